@@ -45,11 +45,19 @@ pub fn wake(user: &OldUser) {
     for (kind, name, effect) in OBJECTS {
         let shown = || run(&["get", kind, name, "-o", "json"]);
         assert!(!shown().contains(effect), "the upgrade has given {name} its effect: {}", shown());
-        assert!(report.contains(name), "minictl check does not list {name}: {report}");
+        assert!(lists_as_inactive(&report, name), "minictl check does not list {name}: {report}");
         run(&["annotate", kind, name, "reviewed=yes", "--overwrite"]);
         until(&format!("{name} has its effect"), || if shown().contains(effect) { Ok(()) } else { Err(shown()) });
     }
 
     let report = run(&["check", "-o", "json"]);
-    assert!(OBJECTS.iter().all(|(_, name, _)| !report.contains(name)), "{report}");
+    assert!(OBJECTS.iter().all(|(_, name, _)| !lists_as_inactive(&report, name)), "{report}");
+}
+
+/// The name alone proves nothing, because the report also has the problem of the autoscaler, which lacks its metric.
+fn lists_as_inactive(report: &str, name: &str) -> bool {
+    let report: serde_json::Value = serde_json::from_str(report).expect("JSON");
+    let mut warnings = report["warnings"].as_array().expect("warnings").iter().filter_map(serde_json::Value::as_str);
+
+    warnings.any(|warning| warning.contains(name) && warning.contains("an earlier version has stored it"))
 }

@@ -37,11 +37,13 @@ pub fn write_again(user: &OldUser) {
     let report = user.current("check -o json");
     for (name, effect) in [("limited", "more than 7 open requests"), ("snippet", "leads to")] {
         let why = format!("why ingress/{name}");
-        assert!(report.contains(&format!("Ingress default/{name}")), "{report}");
+        assert!(report.contains(&format!(r#""Ingress default/{name}"#)), "{report}");
         assert!(!user.await_output(&why, |steps| steps.contains("write the Ingress again")).contains(effect));
         user.old(&format!("annotate ingress {name} reviewed=yes --overwrite"));
         user.await_output(&why, |steps| steps.contains(effect));
     }
 
-    assert!(!user.current("check -o json").contains("Ingress default/"));
+    // The warning about an inactive Ingress begins with these words. The blocked path's problem only contains them.
+    let report = user.current("check -o json");
+    assert!(!report.contains(r#""Ingress default/"#), "{report}");
 }
