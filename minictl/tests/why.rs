@@ -122,3 +122,37 @@ async fn a_deleted_pod_and_a_cron_job_lead_to_their_logs() {
     assert_eq!(ok(&minictl(&fake, &["logs", "cronjob/sum"]).await), "adding\n");
     assert_eq!(json(&fake, "cronjob/sum").await["runs"]["active"][0]["job"], "sum-1");
 }
+
+#[tokio::test]
+async fn the_hint_for_a_cron_job_without_logs_depends_on_what_is_missing() {
+    let fake = fake().await;
+    put(&fake, Kind::CronJob, "name: idle, uid: idle", "spec: {schedule: '@daily'}");
+    put(&fake, Kind::CronJob, "name: sum, uid: sum", "spec: {schedule: '@daily'}");
+    put(&fake, Kind::Job, &format!("name: sum-1, uid: sum-1, {}", owned_by("CronJob", "sum")), SELECTS_WEB);
+
+    for (object, expected) in [
+        ("cronjob/missing", "minictl get cronjobs -A"),
+        ("cronjob/idle", "see its last runs: minictl why cronjob/idle -n default"),
+        ("cronjob/sum", "the newest job is sum-1"),
+    ] {
+        let output = minictl(&fake, &["logs", object]).await;
+
+        assert_eq!(output.code, Some(1), "{}", output.stderr);
+        assert!(output.stderr.contains(expected), "{}", output.stderr);
+        assert!(output.stderr.contains(&format!("minictl logs {object} --gone -n default")), "{}", output.stderr);
+    }
+}
+
+#[tokio::test]
+async fn json_has_the_last_reason_if_no_scheduler_responds() {
+    let fake = fake().await;
+    let pod = "spec: {containers: [{name: app}]}, status: {phase: Pending, conditions: [{type: PodScheduled, \
+               status: 'False', reason: Unschedulable, message: cpu short by 2}]}";
+    put(&fake, Kind::Pod, "name: big", pod);
+
+    let report = json(&fake, "big").await;
+
+    assert_eq!(report["summary"], "cpu short by 2");
+    assert_eq!(report["state"], "the scheduler cannot be asked");
+    assert_eq!(report["nodes"], Value::Array(Vec::new()));
+}

@@ -229,7 +229,8 @@ pub struct Config {
     pub reset: Option<ResetExtent>,
 
     /// For tests: divides the time after which the gateway's failed requests are forgotten.
-    #[arg(long, env = "MINIPOD_PROBLEM_HASTE", hide = true, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, env = "MINIPOD_PROBLEM_HASTE", hide = true, default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub problem_haste: u32,
 }
 

@@ -1,10 +1,13 @@
 //! Reads the messages that earlier releases stored without a typed field beside them, and those of
-//! [`Problem`], whose fields were fixed by release 892139e.
+//! [`Problem`], whose fields were fixed by release 892139e. Also encodes and decodes the stored sleep conditions,
+//! because Kubernetes' conditions have no field for a client or a duration.
 
 use crate::{
     claim_data::StandbyProblem,
     node_loss::REJECTION_SEPARATOR,
     problem::{Problem, Reason, Subtype, Violation},
+    sleep::{Hold, MAX_HOLD_S, WOKEN_BY},
+    v1::Time,
 };
 
 impl Reason {
@@ -16,6 +19,12 @@ impl Reason {
 }
 
 impl Problem {
+    /// The end of the message, after all quoted values.
+    #[must_use]
+    pub fn rule(&self) -> &str {
+        self.message.rsplit('"').next().unwrap_or_default().trim_start_matches([':', ',', ' ', '…'])
+    }
+
     /// The error as Kubernetes classifies it.
     #[must_use]
     pub fn violation(&self) -> Violation {
@@ -87,18 +96,90 @@ pub(crate) fn no_node_fits(message: &str) -> bool {
     message.starts_with("no node fits")
 }
 
+/// The message of a condition that says who woke a pod or workload, in the format of release bd4dcf0b.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WakeMessage<'a> {
+    /// The client, user or operation.
+    pub by: &'a str,
+}
+
+impl<'a> WakeMessage<'a> {
+    const BEFORE_FAILURE: &'static str = ", but ";
+
+    /// The stored message.
+    #[must_use]
+    pub fn encode(self) -> String {
+        format!("{WOKEN_BY}{}", self.by)
+    }
+
+    /// The stored message of a wake that has failed.
+    #[must_use]
+    pub fn encode_failed(self, failure: &str) -> String {
+        format!("{}{}{failure}", self.encode(), Self::BEFORE_FAILURE)
+    }
+
+    /// Reverses [`Self::encode`]. `None` for any other message.
+    #[must_use]
+    pub fn decode(message: &'a str) -> Option<Self> {
+        message.strip_prefix(WOKEN_BY).map(|by| Self { by })
+    }
+
+    /// Reverses [`Self::encode_failed`]. `None` for any other message.
+    #[must_use]
+    pub fn decode_failed(message: &'a str) -> Option<Self> {
+        let (wake, _) = message.rsplit_once(Self::BEFORE_FAILURE)?;
+        Self::decode(wake)
+    }
+}
+
+impl Hold {
+    const BY: &str = "kept awake by ";
+
+    /// The reason of the condition, such as `For60Seconds`.
+    #[must_use]
+    pub fn reason(&self) -> String {
+        format!("For{}Seconds", self.seconds)
+    }
+
+    /// The message of the condition.
+    #[must_use]
+    pub fn message(&self) -> String {
+        format!("{}{}", Hold::BY, self.by)
+    }
+
+    /// Reverses [`Self::reason`] and [`Self::message`].
+    pub(crate) fn decode(reason: &str, message: &str, since: Time) -> Option<Hold> {
+        let seconds: u32 = reason.strip_prefix("For")?.strip_suffix("Seconds")?.parse().ok()?;
+        let by = message.strip_prefix(Hold::BY).unwrap_or(message).to_owned();
+        Some(Hold { since, seconds: seconds.min(MAX_HOLD_S), by })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        claim_data::DataRecord,
-        data_kinds::Progress,
-        node_loss,
-        v1::{Node, Time},
-    };
+    use crate::{claim_data::DataRecord, data_kinds::Progress, node_loss, v1::Node};
 
     fn record(json: &str) -> DataRecord {
         serde_json::from_str(json).expect("a record")
+    }
+
+    #[test]
+    fn a_wake_keeps_its_released_format() {
+        let wake = WakeMessage { by: "Ann, but late" };
+
+        assert_eq!(wake.encode_failed("no pod"), "woken by Ann, but late, but no pod");
+        assert_eq!(WakeMessage::decode(&wake.encode()), Some(wake));
+        assert_eq!(WakeMessage::decode_failed(&wake.encode_failed("no pod")), Some(wake));
+        assert_eq!(WakeMessage::decode("it sleeps"), None);
+    }
+
+    #[test]
+    fn a_hold_keeps_its_released_format() {
+        let hold = Hold { since: Time::default(), seconds: 60, by: "Ann".into() };
+
+        assert_eq!([hold.reason(), hold.message()], ["For60Seconds", "kept awake by Ann"]);
+        assert_eq!(Hold::decode(&hold.reason(), &hold.message(), hold.since), Some(hold));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::compat::WakeMessage;
 pub use crate::wake::{CannotWake, DEFAULT_HOLD_S, DeniedWake, Hold, MAX_HOLD_S, Obstacle};
 use crate::{
     duration,

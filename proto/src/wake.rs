@@ -24,33 +24,18 @@ pub struct Hold {
 impl Hold {
     /// The type of the condition.
     pub const CONDITION: &str = "KeptAwake";
-    const BY: &str = "kept awake by ";
 
     /// Finds the condition in the status of a workload.
     #[must_use]
     pub fn of(status: &Json) -> Option<Hold> {
         let (reason, since, message) = find(status, Hold::CONDITION)?;
-        let seconds: u32 = reason.strip_prefix("For")?.strip_suffix("Seconds")?.parse().ok()?;
-        let by = message.strip_prefix(Hold::BY).unwrap_or(message).to_owned();
-        Some(Hold { since, seconds: seconds.min(MAX_HOLD_S), by })
+        Hold::decode(reason, message, since)
     }
 
     /// The expiry time. One second is added, because `since` is rounded down.
     #[must_use]
     pub fn until(&self) -> Time {
         self.since.plus_seconds(i64::from(self.seconds) + 1)
-    }
-
-    /// The reason of the condition, such as `For60Seconds`.
-    #[must_use]
-    pub fn reason(&self) -> String {
-        format!("For{}Seconds", self.seconds)
-    }
-
-    /// The message of the condition.
-    #[must_use]
-    pub fn message(&self) -> String {
-        format!("{}{}", Hold::BY, self.by)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 27] = [
+const TARGETS: [(&str, Option<&str>); 28] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
@@ -27,6 +27,7 @@ const TARGETS: [(&str, Option<&str>); 27] = [
     ("socket_tables", None),
     ("uapi_answer", None),
     ("kernel_tables", None),
+    ("process_stat", None),
     ("rules_file", None),
     ("cel", Some("apiserver/cel/testdata")),
     ("pattern", None),

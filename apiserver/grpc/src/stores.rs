@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use minipod_apiserver_members::{Members, joining::MemberAdmission, peers::OLD_VERSION_PROBLEM};
+use minipod_apiserver_members::{Members, compat::is_old_version, joining::MemberAdmission};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
@@ -35,7 +35,7 @@ impl StoresApi {
     async fn status(&self, _: Request<StoreStatusRequest>) -> Result<Response<StoreStatus>, Status> {
         let kind = if self.members.is_embedded() { "embedded" } else { "etcd" }.to_owned();
         let mut store_status = StoreStatus { kind, members: self.members.report().await?, servers: Vec::new() };
-        if store_status.members.iter().any(|member| member.problem == OLD_VERSION_PROBLEM) {
+        if store_status.members.iter().any(is_old_version) {
             store_status.servers =
                 self.registry.cache.replicas().into_values().map(|replica| replica.address).collect();
             store_status.servers.sort_unstable();

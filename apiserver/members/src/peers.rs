@@ -21,10 +21,6 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a hash request. The member reads all its data to compute the hash.
 const HASH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The error shown for a member whose API server does not support this RPC.
-pub const OLD_VERSION_PROBLEM: &str =
-    "its API server is of version 0.1.0, which does not tell other API servers its status";
-
 /// Tries a call on each of a member's peer addresses in turn. If all fail, returns the last error.
 async fn call_member<T, F: Future<Output = Result<T, String>>>(
     dialer: &Dialer,
@@ -57,7 +53,7 @@ pub async fn fetch_status(dialer: &Dialer, member: &MemberInfo) -> Result<StoreM
         match client.status(StorePeerStatusRequest {}).await.map(Response::into_inner) {
             Ok(StoreMember { id, .. }) if id != member.id => Err(format!("at {url} answers another member, {id:x}")),
             Ok(found) => found.status.ok_or_else(|| format!("{url} has answered without a status")),
-            Err(status) if status.code() == Code::Unimplemented => Err(OLD_VERSION_PROBLEM.to_owned()),
+            Err(status) if status.code() == Code::Unimplemented => Err(crate::compat::OLD_VERSION_PROBLEM.to_owned()),
             Err(status) => Err(format!("{url}: {}", status.message())),
         }
     };

@@ -17,6 +17,18 @@ pub fn names_only(message: &str, nodes: &BTreeSet<&str>) -> bool {
     head.rsplit(' ').next().and_then(|count| count.parse::<usize>().ok()).is_some_and(|count| count <= named)
 }
 
+/// A quota error has Kubernetes' wording first, and then the same in plain words. Keeps only the latter.
+///
+/// Clients rely on both halves, and the error is stored in conditions such as ReplicaFailure, which have no field for a
+/// short form. So this also applies to the current release.
+pub fn without_repetition(text: &str) -> String {
+    let shortened = ["exceeded quota: ", "failed quota: "].into_iter().find_map(|start| {
+        let (head, rest) = text.split_once(start)?;
+        Some(format!("{head}{start}{}", rest.split_once(&format!(" - {start}"))?.1))
+    });
+    shortened.unwrap_or_else(|| text.to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

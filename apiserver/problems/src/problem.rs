@@ -224,18 +224,9 @@ pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// A quota error has Kubernetes' wording first, and then the same in plain words. Keeps only the latter.
-fn without_repetition(text: &str) -> String {
-    let shortened = ["exceeded quota: ", "failed quota: "].into_iter().find_map(|start| {
-        let (head, rest) = text.split_once(start)?;
-        Some(format!("{head}{start}{}", rest.split_once(&format!(" - {start}"))?.1))
-    });
-    shortened.unwrap_or_else(|| text.to_owned())
-}
-
 /// Causes quote status messages, which may span several lines and be of any length.
 pub(crate) fn one_line(text: &str) -> String {
-    let text = without_repetition(text);
+    let text = crate::compat::without_repetition(text);
     let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control());
     let mut letters =
         words.filter(|word| !word.is_empty()).flat_map(|word| [' '].into_iter().chain(word.chars())).skip(1);

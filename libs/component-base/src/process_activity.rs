@@ -36,7 +36,8 @@ impl ProcessActivity {
     }
 
     /// Reads fields 3 and 14 of proc_pid_stat(5). The name in field 2 may contain any character.
-    fn from_stat(stat: &str) -> Option<Self> {
+    #[must_use]
+    pub fn from_stat(stat: &str) -> Option<Self> {
         const MS_PER_TICK: u64 = 10;
 
         let (_, fields) = stat.rsplit_once(')')?;
@@ -54,6 +55,27 @@ impl ProcessActivity {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_name_changes_the_result_and_no_truncation_panics() {
+        const NAME_PARTS: [&str; 8] = [")", "(", " ", "\n", ") T ", "7", "é", "a"];
+        const STATES: [(char, RunState); 3] =
+            [('S', RunState::Sleeping), ('T', RunState::Stopped), ('R', RunState::Busy)];
+
+        for seed in 0..500 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let name: String = (0..rng.usize(..16)).filter_map(|_| rng.choice(NAME_PARTS)).collect();
+            let (letter, state) = rng.choice(STATES).expect("a state");
+            let ticks = rng.u64(..) >> rng.u32(..64);
+            let head = format!("1 ({name}) {letter} 4 5 6 7 -1 9 10 11 12 13");
+
+            let expected = ProcessActivity { state, cpu_ms: ticks.saturating_mul(10) };
+            assert_eq!(ProcessActivity::from_stat(&format!("{head} {ticks} 15\n")), Some(expected), "seed {seed}");
+            for (end, _) in head.char_indices() {
+                assert_eq!(ProcessActivity::from_stat(&head[..end]), None, "seed {seed}, {end} bytes");
+            }
+        }
+    }
 
     #[test]
     fn the_state_and_the_cpu_time_follow_the_name() {

@@ -134,7 +134,7 @@ fn checked_object(draft: &mut DraftObject, namespace: &str) -> Result<Object, Ve
 
 fn refuse_invalid(draft: &DraftObject, problem: &Problem, diagnostics: &mut Diagnostics) {
     // Strip the quoted value from the start of the message, because it may come from a secret variable.
-    let rule = problem.message.rsplit('"').next().unwrap_or_default().trim_start_matches([':', ',', ' ', '…']);
+    let rule = problem.rule();
     let message = format!("its {} would not be valid at {}: {rule}", draft.kind, problem.path);
     diagnostics.refuse(&draft.location, &draft.key, message.trim_end_matches([':', ' ']));
 }

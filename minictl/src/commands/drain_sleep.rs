@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use minipod_client::{ClientError, Query};
-use minipod_proto::sleep::{Sleeping, WOKEN_BY};
+use minipod_proto::sleep::{Sleeping, WakeMessage};
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};
 use minipod_proto::{Resource, claims, templates};
 use serde_json::json;
@@ -89,7 +89,7 @@ async fn wake_by_status(
     SleepWorkload { kind, object, .. }: &SleepWorkload,
 ) -> Result<(), ClientError> {
     let meta = object.meta();
-    let message = format!("{WOKEN_BY}{PURPOSE}");
+    let message = WakeMessage { by: PURPOSE }.encode();
     let conditions =
         Sleeping::conditions_after_wake(&object.to_json()["status"], &message, minipod_clock::now().into());
     let Some(conditions) = conditions else { return Ok(()) };

@@ -114,8 +114,8 @@ async fn pod_report(
     };
     let response = match (response, output) {
         (Ok(response), _) => Some(response),
-        (Err(error), Some(_)) => return Err(error.into()),
-        (Err(error), None) => {
+        (Err(error), Some(ExplanationFormat::Wide)) => return Err(error.into()),
+        (Err(error), _) => {
             // This is not an error, because the pod's status still has the last reason that the scheduler gave.
             print_stderr!("the scheduler cannot be asked, this is what it said last: {error}");
             None
@@ -144,10 +144,20 @@ async fn pod_report(
         object: Some(subject_of(&object)),
         problems,
         pods,
-        scheduling: response,
+        scheduling: Some(response.unwrap_or_else(|| last_explanation(pod))),
         details,
         ..WhyReport::default()
     })
+}
+
+/// What an unscheduled pod itself records, in place of a scheduler's response.
+fn last_explanation(pod: &Pod) -> Explanation {
+    Explanation {
+        summary: pod.condition("PodScheduled").map(|condition| condition.message.clone()).unwrap_or_default(),
+        gates: pod.spec().scheduling_gates.iter().map(|gate| gate.name.clone()).collect(),
+        state: "the scheduler cannot be asked".to_owned(),
+        ..Explanation::default()
+    }
 }
 
 /// The rest of a pod's explanation: the clients that keep it awake, the images that it waits for, and its PVCs.
@@ -264,6 +274,7 @@ async fn workload_report(connection: &Connection, kind: Kind, object: &Object) -
 
     why_blocked::add_to(&mut lines, object, &pods, &events);
     super::why_rollout::add_to(&mut lines, connection, object, &pods).await;
+    lines.extend(why_workload::hint(kind, object, &pods, &diagnoses));
     super::why_sleep::add_to(&mut lines, connection, object, &pods).await;
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);

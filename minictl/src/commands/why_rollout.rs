@@ -11,7 +11,7 @@ use crate::connection::Connection;
 use crate::view::{guarded_rollout, sidecar::in_namespace, text};
 use crate::{objects, rollouts, targets};
 
-/// Adds lines to the explanation of a workload, before its last hint. `pods` are those that it selects.
+/// Adds lines to the explanation of a workload. `pods` are those that it selects.
 pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment: &Object, pods: &[Pod]) {
     if deployment.kind_of() != Some(Kind::Deployment) || !is_guarded(deployment.meta()) {
         return;
@@ -64,8 +64,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
         }
     }
 
-    let insert_at = lines.iter().position(|line| line.starts_with("more: ")).unwrap_or(lines.len());
-    lines.splice(insert_at..insert_at, more.iter().map(|line| format!("  {line}")));
+    lines.extend(more.iter().map(|line| format!("  {line}")));
 }
 
 fn count_users(pods: &[&Pod], kind: Kind, name: &str) -> usize {

@@ -29,9 +29,10 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, object: &O
         let mut facts = facts.into_iter().map(|fact| format!("{workload}{fact}"));
         if may_replace
             && (sleep_workload.sleeping.state.is_asleep() || sleep_workload.cannot_wake.is_some())
-            && let Some((subject, _)) = lines.first().and_then(|first| first.split_once(": "))
+            && let Some(kind) = object.kind_of()
+            && let Some(first) = lines.first_mut()
         {
-            lines[0] = format!("{subject}: {}", facts.next().unwrap_or_default());
+            *first = crate::view::why_workload::headline(kind, object, &facts.next().unwrap_or_default());
             may_replace = false;
         }
         added.extend(facts);

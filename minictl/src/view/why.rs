@@ -188,16 +188,7 @@ fn scheduling(out: &mut String, pod: &Pod, reasons: Option<&str>, now: Time) {
 
     let since = age::since(condition.last_transition_time, now);
     line(out, 0, &format!("not scheduled for {since}: {}", condition.reason));
-    if let Some(reasons) = reasons {
-        reasons.lines().for_each(|text| line(out, 1, text));
-        return;
-    }
-
-    let (head, nodes) = condition.message.split_once(": ").unwrap_or((condition.message.as_str(), ""));
-    line(out, 1, head);
-    for node in nodes.split("; ").map(str::trim).filter(|node| !node.is_empty()) {
-        line(out, 2, node);
-    }
+    reasons.unwrap_or(&condition.message).lines().for_each(|text| line(out, 1, text));
 }
 
 /// Adds the containers that are waiting, have failed or are not ready.

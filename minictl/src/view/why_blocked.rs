@@ -71,15 +71,13 @@ pub fn claim_deletion(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String
     lines
 }
 
-/// Adds a workload's blockers to its explanation, before the line that begins with `more:`.
+/// Adds a workload's blockers to its explanation.
 pub fn add_to(lines: &mut Vec<String>, object: &Object, pods: &[Pod], events: &[Event]) {
     let held_back = held_back(events).filter(|message| !lines.iter().any(|line| line.contains(message)));
-    let mut more: Vec<String> = held_back.map(|message| format!("  {HELD_BACK}: {message}")).into_iter().collect();
+    lines.extend(held_back.map(|message| format!("  {HELD_BACK}: {message}")));
     if object.kind_of() == Some(Kind::StatefulSet) {
-        more.extend(stuck_pod(StatefulSet::of(object), pods));
+        lines.extend(stuck_pod(StatefulSet::of(object), pods));
     }
-    let end = lines.iter().position(|line| line.starts_with("more:")).unwrap_or(lines.len());
-    lines.splice(end..end, more);
 }
 
 /// The warning about throttled writes, unless the controller has succeeded since. Event times have one-second
@@ -189,10 +187,10 @@ mod tests {
             pod.meta_mut().name = "db-1".into();
             pod.meta_mut().labels.insert("controller-revision-hash".into(), revision.into());
             pod.status_mut().set_condition("Ready", ready, "", "", Time::default());
-            let mut lines = vec!["more: a".to_owned()];
+            let mut lines = Vec::new();
             let set = json!({"kind": "StatefulSet", "status": {"updateRevision": "new"}});
             add_to(&mut lines, &Object::from_json(Kind::StatefulSet, set).expect("a set"), &[pod], &[]);
-            assert_eq!(lines[0].contains("minictl delete pod db-1"), is_named, "{revision} {ready}");
+            assert_eq!(lines.concat().contains("minictl delete pod db-1"), is_named, "{revision} {ready}");
         }
     }
 }

@@ -20,8 +20,7 @@ const PODS: usize = 5;
 /// The lines of the explanation. `pods` are those that the object selects, each with its entry in `diagnoses`. `events`
 /// are those of the object.
 pub fn lines(kind: Kind, object: &Object, pods: &[Pod], diagnoses: &[Diagnosis], events: &[Event]) -> Vec<String> {
-    let subject = format!("{} {}", kind.name().to_ascii_lowercase(), object.key());
-    let mut lines = vec![format!("{subject}: {}", state(kind, object, pods))];
+    let mut lines = vec![headline(kind, object, &state(kind, object, pods))];
 
     // Pods that start because the workload is waking up are not a rollout.
     let sleep = Sleeping::of(&object.to_json()["status"]).map(|sleeping| sleeping.state);
@@ -44,10 +43,7 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], diagnoses: &[Diagnosis],
     let problems = fields::conditions(object).into_iter().filter(is_problem);
     lines.extend(problems.map(|problem| format!("  {}: {}", problem.reason, problem.message)));
 
-    let mut diagnosed: Vec<(&Pod, &Diagnosis)> = pods.iter().zip(diagnoses).collect();
-    diagnosed.sort_by_key(|(_, diagnosis)| !diagnosis.is_fault());
-    let troubled: Vec<(&Pod, String)> =
-        diagnosed.into_iter().filter_map(|(pod, diagnosis)| Some((pod, why::pod_line(pod, diagnosis)?))).collect();
+    let troubled = troubled(pods, diagnoses);
     lines.extend(troubled.iter().take(PODS).map(|(_, line)| format!("  {line}")));
     lines.extend((troubled.len() > PODS).then(|| format!("  {} more pods are not ready", troubled.len() - PODS)));
 
@@ -60,15 +56,32 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], diagnoses: &[Diagnosis],
         }
     }
 
-    lines.extend(troubled.first().map(|(pod, _)| format!("more: minictl why {} -n {}", pod.name(), pod.namespace())));
-    let is_failure = |condition: &StatusCondition| condition.r#type == "Failed" && condition.status == "True";
-    if kind == Kind::Job && troubled.is_empty() && fields::conditions(object).iter().any(is_failure) {
-        let meta = object.meta();
-        lines
-            .push(format!("the logs of its deleted pods: minictl logs job/{} --gone -n {}", meta.name, meta.namespace));
+    lines
+}
+
+/// The first line of the explanation.
+pub fn headline(kind: Kind, object: &Object, state: &str) -> String {
+    format!("{} {}: {state}", kind.name().to_ascii_lowercase(), object.key())
+}
+
+/// The command to run next, which follows the [`lines`].
+pub fn hint(kind: Kind, object: &Object, pods: &[Pod], diagnoses: &[Diagnosis]) -> Option<String> {
+    if let Some((pod, _)) = troubled(pods, diagnoses).first() {
+        return Some(format!("more: minictl why {} -n {}", pod.name(), pod.namespace()));
     }
 
-    lines
+    let meta = object.meta();
+    let is_failure = |condition: &StatusCondition| condition.r#type == "Failed" && condition.status == "True";
+    (kind == Kind::Job && fields::conditions(object).iter().any(is_failure))
+        .then(|| format!("the logs of its deleted pods: minictl logs job/{} --gone -n {}", meta.name, meta.namespace))
+}
+
+/// The pods that do not serve, each with the reason. Those with a fault come first.
+fn troubled<'a>(pods: &'a [Pod], diagnoses: &[Diagnosis]) -> Vec<(&'a Pod, String)> {
+    let mut diagnosed: Vec<(&Pod, &Diagnosis)> = pods.iter().zip(diagnoses).collect();
+    diagnosed.sort_by_key(|(_, diagnosis)| !diagnosis.is_fault());
+
+    diagnosed.into_iter().filter_map(|(pod, diagnosis)| Some((pod, why::pod_line(pod, diagnosis)?))).collect()
 }
 
 /// Says whether an APIService's backend responds, and if not, why.
@@ -212,7 +225,9 @@ mod tests {
         ] {
             let text = format!("{{kind: {kind}, metadata: {{namespace: a, name: b}}, {fields}}}");
             let object = Object::from_json(kind, manifest::parse_value(&text).expect("YAML")).expect("an object");
-            let found = lines(kind, &object, &[], &[], &[]).join("|");
+            let mut found = lines(kind, &object, &[], &[], &[]);
+            found.extend(hint(kind, &object, &[], &[]));
+            let found = found.join("|");
             assert!(found.contains(want), "{fields}: {found}");
         }
     }
@@ -222,9 +237,8 @@ mod tests {
         let pod: Pod = serde_json::from_str(r#"{"metadata": {"namespace": "a", "name": "b-1"}}"#).expect("a pod");
         let json = manifest::parse_value("{kind: Job, metadata: {namespace: a, name: b}}").expect("YAML");
         let diagnosis = minipod_diagnosis::diagnose(&pod, &minipod_diagnosis::Context::default());
-        let found =
-            lines(Kind::Job, &Object::from_json(Kind::Job, json).expect("an object"), &[pod], &[diagnosis], &[]);
-        assert_eq!(found.last().expect("a line"), "more: minictl why b-1 -n a");
+        let found = hint(Kind::Job, &Object::from_json(Kind::Job, json).expect("an object"), &[pod], &[diagnosis]);
+        assert_eq!(found.expect("a hint"), "more: minictl why b-1 -n a");
     }
 
     #[test]

@@ -5,13 +5,14 @@
 
 use std::collections::{HashMap, HashSet};
 
+use minipod_decisions::sidecar::compat;
 use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::{
     Kind, Phase, Resource,
     helpers::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
     sidecars::{Revision, Sidecar},
     sleep::{self, Sleeping},
-    v1::{ContainerStatus, Pod, PodHelper, PodHelperStatus, Time},
+    v1::{ContainerStatus, Pod, PodHelper, PodHelperStatus, PodHelperWatch, Time},
 };
 
 use super::{history, selected_pod::SelectedPod};
@@ -19,7 +20,8 @@ use crate::{
     ClusterView, PlanContext, SharedObject,
     owner::{StoredDocument, top_workload},
     rollout_analysis::{
-        ALLOWED_STARTUP_EXITS, PodEvidence, PodFinding, PriorHealth, ProbeResults, UpdatedPodState, seconds_to_fail,
+        ALLOWED_STARTUP_EXITS, FailureCause, PodEvidence, PodFinding, PriorHealth, ProbeResults, UpdatedPodState,
+        seconds_to_fail,
     },
 };
 
@@ -127,13 +129,22 @@ fn has_had_its_start(pod: &Pod, seen: &Observation, now: Time) -> bool {
         && now.seconds - seen.since.seconds >= seconds_to_fail(apps).max(LEAST_S)
 }
 
+/// The app's failure as its node reports it. An older agent sends no summary.
+fn regression(PodHelperWatch { harm, harm_summary, .. }: &PodHelperWatch) -> FailureCause {
+    let summary = if harm_summary.is_empty() { compat::without_output(harm) } else { harm_summary.clone() };
+    FailureCause { message: harm.clone(), summary }
+}
+
 fn breakage(report: &PodHelperStatus) -> Option<PodFinding> {
     let PodHelperStatus { crash, reason, message, .. } = report;
     if !crash.is_empty() {
-        return Some(PodFinding::Broken(format!("the sidecar has crashed: {crash}")));
+        let mut cause = FailureCause::quoting("the sidecar has crashed", crash);
+        cause.summary.extend(report.crash_exit_code.map(|code| format!(" with exit code {code}")));
+        return Some(PodFinding::Broken(cause));
     }
-    let lacks_image = WaitingReason::of(reason).lacks_image();
-    lacks_image.then(|| PodFinding::Broken(format!("the sidecar cannot get its image: {reason}: {message}")))
+
+    let cause = || FailureCause::quoting("the sidecar cannot get its image", format!("{reason}: {message}"));
+    WaitingReason::of(reason).lacks_image().then(|| PodFinding::Broken(cause()))
 }
 
 impl Observer<'_> {
@@ -180,7 +191,7 @@ impl Observer<'_> {
         } else if let Some(fault) = self.fault(member, current, &seen, before).filter(|_| is_evaluating) {
             UpdatedPodState::Settled(fault)
         } else if wake == Some(sleep::State::WakeFailed) && has_had_its_start(pod, &seen, now) {
-            UpdatedPodState::Settled(PodFinding::AppFailed("the app does not wake".to_owned()))
+            UpdatedPodState::Settled(PodFinding::AppFailed(FailureCause::plain("the app does not wake")))
         } else {
             self.progress(member, current, &seen, before, is_evaluating)
         };
@@ -195,7 +206,7 @@ impl Observer<'_> {
             let has_run = status.of_helper(version).is_some_and(|it| it.attempt.is_some() && it.crash.is_empty());
             if has_run { PodFinding::Verified } else { PodFinding::Inconclusive }
         } else if status.reason == EVICTED && self.is_near(version, self.context.now) {
-            PodFinding::AppFailed(format!("the node has evicted the pod: {}", status.message))
+            PodFinding::AppFailed(FailureCause::quoting("the node has evicted the pod", &status.message))
         } else {
             PodFinding::PodFailed
         };
@@ -226,7 +237,7 @@ impl Observer<'_> {
     }
 
     /// The scheduler's message, if this version requests different resources than the verified revision.
-    fn unschedulable_message(&self, pod: &Pod, version: &PodHelper) -> Option<String> {
+    fn unschedulable_message(&self, pod: &Pod, version: &PodHelper) -> Option<FailureCause> {
         let status = &self.sidecar.status;
         let needs = |revision: Option<&Revision>| {
             let container = revision.map(|revision| &revision.template.container);
@@ -237,7 +248,7 @@ impl Observer<'_> {
         let refusal = pod.condition("PodScheduled").filter(|it| it.reason == "Unschedulable")?;
         let proved = status.find(status.stable_revision).filter(|stable| stable.released);
         (needs(status.find(version.revision)) != needs(proved))
-            .then(|| format!("the pod fits no node with the sidecar: {}", refusal.message))
+            .then(|| FailureCause::quoting("the pod fits no node with the sidecar", &refusal.message))
     }
 
     fn fault(
@@ -255,10 +266,11 @@ impl Observer<'_> {
         }
 
         let harm = match report.watch.as_ref().filter(|watch| !watch.harm.is_empty()) {
-            Some(watch) => Some(watch.harm.as_str()),
-            None => (restarts > 0 && self.is_near(current, self.context.now)).then_some("the app has restarted"),
+            Some(watch) => Some(regression(watch)),
+            None => (restarts > 0 && self.is_near(current, self.context.now))
+                .then(|| FailureCause::plain("the app has restarted")),
         };
-        breakage(report).or_else(|| Some(PodFinding::AppFailed(harm?.to_owned())))
+        breakage(report).or_else(|| harm.map(PodFinding::AppFailed))
     }
 
     fn progress(
@@ -321,7 +333,7 @@ impl Observer<'_> {
                 } else {
                     seen.since
                 };
-                UpdatedPodState::AppDown { since, what: what.to_owned() }
+                UpdatedPodState::AppDown { since, what: FailureCause::plain(what) }
             }
             Stage::Up if !(is_evaluating || is_late || recovers) || is_short => {
                 UpdatedPodState::Settled(PodFinding::Verified)

@@ -20,12 +20,15 @@ use super::{
     observe::Observer,
     selected_pod::{RECHECK_S, SelectedPod, UpdateState},
     steps,
+    summary::failure_condition,
     templates::TemplateChecks,
     versions::SidecarChange,
 };
 use crate::{
     ControllerPlan, ObjectRef,
-    rollout_analysis::{self as analysis, PodEvidence, PodFinding, PriorHealth, RolloutRules, RolloutVerdict},
+    rollout_analysis::{
+        self as analysis, FailureCause, PodEvidence, PodFinding, PriorHealth, RolloutRules, RolloutVerdict,
+    },
 };
 
 /// How long a pod must be ready to verify a first revision. This is short, because an idle app may soon be paused or
@@ -128,7 +131,11 @@ impl<'a> RolloutPlanner<'a> {
 
         match verdict {
             RolloutVerdict::Failed(cause) => {
-                self.edit_revision(status.revision, |it| (it.failure, it.released) = (cause, false));
+                self.status.conditions.push(failure_condition(status, cause.summary, self.now));
+                self.edit_revision(status.revision, |revision| {
+                    revision.failure = cause.message;
+                    revision.released = false;
+                });
                 self.after_failure()
             }
             _ if template_checks.is_open => status.phase,
@@ -241,10 +248,11 @@ impl<'a> RolloutPlanner<'a> {
     }
 
     /// Finds a failure that occurs before any new sidecar starts.
-    fn find_refusal(&self) -> Option<String> {
+    fn find_refusal(&self) -> Option<FailureCause> {
         let refusal = self.members.iter().find_map(|member| match &member.state {
             UpdateState::UpdateFailed(failed_update) if failed_update.blames_revision => {
-                Some(format!("admission refuses pod {} with it: {}", member.pod.key(), failed_update.blocker.message))
+                let summary = format!("admission refuses pod {} with it", member.pod.key());
+                Some(FailureCause::quoting(summary, &failed_update.blocker.message))
             }
             _ => None,
         });
@@ -254,7 +262,7 @@ impl<'a> RolloutPlanner<'a> {
             let message = &first.blocker()?.message;
             with_sidecar
                 .all(|member| member.blocker().is_some_and(|blocker| !blocker.reason.is_temporary()))
-                .then(|| format!("no pod can get it; pod {}: {message}", first.pod.key()))
+                .then(|| FailureCause::quoting(format!("no pod can get it; pod {}", first.pod.key()), message))
         })
     }
 

@@ -131,8 +131,16 @@ fn conditions(status: &Status, now: Time) -> Vec<Condition> {
     // This condition signals failure to tools that use kstatus, such as Helm 4 and Flux.
     if history::failure(status).is_some() {
         conditions.push(condition(status, "Stalled", true, "ReleaseFailed".to_owned(), now));
+
+        let summary = status.conditions.iter().find(|old| old.r#type == history::REVISION_FAILED);
+        conditions.extend(summary.map(|old| failure_condition(status, old.message.clone(), now)));
     }
     conditions
+}
+
+/// The condition that stores the summary of a failure.
+pub(super) fn failure_condition(status: &Status, summary: String, now: Time) -> Condition {
+    Condition { message: summary, ..condition(status, history::REVISION_FAILED, true, "ReleaseFailed".to_owned(), now) }
 }
 
 fn condition(status: &Status, name: &str, is_true: bool, reason: String, now: Time) -> Condition {

@@ -20,7 +20,7 @@ use super::{
     selection::{Injectors, Selection},
     versions,
 };
-use crate::{ClusterView, PlanContext, needed_config};
+use crate::{ClusterView, PlanContext, needed_config, rollout_analysis::FailureCause};
 
 #[derive(Debug)]
 enum Outcome {
@@ -28,16 +28,16 @@ enum Outcome {
     Passed,
     /// The pod would start without the sidecar (`helper` in messages).
     Skipped {
-        why: String,
+        why: FailureCause,
         had_sidecar: bool,
     },
     /// The pod would wait for a ConfigMap or a Secret, which may come with the same manifest.
     Waits {
-        why: String,
+        why: FailureCause,
         since: Time,
     },
     /// The pod would not start.
-    Failed(String),
+    Failed(FailureCause),
 }
 
 /// The results for one generation of a Sidecar, by the uid of the checked object.
@@ -53,7 +53,7 @@ pub(super) struct TemplateChecks {
     pub due: Vec<TemplateTrial>,
     /// Whether a workload has not been tried at all, or would have to wait.
     pub is_open: bool,
-    pub failure: Option<String>,
+    pub failure: Option<FailureCause>,
     /// A message about a workload whose pods would wait, or start without the sidecar.
     pub note: Option<String>,
 }
@@ -62,7 +62,8 @@ impl TemplateResults {
     /// Records the admission result.
     pub fn note(&mut self, trial: TemplateTrial, refusal: Option<String>) {
         let subject = trial.subject;
-        let failed = |why| Outcome::Failed(format!("admission refuses {} with it: {why}", subject.name));
+        let failed =
+            |why| Outcome::Failed(FailureCause::quoting(format!("admission refuses {} with it", subject.name), why));
         let outcome = refusal.map_or(Outcome::Passed, failed);
         self.outcomes.insert(subject.uid.clone(), (subject, outcome));
     }
@@ -123,7 +124,8 @@ impl TemplateResults {
                         return template_checks.due.push(TemplateTrial { with, without, needs_quota, subject });
                     };
 
-                    let why = format!("the sidecar could not start in {}: {missing}", subject.name);
+                    let why =
+                        FailureCause::quoting(format!("the sidecar could not start in {}", subject.name), missing);
                     let deadline = since.plus_seconds(sidecar.spec.rollout.deadline_seconds);
                     if context.is_past(deadline) { Outcome::Failed(why) } else { Outcome::Waits { why, since } }
                 }
@@ -180,9 +182,9 @@ impl TemplateResults {
         }
 
         let misfit =
-            losses.into_iter().min().filter(|_| !fits_somewhere).map(|why| format!("no pod can get it; {why}"));
+            losses.into_iter().min().filter(|_| !fits_somewhere).map(|why| why.prefixed("no pod can get it; "));
         template_checks.failure = failures.into_iter().min().cloned().or(misfit);
-        template_checks.note = skips.into_iter().min().cloned();
+        template_checks.note = skips.into_iter().min().map(|why| why.message.clone());
     }
 }
 
@@ -221,7 +223,7 @@ impl TemplateInjector<'_> {
         let stable = sidecar.status.find(sidecar.status.stable_revision).filter(|stable| stable.released);
         let before = stable.and_then(|stable| with(stable).ok());
         let after = with(self.revision).map_err(|blocker| Outcome::Skipped {
-            why: format!("{name} would be skipped: {}", blocker.message),
+            why: FailureCause::quoting(format!("{name} would be skipped"), blocker.message),
             had_sidecar: before.is_some(),
         })?;
 
@@ -232,7 +234,8 @@ impl TemplateInjector<'_> {
             let nodes = view.list(Kind::Node, "");
             let sizes = || nodes.iter().filter_map(|node| node_allocatable(node.as_node()?).ok());
             if !sizes().any(|size| new.fits(&size)) && sizes().any(|size| old.fits(&size)) {
-                return Err(Outcome::Failed(format!("{name} would request more with it than any node has")));
+                let why = format!("{name} would request more with it than any node has");
+                return Err(Outcome::Failed(FailureCause::plain(why)));
             }
         }
 

@@ -3,7 +3,7 @@
 //! for some time.
 
 use minipod_proto::{
-    sleep::{AFTER, CannotWake, Depth, Hold, Obstacle, POD_CONDITION, Settings, Sleeping, State, WOKEN_BY},
+    sleep::{AFTER, CannotWake, Depth, Hold, Obstacle, POD_CONDITION, Settings, Sleeping, State, WakeMessage},
     v1::Pod,
 };
 
@@ -20,8 +20,6 @@ const CREATION_GRACE_S: i64 = 5;
 /// pass.
 const REFUSED_REQUEUE_S: i64 = 60;
 const ROLLING_OUT: &str = "it stays awake until its rollout is done";
-/// The separator after the client's name in a [`State::WakeFailed`] message.
-const BUT: &str = ", but ";
 
 /// The progress of a workload's rollout.
 #[derive(Clone, Copy)]
@@ -138,7 +136,8 @@ impl SleepInputs<'_> {
             State::Stopped => kept(),
             State::Waking if !has_ready_pod && has_lasted(i64::from(timeout_s) + 1) => {
                 let failure = format!("{}, so connections are refused after that time", self.no_ready_pod());
-                (State::WakeFailed, format!("{}{BUT}{failure}", stored.message))
+                let wake = WakeMessage::decode(&stored.message).unwrap_or(WakeMessage { by: &stored.message });
+                (State::WakeFailed, wake.encode_failed(&failure))
             }
             State::Waking | State::WakeFailed if !has_ready_pod => kept(),
             State::Waking | State::WakeFailed => self.awake(stored),
@@ -175,10 +174,10 @@ impl SleepInputs<'_> {
     fn awake(&self, stored: &Sleeping) -> (State, String) {
         let woken_by = match stored.state {
             State::Frozen | State::FallingAsleep => {
-                self.hold.as_ref().map(|hold| format!("{WOKEN_BY}{}", hold.by)).or_else(|| self.last_waker())
+                self.hold.as_ref().map(|hold| WakeMessage { by: &hold.by }.encode()).or_else(|| self.last_waker())
             }
             State::Waking | State::Woken => Some(stored.message.clone()),
-            State::WakeFailed => stored.message.rsplit_once(BUT).map(|(waker, _)| waker.to_owned()),
+            State::WakeFailed => WakeMessage::decode_failed(&stored.message).map(WakeMessage::encode),
             _ => None,
         };
         woken_by.map_or_else(|| self.not_yet_asleep(), |message| (State::Woken, message))
@@ -187,12 +186,13 @@ impl SleepInputs<'_> {
     /// The message of the pod that was woken last, with a name in place of an address if there is one.
     fn last_waker(&self) -> Option<String> {
         let conditions = self.pods.iter().filter_map(|pod| pod.condition(POD_CONDITION));
-        let woken =
-            conditions.filter_map(|it| Some((it.last_transition_time?.unix_ms(), it.message.strip_prefix(WOKEN_BY)?)));
+        let woken = conditions.filter_map(|condition| {
+            Some((condition.last_transition_time?.unix_ms(), WakeMessage::decode(&condition.message)?.by))
+        });
         let (_, waker) = woken.max()?;
         let named =
             waker.parse().ok().and_then(|address| name_of(address, &self.workload.meta().namespace, self.context.view));
-        Some(format!("{WOKEN_BY}{}", named.as_deref().unwrap_or(waker)))
+        Some(WakeMessage { by: named.as_deref().unwrap_or(waker) }.encode())
     }
 
     fn not_yet_asleep(&self) -> (State, String) {

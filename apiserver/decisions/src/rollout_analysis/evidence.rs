@@ -3,6 +3,8 @@
 
 use minipod_proto::v1::{Container, Pod, Probe, Time};
 
+use super::FailureCause;
+
 /// An app may exit this often during startup, for example until its database is up.
 pub const ALLOWED_STARTUP_EXITS: i64 = 2;
 /// A container without a probe is ready as soon as it runs, even if it crashes a moment later.
@@ -65,7 +67,7 @@ pub enum UpdatedPodState {
     /// The new version is not ready.
     Unready { since: Time, why: String },
     /// The new version shows no failure of its own, but the pod does not serve.
-    AppDown { since: Time, what: String },
+    AppDown { since: Time, what: FailureCause },
     /// The pod is ready with the new version alone.
     Up { since: Time, probes: ProbeResults },
     /// The result is final.
@@ -80,9 +82,9 @@ pub enum PodFinding {
     /// The new version works here.
     Verified,
     /// The new version itself has failed.
-    Broken(String),
+    Broken(FailureCause),
     /// The app has failed.
-    AppFailed(String),
+    AppFailed(FailureCause),
     /// The pod has terminated with a failure, as pods of Jobs may do.
     PodFailed,
     /// The pod allows no conclusion.
@@ -115,8 +117,9 @@ impl PodEvidence<'_> {
         let pause_s = rules.observation_s().min(MAX_PAUSE_OF_POD_S);
         match &self.state {
             UpdatedPodState::Changing { since } => open(since, deadline_s).unwrap_or(PodFinding::Inconclusive),
-            UpdatedPodState::Unready { since, why } => open(since, deadline_s)
-                .unwrap_or_else(|| PodFinding::Broken(format!("{subject} is not ready after {deadline_s} s: {why}"))),
+            UpdatedPodState::Unready { since, why } => open(since, deadline_s).unwrap_or_else(|| {
+                PodFinding::Broken(FailureCause::quoting(format!("{subject} is not ready after {deadline_s} s"), why))
+            }),
             // The new version may be the fix.
             UpdatedPodState::AppDown { since, .. } if self.before == PriorHealth::Unhealthy => {
                 open(since, probes_s().min(deadline_s)).unwrap_or(PodFinding::Inconclusive)

@@ -5,9 +5,11 @@
 //! | file | what it decides |
 //! |---|---|
 //! | `evidence.rs` | what one pod shows about the new version |
+//! | `cause.rs` | which part of a failure may leave the cluster |
 //! | `verdict.rs` | what all changed pods show together |
 //! | `pace.rs` | whether one more serving pod may be updated |
 
+mod cause;
 mod evidence;
 mod pace;
 #[cfg(test)]
@@ -15,6 +17,7 @@ mod tests;
 mod verdict;
 
 pub use self::{
+    cause::FailureCause,
     evidence::{
         ALLOWED_STARTUP_EXITS, PodEvidence, PodFinding, PriorHealth, ProbeResults, RolloutRules, UpdatedPodState,
         seconds_to_fail,

@@ -29,12 +29,12 @@ fn evidence<'a>(pod: &'a Pod, word: &str) -> PodEvidence<'a> {
 
     let state = match state {
         "unready" => UpdatedPodState::Unready { since, why: String::new() },
-        "down" => UpdatedPodState::AppDown { since, what: String::new() },
+        "down" => UpdatedPodState::AppDown { since, what: FailureCause::default() },
         "passed" => UpdatedPodState::Up { since, probes: ProbeResults::Passed },
         "failing" => UpdatedPodState::Up { since, probes: ProbeResults::Failing },
         "unreported" => UpdatedPodState::Up { since, probes: ProbeResults::Unreported },
-        "broken" => UpdatedPodState::Settled(PodFinding::Broken(String::new())),
-        "harmed" => UpdatedPodState::Settled(PodFinding::AppFailed(String::new())),
+        "broken" => UpdatedPodState::Settled(PodFinding::Broken(FailureCause::default())),
+        "harmed" => UpdatedPodState::Settled(PodFinding::AppFailed(FailureCause::default())),
         "failed" => UpdatedPodState::Settled(PodFinding::PodFailed),
         other => panic!("{other}"),
     };

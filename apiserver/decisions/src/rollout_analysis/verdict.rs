@@ -8,6 +8,7 @@ use minipod_proto::{
     v1::{Pod, Time},
 };
 
+use super::FailureCause;
 use super::evidence::{PodEvidence, PodFinding, PriorHealth, RolloutRules, UpdatedPodState};
 
 /// A single pod may fail for its own reasons.
@@ -23,7 +24,7 @@ pub enum RolloutVerdict {
     /// The version works.
     Verified,
     /// The version has failed, for this reason.
-    Failed(String),
+    Failed(FailureCause),
     /// None of the pods can show whether the version works.
     Inconclusive,
 }
@@ -60,10 +61,14 @@ pub fn blame<'a>(
     now: Time,
 ) -> Option<(&'a Pod, String)> {
     let all: Vec<EvaluatedPod> = evidence.iter().map(|of_pod| (*of_pod, of_pod.finding(rules, now))).collect();
-    culprit(&all, has_candidates, rules)
+    culprit(&all, has_candidates, rules).map(|(pod, cause)| (pod, cause.message))
 }
 
-fn culprit<'a>(all: &[EvaluatedPod<'a>], has_candidates: bool, rules: &RolloutRules) -> Option<(&'a Pod, String)> {
+fn culprit<'a>(
+    all: &[EvaluatedPod<'a>],
+    has_candidates: bool,
+    rules: &RolloutRules,
+) -> Option<(&'a Pod, FailureCause)> {
     fault(all, has_candidates, rules).or_else(|| failed_pods(all))
 }
 
@@ -95,7 +100,7 @@ fn stayed_healthy(evidence: &PodEvidence) -> bool {
     evidence.before == PriorHealth::Healthy && matches!(evidence.state, UpdatedPodState::Up { .. })
 }
 
-fn fault<'a>(all: &[EvaluatedPod<'a>], has_candidates: bool, rules: &RolloutRules) -> Option<(&'a Pod, String)> {
+fn fault<'a>(all: &[EvaluatedPod<'a>], has_candidates: bool, rules: &RolloutRules) -> Option<(&'a Pod, FailureCause)> {
     let mut replicas = HashMap::<&str, (usize, usize)>::new();
     for (evidence, finding) in all.iter().filter(|(it, _)| it.before == PriorHealth::Healthy) {
         let (harmed, changed) = replicas.entry(&evidence.workload).or_default();
@@ -117,13 +122,13 @@ fn fault<'a>(all: &[EvaluatedPod<'a>], has_candidates: bool, rules: &RolloutRule
             (PodFinding::AppFailed(cause), PriorHealth::New) => (cause, works_nowhere && rules.has_predecessor),
             _ => return None,
         };
-        counts.then(|| (evidence.pod, format!("in pod {}, {cause}", evidence.pod.key())))
+        counts.then(|| (evidence.pod, cause.prefixed(&format!("in pod {}, ", evidence.pod.key()))))
     })
 }
 
 /// Detects a version that makes whole pods fail. Each such pod drops out of its rollout step, and the next pod would
 /// then fail too.
-fn failed_pods<'a>(all: &[EvaluatedPod<'a>]) -> Option<(&'a Pod, String)> {
+fn failed_pods<'a>(all: &[EvaluatedPod<'a>]) -> Option<(&'a Pod, FailureCause)> {
     // A Job that always fails must not outvote the pods that allow a comparison.
     let has_healthy_baseline = all.iter().any(|(it, _)| stayed_healthy(it));
     let counts =
@@ -131,5 +136,6 @@ fn failed_pods<'a>(all: &[EvaluatedPod<'a>]) -> Option<(&'a Pod, String)> {
     let failed: Vec<_> =
         all.iter().filter(|(it, finding)| *finding == PodFinding::PodFailed && counts(it.before)).collect();
     let (first, _) = failed.first().filter(|_| failed.len() >= MIN_FAILED_PODS && failed.len() * 2 > all.len())?;
-    Some((first.pod, format!("{} pods have failed with it, such as {}", failed.len(), first.pod.key())))
+    let cause = format!("{} pods have failed with it, such as {}", failed.len(), first.pod.key());
+    Some((first.pod, FailureCause::plain(cause)))
 }

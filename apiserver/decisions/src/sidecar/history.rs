@@ -7,6 +7,9 @@ use minipod_proto::{
 };
 
 const CHANGE_CAUSE: &str = "kubernetes.io/change-cause";
+/// The condition whose message is the [`failure_summary`].
+pub const REVISION_FAILED: &str = "RevisionFailed";
+
 const MAX_CAUSE_CHARS: usize = 256;
 const MAX_REVISIONS: usize = 10;
 /// Together with the spec and the last-applied annotation, this keeps the object well below the datastore's size limit.
@@ -79,6 +82,13 @@ fn trim(status: &mut Status) {
 /// Why the rollout of the newest revision has failed, if it has.
 pub fn failure(status: &Status) -> Option<&str> {
     status.find(status.revision).map(|revision| revision.failure.as_str()).filter(|failure| !failure.is_empty())
+}
+
+/// Like [`failure`], without the output of containers, probes and webhooks.
+pub fn failure_summary(status: &Status) -> Option<String> {
+    let failure = failure(status)?;
+    let stored = status.conditions.iter().find(|condition| condition.r#type == REVISION_FAILED);
+    Some(stored.map_or_else(|| super::compat::without_output(failure), |condition| condition.message.clone()))
 }
 
 /// The newest revision, while it has neither been verified nor failed.

@@ -1,6 +1,7 @@
 //! Decides which containers Sidecar and ClusterSidecar objects inject into a pod. The API types call an injected
 //! sidecar a `helper` (`PodHelper`, `spec.helpers`). Their rollouts are in the controllers crate.
 
+pub mod compat;
 pub mod history;
 pub mod selection;
 pub mod steps;

@@ -3,7 +3,7 @@
 //! no change.
 
 use minipod_proto::{
-    sleep::{DeniedWake, Hold, Sleeping, State, WOKEN_BY},
+    sleep::{DeniedWake, Hold, Sleeping, State, WakeMessage},
     v1::{Object, Time},
 };
 
@@ -26,7 +26,7 @@ pub fn woken(workload: &Object, message: &str, now: Time) -> Option<Object> {
 #[must_use]
 pub fn kept_awake(workload: &Object, by: &str, seconds: u32, now: Time) -> Option<Object> {
     settings_of(workload.meta())?;
-    let waking = woken(workload, &format!("{WOKEN_BY}{by}"), now);
+    let waking = woken(workload, &WakeMessage { by }.encode(), now);
     let workload = StoredDocument::of(waking.as_ref().unwrap_or(workload).clone().into())?;
     let new = Hold { since: Time::from_unix(now.unix_ms() / 1000, 0), seconds, by: by.to_owned() };
     let has_begun = !state_of(&workload).is_some_and(State::is_down);

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use minipod_api_types::{Service, TypedObject};
 use minipod_proto::{
     Kind, Resource,
-    sleep::WOKEN_BY,
+    sleep::WakeMessage,
     v1::{Pod, WakeRequest},
 };
 
@@ -94,7 +94,7 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
     }
 
     if !allowed.is_empty() {
-        return WakeDecision::Workloads { keys: allowed, message: format!("{WOKEN_BY}{}", client.name) };
+        return WakeDecision::Workloads { keys: allowed, message: WakeMessage { by: &client.name }.encode() };
     }
 
     let target = format!("the port {} of the Service {}", request.port, service.name());

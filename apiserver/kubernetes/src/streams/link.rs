@@ -156,7 +156,10 @@ fn choose(headers: &HeaderMap, name: &str, ours: &[&'static str]) -> Result<&'st
         theirs.push(UNNAMED);
     }
     let common = theirs.iter().find_map(|wanted| ours.iter().copied().find(|protocol| protocol == wanted));
-    common.ok_or_else(|| HttpError::found(name, &theirs.join(", "), ours.join(" or ").trim_end_matches(" or ")))
+    common.ok_or_else(|| {
+        let named: Vec<&str> = ours.iter().copied().filter(|protocol| *protocol != UNNAMED).collect();
+        HttpError::found(name, &theirs.join(", "), named.join(" or "))
+    })
 }
 
 /// An upgraded connection. With WebSocket each item is a message, and with SPDY a chunk of the byte stream. Dropping

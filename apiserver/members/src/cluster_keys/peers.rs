@@ -18,7 +18,7 @@ use prost::Message as _;
 use tonic::{Code, Response, Status, transport::Channel};
 
 use super::KeyManager;
-use crate::peers::OLD_VERSION_PROBLEM;
+use crate::compat::is_old_version;
 
 /// Timeout for a call. The other server responds from memory.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -169,7 +169,7 @@ impl KeyManager {
     /// The names of the embedded datastore's members that do not respond. Fails if a member runs version 0.1.0.
     pub(super) async fn absent_members(&self) -> Result<Vec<String>, ApiError> {
         let members = if self.members.is_embedded() { self.members.report().await? } else { Vec::new() };
-        if let Some(old) = members.iter().find(|member| member.problem == OLD_VERSION_PROBLEM) {
+        if let Some(old) = members.iter().find(|member| is_old_version(member)) {
             return Err(too_old(&old.name));
         }
         Ok(members.into_iter().filter(|member| member.status.is_none()).map(|member| member.name).collect())

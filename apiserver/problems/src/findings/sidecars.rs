@@ -16,8 +16,8 @@ pub(super) fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Find
     }
 
     let changed = |name: &str| status.conditions.iter().find(|found| found.r#type == name)?.last_transition_time;
-    if let Some(failure) = history::failure(&status) {
-        let cause = format!("revision {} has failed: {}", status.revision, without_output(failure));
+    if let Some(failure) = history::failure_summary(&status) {
+        let cause = format!("revision {} has failed: {failure}", status.revision);
         let finding = Finding::new(ProblemKind::ReleaseFailed, subject, &cause, changed("Stalled"));
         let relation = if status.phase == Phase::RolledBack { Relation::Independent } else { Relation::Cause };
         return Some(Finding { relation, ..finding });
@@ -36,12 +36,4 @@ pub(super) fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Find
     let likely_since = times.into_iter().flatten().max_by_key(Time::unix_ms);
     let finding = Finding { likely_since, relation, ..Finding::new(ProblemKind::ReleaseStuck, subject, &cause, None) };
     (status.phase == Phase::Progressing).then_some(finding)
-}
-
-/// After its first colon, a Sidecar's failure message may quote a termination message or probe output. Only an exit
-/// code is kept from that part.
-fn without_output(failure: &str) -> String {
-    let (event, details) = failure.split_once(": ").unwrap_or((failure, ""));
-    let code = details.strip_prefix("exit code ").and_then(|rest| rest.split(' ').next()?.parse::<i32>().ok());
-    code.map_or_else(|| event.to_owned(), |code| format!("{event} with exit code {code}"))
 }

@@ -112,6 +112,15 @@ pub struct InjectedSidecarView {
 /// The termination reason of a sidecar version that was stopped in favour of another version.
 pub const REPLACED: &str = TerminationReason::Replaced.as_str();
 
+/// A failure of a container itself, as a Sidecar's rollout sees it.
+#[derive(Debug)]
+pub struct Crash {
+    /// The description, which may quote the container's output.
+    pub message: String,
+    /// `None` if the container was killed for a failed probe or hook.
+    pub exit_code: Option<i32>,
+}
+
 /// The observed state that is specific to a version of an injected sidecar. Saved across restarts of the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -120,6 +129,9 @@ pub struct ObservedSidecar {
     pub returns: u32,
     /// A description of the last crash.
     pub crash: String,
+    /// The [`Crash::exit_code`] of the last crash.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub crash_exit_code: Option<i32>,
     /// Why a probe last failed.
     pub probe_failure: String,
     /// Whether the version runs as a different user than its predecessor, in which case the kernel does not let them

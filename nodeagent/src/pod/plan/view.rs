@@ -226,6 +226,7 @@ fn sidecar_status(
         reason: reason.to_owned(),
         message: message.to_owned(),
         crash: saved.crash.clone(),
+        crash_exit_code: saved.crash_exit_code,
         ..PodHelperStatus::default()
     }
 }

@@ -18,7 +18,7 @@ use minipod_proto::v1::{Pod, PodHelper, PodHelperWatch};
 use serde::{Deserialize, Serialize};
 
 use crate::pod::plan::handover::Version;
-use crate::pod::plan::model::{ContainerSpecView, Kind, ObservedPod, PodSpecView, Run, Shim};
+use crate::pod::plan::model::{ContainerSpecView, Crash, Kind, ObservedPod, PodSpecView, Run, Shim};
 use crate::pod::plan::view::has_app_container_run;
 use crate::pod::probe::{OBSERVED_PERIOD_MS, Probes};
 pub use subject::ProbeSample;
@@ -192,7 +192,10 @@ impl Observations {
                 }
                 // If the container hangs for unrelated reasons, the restart will fix that.
                 PriorFailures::Everything if subject.hangs() => {}
-                _ => observation.end_with(regression),
+                _ => {
+                    let summary = subject.failure_summary();
+                    observation.end_with(regression, summary);
+                }
             }
         }
 
@@ -200,7 +203,7 @@ impl Observations {
     }
 
     /// Records a container's exit. `crash` describes it if the container itself failed.
-    pub fn record_termination(&mut self, container: &str, attempt: u32, crash: Option<&str>) {
+    pub fn record_termination(&mut self, container: &str, attempt: u32, crash: Option<&Crash>) {
         for (version, observation) in
             self.versions.iter_mut().filter(|(_, observation)| observation.stage != Stage::Before)
         {
@@ -216,12 +219,15 @@ impl Observations {
                 continue;
             }
 
-            let regression = format!("container {} has ended: {crash}", subject.name);
+            let mut summary = format!("container {} has ended", subject.name);
+            let regression = format!("{summary}: {}", crash.message);
+            summary.extend(crash.exit_code.map(|code| format!(" with exit code {code}")));
+
             observation.report.app_restarts = observation.report.app_restarts.saturating_add(1);
             let is_starting =
                 observation.report.was_new && observation.report.app_restarts <= TOLERATED_STARTUP_RESTARTS.into();
             if observation.stage != Stage::Over && !is_starting {
-                observation.end_with(regression);
+                observation.end_with(regression, summary);
             }
             if !observation.report.passed {
                 self.blamed_runs.insert(container.to_owned(), attempt);
@@ -299,8 +305,10 @@ impl Observation {
 
         (self.report.passed, self.report.failing) = (has_passed, failing.clone().unwrap_or_default());
         if now_ms >= self.end_ms {
+            let culprit = self.subjects.values().find(|subject| subject.failing().is_some());
+            let summary = culprit.map(Subject::failure_summary).or_else(|| unready.clone());
             // A probe that could not run in all that time does not count against the version.
-            self.end_with(failing.or(unready).unwrap_or_default());
+            self.end_with(failing.or(unready).unwrap_or_default(), summary.unwrap_or_default());
         }
     }
 
@@ -309,7 +317,9 @@ impl Observation {
         self.report.was_sick |= self.report.harm.is_empty();
     }
 
-    fn end_with(&mut self, regression: String) {
+    /// `summary` is `regression` without the output of containers and probes.
+    fn end_with(&mut self, regression: String, summary: String) {
+        self.report.harm_summary = summary;
         self.stage = Stage::Over;
         self.report.failing.clear();
         (self.report.passed, self.report.harm) = (regression.is_empty(), regression);

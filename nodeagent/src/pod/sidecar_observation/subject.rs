@@ -133,6 +133,13 @@ impl Subject {
         self.readiness.iter().chain(&self.liveness).all(|series| series.has_passed)
     }
 
+    /// Names the failing probe without quoting its output.
+    pub fn failure_summary(&self) -> String {
+        let fails_readiness = self.readiness.as_ref().is_some_and(|series| series.failing.is_some());
+        let probe = if fails_readiness { "readiness" } else { "liveness" };
+        format!("container {} fails its {probe} probe", self.name)
+    }
+
     pub fn failing(&self) -> Option<String> {
         self.readiness.iter().chain(&self.liveness).find_map(|series| series.failing.clone())
     }

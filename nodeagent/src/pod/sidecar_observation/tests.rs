@@ -109,7 +109,8 @@ impl Timeline {
         let ended =
             Ended { reason: "Error".into(), started_wall_ms, finished_wall_ms: self.now_ms, ..Ended::default() };
         record_exit(state, (attempt, 0), ended, (self.now_ms, 300_000));
-        self.observations.record_termination(name, attempt, crash);
+        let crash = crash.map(|message| Crash { message: message.to_owned(), exit_code: Some(1) });
+        self.observations.record_termination(name, attempt, crash.as_ref());
     }
 
     fn probe(&mut self, behaviour: &str) {
@@ -196,6 +197,7 @@ fn reports_of(probe: &str, events: &str) -> String {
         }
 
         let report = timeline.observations.report("v2").unwrap_or_default();
+        assert_eq!(report.harm_summary.is_empty(), report.harm.is_empty(), "{report:?}");
         let is_over = timeline.observations.end_ms().is_none() && (second >= 105 || !report.harm.is_empty());
         let now = (report, is_over);
         if now != last {

@@ -256,7 +256,7 @@ impl Worker {
         if is_unrecorded && !is_ending && self.spec.shutdown_ms.is_none() {
             let is_done = ended.exit_code == 0 && spec.is_some_and(|container| !container.restarts(&ended));
             let crash = if changed || is_done { None } else { super::sidecars::crash_of(observed, &ended) };
-            self.record.observations.record_termination(name, attempt, crash.as_deref());
+            self.record.observations.record_termination(name, attempt, crash.as_ref());
         }
 
         ended.details = exit_details(observed, attempt, &ended);

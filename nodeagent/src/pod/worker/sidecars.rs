@@ -14,7 +14,7 @@ use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::sidecars::volumes_of;
 use crate::pod::execute::PreparedSidecar;
 use crate::pod::plan::handover::Version;
-use crate::pod::plan::model::{Ended, ObservedContainer, ObservedSidecar, PendingKill, REPLACED};
+use crate::pod::plan::model::{Crash, Ended, ObservedContainer, ObservedSidecar, PendingKill, REPLACED};
 use crate::pod::sidecar_observation::PodSnapshot;
 
 /// The maximum length of container output that is quoted in a sidecar's status.
@@ -25,7 +25,7 @@ pub(super) fn quote(text: &str) -> &str {
 }
 
 /// Describes the exit if the container itself failed, rather than being stopped from outside.
-pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<String> {
+pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<Crash> {
     let Ended { exit_code, reason, message, .. } = ended;
     let probe_failure = observed.injected.as_ref().map_or("", |injected| &injected.probe_failure);
     let crash = match (&observed.pending_kill, ended.outcome()) {
@@ -39,13 +39,17 @@ pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<St
         (None, RunOutcome::Interrupted) => return None,
     };
 
-    Some(crash.trim_end_matches([' ', '.']).to_owned())
+    Some(Crash {
+        message: crash.trim_end_matches([' ', '.']).to_owned(),
+        exit_code: observed.pending_kill.is_none().then_some(*exit_code),
+    })
 }
 
 /// Records why an injected sidecar exited. Returns whether another version replaced it.
 pub(super) fn record_termination(observed: &mut ObservedContainer, ended: &mut Ended) -> bool {
     if let (Some(crash), Some(injected)) = (crash_of(observed, ended), &mut observed.injected) {
-        injected.crash = crash;
+        injected.crash = crash.message;
+        injected.crash_exit_code = crash.exit_code;
     }
 
     let is_replaced = observed.pending_kill.as_ref().is_some_and(|kill| kill.why == REPLACED);

@@ -9,7 +9,7 @@
 use std::time::{Duration, Instant};
 
 use minipod_proto::helpers::Role;
-use minipod_proto::sleep::{Depth, FAILED, MAX_WAKE_TIMEOUT_S, POD_CONDITION, PodSleep, WOKEN_BY};
+use minipod_proto::sleep::{Depth, FAILED, MAX_WAKE_TIMEOUT_S, POD_CONDITION, PodSleep, WakeMessage};
 use minipod_proto::v1::PodCondition;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -92,7 +92,7 @@ impl SleepTracker {
         let (status, reason, message) = match state {
             IdleState::Awake => return None,
             IdleState::Idle(depth) => ("True", depth.pod_reason(), "nobody uses the pod".to_owned()),
-            IdleState::Woken(waker) => ("False", "Woken", format!("{WOKEN_BY}{waker}")),
+            IdleState::Woken(waker) => ("False", "Woken", WakeMessage { by: waker }.encode()),
             IdleState::Failed(problem) => ("False", FAILED, problem.clone()),
         };
 

@@ -13,7 +13,9 @@ use super::{
 use crate::{
     ControllerPlan, PlanContext, SharedObject,
     owner::{count, created_ms, hash_for_name},
-    rollout_analysis::{self, PodEvidence, PodFinding, PriorHealth, ProbeResults, RolloutRules, UpdatedPodState},
+    rollout_analysis::{
+        self, FailureCause, PodEvidence, PodFinding, PriorHealth, ProbeResults, RolloutRules, UpdatedPodState,
+    },
 };
 
 /// How long a pod may be blocked by a lack of capacity, by admission or by a missing ConfigMap. A rejected creation is
@@ -146,14 +148,16 @@ impl ReplicaSetEvaluation<'_> {
         } else {
             (PriorHealth::New, ProbeResults::Passed)
         };
+        // A Deployment's verdict stores no summary.
+        let cause = |message| FailureCause { message, ..FailureCause::default() };
         let state = match seen.stage {
             PodStage::Ready => UpdatedPodState::Up { since: timer_start(progress.ready_since_ms, context), probes },
-            PodStage::Crashed | PodStage::LacksImage => UpdatedPodState::Settled(PodFinding::Broken(why)),
+            PodStage::Crashed | PodStage::LacksImage => UpdatedPodState::Settled(PodFinding::Broken(cause(why))),
             PodStage::Misconfigured if has_lasted(BLOCKED_TIMEOUT_S) => {
-                UpdatedPodState::Settled(PodFinding::Broken(why))
+                UpdatedPodState::Settled(PodFinding::Broken(cause(why)))
             }
             PodStage::NoLongerReady if !self.is_stable_down && !has_lasted(self.rules.deadline_s) => {
-                UpdatedPodState::Settled(PodFinding::AppFailed(why))
+                UpdatedPodState::Settled(PodFinding::AppFailed(cause(why)))
             }
             PodStage::Ended => UpdatedPodState::Settled(PodFinding::PodFailed),
             PodStage::AwaitsUpload => UpdatedPodState::Changing { since: context.now },

@@ -150,7 +150,10 @@ fn the_last_step_waits_for_the_probes_and_a_failure_is_stalled() {
     world.release("wrong-upstream");
     assert_eq!((world.run(27), world.sidecar.status.problems[0].reason.as_str()), (Phase::Progressing, "ProbeFailing"));
     assert_eq!(world.run(12), Phase::RolledBack);
-    assert_eq!(world.conditions(), ["Ready=False RolledBack", "Stalled=True ReleaseFailed"]);
+    assert_eq!(
+        world.conditions(),
+        ["Ready=False RolledBack", "Stalled=True ReleaseFailed", "RevisionFailed=True ReleaseFailed"]
+    );
     world.release("good");
     world.run(3);
     assert_eq!(world.conditions(), ["Ready=True Complete"]);

@@ -184,7 +184,8 @@ fn report(pod: &mut Pod, now: Time) {
             ready,
             unready_since: (!ready).then_some(unready_since),
             reason: if image == "missing" { "ImagePullBackOff" } else { "NotReady" }.into(),
-            crash: if image == "crashes" { "exit code 1" } else { "" }.into(),
+            crash: if image == "crashes" { "exit code 1 (Error) hunter2" } else { "" }.into(),
+            crash_exit_code: (image == "crashes").then_some(1),
             image: (image != "missing").then(|| PinnedImage { name: image.into(), ..PinnedImage::default() }),
             ..PodHelperStatus::default()
         }
@@ -234,6 +235,18 @@ fn a_broken_rollout_stops_at_its_first_step_and_rolls_back_in_time() {
         assert_eq!((world.run(1), world.sidecar.status.revision), (Phase::Complete, 1));
         assert_eq!(world.pods, before, "the spec has only followed the pods");
     }
+}
+
+#[test]
+fn the_summary_of_a_failure_is_stored_without_container_output() {
+    let mut world = World::new(5);
+    world.release("crashes");
+    assert_eq!(world.run(5), Phase::RolledBack);
+
+    let status = &world.sidecar.status;
+    let summary = &status.conditions.last().expect("a condition").message;
+    assert!(status.message.contains("hunter2"), "{}", status.message);
+    assert!(summary.ends_with("the sidecar has crashed with exit code 1"), "{summary}");
 }
 
 #[test]
