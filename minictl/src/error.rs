@@ -194,7 +194,7 @@ impl CliError {
                 }
                 Some(hint)
             }
-CliError::Client(error) => client_hint(error),
+            CliError::Client(error) => client_hint(error),
             CliError::Join(minipod_client::daemon::JoinError::Unreachable(_)) => {
                 Some("check that an API server runs, and that this machine reaches its port".to_owned())
             }
@@ -204,7 +204,9 @@ CliError::Client(error) => client_hint(error),
             }
             CliError::Usage { hint, .. } | CliError::Failed { hint, .. } => Some(hint.clone()),
             CliError::StoreMember(RemoteError::Connect { .. }) => Some(
-                "the API server serves its datastore where --store-listen says; without --endpoints minictl asks the API server".to_owned(),
+                "the API server serves its datastore where --store-listen says; without --endpoints minictl asks the \
+                 API server"
+                    .to_owned(),
             ),
             CliError::StoreFiles(error) => store_hint(error).map(str::to_owned),
             _ => None,

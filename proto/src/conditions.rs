@@ -18,8 +18,9 @@ pub const OUTSIDE_OF_RANGE: &str = "minipod.dev/outside-of-range";
 #[must_use]
 pub fn of_other_cluster(node: &str) -> String {
     format!(
-        "the node has pods of another cluster and keeps them: this API server's datastore is not the one that they come from. Bring that datastore \
-         back, or end the pods that are not in this datastore with: minictl node accept {node}"
+        "the node has pods of another cluster and keeps them: this API server's datastore is not the one that they \
+         come from. Bring that datastore back, or end the pods that are not in this datastore with: minictl node \
+         accept {node}"
     )
 }
 

@@ -20,7 +20,8 @@ pub const ALL_KINDS: &str = "all";
 pub const CLUSTER_NAMESPACE: &str = "kube-system";
 /// Every silenced problem repeats the comment, so this bounds the size of the problem list.
 const MAX_COMMENT_CHARS: usize = 200;
-/// A silence takes effect this long before its start, so that it applies at once on an API server whose clock is behind.
+/// A silence takes effect this long before its start, so that it applies at once on an API server whose clock is
+/// behind.
 const CLOCK_TOLERANCE_MS: i64 = 300_000;
 
 /// The built-in kinds that can have a problem or contain one. Custom resources can hold silences too.

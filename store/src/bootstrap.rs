@@ -373,8 +373,9 @@ async fn join(
                 if started_at.elapsed() >= timeout && *last != logged {
                     tracing::warn!(
                         %last,
-                        "this member has lost its data and waits for a leader among the others, which need a quorum with their data; if more \
-                         members have lost theirs, save what one has (minictl store snapshot) and restore all (minictl store restore)"
+                        "this member has lost its data and waits for a leader among the others, which need a quorum \
+                         with their data; if more members have lost theirs, save what one has (minictl store snapshot) \
+                         and restore all (minictl store restore)"
                     );
                     logged.clone_from(last);
                 }

@@ -238,7 +238,8 @@ pub(crate) fn restrict_permissions(dir: &Path) -> Result<(), StoreError> {
         RealDisk.create_dir(&inner)?;
         // An older release may have created the directories readable by other users.
         if let Err(error) = std::fs::set_permissions(&inner, Permissions::from_mode(0o700)) {
-            tracing::warn!(dir = %inner.display(), %error, "others on this machine may be able to read the datastore, Secrets with it");
+            tracing::warn!(dir = %inner.display(), %error, "others on this machine may be able to read the datastore, \
+                Secrets with it");
         }
     }
     Ok(())

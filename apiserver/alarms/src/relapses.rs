@@ -1,5 +1,5 @@
-//! Detects a critical alert whose problem has eased to a warning, and becomes critical again. The receiver still has the
-//! alert open, but its reader believes that the outage is over.
+//! Detects a critical alert whose problem has eased to a warning, and becomes critical again. The receiver still has
+//! the alert open, but its reader believes that the outage is over.
 
 use std::{collections::HashMap, time::Duration};
 

@@ -236,8 +236,8 @@ impl Binder {
             return Err(ApiError::invalid_field(
                 "items",
                 format!(
-                    "an ALL batch is one transaction; {pods} pods on {nodes} nodes with {claims} volume claims and {rules} keys for \
-                 rules between pods are {keys} keys, but the datastore takes {limit}"
+                    "an ALL batch is one transaction; {pods} pods on {nodes} nodes with {claims} volume claims and \
+                     {rules} keys for rules between pods are {keys} keys, but the datastore takes {limit}"
                 ),
             ));
         }

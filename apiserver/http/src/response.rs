@@ -153,7 +153,8 @@ impl HttpError {
         HttpError::new(404, "NotFound", format!("this server has nothing at {path}"))
     }
 
-    /// Converts the error of a failed write. For `ApiError::Invalid`, each validation error becomes one of the `causes`.
+    /// Converts the error of a failed write. For `ApiError::Invalid`, each validation error becomes one of the
+    /// `causes`.
     #[must_use]
     pub fn of_write(error: ApiError, (group, kind): (&str, &str), name: &str) -> HttpError {
         let ApiError::Invalid(problems) = error else { return error.into() };

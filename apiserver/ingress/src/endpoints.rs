@@ -268,8 +268,8 @@ pub(crate) fn port_of<'a>(service: Option<&'a BackendService>, backend: &Backend
         Some((service, None)) if service.is_external_name() => (
             "ExternalName",
             format!(
-                "the Service {key} has the type ExternalName: name a Service with endpoints, or an authentication server that \
-                 this namespace may use"
+                "the Service {key} has the type ExternalName: name a Service with endpoints, or an authentication \
+                 server that this namespace may use"
             ),
         ),
         Some((service, None)) => {

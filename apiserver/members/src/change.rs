@@ -55,8 +55,8 @@ fn voters(members: &[StoreMember]) -> Result<Vec<&StoreMember>, String> {
     let needed = quorum(voters.len());
     let Some(unreachable) = unreachable_if_too_few(&voters, needed) else { return Ok(voters) };
     Err(format!(
-        "the datastore cannot change now: {needed} of its {} members must respond, and {}; start what is missing, or restore a snapshot if its data \
-         is lost (docs/guides/restore.md#restore-the-store)",
+        "the datastore cannot change now: {needed} of its {} members must respond, and {}; start what is missing, or \
+         restore a snapshot if its data is lost (docs/guides/restore.md#restore-the-store)",
         voters.len(),
         describe_unreachable(&unreachable)
     ))
@@ -105,8 +105,8 @@ pub fn check_removal(members: &[StoreMember], own: Option<u64>, wanted: &str) ->
     let needed = quorum(remaining.len());
     let Some(unreachable) = unreachable_if_too_few(&remaining, needed) else { return Ok(member.id) };
     Err(format!(
-        "without {} the datastore would lose its quorum: {needed} of the {} members that are left must respond, and {}; start {names} first, or remove \
-         {names} instead",
+        "without {} the datastore would lose its quorum: {needed} of the {} members that are left must respond, and \
+         {}; start {names} first, or remove {names} instead",
         name(member),
         remaining.len(),
         describe_unreachable(&unreachable),
@@ -162,8 +162,8 @@ pub fn check_addition(
         return Ok(urls);
     };
     Err(format!(
-        "with one more member {needed} of {} must respond, and {}: the datastore would stand still until the new one has started; start {names} first, \
-         or remove {names}",
+        "with one more member {needed} of {} must respond, and {}: the datastore would stand still until the new one \
+         has started; start {names} first, or remove {names}",
         voters.len() + 1,
         describe_unreachable(&unreachable),
         names = names(unreachable.iter().copied())
@@ -214,7 +214,8 @@ mod tests {
                 "a b -c",
                 "b",
                 Err(
-                    "without b the datastore would lose its quorum: 2 of the 2 members that are left must respond, and c does not",
+                    "without b the datastore would lose its quorum: 2 of the 2 members that are left must respond, and \
+                     c does not",
                 ),
             ),
             ("a b -c", "b", Err("start c first, or remove c instead")),

@@ -147,11 +147,12 @@ impl Members {
     pub fn member_admission(&self) -> Result<&MemberAdmission, &'static str> {
         match &*self.0 {
             Backend::Embedded(embedded) => embedded.member_admission.as_ref().ok_or(
-                "the members of this cluster's datastore are fixed by --peers (MINIPOD_PEERS); a new API server needs that \
-                 list and a place in it",
+                "the members of this cluster's datastore are fixed by --peers (MINIPOD_PEERS); a new API server needs \
+                 that list and a place in it",
             ),
             Backend::Etcd(_) => Err(
-                "this cluster's datastore is an etcd; a new API server needs the same --store (MINIPOD_STORE) as the others",
+                "this cluster's datastore is an etcd; a new API server needs the same --store (MINIPOD_STORE) as the \
+                 others",
             ),
         }
     }

@@ -339,7 +339,8 @@ impl Session<'_> {
                 },
                 () = &mut idle_timeout => {
                     let seconds = self.shared.grace.as_secs_f64();
-                    return Some(Status::deadline_exceeded(format!("node {} was unreachable for {seconds} s", self.node)));
+                    return Some(Status::deadline_exceeded(format!("node {} was unreachable for {seconds} \
+                        s", self.node)));
                 }
             };
 

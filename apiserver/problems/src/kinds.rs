@@ -82,7 +82,8 @@ kinds! {
     NodeMemoryLow Warning 120;
     /// A node is short of process ids.
     NodeProcessesLow Warning 120;
-    /// A node's DNS server, gateway or another of its daemons does not work, although the agent has tried to replace it.
+    /// A node's DNS server, gateway or another of its daemons does not work, although the agent has tried to replace
+    /// it.
     NodeServiceDown Critical 120;
     /// No scheduler assigns nodes to new pods.
     NoScheduler Critical 180;

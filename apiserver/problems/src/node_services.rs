@@ -82,7 +82,8 @@ fn reason_and_remedy(reason: Reason) -> (&'static str, &'static str) {
         Reason::StartFailed => ("StartFailed", READ_LOG),
         Reason::PortInUse => (
             "PortInUse",
-            "stop that process (ss -ltnp on the node shows it), or exclude the node with the gateway setting node-label",
+            "stop that process (ss -ltnp on the node shows it), or exclude the node with the gateway setting \
+             node-label",
         ),
         Reason::HostPortConflict => {
             ("HostPortConflict", "remove the pod's hostPort, or exclude the node with the gateway setting node-label")

@@ -1,5 +1,5 @@
-//! Problem rules for Ingresses, Gateway API routes and Services. The ingress control plane finds their faults, and these
-//! rules decide when a fault alerts, and whether it is only the symptom of a workload's problem.
+//! Problem rules for Ingresses, Gateway API routes and Services. The ingress control plane finds their faults, and
+//! these rules decide when a fault alerts, and whether it is only the symptom of a workload's problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -65,8 +65,8 @@ fn key_of(kind: Kind, name: &str) -> (Kind, String) {
     (kind, if kind.namespaced() && !name.contains('/') { format!("shop/{name}") } else { name.to_owned() })
 }
 
-/// JSON has no fields for a node's daemons. So the annotation `daemon` is either `works`, for a gateway with both ports,
-/// or a failure such as `DNS UNRESPONSIVE`.
+/// JSON has no fields for a node's daemons. So the annotation `daemon` is either `works`, for a gateway with both
+/// ports, or a failure such as `DNS UNRESPONSIVE`.
 fn add_daemon_status(object: &mut Object) {
     use minipod_proto::v1::daemon_failure::{Daemon, Reason};
     use minipod_proto::v1::{DaemonFailure, NodeGateway, object};

@@ -13,8 +13,8 @@ use super::{Config, StoreBackend};
 /// Interval of the checks. Each check logs again, so that the remedy is among the last lines of the log.
 const CHECK_EVERY: Duration = Duration::from_secs(20);
 
-const AS_MEMBER: &str = "the other members of the datastore cannot reach it: make a token on another API server (minictl \
-    token create --for=apiserver), and run `minictl join TOKEN` here";
+const AS_MEMBER: &str = "the other members of the datastore cannot reach it: make a token on another API server \
+    (minictl token create --for=apiserver), and run `minictl join TOKEN` here";
 const AS_ONLY_SERVER: &str = "nodes that know no other API server cannot reach it: run `minictl init` here, and \
     `minictl join TOKEN` on each other node";
 

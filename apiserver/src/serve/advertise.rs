@@ -55,7 +55,8 @@ pub fn identity(
         if matches!(config.store, StoreBackend::Etcd(_)) && config.advertise.is_empty() && is_unspecified {
             tracing::warn!(
                 address,
-                "--advertise is not given: other API servers of the datastore cannot pass requests for nodes on to this one"
+                "--advertise is not given: other API servers of the datastore cannot pass requests for nodes on to \
+                 this one"
             );
         }
         return Ok((named(format!("http://{address}")), None));

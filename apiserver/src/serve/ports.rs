@@ -43,8 +43,8 @@ impl Ports {
         if let (Some(address), Some((_, PlaintextAccess::Everybody))) = (plaintext_address, &plaintext) {
             tracing::warn!(
                 %address,
-                "--listen needs no credentials: everybody who reaches this address is root on every node; remove the flag when all \
-                 clients use the secure port"
+                "--listen needs no credentials: everybody who reaches this address is root on every node; remove the \
+                 flag when all clients use the secure port"
             );
         }
 

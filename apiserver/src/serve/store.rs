@@ -156,7 +156,8 @@ async fn open_embedded(
                 }
                 tracing::warn!(
                     address = %wanted.address,
-                    "--store-listen has no TLS: every user of this machine can read and write the datastore; give --store-cert-file"
+                    "--store-listen has no TLS: every user of this machine can read and write the datastore; give \
+                     --store-cert-file"
                 );
             }
 

@@ -322,8 +322,8 @@ pub fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
     Err(ApiError::invalid_field(
         field,
         format!(
-            "{shown:?} is no name: it has 1 to {NAME_LIMIT} lower case letters, digits, '-' or '.', and begins and ends \
-         with a letter or digit"
+            "{shown:?} is no name: it has 1 to {NAME_LIMIT} lower case letters, digits, '-' or '.', and begins and \
+             ends with a letter or digit"
         ),
     ))
 }

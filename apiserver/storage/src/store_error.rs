@@ -5,8 +5,8 @@ use std::error::Error;
 use tonic::{Code, ConnectError};
 
 /// Advice for when the embedded datastore (minipod's etcd replacement) is full.
-pub const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (--keep-history), or give the datastore more room \
-     (--store-quota of the API server); `minictl store status` shows sizes and alarms";
+pub const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (--keep-history), or give \
+    the datastore more room (--store-quota of the API server); `minictl store status` shows sizes and alarms";
 
 /// Advice for when etcd is full. Its quota applies to the whole database file, which only defragmentation shrinks.
 /// While its NOSPACE alarm is raised, not even a pod can be deleted.
@@ -59,8 +59,9 @@ pub enum StoreError {
     /// The datastore holds a different cluster than when this server started. For example, a disk is not mounted, so
     /// the datastore has started empty.
     #[error(
-        "the datastore holds {}, and not cluster {known} as when this API server started: bring the former datastore back, or restart this API server to \
-         use this one", found.as_ref().map_or_else(|| "no cluster".to_owned(), |found| format!("cluster {found}"))
+        "the datastore holds {}, and not cluster {known} as when this API server started: bring the former datastore \
+         back, or restart this API server to use this \
+         one", found.as_ref().map_or_else(|| "no cluster".to_owned(), |found| format!("cluster {found}"))
     )]
     Replaced {
         /// The cluster's id when the API server started.

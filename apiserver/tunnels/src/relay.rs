@@ -97,7 +97,8 @@ impl Dialer {
                 let relay = &record.relay;
                 let seconds = (OPEN_TIMEOUT + MARGIN).as_secs();
                 let text = format!(
-                    "the API server at {relay}, which holds the session of node {node}, has not responded in {seconds} s"
+                    "the API server at {relay}, which holds the session of node {node}, has not responded in {seconds} \
+                     s"
                 );
                 Err(RelayError::Failed(Status::unavailable(text)))
             }
@@ -156,7 +157,8 @@ fn check(replica: &str, key: &str, own: &Identity) -> Result<(), Status> {
     if replica != own.id {
         // The server that had this address has exited, or several servers advertise the same address.
         return Err(Status::not_found(format!(
-            "another API server responds here ({}) than the one that holds the session: it has ended, or its --advertise is wrong",
+            "another API server responds here ({}) than the one that holds the session: it has ended, or its \
+             --advertise is wrong",
             own.address
         )));
     }

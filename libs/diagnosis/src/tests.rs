@@ -18,8 +18,8 @@ fn parse<T: serde::de::DeserializeOwned>(yaml: &str) -> T {
 /// An unready pod whose only container has these fields in its spec and in its status.
 fn pod(spec: &str, status: &str) -> Pod {
     parse(&format!(
-        "{{metadata: {{name: web, uid: u}}, spec: {{nodeName: a, containers: [{{name: app, image: 'web:1', {spec}}}]}}, \
-         status: {{phase: Running, containerStatuses: [{{name: app, {status}}}]}}}}"
+        "{{metadata: {{name: web, uid: u}}, spec: {{nodeName: a, containers: [{{name: app, image: 'web:1', \
+         {spec}}}]}}, status: {{phase: Running, containerStatuses: [{{name: app, {status}}}]}}}}"
     ))
 }
 

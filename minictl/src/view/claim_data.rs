@@ -97,8 +97,8 @@ fn role(role: Role) -> &'static str {
 pub fn newer_data(claim: &PersistentVolumeClaim, spare: &Spare) -> Option<String> {
     claim.data().is_newer(spare).then(|| {
         format!(
-            "newer data on node {} in {}, which no pod gets since the restore of the datastore. Copy the files that you \
-             need, and then: minictl volume discard {} -n {}",
+            "newer data on node {} in {}, which no pod gets since the restore of the datastore. Copy the files that \
+             you need, and then: minictl volume discard {} -n {}",
             spare.node,
             spare.path,
             claim.name(),

@@ -62,7 +62,8 @@ pub fn unavailable(image: &ClusterImage) -> Option<String> {
     let removal = lost.map(|id| format!(". To give it up: minictl image rm {id}")).unwrap_or_default();
     let start = if lost.is_none() { "start a node that keeps it, or " } else { "" };
     Some(format!(
-        "image {name} is not available: {reason}. To get it back, {start}run minictl backup restore latest --cluster{removal}"
+        "image {name} is not available: {reason}. To get it back, {start}run minictl backup restore latest \
+         --cluster{removal}"
     ))
 }
 

@@ -498,7 +498,8 @@ impl<M: Machine> Runner<M> {
             Ok(ended) => ended,
             Err(error) => {
                 let text = with_causes(&error);
-                tracing::error!(error = %text, "the datastore stops: after this nothing of its state can be relied on in memory");
+                tracing::error!(error = %text, "the datastore stops: after this nothing of its state can be relied on \
+                    in memory");
                 ReplicaExit::Failed(text.into())
             }
         }

@@ -20,8 +20,8 @@ use tokio::{net::TcpStream, task};
 /// The plaintext port does not serve this client. The message is sent to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the unencrypted port serves only processes of root outside of pods, and {0}; use the secure port (https://…:6443) with \
-     credentials"
+    "the unencrypted port serves only processes of root outside of pods, and {0}; use the secure port (https://…:6443) \
+     with credentials"
 )]
 pub struct PlaintextAccessError(Reason);
 

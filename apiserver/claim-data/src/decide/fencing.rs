@@ -81,8 +81,8 @@ fn pod_without_lease<'a>(node: &Node, group: &'a ClaimGroup) -> Option<&'a Pod> 
 /// The message for [`FencingProof::Missing`].
 pub fn why_missing(node: &str) -> String {
     format!(
-        "node {node} is unreachable, but its pods may still write to the data: turn the machine off, then delete the node \
-         (minictl node remove {node})"
+        "node {node} is unreachable, but its pods may still write to the data: turn the machine off, then delete the \
+         node (minictl node remove {node})"
     )
 }
 

@@ -1,5 +1,6 @@
 //! The `Gateway` and `Traffic` gRPC services: route explanations, access logs and request counts of the built-in proxy
-//! that serves Ingresses and Gateways. [`minipod_apiserver_ingress::explain`] builds the explanations for `minictl why`.
+//! that serves Ingresses and Gateways. [`minipod_apiserver_ingress::explain`] builds the explanations for `minictl
+//! why`.
 
 mod access_log;
 mod nodes;

@@ -198,7 +198,8 @@ fn check_absent(absent: &[String], is_encrypted: bool, discard_lost: bool) -> Re
         _ => return Ok(()),
     };
     Err(ApiError::Precondition(format!(
-        "member {member} does not respond, and may {doubt}: start it, or remove it with: minictl store member remove {member}"
+        "member {member} does not respond, and may {doubt}: start it, or remove it with: minictl store member remove \
+         {member}"
     )))
 }
 

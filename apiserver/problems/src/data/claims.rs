@@ -134,8 +134,8 @@ fn find_missing_restore(
 fn find_newer_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord) {
     let Some(spare) = data.spares.iter().find(|spare| data.is_newer(spare)) else { return };
     let cause = format!(
-        "the claim has newer data on node {} in {}, which no pod gets since the restore of the datastore; copy the files \
-         that you need, and then discard that copy",
+        "the claim has newer data on node {} in {}, which no pod gets since the restore of the datastore; copy the \
+         files that you need, and then discard that copy",
         spare.node, spare.path
     );
     let command = minictl(&["volume", "discard", claim.name()], claim.namespace());

@@ -44,8 +44,8 @@ impl Extensions {
         let Ok(reply) = tokio::time::timeout(timeout, self.sender.post(config, &url, review)).await else {
             let seconds = timeout.as_secs();
             return Err(format!(
-                "failed to call webhook: Post \"{url}?timeout={seconds}s\": context deadline exceeded: no response within \
-                 {seconds} s"
+                "failed to call webhook: Post \"{url}?timeout={seconds}s\": context deadline exceeded: no response \
+                 within {seconds} s"
             ));
         };
 

@@ -58,7 +58,8 @@ fn a_binding_needs_the_rules_of_its_role_or_the_verb_bind() {
             "web",
             RoleRef::role("node-reader"),
             Err(
-                "user \"eve\" cannot grant permissions that they do not have: get nodes; the verb bind on roles allows it",
+                "user \"eve\" cannot grant permissions that they do not have: get nodes; the verb bind on roles allows \
+                 it",
             ),
         ),
         ("eve", "web", RoleRef::role("absent"), Err("there is no Role \"absent\" to bind; create it first")),
@@ -76,7 +77,8 @@ fn a_binding_needs_the_rules_of_its_role_or_the_verb_bind() {
             "web",
             RoleRef::role("reader"),
             Err(
-                "user \"rob\" cannot grant permissions that they do not have: get pods; the verb bind on roles allows it",
+                "user \"rob\" cannot grant permissions that they do not have: get pods; the verb bind on roles allows \
+                 it",
             ),
         ),
         ("ann", "", RoleRef::cluster_role("absent"), Ok(())),

@@ -182,8 +182,8 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
         ),
         (
             request(&User::anonymous(), "list", "pods", "web"),
-            "user \"system:anonymous\" cannot list pods in the namespace \"web\": the request has no credentials, send a \
-             client certificate or a bearer token",
+            "user \"system:anonymous\" cannot list pods in the namespace \"web\": the request has no credentials, send \
+             a client certificate or a bearer token",
         ),
         (
             request(&User::node("n1"), "get", "secrets", "web"),

@@ -27,8 +27,8 @@ pub fn applicable_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) 
             None => {
                 let Some(binding) = first_binding(existing, name) else { continue };
                 notices.push(format!(
-                    "the default ClusterRole {name:?} is not created, because the {binding} would then grant permissions; \
-                     to get the role, delete the binding and restart the API server"
+                    "the default ClusterRole {name:?} is not created, because the {binding} would then grant \
+                     permissions; to get the role, delete the binding and restart the API server"
                 ));
             }
         }

@@ -46,7 +46,8 @@ pub async fn run(options: &DemoArgs) -> Result<(), CliError> {
     let nodes = vec![NodeOptions::with_memory("node-a", "1.25Gi"), NodeOptions::with_memory("node-b", "2Gi")];
     let cluster = Options::new(bin_dir(options.bin_dir.as_deref())?, nodes);
     print_progress!(
-        "==> start a cluster on this machine: API server with its own datastore, scheduler, node-a (1.25Gi) and node-b (2Gi),"
+        "==> start a cluster on this machine: API server with its own datastore, scheduler, node-a (1.25Gi) and node-b \
+         (2Gi),"
     );
     print_progress!("    each node in a network namespace of its own");
 

@@ -68,8 +68,8 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
     Ok(())
 }
 
-/// Handles an error of `logs` without `--gone`. If the named pod is missing, a person gets its retained log, and so does
-/// a request for a previous run. The command in an alert thus works after its pod was replaced.
+/// Handles an error of `logs` without `--gone`. If the named pod is missing, a person gets its retained log, and so
+/// does a request for a previous run. The command in an alert thus works after its pod was replaced.
 ///
 /// Otherwise it remains an error: a script that waits for a log line must not get one from an earlier pod of the same
 /// name.

@@ -11,8 +11,8 @@ use crate::view::table::Table;
 use crate::view::text;
 
 /// Advice for a full datastore.
-const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (the API server's --keep-history), or give the datastore more \
-     room (--store-quota of the API server, --quota-bytes of minipod-store)";
+const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (the API server's \
+    --keep-history), or give the datastore more room (--store-quota of the API server, --quota-bytes of minipod-store)";
 
 /// Advice for a full etcd. A full etcd raises an alarm, and until the alarm is disarmed, not even a pod can be deleted.
 /// So deleting objects is the last step.

@@ -26,8 +26,8 @@ fn each_network_failure_has_a_cause_and_a_remedy() {
         (
             "a Off; b Off nat cut-off; c Off ipv6 cut-off",
             format!(
-                "Risk: an unencrypted network probably cannot reach nodes b and c, because of NAT or an IPv6 address: run \
-                 `minictl network encrypt`\n{plain}"
+                "Risk: an unencrypted network probably cannot reach nodes b and c, because of NAT or an IPv6 address: \
+                 run `minictl network encrypt`\n{plain}"
             ),
         ),
         ("a Prepared; b Sending; c On", unfinished.to_owned()),

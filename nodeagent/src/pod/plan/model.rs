@@ -335,7 +335,8 @@ pub struct Ended {
     /// Whether the agent has killed the run because a probe or the postStart hook has failed.
     #[serde(default)]
     pub is_unhealthy: bool,
-    /// What the pod's status says beyond the exit code. `None` if an older agent has killed the run or recorded its end.
+    /// What the pod's status says beyond the exit code. `None` if an older agent has killed the run or recorded its
+    /// end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<ExitDetails>,
 }

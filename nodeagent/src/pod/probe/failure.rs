@@ -36,7 +36,8 @@ impl Failure {
     }
 }
 
-/// Limits the status writes of an unready container: each change of its failure needs twice as many repeats as the last.
+/// Limits the status writes of an unready container: each change of its failure needs twice as many repeats as the
+/// last.
 #[derive(Debug, Clone, Default)]
 pub struct FailureDebounce {
     last: Option<FailedProbe>,

@@ -36,7 +36,8 @@ pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> 
     objects::create(connection, &mut ResourceCatalog::default(), &object).await?;
     if !reasons.is_empty() {
         print_warning!(
-            "{name} is suspended: {}. It gets the permissions of the user who resumes it: minictl backup resume {} -n {}",
+            "{name} is suspended: {}. It gets the permissions of the user who resumes it: minictl backup resume {} -n \
+             {}",
             reasons.join("; "),
             plan.metadata.name,
             plan.metadata.namespace
