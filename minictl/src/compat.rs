@@ -20,6 +20,11 @@ pub fn is_admission_denial(message: &str) -> bool {
     message.contains("denied request") || message.contains("denied the request")
 }
 
+/// Whether a scheduler rejects a node because it is not ready. This `reason` is fixed since release 892139e.
+pub fn is_node_not_ready(reason: &str) -> bool {
+    reason == "not ready"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

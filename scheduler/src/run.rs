@@ -614,8 +614,8 @@ impl SchedulingLoop {
     /// The message of a report, plus the reason why PVCs keep the pod pending, if there is one.
     fn message_with_claim_reason(&self, report: &Report) -> String {
         let claim_reason = self.claims.waiting_reason(&report.uid);
-        // The report of a missing PVC has that reason as its whole message.
-        if claim_reason.is_empty() || report.message == claim_reason {
+        // `claim_reason` is empty for a pod without PVCs, and every message contains the empty string.
+        if report.message.contains(claim_reason) {
             report.message.clone()
         } else {
             format!("{}; {claim_reason}", report.message)

@@ -16,7 +16,7 @@
 //! | `skew SECONDS`, `scheduler gone\|back` | skews the objects' timestamps, disconnects or reconnects the scheduler |
 //! | `= PROBLEM // PROBLEM` | expects problems, each as substrings of its text between `…` |
 //! | `? PROBLEM // PROBLEM`, `quiet` | expects pending problems, expects that there never was any problem |
-//! | `route KIND misconfigured\|unready\|SPAN\|repaired` | sets the fault of the route or Service `web`; `SPAN` is that of failed requests |
+//! | `route KIND misconfigured\|unready\|SPAN\|repaired` | sets the fault of `web`; `SPAN` is that of failed requests |
 //! | `concerns KIND` | expects the first problem to be related to an object of this kind |
 //! | `news N` | expects N firing and resolved notifications so far |
 

@@ -8,8 +8,6 @@ use minipod_proto::v1::{Explanation, Node, Pod};
 use crate::connection::Connection;
 use crate::view::{why, why_placement};
 
-/// The scheduler's reason for such a node.
-const NOT_READY: &str = "not ready";
 /// The maximum number of nodes that are read and described.
 const MAX_NODES: usize = 5;
 /// The maximum number of workloads listed per node.
@@ -19,7 +17,7 @@ const MAX_WORKLOADS: usize = 10;
 pub async fn not_ready_reasons(connection: &Connection, answer: Option<&Explanation>) -> String {
     let verdicts = answer.map_or(&[][..], |answer| &answer.nodes);
     let mut lines = String::new();
-    for verdict in verdicts.iter().filter(|verdict| verdict.reason == NOT_READY).take(MAX_NODES) {
+    for verdict in verdicts.iter().filter(|verdict| crate::compat::is_node_not_ready(&verdict.reason)).take(MAX_NODES) {
         if let Ok(node) = connection.client.get::<Node>("", &verdict.node).await
             && node.condition("Ready").is_some_and(|ready| ready.status != "True")
         {

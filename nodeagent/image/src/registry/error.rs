@@ -119,8 +119,10 @@ impl UntrustedCertError {
 /// TLS 1.3 the client learns of the refusal only after its handshake, or finds the connection closed before it could
 /// read the reason (RFC 8446, section 4.4.2.4).
 #[derive(Debug, thiserror::Error)]
-#[error("{host} gives no response: where it wants to know who asks, {} wants a certificate that it accepts, and its \
-    key", certs_dir.display())]
+#[error(
+    "{host} gives no response: where it wants to know who asks, {} wants a certificate that it accepts, and its key",
+    certs_dir.display()
+)]
 pub struct ConnectionClosedError {
     /// `host[:port]` of the registry.
     pub host: String,
