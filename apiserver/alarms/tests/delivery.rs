@@ -178,6 +178,19 @@ async fn a_login_page_is_not_a_delivery() {
 }
 
 #[tokio::test]
+async fn a_rejected_chat_message_names_the_parameter_to_correct() {
+    let server = AlertReceiver::start().await;
+    for (format, parameter) in [(AlarmFormat::Telegram, "chat_id"), (AlarmFormat::Discord, "thread_id")] {
+        server.set_behavior(ReceiverBehavior::Answering("400 No".into(), format!("wrong {parameter} hidden")));
+        let receiver = receiver(&[("url", &format!("{}/?{parameter}=hidden", server.url()))]).expect("valid");
+
+        let delivery = send(&receiver, format).await;
+        assert_eq!(delivery.answer, format!("wrong {parameter} …"));
+        assert!(delivery.failure.expect("a failure").advice.contains(parameter));
+    }
+}
+
+#[tokio::test]
 async fn telegram_discord_and_gotify_get_their_credentials_and_delays() {
     let server = AlertReceiver::start().await;
     let body = r#"{"ok":false,"description":"123:hidden","parameters":{"retry_after":17}}"#;

@@ -71,7 +71,7 @@ async fn mail_is_sent_only_over_verified_tls() {
         assert!(!format!("{delivery:?}").contains("hidden"), "{delivery:?}");
     }
 
-    let with_password = url("smtps", ports.implicit).replace("@127", ":hidden%20p%40ss@127");
+    let with_password = url("smtps", ports.implicit).replace("@127", ":hidden%20p%40ss@127").replace(',', "%2C%20");
     for (url, password, from) in [
         (url("smtp", ports.starttls), PASSWORD, "me@example.test"),
         (with_password + "&from=cluster@example.test", "", "cluster@example.test"),

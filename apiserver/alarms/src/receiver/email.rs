@@ -41,7 +41,7 @@ fn decoded(text: &str) -> String {
 }
 
 fn mailbox(parameter: &str, text: &str) -> Result<Mailbox, String> {
-    let address = decoded(text).parse().map_err(|_| format!("want an e-mail address after {parameter}= in the URL"))?;
+    let address = text.trim().parse().map_err(|_| format!("want an e-mail address after {parameter}= in the URL"))?;
     Ok(Mailbox::new(None, address))
 }
 
@@ -59,7 +59,7 @@ impl MailAccount {
         for pair in url.query().unwrap_or_default().split('&') {
             match pair.split_once('=') {
                 Some(("from", address)) => from = address,
-                Some(("to", addresses)) => to.extend(addresses.split(',')),
+                Some(("to", addresses)) => to.extend(decoded(addresses).split(',').map(str::to_owned)),
                 _ => return Err(URL_ADVICE.to_owned()),
             }
         }
@@ -82,8 +82,8 @@ impl MailAccount {
             port: url.port().unwrap_or(if has_implicit_tls { IMPLICIT_TLS_PORT } else { STARTTLS_PORT }),
             has_implicit_tls,
             credentials: (!password.is_empty()).then(|| Credentials::new(decoded(url.username()), password)),
-            from: mailbox("from", from)?,
-            to: to.into_iter().map(|address| mailbox("to", address)).collect::<Result<_, _>>()?,
+            from: mailbox("from", &decoded(from))?,
+            to: to.iter().map(|address| mailbox("to", address)).collect::<Result<_, _>>()?,
         })
     }
 

@@ -24,6 +24,9 @@ const READ_BYTES: usize = 16 << 10;
 const SHOWN_BYTES: usize = 300;
 /// Shorter parts of a URL are not redacted: they are not secret, and would match within most words.
 const LEAST_HIDDEN_BYTES: usize = 3;
+/// These are in every URL of their service, and its error messages are unreadable without them.
+const PUBLIC_URL_PARTS: [&str; 8] =
+    ["api", "chat_id", "from", "message", "message_thread_id", "sendMessage", "thread_id", "webhooks"];
 
 /// The contents of a target's Secret.
 pub struct Receiver {
@@ -169,6 +172,12 @@ impl Receiver {
         let (cause, advice) = if cause.contains("not valid for name") {
             // The rest of this error message lists the host and its other names.
             ("its certificate is for another host", "use a host name that the receiver's certificate has")
+        } else if cause.contains("CaUsedAsEndEntity") {
+            // `openssl req -x509` creates such a certificate by default.
+            (
+                "it uses a CA certificate as its server certificate",
+                "create its certificate again, with -addext basicConstraints=CA:FALSE for openssl req",
+            )
         } else if cause.contains("certificate") {
             // The rest of the error for an expired certificate contains the current time.
             let short = cause.split(": verification time").next().unwrap_or(cause);
@@ -196,7 +205,7 @@ impl Receiver {
         let fragments = url.path().split(['/', ':']).chain(url.query().unwrap_or_default().split(['&', '=']));
         let both_forms = |part: &str| [part.to_owned(), percent_decode_str(part).decode_utf8_lossy().into_owned()];
         let mut parts: Vec<String> = whole.into_iter().chain(fragments).flat_map(both_forms).collect();
-        parts.retain(|part| part.len() >= LEAST_HIDDEN_BYTES);
+        parts.retain(|part| part.len() >= LEAST_HIDDEN_BYTES && !PUBLIC_URL_PARTS.contains(&part.as_str()));
 
         // Redact longer parts first: a short part may occur within a longer one, whose remainder would then stay
         // visible.

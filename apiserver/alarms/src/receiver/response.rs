@@ -73,6 +73,7 @@ fn advice_for(format: AlarmFormat, status: StatusCode) -> &'static str {
     match (format, status.as_u16()) {
         (AlarmFormat::Telegram, 400 | 403) => "check chat_id, and send /start to the bot or add it to the group",
         (AlarmFormat::Telegram, 401 | 404) => "check the bot's token: the URL's path is /botTOKEN/sendMessage",
+        (AlarmFormat::Discord, 400) => "check the webhook's URL: a forum channel needs ?thread_id=ID",
         (AlarmFormat::Discord, 401 | 404) => "copy the webhook's URL again from the channel's settings",
         (AlarmFormat::Gotify, 401 | 403) => "give the token of a Gotify application with --token-file",
         (AlarmFormat::Gotify, 404 | 405) => "check the URL: its path ends with /message",
