@@ -10,6 +10,7 @@ spec:
   containers:
     - name: standby
       image: minipod.local/busybox
+      imagePullPolicy: IfNotPresent
       command: [sleep, "1000000"]
       readinessProbe:
         exec:

@@ -1,7 +1,7 @@
 //! Tests of `minictl silence` against a fake API server.
 
 use minipod_client::fake::Fake;
-use minipod_proto::v1::{Namespace, OwnerReference, ProblemList, Time};
+use minipod_proto::v1::{Namespace, OwnerReference, Problem, ProblemList, ProblemSubject, Time};
 use minipod_proto::{Kind, Resource};
 use serde_json::{Value as Json, json};
 
@@ -63,6 +63,7 @@ async fn a_silence_that_would_have_no_effect_or_no_end_is_refused() {
     for (words, wanted) in [
         ("add node/node-a", "needs an end time"),
         ("add node/node-a --until 2020-01-01T00:00:00Z", "after the start"),
+        ("add node/node-a --for 2", "with a unit"),
         ("add nodes --for 1h", "exactly one object"),
         ("add --cluster -n shop --for 1h", "namespace/NAME"),
         ("add pod/web-1 --for 1h", "no problems of its own"),
@@ -71,4 +72,24 @@ async fn a_silence_that_would_have_no_effect_or_no_end_is_refused() {
         assert!(refused.code != Some(0) && refused.stderr.contains(wanted), "{words}: {}", refused.stderr);
     }
     assert_eq!(fake.calls("patch"), 0);
+}
+
+#[tokio::test]
+async fn a_silence_on_an_object_that_is_only_affected_names_the_right_one() {
+    let fake = fake().await;
+    fake.put(pod("web"));
+    let problem = Problem {
+        kind: "RouteFailing".into(),
+        object_kind: "Ingress".into(),
+        namespace: "default".into(),
+        name: "shop".into(),
+        related: vec![ProblemSubject { kind: "Pod".into(), namespace: "default".into(), name: "web".into() }],
+        ..Problem::default()
+    };
+    fake.put_problems(ProblemList { problems: vec![problem], supports_silences: true, ..ProblemList::default() });
+
+    let refused = silence(&fake, "add pod/web --kind RouteFailing").await;
+    assert!(refused.stderr.contains("a problem of ingress/shop, not of pod/web"), "{}", refused.stderr);
+    assert_eq!(fake.calls("patch"), 0);
+    ok(&silence(&fake, "add pod/web --for 1h").await);
 }

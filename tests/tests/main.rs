@@ -40,6 +40,7 @@ mod secrets;
 mod secure_etcd;
 mod shutdown;
 mod sidecars;
+mod silences;
 mod sleep;
 mod storage;
 mod store;

@@ -53,7 +53,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("libs/transfer/", "access"),
     ("libs/tree-copy/", "claim_data"),
     ("libs/volume-binding/", "storage"),
-    ("minictl/", "access check json_output manual top"),
+    ("minictl/", "access check json_output manual silences top"),
     ("minictl/src/commands/backup/recover/", "install"),
     ("minictl/src/commands/compose/", "compose"),
     ("minictl/src/commands/network/", "encryption"),

@@ -96,6 +96,29 @@ impl Holder {
         Ok(())
     }
 
+    /// Fails if a problem of this kind affects the object but belongs to another, such as the route to a workload.
+    pub async fn check_is_not_only_affected(
+        &self,
+        connection: &Connection,
+        problem_kind: &str,
+    ) -> Result<(), CliError> {
+        let list = connection.client.problems("").await?;
+        let is_holder = |kind: &str, namespace: &str, name: &str| {
+            kind == self.resource.kind && namespace == self.meta.namespace && name == self.meta.name
+        };
+        let mut problems = list.problems.iter().chain(&list.pending).filter(|problem| problem.kind == problem_kind);
+        if problems.clone().any(|problem| is_holder(&problem.object_kind, &problem.namespace, &problem.name)) {
+            return Ok(());
+        }
+
+        let affecting = problems
+            .find(|problem| problem.related.iter().any(|other| is_holder(&other.kind, &other.namespace, &other.name)));
+        let Some(problem) = affecting else { return Ok(()) };
+        let owner = display_name(SilenceScope::Object, &problem.object_kind, &problem.name);
+        let message = format!("{problem_kind} is a problem of {owner}, not of {}", self.name());
+        Err(CliError::usage(message, "silence that object, or use --for without --kind for planned work"))
+    }
+
     /// Sets the annotation for a problem kind. `None` removes it.
     pub async fn annotate(
         &self,

@@ -57,10 +57,16 @@ pub(super) async fn run(connection: &Connection, options: &ListSilencesArgs) -> 
             listed.extend(silences_of(kind, &resource, &meta, now));
         }
     }
-    listed.retain(|entry| {
-        let is_of_namespace = entry.scope == SilenceScope::Object && entry.object_kind == Kind::Namespace.name();
-        !is_of_namespace || namespace.is_empty() || entry.name == namespace
-    });
+    if !namespace.is_empty() {
+        // A tenant may get its Namespace, but not list them.
+        listed.retain(|entry| {
+            entry.object_kind != Kind::Namespace.name()
+                || (entry.scope == SilenceScope::Cluster && entry.name != namespace)
+        });
+        if let Ok(own) = connection.get(Kind::Namespace, namespace).await {
+            listed.extend(silences_of(Kind::Namespace, &HttpResource::of(Kind::Namespace), own.meta(), now));
+        }
+    }
 
     if options.output.is_json() {
         return print_json_items(listed.iter());

@@ -56,6 +56,10 @@ pub struct AddSilenceArgs {
 }
 
 fn length(text: &str) -> Result<Duration, String> {
+    if !text.ends_with(char::is_alphabetic) {
+        return Err("want a duration with a unit, such as 2h".to_owned());
+    }
+
     let length = duration(text).ok().filter(|length| (Duration::from_secs(1)..=MAX_LENGTH).contains(length));
     length.ok_or_else(|| "want a duration from 1s to 365d, such as 2h".to_owned())
 }
@@ -97,6 +101,7 @@ async fn add(connection: &Connection, options: &AddSilenceArgs) -> Result<(), Cl
 
     let holder = Holder::find(connection, &options.silence.holder).await?;
     holder.check_can_have_problems()?;
+    holder.check_is_not_only_affected(connection, kind).await?;
     holder.annotate(connection, kind, Some(value)).await?;
 
     let end = until.map_or_else(|| "you remove the silence".to_owned(), |until| until.to_string());
