@@ -120,11 +120,11 @@ impl World {
         self.store(node.into());
     }
 
-    fn row(&mut self, row: &Row) {
+    pub fn row(&mut self, row: &Row) {
         self.table.rows.insert(row.key().into(), row.to_json().into());
     }
 
-    fn route(&mut self, change: impl FnOnce(&mut Route)) {
+    pub fn route(&mut self, change: impl FnOnce(&mut Route)) {
         let action = Action::Forward(Box::new(Forward { backend: BACKEND.into(), ..Forward::default() }));
         let mut route =
             Route { source: KEY.into(), path: PathMatch::Prefix("/cart".into()), action, ..Route::default() };

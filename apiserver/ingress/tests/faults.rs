@@ -12,6 +12,8 @@ use minipod_proto::{
 };
 use minipod_routing::{
     gateway_api::{GROUP, Source},
+    route::{Action, Canary},
+    table::{Backend, Row, Wake},
     traffic::{FailureReason, FailureStreak, RequestCounts},
 };
 
@@ -155,6 +157,62 @@ fn refused_connections_name_the_target_port_and_the_declared_ports() {
 
     world.policy("a/closed", "podSelector: {}");
     assert_eq!(reasons(&world), "Ingress NetworkPolicyDenies", "an earlier step is the better cause");
+}
+
+#[test]
+fn an_address_shows_a_controller_that_needs_no_ingress_class() {
+    let mut world = site();
+    for (addresses, want) in [("", "Ingress ClassMissing"), ("{ip: 192.0.2.1}", "")] {
+        let yaml = format!("spec: {{ingressClassName: gce}}\nstatus: {{loadBalancer: {{ingress: [{addresses}]}}}}");
+        world.put(Kind::Ingress, "a/cloud", &yaml);
+        assert_eq!(reasons(&world), want);
+    }
+}
+
+#[test]
+fn a_canary_has_a_fault_only_if_requests_can_reach_it() {
+    for (weight, header, want) in [(0, None, ""), (10, None, "Ingress Test"), (0, Some("beta"), "Ingress Test")] {
+        let mut world = site();
+        world.fatal("a/canary", Stage::Service, Some("a/gone:80"), "no Service");
+        world.route(|route| {
+            let Action::Forward(forward) = &mut route.action else { panic!("not a forward") };
+            forward.canary = Some(Canary {
+                source: "a/canary".into(),
+                backend: "a/gone:80".into(),
+                header: header.map(str::to_owned),
+                weight,
+                total: 100,
+                ..Canary::default()
+            });
+        });
+
+        assert_eq!(reasons(&world), want);
+        assert_eq!(world.first_wrong(URL).is_empty(), want.is_empty());
+    }
+}
+
+#[test]
+fn an_app_that_scales_to_zero_has_a_fault_if_it_is_unready_or_may_not_be_woken() {
+    let mut world = site();
+    let wake = Wake { address: "10.43.0.9:80".parse().expect("an address"), timeout_s: 60 };
+    world.row(&Row::Backend(Backend { name: BACKEND.into(), wake: Some(wake), ..Backend::default() }));
+    let service =
+        "spec: {clusterIP: 10.43.0.9, selector: {app: wiki}, ports: [{port: 80, protocol: TCP, targetPort: 80}]}";
+    world.put(Kind::Service, "a/web", service);
+    put_deployment(&mut world, "wiki", 1);
+    let fault = faults(&world).remove(0);
+    assert_eq!((fault.evidence, fault.workloads[0].name.as_str()), (FaultEvidence::NoReadyPod, "wiki"));
+
+    let asleep = "
+metadata: {annotations: {minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: Stop, minipod.dev/enforced: 'true'}}
+spec: {replicas: 1, template: {metadata: {labels: {app: wiki}}, spec: {containers: [{name: c}]}}}
+status: {conditions: [{type: Sleeping, status: 'True', reason: Stopped, lastTransitionTime: '2027-01-01T00:00:00Z'}]}";
+    world.put(Kind::Deployment, "a/wiki", asleep);
+    assert_eq!(reasons(&world), "");
+
+    world.policy("a/closed", "podSelector: {}");
+    assert_eq!(reasons(&world), "Ingress NetworkPolicyDenies");
+    assert!(world.first_wrong(URL).contains(&faults(&world)[0].cause));
 }
 
 const ROUTE: &str = "a/HTTPRoute/web";

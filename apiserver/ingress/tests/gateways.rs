@@ -422,3 +422,15 @@ fn a_status_keeps_the_entries_of_others_and_its_times() {
     assert_eq!(json["parents"].as_array().map(Vec::len), Some(2));
     assert_eq!(next.next(route, &table.outcome, "later"), next);
 }
+
+#[test]
+fn a_missing_backend_is_fatal_only_if_it_has_a_weight() {
+    for (weight, want) in [(0, "BackendNotFound"), (1, "BackendNotFound!")] {
+        let mut world = World::with_gateway(&[HTTP]);
+        let rule = format!("{{backendRefs: [{{name: one, port: 80}}, {{name: gone, port: 80, weight: {weight}}}]}}");
+        world.route("a/HTTPRoute/r", "", &[&rule]);
+
+        assert_eq!(world.reasons("a/HTTPRoute/r", "/parents/0"), "Accepted BackendNotFound");
+        assert_eq!(world.table().reasons("a/HTTPRoute/r"), [want]);
+    }
+}

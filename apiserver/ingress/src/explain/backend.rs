@@ -14,7 +14,7 @@ use minipod_decisions::{
 use minipod_proto::Kind;
 use minipod_routing::{
     NAMESPACE, POD_LABEL_KEY, POD_LABEL_VALUE,
-    route::{Action, Route},
+    route::{Action, Canary, Route},
     table::{BACKEND_PREFIX, Backend, Row},
 };
 
@@ -46,6 +46,9 @@ pub(super) fn check_all(
     let mut canary = None;
     if let Action::Forward(forward) = &route.action {
         canary = forward.canary.as_ref().filter(|canary| (facts.may_read)(Kind::Ingress, &canary.source));
+        if let Some(idle) = canary.take_if(|canary| is_idle(canary)) {
+            steps.passes("route", format!("the canary {} has the weight 0, and gets no requests", idle.source));
+        }
         backends.extend(canary.map(|canary| (&canary.source, &canary.backend)));
     }
 
@@ -195,8 +198,19 @@ pub(super) fn policy(
     ingress_denials.tell(facts, "keeps the gateway from", "spec.ingress", &from_gateway(), steps);
 }
 
+/// Whether no request can reach a canary, as between two rollouts.
+pub(super) fn is_idle(canary: &Canary) -> bool {
+    canary.weight == 0 && canary.header.is_none() && canary.cookie.is_none()
+}
+
 /// A workload that is scaled to zero has no endpoints, so this evaluates the policies as a waking request would.
-fn policy_of_wake(facts: &ExplanationInputs, service: &str, port: u16, gateways: &[Ipv4Addr], steps: &mut Steps) {
+pub(super) fn policy_of_wake(
+    facts: &ExplanationInputs,
+    service: &str,
+    port: u16,
+    gateways: &[Ipv4Addr],
+    steps: &mut Steps,
+) {
     let is_denied = |gateway: &Ipv4Addr| {
         matches!(decide_for_gateway(*gateway, service, port, facts.view), WakeDecision::Denied { .. })
     };

@@ -5,10 +5,16 @@
 //! the routing table), an object that the table lacks, a NetworkPolicy, and a node's report of failing requests. The
 //! first cause that is found for a route is its fault.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use minipod_api_types::ClusterView;
-use minipod_decisions::route_fault::{FaultEvidence, RouteFault};
+use minipod_decisions::{
+    route_fault::{FaultEvidence, RouteFault},
+    sleep::explains_lack_of_pods,
+};
 use minipod_proto::{
     Kind,
     v1::{FailingBackend, ProblemSubject, Time},
@@ -16,7 +22,8 @@ use minipod_proto::{
 use minipod_routing::{
     NAMESPACE,
     gateway_api::{ApiKind, GROUP, Source},
-    table::SITE_PREFIX,
+    route::Route,
+    table::{BACKEND_PREFIX, Backend, Row, SITE_PREFIX},
     traffic::{FailureReason, FailureStreak},
 };
 
@@ -30,7 +37,7 @@ use super::{
 use crate::{
     endpoints::NO_ENDPOINTS,
     gateway_api::ApiObject,
-    note::{CANARY_UNUSED, Note},
+    note::{CANARY_UNUSED, Note, Stage},
     table::GatewayTable,
 };
 
@@ -49,6 +56,7 @@ pub fn faults(view: &dyn ClusterView, table: &GatewayTable, now: Time) -> Vec<Ro
     search.unserved_routes();
     search.fatal_notes();
     search.blocking_policies();
+    search.failing_wakes();
     search.failing_requests();
 
     let services = search.broken_services();
@@ -83,6 +91,28 @@ fn service_subject(key: &str) -> ProblemSubject {
 
 fn share_namespace(first_key: &str, second_key: &str) -> bool {
     first_key.split('/').next() == second_key.split('/').next()
+}
+
+/// The backends that get a route's requests, each after the source of the object that names it.
+fn used_backends(route: &Route) -> Vec<(&str, &str)> {
+    let source = route.source.as_str();
+    let mut used = Vec::from_iter(route.guards.external.iter().map(|auth| (source, auth.backend.as_str())));
+    for forward in route.action.forwards() {
+        let canary = forward.canary.as_ref().filter(|canary| !backend::is_idle(canary));
+        used.push((source, forward.backend.as_str()));
+        used.extend(canary.map(|canary| (canary.source.as_str(), canary.backend.as_str())));
+    }
+    used
+}
+
+/// The sources of the canaries that get no requests.
+fn idle_canaries(facts: &ExplanationInputs) -> BTreeSet<String> {
+    let mut sources = BTreeSet::new();
+    for route in facts.sites_below(SITE_PREFIX).flat_map(|site| site.routes) {
+        let canaries = route.action.forwards().into_iter().filter_map(|forward| forward.canary.as_ref());
+        sources.extend(canaries.filter(|canary| backend::is_idle(canary)).map(|canary| canary.source.clone()));
+    }
+    sources
 }
 
 impl FaultSearch<'_> {
@@ -146,6 +176,7 @@ impl FaultSearch<'_> {
 
     fn fatal_notes(&mut self) {
         let facts = self.facts;
+        let idle = LazyCell::new(|| idle_canaries(facts));
         for (source, notes) in &facts.table.notes {
             // The visitors of an unused canary are served by the main Ingress.
             let mut fatal = Vec::from_iter(notes.iter().filter(|note| note.is_fatal && note.reason != CANARY_UNUSED));
@@ -155,7 +186,9 @@ impl FaultSearch<'_> {
 
             fatal.sort();
             for note in fatal {
-                if let Some((cause, evidence)) = self.cause_of_note(source, note) {
+                if let Some((cause, evidence)) = self.cause_of_note(source, note)
+                    && !idle.contains(source)
+                {
                     self.add(source, note.backend.as_deref(), cause, evidence);
                 }
             }
@@ -192,7 +225,7 @@ impl FaultSearch<'_> {
 
         let gateways = nodes::callers(facts);
         for route in facts.sites_below(SITE_PREFIX).flat_map(|site| site.routes) {
-            let Some(row) = route.backends().into_iter().find_map(|name| blocked.get(name)) else { continue };
+            let Some(row) = used_backends(&route).into_iter().find_map(|(_, name)| blocked.get(name)) else { continue };
             if self.causes.contains_key(&route.source) {
                 continue;
             }
@@ -209,6 +242,41 @@ impl FaultSearch<'_> {
                 steps.first_wrong().unwrap_or_else(|| format!("a NetworkPolicy keeps the gateway from {}", row.name));
             let cause = Cause { reason: "NetworkPolicyDenies", text, remedy: "" };
             self.add(&route.source, Some(&row.name), cause, FaultEvidence::Configuration);
+        }
+    }
+
+    /// The backends whose requests wait in vain for a workload that is scaled to zero. They have no note.
+    fn failing_wakes(&mut self) {
+        let facts = self.facts;
+        let gateways = LazyCell::new(|| nodes::callers(facts));
+        let mut notes = BTreeMap::new();
+        for row in facts.rows_below(BACKEND_PREFIX) {
+            let Row::Backend(Backend { name, wake: Some(wake), .. }) = row else { continue };
+            let (service, _) = service_and_port(&name);
+            let note = if explains_lack_of_pods(service, facts.view) {
+                let mut steps = Steps::default();
+                backend::policy_of_wake(facts, service, wake.address.port(), &gateways, &mut steps);
+                let Some(text) = steps.first_wrong() else { continue };
+                Note::fatal(Stage::Endpoints, "NetworkPolicyDenies", text)
+            } else {
+                Note::fatal(Stage::Endpoints, NO_ENDPOINTS, format!("the Service {service} has no ready pod"))
+            };
+            notes.insert(name.clone(), Note { backend: Some(name), ..note });
+        }
+        if notes.is_empty() {
+            return;
+        }
+
+        let mut seen = BTreeSet::new();
+        for route in facts.sites_below(SITE_PREFIX).flat_map(|site| site.routes) {
+            for (source, name) in used_backends(&route) {
+                if let Some(note) = notes.get(name)
+                    && seen.insert((source.to_owned(), name.to_owned()))
+                    && let Some((cause, evidence)) = self.cause_of_note(source, note)
+                {
+                    self.add(source, Some(name), cause, evidence);
+                }
+            }
         }
     }
 

@@ -15,6 +15,8 @@ pub struct IngressSummary {
     class: Option<String>,
     /// Whether it has `spec.ingressClassName`, which needs an IngressClass. The older annotation does not.
     has_class_field: bool,
+    /// Whether its status has an address. The gateway removes its own from an Ingress that it does not serve.
+    has_address: bool,
     /// The empty host stands for rules without a host, and for a default backend without rules.
     pub(super) hosts: BTreeSet<String>,
 }
@@ -31,14 +33,16 @@ impl IngressSummary {
         }
         let class = spec.and_then(|spec| spec.class(object.meta())).map(str::to_owned);
         let has_class_field = class.is_some() && !object.meta().annotations.contains_key(IngressSpec::CLASS_ANNOTATION);
-        IngressSummary { key: object.key(), class, has_class_field, hosts }
+        let has_address =
+            object.content::<Ingress>().is_some_and(|ingress| !ingress.status.load_balancer.ingress.is_empty());
+        IngressSummary { key: object.key(), class, has_class_field, has_address, hosts }
     }
 
     /// Whether another ingress controller may be responsible for the Ingress.
     pub(super) fn may_have_other_controller(&self, view: &dyn ClusterView) -> bool {
         let classes = view.list_typed::<IngressClass>("");
         let mut foreign = classes.iter().filter(|class| class.spec.controller != CONTROLLER);
-        foreign.any(|class| !self.has_class_field || self.class.as_deref() == Some(class.name()))
+        self.has_address || foreign.any(|class| !self.has_class_field || self.class.as_deref() == Some(class.name()))
     }
 
     /// Why the built-in gateway is not responsible for the Ingress.

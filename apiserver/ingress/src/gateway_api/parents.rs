@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     key_pair::{EncodedRow, encode},
-    note::Stage,
+    note::{Note, Stage},
     sites::SharedHost,
     text,
 };
@@ -109,7 +109,9 @@ pub(super) fn attach<'a>(
     let notes = context.notes(source);
     let of_parents = parents.iter().filter_map(|(_, problem)| problem.as_ref());
     notes.extend(of_parents.chain(&refusal).chain(&each_unsupported).map(|problem| problem.note(Stage::Route, "")));
-    notes.extend(rules.unresolved.iter().map(|problem| problem.note(Stage::Service, "")));
+    for (index, problem) in rules.unresolved.iter().enumerate() {
+        notes.push(Note { is_fatal: !rules.unweighted.contains(&index), ..problem.note(Stage::Service, "") });
+    }
 
     let unsupported = ConditionFailure::joined(&each_unsupported);
     let refusal = refusal.or(unsupported.clone().filter(|_| !rules.has_valid_rule()));

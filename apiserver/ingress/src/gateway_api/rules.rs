@@ -28,6 +28,8 @@ pub(super) struct Rules {
     pub backends: Vec<BackendRef>,
     /// The references that cannot be resolved.
     pub unresolved: Vec<ConditionFailure>,
+    /// The positions in `unresolved` of the backends with the weight 0, which fail no request.
+    pub unweighted: Vec<usize>,
     /// The features that the gateway does not support.
     pub unsupported: Vec<String>,
 }
@@ -154,6 +156,7 @@ impl Rules {
                 }
                 Err(problem) => {
                     let action = failure(source, &problem.message);
+                    self.unweighted.extend((spec.weight == Some(0)).then_some(self.unresolved.len()));
                     self.unresolved.push(problem);
                     action
                 }
