@@ -208,7 +208,10 @@ impl ProblemKind {
     /// The seconds for which a state of this kind is normal progress, and not shown as pending.
     pub(crate) fn normal_s(self) -> i64 {
         match self {
-            ProblemKind::LoadBalancerPending | ProblemKind::PromotionStuck | ProblemKind::NoReadyPod => 15,
+            ProblemKind::LoadBalancerPending
+            | ProblemKind::ServiceBroken
+            | ProblemKind::PromotionStuck
+            | ProblemKind::NoReadyPod => 15,
             ProblemKind::APIServiceDown | ProblemKind::ScheduleMissed => 30,
             ProblemKind::NamespaceStuck
             | ProblemKind::ReleaseStuck

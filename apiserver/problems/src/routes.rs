@@ -53,6 +53,11 @@ impl WorkloadProblems {
     fn read(evaluation: &Evaluation) -> WorkloadProblems {
         let mut visible: BTreeMap<ProblemObject, Vec<ProblemId>> = BTreeMap::new();
         for problem in evaluation.visible_problems() {
+            // After a rollback, the running pods are not those that failed.
+            if problem.id.kind == ProblemKind::ReleaseFailed && problem.severity != Severity::Critical {
+                continue;
+            }
+
             let related = if problem.severity == Severity::Critical { &problem.related[..] } else { &[] };
             for object in related.iter().chain([&problem.id.object]) {
                 visible.entry(object.clone()).or_default().push(problem.id.clone());

@@ -184,7 +184,13 @@ impl ScanInputs {
             SchedulerLink::LeftAt(time) => (Some(false), Some(time)),
         };
         let is_mere_restart = sources.restarted_ms == Some(self.steady_since_ms);
-        let data = DataFacts::clone(&self.data);
+
+        // The facts are polled, so for some seconds after each start they still say that the datastore is unreachable.
+        let mut data = DataFacts::clone(&self.data);
+        if !self.is_cut_off {
+            data.store.unreachable = None;
+        }
+
         ClusterFacts { has_scheduler, scheduler_left_at, is_mere_restart, data, ..sources.route_facts() }
     }
 }

@@ -90,6 +90,15 @@ async fn two_servers_list_the_same_problem_until_it_ends() {
 }
 
 #[tokio::test]
+async fn a_new_server_does_not_report_its_working_datastore() {
+    let secure = SecureCluster::with_config(|_| {}).await;
+    secure.add(object("Namespace", "name: bob", "")).await;
+
+    let list = secure.admin().problems("").await.expect("the problems");
+    assert!(list.problems.iter().chain(&list.pending).all(|problem| problem.kind != "StoreDown"), "{list:?}");
+}
+
+#[tokio::test]
 async fn a_new_server_shows_a_pending_problem_to_its_team_only() {
     let secure = SecureCluster::with_config(|_| {}).await;
     secure.add(object("Namespace", "name: bob", "")).await;
