@@ -156,3 +156,34 @@ async fn json_has_the_last_reason_if_no_scheduler_responds() {
     assert_eq!(report["state"], "the scheduler cannot be asked");
     assert_eq!(report["nodes"], Value::Array(Vec::new()));
 }
+
+#[tokio::test]
+async fn only_the_text_has_the_last_log_line_of_a_problem() {
+    let fake = shop().await;
+    let crash = |index: usize| Problem {
+        kind: "PodCrashing".into(),
+        pod: format!("web-{index}"),
+        container: "app".into(),
+        ..problem(Kind::Deployment, "web", &format!("crash {index}"))
+    };
+    fake.put_problems(ProblemList { problems: (1..=21).map(crash).collect(), ..ProblemList::default() });
+    fake.log("default/web-1/app", "starting\nREGION is not set\u{7}\n\n");
+    fake.log("default/web-2/app", &"é".repeat(201));
+    fake.log("default/web-21/app", "beyond the limit\n");
+
+    assert_eq!(minictl(&fake, &["problems", "--check"]).await.code, Some(1));
+    ok(&minictl(&fake, &["problems", "-o", "json"]).await);
+    json(&fake, "deploy/web").await;
+    assert!(fake.log_requests().is_empty());
+
+    for words in [["problems", "-A"], ["why", "deploy/web"]] {
+        let output = minictl(&fake, &words).await;
+        let text = ok(&output);
+
+        assert!(text.contains("  crash 1\n  last log line: REGION is not set\\u{7}\n"), "{text}");
+        assert!(text.contains(&format!(": {}…\n", "é".repeat(200))), "{text}");
+        assert_eq!(text.matches("last log line").count(), 2, "{text}");
+    }
+
+    assert!(fake.log_requests()[0].previous);
+}

@@ -44,6 +44,7 @@ pub mod network;
 pub mod node;
 pub mod patch;
 pub mod port_forward;
+mod problem_logs;
 pub mod problems;
 pub mod replace;
 pub mod resize;

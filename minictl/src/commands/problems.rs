@@ -12,7 +12,7 @@ use super::top::fit_to_screen;
 use crate::connection::Connection;
 use crate::console::{print, print_escaped, print_note, print_warning};
 use crate::error::CliError;
-use crate::view::problems::{PrintedList, is_all_clear, render};
+use crate::view::problems::{LogLines, PrintedList, is_all_clear, render};
 
 /// The polling interval with `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,7 +51,10 @@ pub async fn run(connection: &Connection, options: &ProblemsArgs) -> Result<(), 
     if options.watch {
         return watch(connection, namespace, options.output, list).await;
     }
-    if options.output.is_some() || !(options.check && is_all_clear(&list)) {
+    if options.output.is_none() && !options.check {
+        let log_lines = super::problem_logs::last_lines(connection, &list).await;
+        print(&render(&list, namespace, &log_lines))?;
+    } else if options.output.is_some() || !is_all_clear(&list) {
         print_list(&list, namespace, options.output)?;
     }
     if options.check {
@@ -77,7 +80,7 @@ fn explain_old_server(error: ClientError) -> CliError {
 fn print_list(list: &ProblemList, namespace: &str, format: Option<ProblemsFormat>) -> Result<(), CliError> {
     let data = || serde_json::json!(PrintedList::of(list));
     match format {
-        None => print(&render(list, namespace)),
+        None => print(&render(list, namespace, &LogLines::new())),
         Some(ProblemsFormat::Json) => print_escaped(&format!("{:#}\n", data())),
         Some(ProblemsFormat::Yaml) => print_escaped(&manifest::value_to_yaml(data())),
     }
@@ -96,7 +99,7 @@ async fn watch(
     loop {
         let content = Some(ProblemList { now: None, young: Vec::new(), ..list.clone() });
         if is_redrawn {
-            print(&fit_to_screen(&render(&list, namespace)))?;
+            print(&fit_to_screen(&render(&list, namespace, &LogLines::new())))?;
         } else if content != shown {
             if shown.is_some() && !matches!(format, Some(ProblemsFormat::Json)) {
                 print("---\n")?;

@@ -49,6 +49,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         return print_json(&report.json());
     }
 
+    report.log_lines = super::problem_logs::last_lines(connection, &report.problems).await;
     print(&report.text())?;
     // The user can read the first part while a slow node delays the second.
     if let Some(pod) = &pod {

@@ -11,6 +11,9 @@ use super::{age, text};
 const WIDTH: usize = 80;
 const INDENT: &str = "  ";
 
+/// The last log line of each problem's container, by problem ID. The lines are not escaped.
+pub type LogLines = BTreeMap<String, String>;
+
 /// The object of a problem, such as `deployment shop/web`.
 pub fn subject(problem: &Problem) -> String {
     // For a namespace's users, a node problem carries the namespace of the affected pods.
@@ -26,16 +29,17 @@ pub fn is_all_clear(list: &ProblemList) -> bool {
 }
 
 /// The list for a terminal. `namespace` is that of the request, or empty.
-pub fn render(list: &ProblemList, namespace: &str) -> String {
+pub fn render(list: &ProblemList, namespace: &str, log_lines: &LogLines) -> String {
     // The caveats (`doubts`) come first, because `--watch` truncates the output to fit the screen.
     let doubts = list.doubts.iter().map(|doubt| wrap(&format!("This list may be old or incomplete: {doubt}."), ""));
     let now = list.now.unwrap_or_default();
-    let mut blocks: Vec<String> = doubts.chain(list.problems.iter().map(|problem| block(problem, now))).collect();
+    let mut blocks: Vec<String> =
+        doubts.chain(list.problems.iter().map(|problem| block(problem, log_lines, now))).collect();
     if list.left_out > 0 {
         blocks.push(format!("The list leaves out {} more. With -n it shows one namespace.\n", list.left_out));
     }
 
-    blocks.extend(list.pending.iter().map(|problem| pending_block(problem, now)));
+    blocks.extend(list.pending.iter().map(|problem| pending_block(problem, log_lines, now)));
     if !list.pending.is_empty() {
         blocks.push("A pending problem sends an alert only if it lasts.\n".to_owned());
     } else if list.problems.is_empty() {
@@ -49,22 +53,26 @@ pub fn render(list: &ProblemList, namespace: &str) -> String {
 }
 
 /// One lasting problem, for a terminal.
-pub fn block(problem: &Problem, now: Time) -> String {
-    marked_block(problem, "", now)
+pub fn block(problem: &Problem, log_lines: &LogLines, now: Time) -> String {
+    marked_block(problem, "", log_lines, now)
 }
 
 /// One problem that has not lasted long enough to alert, for a terminal.
-pub fn pending_block(problem: &Problem, now: Time) -> String {
-    marked_block(problem, " (pending)", now)
+pub fn pending_block(problem: &Problem, log_lines: &LogLines, now: Time) -> String {
+    marked_block(problem, " (pending)", log_lines, now)
 }
 
-fn marked_block(problem: &Problem, mark: &str, now: Time) -> String {
+fn marked_block(problem: &Problem, mark: &str, log_lines: &LogLines, now: Time) -> String {
     let age = problem.since.map(|since| format!(", for {}", age::human((now.seconds - since.seconds).max(0))));
     let severity = problem.severity.to_uppercase();
     let kind = &problem.kind;
     let title = wrap(&format!("{severity} {kind}: {}{}{mark}", subject(problem), age.unwrap_or_default()), "");
 
     let mut details = wrap(&problem.cause, INDENT);
+    if let Some(line) = log_lines.get(&problem.id) {
+        // Wrapping would let a container print a line that looks like a suggested command.
+        details += &format!("{INDENT}last log line: {}\n", text::line(line));
+    }
     if !problem.remedy.is_empty() {
         details += &wrap(&format!("fix: {}", problem.remedy), INDENT);
     }

@@ -4,7 +4,7 @@ use minipod_diagnosis::Diagnosis;
 use minipod_proto::v1::{Explanation, ProblemList, ProblemSubject, route_explanation::Step};
 use serde::Serialize;
 
-use super::problems::{self, PrintedProblem, PrintedSubject};
+use super::problems::{self, LogLines, PrintedProblem, PrintedSubject};
 use super::why_cron_job::CronJobRuns;
 use super::{explanation, gateway, text};
 
@@ -19,6 +19,8 @@ pub struct WhyReport {
     /// Without credentials, query and fragment.
     pub url: Option<String>,
     pub problems: ProblemList,
+    /// Only the text shows them.
+    pub log_lines: LogLines,
     pub pods: Vec<Diagnosis>,
     /// The path of a request.
     pub steps: Vec<Step>,
@@ -92,8 +94,9 @@ impl WhyReport {
     pub fn text(&self) -> String {
         let count = self.problems.problems.len() + self.problems.pending.len();
         let now = self.problems.now.unwrap_or_default();
-        let lasting = self.problems.problems.iter().map(|problem| problems::block(problem, now));
-        let pending = self.problems.pending.iter().map(|problem| problems::pending_block(problem, now));
+        let lasting = self.problems.problems.iter().map(|problem| problems::block(problem, &self.log_lines, now));
+        let pending =
+            self.problems.pending.iter().map(|problem| problems::pending_block(problem, &self.log_lines, now));
         let mut blocks: Vec<String> = lasting.chain(pending).take(MAX_PROBLEMS).collect();
         if count > MAX_PROBLEMS {
             blocks.push(format!("and {} more; -o json lists all\n", count - MAX_PROBLEMS));
