@@ -59,7 +59,7 @@ pub fn stage_of<'a>(pod: &'a Pod, allowed_exits: i64, view: &dyn ClusterView) ->
 
     // The rollout's own sentence already says that the pod fits no node, or has failed.
     let description = match &diagnosis.cause {
-        Cause::Unschedulable { message } => message.clone(),
+        Cause::Unschedulable { message, .. } => message.clone(),
         Cause::Failed { reason, message } => format!("{reason}: {message}"),
         _ if stage == PodStage::Ready => String::new(),
         _ => diagnosis.message(),

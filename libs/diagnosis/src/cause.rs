@@ -24,8 +24,9 @@ pub enum Cause {
     SchedulingGated { gates: Vec<String> },
     /// This scheduler has not processed the pod yet.
     AwaitingScheduler { scheduler: String },
-    /// The scheduler finds no node, and explains that in `message`.
-    Unschedulable { message: String },
+    /// The scheduler finds no node, and explains that in `message`. `node_selector` has the pod's `KEY=VALUE` pairs, if
+    /// a node was rejected for its labels.
+    Unschedulable { message: String, node_selector: Vec<String> },
     /// The pod's node is not ready, so the pod's status is stale.
     NodeNotReady { node: String },
     /// The pod's node is shutting down, or is off.
@@ -45,7 +46,7 @@ pub enum Cause {
     /// The container was ready, and now fails its readiness probe.
     NoLongerReady,
     /// The node cannot get this image.
-    ImageMissing { image: String, reason: WaitingReason, message: String },
+    ImageMissing { image: String, pull_policy: String, reason: WaitingReason, message: String },
     /// The node cannot create a container from its spec.
     Misconfigured { reason: WaitingReason, message: String },
     /// The [`RootCause`] keeps the node from preparing the pod.

@@ -19,3 +19,8 @@ pub(crate) fn may_be_probe_kill(container: &Container, exit_code: i32) -> bool {
     let mut probes = container.liveness_probe.iter().chain(&container.startup_probe);
     probes.any(|probe| crate::probe::can_give_up(probe)) && (exit_code == 0 || KILL_EXIT_CODES.contains(&exit_code))
 }
+
+/// Whether the message of `PodScheduled` rejects a node for its labels. Every release uses kube-scheduler's wording.
+pub(crate) fn has_label_mismatch(message: &str) -> bool {
+    message.contains("didn't match Pod's node affinity/selector")
+}

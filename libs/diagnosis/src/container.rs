@@ -137,7 +137,8 @@ impl<'a> Subject<'a> {
             }
             reason if reason.lacks_image() || reason.is_failed_pull() => {
                 let message = compat::pull_error(&message).to_owned();
-                self.with(Cause::ImageMissing { image: self.spec.image.clone(), reason, message })
+                let pull_policy = self.spec.image_pull_policy.clone();
+                self.with(Cause::ImageMissing { image: self.spec.image.clone(), pull_policy, reason, message })
             }
             reason if reason.is_restart_back_off() => self.exited().unwrap_or_else(|| {
                 let restarts = self.status.restart_count;

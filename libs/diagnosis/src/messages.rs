@@ -26,7 +26,7 @@ pub(crate) fn cause(diagnosis: &Diagnosis) -> String {
         (Cause::Failed { reason, message }, _) => joined(&[&format!("the pod has failed ({reason})"), message]),
         (Cause::SchedulingGated { gates }, _) => format!("the pod's scheduling gates are closed: {}", gates.join(", ")),
         (Cause::AwaitingScheduler { scheduler }, _) => format!("the scheduler {scheduler} has not looked at the pod"),
-        (Cause::Unschedulable { message }, _) => joined(&["no node can take the pod", message]),
+        (Cause::Unschedulable { message, .. }, _) => joined(&["no node can take the pod", message]),
         (Cause::NodeNotReady { node }, _) => format!("the pod's node {node} is not ready"),
         (Cause::NodeShutdown { node }, _) => format!("the pod's node {node} is shutting down or is off"),
         (Cause::AwaitingTurn, _) => format!("{subject} waits: {}", WaitingReason::PodInitializing),
@@ -41,7 +41,7 @@ pub(crate) fn cause(diagnosis: &Diagnosis) -> String {
         (Cause::Working, None) => format!("{subject} is running, but not ready"),
         (Cause::NoLongerReady, Some(probe)) => format!("{subject} has begun to fail its {probe}"),
         (Cause::NoLongerReady, None) => format!("{subject} has begun to fail its readiness probe"),
-        (Cause::ImageMissing { image, reason, message }, _) => {
+        (Cause::ImageMissing { image, reason, message, .. }, _) => {
             format!("{} ({reason})", joined(&[&format!("{subject} cannot get the image {image}"), message]))
         }
         (Cause::Misconfigured { reason, message }, _) => {
@@ -139,7 +139,13 @@ pub(crate) fn remedy(diagnosis: &Diagnosis) -> Option<String> {
             Some(format!("add the key {key} to the {kind} {name}, or correct the key in the pod's spec"))
         }
         Some(RootCause::Probe(report)) => Some(probe_remedy(report).to_owned()),
-        Some(RootCause::NodeWarning { .. }) | None => cause_remedy(&diagnosis.cause).map(str::to_owned),
+        Some(RootCause::NodeWarning { .. }) | None => match &diagnosis.cause {
+            Cause::Unschedulable { node_selector, .. } if !node_selector.is_empty() => Some(format!(
+                "the pod's nodeSelector requires {}: label a node that has room for it, or change the selector",
+                node_selector.join(",")
+            )),
+            other => cause_remedy(other).map(str::to_owned),
+        },
     }
 }
 
@@ -164,6 +170,11 @@ fn cause_remedy(cause: &Cause) -> Option<&'static str> {
         Cause::ImageMissing { reason: WaitingReason::InvalidImageName, .. } => "correct the image name",
         Cause::ImageMissing { reason: WaitingReason::ErrImageNeverPull, .. } => {
             "load the image with minictl image load FILE, or change imagePullPolicy"
+        }
+        Cause::ImageMissing { image, pull_policy, .. }
+            if image.starts_with(EXAMPLE_IMAGES) && pull_policy == "Always" =>
+        {
+            "set imagePullPolicy to IfNotPresent, because no registry has this image; minictl image load FILE brings it"
         }
         Cause::ImageMissing { image, .. } if image.starts_with(EXAMPLE_IMAGES) => {
             "an image of the examples: cargo xtask images makes it, minictl image load FILE brings it"

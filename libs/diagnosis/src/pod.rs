@@ -3,7 +3,7 @@
 use minipod_proto::{Phase, Resource, RestartPolicy, defaults, node_loss, sleep, v1::Pod};
 
 use crate::{
-    Cause, Context, Diagnosis, RootCause, diagnose_containers, missing_config,
+    Cause, Context, Diagnosis, RootCause, compat, diagnose_containers, missing_config,
     references::missing_claim,
     status::{all_containers, changed_at, last_transition, terminations},
 };
@@ -79,7 +79,15 @@ fn unscheduled(pod: &Pod, context: &Context) -> Diagnosis {
         && scheduled.reason != "SchedulingGated"
     {
         let message = scheduled.message.clone();
-        return Diagnosis { root: missing_claim(pod, context), ..with(Cause::Unschedulable { message }) };
+        let node_selector = if compat::has_label_mismatch(&message) {
+            spec.node_selector.iter().map(|(key, value)| format!("{key}={value}")).collect()
+        } else {
+            Vec::new()
+        };
+        return Diagnosis {
+            root: missing_claim(pod, context),
+            ..with(Cause::Unschedulable { message, node_selector })
+        };
     }
 
     let scheduler = if spec.scheduler_name.is_empty() { defaults::SCHEDULER } else { spec.scheduler_name.as_str() };

@@ -210,3 +210,25 @@ fn json_has_the_typed_cause_and_no_container_output() {
     assert_eq!(json["cause"]["exit"], serde_json::json!({"type": "Code", "code": 3}));
     assert!(!json.to_string().contains("hunter2"), "{json}");
 }
+
+#[test]
+fn the_remedy_names_a_node_selector_that_rejects_a_node() {
+    for (message, is_named) in [("didn't match Pod's node affinity/selector", true), ("Insufficient memory", false)] {
+        let mut waiting: Pod = parse("{spec: {nodeSelector: {disk: nvme}}}");
+        waiting.status_mut().set_condition("PodScheduled", "False", "Unschedulable", message, Time::from_unix(1, 0));
+
+        assert_eq!(alone(&waiting).remedy().unwrap_or_default().contains("disk=nvme"), is_named, "{message}");
+    }
+}
+
+#[test]
+fn an_image_without_a_registry_must_not_always_be_pulled() {
+    for (image, policy, is_advised) in
+        [("minipod.local/web", "Always", true), ("minipod.local/web", "IfNotPresent", false), ("web", "Always", false)]
+    {
+        let mut waiting = pod(&format!("imagePullPolicy: {policy}"), "state: {waiting: {reason: ErrImagePull}}");
+        waiting.spec_mut().containers[0].image = image.into();
+
+        assert_eq!(alone(&waiting).remedy().unwrap().contains("IfNotPresent"), is_advised, "{image} {policy}");
+    }
+}
