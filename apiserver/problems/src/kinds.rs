@@ -132,6 +132,8 @@ kinds! {
     ReleaseStuck Warning 1800 early;
     /// A HorizontalPodAutoscaler cannot read its workload or its metrics.
     AutoscalerFailing Warning 300;
+    /// The load needs more replicas than a HorizontalPodAutoscaler may create.
+    AutoscalerAtMaximum Warning 900;
     /// A CronJob's runs do not start, or do not finish.
     ScheduleMissed Warning 900;
     /// A Job's pods keep failing, and the Job has not given up.
@@ -219,6 +221,7 @@ impl ProblemKind {
             | ProblemKind::RestoreStuck
             | ProblemKind::ClaimCopyOld
             | ProblemKind::ImageLacksCopies => 120,
+            ProblemKind::AutoscalerAtMaximum => 300,
             _ => 0,
         }
     }

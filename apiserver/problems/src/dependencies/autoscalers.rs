@@ -1,4 +1,4 @@
-//! The problem rule for HorizontalPodAutoscalers that cannot scale.
+//! The problem rules for HorizontalPodAutoscalers that cannot scale.
 
 use minipod_api_types::{HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, SharedObject, TypedObject};
 use minipod_decisions::owner::StoredDocument;
@@ -8,6 +8,8 @@ use crate::{Problem, ProblemKind, ProblemObject, conditions::condition, evaluati
 
 const ABLE_TO_SCALE: &str = "AbleToScale";
 const SCALING_ACTIVE: &str = "ScalingActive";
+const SCALING_LIMITED: &str = "ScalingLimited";
+const TOO_MANY_REPLICAS: &str = "TooManyReplicas";
 /// The reasons for which scaling is off on purpose.
 const IDLE_REASONS: [&str; 2] = ["ScalingDisabled", "TargetSleeping"];
 /// An autoscaler has metrics within three of its periods after the first pod is ready. Tests cannot shorten the period,
@@ -20,10 +22,38 @@ pub(super) fn find(evaluation: &mut Evaluation) {
             let conditions = &autoscaler.status.conditions;
             conditions.iter().find(|condition| condition.r#type == name && condition.status == "False")
         });
-        if let Some(failure) = failure.filter(|failure| !IDLE_REASONS.contains(&failure.reason.as_str())) {
-            report(&autoscaler, failure, evaluation);
+        match failure {
+            Some(failure) if IDLE_REASONS.contains(&failure.reason.as_str()) => {}
+            Some(failure) => report(&autoscaler, failure, evaluation),
+            None => report_maximum(&autoscaler, evaluation),
         }
     }
+}
+
+/// Reports a working autoscaler that `maxReplicas` holds back, unless its bounds fix the number of replicas.
+fn report_maximum(autoscaler: &TypedObject<HorizontalPodAutoscaler>, evaluation: &mut Evaluation) {
+    let named = |name: &str| autoscaler.status.conditions.iter().find(|condition| condition.r#type == name);
+    let Some(limited) = named(SCALING_LIMITED) else { return };
+    let maximum = autoscaler.spec.max_replicas;
+    let is_fixed = autoscaler.spec.min_replicas.unwrap_or(1) >= maximum;
+    if is_fixed || limited.status != "True" || limited.reason != TOO_MANY_REPLICAS {
+        return;
+    }
+
+    let object = ProblemObject::of(Kind::HorizontalPodAutoscaler, autoscaler.meta());
+    let reference = &autoscaler.spec.scale_target_ref;
+    let target = ProblemObject { kind: reference.kind.clone(), name: reference.name.clone(), ..object.clone() };
+
+    let cause = format!("the load of {target} needs more replicas than the maximum of {maximum}");
+    let command = object.command("why");
+    let mut problem = Problem::new(ProblemKind::AutoscalerAtMaximum, object, &cause, command);
+    problem.remedy = "raise maxReplicas, or check the pods' resource requests and the autoscaler's target".into();
+    problem.relate([target]);
+
+    // The condition is also true at the minimum, and stays true while scaling is off, so its time may be too early.
+    let active_since = named(SCALING_ACTIVE).and_then(|active| active.last_transition_time);
+    let times = [limited.last_transition_time, autoscaler.status.last_scale_time, active_since];
+    evaluation.report(times.into_iter().flatten().max_by_key(Time::unix_ms), problem);
 }
 
 fn report(

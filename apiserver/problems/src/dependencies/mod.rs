@@ -2,7 +2,7 @@
 //!
 //! | file | covers |
 //! |---|---|
-//! | `autoscalers.rs` | HorizontalPodAutoscalers without a workload or without metrics |
+//! | `autoscalers.rs` | HorizontalPodAutoscalers without a workload or without metrics, or at their maximum |
 //! | `claims.rs` | PersistentVolumeClaims without a volume |
 //! | `load_balancers.rs` | LoadBalancer Services without an address |
 //! | `webhooks.rs` | admission webhooks without a backend |
