@@ -177,6 +177,9 @@ pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: 
         (Some(node), NodeState::Reachable) => {
             format!("its data is on node {node}, in {}", why_placement::directory(claim))
         }
+        (None, _) if claim.is_lost() && !claim.volume_name().is_empty() => {
+            format!("it has lost its volume {}", claim.volume_name())
+        }
         (None, _) if claim.is_directory() => "it has no node and no data yet".to_owned(),
         (None, _) if !claim.volume_name().is_empty() => format!("its data is in the volume {}", claim.volume_name()),
         (None, _) => claim.why_no_directory().unwrap_or_else(|| "it has no volume yet".to_owned()),
@@ -257,6 +260,15 @@ mod tests {
     use minipod_proto::v1::MicroTime;
 
     use super::*;
+
+    #[test]
+    fn a_lost_claim_has_no_data_in_its_volume() {
+        let json = serde_json::json!({"spec": {"volumeName": "nfs"}, "status": {"phase": "Lost"}});
+        let claim: PersistentVolumeClaim = serde_json::from_value(json).expect("a PVC");
+
+        let shown = lines(&claim, None, NodeState::Reachable, Time::default());
+        assert!(shown[0].ends_with("it has lost its volume nfs"), "{shown:?}");
+    }
 
     #[test]
     fn recovery_advice_depends_on_the_available_copies() {

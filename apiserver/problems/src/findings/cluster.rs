@@ -20,7 +20,7 @@ pub(super) fn of_alarm_target(object: &Object, subject: ProblemObject) -> Option
     let cause = format!("it takes no messages: {}", status.failure);
     let since = status.failing_since?;
     let mut finding = Finding::new(ProblemKind::AlarmTargetFailing, subject, &cause, Some(since));
-    finding.problem.command = minictl(&["alarms", "test", &object.meta().name], "");
+    finding.problem.command = minictl(&["alerts", "test", &object.meta().name], "");
     Some(finding)
 }
 
