@@ -14,26 +14,45 @@ pub const REMINDER_INTERVAL: Duration = Duration::from_secs(86_400);
 /// A stored time that is further in the future comes from a wrong clock, and nothing waits for it.
 const CLOCK_TOLERANCE_S: i64 = 300;
 
-/// When each alert's reminder is due, by kind and id.
+/// The last notification of each alert, by kind and id.
 #[derive(Debug, Default)]
-pub(crate) struct Reminders(HashMap<(String, String), Duration>);
+pub(crate) struct Reminders(HashMap<(String, String), Notification>);
+
+/// A notification had the age `age` when the monotonic clock showed `seen_at`.
+#[derive(Debug)]
+struct Notification {
+    seen_at: Duration,
+    age: Duration,
+}
+
+impl Notification {
+    fn stored_in(alert: &Alarm, now: Moment) -> Notification {
+        // Earlier releases do not record notifications.
+        let last = alert.notified_at.or(alert.since).unwrap_or_default();
+        let age_s = now.wall.seconds.saturating_sub(last.seconds);
+        let is_in_future = age_s < -CLOCK_TOLERANCE_S;
+
+        let age = if is_in_future { Duration::MAX } else { Duration::from_secs(age_s.max(0).unsigned_abs()) };
+        Notification { seen_at: now.running, age }
+    }
+}
 
 impl Reminders {
     pub fn is_due(&mut self, alert: &Alarm, now: Moment, interval: Duration) -> bool {
-        let due = self.0.entry(key(alert)).or_insert_with(|| {
-            // Earlier releases do not record notifications.
-            let last = alert.notified_at.or(alert.since).unwrap_or_default();
-            let age_s = now.wall.seconds.saturating_sub(last.seconds);
-            if age_s < -CLOCK_TOLERANCE_S {
-                return now.running;
-            }
-
-            now.running + interval.saturating_sub(Duration::from_secs(age_s.max(0).unsigned_abs()))
-        });
-        *due <= now.running
+        let last = self.0.entry(key(alert)).or_insert_with(|| Notification::stored_in(alert, now));
+        last.seen_at + interval.saturating_sub(last.age) <= now.running
     }
 
-    /// Call this when an alert is delivered or dropped.
+    /// Starts a new interval for a firing alert, and forgets a resolved one.
+    pub fn record_delivery(&mut self, alert: &Alarm, now: Moment) {
+        if alert.ended_at.is_some() {
+            self.forget(alert);
+        } else {
+            self.0.insert(key(alert), Notification { seen_at: now.running, age: Duration::ZERO });
+        }
+    }
+
+    /// Call this when an alert is dropped.
     pub fn forget(&mut self, alert: &Alarm) {
         self.0.remove(&key(alert));
     }

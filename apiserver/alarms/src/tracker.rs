@@ -342,7 +342,7 @@ impl AlertTracker {
         self.notified.extend(limited.map(|topic| (topic, now.running)));
 
         for alert in self.alarms.iter_mut().filter(|alert| alert.is_news()) {
-            self.reminders.forget(alert);
+            self.reminders.record_delivery(alert, now);
             alert.announced = true;
             alert.reminder_due = false;
             alert.escalated_at = None;
