@@ -179,7 +179,9 @@ fn status_of(behaviour: &str, pod: &Pod, start: Time, now: Time) -> Json {
         ("absent", _) => waits("ImagePullBackOff"),
         ("misconfigured", _) => waits("CreateContainerConfigError"),
         ("awaits-upload", ..100) => waits("AwaitingUpload"),
-        ("awaits-upload", ..102) | ("unmounted", _) => waits("ContainerCreating"),
+        ("awaits-upload", ..102) | ("unmounted", _) => {
+            json!({"name": "c", "state": {"waiting": {"reason": "ContainerCreating"}}})
+        }
         ("good-but-reported-late", ..2) => {
             json!({"name": "c", "state": {"running": {"startedAt": start.plus_seconds(-1)}}})
         }
