@@ -51,7 +51,7 @@ async fn deleted_pods_are_found_by_name_or_workload() {
         ("a --gone --all-containers", "init of new\napp of new\n", "the deleted pods of node node-b are missing"),
         ("a --gone --all-containers -p", "app of new\n", "container \"init\" of pod a has no previous run"),
         ("a --uid ol -p", "app of old\n", "exit code 3 before the last restart"),
-        ("a -c app -p", "app of new\n", "pod a is gone"),
+        ("a -p", "app of new\n", "pod a is gone"),
         ("b", "alive\n", ""),
         ("b --gone -c init", "init of mid\n", "pod b is gone"),
         ("cj/night --gone", "app of old\n", "add -c app -p"),
