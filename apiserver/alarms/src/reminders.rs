@@ -11,8 +11,6 @@ use crate::Moment;
 
 /// The time between two notifications about a critical alert.
 pub const REMINDER_INTERVAL: Duration = Duration::from_secs(86_400);
-/// A stored time that is further in the future comes from a wrong clock, and nothing waits for it.
-const CLOCK_TOLERANCE_S: i64 = 300;
 
 /// The last notification of each alert, by kind and id.
 #[derive(Debug, Default)]
@@ -29,11 +27,10 @@ impl Notification {
     fn stored_in(alert: &Alarm, now: Moment) -> Notification {
         // Earlier releases do not record notifications.
         let last = alert.notified_at.or(alert.since).unwrap_or_default();
-        let age_s = now.wall.seconds.saturating_sub(last.seconds);
-        let is_in_future = age_s < -CLOCK_TOLERANCE_S;
 
-        let age = if is_in_future { Duration::MAX } else { Duration::from_secs(age_s.max(0).unsigned_abs()) };
-        Notification { seen_at: now.running, age }
+        // A time in the future comes from a wrong clock, and counts as the present.
+        let age_s = now.wall.seconds.saturating_sub(last.seconds).max(0);
+        Notification { seen_at: now.running, age: Duration::from_secs(age_s.unsigned_abs()) }
     }
 }
 

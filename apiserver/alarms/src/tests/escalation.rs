@@ -100,7 +100,7 @@ fn critical_problems_share_one_daily_reminder_despite_restarts_and_clock_jumps()
 
 #[test]
 fn a_missing_or_future_notification_time_does_not_stop_reminders() {
-    for (notified_at, age, messages) in [(None, 600, 0), (None, DAY, 1), (Some(Time::from_unix(2 * START, 0)), 600, 1)]
+    for (notified_at, age, messages) in [(None, 600, 0), (None, DAY, 1), (Some(Time::from_unix(2 * START, 0)), 600, 0)]
     {
         let mut world = World::new(1);
         world.have(&[critical("a")], 20);
@@ -108,5 +108,8 @@ fn a_missing_or_future_notification_time_does_not_stop_reminders() {
         world.seconds += age;
         world.restart(0);
         assert_eq!(world.run(600), vec!["*a"; messages], "{notified_at:?} after {age} s");
+
+        let next_day = [world.skip(DAY), world.run(60)].concat();
+        assert_eq!(next_day, ["*a"], "{notified_at:?} after {age} s");
     }
 }
