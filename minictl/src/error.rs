@@ -104,6 +104,14 @@ pub enum CliError {
     /// None of a backup destination's namespace passwords is right.
     #[error("its passwords open no backups at this place")]
     WrongBackupPasswords,
+    /// A backup destination does not work, so its changes were undone.
+    #[error("destination {name} is not saved: {cause}")]
+    DestinationNotSaved {
+        /// The destination's name.
+        name: String,
+        /// The error of the attempt to use it.
+        cause: Box<CliError>,
+    },
     /// A backup repository cannot be read.
     #[error(transparent)]
     Backup(#[from] minipod_backup::Error),
@@ -171,6 +179,7 @@ impl CliError {
     pub fn reason(&self) -> Option<ErrorReason> {
         match self {
             CliError::Client(error) => error.reason(),
+            CliError::DestinationNotSaved { cause, .. } => cause.reason(),
             CliError::Backup(error) if error.is_wrong_password() => Some(ErrorReason::BackupPasswordInvalid),
             CliError::WrongBackupPasswords => Some(ErrorReason::BackupPasswordInvalid),
             _ => None,
@@ -181,6 +190,7 @@ impl CliError {
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
+            CliError::DestinationNotSaved { cause, .. } => Some(destination_hint(cause).to_owned()),
             CliError::Client(error @ ClientError::Unreachable { servers, .. }) => {
                 let mut hint = error.hint().unwrap_or_default().to_owned();
                 // `minictl up` prints a command that sets MINIPOD_SERVER. The user may have run that command in another
@@ -233,6 +243,14 @@ pub fn if_found<T>(response: Result<T, ClientError>) -> Result<Option<T>, Client
     match response {
         Err(error) if error.is_not_found() => Ok(None),
         found => found.map(Some),
+    }
+}
+
+/// Advice about an unusable backup destination. Directory and S3 errors already carry their own.
+fn destination_hint(cause: &CliError) -> &'static str {
+    match cause.reason() {
+        Some(ErrorReason::BackupPasswordInvalid) => "a place with backups needs their password: --password-file FILE",
+        _ => "correct that, and run the command again",
     }
 }
 

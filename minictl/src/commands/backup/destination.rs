@@ -224,14 +224,8 @@ async fn save_with(
                     print_warning!("a change stays: {error}");
                 }
             }
-            // Directory and S3 errors already carry their own hint.
-            let hint = match error.reason() {
-                Some(ErrorReason::BackupPasswordInvalid) => {
-                    "a place with backups needs their password: --password-file FILE"
-                }
-                _ => "correct that, and run the command again",
-            };
-            Err(CliError::failed(format!("destination {name} is not saved: {error}"), hint))
+
+            Err(CliError::DestinationNotSaved { name: name.to_owned(), cause: Box::new(error) })
         }
     }
 }
