@@ -28,7 +28,7 @@ pub enum CallError {
     #[error("{0} of the device plugin failed: {1:?}")]
     Failed(&'static str, String),
     /// The plugin did not respond in time.
-    #[error("the device plugin has not responded {0} within {1:?}")]
+    #[error("the device plugin has not responded to {0} within {1:?}")]
     Timeout(&'static str, Duration),
 }
 
