@@ -24,10 +24,10 @@ pub(crate) enum IndexKey<'a> {
     Labelled(&'a str, &'a str),
     /// The workloads that pause or scale to zero when idle: those with the annotation [`sleep::AFTER`].
     SleepEnabled,
-    /// The Services with this number among their [external ports](minipod_api_types::ServiceSpec::outer_ports) (`outer`
+    /// The Services with this number among their [external ports](minipod_api_types::ServiceSpec::external_ports) (`outer`
     /// in identifiers).
     WithExternalPort(u64),
-    /// The Services that [may have external addresses](minipod_api_types::ServiceSpec::may_have_outer_addresses).
+    /// The Services that [may have external addresses](minipod_api_types::ServiceSpec::may_have_external_addresses).
     Exposed,
     /// The Ingresses that have a rule for this host, which may be empty.
     WithHost(&'a str),

@@ -307,7 +307,7 @@ pub fn may_be_exposed(service: &Service) -> bool {
     service.spec.may_have_external_addresses()
 }
 
-/// The Services other than `key` that have one of these [external ports](ServiceSpec::outer_ports), in the order of
+/// The Services other than `key` that have one of these [external ports](ServiceSpec::external_ports), in the order of
 /// their keys.
 #[must_use]
 pub fn others_with_ports(view: &dyn ClusterView, key: &str, numbers: impl IntoIterator<Item = u64>) -> Vec<Exposure> {

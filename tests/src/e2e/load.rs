@@ -31,7 +31,7 @@ const JOINING: usize = 32;
 const CONNECTIONS: usize = 4;
 /// Maximum number of pods on each connection whose create requests are in progress at the same time.
 const STREAMS: usize = 64;
-/// Number of values of the pods' label `color`, see [`NodeTemplate`].
+/// Number of values of the pods' label `color`.
 const COLOURS: usize = 4;
 /// How long the node and the pod exist in each round of [`churn`].
 const CHURN: std::time::Duration = std::time::Duration::from_millis(200);
