@@ -24,8 +24,7 @@ pub(crate) enum IndexKey<'a> {
     Labelled(&'a str, &'a str),
     /// The workloads that pause or scale to zero when idle: those with the annotation [`sleep::AFTER`].
     SleepEnabled,
-    /// The Services with this number among their [external ports](minipod_api_types::ServiceSpec::external_ports) (`outer`
-    /// in identifiers).
+    /// The Services with this number among their [external ports](minipod_api_types::ServiceSpec::external_ports).
     WithExternalPort(u64),
     /// The Services that [may have external addresses](minipod_api_types::ServiceSpec::may_have_external_addresses).
     Exposed,
