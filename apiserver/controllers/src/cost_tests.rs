@@ -32,7 +32,7 @@ impl CountingView<'_> {
 
     /// Reconciles the objects that a change affects. Returns the number of planned writes.
     fn follow(&self, triggers: &mut Triggers, before: Option<&Object>, after: Option<&Object>) -> usize {
-        let context = PlanContext { view: self, now: Time::default(), steady_since_ms: 0, last_refusal: None };
+        let context = PlanContext::new(self, Time::default());
         triggers.after(self, before, after).iter().map(|task| crate::plan(task, &context).writes.len()).sum()
     }
 }

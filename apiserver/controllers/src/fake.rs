@@ -84,7 +84,7 @@ impl Cluster {
     }
 
     pub fn context(&self) -> PlanContext<'_> {
-        PlanContext { view: &self.objects, now: self.now, steady_since_ms: self.steady_since_ms, last_refusal: None }
+        PlanContext { steady_since_ms: self.steady_since_ms, ..PlanContext::new(&self.objects, self.now) }
     }
 
     fn create(&mut self, mut object: Object) {

@@ -79,10 +79,7 @@ mod tests {
         let object = Object::from_json(kind, manifest::parse_value(&yaml).expect("YAML")).expect("an object");
         let key = object.key();
         let objects = Objects([((kind, key.clone()), object.into())].into());
-        crate::plan(
-            &ControllerTask::Control(kind, key),
-            &PlanContext { view: &objects, now: Time::default(), steady_since_ms: 0, last_refusal: None },
-        )
+        crate::plan(&ControllerTask::Control(kind, key), &PlanContext::new(&objects, Time::default()))
     }
 
     #[test]

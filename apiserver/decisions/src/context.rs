@@ -4,7 +4,10 @@ use minipod_api_types::ClusterView;
 use minipod_clock::Timers;
 use minipod_proto::v1::Time;
 
-use crate::ControllerPlan;
+use crate::{
+    ControllerPlan,
+    node_queries::{NO_RESPONSES, NodeQuery, NodeQueryResult, NodeResponses},
+};
 
 /// Everything that a controller knows when it computes a plan.
 pub struct PlanContext<'a> {
@@ -16,9 +19,23 @@ pub struct PlanContext<'a> {
     pub steady_since_ms: i64,
     /// Why the task's previous reconcile pass could not create an object or scale a workload, if that happened.
     pub last_refusal: Option<&'a str>,
+    /// The responses to the queries of the task's earlier plans. Read them with [`Self::query_node`].
+    pub node_responses: &'a NodeResponses,
 }
 
-impl PlanContext<'_> {
+impl<'a> PlanContext<'a> {
+    /// The context of a task's first plan, in a process whose clock has never jumped.
+    pub fn new(view: &'a dyn ClusterView, now: Time) -> PlanContext<'a> {
+        PlanContext { view, now, steady_since_ms: 0, last_refusal: None, node_responses: &NO_RESPONSES }
+    }
+
+    /// Adds a query to the plan, and returns its outcome. `None`: the task runs again when there is one.
+    pub fn query_node(&self, query: NodeQuery, plan: &mut ControllerPlan) -> Option<&'a NodeQueryResult> {
+        let outcome = self.node_responses.get(&query);
+        plan.node_queries.insert(query);
+        outcome
+    }
+
     /// The clock for timers that must survive wall clock jumps.
     pub fn timers(&self) -> Timers {
         Timers { now_ms: self.now.unix_ms(), steady_since_ms: self.steady_since_ms }

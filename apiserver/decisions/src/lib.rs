@@ -19,6 +19,7 @@
 //! | [`timetable`] | the run times of a cron schedule |
 //! | [`autoscaler`] | the scale of a workload, and the queries to metrics adapters |
 //! | [`pod_stage`], [`needed_config`], [`jobs`] | the progress of a pod or a Job, and why a pod does not start |
+//! | [`node_queries`] | what a controller asks of a node |
 //! | [`owner`], [`pods`] | the objects that a workload owns |
 #![forbid(unsafe_code)]
 
@@ -32,6 +33,7 @@ pub mod fake;
 pub mod jobs;
 pub mod limits;
 pub mod needed_config;
+pub mod node_queries;
 pub mod owner;
 mod plan;
 pub mod pod_stage;

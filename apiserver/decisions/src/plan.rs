@@ -1,9 +1,13 @@
 //! The output of a controller's reconcile pass: the writes and events that the API server should carry out.
 
+use std::collections::BTreeSet;
+
 use minipod_proto::{
     Kind,
     v1::{Object, ObjectMeta, OwnerReference, Time},
 };
+
+use crate::node_queries::NodeQuery;
 
 /// The object that a write concerns. The write fails if the object with this key has a different uid by then.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,6 +117,8 @@ pub struct ControllerPlan {
     pub warning: Option<(&'static str, String)>,
     /// When to reconcile again, even if nothing changes.
     pub again_at: Option<Time>,
+    /// The queries whose responses the task awaits or still needs.
+    pub node_queries: BTreeSet<NodeQuery>,
 }
 
 impl ControllerPlan {

@@ -164,7 +164,11 @@ impl Controllers {
 
     fn context<'a>(&'a self, refusal: Option<&'a str>) -> PlanContext<'a> {
         let Timers { now_ms, steady_since_ms } = Timers::now();
-        PlanContext { view: self.cache(), now: Time::from_unix_ms(now_ms), steady_since_ms, last_refusal: refusal }
+        PlanContext {
+            steady_since_ms,
+            last_refusal: refusal,
+            ..PlanContext::new(self.cache(), Time::from_unix_ms(now_ms))
+        }
     }
 
     /// Computes and executes the plan for a task.

@@ -37,6 +37,7 @@
 
 mod certificate_request;
 mod content;
+pub mod image_pins;
 pub mod inactive;
 #[macro_use]
 mod generated;

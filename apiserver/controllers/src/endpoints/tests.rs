@@ -31,10 +31,7 @@ fn a_service_with_a_wrong_field_keeps_its_route_and_gets_a_warning() {
         assert_eq!((route.cluster_ip.as_str(), route.ports[0].port), ("10.43.0.9", 80));
         assert_eq!(route.external_ips, ["192.0.2.1"]);
 
-        let plan = super::plan(
-            "a/s",
-            &PlanContext { view: &view, now: Time::default(), steady_since_ms: 0, last_refusal: None },
-        );
+        let plan = super::plan("a/s", &PlanContext::new(&view, Time::default()));
         assert_eq!(plan.warning.map(|(reason, _)| reason), Some("FailedRead"));
     }
 }

@@ -129,7 +129,7 @@ impl World {
         let key = format!("n/{}", metadata.name);
         let entry = |it: Object| ((it.kind_of().expect("a kind"), it.key()), SharedObject::from(it));
         let view = Objects(self.pods.iter().cloned().map(Object::from).chain(others).map(entry).collect());
-        let context = PlanContext { view: &view, now: self.now, steady_since_ms: 0, last_refusal: None };
+        let context = PlanContext::new(&view, self.now);
         let SidecarPlan { plan, changes, templates, .. } =
             plan((Kind::Sidecar, &key), &mut self.memory, &self.busy, &context);
         let is_idle = plan.writes.is_empty() && changes.is_empty() && templates.is_empty();

@@ -1,0 +1,95 @@
+//! Requests from a controller to a node. Controllers are pure, so a plan only lists the queries that it needs. The
+//! controller manager sends them in the background, and runs the task again when a response arrives.
+//!
+//! A response is kept for as long as every plan of the task repeats its query. A query that a plan omits is cancelled
+//! and forgotten. Nothing is stored, so a new leader sends the queries again.
+
+use std::collections::BTreeMap;
+
+use minipod_api_types::image_pins::ImagePin;
+
+/// A request to one node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NodeQuery {
+    /// The node's name.
+    pub node: String,
+    /// What the node should do.
+    pub request: NodeRequest,
+    /// Distinguishes otherwise equal queries, such as by the time when each became due. A new value sends the request
+    /// again.
+    pub attempt: i64,
+}
+
+/// What a controller can ask of a node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NodeRequest {
+    /// Finds the content that a new pod on this node would get, without downloading layers. The pull policy `Always`
+    /// asks the registry. The response is [`NodeResponse::Image`].
+    ResolveImage(WantedImage),
+    /// Pulls or fetches an image, so that a pod can start without the registry. Without a pin, the node first resolves
+    /// the reference. The response is [`NodeResponse::Image`].
+    ProvideImage(WantedImage, Option<ImagePin>),
+    /// Waits until the controllers' view shows all that had happened to the pods with these uids when the node received
+    /// the request. The response is [`NodeResponse::Confirmed`].
+    ConfirmPods(Vec<String>),
+}
+
+/// An image as a pod would request it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WantedImage {
+    /// The reference, as the template spells it.
+    pub reference: String,
+    /// The `imagePullPolicy`, with its default applied.
+    pub pull_policy: String,
+    /// The pull Secrets as `NAMESPACE/NAME`, including those of the service account.
+    pub pull_secrets: Vec<String>,
+}
+
+/// A node's response to a [`NodeRequest`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NodeResponse {
+    /// The content of the requested image.
+    Image(ImagePin),
+    /// The pods' statuses are up to date.
+    Confirmed,
+}
+
+/// Why a query has failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeQueryError {
+    /// The cause, for decisions.
+    pub kind: NodeQueryErrorKind,
+    /// The cause, for users.
+    pub message: String,
+}
+
+/// The causes of a [`NodeQueryError`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeQueryErrorKind {
+    /// The node has no session, or has not responded in time.
+    NodeUnreachable,
+    /// The node's agent is too old for the request.
+    Unsupported,
+    /// The image does not exist, or not for the node's architecture.
+    ImageNotFound,
+    /// The registry has refused the credentials.
+    AccessDenied,
+    /// The reference or the image's content is invalid.
+    InvalidImage,
+    /// The registry has asked for fewer requests.
+    RateLimited {
+        /// How long to wait before the next request.
+        retry_after_s: u32,
+    },
+    /// A cause that can pass: a registry outage, unreachable replica holders or a full disk.
+    Unavailable,
+}
+
+/// The outcome of a query.
+pub type NodeQueryResult = Result<NodeResponse, NodeQueryError>;
+
+/// The outcomes of a task's finished queries.
+pub type NodeResponses = BTreeMap<NodeQuery, NodeQueryResult>;
+
+/// The responses of a task that has sent no query.
+pub static NO_RESPONSES: NodeResponses = NodeResponses::new();
