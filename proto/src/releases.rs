@@ -46,6 +46,8 @@ pub const LAST_LINES: &str = "@release";
 pub const DEFAULT_WATCH_S: u32 = 5;
 /// The maximum value of [`WATCH`].
 pub const MAX_WATCH_S: u32 = 3600;
+/// How often the controller retries a failed rollout by itself.
+pub const MAX_RETRIES: u32 = 3;
 
 /// The annotations of a guarded Deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,6 +149,59 @@ impl ReleasePhase {
     }
 }
 
+/// The kind of cause for which a rollout has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailureKind {
+    /// A container has exited, or whole pods have failed.
+    Crashed,
+    /// A pod has not become ready in time, or has lost its readiness.
+    NotReady,
+    /// An image does not exist, is invalid, or the registry refuses the credentials.
+    ImageRejected,
+    /// A node could not get an image, for example because of an outage, a rate limit or a full disk.
+    ImageUnavailable,
+    /// A container cannot be created, for example because a ConfigMap or a Secret is missing.
+    Misconfigured,
+    /// A pod fits no node.
+    Unschedulable,
+    /// Admission rejects the revision's objects, for example because of a quota or a policy.
+    AdmissionRejected,
+    /// A node has not acknowledged the end of the observation period in time.
+    NodeUnreachable,
+    /// A kind that a later version of minipod has written.
+    #[serde(other)]
+    Unknown,
+}
+
+impl FailureKind {
+    /// Whether the cause says nothing about the revision, and can pass without a user's action.
+    #[must_use]
+    pub fn is_transient(self) -> bool {
+        matches!(self, FailureKind::ImageUnavailable | FailureKind::NodeUnreachable)
+    }
+}
+
+/// What a rollout in [`ReleasePhase::Watching`] is waiting for, apart from pods that are starting.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all_fields = "camelCase")]
+pub enum RolloutWait {
+    /// Nodes are getting the new images. No old pod stops meanwhile.
+    Pull,
+    /// The ready pods of the current step are in their observation period.
+    Observation {
+        /// When the period ends, in Unix milliseconds on the API server's clock.
+        until_ms: i64,
+    },
+    /// The observation period is over, but a node is late in acknowledging that its pods are still healthy.
+    Acknowledgement {
+        /// One such node.
+        node: String,
+    },
+    /// A reason that a later version of minipod has written.
+    #[serde(other)]
+    Unknown,
+}
+
 /// The pod that caused a rollout to fail.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -184,9 +239,29 @@ pub struct ReleaseVerdict {
     /// Why the rollout failed. Never includes container output.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
-    /// The pod that `cause` refers to; `None` if admission rejected the rollout.
+    /// The pod that `cause` refers to; `None` if the rollout failed without one, such as in admission or a pull.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_pod: Option<FailedPod>,
+    /// The kind of `cause`. Earlier versions of minipod recorded none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause_kind: Option<FailureKind>,
+    /// How often the controller has retried this rollout, at most [`MAX_RETRIES`].
+    #[serde(skip_serializing_if = "is_zero")]
+    pub retries: u32,
+    /// When the controller retries this failed rollout, in Unix milliseconds on the API server's clock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_at_ms: Option<i64>,
+    /// What the rollout is waiting for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<RolloutWait>,
+    /// Why new pods of `stable` could not run what it has served, such as a deleted Secret. It is empty if they could,
+    /// or if there is nothing to roll back.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub no_way_back: String,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl ReleaseVerdict {
@@ -194,5 +269,22 @@ impl ReleaseVerdict {
     #[must_use]
     pub fn of(deployment: &ObjectMeta) -> Option<ReleaseVerdict> {
         serde_json::from_str(deployment.annotations.get(RECORD).filter(|_| is_guarded(deployment))?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verdicts_of_earlier_and_later_versions_are_readable() {
+        let earlier = r#"{"phase":"RolledBack","set":"a-2","stable":"a-1","cause":"it exits"}"#;
+        let verdict: ReleaseVerdict = serde_json::from_str(earlier).unwrap();
+        assert_eq!(serde_json::to_string(&verdict).unwrap(), earlier);
+
+        let later = r#"{"causeKind":"Other","waitsFor":{"kind":"Approval","user":"a"}}"#;
+        let verdict: ReleaseVerdict = serde_json::from_str(later).unwrap();
+        assert_eq!(verdict.cause_kind, Some(FailureKind::Unknown));
+        assert_eq!(verdict.waits_for, Some(RolloutWait::Unknown));
     }
 }
