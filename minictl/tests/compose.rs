@@ -324,8 +324,7 @@ async fn down_removes_the_recorded_services_of_an_unreadable_file() {
     let dir = project(WITH_BACKUP);
     start_db(&fake, &dir).await;
 
-    // The fake sets no defaults, so only a health check gives the Deployment a progress deadline.
-    let other = project("name: shop\nservices: {tests: {image: a, scale: 1, healthcheck: {test: 'true'}}}");
+    let other = project("name: shop\nservices: {tests: {image: a, scale: 1}}");
     let (started, ()) = tokio::join!(compose(&fake, &other, "up"), make_ready(&fake, "tests", 1));
     ok(&started);
 

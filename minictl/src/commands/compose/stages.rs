@@ -23,6 +23,8 @@ use crate::waiting::WatchedObjects;
 
 /// How long a Job may be blocked. Rollouts have the same limit.
 const MAX_BLOCKED_TIME: Duration = Duration::from_secs(30);
+/// The default of `progressDeadlineSeconds`, as in Kubernetes.
+const DEFAULT_PROGRESS_DEADLINE_S: u64 = 600;
 
 /// The workloads and the pods of a project.
 #[derive(Clone, Default)]
@@ -290,7 +292,7 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
         // No controller evaluates the pods after a rollout has completed.
         UpdateProgress::InProgress(state) if is_released => repeated_failure(pods).unwrap_or_else(|| {
             let stage = under_way(pods, state);
-            let deadline_s = spec.progress_deadline_seconds().unsigned_abs();
+            let deadline_s = spec.progress_deadline_seconds.map_or(DEFAULT_PROGRESS_DEADLINE_S, i64::unsigned_abs);
             match waited.as_secs() < deadline_s {
                 true => stage,
                 false => GroupStage::Failed(format!("is not ready after {deadline_s} s: {}", stage.text())),

@@ -295,6 +295,17 @@ fn a_rolled_out_service_that_breaks_fails_soon() {
 }
 
 #[test]
+fn a_service_without_a_progress_deadline_has_ten_minutes() {
+    let workload = patched(&named(&stored_by(&[DB]), "deployment/db"), &json!({"spec": {"replicas": 1}}));
+    let project = watched([workload.clone()]);
+    let applied = AppliedGroup { workload, needs: Vec::new() };
+
+    for (waited_s, expected) in [(0, "Starting"), (599, "Starting"), (600, "Failed")] {
+        assert_eq!(variant(&after_apply(&applied, Duration::from_secs(waited_s), &project)), expected, "{waited_s}");
+    }
+}
+
+#[test]
 fn up_skips_an_observation_period_that_cannot_roll_back() {
     let plain = "db: {image: db}";
     let rollback = "db: {image: db, volumes: [/data], x-minipod: {rollback: true}}";
