@@ -32,6 +32,7 @@
 //! | `network`, `storage`, `workload`, `template` | accessors that interpret fields |
 //! | `inactive` | legacy objects that an earlier version stored without acting on them |
 //! | `service_cidr`, `service_traffic` | address ranges and traffic rules of Services |
+//! | `revision_record` | the revisions of a guarded Deployment, and requests for one |
 //! | `rollout_sources` | per-revision copies of a Deployment's ConfigMaps and Secrets |
 #![forbid(unsafe_code)]
 
@@ -42,6 +43,7 @@ pub mod inactive;
 #[macro_use]
 mod generated;
 mod network;
+pub mod revision_record;
 pub mod rollout_sources;
 pub mod service_cidr;
 pub mod service_traffic;

@@ -11,12 +11,13 @@ use minipod_proto::{
     Kind,
     v1::{Object, ObjectMeta},
 };
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 /// Deployment annotation: the sources that are not copied, such as `Secret/tls,ConfigMap/flags`.
 pub const IGNORES: &str = "minipod.dev/release-ignores";
 /// ReplicaSet annotation: a [`SourceTable`] with the name suffix of each copy.
 pub const COPIES: &str = "minipod.dev/sources";
-/// ReplicaSet annotation: its [`pinned_images`].
+/// ReplicaSet annotation: its [`pinned_images`], for earlier versions. [`crate::revision_record::pins_of`] has all pins.
 pub const PINNED_IMAGES: &str = "minipod.dev/images";
 /// Annotation on a copy: its source's name.
 pub const COPY_OF: &str = "minipod.dev/copy-of";
@@ -90,6 +91,23 @@ impl fmt::Display for SourceTable {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let entries: Vec<String> = self.0.iter().map(|(source, word)| format!("{source}={word}")).collect();
         formatter.write_str(&entries.join(","))
+    }
+}
+
+impl Serialize for SourceTable {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for SourceTable {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SourceTable, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let table = SourceTable::parse(&text);
+        if table.0.len() != text.split_terminator(',').count() {
+            return Err(D::Error::custom("want a list such as ConfigMap/app=SUFFIX,Secret/db=SUFFIX"));
+        }
+        Ok(table)
     }
 }
 
