@@ -32,17 +32,21 @@
 //! | `network`, `storage`, `workload`, `template` | accessors that interpret fields |
 //! | `inactive` | legacy objects that an earlier version stored without acting on them |
 //! | `service_cidr`, `service_traffic` | address ranges and traffic rules of Services |
+//! | `revision_choice` | the revision that an undo or a restore returns to |
 //! | `revision_record` | the revisions of a guarded Deployment, and requests for one |
 //! | `rollout_sources` | per-revision copies of a Deployment's ConfigMaps and Secrets |
+//! | `image_updates` | the settings and the state of automatic image updates |
 #![forbid(unsafe_code)]
 
 mod certificate_request;
 mod content;
 pub mod image_pins;
+pub mod image_updates;
 pub mod inactive;
 #[macro_use]
 mod generated;
 mod network;
+pub mod revision_choice;
 pub mod revision_record;
 pub mod rollout_sources;
 pub mod service_cidr;
