@@ -15,7 +15,9 @@ mod autoscalers;
 mod built_in;
 mod failed_rollouts;
 mod leader;
+mod node_queries;
 mod orphaning;
+mod pending_queries;
 mod perform;
 mod queue;
 mod queue_metrics;
@@ -30,6 +32,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
 pub(crate) use leader::Leader;
 use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
@@ -38,7 +44,7 @@ use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::sessions::Identity;
-use minipod_apiserver_write::chain::WriteChain;
+use minipod_apiserver_write::{chain::WriteChain, registry};
 use minipod_clock::Timers;
 use minipod_component_base::{lock, metrics::Registry, shutdown::Shutdown};
 use minipod_controllers::{ControllerTask, Triggers, autoscaler, sidecar, throttle::WriteThrottle};
@@ -74,6 +80,7 @@ pub struct Controllers {
     throttles: Mutex<HashMap<ControllerTask, WriteThrottle>>,
     wake_checks: wake_checks::WakeChecks,
     running: orphaning::RunningTasks,
+    queries: Arc<pending_queries::PendingQueries>,
 }
 
 impl Controllers {
@@ -102,6 +109,7 @@ impl Controllers {
             throttles: Mutex::default(),
             wake_checks: wake_checks::WakeChecks::default(),
             running: orphaning::RunningTasks::default(),
+            queries: Arc::default(),
         })
     }
 
@@ -134,6 +142,7 @@ impl Controllers {
     fn forget(&self, kind: Kind, key: &str, queue: &mut TaskQueue<ControllerTask>) {
         let control = ControllerTask::Control(kind, key.to_owned());
         lock(&self.throttles).remove(&control);
+        self.queries.forget(&control);
         queue.forget(control);
         queue.forget(ControllerTask::Collect(kind, key.to_owned()));
         if kind == Kind::HorizontalPodAutoscaler {
@@ -204,9 +213,13 @@ impl Controllers {
             ControllerTask::Control(Kind::HorizontalPodAutoscaler, key) => {
                 Box::pin(self.plan_autoscaler(key, refusal)).await
             }
-            ControllerTask::Control(..) => minipod_controllers::plan(task, &self.context(refusal)),
+            ControllerTask::Control(..) => {
+                let node_responses = &self.queries.responses(task);
+                minipod_controllers::plan(task, &PlanContext { node_responses, ..self.context(refusal) })
+            }
             ControllerTask::Collect(kind, key) => self.plan_collection(task, *kind, key),
         };
+        self.query_nodes(task, std::mem::take(&mut plan.node_queries));
 
         // The garbage collector needs no throttle: it only removes things, and no mutating webhook can undo that.
         if let ControllerTask::Control(kind, key) = task
@@ -236,14 +249,15 @@ impl Controllers {
         }
 
         let outcome = self.perform(task, plan, throttle).await;
-        self.until_cached().await;
+        until_cached(registry).await;
         outcome.err().unwrap_or(TaskOutcome::Done { again_at })
     }
+}
 
-    async fn until_cached(&self) {
-        while self.chain.registry.catch_up().await.is_err() {
-            tokio::time::sleep(STANDBY_POLL_INTERVAL).await;
-        }
+/// Waits until the cache reflects all writes that the datastore has accepted.
+async fn until_cached(registry: &registry::Registry) {
+    while registry.catch_up().await.is_err() {
+        tokio::time::sleep(STANDBY_POLL_INTERVAL).await;
     }
 }
 
@@ -254,6 +268,10 @@ impl Controller for Controllers {
 
     fn watches(_: Kind) -> bool {
         true
+    }
+
+    fn signals(&self) -> BoxStream<'_, ControllerTask> {
+        stream::repeat(()).then(|()| self.queries.next_responded()).boxed()
     }
 
     fn runs_on(&self) -> RunsOn<'_> {

@@ -67,9 +67,12 @@ impl Controllers {
         let began = Instant::now();
         let now = self.chain.registry.now();
         let of_others: HashSet<String> = busy.values().flatten().cloned().collect();
-        let mut plan = sidecar::plan(object, &mut memory, &of_others, &PlanContext { now, ..self.context(None) });
+        let node_responses = &self.queries.responses(task);
+        let mut plan =
+            sidecar::plan(object, &mut memory, &of_others, &PlanContext { now, node_responses, ..self.context(None) });
         busy.insert(task.clone(), std::mem::take(&mut plan.workloads));
         drop(busy);
+        self.query_nodes(task, std::mem::take(&mut plan.plan.node_queries));
 
         let rested_at = began + (began.elapsed() * COOLDOWN_FACTOR).clamp(MIN_COOLDOWN, MAX_COOLDOWN);
         let outcome = self.perform_sidecar(task, plan, &mut memory).await;
@@ -106,7 +109,7 @@ impl Controllers {
             memory.templates.note(trial, refusal);
         }
 
-        self.until_cached().await;
+        super::until_cached(&self.chain.registry).await;
         // A failed pod update triggers no task, so run again to show it in the status.
         TaskOutcome::Done { again_at: Some(Instant::now()) }
     }
