@@ -1,6 +1,10 @@
 //! The test fixture for guarded rollouts (`release` in the API), which roll back automatically on failure: a cluster
-//! with one guarded Deployment, and simulated nodes on which a pod's image name determines its behaviour.
+//! with one guarded Deployment, and simulated nodes on which the build that a pod gets determines its behaviour.
 
+use std::collections::BTreeMap;
+
+use minipod_api_types::{image_pins::without_digest, revision_record::is_superseded};
+use minipod_decisions::node_queries::NodeQueryErrorKind;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind, Resource,
@@ -9,24 +13,31 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::fake::Cluster;
+use crate::fake::{Cluster, LocalImage, node};
 
 pub const GUARD: &str = "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true'";
 /// This probe takes 7 s to fail.
 pub const READINESS: &str = "readinessProbe: {exec: {command: [a]}, periodSeconds: 2}";
 pub const DEADLINE_S: i64 = 40;
-const NODES: &str = "kind: Node\nmetadata: {name: one}\nstatus: {conditions: [{type: Ready, status: 'True'}]}\n---\n\
-    kind: Node\nmetadata: {name: two}\nstatus: {conditions: [{type: Ready, status: 'True'}]}";
 pub const CONFIG_MAP: &str = "kind: ConfigMap\nmetadata: {name: settings}\ndata: {acts: good}";
+
+struct StartedPod {
+    at: Time,
+    image: LocalImage,
+    /// Whether it exits, although other pods of its build work.
+    fails_alone: bool,
+}
 
 pub struct World {
     pub cluster: Cluster,
     /// New pods go to this node.
     pub node: &'static str,
-    /// While this is true, image pulls fail for new pods.
+    /// While this is true, requests to the registry fail.
     pub is_registry_down: bool,
-    /// The pods whose image was pulled, with their start time in seconds.
-    started: Vec<(String, i64)>,
+    /// The value of `is_registry_down` that the registry last got.
+    was_registry_down: bool,
+    /// The pods whose image was pulled, by name.
+    started: BTreeMap<String, StartedPod>,
     /// The lowest number of ready pods with a good image seen so far.
     pub fewest_good: usize,
 }
@@ -45,8 +56,16 @@ impl World {
              progressDeadlineSeconds: {DEADLINE_S}, selector: {{matchLabels: {{app: a}}}}, \
              template: {{metadata: {{labels: {{app: a}}}}, spec: {pod}}}}}"
         );
-        let cluster = Cluster::with(&format!("{NODES}\n---\n{other}\n---\n{deployment}"));
-        World { cluster, node: "one", is_registry_down: false, started: Vec::new(), fewest_good: 0 }
+        let cluster =
+            Cluster::with(&[node("one", "amd64"), node("two", "amd64"), other.to_owned(), deployment].join("\n---\n"));
+        World {
+            cluster,
+            node: "one",
+            is_registry_down: false,
+            was_registry_down: false,
+            started: BTreeMap::new(),
+            fewest_good: 0,
+        }
     }
 
     /// A Deployment whose first rollout, with the image `good`, is complete.
@@ -58,6 +77,7 @@ impl World {
     }
 
     pub fn patch(&mut self, patch: &str) -> &mut World {
+        self.update_registry();
         self.cluster.patch("Deployment a", patch);
         self
     }
@@ -75,17 +95,16 @@ impl World {
         condition_of(&self.cluster.all("Deployment")[0], kind)
     }
 
-    /// The images of all pods, sorted.
+    /// The images of all pods without their digests, sorted.
     pub fn images(&self) -> String {
         let column = self.cluster.column("Pod", "/spec/containers/0/image");
-        let mut images: Vec<&str> = column.split_whitespace().collect();
+        let mut images: Vec<&str> = column.split_whitespace().map(without_digest).collect();
         images.sort_unstable();
         images.join(" ")
     }
 
     pub fn pods(&self) -> Vec<Pod> {
-        let listed = self.cluster.context().view.list(Kind::Pod, "");
-        listed.iter().filter_map(|object| object.as_pod().cloned()).collect()
+        self.cluster.pods()
     }
 
     /// Runs until the rollout reaches `phase`, and returns the elapsed seconds.
@@ -101,6 +120,7 @@ impl World {
     }
 
     pub fn run(&mut self, seconds: i64) -> &mut World {
+        self.update_registry();
         for _ in 0..seconds {
             self.pods().iter().for_each(|pod| self.report(pod));
             self.cluster.pass(1);
@@ -110,48 +130,60 @@ impl World {
         self
     }
 
-    /// The name of the image, or the content of the pod's ConfigMap.
+    fn update_registry(&mut self) {
+        if self.is_registry_down != self.was_registry_down {
+            self.cluster.nodes.registry.failure = self.is_registry_down.then_some(NodeQueryErrorKind::Unavailable);
+            self.was_registry_down = self.is_registry_down;
+        }
+    }
+
+    /// The content of the pod's ConfigMap, or else its build. Until the pod starts, the image's name stands for that.
     fn behaviour(&self, pod: &Pod) -> String {
         let container = &pod.spec().containers[0];
         let named = container.env_from.iter().find_map(|source| source.config_map_ref.as_ref());
         let map =
             named.and_then(|map| self.cluster.context().view.get(Kind::ConfigMap, &format!("default/{}", map.name)));
-        map.map_or_else(|| container.image.clone(), |map| text(&map.to_json()["data"]["acts"]).to_owned())
+        let started = self.started.get(pod.name());
+        let build = started.map_or(without_digest(&container.image), |started| &started.image.build);
+        map.map_or_else(|| build.to_owned(), |map| text(&map.to_json()["data"]["acts"]).to_owned())
     }
 
     /// Reports a pod as its node would.
     fn report(&mut self, pod: &Pod) {
         let now = self.cluster.context().now;
-        let node = self.cluster.context().view.get(Kind::Node, pod.node_name().unwrap_or(self.node));
-        if pod.is_terminal() || !node.is_some_and(|node| node.as_node().is_some_and(|node| node.is_ready())) {
+        let node = pod.node_name().unwrap_or(self.node);
+        if pod.is_terminal() || !self.cluster.is_responsive(node) {
             return;
         }
 
-        let mut behaviour = self.behaviour(pod);
-        let is_known = |(name, _): &(String, i64)| name == pod.name();
-        if !self.started.iter().any(is_known) {
-            let others = self.pods().into_iter().filter(|other| other.node_name().is_some());
-            let placed: Vec<Pod> = others.collect();
-            let siblings = placed.iter().filter(|other| self.behaviour(other) == behaviour).count();
+        let container = &pod.spec().containers[0];
+        if !self.started.contains_key(pod.name()) {
+            let behaviour = self.behaviour(pod);
+            let placed: Vec<Pod> = self.pods().into_iter().filter(|other| other.node_name().is_some()).collect();
             if behaviour == "huge" || (behaviour == "good-one-per-node" && placed.len() >= 4) {
                 let refusal = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "Insufficient memory"});
                 return self.store(pod, &json!({"status": {"phase": "Pending", "conditions": [refusal]}}));
-            } else if self.is_registry_down {
-                behaviour = "absent".to_owned();
-            } else {
-                let is_last = behaviour == "good-but-the-third" && siblings == 2;
-                self.started.push((pod.name().to_owned(), now.seconds));
-                self.started.extend(is_last.then(|| (format!("{} fails", pod.name()), 0)));
+            }
+
+            if let Ok(image) = self.cluster.image_for(node, pod, container) {
+                let siblings = placed.iter().filter(|other| self.behaviour(other) == behaviour).count();
+                let fails_alone = behaviour == "good-but-the-third" && siblings == 2;
+                self.started.insert(pod.name().to_owned(), StartedPod { at: now, image, fails_alone });
             }
         }
 
-        if self.started.iter().any(|(name, _)| *name == format!("{} fails", pod.name())) {
-            behaviour = "exits".to_owned();
-        }
-
-        let start = self.started.iter().find(|entry| is_known(entry)).map_or(now.seconds, |(_, start)| *start);
-        let status = status_of(&behaviour, pod, Time::from_unix(start, 0), now);
-        self.store(pod, &json!({"spec": {"nodeName": pod.node_name().unwrap_or(self.node)}, "status": status}));
+        let status = match self.started.get(pod.name()) {
+            None => status_of("absent", pod, now, now),
+            Some(started) => {
+                let behaviour = if started.fails_alone { "exits".to_owned() } else { self.behaviour(pod) };
+                let mut status = status_of(&behaviour, pod, started.at, now);
+                if let Some(first) = status.pointer_mut("/containerStatuses/0") {
+                    first["imageID"] = started.image.status_id(&container.image).into();
+                }
+                status
+            }
+        };
+        self.store(pod, &json!({"spec": {"nodeName": node}, "status": status}));
     }
 
     fn store(&mut self, pod: &Pod, patch: &Json) {
@@ -240,7 +272,10 @@ pub fn kubectl_succeeds(cluster: &Cluster) -> Option<bool> {
 /// Whether Helm 3 stops waiting. It needs `expected` ready pods in the oldest ReplicaSet with the Deployment's pods.
 pub fn helm_succeeds(cluster: &Cluster, expected: i64) -> bool {
     let template = cluster.all("Deployment")[0]["spec"]["template"]["spec"].clone();
-    let sets = cluster.all("ReplicaSet").into_iter().filter(|set| set["spec"]["template"]["spec"] == template);
+    let sets = cluster
+        .all("ReplicaSet")
+        .into_iter()
+        .filter(|set| set["spec"]["template"]["spec"] == template && !is_superseded(&set["spec"]["template"]));
     let oldest = sets.min_by_key(|set| text(&set["metadata"]["creationTimestamp"]).to_owned());
     oldest.is_some_and(|set| set["status"]["readyReplicas"].as_i64().unwrap_or(0) >= expected)
 }

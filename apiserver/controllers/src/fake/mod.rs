@@ -1,14 +1,25 @@
 //! An in-memory cluster for controller tests, with a clock that the tests advance. After each change it reconciles the
 //! affected objects and executes the resulting *plans* (lists of writes) until no work is left.
 
+mod agents;
+mod images;
+mod nodes;
+mod queries;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use agents::Nodes;
+pub use images::{ARCHITECTURES, LocalImage, digest_of, image_id};
 pub use minipod_decisions::fake::Objects;
+use minipod_decisions::node_queries::{NO_RESPONSES, NodeQuery};
 use minipod_kube_schema::{defaults, text};
 use minipod_proto::{
     Kind, manifest,
     v1::{Object, Time},
 };
+pub use nodes::node;
+pub use queries::QUERY_TIMEOUT_S;
+use queries::{QueryHook, TaskQueries};
 use serde_json::Value as Json;
 
 use crate::{
@@ -63,31 +74,50 @@ pub struct Cluster {
     throttles: BTreeMap<ControllerTask, WriteThrottle>,
     refusals: BTreeMap<ControllerTask, String>,
     created: BTreeMap<Kind, usize>,
+    used_uids: BTreeSet<String>,
+    pub nodes: Nodes,
+    queries: BTreeMap<ControllerTask, TaskQueries>,
+    /// Every query that a plan has sent to a node.
+    pub sent_queries: Vec<NodeQuery>,
+    pub query_hook: Option<QueryHook>,
+    /// Whether only the test looks for missed triggers. Doing so after every change plans all objects again.
+    pub defers_trigger_check: bool,
 }
 
 impl Cluster {
-    /// A cluster with the objects of YAML documents, which need no `apiVersion`. The uid of an object is `KIND-NAME`. A
-    /// pod's uid also ends with a number, so that a recreated pod gets a new uid.
+    /// A cluster with the objects of YAML documents, which need no `apiVersion`. The uid of an object is `KIND-NAME`.
+    /// That of a pod or a recreated object also ends with a number.
     pub fn with(documents: &str) -> Cluster {
         Cluster::with_webhook(documents, None)
     }
 
     pub fn with_webhook(documents: &str, webhook: Option<Webhook>) -> Cluster {
         let mut cluster = Cluster { now: Time::from_unix(1_800_000_000, 0), webhook, ..Cluster::default() };
+        cluster.add(documents);
+        cluster
+    }
+
+    /// Creates the objects of YAML documents on behalf of a user.
+    pub fn add(&mut self, documents: &str) -> &mut Cluster {
         for document in documents.split("\n---\n") {
             let json = manifest::parse_value(document).expect("YAML");
             let kind = Kind::from_name(text(&json["kind"])).expect("a kind");
-            cluster.create(Object::from_json(kind, json).expect("an object"));
+            self.create(Object::from_json(kind, json).expect("an object"));
         }
-        cluster.settle();
-        cluster
+        self.settle()
     }
 
     pub fn context(&self) -> PlanContext<'_> {
         PlanContext { steady_since_ms: self.steady_since_ms, ..PlanContext::new(&self.objects, self.now) }
     }
 
-    fn create(&mut self, mut object: Object) {
+    fn context_of(&self, task: &ControllerTask) -> PlanContext<'_> {
+        let node_responses = self.queries.get(task).map_or(&NO_RESPONSES, |queries| &queries.responses);
+        PlanContext { node_responses, ..self.context() }
+    }
+
+    /// Stores a new object. The controllers see it when they next run.
+    pub fn create(&mut self, mut object: Object) {
         let kind = object.kind_of().expect("a kind");
         let meta = object.meta_mut().expect("metadata");
         if meta.name.is_empty() {
@@ -95,7 +125,8 @@ impl Cluster {
             meta.name = format!("{}{}", meta.generate_name, self.generated_names);
         }
 
-        let again = if kind == Kind::Pod { self.last_revision.to_string() } else { String::new() };
+        let is_recreated = !self.used_uids.insert(format!("{kind}-{}", meta.name));
+        let again = if kind == Kind::Pod || is_recreated { self.last_revision.to_string() } else { String::new() };
         meta.namespace = if kind.namespaced() { "default".into() } else { String::new() };
         meta.uid = format!("{kind}-{}{again}", meta.name);
         meta.creation_timestamp = Some(self.now);
@@ -108,7 +139,7 @@ impl Cluster {
         object.as_document_mut().into_iter().for_each(defaults::apply);
         let key = (object.kind_of().expect("a kind"), object.key());
         let before = self.objects.0.remove(&key);
-        let has_new_spec = before.as_ref().is_none_or(|before| before.to_json()["spec"] != object.to_json()["spec"]);
+        let has_new_spec = before.as_ref().is_none_or(|before| !has_same_spec(before, &object));
         let meta = object.meta_mut().expect("metadata");
         self.last_revision += 1;
         (meta.generation, meta.resource_version) =
@@ -218,8 +249,10 @@ impl Cluster {
         for _ in 0..100_000 {
             let now_ms = self.now.unix_ms();
             self.due.extend(self.timers.extract_if(.., |_, time| time.unix_ms() <= now_ms).map(|(task, _)| task));
-            let Some(task) = self.due.pop_first() else {
-                self.assert_no_trigger_is_missed();
+            let Some(task) = self.due.pop_first().or_else(|| self.deliver_response()) else {
+                if !self.defers_trigger_check {
+                    self.assert_no_trigger_is_missed();
+                }
                 return self;
             };
             self.step(task);
@@ -230,12 +263,12 @@ impl Cluster {
 
     /// A plan with writes must be triggered by a change or a timer. Otherwise its object would hang until a user edits
     /// it.
-    fn assert_no_trigger_is_missed(&self) {
+    pub fn assert_no_trigger_is_missed(&self) {
         for kind in crate::triggers::CONTROLLED {
             let tasks =
                 self.objects.list(kind, "").into_iter().map(|object| ControllerTask::Control(kind, object.key()));
             for task in tasks.filter(|task| !self.timers.contains_key(task)) {
-                let writes = crate::plan(&task, &self.context()).writes;
+                let writes = crate::plan(&task, &self.context_of(&task)).writes;
                 assert!(writes.is_empty(), "nothing triggers {task:?}, which would write {writes:?}");
             }
         }
@@ -244,7 +277,7 @@ impl Cluster {
     fn step(&mut self, task: ControllerTask) {
         let mut throttle = self.throttles.remove(&task).unwrap_or_default();
         let refusal = self.refusals.remove(&task).or(throttle.refusal().map(str::to_owned));
-        let context = PlanContext { last_refusal: refusal.as_deref(), ..self.context() };
+        let context = PlanContext { last_refusal: refusal.as_deref(), ..self.context_of(&task) };
         let mut plan = crate::plan(&task, &context);
         let mut ownership = OwnershipCheck::default();
 
@@ -255,6 +288,7 @@ impl Cluster {
             ownership = OwnershipCheck::of(subject.decoded());
         }
 
+        self.update_queries(&task, plan.node_queries);
         self.timers.extend(plan.again_at.map(|time| (task.clone(), time)));
         self.reasons.extend(plan.events.iter().map(|(reason, _)| *reason));
         self.warnings.extend(plan.warning.map(|(_, message)| message));
@@ -280,6 +314,7 @@ impl Cluster {
     /// Drops all in-memory state, as a killed API server does.
     pub fn restart(&mut self) {
         (self.triggers, self.due, self.timers, self.throttles, self.refusals) = Default::default();
+        self.queries.clear();
         self.steady_since_ms = self.now.unix_ms();
         for object in self.objects.0.values() {
             self.due.extend(self.triggers.after(&self.objects, None, Some(object)));
@@ -314,6 +349,13 @@ impl Cluster {
     pub fn patch(&mut self, object: &str, patch: &str) -> &mut Cluster {
         let ((kind, key), patch) = (named(object), manifest::parse_value(patch).expect("YAML").to_string());
         self.edit(kind, &key, |object| *object = manifest::merge_patch(object, patch.as_bytes()).expect("a patch"));
+        self.settle()
+    }
+
+    /// Edits an object such as `Pod a`.
+    pub fn change(&mut self, object: &str, change: impl FnOnce(&mut Object)) -> &mut Cluster {
+        let (kind, key) = named(object);
+        self.edit(kind, &key, change);
         self.settle()
     }
 
@@ -356,6 +398,13 @@ impl Cluster {
     pub fn pending(&self) -> Vec<String> {
         let pending = self.all("Pod").into_iter().filter(|pod| pod["status"]["phase"].is_null());
         pending.map(|pod| text(&pod["metadata"]["name"]).to_owned()).collect()
+    }
+}
+
+fn has_same_spec(before: &Object, after: &Object) -> bool {
+    match before.as_pod().zip(after.as_pod()) {
+        Some((before, after)) => before.spec == after.spec,
+        None => before.to_json()["spec"] == after.to_json()["spec"],
     }
 }
 

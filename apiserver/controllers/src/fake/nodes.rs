@@ -1,0 +1,131 @@
+//! What tests do to the nodes of the in-memory cluster: load images, start pods, and cut a node off.
+
+use minipod_cluster_images::{ClusterImage, ImageVersion, object_name};
+use minipod_decisions::{cluster_images::add_load, node_queries::NodeQueryError};
+use minipod_proto::{
+    Kind, Resource, features, images,
+    node_loss::NODE_NOT_READY,
+    v1::{Container, Pod},
+};
+use serde_json::{Value as Json, json};
+
+use super::{Cluster, LocalImage, agents::is_ready, image_id};
+use crate::ClusterView;
+
+/// A ready node with a current agent, as a YAML document.
+pub fn node(name: &str, architecture: &str) -> String {
+    let declared = [features::CLUSTER_IMAGES, features::CONFIRMATIONS, features::IMAGE_PINS].join(", ");
+    format!(
+        "kind: Node\nmetadata: {{name: {name}, labels: {{kubernetes.io/hostname: {name}, \
+         kubernetes.io/arch: {architecture}}}}}\nstatus: {{conditions: [{{type: Ready, status: 'True'}}], \
+         nodeInfo: {{architecture: {architecture}}}, declaredFeatures: [{declared}]}}"
+    )
+}
+
+impl Cluster {
+    /// Records one archive, as `minictl image load` does.
+    pub fn load_image(&mut self, tag: &str, build: &str, architectures: &[&str]) -> &mut Cluster {
+        let holders: Vec<String> = self.objects.list(Kind::Node, "").iter().map(|node| node.key()).collect();
+        let mut versions = Vec::new();
+        for architecture in architectures {
+            let id = image_id(build, architecture);
+            self.nodes.builds.insert(id.clone(), build.to_owned());
+            versions.push(ImageVersion {
+                id,
+                architecture: (*architecture).to_owned(),
+                nodes: holders.clone(),
+                ..ImageVersion::default()
+            });
+        }
+
+        let name = object_name(tag);
+        if self.objects.get(Kind::ClusterImage, &name).is_none() {
+            self.create(ClusterImage::new(tag).to_object());
+        }
+        self.change(&format!("ClusterImage {name}"), |object| {
+            let mut image = ClusterImage::read(object).expect("a cluster image");
+            add_load(&mut image.status, &versions);
+            *object = image.to_object();
+        })
+    }
+
+    /// Stops an agent's statuses and responses. Its node stays ready.
+    pub fn stall(&mut self, node: &str) -> &mut Cluster {
+        self.nodes.agent(node).is_stalled = true;
+        self
+    }
+
+    pub fn resume(&mut self, node: &str) -> &mut Cluster {
+        let agent = self.nodes.agent(node);
+        agent.is_stalled = false;
+        agent.caught_up_s = self.now.seconds + 1;
+        self
+    }
+
+    /// Marks a node and its pods as the API server does when heartbeats stop, or marks the node as ready again.
+    pub fn set_reachable(&mut self, node: &str, is_reachable: bool) -> &mut Cluster {
+        let now = self.now;
+        let ready = json!({"type": "Ready", "status": if is_reachable { "True" } else { "Unknown" },
+            "lastTransitionTime": now});
+        self.patch(&format!("Node {node}"), &json!({"status": {"conditions": [ready]}}).to_string());
+
+        if !is_reachable {
+            for pod in self.pods().iter().filter(|pod| pod.node_name() == Some(node)) {
+                self.edit(Kind::Pod, &pod.key(), |pod| {
+                    let status = pod.as_pod_mut().expect("a pod").status_mut();
+                    status.set_condition("Ready", "False", NODE_NOT_READY, "", now);
+                });
+            }
+        }
+
+        self.settle()
+    }
+
+    /// Whether a node receives pods and reports their statuses.
+    pub fn is_responsive(&mut self, node: &str) -> bool {
+        is_ready(node, &self.objects) && !self.nodes.agent(node).is_stalled
+    }
+
+    /// Lets a node get the image with which a container starts.
+    pub fn image_for(&mut self, node: &str, pod: &Pod, container: &Container) -> Result<LocalImage, NodeQueryError> {
+        self.nodes.image_for(node, pod, container, &self.objects)
+    }
+
+    /// Runs the pending pods on a node. Those that get their images become ready, and the others stay pending.
+    pub fn start_pods(&mut self, node: &str) -> &mut Cluster {
+        for pod in self.pods().iter().filter(|pod| pod.status().phase.is_empty()) {
+            let containers = pod.spec().containers.iter();
+            let statuses: Option<Vec<Json>> = containers.map(|container| self.start(node, pod, container)).collect();
+            if let Some(statuses) = statuses {
+                let patch = json!({"spec": {"nodeName": node}, "status": {"containerStatuses": statuses}});
+                self.patch(&format!("Pod {}", pod.name()), &patch.to_string()).set_phase(pod.name(), "Ready");
+            }
+        }
+
+        self
+    }
+
+    /// The status of a container that has just started.
+    fn start(&mut self, node: &str, pod: &Pod, container: &Container) -> Option<Json> {
+        let image = self.image_for(node, pod, container).ok()?;
+        Some(json!({"name": container.name, "ready": true, "imageID": image.status_id(&container.image),
+            "state": {"running": {"startedAt": self.now}}}))
+    }
+
+    pub fn pods(&self) -> Vec<Pod> {
+        self.objects.list(Kind::Pod, "").iter().filter_map(|object| object.as_pod().cloned()).collect()
+    }
+
+    /// The builds that the pods' containers report, sorted and separated by spaces.
+    pub fn builds(&self) -> String {
+        let mut builds: Vec<&str> = self
+            .pods()
+            .iter()
+            .flat_map(|pod| &pod.status().container_statuses)
+            .filter_map(|status| self.nodes.builds.get(&images::key(&status.image_id)))
+            .map(String::as_str)
+            .collect();
+        builds.sort_unstable();
+        builds.join(" ")
+    }
+}
