@@ -169,6 +169,7 @@ async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &Sha
                 Code::Ok,
             )
         }
+        ImageWork::Query(_) => (None, Code::Unimplemented),
         ImageWork::Provide { version, .. } => {
             node.unpacked.push(digit_of(&version.id));
             node.named = Some(digit_of(&version.id));
@@ -289,9 +290,13 @@ async fn a_load_sends_new_blobs_and_nodes_read_them_from_either_replica() {
     server.objects().await.delete(delete("Node", "", "old")).await.expect("deleted");
     until_deleted(server, "Node", "", "old").await;
     let mut images = ImagesClient::new(server.channel().await);
-    images.remove(ImageRemoveRequest { nodes: vec!["a".into()], images: vec!["web:1".into()] }).await.expect("removed");
+    images
+        .remove(ImageRemoveRequest { nodes: vec!["a".into()], images: vec!["web:1".into()], force: false })
+        .await
+        .expect("removed");
     assert_eq!(stored(server).await.expect("a removal on one node leaves the image"), before);
-    let removed = images.remove(ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()] }).await;
+    let removed =
+        images.remove(ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()], force: false }).await;
     let rows = Vec::from_iter(removed.expect("removed").get_ref().nodes.iter().map(|node| node.images.len()));
     assert_eq!(rows, [2, 2, 0]);
     eventually("the table is empty", || async { lock(&a).table.rows.is_empty().then_some(()).ok_or(String::new()) })
@@ -357,7 +362,8 @@ async fn a_version_stays_for_its_architecture_and_for_a_pod_that_runs_it() {
         user.status_mut().phase = phase.into();
         let report = UpdateRequest { object: Some(user.clone().into()), dry_run: false };
         server.objects().await.update_status(report).await.expect("written");
-        let removed = images.remove(ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()] }).await;
+        let removed =
+            images.remove(ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()], force: false }).await;
         let error = removed.expect("an answer").into_inner().nodes.remove(0).error;
         assert!(error.ends_with(refusal), "{phase}: {error}");
         assert_eq!(stored(server).await.is_ok(), phase == "Running", "{phase}: {error}");
@@ -412,7 +418,7 @@ async fn save_gives_the_clusters_image_and_rm_spares_that_of_a_stopped_workload(
     let mut objects = server.objects().await;
     objects.create(create(workload.clone())).await.expect("created");
     objects.update_status(UpdateRequest { object: Some(workload.into()), dry_run: false }).await.expect("stopped");
-    let request = ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()] };
+    let request = ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()], force: false };
     let removed = ImagesClient::new(server.channel().await).remove(request).await;
     let error = removed.expect("an answer").into_inner().nodes.remove(0).error;
     assert!(error.ends_with("a stopped workload needs it: Deployment default/web"), "{error}");

@@ -17,6 +17,7 @@ mod failures;
 mod files;
 mod fill;
 mod hostile;
+mod image_pins;
 mod images;
 mod injected_sidecars;
 mod kubelet_dirs;

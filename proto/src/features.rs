@@ -32,3 +32,9 @@ pub const KEPT_LOGS: &str = "KeptLogs";
 /// The agent compares a volume with its snapshot, and checks and verifies standby copies (volume replicas on a second
 /// node).
 pub const STANDBY_CHECKS: &str = "StandbyChecks";
+/// The agent confirms on request that its pods' statuses are up to date, and which Service endpoints it has loaded.
+pub const CONFIRMATIONS: &str = "Confirmations";
+/// The agent supports the `Containers.Restart` RPC.
+pub const CONTAINER_RESTART: &str = "ContainerRestart";
+/// The agent resolves and pulls images for a rollout, and obeys [`crate::image_pins::POD_ANNOTATION`].
+pub const IMAGE_PINS: &str = "ImagePins";

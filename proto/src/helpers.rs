@@ -77,7 +77,9 @@ impl PinnedImage {
     /// Whether both pin the same image name to different content. One digest has a different image id on each
     /// architecture.
     pub fn contradicts(&self, other: &PinnedImage) -> bool {
-        self.name == other.name && self.id != other.id && (self.digest.is_empty() || self.digest != other.digest)
+        let has_same_id = self.id == other.id && !self.id.is_empty();
+        let has_same_digest = self.digest == other.digest && !self.digest.is_empty();
+        self.name == other.name && self != other && !has_same_id && !has_same_digest
     }
 }
 

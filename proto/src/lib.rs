@@ -25,6 +25,7 @@
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 //! - [`encryption`] defines the stages of enabling WireGuard, and which nodes may relay traffic for others.
 //! - [`error_reason`] has the machine-readable reasons in gRPC errors.
+//! - [`image_pins`] ties image references to exact content.
 //! - [`kept_logs`] has the records of deleted pods with retained logs.
 //! - [`releases`] has the annotations and the result of guarded rollouts, which observe new pods and roll back on
 //!   failure.
@@ -66,6 +67,7 @@ pub mod event_sources;
 pub mod features;
 pub mod fill;
 pub mod helpers;
+pub mod image_pins;
 pub mod images;
 mod json;
 pub mod kept_logs;

@@ -19,7 +19,8 @@
 //! | [`timetable`] | the run times of a cron schedule |
 //! | [`autoscaler`] | the scale of a workload, and the queries to metrics adapters |
 //! | [`pod_stage`], [`needed_config`], [`jobs`] | the progress of a pod or a Job, and why a pod does not start |
-//! | [`node_queries`] | what a controller asks of a node |
+//! | [`container_restart`] | whether a user may restart a container |
+//! | [`node_queries`], [`pull_secrets`] | what a controller asks of a node, and with which registry credentials |
 //! | [`owner`], [`pods`] | the objects that a workload owns |
 #![forbid(unsafe_code)]
 
@@ -27,6 +28,7 @@ pub mod autoscaler;
 pub mod cluster_images;
 mod conditions;
 pub mod consumers;
+pub mod container_restart;
 mod context;
 pub mod exposure;
 pub mod fake;
@@ -39,6 +41,7 @@ mod plan;
 pub mod pod_stage;
 pub mod pods;
 pub mod policies;
+pub mod pull_secrets;
 pub mod quota;
 pub mod rollout_analysis;
 pub mod route_fault;

@@ -20,6 +20,7 @@
 //! | `routes`, [`network`], [`policies`], [`gateway`] | node routes, Services, NetworkPolicies and ingress routes |
 //! | [`virtual_ips`], [`vip_owners`] | virtual IPs and their owners |
 //! | `image_table`, `origins` | images from `minictl image load`, and metadata for log retention |
+//! | [`image_queries`] | requests to resolve and pull images before a rollout |
 //! | `pod_compat` | converts pods for older agents |
 //! | `lease` | leases: promises not to reschedule a node's pods for some time |
 //! | [`volumes`] | mount instructions for PersistentVolumes; also records CSI drivers |
@@ -27,6 +28,7 @@
 //! | received from agents | purpose |
 //! |---|---|
 //! | [`reports`] | queues status reports until they are stored |
+//! | [`confirmation`] | a node's confirmation that its pods' statuses are up to date |
 //! | [`outage`], `shutdown` | record node outages and shutdowns, and move pods after a shutdown |
 //! | [`pressure`] | taints nodes under memory, disk or PID pressure |
 //! | `extended_resources` | preserves the resources that users add to a node's status |
@@ -36,12 +38,14 @@
 #![forbid(unsafe_code)]
 
 pub mod cidr;
+pub mod confirmation;
 pub mod control_plane;
 pub mod deleted_pods;
 pub mod duplicates;
 pub mod encryption_stage;
 mod extended_resources;
 pub mod gateway;
+pub mod image_queries;
 mod image_table;
 pub mod labels;
 pub mod last_lines;

@@ -25,6 +25,11 @@ impl Tenant {
         Tenant(format!("the claims of namespace {namespace:?}"))
     }
 
+    /// Pulls before rollouts. A slow registry can keep many open, which must not block image loads.
+    pub fn rollouts() -> Tenant {
+        Tenant("the rollouts that pull images".to_owned())
+    }
+
     /// Nodes that fetch the blobs of images from `minictl image load` from a node that has a replica.
     pub fn blobs() -> Tenant {
         Tenant("the nodes that fetch images".to_owned())

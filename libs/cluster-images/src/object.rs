@@ -45,6 +45,15 @@ pub struct ClusterImageStatus {
     pub versions: Vec<ImageVersion>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expiry: Option<ImageExpiry>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ImageExpiry {
+    pub after_seconds: u32,
+    pub renewals: u32,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,7 +184,7 @@ pub fn version_for<'a>(
 /// pinned image runs on nodes of any of their architectures.
 pub(crate) fn named_versions<'a>(image: &str, versions: &'a [ImageVersion], reference: &str) -> Vec<&'a ImageVersion> {
     let digest = match reference.split_once('@') {
-        Some((name, digest)) if repository(name) == repository(image) => digest,
+        Some((name, digest)) if images::repository(name) == images::repository(image) => digest,
         Some(_) => return Vec::new(),
         None if is_digest(reference) => reference,
         None if images::key(reference) == images::key(image) => {
@@ -186,9 +195,4 @@ pub(crate) fn named_versions<'a>(image: &str, versions: &'a [ImageVersion], refe
     let named = versions.iter().filter(|version| version.digests().any(|own| own == digest));
     let loads: Vec<u64> = named.map(|version| version.load).collect();
     versions.iter().filter(|version| loads.contains(&version.load)).collect()
-}
-
-/// A name without its tag, normalised as by [`images::key`].
-fn repository(name: &str) -> String {
-    images::key(name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository))
 }

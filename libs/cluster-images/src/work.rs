@@ -3,11 +3,13 @@
 //! replicated across nodes. Each agent receives a *table* of them, which says which nodes hold the replicas.
 
 use bytes::Bytes;
+use minipod_proto::image_pins::ImagePin;
 use minipod_proto::v1::{open_stream::Request, tunnel_frame::Frame};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tonic::Status;
 
 use crate::object::{ImageBlob, ImageVersion};
+use crate::query::{ImageFailure, ImageQuery};
 
 /// Maximum size of a frame or message that carries blob data.
 pub const BLOB_FRAME_BYTES: usize = 256 << 10;
@@ -44,6 +46,8 @@ pub enum ImageWork {
         /// The version.
         version: ImageVersion,
     },
+    /// Resolves or pulls any image. The response is [`ImageWorkResponse::Queried`].
+    Query(ImageQuery),
 }
 
 /// A file of an archive.
@@ -67,6 +71,8 @@ pub enum ImageWorkResponse {
     },
     /// The images of an archive, for all architectures whose blobs it has.
     Described(Vec<DescribedImage>),
+    /// The content of the image in an [`ImageWork::Query`].
+    Queried(Result<ImagePin, ImageFailure>),
 }
 
 /// One image of an archive, for one architecture.
@@ -76,6 +82,9 @@ pub struct DescribedImage {
     pub names: Vec<String>,
     /// The API server fills in `load`, `current` and the nodes.
     pub version: ImageVersion,
+    /// The size of its layers after unpacking. Older agents leave it at 0.
+    #[serde(default)]
+    pub unpacked_bytes: u64,
 }
 
 impl ImageWork {

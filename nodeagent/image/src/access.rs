@@ -150,6 +150,11 @@ impl Access {
         }
     }
 
+    /// Whether the image was loaded or pulled under a name in this repository.
+    pub(super) fn has_repository(&self, repository: &str) -> bool {
+        self.0.contains_key(repository)
+    }
+
     /// Whether no permissions are recorded, so that all pods may use the image.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -134,6 +134,9 @@ pub struct ImageRecord {
     /// deletion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) name_origins: BTreeMap<String, NameOrigin>,
+    /// The names that have moved to newer images. `None` if an older agent did not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) former_names: Option<RecentSet<String>>,
     /// Whether all names were from registries, when the image last lost one to a newer image.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_pulled: bool,
@@ -186,6 +189,18 @@ impl ImageRecord {
     pub fn names_and_digests(&self) -> impl Iterator<Item = &str> {
         let digests = self.digests.values().flat_map(RecentSet::values).chain([&self.id]);
         self.names.iter().map(String::as_str).chain(digests.map(Digest::as_str))
+    }
+
+    /// Whether a tag resolves or once resolved to this image on this node. Of an image that lost its names under an
+    /// older agent, only the repositories are known.
+    #[must_use]
+    pub fn has_had_name(&self, tag: &Reference) -> bool {
+        let Some(name) = tag.name() else { return false };
+        let had_name = match &self.former_names {
+            Some(former) => former.contains(&name),
+            None => self.names.is_empty() && self.access.has_repository(&tag.repository),
+        };
+        had_name || self.names.contains(&name)
     }
 
     /// A warning if the image's architecture differs from the node's.

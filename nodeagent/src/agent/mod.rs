@@ -7,6 +7,7 @@
 //! a second node.
 
 mod devices;
+mod routing;
 mod session;
 mod shutdown;
 mod sleep;
@@ -22,8 +23,9 @@ use std::time::Duration;
 use minipod_podshim::program::Program;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
-    CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, ENCRYPTION, FILL_VOLUMES, GATEWAY, GATEWAY_SERVICE, HELPERS,
-    INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS, PERSISTENT_VOLUMES, POD_LEVEL_RESIZE, STANDBY_CHECKS,
+    CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, CONFIRMATIONS, CONTAINER_RESTART, ENCRYPTION, FILL_VOLUMES, GATEWAY,
+    GATEWAY_SERVICE, HELPERS, IMAGE_PINS, INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS, PERSISTENT_VOLUMES,
+    POD_LEVEL_RESIZE, STANDBY_CHECKS,
 };
 use tokio::sync::watch;
 
@@ -128,6 +130,8 @@ pub struct Agent {
     housekeeping: HousekeepingSettings,
     /// Whether there is a session with an API server.
     is_connected: AtomicBool,
+    /// The revision of the Service endpoints that the API server has last asked this node to confirm.
+    routing_revision: watch::Sender<Option<i64>>,
 }
 
 /// Maximum length of the run directory's path. The path of a unix socket has at most 107 bytes (sun_path without the
@@ -242,6 +246,7 @@ impl Agent {
             starts: StartIds::begin(&paths.starts()),
             housekeeping,
             is_connected: AtomicBool::new(false),
+            routing_revision: watch::Sender::new(None),
         })
     }
 
@@ -537,7 +542,16 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     features.extend(
         always
             .into_iter()
-            .chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, ENCRYPTION, CLUSTER_IMAGES, FILL_VOLUMES, STANDBY_CHECKS])
+            .chain([CONFIRMATIONS, CONTAINER_RESTART])
+            .chain([
+                POD_LEVEL_RESIZE,
+                INIT_CONTAINER_RESIZE,
+                ENCRYPTION,
+                CLUSTER_IMAGES,
+                IMAGE_PINS,
+                FILL_VOLUMES,
+                STANDBY_CHECKS,
+            ])
             .map(str::to_owned),
     );
     features.extend((config.kept_logs_time_ms > 0).then(|| KEPT_LOGS.to_owned()));

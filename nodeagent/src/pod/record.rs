@@ -13,6 +13,7 @@ use std::path::Path;
 
 use minipod_proto::container_id::{IdForm, run_of, split_path};
 use minipod_proto::container_reasons::TerminationReason;
+use minipod_proto::image_pins::ImagePin;
 use minipod_proto::v1::{ContainerStatus, PinnedImage, Pod, PodSpec};
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -124,6 +125,13 @@ impl PathIds {
 }
 
 impl ContainerRecord {
+    /// The content of the container's image, if its newest run was started from this reference.
+    #[must_use]
+    pub fn pin_of_last_run(&self, reference: &str) -> Option<ImagePin> {
+        let digest = self.image_pulled_as.rsplit_once('@').unwrap_or_default().1.to_owned();
+        (self.started_from == reference).then(|| ImagePin { digest, ..ImagePin::of_id("", &self.image_id) })
+    }
+
     /// The image that an injected sidecar version resolved to, without its name.
     #[must_use]
     pub fn sidecar_image(&self) -> Option<PinnedImage> {

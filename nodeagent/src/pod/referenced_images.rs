@@ -50,6 +50,9 @@ impl NamedImages {
         has_disk_pressure: bool,
         plan: impl Fn(&[GcCandidate]) -> Vec<Digest>,
     ) -> Vec<Digest> {
+        let reserved = if has_disk_pressure { HashSet::new() } else { images.store.reserved() };
+        let all = &without(all, &reserved);
+
         if self.answered_at.elapsed() > self.max_age {
             self.protected = ProtectedImages::default();
         }

@@ -27,6 +27,7 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
             let (blobs, room_bytes) = missing_blobs_and_free_space(images, blobs).await?;
             tunnel.send(ImageWorkResponse::Missing { blobs, room_bytes }.to_frame()).await
         }
+        ImageWork::Query(query) => super::image_queries::serve(images, tunnel, query).await,
         ImageWork::Receive(blobs) => receive(images, tunnel, blobs).await,
         ImageWork::Send(blobs) => {
             let cluster = images.cluster.clone();

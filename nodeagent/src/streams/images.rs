@@ -20,8 +20,7 @@ use tonic::{Code, Status};
 
 use super::tunnel::{FRAME_QUEUE, Tunnel};
 use crate::image::pull::{Fetched, Progress, PullError};
-use crate::image::{ImageError, ImageRecord, Keyring, LoadOptions, gc, secrets};
-use crate::pod::execute::find_image;
+use crate::image::{ImageError, ImageRecord, LoadOptions, gc, secrets};
 use crate::pod::images::{Images, RemovalCause};
 use crate::pod::referenced_images::{ids_with, needed_references, without};
 use crate::report::chain;
@@ -188,31 +187,12 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
 
 /// Finds, fetches or pulls an image for a pod that is about to move to this node with its volume.
 pub async fn provide(images: &Images, tunnel: &mut Tunnel, wanted: &WantedImage) -> Result<(), Status> {
-    let mut keys = Keyring::default();
-    for secret in &wanted.secrets {
-        let data = secret.iter().map(|(key, value)| (key.clone(), value.0.clone().into_bytes())).collect();
-        // Ignore a malformed Secret, as pod startup does.
-        keys.append(secrets::read(&data).unwrap_or_default());
-    }
-
-    let provided = async {
-        if let Some(version) = images.cluster.find_for(&wanted.reference, &wanted.policy) {
-            let fetched = images.fetch(&version, &Progress::default()).await;
-            return fetched.map(drop).map_err(|error| Status::failed_precondition(chain(&error)));
-        }
-
-        let found = find_image(images, &wanted.reference, &wanted.policy, &keys).await;
-        if found.map_err(|error| Status::failed_precondition(chain(&error)))?.is_none() {
-            let pulled = images.puller.pull(&wanted.reference, &keys, &Progress::default()).await;
-            pulled.map_err(|error| Status::failed_precondition(chain(&error)))?;
-            images.notify_loaded();
-        }
-        Ok(())
-    };
+    let progress = Progress::default();
+    let provided = super::image_queries::obtain(images, wanted, None, &progress);
 
     // The API server sends nothing more, so the second arm only notices a disconnect.
     tokio::select! {
-        provided = Box::pin(provided) => provided,
+        provided = Box::pin(provided) => provided.map(drop).map_err(|error| Status::failed_precondition(chain(&error))),
         _ = tunnel.incoming.message() => Err(Status::cancelled("the API server has ended the work")),
     }
 }

@@ -6,6 +6,7 @@ mod claim_work;
 mod copy;
 mod exec;
 mod fill;
+mod image_queries;
 mod image_work;
 mod images;
 mod inspect;
@@ -15,6 +16,7 @@ mod pages;
 mod ports;
 mod tunnel;
 mod usage;
+mod worker_requests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +38,7 @@ use crate::pod::state::PodState;
 use crate::volumes::claims;
 use limits::{Kind, tenant_of};
 use tunnel::{Tunnel, blocking};
+use worker_requests::while_open;
 
 pub use limits::StreamLimits;
 
@@ -170,6 +173,8 @@ impl Streams {
                 let stages = self.find_pod(uid).await?.1.stages.to_api();
                 tunnel.send(Frame::Timeline(Timeline { stages, ..Timeline::default() })).await
             }
+            Some(Request::ConfirmPods(request)) => while_open(tunnel, self.confirm_pods(&request.uids)).await,
+            Some(Request::RestartContainer(start)) => while_open(tunnel, self.restart_container(uid, start)).await,
             Some(Request::PodUse(_)) => self.send_activity(tunnel, uid).await,
             Some(Request::ImageLoad(start)) => images::load(images, tunnel, start).await,
             Some(Request::ImageList(_)) => images::list(images, tunnel).await,

@@ -4,6 +4,7 @@
 mod app;
 mod bad;
 mod long;
+mod registry;
 mod visitor;
 
 use std::net::SocketAddr;

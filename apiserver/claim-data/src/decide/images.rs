@@ -1,17 +1,14 @@
 //! Finds the images that the pods of a PVC group need, so that they can be pulled before a move or restore.
 
-use std::collections::BTreeMap;
-
 use minipod_api_types::ClusterView;
+use minipod_decisions::pull_secrets::credentials;
 use minipod_proto::{
-    Kind, Resource,
-    claim_work::{Password, WantedImage},
+    Resource,
+    claim_work::WantedImage,
+    image_pins::ImagePins,
     images,
-    v1::{Pod, PodHelper, object},
+    v1::{Pod, PodHelper},
 };
-
-/// Only these keys of a pull Secret are sent to a node.
-const DOCKER_CONFIG_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];
 
 /// The distinct images, each with its pod's registry credentials. Optional injected sidecars (`helpers`) are left out:
 /// the pod starts without them.
@@ -20,6 +17,9 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
     for pod in pods {
         let mut app = pod.clone();
         minipod_proto::helpers::hide(&mut app);
+        // A pod that was pinned while it ran still names the tag, but its replacement will name the digest.
+        ImagePins::of_pod(pod.meta()).apply_to_new_pod(&mut app, |_, _| None);
+
         let own = images::of_spec(app.spec()).map(|(image, policy)| (image.to_owned(), policy, &[][..]));
         let sidecars = pod.spec().current_helpers().filter(|sidecar| sidecar.required).filter_map(sidecar_image);
         for (reference, policy, more_secrets) in own.chain(sidecars) {
@@ -51,13 +51,4 @@ fn sidecar_image(sidecar: &PodHelper) -> Option<(String, &str, &[String])> {
         }
         None => (tag.clone(), policy, secrets),
     })
-}
-
-fn credentials(view: &dyn ClusterView, key: &str) -> Option<BTreeMap<String, Password>> {
-    let stored = view.get(Kind::Secret, key)?;
-    let Some(object::Kind::Secret(secret)) = &stored.kind else { return None };
-    let pull_secrets = secret.data.iter().filter(|(key, _)| DOCKER_CONFIG_KEYS.contains(&key.as_str()));
-    Some(
-        pull_secrets.map(|(key, value)| (key.clone(), Password(String::from_utf8_lossy(value).into_owned()))).collect(),
-    )
 }

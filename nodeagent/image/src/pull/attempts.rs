@@ -1,11 +1,18 @@
 //! The attempts of one image pull, in order. An attempt contacts one registry or mirror, with one set of credentials.
 
 use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::time::Instant;
+
+use minipod_component_base::lock;
+use minipod_component_base::report::chain;
+use reqwest::StatusCode;
 
 use super::attempt::PullAttempt;
 use super::error::PullError;
+use super::rate_limits::{Account, RateLimits};
 use crate::Reference;
-use minipod_component_base::report::chain;
+use crate::registry::RegistryError;
 
 /// The remaining attempts: first the mirrors, then the registry itself, each with all matching credentials.
 pub(super) struct PullAttempts<'a> {
@@ -13,21 +20,46 @@ pub(super) struct PullAttempts<'a> {
     remaining: VecDeque<PullAttempt<'a>>,
     /// The last error of each registry, in the order of the attempts.
     errors: Vec<(String, PullError)>,
+    rate_limits: &'a Mutex<RateLimits>,
+    skips_limited: bool,
 }
 
 impl<'a> PullAttempts<'a> {
-    pub(super) fn new(image: &'a Reference, remaining: VecDeque<PullAttempt<'a>>) -> Self {
-        Self { image, remaining, errors: Vec::new() }
+    pub(super) fn new(
+        image: &'a Reference,
+        remaining: VecDeque<PullAttempt<'a>>,
+        rate_limits: &'a Mutex<RateLimits>,
+    ) -> Self {
+        Self { image, remaining, errors: Vec::new(), rate_limits, skips_limited: false }
+    }
+
+    /// Makes attempts fail without a request while their registry's rate limit lasts.
+    pub(super) fn within_rate_limits(self) -> Self {
+        Self { skips_limited: true, ..self }
     }
 
     pub(super) fn next(&mut self) -> Option<PullAttempt<'a>> {
-        self.remaining.pop_front()
+        loop {
+            let attempt = self.remaining.pop_front()?;
+            let retry_after = lock(self.rate_limits).remaining(&account_of(&attempt), Instant::now());
+            if !self.skips_limited || retry_after.is_none() {
+                return Some(attempt);
+            }
+
+            let status = StatusCode::TOO_MANY_REQUESTS;
+            let limited = RegistryError::Status { status, reason: String::new(), retry_after };
+            self.failed(&attempt, attempt.error("wait for its rate limit", limited));
+        }
     }
 
     /// Records a failed attempt. If the registry rejected the credentials or did not find the image, other credentials
     /// may still succeed. After any other error, other credentials would not help, so the registry's remaining attempts
     /// are dropped.
     pub(super) fn failed(&mut self, attempt: &PullAttempt<'_>, error: PullError) {
+        if let Some(delay) = error.rate_limit() {
+            lock(self.rate_limits).record(account_of(attempt), delay, Instant::now());
+        }
+
         let registry = &attempt.registry;
         let image = self.image;
         let refused = matches!(error, PullError::Unauthorized { .. });
@@ -66,4 +98,8 @@ impl<'a> PullAttempts<'a> {
         let mirrors: Vec<String> = self.errors.iter().map(|(_, error)| chain(error)).collect();
         PullError::Mirrored { own: Box::new(own), mirrors: mirrors.join("; ") }
     }
+}
+
+fn account_of(attempt: &PullAttempt<'_>) -> Account {
+    (attempt.registry.clone(), attempt.credentials.clone())
 }

@@ -1,8 +1,12 @@
 //! Errors of an image pull, and the container `waiting` reasons that they map to.
 
+use std::time::Duration;
+
 use minipod_component_base::report::chain;
 use minipod_proto::container_reasons::WaitingReason;
+use reqwest::StatusCode;
 
+use super::rate_limits::{DEFAULT_DELAY, MAX_DELAY};
 use crate::ImageError;
 use crate::registry::RegistryError;
 
@@ -66,6 +70,16 @@ impl PullError {
             Self::Reference(_) => WaitingReason::InvalidImageName,
             _ => WaitingReason::ErrImagePull,
         }
+    }
+
+    /// How long to wait, if the registry has asked for fewer requests.
+    #[must_use]
+    pub fn rate_limit(&self) -> Option<Duration> {
+        let Self::Registry { source, .. } = self.of_registry() else { return None };
+        let RegistryError::Status { status: StatusCode::TOO_MANY_REQUESTS, retry_after, .. } = source else {
+            return None;
+        };
+        Some(retry_after.unwrap_or(DEFAULT_DELAY).min(MAX_DELAY))
     }
 
     /// The error of the registry itself, without those of its mirrors.

@@ -12,6 +12,7 @@ mod attempt;
 mod attempts;
 mod blobs;
 mod error;
+mod rate_limits;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
@@ -25,6 +26,7 @@ use self::attempt::PullAttempt;
 use self::attempts::PullAttempts;
 use self::blobs::{Blob, Blobs, Key};
 pub use self::error::PullError;
+use self::rate_limits::RateLimits;
 use super::access::PodCredentials;
 use super::archive::{self, Descriptor, MAX_INDEX_DEPTH, ManifestContent};
 use super::error::{io_error, too_big};
@@ -61,6 +63,7 @@ pub struct Puller {
     blobs: Arc<Blobs>,
     /// By registry: the free slots for fetching layers.
     download_slots: Mutex<HashMap<String, Weak<Semaphore>>>,
+    rate_limits: Mutex<RateLimits>,
 }
 
 /// The parts of a manifest that a pull needs.
@@ -80,7 +83,14 @@ impl Puller {
         // An error means that the process has already chosen its TLS provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let blobs = Arc::new(Blobs::new(store.clone()));
-        Self { store, registries, clients: OnceLock::new(), blobs, download_slots: Mutex::default() }
+        Self {
+            store,
+            registries,
+            clients: OnceLock::new(),
+            blobs,
+            download_slots: Mutex::default(),
+            rate_limits: Mutex::default(),
+        }
     }
 
     /// Pulls an image into the store, under the name `reference`. Fetches only the missing layers. The credentials in
@@ -91,7 +101,24 @@ impl Puller {
     /// the next attempt.
     pub async fn pull(&self, reference: &str, keys: &Keyring, progress: &Progress) -> Result<ImageRecord, PullError> {
         let image = Reference::parse(reference).map_err(PullError::Reference)?;
-        let mut attempts = self.attempts(&image, keys)?;
+        self.pull_with(self.attempts(&image, keys)?, progress).await
+    }
+
+    /// As [`Puller::pull`], for an image that no pod waits for yet. It sends no request while a rate limit lasts.
+    ///
+    /// # Errors
+    /// As [`Puller::pull`].
+    pub async fn pull_ahead(
+        &self,
+        reference: &str,
+        keys: &Keyring,
+        progress: &Progress,
+    ) -> Result<ImageRecord, PullError> {
+        let image = Reference::parse(reference).map_err(PullError::Reference)?;
+        self.pull_with(self.attempts(&image, keys)?.within_rate_limits(), progress).await
+    }
+
+    async fn pull_with(&self, mut attempts: PullAttempts<'_>, progress: &Progress) -> Result<ImageRecord, PullError> {
         while let Some(attempt) = attempts.next() {
             match self.pull_from(&attempt, progress).await {
                 Ok(record) => return Ok(record),
@@ -103,6 +130,7 @@ impl Puller {
 
     /// The digest that a tag currently resolves to in the registry. The caller can tell from the digest whether a pull
     /// would change anything. For a reference that contains a digest, returns that digest without a request.
+    /// Sends no request while a rate limit lasts.
     ///
     /// # Errors
     /// As [`Puller::pull`].
@@ -110,7 +138,9 @@ impl Puller {
         let image = Reference::parse(reference).map_err(PullError::Reference)?;
         match &image.digest {
             Some(digest) => Ok(digest.clone()),
-            None => self.fetch_digest(&image, keys).await.map(|(digest, _)| digest),
+            None => {
+                self.fetch_digest(self.attempts(&image, keys)?.within_rate_limits()).await.map(|(digest, _)| digest)
+            }
         }
     }
 
@@ -133,7 +163,7 @@ impl Puller {
             return Ok(local_image.has_manifest(digest));
         }
 
-        let (digest, pod_credentials) = self.fetch_digest(&image, keys).await?;
+        let (digest, pod_credentials) = self.fetch_digest(self.attempts(&image, keys)?).await?;
         if !local_image.has_manifest(&digest)
             || !local_image.access.repository_may_grant(&local_image.id, &image.repository, pod_credentials.as_ref())
         {
@@ -149,10 +179,8 @@ impl Puller {
 
     async fn fetch_digest(
         &self,
-        image: &Reference,
-        keys: &Keyring,
+        mut attempts: PullAttempts<'_>,
     ) -> Result<(Digest, Option<PodCredentials>), PullError> {
-        let mut attempts = self.attempts(image, keys)?;
         while let Some(attempt) = attempts.next() {
             match attempt.digest(self.store.limits().metadata_bytes).await {
                 Ok(digest) => return Ok((digest, attempt.pod_credentials)),
@@ -181,7 +209,7 @@ impl Puller {
         mirrors.map(|mirror| (mirror, true)).chain([(Address::of_host(own), false)])
     }
 
-    fn attempts<'a>(&self, image: &'a Reference, keys: &Keyring) -> Result<PullAttempts<'a>, PullError> {
+    fn attempts<'a>(&'a self, image: &'a Reference, keys: &Keyring) -> Result<PullAttempts<'a>, PullError> {
         let path = image.repository.split_once('/').map_or(image.repository.as_str(), |(_, path)| path);
         let own = registry_of(image);
         let mut queue = VecDeque::new();
@@ -215,7 +243,7 @@ impl Puller {
             }
         }
 
-        Ok(PullAttempts::new(image, queue))
+        Ok(PullAttempts::new(image, queue, &self.rate_limits))
     }
 
     fn client(

@@ -247,6 +247,7 @@ impl ImageStore {
             digests: BTreeMap::new(),
             pulled: BTreeMap::new(),
             name_origins: BTreeMap::new(),
+            former_names: Some(Default::default()),
             was_pulled: false,
             config: image.config,
             foreign_architecture: if image.architecture == architecture() { String::new() } else { image.architecture },
@@ -355,6 +356,7 @@ impl ImageStore {
                 }
 
                 record.access.merge_older(&access);
+                record.former_names.clone_from(&other.former_names);
                 for (name, digest) in &other.pulled {
                     record.pulled.entry(name.clone()).or_insert_with(|| digest.clone());
                 }
@@ -370,6 +372,10 @@ impl ImageStore {
             } else if other.names.iter().any(|name| record.names.contains(name)) {
                 let mut other = ImageRecord::clone(&other);
                 other.was_pulled = !other.may_be_loaded();
+                for name in other.names.iter().filter(|name| record.names.contains(name)) {
+                    other.former_names.get_or_insert_default().insert(name.clone());
+                }
+
                 other.names.retain(|name| !record.names.contains(name));
                 other.pulled.retain(|name, _| !record.names.contains(name));
                 other.name_origins.retain(|name, _| !record.names.contains(name));

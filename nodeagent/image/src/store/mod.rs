@@ -29,6 +29,8 @@ use super::{Digest, ImageError, ImageRecord, Reference, ResolvedUser, user};
 /// Maximum number of archives that the store unpacks at the same time, each in a thread of its own. Additional archives
 /// wait without a thread. The limit is larger than one, so that a small image need not wait for a large one.
 const LOADS_AT_A_TIME: usize = 4;
+/// How long an image that was pulled ahead waits for its pod.
+const RESERVATION_MS: u64 = 3_600_000;
 
 /// Limits for loading an archive. They protect against decompression bombs. Each field is a maximum.
 #[derive(Debug, Clone)]
@@ -144,6 +146,8 @@ pub struct ImageStore {
     /// By image id: when a pod last requested the image or the image was loaded, on the clock of
     /// [`ImageStore::now_ms`]. These times are not written to disk.
     last_used: Mutex<HashMap<Digest, u64>>,
+    /// By image id: when its reservation ends, see [`ImageStore::reserve`].
+    reservations: Mutex<HashMap<Digest, u64>>,
     /// The last result of [`ImageStore::resolve_user`]. Containers that start together often have the same image.
     last_user: Mutex<Option<LastUser>>,
     /// The time when the store was opened, on the wall clock and on the boot clock (`CLOCK_BOOTTIME`). The store does
@@ -198,6 +202,7 @@ impl ImageStore {
             records_lock,
             load_slots,
             last_used,
+            reservations: Mutex::default(),
             last_user: Mutex::default(),
             opened_wall_ms,
             opened_boot_ms,
@@ -316,6 +321,27 @@ impl ImageStore {
         // An image without an entry in `last_used` was loaded before the store was opened. Its record may have a
         // timestamp after that, if the wall clock was ahead then.
         last_used.get(&image.id).copied().unwrap_or(image.loaded_wall_ms.min(self.opened_wall_ms))
+    }
+
+    /// Reserves an image for a pod that has not arrived yet. For an hour, garbage collection removes it only under disk
+    /// pressure.
+    pub fn reserve(&self, id: &Digest) {
+        let now_ms = self.now_ms();
+        let mut reservations = lock(&self.reservations);
+        reservations.retain(|_, end_ms| *end_ms > now_ms);
+        reservations.insert(id.clone(), now_ms + RESERVATION_MS);
+    }
+
+    /// Ends an image's reservation, because a pod uses it now.
+    pub fn end_reservation(&self, id: &Digest) {
+        lock(&self.reservations).remove(id);
+    }
+
+    /// The reserved images.
+    #[must_use]
+    pub fn reserved(&self) -> HashSet<Digest> {
+        let now_ms = self.now_ms();
+        lock(&self.reservations).iter().filter(|(_, end_ms)| **end_ms > now_ms).map(|(id, _)| id.clone()).collect()
     }
 
     /// Records that pods use these images now.

@@ -60,6 +60,19 @@ pub enum StepError {
         /// The image's reference, as written in the manifest.
         image: String,
     },
+    /// The pod is pinned to content that this node cannot get, and the tag has other content.
+    #[error(
+        "image {image:?} is {found} on this node, but the pod's revision has {pinned:?}: load that image, or roll out \
+         the new one with `minictl rollout restart`"
+    )]
+    PinnedImageAbsent {
+        /// The image's reference, as written in the manifest.
+        image: String,
+        /// The pinned id or digest.
+        pinned: String,
+        /// The id of the tag's image.
+        found: String,
+    },
     /// The image could not be pulled.
     #[error("pull image {image:?}")]
     Pull {
@@ -148,7 +161,7 @@ impl StepError {
             Self::Pull { source, .. }
             | Self::Unconfirmed { source, .. }
             | Self::RegistryBeforeCluster { source, .. } => Some(source.waiting_reason()),
-            Self::Fetch { .. } => Some(WaitingReason::ErrImagePull),
+            Self::Fetch { .. } | Self::PinnedImageAbsent { .. } => Some(WaitingReason::ErrImagePull),
             _ => None,
         }
     }

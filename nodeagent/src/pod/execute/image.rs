@@ -5,6 +5,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use minipod_proto::Resource as _;
+use minipod_proto::image_pins::{ImagePin, ImagePins};
 use minipod_proto::references::Reference as Source;
 
 use super::{StepContext, StepError, StepOutput, container};
@@ -12,8 +14,8 @@ use crate::api::events::{FETCH_WAITS, PULL_WAITS, pull_progress};
 use crate::clock::boot_ms;
 use crate::image::cluster::NamedVersion;
 use crate::image::pull::Progress;
-use crate::image::{Digest, ImageRecord, Keyring, Reference, secrets};
-use crate::pod::images::Images;
+use crate::image::{ImageRecord, Keyring, secrets};
+use crate::pod::image_lookup::{ImageLocation, ImageRequest, RequestedPin};
 
 /// The agent reports the progress of a pull that takes longer than this.
 const FIRST_PROGRESS_DELAY: Duration = Duration::from_secs(2);
@@ -64,49 +66,74 @@ pub(super) async fn prepare_image(context: &StepContext, name: &str) -> Result<S
     Ok(StepOutput::Image(record, origin, None))
 }
 
-/// Provides an image according to `policy`, the imagePullPolicy. `Never` does not contact the registry, and
-/// `IfNotPresent` pulls only a missing image. With `Always` the agent checks with the registry whether the image on the
-/// node is still up to date, and pulls only if it is not. The agent also contacts the registry if the image was pulled
-/// with credentials that this pod does not have, because the registry decides whether the pod may use the image. `name`
-/// is the container that the events refer to, or empty for the image of a volume.
-///
-/// A cluster image counts as being on the node, so `Never` and `IfNotPresent` fetch it.
+/// Provides an image according to its pin and to `policy`, the imagePullPolicy. `name` is the container that the events
+/// refer to, or empty for the image of a volume.
 pub(super) async fn obtain_image(
     context: &StepContext,
     image: &str,
     policy: &str,
     name: &str,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
-    let images = &context.host.images.store;
-    let puller = &context.host.images.puller;
+    let images = &context.host.images;
     let keys = pull_credentials(context, name);
+    let pin = pin_of(context, image, name);
+    let request = ImageRequest { reference: image, policy, keys: &keys, pin: pin.as_ref() };
 
-    if let Some(wanted) = context.host.images.cluster.find_for(image, policy) {
-        return Box::pin(obtain_version(context, image, wanted, name)).await;
+    let (record, origin) = match images.locate(request).await? {
+        ImageLocation::Node(record, origin) => (record, origin),
+        ImageLocation::Cluster(version) => Box::pin(fetch(context, image, &version, name)).await?,
+        ImageLocation::Registry(reference) => pull(context, &reference, request, name).await?,
+    };
+
+    images.check_pin(request, &record)?;
+    images.store.end_reservation(&record.id);
+    Ok((record, origin))
+}
+
+/// The pin of an image of the container `name`. An injected sidecar gets the content that its revision runs in other
+/// pods, or previously ran here. The pod's annotation applies to all other images.
+pub(super) fn pin_of(context: &StepContext, image: &str, name: &str) -> Option<RequestedPin> {
+    let record = context.record.containers.get(name);
+    if let Some(injected) = context.pod.spec().helper_run_as(name) {
+        if container(context, name).ok()?.image != image {
+            return None;
+        }
+
+        // A webhook may have given this pod a different image than the others.
+        let of_revision = injected.pinned_image.clone().filter(|pin| pin.name == image);
+        let pinned = of_revision.or_else(|| record?.sidecar_image())?;
+        return Some(RequestedPin::Trusted(ImagePin::from(&pinned)));
     }
 
-    if let Some(found) = find_image(&context.host.images, image, policy, &keys).await? {
-        return Ok(found);
+    let claimed = ImagePins::of_pod(context.pod.meta()).get(image)?.clone();
+    match record.and_then(|record| record.pin_of_last_run(image)) {
+        Some(previous) if previous.is_same_content(&claimed) => Some(RequestedPin::Trusted(previous)),
+        _ => Some(RequestedPin::Claimed(claimed)),
     }
+}
 
+async fn pull(
+    context: &StepContext,
+    image: &str,
+    request: ImageRequest<'_>,
+    name: &str,
+) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
+    let images = &context.host.images;
     context.add_event(name, "Pulling", format!("Pulling image \"{image}\""));
     let began_ms = boot_ms();
     let progress = Progress::default();
     let pulled = tokio::select! {
         // Boxed, because the future of every step would otherwise be as large as that of a pull.
-        pulled = Box::pin(puller.pull(image, &keys, &progress)) => pulled,
+        pulled = Box::pin(images.puller.pull(image, request.keys, &progress)) => pulled,
         never = report_progress(context, name, image, &progress, PULL_WAITS) => match never {},
     };
 
-    let record = pulled.map_err(|source| match context.host.images.cluster.find(image) {
-        Some(_) if policy == "Always" => StepError::RegistryBeforeCluster { image: image.to_owned(), source },
-        _ => StepError::Pull { image: image.to_owned(), source },
-    })?;
+    let record = pulled.map_err(|source| images.pull_error(image, request.policy, source))?;
+    images.notify_loaded();
 
-    context.host.images.notify_loaded();
     // `get_for_use` marks the image as used now. The image may have been on the node before, under another name, and
     // unused for a long time.
-    let record = images.get_for_use(record.id.as_str()).unwrap_or_else(|| Arc::new(record));
+    let record = images.store.get_for_use(record.id.as_str()).unwrap_or_else(|| Arc::new(record));
     Ok((record, ImageOrigin::Pulled { ms: boot_ms() - began_ms }))
 }
 
@@ -133,78 +160,23 @@ fn pull_credentials(context: &StepContext, name: &str) -> Keyring {
     keys
 }
 
-async fn obtain_version(
+async fn fetch(
     context: &StepContext,
     image: &str,
-    wanted: NamedVersion,
+    wanted: &NamedVersion,
     name: &str,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
     let images = &context.host.images;
-    if let Some(record) = images.cluster.get_for_use(&wanted) {
-        return Ok((record, ImageOrigin::Present));
-    }
-
     context.add_event(name, "Pulling", format!("Pulling image \"{image}\" from the cluster"));
     let began_ms = boot_ms();
     let progress = Progress::default();
     let fetched = tokio::select! {
-        fetched = images.fetch(&wanted, &progress) => fetched,
+        fetched = images.fetch(wanted, &progress) => fetched,
         never = report_progress(context, name, image, &progress, FETCH_WAITS) => match never {},
     };
 
     let record = fetched.map_err(|source| StepError::Fetch { image: image.to_owned(), source })?;
     Ok((record, ImageOrigin::Fetched { ms: boot_ms() - began_ms }))
-}
-
-/// Finds an image on the node that a pod with this policy and these credentials may use. `None` means that a pull is
-/// needed.
-///
-/// # Errors
-/// When the policy forbids that pull, or the registry does not confirm the image.
-pub async fn find_image(
-    images: &Images,
-    image: &str,
-    policy: &str,
-    keys: &Keyring,
-) -> Result<Option<(Arc<ImageRecord>, ImageOrigin)>, StepError> {
-    let Images { store: images, puller, .. } = images;
-    let pull_error = |source| StepError::Pull { image: image.to_owned(), source };
-    let pod_credentials = |repository: &str| puller.credentials_for(repository, keys);
-    let may_use = |record: &ImageRecord| match Reference::parse(image) {
-        Ok(reference) if Digest::parse(image).is_none() => {
-            record.access.allows(&record.id, &reference.repository, pod_credentials)
-        }
-        _ => record.access.allows_in_any_repository(&record.id, pod_credentials),
-    };
-
-    match (policy, images.get_for_use(image)) {
-        ("Never", None) => return Err(StepError::ImageAbsent { image: image.to_owned() }),
-        ("Never" | "IfNotPresent", Some(record)) if may_use(&record) => {
-            return Ok(Some((record, ImageOrigin::Present)));
-        }
-        ("Never", Some(_)) => return Err(StepError::ImageNeedsCredentials { image: image.to_owned() }),
-        (_, Some(record)) => {
-            let needs_authorization = !may_use(&record);
-            let unconfirmed = |source| {
-                if needs_authorization {
-                    pull_error(source)
-                } else {
-                    StepError::Unconfirmed { image: image.to_owned(), source }
-                }
-            };
-
-            // Looks up the image again, because it may have been removed in the meantime. In that case the agent pulls
-            // it.
-            if Box::pin(puller.confirm(image, keys, &record, needs_authorization)).await.map_err(unconfirmed)?
-                && let Some(record) = images.get_for_use(record.id.as_str())
-            {
-                return Ok(Some((record, ImageOrigin::Confirmed)));
-            }
-        }
-        (_, None) => {}
-    }
-
-    Ok(None)
 }
 
 /// Reports the progress of a long pull as events. The interval between events doubles, so that even a very long pull

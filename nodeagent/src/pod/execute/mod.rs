@@ -52,7 +52,7 @@ use sandbox::{attach_network, create_sandbox, detach_network, stop_sandbox};
 
 pub use containers::make_mount_points;
 pub use error::StepError;
-pub use image::{ImageOrigin, find_image};
+pub use image::ImageOrigin;
 pub use sidecars::PreparedSidecar;
 
 /// The data that a step needs, as it was when the step began.

@@ -8,16 +8,17 @@ use std::sync::Arc;
 
 use minipod_fs::file_error;
 use minipod_proto::helpers::Role;
-use minipod_proto::v1::{PinnedImage, PodHelper};
+use minipod_proto::v1::PodHelper;
 
 use super::containers::prepare_run;
-use super::image::{ImageOrigin, obtain_image};
+use super::image::{ImageOrigin, obtain_image, pin_of};
 use super::sandbox::{port_mappings, sandbox_netns};
 use super::{
     StepContext, StepError, StepOutput, blocking, container, prepare_volumes, set_mode, shim, unless_cancelled,
 };
-use crate::image::{ImageRecord, Reference};
+use crate::image::ImageRecord;
 use crate::node::gateway::check_host_port;
+use crate::pod::image_lookup::{self, RequestedPin};
 use crate::pod::plan::model::Run;
 use crate::pod::shim::ShimError;
 use crate::report::chain;
@@ -74,43 +75,19 @@ async fn obtain_pinned_image(
 ) -> Result<(Arc<ImageRecord>, ImageOrigin, String), StepError> {
     let container = container(context, &injected.run_name)?;
     let tag = &container.image;
-    let policy = container.image_pull_policy.as_str();
-    let cluster = &context.host.images.cluster;
-
-    // A webhook may have given this pod a different image than the others.
-    let known_pin = injected
-        .pinned_image
-        .clone()
-        .filter(|pin| pin.name == *tag)
-        .or_else(|| context.record.containers.get(&injected.run_name)?.sidecar_image());
-
-    // A digest in the spec takes precedence over the one that another node reported.
-    let pin = if tag.contains("sha256:") { None } else { known_pin };
-    let (reference, policy) = match (&pin, Reference::parse(tag)) {
-        (Some(pin), _) if policy != "Always" && cluster.id_of(tag).is_some_and(|id| id.as_str() == pin.id) => {
-            (tag.clone(), policy)
-        }
-        (Some(pin), Ok(named)) if !pin.digest.is_empty() => (format!("{}@{}", named.repository, pin.digest), policy),
-        (Some(pin), _) if cluster.id_of(&pin.id).is_some() => (pin.id.clone(), "Never"),
-        _ => (tag.clone(), policy),
-    };
-
-    let (image, origin) = obtain_image(context, &reference, policy, &injected.run_name).await?;
-
-    // On another CPU architecture, the cluster provides the variant that was loaded together with the pinned image.
-    let is_other =
-        |pin: &PinnedImage| pin.id != image.id.as_str() && cluster.id_of(&pin.id).as_ref() != Some(&image.id);
-    if let Some(PinnedImage { id, .. }) = pin.filter(|pin| pin.digest.is_empty() && is_other(pin)) {
+    let obtained = obtain_image(context, tag, &container.image_pull_policy, &injected.run_name).await;
+    if let Err(StepError::PinnedImageAbsent { pinned, found, .. }) = &obtained {
         let revision = injected.revision;
         let source = injected.source.to_lowercase();
         return Err(StepError::Config(format!(
-            "image {tag:?} is {} on this node, but revision {revision} has {id}; load that image, or roll out the new \
-             one: minictl rollout restart {source}",
-            image.id.as_str()
+            "image {tag:?} is {found} on this node, but revision {revision} has {pinned}; load that image, or roll out \
+             the new one: minictl rollout restart {source}"
         )));
     }
 
-    let pulled_as = image.pulled_as(&reference).unwrap_or_default();
+    let (image, origin) = obtained?;
+    let pin = pin_of(context, tag, &injected.run_name);
+    let pulled_as = image_lookup::pulled_as(&image, tag, pin.as_ref().map(RequestedPin::content));
     Ok((image, origin, pulled_as))
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use minipod_diagnosis::{ExitDetails, RunOutcome};
 use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::fill::AWAITS_UPLOAD;
+use minipod_proto::image_pins::ImagePins;
 use minipod_proto::node_loss::{SHUTDOWN, is_movable};
 
 use super::Worker;
@@ -19,9 +20,11 @@ use crate::clock::{boot_ms, wall_ms};
 use crate::image::ImageRecord;
 use crate::net::PodNetwork;
 use crate::pod::execute::{ImageOrigin, StepError, StepOutput};
+use crate::pod::image_lookup::pulled_as;
 use crate::pod::plan::backoff::{forget, image_delay_ms, record_exit, record_start, step_delay_ms, waiting_for_image};
 use crate::pod::plan::model::{
-    Ended, Image, ObservedContainer, REPLACED, RestartPolicy, Run, RunState, SandboxState, Shim as ShimState, Step,
+    Ended, Image, ObservedContainer, REPLACED, RESTARTED, RestartPolicy, Run, RunState, SandboxState,
+    Shim as ShimState, Step,
 };
 use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::plan::{LEASE_EXPIRED, shutdown};
@@ -55,7 +58,8 @@ fn exit_details(observed: &ObservedContainer, attempt: u32, ended: &Ended) -> Op
         attempt.saturating_add(1)
     } else {
         let previous = observed.run.as_ref().and_then(Run::ended).or(observed.previous.as_ref());
-        previous.and_then(|previous| previous.details).map_or(0, |details| details.settled_runs)
+        let earlier = previous.and_then(|previous| previous.details).map_or(0, |details| details.settled_runs);
+        earlier.saturating_add(u32::from(ended.reason == RESTARTED))
     };
     Some(ExitDetails { killed_for, is_stopped: ended.is_stopped, settled_runs })
 }
@@ -195,10 +199,11 @@ impl Worker {
         self.failures.images.remove(name);
         let reference = self.image_of(name);
         let message = origin.message(&reference, &image);
+        let pins = self.pod.metadata.as_ref().map(ImagePins::of_pod).unwrap_or_default();
 
         let record = self.record.containers.entry(name.to_owned()).or_default();
         record.image_id = image.id.as_str().to_owned();
-        record.image_pulled_as = image.pulled_as(&reference).unwrap_or_default();
+        record.image_pulled_as = pulled_as(&image, &reference, pins.get(&reference));
 
         self.images.insert(name.to_owned(), image);
         self.observed.containers.entry(name.to_owned()).or_default().image = Image::Ready;
@@ -237,8 +242,13 @@ impl Worker {
             SHUTDOWN.clone_into(&mut ended.reason);
         }
 
+        let is_requested = observed.is_restarting() && observed.run.as_ref().is_some_and(|run| run.attempt == attempt);
+        if is_requested && ended.typed_reason().is_plain_exit() {
+            RESTARTED.clone_into(&mut ended.reason);
+        }
+
         let resumes = stopped.is_some_and(|container| shutdown::restarts(container, is_movable(&self.pod)));
-        ended.restart = changed || is_cut_short || is_expired || resumes;
+        ended.restart = changed || is_cut_short || is_expired || resumes || (is_requested && !is_ending);
 
         let is_unrecorded =
             observed.run.as_ref().is_none_or(|run| run.attempt < attempt || (is_newest_run && run.is_running()));
@@ -248,9 +258,12 @@ impl Worker {
         }
 
         let is_replaced = is_unrecorded && !is_ending && super::sidecars::record_termination(observed, &mut ended);
-        ended.is_stopped = changed || is_replaced || (observed.kill_at_ms.is_some() && observed.pending_kill.is_none());
+        ended.is_stopped = changed
+            || is_requested
+            || is_replaced
+            || (observed.kill_at_ms.is_some() && observed.pending_kill.is_none());
         ended.is_unhealthy = observed.run.as_ref().is_some_and(|run| run.attempt == attempt)
-            && observed.pending_kill.as_ref().is_some_and(|kill| kill.why != REPLACED)
+            && observed.pending_kill.as_ref().is_some_and(|kill| kill.why != REPLACED && kill.why != RESTARTED)
             && self.spec.container(name).is_some_and(|container| restart_reason(container, observed).is_none());
 
         if is_unrecorded && !is_ending && self.spec.shutdown_ms.is_none() {
@@ -266,7 +279,7 @@ impl Worker {
             return;
         }
 
-        if is_expired || changed || is_by_shutdown || is_replaced {
+        if is_expired || changed || is_by_shutdown || is_replaced || is_requested {
             forget(observed);
         }
 
@@ -294,7 +307,7 @@ impl Worker {
             let run = self.observed.containers.get_mut(&container.name).and_then(|observed| observed.run.as_mut());
             if let Some(Run { state: RunState::Ended(ended), .. }) = run {
                 let resumes = ended.reason == SHUTDOWN && shutdown::restarts(container, is_movable(&self.pod));
-                ended.restart = resumes || ended.reason == LEASE_EXPIRED;
+                ended.restart = resumes || ended.reason == LEASE_EXPIRED || ended.reason == RESTARTED;
             }
         }
     }
