@@ -8,13 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use minipod_proto::image_pins::ImagePin;
 use minipod_proto::v1::cluster_image_load_news::News;
 use minipod_proto::v1::cluster_image_load_request::Message;
 use minipod_proto::v1::cluster_images_client::ClusterImagesClient;
 use minipod_proto::v1::image_recovery_client::ImageRecoveryClient;
+use minipod_proto::v1::image_tags_client::ImageTagsClient;
 use minipod_proto::v1::{
     BackupName, ClusterImageLoadNews, ClusterImageLoadRequest, ClusterImageLoadStart, ClusterImageLoadSummary,
-    RestoredImage,
+    ResolveTagRequest, RestoredImage,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -59,6 +61,26 @@ impl Client {
             Some(News::Wanted(wanted)) => Ok(ClusterImageLoad { wanted: wanted.digests, news, requests }),
             _ => Err(ended_early(news.operation)),
         }
+    }
+
+    /// Has a node find the content behind an image tag.
+    ///
+    /// # Errors
+    /// `Refused` when no node can resolve the tag, and the errors common to all calls.
+    pub async fn resolve_image_tag(&self, request: &ResolveTagRequest) -> Result<ImagePin, ClientError> {
+        let call = |channel| async move { ImageTagsClient::new(channel).resolve(request.clone()).await };
+        let operation = Operation::new("resolve", format!("image {}", request.image));
+        let response = self.call_for(IMAGES_TIMEOUT, operation, Retry::Always, call).await;
+
+        let resolved = response.map_err(ClientError::or_unknown_call)?;
+        Ok(ImagePin { digest: resolved.digest, ids: resolved.ids })
+    }
+
+    /// Whether the API server is new enough to pin registry images, and to take requests for a Deployment's revision.
+    pub async fn has_image_pins(&self, namespace: &str) -> bool {
+        // A server that knows the call rejects the empty image name without asking a node.
+        let request = ResolveTagRequest { namespace: namespace.to_owned(), ..ResolveTagRequest::default() };
+        !matches!(self.resolve_image_tag(&request).await, Err(ClientError::Unsupported { .. }))
     }
 
     /// Restores images that have lost all replicas, from the cluster backups in the given BackupDestination. Passes

@@ -11,14 +11,16 @@ use minipod_proto::{
     defaults,
     selector::FieldSelector,
     v1::{
-        AcceptNodeRequest, AccessLogRequest, AgentMessage, AlarmTestRequest, BackupName, BindBatchRequest,
-        BlobLossReport, CopyFrame, CreateJoinTokenRequest, CreateManyRequest, CreateRequest, CreateTokenRequest,
-        DeleteRequest, DescribeVolumeRequest, DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport,
-        ExplainRequest, ExplainRouteRequest, FindGonePodsRequest, FitRequest, GetRequest, GonePodLogsRequest,
-        ListRequest, LogsRequest, MeasureClaimsRequest, NamedImagesRequest, NodeVolumesReport, Object, PatchRequest,
-        PodTokenRequest, PodUseRequest, PortFrame, PreemptRequest, ReadBlobRequest, RegisterRequest,
-        ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest, TimelineRequest, UpdateRequest, UsageRequest,
-        VerifyBackupsRequest, WakeWorkloadRequest, WatchRequest, agent_message, copy_frame, exec_frame, port_frame,
+        AcceptNodeRequest, AccessLogRequest, AgentMessage, AlarmTestRequest, AwaitRoutingRequest, BackupName,
+        BindBatchRequest, BlobLossReport, ClusterImageLoadRequest, CopyFrame, CreateJoinTokenRequest,
+        CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest, DescribeVolumeRequest,
+        DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest, ExplainRouteRequest,
+        FindGonePodsRequest, FitRequest, GetRequest, GonePodLogsRequest, ListRequest, LogsRequest,
+        MeasureClaimsRequest, NamedImagesRequest, NodeVolumesReport, Object, PatchRequest, PodTokenRequest,
+        PodUseRequest, PortFrame, PreemptRequest, ReadBlobRequest, RegisterRequest, ReportUnschedulableRequest,
+        ResizeRequest, ResolveTagRequest, RestartContainerRequest, ReviewPageRequest, TimelineRequest, UpdateRequest,
+        UsageRequest, VerifyBackupsRequest, WakeWorkloadRequest, WatchRequest, agent_message,
+        cluster_image_load_request, copy_frame, exec_frame, port_frame,
     },
 };
 use minipod_routing::gateway_api;
@@ -154,6 +156,11 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "Objects/Evict" => Permissions(|bytes| {
                 let request = EvictRequest::decode(bytes)?;
                 Ok(vec![of_pod("create", "eviction", request.namespace, request.pod)])
+            }),
+            // A restart disrupts less than a deletion, and grants nothing else.
+            "Containers/Restart" => Permissions(|bytes| {
+                let request = RestartContainerRequest::decode(bytes)?;
+                Ok(vec![of_pod("delete", "", request.namespace, request.pod)])
             }),
             "Workloads/Wake" => Permissions(|bytes| {
                 let request = WakeWorkloadRequest::decode(bytes)?;
@@ -294,6 +301,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             }),
             "BackupCare/Prune" => Permissions(|bytes| Ok(of_repository("delete", BackupName::decode(bytes)?))),
 
+            "Routing/AwaitLoaded" => Node(|bytes| Ok(AwaitRoutingRequest::decode(bytes)?.node)),
             "NodeImages/Named" => Node(|bytes| Ok(NamedImagesRequest::decode(bytes)?.node)),
             "ImageBlobs/Read" => Node(|bytes| Ok(ReadBlobRequest::decode(bytes)?.node)),
             "ImageBlobs/ReportLoss" => Node(|bytes| Ok(BlobLossReport::decode(bytes)?.node)),
@@ -305,15 +313,20 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 let AcceptNodeRequest { node } = AcceptNodeRequest::decode(bytes)?;
                 Ok(vec![Permission { subresource: "accept", name: node, ..of_minipod_group("update", "nodes") }])
             }),
-            "ClusterImages/Load" | "Images/Load" | "Images/Pull" => {
-                Permissions(|_| Ok(vec![of_minipod_group("create", "images")]))
-            }
+            "ClusterImages/Load" => Permissions(of_image_load),
+            "Images/Load" | "Images/Pull" => Permissions(|_| Ok(vec![of_minipod_group("create", "images")])),
             "ImageRecovery/RestoreImages" => Permissions(|_| {
                 Ok(vec![of_minipod_group("get", "clusterbackups"), of_minipod_group("create", "images")])
             }),
-            "Images/List" => Permissions(|_| Ok(vec![of_minipod_group("list", "images")])),
+            // A new pod makes its node send the same request to the registry, with the same credentials.
+            "ImageTags/Resolve" => Permissions(|bytes| {
+                Ok(vec![of_pod("create", "", ResolveTagRequest::decode(bytes)?.namespace, String::new())])
+            }),
+            "Images/List" | "ImageUsage/ListUsers" => Permissions(|_| Ok(vec![of_minipod_group("list", "images")])),
             "Images/Save" => Permissions(|_| Ok(vec![of_minipod_group("get", "images")])),
-            "Images/Prune" | "Images/Remove" => Permissions(|_| Ok(vec![of_minipod_group("delete", "images")])),
+            "Images/Prune" | "Images/Remove" | "ImageUsage/RemoveUnusedTags" => {
+                Permissions(|_| Ok(vec![of_minipod_group("delete", "images")]))
+            }
             // The response contains whole pods and nodes, so the caller also needs the permission to list them.
             "Inspections/Store" => Permissions(|_| {
                 Ok(vec![
@@ -367,7 +380,9 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "ClusterKeys/Export" | "KeyPeers/SharedFiles" => {
                 Permissions(|_| Ok(vec![of_minipod_group("export", "clusterkeys")]))
             }
-            "Relays/Relay" | "KeyPeers/KeyState" | "StorePeers/Status" | "StorePeers/Hash" => ApiServer,
+            "Relays/Relay" | "RoutingPeers/Poll" | "KeyPeers/KeyState" | "StorePeers/Status" | "StorePeers/Hash" => {
+                ApiServer
+            }
             _ => return None,
         });
     }
@@ -492,6 +507,19 @@ fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name
 /// A permission for a resource of minipod's own API group, in all namespaces.
 fn of_minipod_group(verb: &'static str, resource: &str) -> Permission {
     Permission::new(verb, MINIPOD_GROUP, resource)
+}
+
+/// A load that is limited to some repositories needs only their permissions. The service enforces that limit.
+fn of_image_load(bytes: &[u8]) -> Result<Vec<Permission>, DecodeError> {
+    Ok(match ClusterImageLoadRequest::decode(bytes)?.message {
+        Some(cluster_image_load_request::Message::Start(start)) if !start.repositories.is_empty() => {
+            distinct(start.repositories.into_iter(), |name| Permission {
+                name,
+                ..of_minipod_group("create", "imagerepositories")
+            })
+        }
+        _ => vec![of_minipod_group("create", "images")],
+    })
 }
 
 /// The permission for a call about backups. The cluster's backup repository is a separate resource, because a role for

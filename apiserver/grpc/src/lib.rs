@@ -6,18 +6,21 @@
 //! | `objects`, `decode` | create, read, update, delete and watch objects |
 //! | `scheduling`, `explaining` | binding and preemption; queries to schedulers |
 //! | `nodes`, `withheld` | node registration, agent control streams, and tunnels (per-request streams from agents) |
-//! | `node_images`, `node_pages`, `node_volumes` | other calls from node agents |
+//! | `node_images`, `node_pages`, `node_volumes`, `routing` | other calls from node agents |
 //! | `pod_access`, `retained_logs` | logs, exec, attach, copy and port-forward |
-//! | `images`, `cluster_images` | images on individual nodes, and cluster-wide images |
+//! | `images`, `cluster_images`, `image_usage` | images on individual nodes, cluster-wide images, and their users |
+//! | `image_tags` | resolves registry tags for clients |
 //! | `identities`, `daemon_certificates`, `machine_names` | tokens, certificates and joining machines |
 //! | `stores`, `cluster_keys`, `encryption` | datastore administration, key rotation and network encryption |
 //! | `gateway`, `inspections`, `timelines`, `usage`, `versions` | diagnostics |
+//! | `containers` | restarts one container of a pod |
 //! | `workloads` | wakes scaled-to-zero workloads |
 //! | `encoded`, `frames` | sends pre-encoded responses |
 #![forbid(unsafe_code)]
 
 pub mod cluster_images;
 pub mod cluster_keys;
+pub mod containers;
 mod daemon_certificates;
 mod decode;
 pub mod encoded;
@@ -26,6 +29,8 @@ pub mod explaining;
 mod frames;
 pub mod gateway;
 pub mod identities;
+pub mod image_tags;
+mod image_usage;
 pub mod images;
 pub mod inspections;
 mod machine_names;
@@ -36,6 +41,7 @@ pub mod nodes;
 pub mod objects;
 pub mod pod_access;
 pub mod retained_logs;
+pub mod routing;
 pub mod scheduling;
 pub mod stores;
 pub mod timelines;

@@ -11,11 +11,13 @@ use minipod_apiserver_grpc::{
     REQUEST_LIMIT_BYTES,
     cluster_images::ClusterImagesApi,
     cluster_keys::ClusterKeysApi,
+    containers::ContainersApi,
     encoded,
     encryption::EncryptionApi,
     explaining::ExplainingApi,
     gateway::GatewayApi,
     identities::IdentitiesApi,
+    image_tags::ImageTagsApi,
     images::ImagesApi,
     inspections::InspectionsApi,
     node_images::NodeImagesApi,
@@ -25,6 +27,7 @@ use minipod_apiserver_grpc::{
     objects::ObjectsApi,
     pod_access::PodAccessApi,
     retained_logs::RetainedLogsApi,
+    routing::RoutingApi,
     scheduling::SchedulingApi,
     stores::StoresApi,
     timelines::TimelinesApi,
@@ -34,22 +37,24 @@ use minipod_apiserver_grpc::{
 };
 use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer, NodeLeases, ProcessPages};
 use minipod_apiserver_nodes::{deleted_pods::DeletedPodLogs, pod_streams::PodStreams, register::Registrar, session};
-use minipod_apiserver_tunnels::relay::RelayApi;
+use minipod_apiserver_tunnels::{relay::RelayApi, routing::RoutingBarrier};
 use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES};
 use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
         alarms_server::AlarmsServer, backup_care_server::BackupCareServer, claim_data_server::ClaimDataServer,
         cluster_images_server::ClusterImagesServer, cluster_keys_server::ClusterKeysServer,
-        encryption_server::EncryptionServer, explaining_server::ExplainingServer, gateway_server::GatewayServer,
-        identities_server::IdentitiesServer, image_blobs_server::ImageBlobsServer,
-        image_recovery_server::ImageRecoveryServer, images_server::ImagesServer, inspections_server::InspectionsServer,
+        containers_server::ContainersServer, encryption_server::EncryptionServer, explaining_server::ExplainingServer,
+        gateway_server::GatewayServer, identities_server::IdentitiesServer, image_blobs_server::ImageBlobsServer,
+        image_recovery_server::ImageRecoveryServer, image_tags_server::ImageTagsServer,
+        image_usage_server::ImageUsageServer, images_server::ImagesServer, inspections_server::InspectionsServer,
         kept_logs_server::KeptLogsServer, key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer,
         node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
         node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer, problems_server::ProblemsServer,
-        relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
-        stores_server::StoresServer, timelines_server::TimelinesServer, traffic_server::TrafficServer,
-        usage_server::UsageServer, versions_server::VersionsServer, workloads_server::WorkloadsServer,
+        relays_server::RelaysServer, routing_peers_server::RoutingPeersServer, routing_server::RoutingServer,
+        scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer, stores_server::StoresServer,
+        timelines_server::TimelinesServer, traffic_server::TrafficServer, usage_server::UsageServer,
+        versions_server::VersionsServer, workloads_server::WorkloadsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -123,7 +128,12 @@ pub fn services(
     let scheduling = SchedulingApi { chain: chain() };
     let explaining = ExplainingApi::new(chain(), components.scheduler_link.clone());
     let pod_access = PodAccessApi(PodStreams::new(chain(), tunnels()));
-    let images = ImagesApi { registry: registry(), tunnels: tunnels(), replicas: components.image_replicas.clone() };
+    let images = ImagesApi {
+        access: Arc::clone(&components.chain.access),
+        registry: registry(),
+        tunnels: tunnels(),
+        replicas: components.image_replicas.clone(),
+    };
     let stores = StoresApi { registry: registry(), members: components.members.clone() };
     let gateway = GatewayApi {
         chain: chain(),
@@ -144,10 +154,12 @@ pub fn services(
     services.add_service(SchedulingServer::new(scheduling).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
+    services.add_service(ImageUsageServer::new(images.clone()).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     let cluster_images = ClusterImagesApi { replicas: components.image_replicas.clone(), chain: chain() };
     services.add_service(ClusterImagesServer::new(cluster_images.clone()));
     services.add_service(ImageBlobsServer::new(cluster_images));
+    services.add_service(ImageTagsServer::new(ImageTagsApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
     services.add_service(TimelinesServer::new(TimelinesApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(UsageServer::new(UsageApi { registry: registry(), tunnels: tunnels() }));
@@ -159,6 +171,8 @@ pub fn services(
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
     services.add_service(ImageRecoveryServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
     services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
+    services.add_service(ContainersServer::new(ContainersApi { registry: registry(), tunnels: tunnels() }));
+    services.add_service(RoutingServer::new(RoutingApi(RoutingBarrier::new(tunnels()))));
     services.add_service(WorkloadsServer::new(WorkloadsApi(registry())));
     services.add_service(EncryptionServer::new(EncryptionApi(registry())));
     let problems =
@@ -183,6 +197,7 @@ pub fn services(
     // those arrive at the datastore's peer address instead.
     if !matches!(config.store, StoreBackend::Replica(_)) {
         let relays = RelayApi::new(tunnels(), components.pki.clone());
+        services.add_service(RoutingPeersServer::new(relays.clone()));
         services.add_service(RelaysServer::new(relays.clone())).add_service(KeyPeersServer::new(relays));
     }
     let kubernetes = KubernetesApi {

@@ -1,5 +1,5 @@
-//! The fake API server's services `ClusterImages` and `ImageRecovery`, which load and restore the images that a cluster
-//! replicates across its nodes. They behave like an older server without them until a test enables them.
+//! The fake API server's services `ClusterImages`, `ImageRecovery` and `ImageTags`, which load, restore and resolve
+//! images. They behave like an older server without them until a test enables them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,10 @@ use minipod_proto::v1::cluster_image_load_news::{News, Wanted};
 use minipod_proto::v1::cluster_image_load_request::Message;
 use minipod_proto::v1::cluster_images_server::ClusterImages;
 use minipod_proto::v1::image_recovery_server::ImageRecovery;
+use minipod_proto::v1::image_tags_server::ImageTags;
 use minipod_proto::v1::{
     BackupName, ClusterImageLoadNews, ClusterImageLoadRequest, ClusterImageLoadStart, ClusterImageLoadSummary,
-    RestoredImage,
+    ResolveTagRequest, ResolvedTag, RestoredImage,
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -24,6 +25,8 @@ pub(super) struct ClusterImageState {
     digests: BTreeSet<String>,
     loads: Vec<(ClusterImageLoadStart, Vec<u8>)>,
     restored: Option<Vec<RestoredImage>>,
+    /// The digest of each registry tag.
+    tags: BTreeMap<String, String>,
 }
 
 /// A separate type, because the `Images` service also has a `load` method.
@@ -39,6 +42,11 @@ impl Fake {
     #[must_use]
     pub fn cluster_loads(&self) -> Vec<(ClusterImageLoadStart, Vec<u8>)> {
         self.shared.lock().kept_images.loads.clone()
+    }
+
+    /// Makes a registry tag resolve to this digest.
+    pub fn put_image_tag(&self, image: &str, digest: &str) {
+        self.shared.lock().kept_images.tags.insert(image.to_owned(), digest.to_owned());
     }
 
     /// Sets the response to every image restore.
@@ -64,7 +72,25 @@ grpc_service! {
     }
 }
 
+grpc_service! {
+    impl ImageTags for FakeClusterImages {
+        fn resolve(ResolveTagRequest) -> ResolvedTag;
+    }
+}
+
 impl FakeClusterImages {
+    async fn resolve(&self, request: Request<ResolveTagRequest>) -> RpcResult<ResolvedTag> {
+        let tags = self.0.lock().kept_images.tags.clone();
+        let request = request.into_inner();
+        match tags.get(&request.image) {
+            _ if tags.is_empty() => Err(Status::unimplemented("")),
+            Some(digest) if request.pull_policy != "Never" => {
+                Ok(Response::new(ResolvedTag { digest: digest.clone(), ..ResolvedTag::default() }))
+            }
+            _ => Err(Status::failed_precondition("no such image")),
+        }
+    }
+
     async fn load(&self, request: Request<Streaming<ClusterImageLoadRequest>>) -> RpcResult<LoadStream> {
         let shared = self.0.clone();
         let unknown = || Status::permission_denied("user \"dev\" cannot call /minipod.v1.ClusterImages/Load");

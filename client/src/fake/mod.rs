@@ -25,6 +25,7 @@ use minipod_proto::v1::backup_care_server::BackupCareServer;
 use minipod_proto::v1::claim_data_server::ClaimDataServer;
 use minipod_proto::v1::cluster_images_server::ClusterImagesServer;
 use minipod_proto::v1::image_recovery_server::ImageRecoveryServer;
+use minipod_proto::v1::image_tags_server::ImageTagsServer;
 use minipod_proto::v1::images_server::ImagesServer;
 use minipod_proto::v1::kept_logs_server::KeptLogsServer;
 use minipod_proto::v1::objects_server::ObjectsServer;
@@ -135,6 +136,7 @@ impl Fake {
             .add_service(ClaimDataServer::new(shared.clone()))
             .add_service(BackupCareServer::new(backups::FakeBackupMaintenance(shared.clone())))
             .add_service(ClusterImagesServer::new(cluster_images::FakeClusterImages(shared.clone())))
+            .add_service(ImageTagsServer::new(cluster_images::FakeClusterImages(shared.clone())))
             .add_service(ImageRecoveryServer::new(cluster_images::FakeClusterImages(shared.clone())))
             .add_service(AlarmsServer::new(shared.clone()))
             .add_service(ProblemsServer::new(problems::FakeProblems(shared.clone())))
