@@ -6,7 +6,8 @@
 //! | `namespace.rs`, `cluster.rs` | the order of the steps |
 //! | `sources.rs`, `choice.rs` | choose the backup for each PVC, and the action for each PVC and object |
 //! | `claims.rs`, `volume_data.rs` | create the PVCs, and have the API server restore their data |
-//! | `sanitize.rs`, `revisions.rs`, `objects.rs`, `plans.rs` | create the other objects |
+//! | `sanitize.rs`, `objects.rs`, `plans.rs` | create the other objects |
+//! | `deployments.rs`, `revisions.rs` | choose the revisions of Deployments and of Sidecars |
 //! | `images.rs` | restores the cluster's loaded images |
 //! | `test_restore/` | isolates a restore into another namespace from the original |
 //! | `workloads.rs`, `startup.rs` | check that the applications run again |
@@ -14,6 +15,7 @@
 mod choice;
 mod claims;
 mod cluster;
+mod deployments;
 mod images;
 mod namespace;
 pub mod objects;

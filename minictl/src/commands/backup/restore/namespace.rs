@@ -12,11 +12,10 @@ use super::objects::{self, FailureCounter};
 use super::sources::{self, ClaimSource};
 use super::startup::{self, WatchedApps};
 use super::test_restore::TestRestore;
-use super::{RestoreRun, choice, plans, revisions, volume_data};
+use super::{RestoreRun, choice, deployments, plans, revisions, volume_data};
 use crate::commands::backup::repository::{self, LATEST};
 use crate::console::{print_note, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::loaded_images;
 use crate::operations;
 use crate::resources::ResourceCatalog;
 use crate::view::text;
@@ -47,8 +46,7 @@ impl RestoreRun<'_> {
             .filter(|object| choice::is_wanted(object))
             .filter_map(revisions::with_last_good_revision)
             .collect();
-        revisions::take_last_good(&mut created, &saved);
-        revisions::keep_image_versions(&mut created, &saved, &loaded_images::visible(&connection.client).await);
+        let copies = deployments::choose_revisions(connection, &mut created, &saved).await;
         if target == from {
             objects::ensure_namespace(connection, objects::namespace_of(&saved, from)).await?;
         } else {
@@ -68,7 +66,9 @@ impl RestoreRun<'_> {
         others.sort_by_key(choice::rank);
         let mut catalog = ResourceCatalog::default();
         for object in &others {
-            failures.count(self.create_unless_empty(&mut catalog, object, &prepared.missing).await);
+            if failures.count(copies.create_for(connection, object).await).is_some() {
+                failures.count(self.create_unless_empty(&mut catalog, object, &prepared.missing).await);
+            }
         }
         for job in saved.iter().filter(|object| object.kind_of() == Some(Kind::Job) && !choice::is_wanted(object)) {
             if job.meta().controller().is_none() {

@@ -1,0 +1,177 @@
+//! Restores each Deployment with guarded rollouts as the revision that it was serving: its template, the contents of its
+//! ConfigMaps and Secrets, and its image versions. [`plan_restore`] chooses the revision.
+
+use std::collections::BTreeMap;
+
+use minipod_api_types::image_pins::ImagePin;
+use minipod_api_types::revision_choice::{RestorePlan, has_claims, plan_restore, restored_copy};
+use minipod_api_types::rollout_sources::SourceName;
+use minipod_api_types::{Deployment, KindContent};
+use minipod_cluster_images::ClusterImage;
+use minipod_proto::Kind;
+use minipod_proto::releases::is_guarded;
+use minipod_proto::v1::{Object, object};
+use serde_json::Value as Json;
+
+use super::sanitize;
+use crate::connection::Connection;
+use crate::console::{print_note, print_warning};
+use crate::error::CliError;
+use crate::view::guarded_rollout;
+use crate::{loaded_images, objects, operations};
+
+/// The saved copies of ConfigMaps and Secrets that each Deployment needs, by its name.
+#[derive(Default)]
+pub struct RevisionCopies(BTreeMap<String, Vec<Object>>);
+
+/// Gives the guarded Deployments among `created` their revisions. `saved` has all objects of the backup.
+pub async fn choose_revisions(connection: &Connection, created: &mut [Object], saved: &[Object]) -> RevisionCopies {
+    let mut copies = RevisionCopies::default();
+    if !created.iter().any(is_guarded_deployment) {
+        return copies;
+    }
+
+    let takes_requests = connection.client.has_image_pins(&connection.namespace).await;
+    let loaded = loaded_images::visible(&connection.client).await;
+    for deployment in created.iter_mut().filter(|object| is_guarded_deployment(object)) {
+        let Some(mut plan) = plan_restore(deployment, saved) else {
+            print_warning!("the backup has no revision of {}, so its images are not pinned", objects::name(deployment));
+            continue;
+        };
+
+        report(&plan);
+        handle_replaced_loads(&mut plan, &loaded);
+
+        let request = plan.request();
+        if !takes_requests {
+            pin_all_in_template(&mut plan, &loaded);
+        } else if let Some(meta) = plan.deployment.meta_mut() {
+            request.write_to(meta);
+        }
+
+        copies.0.insert(deployment.meta().name.clone(), plan.copies);
+        *deployment = plan.deployment;
+    }
+
+    if !takes_requests {
+        for copy in std::mem::take(&mut copies.0).values().flatten() {
+            overwrite_original(created, copy);
+        }
+    }
+    copies
+}
+
+impl RevisionCopies {
+    /// Creates the copies for an object that is about to be restored. An existing Deployment is kept and gets none,
+    /// because nothing would ever delete them.
+    pub async fn create_for(&self, connection: &Connection, object: &Object) -> Result<(), CliError> {
+        let meta = object.meta();
+        let Some(copies) = self.0.get(&meta.name).filter(|copies| !copies.is_empty()) else { return Ok(()) };
+        if !is_guarded_deployment(object) || operations::find(connection, Kind::Deployment, meta).await?.is_some() {
+            return Ok(());
+        }
+
+        for saved in copies {
+            let Some(source) = SourceName::of_copy(saved) else { continue };
+            let original = operations::named(&meta.namespace, &source.name);
+            let original = operations::find(connection, source.kind, &original).await?;
+
+            let mut copy = sanitize::object(&restored_copy(saved, original.as_ref()));
+            if let Some(copy) = copy.meta_mut() {
+                copy.namespace.clone_from(&meta.namespace);
+            }
+            match connection.client.create_object(copy, false).await {
+                Err(error) if !error.is_already_exists() => return Err(error.into()),
+                _ => {
+                    print_note!("{} keeps an earlier content of {source} until its next change", objects::name(object))
+                }
+            }
+        }
+
+        Ok(())
+    }
+}
+
+fn is_guarded_deployment(object: &Object) -> bool {
+    object.kind_of() == Some(Kind::Deployment) && is_guarded(object.meta())
+}
+
+fn report(plan: &RestorePlan) {
+    let name = objects::name(&plan.deployment);
+    if plan.drops_later_change {
+        print_note!("the last change of {name} had not rolled out; a restore takes revision {}", plan.number);
+    }
+    for source in &plan.lost {
+        print_warning!("the backup lacks the content of {source} that {name} ran with; it gets the newest one");
+    }
+}
+
+/// Handles the loaded images of which the cluster has only other versions. None of those may start on restored data.
+fn handle_replaced_loads(plan: &mut RestorePlan, loaded: &[ClusterImage]) {
+    let name = objects::name(&plan.deployment);
+    for (image, pin) in plan.pins.0.clone() {
+        let stored = loaded.iter().find(|stored| stored.pin_of(&image).is_some());
+        if !pin.digest.is_empty() || stored.is_none_or(|stored| stored.has_pinned(&pin)) {
+            continue;
+        }
+
+        plan.pins.0.remove(&image);
+        let missing = format!("{name} had version {} of {image}, which is not found", guarded_rollout::version(&pin));
+        if has_claims(&plan.deployment) {
+            pin_in_template(&mut plan.deployment, &image, &pin);
+            print_warning!("{missing}; its pods wait until you load that version, or apply the Deployment again");
+        } else {
+            print_warning!("{missing}; it gets the last load");
+        }
+    }
+}
+
+/// An older API server takes versions only from the template. It chooses a tag's last load by itself.
+fn pin_all_in_template(plan: &mut RestorePlan, loaded: &[ClusterImage]) {
+    let name = objects::name(&plan.deployment);
+    for (image, pin) in &plan.pins.0 {
+        let last_load = loaded.iter().find_map(|stored| stored.pin_of(image));
+        if !pin.digest.is_empty() || last_load.is_some_and(|last| !last.is_same_content(pin)) {
+            pin_in_template(&mut plan.deployment, image, pin);
+
+            let version = guarded_rollout::version(pin);
+            print_note!("{name} keeps version {version} of {image}: its template names it until the next apply");
+        }
+    }
+}
+
+fn pin_in_template(deployment: &mut Object, image: &str, pin: &ImagePin) {
+    let Some(digest) = pin.keys().next() else { return };
+
+    let mut content = Deployment::of(deployment);
+    for (list, field) in
+        [("/spec/initContainers", "/image"), ("/spec/containers", "/image"), ("/spec/volumes", "/image/reference")]
+    {
+        for user in content.spec.template.pointer_mut(list).and_then(Json::as_array_mut).into_iter().flatten() {
+            if let Some(named) = user.pointer_mut(field).filter(|named| named.as_str() == Some(image)) {
+                *named = format!("{image}@{digest}").into();
+            }
+        }
+    }
+
+    *deployment = content.to_document(deployment.meta().clone()).into();
+}
+
+/// An older API server gives a new Deployment only the content of the originals.
+fn overwrite_original(created: &mut [Object], copy: &Object) {
+    let Some(source) = SourceName::of_copy(copy) else { return };
+    let original =
+        created.iter_mut().find(|object| object.kind_of() == Some(source.kind) && object.meta().name == source.name);
+
+    match original.and_then(|original| original.kind.as_mut()).zip(copy.kind.as_ref()) {
+        Some((object::Kind::ConfigMap(map), object::Kind::ConfigMap(kept))) => {
+            map.data.clone_from(&kept.data);
+            map.binary_data.clone_from(&kept.binary_data);
+            print_warning!(
+                "the API server is too old to restore revisions: all users of {source} get its earlier content"
+            );
+        }
+        // The old password may be revoked, and other workloads may need the new one.
+        _ => print_warning!("{source} has the content of the failed rollout, which may fail again"),
+    }
+}
