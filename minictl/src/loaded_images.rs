@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use minipod_client::{Client, Query};
 use minipod_cluster_images::{ClusterImage, object_name};
-use minipod_proto::v1::{Node, Pod};
+use minipod_proto::image_pins::ImagePin;
+use minipod_proto::v1::{ImageInfo, ImageUsers, ImageUsersResponse, Node, Pod};
 use minipod_proto::{Kind, Resource};
 
 use crate::console::print_warning;
@@ -23,6 +24,36 @@ pub async fn cluster_id_of(client: &Client, name: &str, digest: &str) -> Option<
     let image = ClusterImage::read(&client.get_object(Kind::ClusterImage, "", &object_name(name)).await.ok()?)?;
     let version = image.named_by(name).into_iter().find(|version| version.digests().any(|own| own == digest))?;
     images::has_copy(&image, version).then(|| version.id.clone())
+}
+
+/// Whether the cluster has the loaded image `name`, but no longer the pinned version.
+pub async fn is_replaced(client: &Client, name: &str, pin: &ImagePin) -> bool {
+    if !pin.digest.is_empty() || pin.is_empty() {
+        return false;
+    }
+
+    let stored = client.get_object(Kind::ClusterImage, "", &object_name(name)).await.ok();
+    stored.as_ref().and_then(ClusterImage::read).is_some_and(|image| !image.has_pinned(pin))
+}
+
+/// What uses these node images and the cluster images. `None` if the API server does not tell.
+pub async fn users(client: &Client, mut images: Vec<ImageInfo>) -> Option<ImageUsersResponse> {
+    // Most nodes have the same images.
+    let mut seen = BTreeSet::new();
+    images.retain(|image| seen.insert((image.digest.clone(), image.names.clone(), image.manifests.clone())));
+    client.image_users(images).await.ok()
+}
+
+/// Those of the tags that something uses, each with its users. Empty if the API server does not tell.
+pub async fn used_tags(client: &Client, tags: BTreeSet<&str>) -> Vec<(String, ImageUsers)> {
+    if tags.is_empty() {
+        return Vec::new();
+    }
+
+    // The API server looks `digest` up like any other reference, and returns it as the key.
+    let images = tags.into_iter().map(|tag| ImageInfo { digest: tag.to_owned(), ..ImageInfo::default() }).collect();
+    let response = users(client, images).await.unwrap_or_default();
+    response.node_images.into_iter().filter(|(_, users)| !users.is_empty()).collect()
 }
 
 async fn nodes(client: &Client) -> Vec<Node> {

@@ -1,15 +1,17 @@
 //! The part of `minictl why` for a Deployment with guarded rollouts (automatic rollback; "releases" in the API): the
 //! last log lines of a failed pod, and the pods that run with outdated per-revision copies of ConfigMaps and Secrets.
 
+use minipod_api_types::revision_choice::has_same_content;
+use minipod_api_types::revision_record::RevisionRecord;
 use minipod_api_types::rollout_sources::{ABSENT, SourceName, SourceTable};
 use minipod_proto::references::{Reference, references};
-use minipod_proto::releases::{ReleaseVerdict, is_guarded};
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict, is_guarded};
 use minipod_proto::v1::{Object, Pod, Secret};
 use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
 use crate::view::{guarded_rollout, sidecar::in_namespace, text};
-use crate::{objects, rollouts, targets};
+use crate::{loaded_images, objects, rollouts, targets};
 
 /// Adds lines to the explanation of a workload. `pods` are those that it selects.
 pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment: &Object, pods: &[Pod]) {
@@ -21,7 +23,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     let sets = targets::owned(connection, deployment, Kind::ReplicaSet).await.unwrap_or_default();
     let verdict = ReleaseVerdict::of(deployment.meta()).unwrap_or_default();
     let is_gone = |name: &str| verdict.phase.has_failed() && pods.iter().all(|pod| pod.name() != name);
-    if let Some(pod) = verdict.failed_pod.as_ref().filter(|pod| !more.is_empty() && is_gone(&pod.name)) {
+    if let Some(pod) = verdict.failed_pod.as_ref().filter(|pod| !pod.container.is_empty() && is_gone(&pod.name)) {
         let argument = text::line(&format!("{} -c {}", pod.name, pod.container)).into_owned();
         let argument = in_namespace(&argument, &deployment.meta().namespace);
         more.push(format!("its node keeps more lines for a day: minictl logs {argument} --gone"));
@@ -34,6 +36,14 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
         more.extend(
             guarded_rollout::changed_images(stable.meta(), newest.meta()).into_iter().map(|(_, sentence)| sentence),
         );
+    }
+
+    more.extend(guarded_rollout::no_way_back(deployment.meta()));
+    if let Some(newest) = newest.map(RevisionRecord::of) {
+        more.extend(newer_loads(connection, deployment, &newest).await);
+        if verdict.phase == ReleasePhase::Released && !guarded_rollout::awaits_changes(deployment) {
+            more.extend(newer_config_maps(connection, deployment, &newest).await);
+        }
     }
 
     for set in &sets {
@@ -64,7 +74,50 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
         }
     }
 
-    lines.extend(more.iter().map(|line| format!("  {line}")));
+    lines.extend(more.iter().map(|line| format!("  {}", text::line(line))));
+}
+
+/// A line for each image that was loaded again after the revision had pinned it.
+async fn newer_loads(connection: &Connection, deployment: &Object, revision: &RevisionRecord) -> Vec<String> {
+    let pins = Vec::from_iter(revision.pins.0.iter().filter(|(_, pin)| pin.digest.is_empty() && !pin.is_empty()));
+    if pins.is_empty() {
+        return Vec::new();
+    }
+
+    let loaded = loaded_images::visible(&connection.client).await;
+    let mut lines = Vec::new();
+    for (image, pin) in pins {
+        let newest = loaded.iter().find_map(|candidate| candidate.pin_of(image));
+        if let Some(newest) = newest.filter(|newest| !newest.is_same_content(pin)) {
+            let version = guarded_rollout::version(&newest);
+            lines.push(not_running(&format!("the newest load of {image} ({version})"), deployment));
+        }
+    }
+
+    lines
+}
+
+/// A line for each ConfigMap whose earlier content an undo or a restore has brought back.
+async fn newer_config_maps(connection: &Connection, deployment: &Object, revision: &RevisionRecord) -> Vec<String> {
+    let namespace = &deployment.meta().namespace;
+    let copies = Vec::from_iter(revision.copy_names().filter(|(source, _)| source.kind == Kind::ConfigMap));
+
+    let mut lines = Vec::new();
+    for (source, copy) in copies {
+        if let Ok(original) = connection.client.get_object(source.kind, namespace, &source.name).await
+            && let Ok(copy) = connection.client.get_object(source.kind, namespace, &copy).await
+            && !has_same_content(Some(&original), Some(&copy))
+        {
+            lines.push(not_running(&format!("the present content of {source}"), deployment));
+        }
+    }
+
+    lines
+}
+
+fn not_running(what: &str, deployment: &Object) -> String {
+    let argument = in_namespace(&objects::name(deployment), &deployment.meta().namespace);
+    format!("{what} is not running. To roll it out: minictl rollout restart {argument}")
 }
 
 fn count_users(pods: &[&Pod], kind: Kind, name: &str) -> usize {

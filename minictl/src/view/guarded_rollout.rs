@@ -1,10 +1,12 @@
 //! Describes a guarded rollout (a "release" in the API): a Deployment update that observes each new pod and rolls back
 //! on failure. Its *sources* are the ConfigMaps and Secrets that are versioned with the pod template.
 
+use minipod_api_types::image_pins::ImagePin;
+use minipod_api_types::revision_record::{RevisionRequest, accepts_requests, pins_of};
 use minipod_api_types::rollout_sources::{self, SourceName, SourceTable};
 use minipod_api_types::{Deployment, DeploymentCondition};
-use minipod_proto::releases::{self, ReleasePhase, ReleaseVerdict};
-use minipod_proto::v1::{Object, ObjectMeta};
+use minipod_proto::releases::{self, FailureKind, MAX_RETRIES, ReleasePhase, ReleaseVerdict, RolloutWait};
+use minipod_proto::v1::{Object, ObjectMeta, Time};
 
 use super::images::short_digest;
 
@@ -36,7 +38,84 @@ pub fn awaits_changes(deployment: &Object) -> bool {
 /// Why the rollout has failed, where the pods are now, and what to do. `None` unless it has failed.
 pub fn failure(deployment: &Object) -> Option<String> {
     let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed())?;
-    Some(condition(deployment, releases::CONDITION).map_or(verdict.cause, |released| released.message))
+    let retry = next_retry(&verdict).map(|retry| format!(" (retry {retry})")).unwrap_or_default();
+    Some(condition(deployment, releases::CONDITION).map_or(verdict.cause, |released| released.message) + &retry)
+}
+
+/// Whether the controller has yet to take up an undo or new image versions. The status is then about the previous
+/// rollout.
+pub fn has_pending_request(deployment: &ObjectMeta) -> bool {
+    accepts_requests(deployment) && RevisionRequest::of(deployment).is_some()
+}
+
+/// What a rollout is waiting for, apart from pods that are starting.
+pub fn wait(verdict: &ReleaseVerdict) -> Option<String> {
+    if verdict.phase != ReleasePhase::Watching {
+        return None;
+    }
+
+    match verdict.waits_for.as_ref()? {
+        RolloutWait::Pull => Some("the nodes are pulling the images".to_owned()),
+        RolloutWait::Observation { until_ms } => {
+            Some(format!("the observation period ends at {}", Time::from_unix_ms(*until_ms)))
+        }
+        RolloutWait::Acknowledgement { node } => {
+            Some(format!("node {node} has yet to confirm that its pods are healthy"))
+        }
+        RolloutWait::Unknown => None,
+    }
+}
+
+/// Adds [`wait`] and the number of the retry to the state of a rollout in progress.
+pub fn with_details(state: String, deployment: &ObjectMeta) -> String {
+    let Some(verdict) = ReleaseVerdict::of(deployment) else { return state };
+
+    let mut parts = vec![state];
+    parts.extend(wait(&verdict));
+    if verdict.phase == ReleasePhase::Watching && verdict.retries > 0 {
+        parts.push(format!("retry {} of {MAX_RETRIES}", verdict.retries));
+    }
+    parts.join("; ")
+}
+
+fn next_retry(verdict: &ReleaseVerdict) -> Option<String> {
+    let time = Time::from_unix_ms(verdict.retry_at_ms?);
+    Some(format!("{} of {MAX_RETRIES} at {time}", verdict.retries.saturating_add(1)))
+}
+
+/// The warning that a failure of the rollout in progress could not be rolled back.
+pub fn no_way_back(deployment: &ObjectMeta) -> Option<String> {
+    let verdict = ReleaseVerdict::of(deployment).filter(|verdict| !verdict.phase.has_failed())?;
+    let why = Some(verdict.no_way_back).filter(|why| !why.is_empty())?;
+    Some(format!("a rollback cannot bring back the last good revision: {why}"))
+}
+
+/// What is wrong with a rollout, as titles and texts for `describe` and the dashboard.
+pub fn problems(verdict: &ReleaseVerdict) -> Vec<(&'static str, String)> {
+    let mut problems = Vec::new();
+    if verdict.phase.has_failed() {
+        problems.extend(verdict.cause_kind.and_then(cause_words).map(|words| ("Cause", words.to_owned())));
+        problems.extend(next_retry(verdict).map(|retry| ("Next retry", retry)));
+    }
+    if !verdict.no_way_back.is_empty() {
+        problems.push(("No rollback", verdict.no_way_back.clone()));
+    }
+
+    problems
+}
+
+fn cause_words(kind: FailureKind) -> Option<&'static str> {
+    Some(match kind {
+        FailureKind::Crashed => "a container has exited",
+        FailureKind::NotReady => "a pod is not ready",
+        FailureKind::ImageRejected => "an image is missing, invalid or denied",
+        FailureKind::ImageUnavailable => "an image is unavailable for now",
+        FailureKind::Misconfigured => "a container cannot be created",
+        FailureKind::Unschedulable => "a pod fits no node",
+        FailureKind::AdmissionRejected => "admission has rejected an object",
+        FailureKind::NodeUnreachable => "a node is unreachable",
+        FailureKind::Unknown => return None,
+    })
 }
 
 /// Whether the guarded rollout of the current revision has neither succeeded nor failed yet.
@@ -58,17 +137,26 @@ pub fn changed_sources(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(SourceName, S
     changed
 }
 
-/// The images from `minictl image load` whose versions differ between two ReplicaSets, each with a message.
-pub fn changed_images<'a>(old: &'a ObjectMeta, new: &ObjectMeta) -> Vec<(&'a str, String)> {
+/// The images whose versions differ between two ReplicaSets, each with a message.
+pub fn changed_images(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(String, String)> {
+    let later = pins_of(new);
     let mut changed = Vec::new();
-    for (image, earlier) in rollout_sources::pinned_images(old) {
-        if let Some((_, id)) = rollout_sources::pinned_images(new).find(|(name, id)| *name == image && *id != earlier) {
-            let earlier = short_digest(earlier);
-            let id = short_digest(id);
-            changed.push((image, format!("the loaded image {image} has changed from {earlier} to {id}")));
+    for (image, earlier) in pins_of(old).0.into_iter().filter(|(_, pin)| !pin.is_empty()) {
+        if let Some(pin) = later.get(&image).filter(|pin| !pin.is_same_content(&earlier)) {
+            let noun = if pin.digest.is_empty() { "loaded image" } else { "image" };
+            let message = format!("the {noun} {image} has changed from {} to {}", version(&earlier), version(pin));
+            changed.push((image, message));
         }
     }
     changed
+}
+
+/// A pin's shortened digest. A loaded image has one id per architecture, joined by `+`.
+pub fn version(pin: &ImagePin) -> String {
+    if pin.digest.is_empty() {
+        return Vec::from_iter(pin.keys().map(short_digest)).join("+");
+    }
+    short_digest(&pin.digest)
 }
 
 /// Says where the earlier contents of these [`changed_sources`] are.

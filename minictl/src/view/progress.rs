@@ -72,11 +72,14 @@ pub fn of(workload: &Object) -> UpdateProgress {
         _ => UpdateFacts::of_deployment(Deployment::of(workload)),
     };
     let [wanted, all, updated, available] = facts.pods;
+    let in_progress = |state| UpdateProgress::InProgress(guarded_rollout::with_details(state, workload.meta()));
     let to_update = wanted - facts.partition.min(wanted);
 
     if workload.kind_of() == Some(Kind::Deployment) && guarded_rollout::awaits_changes(workload) {
         UpdateProgress::InProgress("the rollout waits a moment for further changes".to_owned())
-    } else if facts.observed_generation < workload.meta().generation {
+    } else if facts.observed_generation < workload.meta().generation
+        || guarded_rollout::has_pending_request(workload.meta())
+    {
         UpdateProgress::InProgress("the controller has not seen the last change yet".to_owned())
     } else if let Some(failure) = guarded_rollout::failure(workload) {
         UpdateProgress::Stuck(format!("is not rolled out: {failure}"))
@@ -88,13 +91,13 @@ pub fn of(workload: &Object) -> UpdateProgress {
         UpdateProgress::Stuck("updates a pod only when you delete it (updateStrategy: OnDelete)".to_owned())
     } else if updated < to_update {
         let pause = if facts.is_paused { "; the update is paused" } else { "" };
-        UpdateProgress::InProgress(format!("{updated} of {to_update} pods have the present template{pause}"))
+        in_progress(format!("{updated} of {to_update} pods have the present template{pause}"))
     } else if all > wanted {
-        UpdateProgress::InProgress(format!("{} of {all} pods must still end", all - wanted))
+        in_progress(format!("{} of {all} pods must still end", all - wanted))
     } else if available < wanted {
-        UpdateProgress::InProgress(format!("{available} of {wanted} pods are available"))
+        in_progress(format!("{available} of {wanted} pods are available"))
     } else if workload.kind_of() == Some(Kind::Deployment) && guarded_rollout::is_undecided(workload.meta()) {
-        UpdateProgress::InProgress("the controller still watches the new pods".to_owned())
+        in_progress("the controller still watches the new pods".to_owned())
     } else {
         UpdateProgress::Done
     }

@@ -1,6 +1,7 @@
 //! `minictl rollout`: manages the rollout of a Deployment, StatefulSet, DaemonSet or Sidecar (minipod's kind that
 //! injects a sidecar container into pods).
 
+mod guarded_undo;
 mod revisions;
 mod status;
 
@@ -23,6 +24,8 @@ use crate::targets::OneObjectArgs;
 /// The kinds that have rollouts.
 pub const KINDS: [Kind; 5] =
     [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet, Kind::Sidecar, Kind::ClusterSidecar];
+/// The annotation in which users say why they have changed a template.
+const CAUSE: &str = "kubernetes.io/change-cause";
 const PAUSABLE: [Kind; 3] = [Kind::Deployment, Kind::Sidecar, Kind::ClusterSidecar];
 
 #[derive(Debug, Subcommand)]
@@ -52,8 +55,8 @@ pub enum RolloutCommand {
     Undo {
         #[command(flatten)]
         workload: OneObjectArgs,
-        /// Revision from `rollout history` [default: the previous one; for a Sidecar, the last earlier one that rolled
-        /// out completely].
+        /// Revision from `rollout history` [default: the previous one; for a guarded Deployment or a Sidecar, the last
+        /// earlier one that rolled out completely].
         #[arg(long, value_name = "N")]
         to_revision: Option<i64>,
     },

@@ -1,17 +1,18 @@
 //! `minictl rollout history` and `rollout undo`. A Deployment's earlier templates are in its ReplicaSets. A Sidecar
 //! (which injects a container into pods) keeps them in its status, and the other kinds use ControllerRevisions.
 
-use minipod_api_types::rollout_sources::pinned_images;
+use minipod_api_types::image_pins::ImagePins;
+use minipod_api_types::revision_record::{FAILED_AS, NUMBER, accepts_requests, has_served, pins_of, set_superseded};
 use minipod_api_types::{ControllerRevision, DecodedObject, ReplicaSet};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict, is_guarded};
 use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::{Object, ObjectMeta, Time};
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
-use super::{KINDS, check_not_paused};
+use super::{CAUSE, KINDS, check_not_paused, guarded_undo};
 use crate::args::JsonArgs;
 use crate::connection::Connection;
 use crate::console::{print, print_json_items, print_note};
@@ -20,10 +21,6 @@ use crate::targets::{self, OneObjectArgs};
 use crate::view::{self, guarded_rollout, table::Table};
 use crate::{objects, waiting};
 
-/// The annotation in which users say why they have changed a template.
-const CAUSE: &str = "kubernetes.io/change-cause";
-/// The annotation in which the controller records that a ReplicaSet's rollout ("release") has failed.
-const FAILED_AS: &str = "minipod.dev/release-failed-as";
 const NONE: &str = "<none>";
 
 #[derive(Clone)]
@@ -41,13 +38,14 @@ async fn list(connection: &Connection, kind: Kind, workload: &Object) -> Result<
     let revision = |object: Object| {
         let annotations = &object.meta().annotations;
         let (number, mut template) = if holder == Kind::ReplicaSet {
-            (annotations.get("deployment.kubernetes.io/revision")?.parse().ok()?, ReplicaSet::of(&object).spec.template)
+            (annotations.get(NUMBER)?.parse().ok()?, ReplicaSet::of(&object).spec.template)
         } else {
             let ControllerRevision { revision, mut data, .. } = ControllerRevision::of(&object);
             (revision, data.pointer_mut("/spec/template")?.take())
         };
         objects::remove_field(&mut template, &["$patch"]);
         objects::remove_field(&mut template, &["metadata", "labels", "pod-template-hash"]);
+        set_superseded(&mut template, false);
         Some(Revision { number, template, cause: annotations.get(CAUSE).cloned(), holder: object.meta().clone() })
     };
     let mut all: Vec<Revision> =
@@ -67,6 +65,8 @@ struct HistoryEntry {
     created_at: Option<Time>,
     status: Option<String>,
     changed_sources: Vec<String>,
+    /// All pinned images, including those of init containers and volumes.
+    pins: ImagePins,
 }
 
 pub async fn history(connection: &Connection, workload: &OneObjectArgs, output: JsonArgs) -> Result<(), CliError> {
@@ -83,13 +83,15 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs, output: 
     let mut previous = ObjectMeta::default();
     for Revision { number, template, cause, holder } in list(connection, kind, &object).await? {
         let containers = elements(&template["spec"]["containers"]).iter();
+        let pins = pins_of(&holder);
         entries.push(HistoryEntry {
             revision: number,
-            images: containers.map(|container| pinned_image(text(&container["image"]), &holder, output)).collect(),
+            images: containers.map(|container| pinned_image(text(&container["image"]), &pins, output)).collect(),
             change_cause: cause,
             created_at: holder.creation_timestamp,
             status: verdict.as_ref().and_then(|verdict| rollout_status(verdict, &holder)),
             changed_sources: if verdict.is_some() { changed_sources(&previous, &holder) } else { Vec::new() },
+            pins,
         });
         previous = holder;
     }
@@ -109,6 +111,7 @@ fn sidecar_history(Sidecar { status, .. }: &Sidecar) -> impl Iterator<Item = His
         created_at: revision.created_at,
         status: Some(view::sidecar::outcome(status, revision).to_owned()),
         changed_sources: Vec::new(),
+        pins: ImagePins(revision.image.iter().map(|pinned| (pinned.name.clone(), pinned.into())).collect()),
     })
 }
 
@@ -129,10 +132,10 @@ fn history_table(entries: Vec<HistoryEntry>, is_guarded: bool) -> Table {
 }
 
 /// An image with the digest to which a revision pins it. The table shortens the digest.
-fn pinned_image(image: &str, holder: &ObjectMeta, output: JsonArgs) -> String {
-    match pinned_images(holder).find(|(name, _)| *name == image) {
-        Some((_, id)) if output.is_json() => format!("{image}@{id}"),
-        Some((_, id)) => format!("{image}@{}", view::images::short_digest(id)),
+fn pinned_image(image: &str, pins: &ImagePins, output: JsonArgs) -> String {
+    match pins.get(image) {
+        Some(pin) if output.is_json() => format!("{image}@{}", pin.keys().next().unwrap_or_default()),
+        Some(pin) => format!("{image}@{}", guarded_rollout::version(pin)),
         None => image.to_owned(),
     }
 }
@@ -141,7 +144,7 @@ fn rollout_status(verdict: &ReleaseVerdict, set: &ObjectMeta) -> Option<String> 
     match &set.name {
         name if *name == verdict.set => Some(verdict.phase.reason().to_owned()),
         name if *name == verdict.stable => Some("LastGood".to_owned()),
-        _ => set.annotations.get(FAILED_AS).cloned(),
+        _ => set.annotations.get(FAILED_AS).cloned().or_else(|| has_served(set)?.then(|| "Served".to_owned())),
     }
 }
 
@@ -151,7 +154,8 @@ fn changed_sources(previous: &ObjectMeta, set: &ObjectMeta) -> Vec<String> {
     sources.chain(images).collect()
 }
 
-/// The revision of a workload to which `undo` rolls back.
+/// The revision whose template `undo` restores. A guarded Deployment gets here only on an older API server, which cannot
+/// return to earlier ConfigMaps and Secrets.
 async fn workload_target(
     connection: &Connection,
     kind: Kind,
@@ -184,6 +188,12 @@ async fn workload_target(
             let what =
                 format!("revision {} has the present template, and undo changes no ConfigMap or Secret", target.number);
             return Err(CliError::failed(what, format!("apply their earlier content: {places}")));
+        } else if !changed.is_empty() && wanted.is_none() && !is_unfinished && target.number + 1 < newest.number {
+            // Such a server deletes a revision when a change of only a ConfigMap or a Secret has replaced it.
+            let what = format!("revision {} is no longer in the history", newest.number - 1);
+            let hint =
+                "apply the earlier content of the ConfigMaps and Secrets, or choose a template with --to-revision";
+            return Err(CliError::failed(what, hint));
         } else if !changed.is_empty() {
             print_note!("undo changes no ConfigMap or Secret: {places}");
         }
@@ -205,6 +215,10 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
     let name = objects::name(&object);
     let sidecar = objects::sidecar(&object)?;
     let wanted = wanted.filter(|number| *number != 0);
+    if kind == Kind::Deployment && is_guarded(object.meta()) && accepts_requests(object.meta()) {
+        return guarded_undo::run(connection, &object.meta().name, wanted).await;
+    }
+
     let found = match &sidecar {
         Some(sidecar) => sidecar_target(sidecar, wanted),
         None => workload_target(connection, kind, &object, wanted).await?,

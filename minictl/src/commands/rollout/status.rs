@@ -13,13 +13,13 @@ use serde::Serialize;
 use super::KINDS;
 use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{ERASE_LINE, print, print_json, print_note, print_progress, print_stderr};
+use crate::console::{ERASE_LINE, print, print_json, print_note, print_progress, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::rollouts::{self, OutdatedStatus};
 use crate::targets::OneObjectArgs;
 use crate::view::json;
 use crate::view::progress::UpdateProgress;
-use crate::view::{sidecar, text, why};
+use crate::view::{guarded_rollout, sidecar, text, why};
 use crate::{objects, pod_choice, waiting};
 
 /// The assumed width, in characters, of a terminal that does not report one.
@@ -84,11 +84,17 @@ pub async fn run(
         message: None,
     };
     let mut stuck = None;
+    let mut has_warned = false;
     let check = |now: Option<&Object>| {
         let Some(now) = now else {
             report.status = RolloutState::Deleted;
             return Some(Err(error("was deleted", "see: minictl events")));
         };
+        if !has_warned && let Some(warning) = guarded_rollout::no_way_back(now.meta()) {
+            print_warning!("{warning}");
+            has_warned = true;
+        }
+
         match progress_of(now, &outdated).inspect(|progress| report.record(progress)) {
             Err(error) => Some(Err(error)),
             Ok(UpdateProgress::Stuck(why)) => {

@@ -3,6 +3,8 @@
 //! fail.
 
 use minipod_api_types::ReplicaSet;
+use minipod_api_types::image_pins::ImagePins;
+use minipod_api_types::revision_record::{NUMBER as REVISION, pins_of};
 use minipod_page::{Health, LabeledValue};
 use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
@@ -10,9 +12,8 @@ use minipod_proto::{Kind, templates};
 
 use super::workloads::ROLLING_KINDS;
 use crate::view::backups::counted;
+use crate::view::guarded_rollout;
 use crate::view::progress::{self, UpdateProgress};
-
-const REVISION: &str = "deployment.kubernetes.io/revision";
 
 /// One revision of a workload's pod template.
 pub struct RevisionSummary {
@@ -21,6 +22,8 @@ pub struct RevisionSummary {
     number: Option<u64>,
     /// The name and the image of each container.
     images: Vec<(String, String)>,
+    /// The versions of a ReplicaSet's images.
+    pins: ImagePins,
     /// A ReplicaSet's pod count.
     pods: i64,
 }
@@ -34,21 +37,31 @@ impl RevisionSummary {
             name: meta.name.clone(),
             number: meta.annotations.get(REVISION).and_then(|number| number.parse().ok()),
             images: pod.spec().containers.iter().map(|it| (it.name.clone(), it.image.clone())).collect(),
+            pins: pins_of(meta),
             pods: if is_set { ReplicaSet::of(workload).status.replicas } else { 0 },
         }
+    }
+
+    fn with_version(&self, image: &str) -> String {
+        self.pins.get(image).map_or(image.to_owned(), |pin| format!("{image}@{}", guarded_rollout::version(pin)))
     }
 
     fn facts(&self, title: &str, image_title: &str, remark: &str) -> Vec<LabeledValue> {
         let fact = |title: String, text: String| LabeledValue::new(title, Health::Neutral, text);
         let number = self.number.map(|number| fact(title.to_owned(), format!("{number}{remark}")));
-        let images = self.images.iter().map(|(name, image)| fact(format!("{image_title} of {name}"), image.clone()));
+        let images =
+            self.images.iter().map(|(name, image)| fact(format!("{image_title} of {name}"), self.with_version(image)));
         number.into_iter().chain(images).collect()
     }
 }
 
 /// The earlier revisions that still serve come first. The cause of a failure is in the output of `why`.
 pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledValue> {
-    let newest = RevisionSummary::new(app);
+    let mut newest = RevisionSummary::new(app);
+    if let Some(set) = revisions.iter().find(|set| set.number == newest.number) {
+        newest.pins.clone_from(&set.pins);
+    }
+
     let verdict = ReleaseVerdict::of(app.meta());
     let failure = verdict.as_ref().filter(|verdict| verdict.phase.has_failed());
     let progress = app.kind_of().filter(|kind| ROLLING_KINDS.contains(kind)).map(|_| progress::of(app));
@@ -80,6 +93,9 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledV
         };
         LabeledValue::new(if verdict.is_some() { "Guarded rollout" } else { "Rollout" }, health, words)
     }));
+
+    let problems = verdict.iter().flat_map(guarded_rollout::problems);
+    facts.extend(problems.map(|(title, text)| LabeledValue::new(title, Health::Warning, text)));
     facts
 }
 

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use minipod_proto::Resource;
+use minipod_proto::releases::ReleaseVerdict;
 use minipod_proto::resize::{IN_PROGRESS, PENDING};
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{
@@ -21,7 +22,7 @@ use minipod_proto::v1::{
 use super::network::{self, NetworkReports};
 use super::pod_status::summary;
 use super::table::Table;
-use super::{age, columns, injected_sidecars, text};
+use super::{age, columns, guarded_rollout, injected_sidecars, text};
 use parts::{environment, environment_from, port, probe, toleration, volume};
 
 /// The width to which a field's label is padded, in characters, so that the values line up.
@@ -455,6 +456,10 @@ pub fn other(object: &Object, events: &[Event], now: Time) -> String {
         return page.end(events, now);
     }
 
+    if let Some(verdict) = ReleaseVerdict::of(object.meta()) {
+        page.within("Guarded rollout", |page| rollout(page, &verdict));
+    }
+
     let mut bare = object.clone();
     if let Some(meta) = bare.meta_mut() {
         *meta = ObjectMeta::default();
@@ -465,6 +470,17 @@ pub fn other(object: &Object, events: &[Event], now: Time) -> String {
         page.line(line);
     }
     page.end(events, now)
+}
+
+fn rollout(page: &mut Page, verdict: &ReleaseVerdict) {
+    page.field("Phase", verdict.phase.reason());
+    page.field_if_set("ReplicaSet", &verdict.set);
+    page.field_if_set("Last good", &verdict.stable);
+    page.field_if_set("Waiting", &guarded_rollout::wait(verdict).unwrap_or_default());
+
+    for (title, problem) in guarded_rollout::problems(verdict) {
+        page.field(title, &problem);
+    }
 }
 
 #[cfg(test)]
