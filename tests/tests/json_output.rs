@@ -12,13 +12,14 @@ use crate::manual::shell::Shell;
 /// The commands that only act. A parent command stands for all its subcommands.
 const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, annotate, apply, auth reconcile, \
     autoscale, backup create, backup delete, backup destination, backup fetch, backup prune, backup recover, backup \
-    restore, backup resume, backup suspend, compose down, compose up, config delete-context, config set-context, \
+    restore, backup resume, backup suspend, compose down, compose pull, compose up, \
+    config delete-context, config set-context, \
     config use-context, cordon, cp, create, delete, demo, down, drain, edit, evict, expose, gateway give, gateway \
     release, gateway renew, gateway set, image load, image prune, image pull, image rm, image save, init, join, label, \
     network decrypt, network encrypt, node accept, node cordon, node remove, node uncordon, patch, replace, resize, \
     rollout pause, rollout restart, rollout resume, rollout undo, run, scale, secrets rotate-key, silence add, silence \
     remove, store member add, store member remove, store restore, store snapshot, taint, token create, token delete, \
-    uncordon, uninstall, up, volume discard, volume move, volume promote, volume undo, wait, wake";
+    uncordon, uninstall, up, volume discard, volume move, volume promote, volume undo, wait, wake, restart";
 /// The commands that stream, or whose output is the content of a file with its own format.
 const STREAMS: &str =
     "attach, backup password, completion, debug, exec, gateway ca, kubeconfig, port-forward, store dump, ui";

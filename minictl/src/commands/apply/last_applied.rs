@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use minipod_api_types::revision_record::REQUEST;
 use minipod_proto::v1::Object;
 use minipod_proto::validate::MAX_ANNOTATION_BYTES;
 use serde_json::Value;
@@ -25,6 +26,10 @@ const MAX_STRING_BYTES: usize = 320;
 /// Returns the value of the annotation for a manifest. `others` are the object's other annotations. They matter because
 /// the size limit applies to all annotations together.
 pub fn value<'a>(manifest_json: &Value, others: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
+    // The controller removes a revision request, so recording it would only cost the next `apply` a write.
+    let mut manifest_json = manifest_json.clone();
+    objects::remove_field(&mut manifest_json, &["metadata", "annotations", REQUEST]);
+
     // `others` can have a key twice: with its value on the server, and with its value in the manifest. Only one of them
     // will be stored, so this counts the longer one.
     let mut sizes = BTreeMap::new();
@@ -39,7 +44,7 @@ pub fn value<'a>(manifest_json: &Value, others: impl IntoIterator<Item = (&'a St
         return whole;
     }
 
-    format!("{}\n", shortened(manifest_json))
+    format!("{}\n", shortened(&manifest_json))
 }
 
 /// Whether even the shortened manifest of an object is too large for the annotation.

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use minipod_api_types::Service;
+use minipod_api_types::image_pins::ImagePins;
 use minipod_compose::{ComposePlan, DeclaredClaim, FINGERPRINT_ANNOTATION, PlannedService, PlannedUpload, object_name};
 use minipod_compose_file::DependencyCondition;
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, claims, templates};
+use minipod_proto::{Kind, Resource, claims, templates};
 
 use super::closing::PortClosing;
 use super::scope::ProjectScope;
@@ -145,7 +146,9 @@ impl<'a> ProjectChanges<'a> {
     fn update(&mut self, stored: &'a Object, planned: &Object, is_forced: bool) {
         self.closings.extend(PortClosing::of_changed(stored, planned));
 
-        if planned.kind_of() == Some(Kind::Job) && (is_forced || must_run_again(stored, planned)) {
+        if planned.kind_of() == Some(Kind::Job)
+            && (is_forced || must_run_again(stored, planned) || job_pins(stored) != job_pins(planned))
+        {
             self.conflicting.push(stored);
         }
     }
@@ -238,7 +241,13 @@ fn supersedes(group: &ServiceGroup, obsolete: &Object) -> bool {
     group.workload.meta().name == obsolete.meta().name || !group.claims.is_disjoint(&claims_of(obsolete))
 }
 
-fn must_run_again(stored: &Object, planned: &Object) -> bool {
+/// The digests to which a Job's images are pinned.
+pub fn job_pins(job: &Object) -> ImagePins {
+    templates::pod_of(job).map(|pod| ImagePins::of_pod(pod.meta())).unwrap_or_default()
+}
+
+/// Whether a Job has failed, or the Compose files have changed it.
+pub fn must_run_again(stored: &Object, planned: &Object) -> bool {
     let [old, new] = [stored, planned].map(|job| job.meta().annotations.get(FINGERPRINT_ANNOTATION));
     old != new || job_failure(stored).is_some()
 }

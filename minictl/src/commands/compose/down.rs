@@ -14,7 +14,7 @@ use tokio::time::timeout_at;
 use super::changes::is_workload;
 use super::removal::{self, ServiceRemoval};
 use super::scope::{OrphanPolicy, ProjectScope};
-use super::{file_errors, project, stored};
+use super::{file_errors, project, saved_pins, stored};
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_note, print_warning};
@@ -69,6 +69,11 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
         report_no_services(connection, &namespace).await?;
     }
 
+    // A full quota must not keep the services running.
+    if let Err(error) = save_image_versions(connection, &namespace, &found, &removal).await {
+        print_warning!("the next `up` may start other versions of the images: {error}");
+    }
+
     let timeout = options.wait_timeout;
     stored::remove(connection, &removal.at_once, timeout).await?;
     until_pods_are_gone(connection, &namespace, |pod| removal::is_chosen(&scope, &options.services, pod), timeout)
@@ -82,6 +87,16 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
         report_kept_data(&scope);
     }
     Ok(())
+}
+
+async fn save_image_versions(
+    connection: &Connection,
+    namespace: &str,
+    found: &[Object],
+    removal: &ServiceRemoval<'_>,
+) -> Result<(), CliError> {
+    let known = saved_pins::read(connection, namespace, found).await?;
+    saved_pins::update(connection, namespace, &known.saved_for_removal(&removal.at_once)).await
 }
 
 /// Fails if the Compose files are unreadable and no deployed service is known to come from them, because nothing would

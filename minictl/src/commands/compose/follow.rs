@@ -1,13 +1,14 @@
 //! Applies the services of `minictl compose up` in dependency order, and watches each until it succeeds or fails. A
 //! *group* is the set of services that share one workload.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use minipod_api_types::revision_record::{REQUEST, RevisionRequest};
 use minipod_client::Query;
 use minipod_compose::PlannedUpload;
 use minipod_diagnosis::{Context, Diagnosis, diagnose};
@@ -18,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::changes::{ServiceGroup, find_by_kind_and_name, needs_new_service};
 use super::closing::PortClosing;
+use super::pins::WorkloadPins;
 use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
 use super::stored;
 use crate::commands::apply::{self, Applied, ApplyOptions};
@@ -42,6 +44,8 @@ pub struct ProjectWriter<'a> {
     pub stored: &'a [Object],
     /// The names of the Deployments that have an autoscaler.
     pub autoscaled: BTreeSet<String>,
+    /// The versions of the registry images, by workload name.
+    pub pins: BTreeMap<String, WorkloadPins>,
     /// Whether unchanged Deployments get new pods too.
     pub is_forced: bool,
     pub timeout: Duration,
@@ -102,10 +106,17 @@ impl ProjectWriter<'_> {
         let mut workload = applied.object;
 
         // The cause of a failure may be outside the file, so the same rollout is retried.
-        if is_same && (self.is_forced || project.has_failed(&workload)) {
-            let name = &workload.meta().name;
-            let patch = rollout::restart_patch(Kind::Deployment);
-            let patch = serde_json::json!({"spec": patch}).to_string();
+        let name = &group.workload.meta().name;
+        let chosen = self.pins.get(name).filter(|chosen| !chosen.pins.is_empty());
+        let is_retry = project.has_failed(&workload) && chosen.is_none_or(|chosen| !chosen.are_new);
+        if is_same && (self.is_forced || is_retry) {
+            let mut patch = serde_json::json!({"spec": rollout::restart_patch(Kind::Deployment)});
+            if let Some(chosen) = chosen {
+                let request = RevisionRequest::for_pins(chosen.pins.clone());
+                patch["metadata"]["annotations"][REQUEST] = request.to_annotation().into();
+            }
+
+            let patch = patch.to_string();
             workload = self.connection.client.patch_object(Kind::Deployment, self.namespace, name, &patch).await?;
             print_progress!("{} restarted", objects::name(&workload));
         }

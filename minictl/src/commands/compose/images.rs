@@ -243,6 +243,23 @@ fn build(
     })
 }
 
+/// Whether `up` would take an image from a build or from the cluster, instead of a registry.
+pub async fn is_built_or_loaded(
+    connection: &Connection,
+    project: &ComposeProject,
+    plan: &ComposePlan,
+    image: &str,
+    stored: &[Object],
+) -> Result<bool, CliError> {
+    let mut users = plan.services.iter().filter(|service| service.image == image);
+    if users.clone().any(|service| service.build.is_some()) {
+        return Ok(true);
+    }
+
+    let (_, loaded) = loaded_version(connection, image, stored).await?;
+    Ok(loaded.is_some() && !users.any(|service| pull_policy(project, service) == Some("always")))
+}
+
 /// Whether the user may load images, and [`ImageOriginInputs::loaded`].
 async fn loaded_version(
     connection: &Connection,

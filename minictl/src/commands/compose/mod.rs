@@ -3,7 +3,7 @@
 //!
 //! [`changes`] decides what `up` applies and removes, and [`stages`] what each service waits for. [`up`] and [`follow`]
 //! carry out these decisions. [`removal`] decides what [`down`] removes. Both commands use [`scope`] to determine which
-//! objects belong to the given files.
+//! objects belong to the given files. [`pins`] decides the versions of registry images, and [`pull`] renews them.
 
 mod addresses;
 mod build_order;
@@ -17,8 +17,11 @@ mod file_errors;
 mod follow;
 mod images;
 mod origin;
+mod pins;
 mod project;
+mod pull;
 mod removal;
+mod saved_pins;
 mod scope;
 mod stages;
 mod stored;
@@ -45,6 +48,8 @@ enum ComposeCommand {
     Up(up::ComposeUpArgs),
     /// Stop and remove services. Volumes are kept unless you pass --volumes.
     Down(down::ComposeDownArgs),
+    /// Look up the current digests of the images in their registries. The next `up` rolls them out.
+    Pull(pull::ComposePullArgs),
     /// Print the manifests that `up` would apply. Needs no cluster.
     Config(config::ComposeConfigArgs),
 }
@@ -55,6 +60,7 @@ pub async fn run(args: &ConnectionArgs, options: &ComposeArgs) -> Result<(), Cli
     match &options.command {
         ComposeCommand::Up(options) => up::run(&connection::open(args)?, project, options).await,
         ComposeCommand::Down(options) => down::run(&connection::open(args)?, &project, options).await,
+        ComposeCommand::Pull(options) => pull::run(&connection::open(args)?, project, options).await,
         ComposeCommand::Config(options) => config::run(project, options),
     }
 }

@@ -256,6 +256,7 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
     let Deployment { spec, status, .. } = Deployment::of(object);
     let is_seen = status.observed_generation >= object.meta().generation
         && !guarded_rollout::awaits_changes(object)
+        && !guarded_rollout::has_pending_request(object.meta())
         && needs.iter().all(|source| guarded_rollout::has_seen(object, source));
     if !is_seen {
         return GroupStage::Starting("starts".to_owned());

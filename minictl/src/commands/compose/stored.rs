@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use minipod_client::{ClientError, DeleteOptions, Query};
-use minipod_compose::{PROJECT_LABEL, REMOVABLE_KINDS, SERVICE_LABEL};
+use minipod_compose::{ComposePlan, PROJECT_LABEL, REMOVABLE_KINDS, SERVICE_LABEL};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Object, ObjectMeta};
 
@@ -92,5 +92,23 @@ pub async fn remove(connection: &Connection, stored: &[&Object], timeout: Durati
         print_progress!("{name} deleted");
     }
 
+    Ok(())
+}
+
+/// Creates the namespace. An existing one is left unchanged, because a tenant may not modify its own.
+pub async fn create_namespace(connection: &Connection, plan: &ComposePlan) -> Result<(), CliError> {
+    let client = &connection.client;
+    match client.get_object(Kind::Namespace, "", &plan.namespace).await {
+        Err(error) if error.is_not_found() => {}
+        Ok(_) | Err(ClientError::Denied { .. }) => return Ok(()),
+        Err(error) => return Err(error.into()),
+    }
+
+    for namespace in
+        plan.objects.iter().map(|planned| &planned.object).filter(|object| object.kind_of() == Some(Kind::Namespace))
+    {
+        client.create_object(namespace.clone(), false).await?;
+        print_progress!("{} created", objects::name(namespace));
+    }
     Ok(())
 }

@@ -1,11 +1,12 @@
 //! `minictl compose up`: validates a project, deploys its images and objects, and prints its addresses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
 use futures_util::stream::{self, StreamExt};
 use minipod_api_types::HorizontalPodAutoscaler;
+use minipod_api_types::image_pins::ImagePins;
 use minipod_client::{ClientError, Query};
 use minipod_compose::ComposePlan;
 use minipod_compose_file::{ComposeOptions, ComposeProblems, ComposeProject};
@@ -17,13 +18,14 @@ use super::changes::{ProjectChanges, ServiceGroup, ServiceSelection, find_by_kin
 use super::closing::PortClosing;
 use super::follow::ProjectWriter;
 use super::images::{self, ImageArgs, PreparedImages};
+use super::pins::{PinsByWorkload, PullPolicy};
 use super::scope::{OrphanPolicy, ProjectScope};
 use super::stages::{GroupStage, WatchedProject};
-use super::{addresses, data_warnings, project, stored};
+use super::{addresses, data_warnings, project, pull, saved_pins, stored};
 use crate::args::duration_or_unlimited;
 use crate::commands::apply;
 use crate::connection::{Connection, WITHOUT_WARNINGS};
-use crate::console::{self, print_note, print_progress, print_warning};
+use crate::console::{self, print_note, print_warning};
 use crate::error::{CliError, if_found};
 use crate::objects;
 use crate::view::text;
@@ -42,6 +44,9 @@ pub struct ComposeUpArgs {
     /// Recreate pods even if their service is unchanged, and rerun one-off services.
     #[arg(long)]
     force_recreate: bool,
+    /// When to ask the registries for new versions of the images [default: each service's pull_policy].
+    #[arg(long, value_name = "POLICY")]
+    pull: Option<PullPolicy>,
     #[command(flatten)]
     images: ImageArgs,
     /// Maximum time to wait for the services; 0 waits forever.
@@ -71,7 +76,8 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let policy = OrphanPolicy::new(&project, options.remove_orphans);
     let scope = ProjectScope::new(&project, &stored, policy, project::may_exist)?;
     let is_forced = options.force_recreate;
-    let writer = ProjectWriter { connection, namespace, stored: &stored, autoscaled, is_forced, timeout };
+    let mut writer =
+        ProjectWriter { connection, namespace, stored: &stored, autoscaled, pins: BTreeMap::new(), is_forced, timeout };
 
     // Closing ports does not depend on the images, so it happens before an image upload can fail.
     let closings = ProjectChanges::decide(&unpinned, &choice, &scope, is_forced).closings;
@@ -84,12 +90,19 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let mut plan = project::translate(&project, &images.load(connection).await?)?;
     scope.record_origins(&mut plan);
 
+    let known = saved_pins::read(connection, namespace, &stored).await?;
+    writer.pins =
+        Box::pin(pull::pin_workloads(connection, &mut plan, &choice, &known, options.pull, is_forced)).await?;
+
     let changes = ProjectChanges::decide(&plan, &choice, &scope, is_forced);
     stored::remove(connection, &changes.conflicting, timeout).await?;
     for object in &changes.first {
         writer.apply(object).await?;
     }
     let (stages, watched) = writer.start(&changes.groups).await?;
+    let used = used_pins(&known.saved, &changes.groups, &stages, &stored, &watched);
+    saved_pins::update(connection, namespace, &used).await?;
+
     // Even if one service has failed, the other services' data still needs backups.
     for object in &changes.last {
         writer.apply(object).await?;
@@ -134,10 +147,34 @@ async fn prepare(
         print_warning!("{warning}");
     }
 
-    create_namespace(connection, plan).await?;
+    stored::create_namespace(connection, plan).await?;
     // Dry-run warnings would mention objects that `up` is about to create. The real writes return the relevant ones.
     Box::pin(WITHOUT_WARNINGS.scope((), dry_run(writer, choice.objects(plan)))).await?;
     Ok(images)
+}
+
+/// Clears the saved versions of the workloads that `up` has written. The others keep theirs for the next attempt.
+fn used_pins(
+    saved: &PinsByWorkload,
+    groups: &[ServiceGroup<'_>],
+    stages: &[GroupStage],
+    stored: &[Object],
+    watched: &WatchedProject,
+) -> PinsByWorkload {
+    let mut used = PinsByWorkload::new();
+    for (group, stage) in groups.iter().zip(stages) {
+        let name = &group.workload.meta().name;
+        let Some(now) = watched.workloads(group.workload.kind_of()).by_name.get(name) else { continue };
+        let before = find_by_kind_and_name(stored, group.workload).map(Object::meta);
+
+        // The revision of a failed Deployment has its pins, but a failed Job is created anew.
+        let has_revision = !group.is_job() && before.is_none_or(|before| before.generation != now.meta().generation);
+        if saved.contains_key(name) && (has_revision || matches!(stage, GroupStage::Done(_))) {
+            used.insert(name.clone(), ImagePins::default());
+        }
+    }
+
+    used
 }
 
 fn warn_still_open(closings: &[PortClosing]) {
@@ -215,22 +252,6 @@ async fn check_names(
             stored::hand_over_command(&foreign, namespace)
         ),
     ))
-}
-
-/// An existing namespace is left unchanged, because a tenant may not modify its own.
-async fn create_namespace(connection: &Connection, plan: &ComposePlan) -> Result<(), CliError> {
-    let client = &connection.client;
-    match client.get_object(Kind::Namespace, "", &plan.namespace).await {
-        Err(error) if error.is_not_found() => {}
-        Ok(_) | Err(ClientError::Denied { .. }) => return Ok(()),
-        Err(error) => return Err(error.into()),
-    }
-
-    for namespace in plan.objects.iter().map(|planned| &planned.object).filter(|object| !namespaced(object)) {
-        client.create_object(namespace.clone(), false).await?;
-        print_progress!("{} created", objects::name(namespace));
-    }
-    Ok(())
 }
 
 /// Validates each write with a server-side dry run, which requires the namespace to exist.

@@ -1,0 +1,219 @@
+//! Decides which version of each registry image a Compose service gets. As in Docker, only a pull changes it. A *pin*
+//! ties a tag to a digest. No I/O.
+//!
+//! A Deployment's revisions hold its pins, and `up` changes them with a [`RevisionRequest`]. A Job has them in an
+//! annotation of its pod template.
+
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+use minipod_api_types::image_pins::{ImagePin, ImagePins, POD_ANNOTATION, is_pinnable};
+use minipod_api_types::revision_record::{RevisionHistory, RevisionRequest};
+use minipod_api_types::{Job, KindContent};
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::v1::Object;
+use minipod_proto::{Kind, images, templates};
+
+use super::changes::{find_by_kind_and_name, is_workload, job_pins, must_run_again};
+
+/// The values of `up --pull`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum PullPolicy {
+    /// Ask the registry, and roll out the tags that have moved.
+    Always,
+    /// Keep each service's version.
+    Missing,
+    /// Like missing, but fail if a new image is on no node.
+    Never,
+}
+
+/// Pins by workload name.
+pub type PinsByWorkload = BTreeMap<String, ImagePins>;
+
+/// The image versions of a project before a command changes it.
+pub struct ProjectPins<'a> {
+    stored: &'a [Object],
+    /// What each workload runs.
+    running: PinsByWorkload,
+    /// What each workload was last asked to run. It differs from `running` after a rollback.
+    requested: PinsByWorkload,
+    /// What `pull` and `down` have saved for the next `up`.
+    pub saved: PinsByWorkload,
+}
+
+/// The image versions that `up` gives one workload.
+#[derive(Debug, Default)]
+pub struct WorkloadPins {
+    pub pins: ImagePins,
+    /// Whether they start a rollout, or rerun a Job.
+    pub are_new: bool,
+    /// Whether the controller might choose other versions for a changed template.
+    needs_request: bool,
+}
+
+impl<'a> ProjectPins<'a> {
+    /// `sets` has the ReplicaSets of the namespace.
+    pub fn new(stored: &'a [Object], sets: &[Object], saved: PinsByWorkload) -> Self {
+        let mut project = ProjectPins { stored, running: BTreeMap::new(), requested: BTreeMap::new(), saved };
+        for workload in stored.iter().filter(|object| is_workload(object)) {
+            let meta = workload.meta();
+            if workload.kind_of() == Some(Kind::Job) {
+                project.running.insert(meta.name.clone(), job_pins(workload));
+                continue;
+            }
+
+            let own = sets.iter().filter(|set| set.meta().controller().is_some_and(|owner| owner.uid == meta.uid));
+            let history = RevisionHistory::of(meta, own);
+            let running = match ReleaseVerdict::of(meta).unwrap_or_default().phase {
+                ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting => history.last_good(),
+                _ => history.current(),
+            };
+            project.running.extend(running.map(|revision| (meta.name.clone(), revision.pins.clone())));
+            project.requested.extend(history.current().map(|revision| (meta.name.clone(), revision.pins.clone())));
+        }
+
+        project
+    }
+
+    /// The version that a workload runs.
+    pub fn running(&self, workload: &Object, image: &str) -> Option<&ImagePin> {
+        pin_in(&self.running, workload, image)
+    }
+
+    /// The version that any Deployment of the project runs. New services and Jobs get it too.
+    fn shared(&self, image: &str) -> Option<&ImagePin> {
+        let mut deployments = self.stored.iter().filter(|object| object.kind_of() == Some(Kind::Deployment));
+        deployments.find_map(|deployment| self.running(deployment, image))
+    }
+
+    /// Whether the stored workload already has this reference.
+    fn is_deployed(&self, planned: &Object, image: &str) -> bool {
+        find_by_kind_and_name(self.stored, planned).is_some_and(|stored| tags_of(stored).contains_key(image))
+    }
+
+    /// The version that a workload has without a pull, if it is known.
+    pub fn present(&self, planned: &Object, image: &str) -> Option<&ImagePin> {
+        let own = self.running(planned, image);
+        if planned.kind_of() == Some(Kind::Deployment) && self.is_deployed(planned, image) {
+            return own;
+        }
+        own.or_else(|| self.shared(image))
+    }
+
+    /// The tags of a workload that a node must resolve, each with the policy for that. `flag` is `--pull`.
+    pub fn lookups(&self, planned: &Object, flag: Option<PullPolicy>) -> BTreeMap<String, PullPolicy> {
+        let mut lookups = BTreeMap::new();
+        for (image, own_policy) in tags_of(planned) {
+            let present = self.present(planned, &image);
+            let is_deployed = self.is_deployed(planned, &image);
+            let is_loaded = present.is_some_and(|pin| pin.digest.is_empty());
+
+            let policy = flag.unwrap_or(own_policy);
+            let is_needed = match policy {
+                _ if own_policy == PullPolicy::Never || is_loaded => false,
+                // With an unknown version, even an unmoved tag would restart the service. That takes the flag.
+                PullPolicy::Always => present.is_some() || !is_deployed || flag.is_some(),
+                PullPolicy::Missing => false,
+                PullPolicy::Never => !is_deployed && present.or(pin_in(&self.saved, planned, &image)).is_none(),
+            };
+            if is_needed {
+                lookups.insert(image, policy);
+            }
+        }
+
+        lookups
+    }
+
+    /// Chooses a workload's versions. `resolved` has the results of its [`Self::lookups`].
+    pub fn choose(&self, planned: &Object, resolved: &ImagePins) -> WorkloadPins {
+        let is_job = planned.kind_of() == Some(Kind::Job);
+        let mut chosen = WorkloadPins::default();
+        for (image, policy) in tags_of(planned) {
+            let pulled = resolved.get(&image).or(pin_in(&self.saved, planned, &image));
+            let present = self.present(planned, &image);
+            // A migration must match the app, which may have been updated or rolled back since.
+            let kept = if is_job { self.shared(&image).or(present) } else { present };
+            let Some(pin) = pulled.or(kept).filter(|pin| !pin.digest.is_empty()) else { continue };
+
+            chosen.are_new |= if is_job {
+                pulled.is_some() && differs(pin, present)
+            } else {
+                differs(pin, pin_in(&self.requested, planned, &image))
+            };
+            chosen.needs_request |=
+                differs(pin, present) || (policy == PullPolicy::Always && resolved.get(&image).is_none());
+            chosen.pins.0.insert(image, pin.clone());
+        }
+
+        chosen
+    }
+
+    /// Writes the chosen versions into a planned workload. `is_forced` is `--force-recreate`.
+    pub fn write(&self, planned: &mut Object, chosen: &WorkloadPins, is_forced: bool) {
+        if planned.kind_of() == Some(Kind::Job) {
+            // A Job's template is immutable.
+            let pins = match find_by_kind_and_name(self.stored, planned) {
+                Some(stored) if !is_forced && !chosen.are_new && !must_run_again(stored, planned) => job_pins(stored),
+                _ => chosen.pins.clone(),
+            };
+            pin_job(planned, &pins);
+        } else if (chosen.are_new || chosen.needs_request)
+            && let Some(meta) = planned.meta_mut()
+        {
+            RevisionRequest::for_pins(chosen.pins.clone()).write_to(meta);
+        }
+    }
+
+    /// What to save before these workloads are removed, so that the next `up` starts the same versions on their data.
+    pub fn saved_for_removal(&self, removed: &[&Object]) -> PinsByWorkload {
+        let mut changes = PinsByWorkload::new();
+        for workload in removed.iter().filter(|object| is_workload(object)) {
+            let name = &workload.meta().name;
+            let mut all = self.running.get(name).cloned().unwrap_or_default();
+            all.0.extend(self.choose(workload, &ImagePins::default()).pins.0);
+            all.0.retain(|_, pin| !pin.digest.is_empty());
+
+            if !all.is_empty() {
+                changes.insert(name.clone(), all);
+            }
+        }
+
+        changes
+    }
+}
+
+fn pin_in<'a>(pins: &'a PinsByWorkload, workload: &Object, image: &str) -> Option<&'a ImagePin> {
+    pins.get(&workload.meta().name)?.get(image)
+}
+
+/// Whether `other` is unknown, or another version.
+pub fn differs(pin: &ImagePin, other: Option<&ImagePin>) -> bool {
+    other.is_none_or(|other| !other.is_same_content(pin))
+}
+
+/// The references of a workload that have no digest, each with its pull policy.
+fn tags_of(workload: &Object) -> BTreeMap<String, PullPolicy> {
+    let pod = templates::pod_of(workload).unwrap_or_default();
+    let mut tags = BTreeMap::new();
+    for (image, policy) in images::of_spec(pod.spec()).filter(|(image, _)| is_pinnable(image)) {
+        let policy = match policy {
+            "Always" => PullPolicy::Always,
+            "Never" => PullPolicy::Never,
+            _ => PullPolicy::Missing,
+        };
+        let most_eager = tags.entry(image.to_owned()).or_insert(policy);
+        *most_eager = policy.min(*most_eager);
+    }
+
+    tags
+}
+
+fn pin_job(job: &mut Object, pins: &ImagePins) {
+    if pins.is_empty() {
+        return;
+    }
+
+    let mut content = Job::of(job);
+    content.spec.template["metadata"]["annotations"][POD_ANNOTATION] = serde_json::json!(pins).to_string().into();
+    *job = content.to_document(job.meta().clone()).into();
+}

@@ -1,0 +1,155 @@
+//! `compose pull` and `up --pull`: finds the digests that the project's tags have now. Nodes download the images during
+//! the rollout, before they stop an old pod.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use minipod_api_types::image_pins::{ImagePin, ImagePins};
+use minipod_client::ClientError;
+use minipod_compose::ComposePlan;
+use minipod_compose_file::ComposeOptions;
+use minipod_proto::templates;
+use minipod_proto::v1::{Object, ResolveTagRequest};
+
+use super::changes::{ServiceSelection, is_workload};
+use super::pins::{PinsByWorkload, ProjectPins, PullPolicy, WorkloadPins, differs};
+use super::{images, project, saved_pins, stored};
+use crate::connection::Connection;
+use crate::console::{print_progress, print_warning};
+use crate::error::CliError;
+use crate::view::images::short_digest;
+use crate::view::text;
+
+#[derive(Debug, Args)]
+pub struct ComposePullArgs {
+    /// Limit to these services.
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Also pull the services' dependencies.
+    #[arg(long)]
+    include_deps: bool,
+}
+
+pub async fn run(connection: &Connection, project: ComposeOptions, options: &ComposePullArgs) -> Result<(), CliError> {
+    let (project, plan) = project::read(&ComposeOptions { services: options.services.clone(), ..project })?;
+    let namespace = plan.namespace.as_str();
+    let choice = ServiceSelection::new(&plan, &options.services, options.include_deps);
+    let stored = stored::list(connection, namespace, |_| false).await?;
+    let known = saved_pins::read(connection, namespace, &stored).await?;
+
+    let mut resolver = TagResolver { connection, resolved: BTreeMap::new() };
+    let mut changes = PinsByWorkload::new();
+    for workload in choice.objects(&plan).filter(|object| is_workload(object)) {
+        let name = &workload.meta().name;
+        let moved = changes.entry(name.clone()).or_default();
+
+        for (image, policy) in known.lookups(workload, Some(PullPolicy::Always)) {
+            let present = known.present(workload, &image);
+            if present.is_none() && images::is_built_or_loaded(connection, &project, &plan, &image, &stored).await? {
+                print_progress!("{name}: {} is skipped, because it is built or loaded", text::line(&image));
+                continue;
+            }
+
+            let pin = resolver.resolve(workload, &image, policy).await?;
+            if differs(&pin, present) {
+                print_progress!("{name}: the next `up` runs {}", versioned(&image, &pin));
+                moved.0.insert(image, pin);
+            } else {
+                print_progress!("{name}: {} is up to date", versioned(&image, &pin));
+            }
+        }
+    }
+
+    if changes.values().any(|pins| !pins.is_empty()) {
+        stored::create_namespace(connection, &plan).await?;
+    }
+    saved_pins::update(connection, namespace, &changes).await
+}
+
+/// Gives the chosen workloads of a plan their image versions, and returns these by workload name.
+pub async fn pin_workloads(
+    connection: &Connection,
+    plan: &mut ComposePlan,
+    choice: &ServiceSelection,
+    known: &ProjectPins<'_>,
+    flag: Option<PullPolicy>,
+    is_forced: bool,
+) -> Result<BTreeMap<String, WorkloadPins>, CliError> {
+    let mut resolver = TagResolver { connection, resolved: BTreeMap::new() };
+    let mut all = BTreeMap::new();
+    let needed = plan.objects.iter_mut().filter(|planned| choice.needs(&planned.services));
+
+    for workload in needed.map(|planned| &mut planned.object).filter(|object| is_workload(object)) {
+        let name = workload.meta().name.clone();
+        let resolved = resolver.resolve_for_up(workload, known, flag).await?;
+        let chosen = known.choose(workload, &resolved);
+
+        for (image, pin) in &chosen.pins.0 {
+            if chosen.are_new && known.running(workload, image).is_some_and(|old| !old.is_same_content(pin)) {
+                print_progress!("{name}: updates to {}", versioned(image, pin));
+            }
+        }
+
+        known.write(workload, &chosen, is_forced);
+        all.insert(name, chosen);
+    }
+
+    Ok(all)
+}
+
+fn versioned(image: &str, pin: &ImagePin) -> String {
+    text::line(&format!("{image}@{}", short_digest(&pin.digest))).into_owned()
+}
+
+/// Resolves each tag only once, so that services that share it get the same version.
+struct TagResolver<'a> {
+    connection: &'a Connection,
+    resolved: BTreeMap<String, ImagePin>,
+}
+
+impl TagResolver<'_> {
+    async fn resolve(&mut self, workload: &Object, image: &str, policy: PullPolicy) -> Result<ImagePin, ClientError> {
+        if let Some(pin) = self.resolved.get(image) {
+            return Ok(pin.clone());
+        }
+
+        let request = ResolveTagRequest {
+            namespace: workload.meta().namespace.clone(),
+            image: image.to_owned(),
+            pull_policy: if policy == PullPolicy::Never { "Never" } else { "Always" }.to_owned(),
+            node_selector: templates::pod_of(workload).unwrap_or_default().spec().node_selector.clone(),
+        };
+        let pin = self.connection.client.resolve_image_tag(&request).await?;
+
+        self.resolved.insert(request.image, pin.clone());
+        Ok(pin)
+    }
+
+    /// Without the flag, `pull_policy: always` still works on an older cluster and for a restricted role.
+    async fn resolve_for_up(
+        &mut self,
+        workload: &Object,
+        known: &ProjectPins<'_>,
+        flag: Option<PullPolicy>,
+    ) -> Result<ImagePins, CliError> {
+        let mut resolved = ImagePins::default();
+        for (image, policy) in known.lookups(workload, flag) {
+            match self.resolve(workload, &image, policy).await {
+                Ok(pin) => {
+                    resolved.0.insert(image, pin);
+                }
+                Err(error @ (ClientError::Unsupported { .. } | ClientError::Denied { .. })) if flag.is_none() => {
+                    print_warning!("{error}");
+                }
+                Err(error @ ClientError::Refused { .. }) => {
+                    let message = format!("service {}: {error}", workload.meta().name);
+                    let hint = "no service was restarted. Check the image's name, or run `up --pull missing`";
+                    return Err(CliError::failed(message, hint));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+
+        Ok(resolved)
+    }
+}
