@@ -51,6 +51,7 @@ const NOT_IN_JSON: &[&str] = &[
     "PodStatus.helpers",
     "ContainerStatus.probeFailure",
     "ContainerStatus.backOffSeconds",
+    "ContainerStatus.restarting",
     "ContainerStateTerminated.details",
     "ProbeFailure.kind",
     "ProbeFailure.outcome",

@@ -177,6 +177,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.keep_access_log() => {}
         // Never returns.
+        () = agent.confirm_routing() => {}
+        // Never returns.
         () = agent.run_virtual_ips() => {}
         // Never returns.
         () = agent.run_watchdog() => {}

@@ -103,6 +103,8 @@ reasons! {
         LeaseExpired = "LeaseExpired",
         /// Another version of the injected sidecar has taken over.
         Replaced = "Replaced",
+        /// A user has restarted the container.
+        Restarted = "Restarted",
     }
 }
 
@@ -166,6 +168,7 @@ impl ContainerStatus {
     fn copy_diagnostics(&mut self, source: &ContainerStatus) {
         self.probe_failure = source.probe_failure;
         self.back_off_seconds = source.back_off_seconds;
+        self.restarting = source.restarting;
 
         for (state, source) in [(&mut self.state, &source.state), (&mut self.last_state, &source.last_state)] {
             if let Some(end) = state.as_mut().and_then(|state| state.terminated.as_mut()) {
@@ -210,13 +213,14 @@ mod tests {
         let container = ContainerStatus {
             probe_failure: Some(ProbeFailure { code: 503, ..Default::default() }),
             back_off_seconds: 10,
+            restarting: true,
             last_state: Some(ContainerState { terminated: Some(end), ..Default::default() }),
             ..Default::default()
         };
         let stored = PodStatus { container_statuses: vec![container], ..Default::default() };
 
         let json = serde_json::to_string(&stored).unwrap();
-        for field in ["probeFailure", "backOffSeconds", "details"] {
+        for field in ["probeFailure", "backOffSeconds", "restarting", "details"] {
             assert!(!json.contains(field), "{json}");
         }
 

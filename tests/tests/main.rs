@@ -13,6 +13,7 @@ mod claim_data;
 mod clocks;
 mod cluster_images;
 mod compose;
+mod container_restart;
 mod diagnosis_agreement;
 mod encryption;
 mod examples;

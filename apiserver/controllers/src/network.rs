@@ -70,6 +70,9 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
         endpoints: endpoints.into_iter().map(|(endpoint, _)| endpoint).collect(),
         wake_timeout_seconds: wake_timeout_s.unwrap_or(0),
         health_check_node_port: if is_enforced { number(spec.health_check_node_port) } else { 0 },
+        withdraws_deleted_pods: spec.is_headless()
+            && service.parsed().pod_selector().is_some()
+            && !spec.publish_not_ready_addresses,
         is_of_other_proxy: service_traffic::other_proxy(service.meta()).is_some(),
         ..ServiceRoute::default()
     };

@@ -43,6 +43,7 @@ use minipod_component_base::{backoff::Backoff, lock};
 use minipod_proto::{
     Kind,
     event_sources::DAEMON_REPLACED,
+    features::CONFIRMATIONS,
     images,
     node_loss::{is_marked_silent, is_stopped_by_shutdown},
     v1::{
@@ -363,6 +364,9 @@ impl Session<'_> {
             agent_message::Message::Heartbeat(Heartbeat { sequence, .. }) => self.echo(sequence),
             agent_message::Message::LeaseRequest(request) => self.renewals.submit(request),
             agent_message::Message::WakeRequest(request) => drop(self.wakes.try_send(request)),
+            agent_message::Message::LoadedRoutingRevision(revision) => {
+                self.shared.sessions.record_routing(self.node, revision)
+            }
             agent_message::Message::PodStatus(report) => self.reports.pod(report.into())?,
             agent_message::Message::NodeStatus(status) => self.reports.node(status),
             agent_message::Message::Event(event)
@@ -517,6 +521,10 @@ impl Session<'_> {
             servers.mark_changed();
         }
 
+        let confirms_routing = rules.is_some() && self.node_declares(CONFIRMATIONS);
+        let mut announcements = self.shared.sessions.table_revisions.announcements();
+        let mut unsent_revision = None;
+
         loop {
             // All arms are cancel safe.
             let message = tokio::select! {
@@ -538,10 +546,25 @@ impl Session<'_> {
                     let message = server_message::Message::ApiServers(self.shared.api_servers());
                     EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))
                 }
+                // A revision takes another iteration, so that the arms above first send the tables that it stands for.
+                Some(revision) = std::future::ready(unsent_revision) => {
+                    unsent_revision = None;
+                    let message = server_message::Message::RoutingRevision(revision);
+                    EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))
+                }
+                Ok(()) = announcements.changed(), if confirms_routing => {
+                    unsent_revision = Some(*announcements.borrow_and_update());
+                    continue;
+                }
                 () = self.out.closed() => return None,
             };
             self.send_all([message]).await?;
         }
+    }
+
+    fn node_declares(&self, feature: &str) -> bool {
+        let entry = self.shared.registry.cache.get(Kind::Node, self.node);
+        entry.is_some_and(|entry| entry.object.peek().as_node().is_some_and(|node| node.declares(feature)))
     }
 
     /// The error that closes the session if an older API server has rewritten the Node and dropped `status.network`,

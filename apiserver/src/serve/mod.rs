@@ -512,12 +512,13 @@ impl Components {
         tasks::spawn(registry().keep_storage_index(), shutdown);
 
         // The tables that the sessions push to the node agents.
+        let revisions = || Arc::clone(&self.sessions.table_revisions);
         let (routes_sender, routes) = watch::channel(None);
         tasks::spawn(tasks::routes::run(registry(), self.addresses.subscribe(), routes_sender), shutdown);
         let (rules_sender, rules) = watch::channel(None);
-        tasks::spawn(tasks::network::run(registry(), self.members.clone(), rules_sender), shutdown);
+        tasks::spawn(tasks::network::run(registry(), self.members.clone(), rules_sender, revisions()), shutdown);
         let policies = tasks::policies::start(registry(), shutdown);
-        tasks::spawn(tasks::gateway::run(chain(), self.gateway.clone()), shutdown);
+        tasks::spawn(tasks::gateway::run(chain(), self.gateway.clone(), revisions()), shutdown);
 
         tasks::spawn(tasks::events::run(chain(), queue), shutdown);
         tasks::spawn(tasks::health::run(reporter, cache()), shutdown);

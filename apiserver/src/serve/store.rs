@@ -19,7 +19,8 @@ use minipod_apiserver_tunnels::{
 };
 use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::v1::{
-    key_peers_server::KeyPeersServer, relays_server::RelaysServer, store_peers_server::StorePeersServer,
+    key_peers_server::KeyPeersServer, relays_server::RelaysServer, routing_peers_server::RoutingPeersServer,
+    store_peers_server::StorePeersServer,
 };
 use minipod_store::{
     members::host_and_port,
@@ -208,6 +209,7 @@ async fn open_replica(
     let mut store = open_embedded(options, config, metrics).await?;
     let relays = RelayApi::new(Arc::clone(tunnels), dialer.pki.clone());
     let services = Routes::new(RelaysServer::new(relays.clone()))
+        .add_service(RoutingPeersServer::new(relays.clone()))
         .add_service(KeyPeersServer::new(relays))
         .add_service(StorePeersServer::new(PeersApi(own_member(&store).await?)));
     store.serve_peers_with(listener, services);

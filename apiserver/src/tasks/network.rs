@@ -11,6 +11,7 @@ use minipod_api_types::{ClusterView, service_traffic::ZONE};
 use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::network::{RuleTable, ServiceRows};
+use minipod_apiserver_tunnels::routing::TableRevisions;
 use minipod_apiserver_write::registry::Registry;
 use minipod_controllers::network;
 use minipod_decisions::exposure;
@@ -29,7 +30,12 @@ const RESERVE_EVERY: Duration = Duration::from_secs(5);
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Keeps the table up to date.
-pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sender<Option<Arc<RuleTable>>>) {
+pub async fn run(
+    registry: Arc<Registry>,
+    members: Members,
+    tables: watch::Sender<Option<Arc<RuleTable>>>,
+    revisions: Arc<TableRevisions>,
+) {
     let cache = &*registry.cache;
     super::retry::caught_up(&registry).await;
     let mut range = registry.settings.until(|_| true).await.services;
@@ -40,10 +46,14 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
     let mut services = Services::default();
     let mut servers = ServerAddresses { members, of_store: Vec::new(), due: Instant::now() };
     let mut number = 0;
+    let mut slices_revision = 0;
     loop {
         // All arms are cancel safe.
         let changes = tokio::select! {
-            changes = change_listener.next() => changes,
+            () = change_listener.changed() => {
+                slices_revision = cache.changed_at(Kind::EndpointSlice);
+                change_listener.take()
+            }
             () = tokio::time::sleep_until(servers.due.into()), if !services.exposed.is_empty() => Some(Vec::new()),
             _ = registry.settings.until(|now| now.services != range) => Some(Vec::new()),
         };
@@ -64,6 +74,7 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
             number += 1;
             tables.send_replace(Some(Arc::new(RuleTable::new(number, services.rows.clone()))));
         }
+        revisions.set_services(slices_revision);
 
         // Sleep at least as long as the work took, which limits the task to half a core.
         tokio::time::sleep(start.elapsed().max(MIN_UPDATE_INTERVAL)).await;

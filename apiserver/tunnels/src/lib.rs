@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `sessions` | the sessions on this server, and the last contact with each node |
 //! | [`relay`] | forwards a request to the API server that holds the node's session |
+//! | [`routing`] | finds out when all nodes have loaded a change of Service endpoints |
 //! | `streams` | copies messages between a user's stream and a tunnel |
 //! | `tenant` | identifies whose tunnel limit a request counts against |
 //! | `servers` | lists the running API servers |
@@ -15,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 pub mod relay;
+pub mod routing;
 pub mod servers;
 pub mod sessions;
 pub mod streams;

@@ -18,8 +18,9 @@ use minipod_identity::{
     tls::{self, Trust},
 };
 use minipod_proto::v1::{
-    KeyStateResponse, OpenStream, RelayFrame, RelayStart, SharedFilesRequest, SharedFilesResponse, TunnelFrame,
-    key_peers_server, relay_frame::Frame as Relayed, relays_client::RelaysClient, relays_server,
+    KeyStateResponse, OpenStream, PollRoutingRequest, PollRoutingResponse, RelayFrame, RelayStart, SharedFilesRequest,
+    SharedFilesResponse, TunnelFrame, key_peers_server, relay_frame::Frame as Relayed, relays_client::RelaysClient,
+    relays_server, routing_peers_server,
 };
 use minipod_store::{peer::tls::PeerTls, replica::run::with_causes};
 use std::sync::Arc;
@@ -137,8 +138,8 @@ fn set_up(endpoint: Endpoint) -> Endpoint {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
 
-/// The gRPC services that other API servers call: `Relays`, and `KeyPeers`, which shares the cluster's CA and key
-/// files.
+/// The gRPC services that other API servers call: `Relays`, `RoutingPeers`, and `KeyPeers`, which shares the
+/// cluster's CA and key files.
 #[derive(Clone)]
 pub struct RelayApi {
     tunnels: Arc<Tunnels>,
@@ -226,6 +227,20 @@ impl RelayApi {
         check(&replica, &key, self.tunnels.identity())?;
         let (keys, purged_revision) = (self.pki.keys.borrow().ids(), *self.pki.purged_revision.borrow());
         Ok(Response::new(KeyStateResponse { keys, purged_revision }))
+    }
+}
+
+grpc_service! {
+    impl routing_peers_server::RoutingPeers for RelayApi {
+        fn poll(PollRoutingRequest) -> PollRoutingResponse;
+    }
+}
+
+impl RelayApi {
+    async fn poll(&self, request: Request<PollRoutingRequest>) -> Result<Response<PollRoutingResponse>, Status> {
+        let PollRoutingRequest { replica, key, revision } = request.into_inner();
+        check(&replica, &key, self.tunnels.identity())?;
+        Ok(Response::new(PollRoutingResponse { loaded_revisions: self.tunnels.sessions.poll_routing(revision) }))
     }
 }
 

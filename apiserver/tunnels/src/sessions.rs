@@ -2,7 +2,7 @@
 //! API server. Other tasks use the list to reach an agent, and to learn when a node was last in contact.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
@@ -15,7 +15,7 @@ use minipod_proto::v1::{NodeDeleted, OpenStream, ServerMessage, server_message};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
-use crate::servers;
+use crate::{routing::TableRevisions, servers};
 
 /// Maximum number of acknowledgements and other messages queued for one agent. A burst of status reports needs many
 /// acknowledgements. Messages about pods have a queue of their own.
@@ -83,6 +83,8 @@ pub struct Sessions {
     contacts: Mutex<HashMap<String, Instant>>,
     /// The TLS addresses of all running API servers. Sessions send them to the agents.
     pub servers: watch::Sender<Vec<String>>,
+    /// The revisions of the tables that sessions send to the agents.
+    pub table_revisions: Arc<TableRevisions>,
     count: Arc<Gauge>,
 }
 
@@ -92,6 +94,8 @@ struct Handle {
     revision: i64,
     /// Whether the agent knows that its Node object was deleted.
     knows_deletion: bool,
+    /// The newest revision of the Service endpoints that the agent has confirmed.
+    routing_revision: i64,
     /// The time before which the node's certificates were revoked ([`Cache::revoked_before_us`]), as read when the
     /// session began. If that time changes, the session must close. `None` if the agent presented no node certificate.
     revoked_before_us: Option<i64>,
@@ -138,6 +142,7 @@ impl Sessions {
             cache,
             open: Mutex::default(),
             contacts: Mutex::default(),
+            table_revisions: Arc::default(),
             count: metrics.gauge("minipod_node_sessions", &[], "Sessions of node agents held by this server."),
         })
     }
@@ -161,7 +166,14 @@ impl Sessions {
     ) -> Result<SessionSlot, ApiError> {
         let (sender, control) = mpsc::channel(CONTROL_QUEUE_CAPACITY);
         let (end, receiver) = watch::channel(None);
-        let handle = Handle { revision, knows_deletion: false, revoked_before_us, control: sender.clone(), end };
+        let handle = Handle {
+            revision,
+            knows_deletion: false,
+            routing_revision: 0,
+            revoked_before_us,
+            control: sender.clone(),
+            end,
+        };
         let mut open = lock(&self.open);
         if open.get(node).is_some_and(|other| other.revision > revision) {
             return Err(ApiError::Overtaken(format!("another session of node {node} has begun")));
@@ -174,6 +186,19 @@ impl Sessions {
         drop(open);
         self.record_contact(node);
         Ok(SessionSlot { sessions: Arc::clone(self), node: node.to_owned(), revision, control, sender, end: receiver })
+    }
+
+    /// Records that a node has loaded the Service endpoints of this revision.
+    pub fn record_routing(&self, node: &str, revision: i64) {
+        if let Some(handle) = lock(&self.open).get_mut(node) {
+            handle.routing_revision = revision;
+        }
+    }
+
+    /// Asks the agents with a session here to confirm a revision. Returns what each has confirmed so far.
+    pub(crate) fn poll_routing(&self, revision: i64) -> BTreeMap<String, i64> {
+        self.table_revisions.request(revision, &self.cache);
+        lock(&self.open).iter().map(|(node, handle)| (node.clone(), handle.routing_revision)).collect()
     }
 
     /// Records a contact with the node.

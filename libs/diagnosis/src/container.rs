@@ -84,6 +84,9 @@ impl<'a> Subject<'a> {
         if self.status.ready {
             return self.with(Cause::Ready);
         }
+        if self.status.restarting {
+            return self.with(Cause::Stopped);
+        }
 
         let diagnosis = if is_init(self.pod, &self.spec) {
             self.with(Cause::InitRunning)

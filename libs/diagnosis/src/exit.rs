@@ -28,7 +28,7 @@ pub struct ExitDetails {
     pub killed_for: Option<FailedProbe>,
     /// Whether the node has stopped a container that had not failed.
     pub is_stopped: bool,
-    /// The number of runs up to the last [`RunOutcome::Planned`].
+    /// The number of runs up to the last [`RunOutcome::Planned`], plus the later ones that a user has restarted.
     pub settled_runs: u32,
 }
 

@@ -154,6 +154,9 @@ fn an_unready_container_names_its_probe_and_is_overdue_after_its_allowance() {
 
     pod.set_condition("Ready", "False", "", "", Time::from_unix(120, 0));
     assert_eq!(alone(&pod).cause, Cause::NoLongerReady);
+
+    app(&mut pod).restarting = true;
+    assert!(!alone(&pod).is_fault(), "a requested restart is no failure");
 }
 
 #[test]

@@ -20,6 +20,8 @@ pub enum GatewayQuery {
     Problem,
     /// Returns [`PONG`] once each worker thread has handled a message. Older gateways return nothing.
     Ping,
+    /// Waits until the gateway has loaded the current file of its routing table. The response is empty.
+    AwaitTable,
     /// The response is an [`AccessLog`] as JSON.
     AccessLog {
         /// `NAMESPACE/NAME` of an Ingress.

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &str); 10] = [
     ("Deploy commands", "compose rollout scale autoscale expose wake"),
     ("Inspection commands", "ui get describe events top wait api-resources explain"),
     ("Troubleshooting and alerting commands", "problems alarms silence why timeline fit check"),
-    ("Container commands", "logs exec attach cp port-forward debug"),
+    ("Container commands", "logs exec attach cp port-forward debug restart"),
     ("Storage and backup commands", "volume backup"),
     ("Node management commands", "node cordon uncordon taint drain evict image"),
     ("Cluster management commands", "init token join network address uninstall auth secrets gateway store"),

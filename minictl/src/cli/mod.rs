@@ -21,8 +21,8 @@ use crate::commands::{
     address, alarms, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon,
     cp, create, debug, delete, demo, describe, down, drain, edit, events, evict, exec, explain, expose, fit, gateway,
     get, image, init, join, kubeconfig, label, logs, network, node, patch, port_forward, problems, replace, resize,
-    rollout, run as run_pod, scale, secrets, silence, store, taint, timeline, token, top, ui, uninstall, up, version,
-    volume, wait, wake, why,
+    restart, rollout, run as run_pod, scale, secrets, silence, store, taint, timeline, token, top, ui, uninstall, up,
+    version, volume, wait, wake, why,
 };
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
@@ -110,6 +110,8 @@ enum Command {
     Fit(fit::FitArgs),
     /// Resize the CPU and memory of a running pod in place (a resizePolicy may require a restart).
     Resize(resize::ResizeArgs),
+    /// Restart one container of a pod, and leave its other containers running.
+    Restart(restart::RestartArgs),
     /// Delete resources by name, selector or manifest.
     #[command(visible_alias = "rm", alias = "remove")]
     Delete(delete::DeleteArgs),
@@ -318,6 +320,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Timeline(options) => timeline::run(&connect()?, options).await,
         Command::Top(command) => top::run(&connect()?, command).await,
         Command::Fit(options) => fit::run(&connect()?, options).await,
+        Command::Restart(options) => restart::run(&connect()?, options).await,
         Command::Resize(options) => resize::run(&connect()?, options).await,
         Command::Delete(options) => delete::run(&connect()?, options).await,
         Command::Logs(options) => logs::run(&connect()?, options).await,

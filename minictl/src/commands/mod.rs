@@ -48,6 +48,7 @@ mod problem_logs;
 pub mod problems;
 pub mod replace;
 pub mod resize;
+pub mod restart;
 pub mod rollout;
 pub mod run;
 pub mod scale;

@@ -30,6 +30,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use probe::probe;
 pub use rules_file::{RulesReader, RulesWriter};
 pub use server::{Server, Settings, Sockets};
+pub use zone::TTL_S;
 
 /// The DNS domain of all names in the cluster.
 pub const CLUSTER_DOMAIN: &str = "cluster.local";

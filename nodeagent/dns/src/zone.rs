@@ -26,7 +26,7 @@ use minipod_proto::v1::ServiceRoute;
 use crate::CLUSTER_DOMAIN;
 
 /// How long a client may cache a record, or a negative response, in seconds.
-pub(crate) const TTL_S: u32 = 5;
+pub const TTL_S: u32 = 5;
 
 /// The records of the cluster. All names are in lower case and lack the trailing dot.
 #[derive(Default)]

@@ -14,6 +14,7 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use tokio::{
     io::AsyncReadExt,
     net::unix::pipe::Receiver,
+    sync::watch,
     task::spawn_blocking,
     time::{sleep, timeout},
 };
@@ -34,7 +35,22 @@ fn version(file: &Metadata) -> Version {
 pub struct TableWatcher {
     file: Arc<TableFile>,
     events: Option<OwnedFd>,
-    loaded: Version,
+    loaded: watch::Sender<Version>,
+}
+
+/// Tells when a [`TableWatcher`] has caught up with its file.
+pub struct TableProgress {
+    path: PathBuf,
+    loaded: watch::Receiver<Version>,
+}
+
+impl TableProgress {
+    /// Waits until the table is that of the file, if the file exists.
+    pub async fn until_current(&self) {
+        let is_current = |loaded: &Version| fs::metadata(&self.path).ok().is_none_or(|file| version(&file) == *loaded);
+        // An error means that the gateway is exiting.
+        let _ = self.loaded.clone().wait_for(is_current).await;
+    }
 }
 
 struct TableFile {
@@ -63,7 +79,12 @@ impl TableWatcher {
         let file = TableFile { path, table, registry };
         let explain = |error: io::Error| io::Error::new(error.kind(), format!("read {}: {error}", file.path.display()));
         let loaded = file.load().map_err(explain)?;
-        Ok(TableWatcher { file: Arc::new(file), events, loaded })
+        Ok(TableWatcher { file: Arc::new(file), events, loaded: watch::Sender::new(loaded) })
+    }
+
+    /// A handle with which other tasks wait for this watcher.
+    pub fn progress(&self) -> TableProgress {
+        TableProgress { path: self.file.path.clone(), loaded: self.loaded.subscribe() }
     }
 
     /// Loads each new version. While the file is missing or cannot be read, the last table stays in effect.
@@ -72,11 +93,11 @@ impl TableWatcher {
         let mut events = self.events.take().and_then(|events| Receiver::from_owned_fd_unchecked(events).ok());
         loop {
             let is_renamed = wait(events.as_mut()).await;
-            if is_renamed || fs::metadata(&self.file.path).is_ok_and(|file| version(&file) != self.loaded) {
+            if is_renamed || fs::metadata(&self.file.path).is_ok_and(|file| version(&file) != *self.loaded.borrow()) {
                 let file = Arc::clone(&self.file);
                 // Parsing many new certificates takes a while, and this thread must keep accepting connections.
                 let loaded = spawn_blocking(move || file.load()).await.unwrap_or_else(|error| Err(error.into()));
-                let problem = loaded.map(|loaded| self.loaded = loaded).err();
+                let problem = loaded.map(|loaded| self.loaded.send_replace(loaded)).err();
                 *lock(&self.file.table.problem) = problem.map(|error| error.to_string()).unwrap_or_default();
             }
         }

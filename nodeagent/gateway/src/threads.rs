@@ -88,7 +88,8 @@ pub fn run(config: Config, ready: impl FnOnce(), shutdown: impl Future<Output = 
 
         let connections = workers.iter().map(|worker_handle| Arc::clone(&worker_handle.connections)).collect();
         let inboxes = workers.iter().map(|worker_handle| worker_handle.commands.downgrade()).collect();
-        let sources = control::ControlState { shared: Arc::clone(&shared), inboxes, connections };
+        let sources =
+            control::ControlState { shared: Arc::clone(&shared), inboxes, connections, table: watcher.progress() };
         let acceptors = Acceptors::start([config.http, config.https], config.inner, workers, Arc::clone(&shared))?;
         tokio::spawn(watcher.reload_on_change());
         ready();

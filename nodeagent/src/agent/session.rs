@@ -144,6 +144,9 @@ impl SessionHandler for Agent {
             }
             Some(Message::ApiServers(servers)) => self.use_servers(server, &servers).await,
             Some(Message::Gateway(changes)) => self.gateway.update(changes),
+            Some(Message::RoutingRevision(revision)) => {
+                self.routing_revision.send_replace(Some(revision));
+            }
             Some(Message::MovingAddresses(list)) => self.addresses.update(list),
             Some(Message::PodOrigins(origins)) => self.update_origins(origins),
             Some(Message::WakeDenied(request)) => self.host.sleep.deny(&request),

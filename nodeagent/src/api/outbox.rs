@@ -49,6 +49,7 @@ struct Inner {
     dropped_events: u64,
     node: Option<NodeStatus>,
     wakes: VecDeque<WakeRequest>,
+    routing_revision: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -124,6 +125,12 @@ impl Outbox {
         self.changed.notify_one();
     }
 
+    /// Confirms that the node has loaded the Service endpoints of this revision.
+    pub fn confirm_routing(&self, revision: i64) {
+        lock(&self.inner).routing_revision = Some(revision);
+        self.changed.notify_one();
+    }
+
     /// Replaces the node's queued status.
     pub fn node_status(&self, status: NodeStatus) {
         lock(&self.inner).node = Some(status);
@@ -150,6 +157,7 @@ impl Outbox {
     /// whose clients may have given up.
     pub fn rewind(&self) {
         lock(&self.inner).wakes.clear();
+        lock(&self.inner).routing_revision = None;
         for entry in lock(&self.inner).statuses.values_mut() {
             entry.sent = false;
             // That restart may be long over, and would make a ready pod unready for a moment.
@@ -165,6 +173,10 @@ impl Outbox {
         let mut inner = lock(&self.inner);
         if let Some(request) = inner.wakes.pop_front() {
             return Some(agent_message::Message::WakeRequest(request));
+        }
+
+        if let Some(revision) = inner.routing_revision.take() {
+            return Some(agent_message::Message::LoadedRoutingRevision(revision));
         }
 
         let oldest_unsent =

@@ -202,6 +202,27 @@ impl NodeServices {
         lock(&self.known).as_ref().is_some_and(|known| known.is_endpoint(ip, include_terminating))
     }
 
+    /// The keys of the headless Services that list this pod address, and drop it from DNS when the pod is deleted.
+    #[must_use]
+    pub fn headless_services_of(&self, namespace: &str, ip: &str) -> Vec<String> {
+        self.of_namespace(namespace)
+            .iter()
+            .filter(|service| service.withdraws_deleted_pods)
+            .filter(|service| service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip)).is_ok())
+            .map(|service| service.key.clone())
+            .collect()
+    }
+
+    /// Whether one of these Services has a ready endpoint whose address `matches`.
+    #[must_use]
+    pub fn has_ready_endpoint(&self, keys: &[String], matches: impl Fn(&str) -> bool) -> bool {
+        let known = lock(&self.known);
+        keys.iter()
+            .filter_map(|key| known.as_ref()?.services.get(key))
+            .flat_map(|service| &service.endpoints)
+            .any(|endpoint| !endpoint.is_ending && matches(&endpoint.ip))
+    }
+
     /// Whether a Service still routes to one of these ports of an address, as far as this node knows.
     #[must_use]
     pub fn routes_to(&self, ip: &str, ports: &[u32]) -> bool {

@@ -153,7 +153,7 @@ fn runs_of(record: &Record, run_name: &str, now_ms: u64) -> (KeptRun, Option<Kep
 
 fn ended_run(run_name: &str, attempt: u32, ended: &Ended) -> KeptRun {
     // After a reboot the exits come from the pod's status, which has only the reason.
-    let is_stopped = ended.is_stopped || ended.reason == node_loss::SHUTDOWN;
+    let is_stopped = ended.is_stopped || ended.reason == node_loss::SHUTDOWN || ended.reason == RESTARTED;
     let has_plain_reason = ended.typed_reason().is_plain_exit();
     let reason = match ended.reason.as_str() {
         _ if has_plain_reason && ended.is_unhealthy => UNHEALTHY,
@@ -181,7 +181,7 @@ mod tests {
     use minipod_proto::v1::{OwnerReference, PodCondition, PodHelper, Probe};
 
     use super::*;
-    use crate::pod::plan::model::{Run, RunState, Terminal};
+    use crate::pod::plan::model::{RESTARTED, Run, RunState, Terminal};
     use crate::pod::record::ContainerRecord;
 
     const NOW_MS: u64 = 10 * RECENT_MS;

@@ -11,8 +11,9 @@ use std::time::Duration;
 use minipod_component_base::lock;
 use minipod_proto::container_id::IdForm;
 use minipod_proto::helpers::Role;
-use minipod_proto::v1::Pod;
-use tokio::sync::watch;
+use minipod_proto::v1::{ContainerRestartStart, Pod};
+use tokio::sync::{mpsc, oneshot, watch};
+use tonic::Status;
 
 use super::shim::Shim;
 use super::stages::Stages;
@@ -41,6 +42,29 @@ pub struct PodState {
     pub images: BTreeSet<String>,
     /// The stages of the pod's first start.
     pub stages: Stages,
+    /// Sends requests to the pod's worker. They are boxed, because a channel allocates space for 32 items.
+    pub worker: Option<mpsc::Sender<Box<WorkerRequest>>>,
+}
+
+/// A request to a pod's worker.
+#[derive(Debug)]
+pub struct WorkerRequest {
+    /// What the worker should do.
+    pub action: WorkerAction,
+    /// Receives the outcome, once the resulting pod status is queued for the API server.
+    pub response: oneshot::Sender<Result<(), Status>>,
+}
+
+/// What other tasks can ask of a pod's worker.
+#[derive(Debug)]
+pub enum WorkerAction {
+    /// Bring the pod's status up to date.
+    Confirm {
+        /// The probes that were due at this time on the boot clock must have a result.
+        as_of_ms: u64,
+    },
+    /// Restart a container.
+    Restart(ContainerRestartStart),
 }
 
 impl PodState {
@@ -223,6 +247,7 @@ mod tests {
             is_stopped: false,
             images: [image(number).as_str().to_owned()].into(),
             stages: Stages::default(),
+            worker: None,
         };
 
         assert_eq!(states.images_in_use(), None, "the API server may know of some");

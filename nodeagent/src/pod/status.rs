@@ -225,6 +225,7 @@ fn container_status(pod: &Pod, view: &ContainerView, inputs: &PodStatusInputs<'_
         image_id: record.map(image_id).unwrap_or_default(),
         container_id: if ran { id(view.restarts) } else { String::new() },
         started: Some(view.started),
+        restarting: view.is_restarting,
         allocated_resources: specified.map(|specified| specified.requests.clone()).unwrap_or_default(),
         stop_signal: process.map_or_else(String::new, |process| signal_name(process.stop_signal)),
         volume_mounts: if ran {

@@ -62,6 +62,7 @@ impl Kind {
                 | Request::Inspect(_)
                 | Request::Timeline(_)
                 | Request::PodUse(_)
+                | Request::ConfirmPods(_)
                 | Request::Accept(_)
                 | Request::ClaimRemove(_)
                 | Request::ClaimWork(_)

@@ -311,7 +311,7 @@ impl FakeApi {
                 state.reports.push(report);
                 Some(ToAgent::PodStatusAck(ack))
             }
-            FromAgent::WakeRequest(_) => None,
+            FromAgent::WakeRequest(_) | FromAgent::LoadedRoutingRevision(_) => None,
             FromAgent::Event(event) => {
                 state.events.push(event);
                 None

@@ -1,6 +1,7 @@
 //! End-to-end tests of guarded rollouts ("releases" in the API): Deployment updates that observe each new pod and roll
 //! back on failure. The apps of a test share one cluster and roll out concurrently.
 
+mod acknowledgements;
 mod app;
 mod bad;
 mod long;

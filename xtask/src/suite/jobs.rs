@@ -64,6 +64,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "gateway::browser::"),
     ("tests", "gateway::hung_daemons::"),
     ("tests", "page::"),
+    ("tests", "releases::acknowledgements::several_api_servers"),
     ("tests", "releases::long::"),
     ("tests chaos", "alarms::long::"),
     ("tests install", "troubles::three_api_servers"),

@@ -36,6 +36,7 @@ use std::{
 
 use minipod_apiserver_cache::{ChangeListener, States};
 use minipod_apiserver_ingress::table::GatewayTable;
+use minipod_apiserver_tunnels::routing::TableRevisions;
 use minipod_apiserver_write::{built_in_ingress_class, chain::WriteChain};
 use minipod_proto::{Kind, defaults};
 use state::{GatewayOutputs, GatewayState};
@@ -49,13 +50,17 @@ const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Keeps the routing table, the host records and the status of Ingresses and Gateways up to date. `chain` runs its
 /// writes through admission and validation.
-pub async fn run(chain: Arc<WriteChain>, tables: watch::Sender<Option<Arc<GatewayTable>>>) {
+pub async fn run(
+    chain: Arc<WriteChain>,
+    tables: watch::Sender<Option<Arc<GatewayTable>>>,
+    revisions: Arc<TableRevisions>,
+) {
     super::retry::caught_up(&chain.registry).await;
     let outputs = GatewayOutputs { tables, statuses: PendingWrites::default(), api_writes: PendingWrites::default() };
     tokio::join!(
         create_class(&chain),
         writes::create_class(&chain),
-        follow(&chain, &outputs),
+        follow(&chain, &outputs, &revisions),
         writer::run(&chain, &outputs.statuses),
         writer::run(&chain, &outputs.api_writes)
     );
@@ -80,7 +85,7 @@ async fn create_class(chain: &WriteChain) {
     }
 }
 
-async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
+async fn follow(chain: &WriteChain, outputs: &GatewayOutputs, revisions: &TableRevisions) {
     let mut state = GatewayState::default();
     let registry = &chain.registry;
     let mut settings = registry.settings.until(|_| true).await;
@@ -90,11 +95,20 @@ async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
 
     // Until the first Ingress or Gateway, the changes of pods and nodes do not even wake this task.
     let mut busy: Option<Arc<ChangeListener>> = None;
+    let mut slices_revision = 0;
     loop {
+        revisions.set_gateway(busy.is_some().then_some(slices_revision));
+
+        let listener = busy.as_ref().unwrap_or(&idle);
         let wake_at = state.due().unwrap_or_else(Instant::now);
         // All arms are cancel safe.
         let changes: Option<Vec<States>> = tokio::select! {
-            changes = busy.as_ref().unwrap_or(&idle).next() => changes,
+            () = listener.changed() => {
+                if busy.is_some() {
+                    slices_revision = registry.cache.changed_at(Kind::EndpointSlice);
+                }
+                listener.take()
+            }
             // Drain the idle listener: it lives as long as the cache, and would accumulate unread changes.
             _ = idle.next(), if busy.is_some() => continue,
             () = tokio::time::sleep_until(wake_at.into()), if state.due().is_some() => Some(Vec::new()),

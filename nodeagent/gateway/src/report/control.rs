@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use super::{metrics, traffic};
-use crate::{accept::WorkerCommand, worker::Shared};
+use crate::{accept::WorkerCommand, table_watcher::TableProgress, worker::Shared};
 
 /// The maximum size of a request.
 const MAX_REQUEST_BYTES: u64 = 4_096;
@@ -37,6 +37,8 @@ pub struct ControlState {
     pub inboxes: Vec<mpsc::WeakUnboundedSender<WorkerCommand>>,
     /// The open connections of each worker.
     pub connections: Vec<Arc<AtomicUsize>>,
+    /// The loading of the routing table.
+    pub table: TableProgress,
 }
 
 /// Serves control requests. Never returns.
@@ -65,6 +67,10 @@ async fn handle_request(mut stream: UnixStream, sources: Arc<ControlState>) -> i
         GatewayQuery::Ping => {
             ping_workers(&sources.inboxes).await;
             PONG.into()
+        }
+        GatewayQuery::AwaitTable => {
+            sources.table.until_current().await;
+            Vec::new()
         }
         GatewayQuery::Traffic { prefix } => serde_json::to_vec(&traffic::report(shared, &prefix))?,
         GatewayQuery::FailureStreaks => serde_json::to_vec(&traffic::failure_streaks(shared))?,

@@ -181,7 +181,8 @@ impl Gateway {
         let action = Action::Redirect { status: 303, location: "/".into() };
         self.write(&[rows, &[site(&host, [Route { action, ..Route::default() }])]].concat(), more);
         let mut connection = Connection::http1(self.http).await;
-        until(async || connection.fetch(get("/").header("host", &host)).await.status == 303).await;
+        self.control(&GatewayQuery::AwaitTable).await;
+        assert_eq!(connection.fetch(get("/").header("host", &host)).await.status, 303);
     }
 
     /// Sends one request over a new connection with HTTP/1.1.

@@ -24,7 +24,7 @@ use std::time::Duration;
 use minipod_proto::v1::{self, GatewayChanges};
 use minipod_routing::control::GatewayQuery;
 use minipod_routing::traffic::FailureStreak;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 pub use self::launch::Launcher;
 pub(super) use self::launch::ports_of;
@@ -53,6 +53,8 @@ pub struct NodeGateway {
     /// A copy from the launcher, which stays locked while it waits for the gateway.
     failures: Mutex<Vec<v1::DaemonFailure>>,
     changed: Notify,
+    /// The version of the table that [`NodeGateway::run`] has last applied.
+    applied: watch::Sender<u64>,
     /// Notified when the settings may have enabled the access log.
     wants_log: Notify,
 }
@@ -71,6 +73,7 @@ impl NodeGateway {
             launcher,
             failures: Mutex::default(),
             changed: Notify::new(),
+            applied: watch::Sender::new(0),
             wants_log: Notify::new(),
         }
     }
@@ -92,7 +95,10 @@ impl NodeGateway {
     /// pass. Never returns.
     pub async fn run(self: &Arc<Self>, report: impl Fn(Option<v1::NodeGateway>)) {
         loop {
+            let version = lock(&self.table).version();
             let status = self.apply().await;
+            self.applied.send_replace(version);
+
             let is_needed = status.is_some();
             report(status);
             // Both arms are cancel safe: `Notify` stores a permit.
@@ -100,6 +106,19 @@ impl NodeGateway {
                 () = self.changed.notified() => {}
                 () = tokio::time::sleep(CHECK_EVERY), if is_needed => {}
             }
+        }
+    }
+
+    /// Waits until the gateway routes by the current table, or does not respond.
+    pub async fn until_loaded(&self) {
+        let version = lock(&self.table).version();
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.applied.subscribe().wait_for(|applied| *applied >= version).await;
+
+        if has_control_socket(&self.paths) {
+            let paths = self.paths.clone();
+            // An error means that the agent is shutting down.
+            let _ = tokio::task::spawn_blocking(move || query_text(&paths, &GatewayQuery::AwaitTable)).await;
         }
     }
 

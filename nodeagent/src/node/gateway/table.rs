@@ -42,6 +42,10 @@ impl Table {
         Table { rows: rows.collect(), ports: ports::parse(&read(files::PORTS)), ..Table::default() }
     }
 
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }

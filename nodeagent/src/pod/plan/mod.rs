@@ -16,6 +16,7 @@ use minipod_proto::container_reasons::TerminationReason;
 
 pub mod backoff;
 mod compat;
+pub mod drain;
 pub mod handover;
 pub mod model;
 #[cfg(test)]

@@ -111,6 +111,8 @@ pub struct InjectedSidecarView {
 
 /// The termination reason of a sidecar version that was stopped in favour of another version.
 pub const REPLACED: &str = TerminationReason::Replaced.as_str();
+/// The termination reason of a run that a user has restarted, and the [`PendingKill::why`] that leads to it.
+pub const RESTARTED: &str = TerminationReason::Restarted.as_str();
 
 /// A failure of a container itself, as a Sidecar's rollout sees it.
 #[derive(Debug)]
@@ -243,7 +245,7 @@ pub struct Health {
     pub killed_for: Option<FailedProbe>,
 }
 
-/// A run that has to be killed because of a probe, its postStart hook, or a change that needs a restart.
+/// A run that has to be killed because of a probe, its postStart hook, a change that needs a restart, or a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingKill {
     /// The reason, for the event.
@@ -464,10 +466,17 @@ impl ObservedContainer {
         running && (self.health.post_started || !gates.post_start) && (self.health.startup_passed || !gates.startup)
     }
 
-    /// Whether the container has started, and its readiness probe succeeds, if it has one.
+    /// Whether the container's process is being stopped, because a user has requested its restart.
+    #[must_use]
+    pub fn is_restarting(&self) -> bool {
+        self.run.as_ref().is_some_and(Run::is_running)
+            && self.pending_kill.as_ref().is_some_and(|kill| kill.why == RESTARTED)
+    }
+
+    /// Whether the container has started, is not being restarted, and its readiness probe succeeds, if it has one.
     #[must_use]
     pub fn is_ready(&self, gates: Gates) -> bool {
-        self.is_started(gates) && (self.health.ready || !gates.readiness)
+        self.is_started(gates) && !self.is_restarting() && (self.health.ready || !gates.readiness)
     }
 }
 

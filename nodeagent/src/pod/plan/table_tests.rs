@@ -270,6 +270,10 @@ fn parse_run(observed: &mut ObservedPod, words: &[&str]) {
             ("condemned", at) => {
                 container.pending_kill = Some(PendingKill { why: "it failed".into(), deadline_ms: millis(at) });
             }
+            ("requested", at) => {
+                container.pending_kill =
+                    Some(PendingKill { why: super::model::RESTARTED.into(), deadline_ms: millis(at) });
+            }
             ("kill", at) => container.kill_at_ms = Some(millis(at)),
             ("previous", code) => container.previous = Some(ended(code.parse().expect("exit code"))),
             other => panic!("unknown word {other:?}"),

@@ -78,6 +78,8 @@ pub struct ContainerView {
     pub ready: bool,
     /// Whether its process is alive, and its postStart hook and startup probe have succeeded.
     pub started: bool,
+    /// Whether it is being stopped for a restart that a user has requested.
+    pub is_restarting: bool,
     /// Why the running container is not ready.
     pub probe_failure: Option<FailedProbe>,
     /// The length of the latest restart delay.
@@ -267,6 +269,7 @@ fn container_view(
         last: state.previous.clone(),
         ready: false,
         started: false,
+        is_restarting: state.is_restarting(),
         probe_failure: if running { state.health.failure } else { None },
         backoff_ms: state.backoff_ms,
         restarts: state.run.as_ref().map_or(0, |run| run.attempt),

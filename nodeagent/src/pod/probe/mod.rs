@@ -104,6 +104,10 @@ struct ProbeState {
     last_ms: u64,
     /// Whether the probe is still in its initial delay.
     is_early: bool,
+    /// When the first probe that has no result yet is or was due.
+    unchecked_from_ms: u64,
+    /// Whether the agent has missed a whole period since the last success, for example while it was stalled.
+    has_missed_period: bool,
 }
 
 /// The probes of one run of a container.
@@ -193,6 +197,12 @@ impl Probes {
         self.probes.iter().any(|probe| matches!(probe.streak, Some((false, _))))
     }
 
+    /// Whether the container's health is known as of this time. Call [`Self::due`] first.
+    #[must_use]
+    pub fn has_caught_up(&self, as_of_ms: u64) -> bool {
+        self.probes.iter().all(|probe| probe.has_caught_up(as_of_ms))
+    }
+
     /// Whether the newest outcome of this probe is a success.
     #[must_use]
     pub fn is_passing(&self, kind: Kind) -> bool {
@@ -220,6 +230,7 @@ impl Probes {
             if probe.may_run(startup_passed, gate) && probe.due_ms(self.is_expedited, self.is_observed) <= now_ms {
                 probe.in_flight = true;
                 probe.is_extra = now_ms < probe.next_ms;
+                probe.has_missed_period |= now_ms >= probe.next_ms + probe.period_ms;
                 probe.extra_ms = now_ms + expedited_interval_ms(now_ms.saturating_sub(self.started_ms));
                 probe.last_ms = now_ms;
                 if !probe.is_extra {
@@ -252,6 +263,7 @@ impl Probes {
     pub fn record_outcome(&mut self, kind: Kind, outcome: &Outcome) -> (Option<ProbeEffect>, u32) {
         let Some(probe) = self.probes.iter_mut().find(|probe| probe.kind == kind) else { return (None, 0) };
         probe.in_flight = false;
+        probe.unchecked_from_ms = probe.next_ms;
         let is_success = match outcome {
             Outcome::Success(_) => true,
             Outcome::Failure(_) => false,
@@ -262,6 +274,7 @@ impl Probes {
         };
 
         probe.unknown_streak = 0;
+        probe.has_missed_period &= !is_success;
         let count = match probe.streak {
             Some((same, count)) if same == is_success => count.saturating_add(1),
             _ => 1,
@@ -306,7 +319,19 @@ impl ProbeState {
             is_extra: false,
             last_ms: started_ms,
             is_early: true,
+            unchecked_from_ms: started_ms + delay_ms,
+            has_missed_period: false,
         }
+    }
+
+    fn has_caught_up(&self, as_of_ms: u64) -> bool {
+        if self.in_flight && self.unchecked_from_ms <= as_of_ms {
+            return false;
+        }
+
+        // The missed probes might have reached the failure threshold, so the next ones have to decide.
+        let is_undecided = matches!(self.streak, Some((false, count)) if count < self.thresholds.1);
+        !(self.has_missed_period && is_undecided)
     }
 
     fn due_ms(&self, is_expedited: bool, is_observed: bool) -> u64 {

@@ -138,3 +138,33 @@ fn extra_probes_come_before_the_initial_delay_and_leave_the_regular_times_alone(
     assert_eq!(probes.wake_at_ms(gate), Some(30_000));
     assert_eq!((probes.due(gate, 30_000).len(), probes.is_extra(Kind::Readiness)), (2, false));
 }
+
+#[test]
+fn after_a_stall_the_overdue_probes_must_reach_a_result() {
+    let container = Container { readiness_probe: Some(Box::default()), ..Container::default() };
+    let gate = Gate { post_started: true, ending: false };
+    let failure = Outcome::Failure(Failure::other(String::new()));
+    let success = Outcome::Success(String::new());
+    let mut probes = Probes::of(&container, 0, 0, false).unwrap();
+
+    // The period is 10 s, and the failure threshold is 3.
+    for (now_s, outcome, has_caught_up) in [
+        (0, &failure, true),
+        (10, &success, true),
+        (60, &failure, false),
+        (70, &success, true),
+        (120, &failure, false),
+        (130, &failure, false),
+        (140, &failure, true),
+    ] {
+        let now_ms = now_s * 1_000;
+        assert_eq!(probes.due(gate, now_ms), [Kind::Readiness]);
+        assert!(!probes.has_caught_up(now_ms), "the probe of {now_s} s has no result yet");
+
+        probes.record_outcome(Kind::Readiness, outcome);
+        assert_eq!(probes.has_caught_up(now_ms), has_caught_up, "at {now_s} s");
+    }
+
+    assert_eq!(probes.due(gate, 150_000), [Kind::Readiness]);
+    assert!(probes.has_caught_up(145_000), "a later probe delays nothing");
+}

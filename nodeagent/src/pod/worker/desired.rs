@@ -18,20 +18,6 @@ use crate::pod::record;
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::security::sysctls;
 
-/// The drain time of a deleted pod that is an endpoint of a Service. Its containers get SIGTERM only after this time,
-/// so that all nodes can first stop sending connections to the pod.
-const DRAIN_MS: u64 = 2_000;
-/// The longest drain time. The drain time grows up to this if the cluster is slow to remove the endpoint.
-const LONGEST_DRAIN_MS: u64 = 15_000;
-/// How often a draining pod checks whether it is still an endpoint.
-pub(super) const DRAIN_CHECK_MS: u64 = 500;
-
-/// The drain time of a pod that this node still treats as an endpoint after `passed_ms`. The slower this node is, the
-/// further the others may lag behind it, so they get the same amount of time again.
-pub(super) fn drain_ms(passed_ms: u64, grace_ms: u64) -> u64 {
-    (passed_ms + passed_ms.max(DRAIN_MS)).min(LONGEST_DRAIN_MS).min(grace_ms / 2)
-}
-
 impl Worker {
     /// Reads the latest desired pod and updates `self.spec`, from which the next steps are planned.
     pub(super) fn apply_desired(&mut self) {
@@ -59,12 +45,12 @@ impl Worker {
         let old = std::mem::replace(&mut self.spec, pod_spec_view(&self.pod));
         self.forget_old_images(&old);
 
-        let deletion = deletion_of(&self.pod, desired.is_deleted, now_ms).map(|mut deletion| {
-            if old.deletion.is_none() && self.host.services.is_endpoint(&self.pod.status().pod_ip, true) {
-                deletion.drain_ms = drain_ms(0, deletion.grace_ms);
-            }
-            deletion
-        });
+        let mut deletion = deletion_of(&self.pod, desired.is_deleted, now_ms);
+        if old.deletion.is_none()
+            && let Some(deletion) = &mut deletion
+        {
+            deletion.drain_ms = self.begin_drain(deletion.grace_ms);
+        }
 
         self.spec.deletion = earlier_deletion(old.deletion, deletion);
         if desired.evicted.is_some() && old.evicted.is_none() && self.observed.terminal.is_none() {
@@ -101,19 +87,6 @@ impl Worker {
         // A start in the future comes from a clock that was ahead.
         let end_wall_ms = self.record.start_wall_ms.min(now_wall_ms).saturating_add(seconds.saturating_mul(1000));
         Some(now_ms.saturating_add(end_wall_ms).saturating_sub(now_wall_ms))
-    }
-
-    /// Extends the drain time, and so delays SIGTERM, while this node still sends new connections to the deleted pod.
-    /// Other nodes then probably do so too. Returns the time of the next check, or `None` if no check is needed.
-    pub(super) fn keep_draining(&mut self, now_ms: u64) -> Option<u64> {
-        let deletion = self.spec.deletion.as_mut().filter(|deletion| deletion.drain_ms > 0)?;
-        let passed_ms = now_ms.saturating_sub(deletion.since_ms);
-        if !self.host.services.is_endpoint(&self.pod.status().pod_ip, false) {
-            return None;
-        }
-
-        deletion.drain_ms = drain_ms(passed_ms, deletion.grace_ms);
-        (passed_ms < deletion.drain_ms).then_some(now_ms + DRAIN_CHECK_MS)
     }
 
     /// Records the node shutdown event. Returns the end of the containers' grace period: the pod's own grace period
@@ -222,16 +195,5 @@ fn earlier_deletion(old: Option<Deletion>, new: Option<Deletion>) -> Option<Dele
         (Some(old), Some(new)) if ends_ms(new) < ends_ms(old) => Some(new),
         (Some(old), _) => Some(old),
         (None, new) => new,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_slow_node_drains_longer_within_half_of_the_grace_period() {
-        assert_eq!([0, 500, 3_000, 9_000].map(|passed_ms| drain_ms(passed_ms, 60_000)), [2_000, 2_500, 6_000, 15_000]);
-        assert_eq!([0, 3_000].map(|passed_ms| drain_ms(passed_ms, 3_000)), [1_500, 1_500]);
     }
 }

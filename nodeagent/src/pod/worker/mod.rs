@@ -14,10 +14,14 @@ mod counting;
 mod desired;
 #[cfg(test)]
 mod diagnosis_tests;
+mod draining;
 mod lease;
 mod outcomes;
 mod probing;
 mod reporting;
+#[cfg(test)]
+mod request_tests;
+mod requests;
 mod resizing;
 mod retry_inputs;
 mod sidecars;
@@ -35,7 +39,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use minipod_proto::v1::Pod;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms, wall_us};
@@ -52,7 +56,7 @@ use crate::pod::record::{self, Record};
 use crate::pod::shim::ShimEvent;
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::pod::stages::Stages;
-use crate::pod::state::{LatestRun, PodState};
+use crate::pod::state::{LatestRun, PodState, WorkerRequest};
 use lease::Lease;
 use outcomes::Failures;
 use probing::{ProbeResult, RunningProbes};
@@ -103,6 +107,11 @@ struct Worker {
     sleep: SleepTracker,
     /// Old versions of injected sidecars that keep running until Services stop routing to their ports.
     drains: Vec<sidecars::Drain>,
+    /// Set while the deleted pod waits for Services to stop routing to it.
+    drain: Option<Box<draining::PodDrain>>,
+    requests: mpsc::Receiver<Box<WorkerRequest>>,
+    /// The requests that wait for their response.
+    open_requests: Vec<WorkerRequest>,
     reports: Reports,
     /// The state that other tasks can see.
     state: watch::Sender<PodState>,
@@ -114,6 +123,7 @@ enum Event {
     Step(Step, Result<StepOutput, StepError>),
     Shim(Option<Box<ShimEvent>>),
     Probe(ProbeResult),
+    Request(Box<WorkerRequest>),
     /// Time has passed, or an input has changed that the worker reads in each loop iteration.
     PlanAgain,
     AgentExiting,
@@ -135,7 +145,8 @@ impl Worker {
     /// state, these tasks have to wait.
     fn new(host: Arc<PodHost>, uid: Uid, mut desired: watch::Receiver<Desired>) -> Self {
         let pod = desired.borrow_and_update().pod.clone();
-        let state = watch::Sender::new(PodState { pod: pod.clone(), ..PodState::default() });
+        let (sender, requests) = mpsc::channel(1);
+        let state = watch::Sender::new(PodState { pod: pod.clone(), worker: Some(sender), ..PodState::default() });
         host.states.insert(&uid, state.subscribe());
 
         Self {
@@ -158,6 +169,9 @@ impl Worker {
             probes: RunningProbes::default(),
             sleep: SleepTracker::default(),
             drains: Vec::new(),
+            drain: None,
+            requests,
+            open_requests: Vec::new(),
             reports: Reports { arrived_at: Some(Instant::now()), ..Reports::default() },
             state,
             host,
@@ -198,7 +212,8 @@ impl Worker {
             if !same {
                 let pod = self.pod.clone();
                 let stages = self.record.stages.clone();
-                *state = PodState { pod, shim: shim.clone(), runs, is_known: true, is_stopped, images, stages };
+                let worker = state.worker.take();
+                *state = PodState { pod, shim: shim.clone(), runs, is_known: true, is_stopped, images, stages, worker };
             }
             !same
         });
@@ -331,6 +346,8 @@ impl Worker {
             self.save_and_publish();
 
             let probe_at_ms = self.begin_probes();
+            self.respond_to_requests();
+
             let wake_at_ms = [plan.wake_at_ms, probe_at_ms, sidecars_at_ms].into_iter().flatten().min();
             let event = self.wait(wake_at_ms).await;
             if !self.handle(event).await {
@@ -398,6 +415,7 @@ impl Worker {
             },
             Some(Ok(result)) = self.probes.tasks.join_next() => Event::Probe(result),
             event = self.supervisor.next_event() => Event::Shim(event),
+            Some(request) = self.requests.recv() => Event::Request(request),
             Ok(()) = self.start_inputs.changed(), if waits_for_inputs => Event::PlanAgain,
             Some(()) = self.lease.renewed() => Event::PlanAgain,
             Some(()) = self.sleep.changed() => Event::PlanAgain,
@@ -414,6 +432,7 @@ impl Worker {
             Event::Shim(Some(event)) => self.handle_shim_event(*event),
             Event::Shim(None) => self.handle_lost_connection().await,
             Event::Probe(result) => self.handle_probe_result(&result),
+            Event::Request(request) => self.handle_request(*request),
             // The next iteration of `Self::work` checks what has changed.
             Event::PlanAgain => {}
         }

@@ -58,7 +58,7 @@ impl Worker {
         let mut wake_at_ms = None;
         for spec in self.spec.containers.clone() {
             let observed = self.observed.container(&spec.name);
-            let Some(run) = observed.run.as_ref().filter(|run| run.is_running()) else {
+            let Some(run) = observed.run.as_ref().filter(|run| run.is_running() && !observed.is_restarting()) else {
                 self.probes.containers.remove(&spec.name);
                 continue;
             };
@@ -266,6 +266,7 @@ impl Worker {
 
         match (step, outcome) {
             (Step::PostStart { .. }, Ok(())) => observed.health.post_started = true,
+            (Step::PostStart { .. }, Err(_)) if observed.is_restarting() => {}
             (Step::PostStart { .. }, Err(why)) => {
                 observed.health.killed_for = Some(FailedProbe { kind: ProbeKind::PostStart, error: ProbeError::Other });
                 let message = format!("PostStartHook failed: {why}");

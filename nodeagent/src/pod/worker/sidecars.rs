@@ -8,17 +8,19 @@ use minipod_proto::helpers::Role;
 use minipod_proto::v1::PodSpec;
 
 use super::Worker;
-use super::desired::{DRAIN_CHECK_MS, drain_ms};
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::sidecars::volumes_of;
 use crate::pod::execute::PreparedSidecar;
+use crate::pod::plan::drain::estimate_ms;
 use crate::pod::plan::handover::Version;
-use crate::pod::plan::model::{Crash, Ended, ObservedContainer, ObservedSidecar, PendingKill, REPLACED};
+use crate::pod::plan::model::{Crash, Ended, ObservedContainer, ObservedSidecar, PendingKill, REPLACED, RESTARTED};
 use crate::pod::sidecar_observation::PodSnapshot;
 
 /// The maximum length of container output that is quoted in a sidecar's status.
 const MAX_QUOTE_BYTES: usize = 300;
+/// How often to check whether Services still route to an old version.
+const DRAIN_CHECK_MS: u64 = 500;
 
 pub(super) fn quote(text: &str) -> &str {
     text[..text.floor_char_boundary(MAX_QUOTE_BYTES)].trim_end()
@@ -29,7 +31,7 @@ pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<Cr
     let Ended { exit_code, reason, message, .. } = ended;
     let probe_failure = observed.injected.as_ref().map_or("", |injected| &injected.probe_failure);
     let crash = match (&observed.pending_kill, ended.outcome()) {
-        (Some(kill), _) if kill.why == REPLACED => return None,
+        (Some(kill), _) if kill.why == REPLACED || kill.why == RESTARTED => return None,
         (Some(_), _) => format!("it has failed a probe or its postStart hook. {probe_failure}"),
         // Something else has killed it, such as the death of the sandbox.
         (None, _) if ended.typed_reason() == TerminationReason::Error && ended.signal == libc::SIGKILL => return None,
@@ -131,7 +133,7 @@ impl Worker {
             let since_ms = known.map_or(now_ms, |drain| drain.since_ms);
             let length_ms = match known {
                 Some(drain) if !self.host.services.routes_to(&self.address(), &ports) => drain.length_ms,
-                _ => drain_ms(now_ms - since_ms, u64::MAX),
+                _ => estimate_ms(now_ms - since_ms),
             };
             self.drains.push(Drain { run_name, since_ms, length_ms });
         }
