@@ -3,18 +3,26 @@
 //!
 //! The lines are stored under their own datastore keys, not in any object, so only the logs API can read them.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use minipod_api_types::ClusterView;
 use minipod_apiserver_storage::{KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::Registry;
+use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
     releases::{FailedPod, ReleaseVerdict},
-    v1::{LogsRequest, ObjectMeta, Pod, open_stream::Request, tunnel_frame::Frame},
+    v1::{
+        FindGonePodsRequest, GonePodLogsRequest, LogsRequest, ObjectMeta, Pod, open_stream::Request,
+        tunnel_frame::Frame,
+    },
 };
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::deleted_pods::DeletedPodLogs;
 
 /// The key prefix, followed by `NAMESPACE/POD`.
 const KEY_PREFIX: &str = "/minipod/lastlines/";
@@ -30,7 +38,8 @@ pub fn failed_pod_of(deployment: &ObjectMeta) -> Option<FailedPod> {
     ReleaseVerdict::of(deployment)?.failed_pod
 }
 
-/// Saves the log lines of a pod that still exists, unless they are already saved.
+/// Saves the log lines of a pod that still exists, unless they are already saved. If its node is too slow, the saved
+/// text is empty, so that the rollback waits only once. Readers then get the lines from the node.
 ///
 /// # Errors
 /// When the datastore fails.
@@ -43,10 +52,12 @@ pub async fn save(registry: &Registry, tunnels: &Tunnels, namespace: &str, pod: 
     Ok(())
 }
 
-/// The log lines of a pod that failed a rollout. They come from its node until they are stored.
+/// The log lines of a pod that failed a rollout. Unless they are stored, they come from its node, which also retains
+/// the logs of deleted pods.
 pub(crate) async fn read(
-    registry: &Registry,
-    tunnels: &Tunnels,
+    registry: &Arc<Registry>,
+    tunnels: &Arc<Tunnels>,
+    user: &User,
     namespace: &str,
     pod: &str,
 ) -> Result<Bytes, ApiError> {
@@ -62,7 +73,31 @@ pub(crate) async fn read(
     if lines.is_empty() {
         lines = stored(registry, &key).await?.unwrap_or_default();
     }
+
+    if lines.is_empty() && !registry.cache.has(Kind::Pod, &key) {
+        let logs = DeletedPodLogs { registry: Arc::clone(registry), tunnels: Arc::clone(tunnels) };
+        let retained = Box::pin(of_deleted_pod(&logs, user, namespace, &blamed));
+        lines = timeout(NODE_TIMEOUT, retained).await.ok().flatten().unwrap_or_default();
+    }
+
     Ok(lines.into())
+}
+
+/// Reads the last lines from the logs that a node has retained.
+async fn of_deleted_pod(logs: &DeletedPodLogs, user: &User, namespace: &str, pod: &FailedPod) -> Option<Vec<u8>> {
+    let search = FindGonePodsRequest { namespace: namespace.to_owned(), pod: pod.name.clone(), ..Default::default() };
+    let found = logs.find(user, search).await.ok()?.pods.into_iter().next()?;
+    let container = found.containers.iter().find(|container| container.name == pod.container)?;
+
+    let tail = tail_request(namespace, &pod.name, &pod.container, container.previous.is_some());
+    let request = GonePodLogsRequest { logs: Some(tail), uid: found.uid, node: found.node };
+    let mut chunks = logs.open_logs(user, request).await.ok()?;
+    let mut lines = Vec::new();
+    while let Some(chunk) = chunks.next().await {
+        append(&mut lines, &chunk.ok()?.data);
+    }
+
+    Some(lines)
 }
 
 /// Deletes the saved lines of pods that no Deployment refers to any more.
@@ -102,31 +137,40 @@ async fn stored(registry: &Registry, key: &str) -> Result<Option<Vec<u8>>, ApiEr
 pub async fn of_node(registry: &Registry, tunnels: &Tunnels, key: &str, container: &str) -> Vec<u8> {
     let object = ClusterView::get(&*registry.cache, Kind::Pod, key);
     let Some(pod) = object.as_ref().and_then(|object| object.as_pod()) else { return Vec::new() };
-    let both_runs = async {
-        // The container may restart at any moment. If it has a previous run, that run shows the failure.
-        let current = of_run(tunnels, pod, container, false).await;
-        of_run(tunnels, pod, container, true).await.or(current)
-    };
-    tokio::time::timeout(NODE_TIMEOUT, both_runs).await.ok().flatten().unwrap_or_default()
+    let deadline = Instant::now() + NODE_TIMEOUT;
+
+    // The container may restart at any moment. If it has a previous run, that run shows the failure.
+    let current = timeout_at(deadline, of_run(tunnels, pod, container, false)).await.ok().flatten();
+    let previous = timeout_at(deadline, of_run(tunnels, pod, container, true)).await.ok().flatten();
+    previous.or(current).unwrap_or_default()
 }
 
-async fn of_run(tunnels: &Tunnels, pod: &Pod, container: &str, previous: bool) -> Option<Vec<u8>> {
-    let request = LogsRequest {
-        namespace: pod.namespace().to_owned(),
-        pod: pod.name().to_owned(),
+fn tail_request(namespace: &str, pod: &str, container: &str, previous: bool) -> LogsRequest {
+    LogsRequest {
+        namespace: namespace.to_owned(),
+        pod: pod.to_owned(),
         container: container.to_owned(),
         previous,
         tail_lines: Some(LINES),
         limit_bytes: Some(READ_BYTES),
         ..LogsRequest::default()
-    };
+    }
+}
+
+/// Appends output, and keeps only the last [`MAX_SAVED_BYTES`].
+fn append(lines: &mut Vec<u8>, data: &[u8]) {
+    lines.extend_from_slice(data);
+    lines.drain(..lines.len().saturating_sub(MAX_SAVED_BYTES));
+}
+
+async fn of_run(tunnels: &Tunnels, pod: &Pod, container: &str, previous: bool) -> Option<Vec<u8>> {
+    let request = tail_request(pod.namespace(), pod.name(), container, previous);
     let mut tunnel = tunnels.open(pod.node_name()?, Request::Logs(request), pod.uid()).await.ok()?;
     let mut lines = Vec::new();
 
     while let Some(frame) = tunnel.next().await.ok()? {
         if let Frame::Data(data) = frame {
-            lines.extend_from_slice(&data);
-            lines.drain(..lines.len().saturating_sub(MAX_SAVED_BYTES));
+            append(&mut lines, &data);
         }
     }
 
