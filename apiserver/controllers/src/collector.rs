@@ -11,7 +11,9 @@ use minipod_proto::{
 
 use crate::{
     ClusterView, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, Propagation, SharedObject,
-    job::TRACKING, sources,
+    deployment::{FINAL_STATUS, release_final_status},
+    job::TRACKING,
+    sources,
 };
 
 /// How long after its deletion an unscheduled pod is marked as failed. Usually its finalizers are removed sooner.
@@ -106,6 +108,13 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     let dependents = || -> Vec<SharedObject> {
         view.dependents(&meta.uid).into_iter().filter(|dependent| view.obeys_owners(&dependent.meta().uid)).collect()
     };
+
+    if has_finalizer(&object, FINAL_STATUS) {
+        release_final_status(&object, context, &mut plan);
+        if !plan.writes.is_empty() {
+            return plan;
+        }
+    }
 
     // If a pod's Job is gone, no Job will count the pod any more, so the finalizer `TRACKING` must be removed.
     let job = || meta.controller().filter(|job| job.kind == Kind::Job.name());

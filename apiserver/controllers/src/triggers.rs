@@ -195,6 +195,7 @@ fn collect(
         && (has_new_owners
             || waits(after)
             || collector::waits(object, TRACKING)
+            || collector::waits(object, crate::deployment::FINAL_STATUS)
             || collector::is_deleted_before_start(object)
             || before.is_some_and(|old| old.meta().finalizers != object.meta().finalizers))
     {

@@ -60,6 +60,8 @@ pub enum MetadataChange {
     RemoveOwner(String),
     /// Sets `blockOwnerDeletion` to false for all owners, so that their deletion does not wait for this object.
     UnblockOwners,
+    /// Adds a finalizer, unless the object is already being deleted.
+    AddFinalizer(&'static str),
     /// Removes a finalizer.
     RemoveFinalizer(&'static str),
     /// Sets or removes an annotation.
@@ -77,6 +79,11 @@ impl MetadataChange {
             MetadataChange::RemoveOwner(uid) => meta.owner_references.retain(|owner| owner.uid != *uid),
             MetadataChange::UnblockOwners => {
                 meta.owner_references.iter_mut().for_each(|owner| owner.block_owner_deletion = Some(false));
+            }
+            MetadataChange::AddFinalizer(name) => {
+                if meta.deletion_timestamp.is_none() && !meta.finalizers.iter().any(|other| other == name) {
+                    meta.finalizers.push((*name).to_owned());
+                }
             }
             MetadataChange::RemoveFinalizer(name) => meta.finalizers.retain(|other| other != name),
             MetadataChange::Annotate(name, Some(value)) => {

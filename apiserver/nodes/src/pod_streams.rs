@@ -166,7 +166,7 @@ impl PodStreams {
     /// Reads the log of a container.
     pub async fn open_logs(&self, user: &User, mut request: LogsRequest) -> Result<Output<LogChunk>, ApiError> {
         if request.container == releases::LAST_LINES {
-            let lines = last_lines::read(&self.chain.registry, &self.tunnels, &request.namespace, &request.pod);
+            let lines = last_lines::read(&self.chain.registry, &self.tunnels, user, &request.namespace, &request.pod);
             let chunk = LogChunk { data: Box::pin(lines).await?, missed_lines: 0 };
             let (out, receiver) = mpsc::channel(1);
             // Cannot fail: the channel has capacity for this chunk.

@@ -13,7 +13,7 @@ use super::visitor::Visitor;
 pub const KINDS: [(&str, &str); 10] = [
     ("wrong-config", "exit"),
     ("no-probe", "exit"),
-    ("no-image", "ErrImageNeverPull"),
+    ("no-image", "cannot get the image minipod.local/absent"),
     ("never-ready", "not ready"),
     ("memory", "memory"),
     ("refused", "absent-class"),

@@ -64,7 +64,11 @@ fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
     };
 
     let consequence = match verdict.phase {
-        ReleasePhase::GoingBack | ReleasePhase::RolledBack => "has rolled back to the last good revision",
+        ReleasePhase::GoingBack | ReleasePhase::RolledBack if !verdict.no_way_back.is_empty() => {
+            "the remaining old pods stay, but cannot be replaced with the same content"
+        }
+        ReleasePhase::GoingBack => "is rolling back to the last good revision",
+        ReleasePhase::RolledBack => "has rolled back to the last good revision",
         ReleasePhase::Held => "stays because its pods have claims",
         ReleasePhase::Waiting => "the last good revision does not start either",
         _ => "has no good revision to roll back to",

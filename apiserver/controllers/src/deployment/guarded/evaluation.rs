@@ -3,10 +3,15 @@
 //! turns pod statuses into evidence for the rollout evaluator in `minipod_decisions`, and tracks the observation period
 //! in the rollout's stored state.
 
-use minipod_proto::{Kind, Resource, claims, releases::FailedPod};
+use minipod_proto::{
+    Kind, Resource, claims,
+    releases::{FailedPod, FailureKind, RolloutWait},
+    v1::Time,
+};
 
 use super::{
     super::StoredReplicaSet,
+    acknowledgement::{self, ACKNOWLEDGEMENT_TIMEOUT_S, Acknowledgement},
     observe::{ObservedPod, PodStage},
     record::{RolloutProgress, timer_start},
 };
@@ -15,6 +20,7 @@ use crate::{
     owner::{count, created_ms, hash_for_name},
     rollout_analysis::{
         self, FailureCause, PodEvidence, PodFinding, PriorHealth, ProbeResults, RolloutRules, UpdatedPodState,
+        seconds_to_fail,
     },
 };
 
@@ -26,18 +32,21 @@ const MAX_CAUSE_CHARS: usize = 1000;
 
 /// The reason why the pods of a ReplicaSet fail.
 pub(super) struct RolloutFailure {
+    pub kind: FailureKind,
     pub cause: String,
     pub pod: Option<FailedPod>,
     /// See [`ObservedPod::has_run`].
     pub has_run: bool,
+    /// The delay that a registry has asked for.
+    pub retry_after_s: u32,
 }
 
 impl RolloutFailure {
-    pub fn new(cause: &str, culprit: Option<&ObservedPod>) -> RolloutFailure {
+    pub fn new(kind: FailureKind, cause: &str, culprit: Option<&ObservedPod>) -> RolloutFailure {
         let has_run = culprit.is_some_and(ObservedPod::has_run);
         let pod =
             culprit.map(|seen| FailedPod { name: seen.pod.name().to_owned(), container: seen.container.to_owned() });
-        RolloutFailure { cause: cause.chars().take(MAX_CAUSE_CHARS).collect(), pod, has_run }
+        RolloutFailure { kind, cause: cause.chars().take(MAX_CAUSE_CHARS).collect(), pod, has_run, retry_after_s: 0 }
     }
 }
 
@@ -45,7 +54,7 @@ impl RolloutFailure {
 pub(super) enum EvaluationResult {
     Failed(RolloutFailure),
     /// An observation period or deadline is running.
-    Open,
+    Open(Option<RolloutWait>),
     /// All pods that can run have passed their observation period. There may be none.
     Passed,
 }
@@ -69,6 +78,8 @@ pub(super) struct ReplicaSetEvaluation<'a> {
     pub lacks_pods: bool,
     /// Whether admission rejected the rollout's snapshot copy of a ConfigMap or Secret.
     pub lacks_copy: bool,
+    /// Whether all images are pinned, which shows that they exist.
+    pub is_pinned: bool,
     pub rules: RolloutRules,
     /// Whether the old pods are running but none is ready. If new pods then become unready, the cause is common to
     /// both.
@@ -96,24 +107,75 @@ impl ReplicaSetEvaluation<'_> {
         if let Some((pod, cause)) = rollout_analysis::blame(&evidence, false, rules, now) {
             let culprit = self.pods.iter().find(|seen| seen.pod.uid() == pod.uid());
             let detail = culprit.filter(|seen| seen.stage == PodStage::Ended).map(|seen| format!(": {}", seen.why));
-            return EvaluationResult::Failed(RolloutFailure::new(&(cause + &detail.unwrap_or_default()), culprit));
+            let kind = culprit.map_or(FailureKind::NotReady, |seen| self.failure_kind(seen));
+            return EvaluationResult::Failed(RolloutFailure::new(
+                kind,
+                &(cause + &detail.unwrap_or_default()),
+                culprit,
+            ));
         }
 
         let wait = rollout_analysis::wait(&evidence, rules, now);
         wait.and_then(|wait| wait.until).into_iter().for_each(|until| plan.wake_at(until));
 
         // The evaluator does not time long observation periods; its caller must.
-        let watch_s = self.ready().map(|seen| seen.seconds_to_be_killed().max(rules.observation_s())).max();
-        let end = watch_s.map(|watch_s| timer_start(progress.ready_since_ms, self.context).plus_seconds(watch_s));
+        let end = self.observation_end(progress);
+        // Observing verified pods again after an API server restart is not progress.
+        let has_unverified_pod = count(self.ready()) > progress.proved;
         if wait.is_some() || end.is_some_and(|end| !self.context.is_due_or_requeue(end, plan)) {
-            // Observing verified pods again after an API server restart is not progress.
-            if wait.is_some_and(|wait| wait.is_changing) || count(self.ready()) > progress.proved {
+            let is_changing = wait.is_some_and(|wait| wait.is_changing);
+            if is_changing || has_unverified_pod {
                 progress.blocked_since_ms = None;
             }
-            return EvaluationResult::Open;
+
+            let observation = end.map(|end| RolloutWait::Observation { until_ms: end.unix_ms() });
+            return EvaluationResult::Open(if has_unverified_pod && !is_changing { observation } else { None });
         }
 
-        self.blocked_failure(progress, plan).map_or(EvaluationResult::Passed, EvaluationResult::Failed)
+        match (self.blocked_failure(progress, plan), end) {
+            (Some(failure), _) => EvaluationResult::Failed(failure),
+            (None, Some(end)) if has_unverified_pod => self.finish_observation(end, plan),
+            (None, _) => EvaluationResult::Passed,
+        }
+    }
+
+    /// When the observation period of the ready pods ends. `None` if no pod is ready.
+    fn observation_end(&self, progress: &RolloutProgress) -> Option<Time> {
+        let mut seconds = self.ready().map(ObservedPod::seconds_to_be_killed).max()?.max(self.rules.observation_s());
+        if self.rules.has_predecessor {
+            seconds = seconds.max(seconds_to_fail(self.ready().flat_map(|seen| seen.pod.spec().all_containers())));
+        }
+
+        Some(timer_start(progress.ready_since_ms, self.context).plus_seconds(seconds))
+    }
+
+    /// Lets the ready pods pass once their nodes have acknowledged that nothing is unreported.
+    fn finish_observation(&self, end: Time, plan: &mut ControllerPlan) -> EvaluationResult {
+        match acknowledgement::request(self.ready().map(|seen| seen.pod), end, self.context, plan) {
+            Acknowledgement::Complete => EvaluationResult::Passed,
+            Acknowledgement::Pending => {
+                EvaluationResult::Open(Some(RolloutWait::Observation { until_ms: end.unix_ms() }))
+            }
+            Acknowledgement::Late(node) => EvaluationResult::Open(Some(RolloutWait::Acknowledgement { node })),
+            Acknowledgement::TimedOut(node) => {
+                let cause =
+                    format!("node {node} has not confirmed the state of its pods within {ACKNOWLEDGEMENT_TIMEOUT_S} s");
+                EvaluationResult::Failed(RolloutFailure::new(FailureKind::NodeUnreachable, &cause, None))
+            }
+        }
+    }
+
+    fn failure_kind(&self, culprit: &ObservedPod) -> FailureKind {
+        match culprit.stage {
+            PodStage::Crashed | PodStage::Ended => FailureKind::Crashed,
+            PodStage::LacksImage if self.is_pinned => FailureKind::ImageUnavailable,
+            PodStage::LacksImage => FailureKind::ImageRejected,
+            PodStage::Misconfigured => FailureKind::Misconfigured,
+            PodStage::Unschedulable => FailureKind::Unschedulable,
+            PodStage::Starting | PodStage::AwaitsUpload | PodStage::Ready | PodStage::NoLongerReady => {
+                FailureKind::NotReady
+            }
+        }
     }
 
     fn note_changes(&self, progress: &mut RolloutProgress) {
@@ -198,7 +260,8 @@ impl ReplicaSetEvaluation<'_> {
         let since_ms = *progress.blocked_since_ms.get_or_insert(self.context.now.unix_ms());
         let limit_s = if is_final { BLOCKED_TIMEOUT_S.min(self.rules.deadline_s) } else { self.rules.deadline_s };
         let is_over = self.context.is_due_or_requeue(timer_start(since_ms, self.context).plus_seconds(limit_s), plan);
-        is_over.then(|| RolloutFailure::new(&cause, None))
+        let kind = if self.refusal.is_some() { FailureKind::AdmissionRejected } else { FailureKind::Unschedulable };
+        is_over.then(|| RolloutFailure::new(kind, &cause, None))
     }
 
     /// Whether a pod may be unschedulable only temporarily: a node is drained or lost, other pods are being preempted,

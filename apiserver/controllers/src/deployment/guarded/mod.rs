@@ -5,38 +5,51 @@
 //! | file | purpose |
 //! |---|---|
 //! | `record.rs` | the persisted state of a rollout |
+//! | `pull_first.rs` | resolves and pulls the images before a pod is replaced |
+//! | `pull_targets.rs` | chooses the nodes that pull |
 //! | `observe.rs` | interprets the status of one pod |
 //! | `evaluation.rs` | evaluates all pods of a ReplicaSet together |
+//! | `acknowledgement.rs` | asks the nodes before an observation period ends |
+//! | `queries.rs` | repeats requests to nodes |
 //! | `phases.rs` | decides the next phase |
+//! | `unstarted.rs` | proves that a failed revision has not touched the volumes |
+//! | `retries.rs` | decides when a failed rollout is tried again |
 //! | `report.rs` | conditions and events |
 //! | `triggers.rs` | which pod changes trigger a reconcile pass |
 
+mod acknowledgement;
 mod evaluation;
 mod observe;
 mod phases;
+mod pull_first;
+mod pull_targets;
+mod queries;
 mod record;
 mod report;
+mod retries;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod unstarted;
 
 use std::collections::BTreeMap;
 
+use minipod_api_types::{image_pins::ImagePins, revision_record::FAILED_AS};
 use minipod_proto::{
     Kind,
-    releases::{READY_LIMIT, RECORD, ReleasePhase, ReleaseSettings},
+    releases::{READY_LIMIT, RECORD, ReleasePhase, ReleaseSettings, ReleaseVerdict},
 };
+use pull_targets::PULLED_ON;
+pub(crate) use pull_targets::prefer_pulled_nodes;
 use record::RolloutRecord;
 pub(crate) use triggers::WatchedSets;
+pub(crate) use unstarted::{FINAL_STATUS, release_final_status};
 
 use super::{
     StoredDeployment, StoredReplicaSet,
-    scaling::{Limits, PodCounts},
+    scaling::{Limits, PodCounts, Size},
 };
 use crate::{ControllerPlan, PlanContext, owner::count, pods};
-
-/// The ReplicaSet annotation that records the last phase of its failed rollout, for `minictl rollout history`.
-pub(super) const FAILED_AS: &str = "minipod.dev/release-failed-as";
 
 /// The latest rollout of a guarded Deployment, as one reconcile pass sees it.
 pub(super) struct GuardedRollout {
@@ -47,6 +60,12 @@ pub(super) struct GuardedRollout {
     pub is_evaluating: bool,
     /// The counts of each ReplicaSet. A pod of the new one is available only after its observation period.
     pub counts: Vec<PodCounts>,
+    /// Whether no pod may be replaced yet, because the nodes may lack the new images.
+    pub awaits_images: bool,
+    /// The pins that nodes have resolved. The pull waits until the new ReplicaSet has them.
+    pub resolved_pins: ImagePins,
+    /// See [`phases::PassFindings::lacks_finalizers`].
+    lacks_finalizers: bool,
 }
 
 impl GuardedRollout {
@@ -62,11 +81,34 @@ impl GuardedRollout {
         let mut counts: Vec<PodCounts> = sets.iter().map(|set| true_counts(set, context, plan)).collect();
         let stored = RolloutRecord::of(deployment.meta());
         let facts = phases::PhaseInputs { deployment, settings, sets, counts: &counts, context };
-        let (next, is_evaluating) = facts.next(stored.clone(), wanted(), plan);
+        let (next, findings) = facts.next(stored.clone(), wanted(), plan);
         if let Some(index) = sets.iter().position(|set| next.is_unverified(set.name())) {
             counts[index].available = counts[index].available.min(next.progress.proved);
         }
-        Some(GuardedRollout { stored, next, is_evaluating, counts })
+
+        let phases::PassFindings { is_evaluating, resolved_pins, lacks_finalizers } = findings;
+        let awaits_images = next.progress.needs_pull && deployment.spec().replicas > 0;
+        Some(GuardedRollout { stored, next, is_evaluating, counts, awaits_images, resolved_pins, lacks_finalizers })
+    }
+
+    /// Overrides the sizes of a rollback until it is certain that the volumes are untouched. The other revisions' pods
+    /// stop once they have their finalizers, and the stable revision gets no new pod.
+    pub fn hold_for_final_statuses(&self, sets: &[StoredReplicaSet], sizes: &mut [Size]) {
+        if !self.next.progress.awaits_final_statuses {
+            return;
+        }
+
+        for (set, size) in sets.iter().zip(sizes) {
+            size.replicas = if self.is_stable(set) || self.lacks_finalizers { set.spec().replicas } else { 0 };
+        }
+    }
+
+    /// Replaces the verdict of a rollout that has passed by that of an earlier one, which remains rolled back.
+    pub fn return_to_failure(&mut self, failure: ReleaseVerdict) {
+        let stable = self.next.verdict.stable.clone();
+        self.next.progress.is_transient = failure.cause_kind.is_some_and(|kind| kind.is_transient());
+        self.next.verdict =
+            ReleaseVerdict { phase: ReleasePhase::RolledBack, stable, no_way_back: String::new(), ..failure };
     }
 
     pub fn phase(&self) -> ReleasePhase {
@@ -124,6 +166,19 @@ pub(super) fn note_ready_limit(
     match rollout.filter(|rollout| rollout.next.is_unverified(set)) {
         Some(_) => annotations.insert(READY_LIMIT.to_owned(), (limits.min_available() - 1).max(0).to_string()),
         None => annotations.remove(READY_LIMIT),
+    };
+}
+
+/// Lists the nodes that the new pods of an unverified ReplicaSet should prefer.
+pub(super) fn note_pulled_nodes(
+    rollout: Option<&GuardedRollout>,
+    set: &str,
+    annotations: &mut BTreeMap<String, String>,
+) {
+    let record = rollout.map(|rollout| &rollout.next);
+    match record.filter(|record| record.is_unverified(set) && !record.progress.pulled_on.is_empty()) {
+        Some(record) => annotations.insert(PULLED_ON.to_owned(), record.progress.pulled_on.join(",")),
+        None => annotations.remove(PULLED_ON),
     };
 }
 

@@ -4,15 +4,16 @@
 //!
 //! ```text
 //!             ┌─▶ Released
-//!  Watching ──┼─▶ GoingBack ──┬─▶ RolledBack
-//!   ▲  ▲      │      ▲        └─▶ Waiting ──▶ RolledBack, or Watching if both revisions could not start
+//!  Watching ──┼─▶ GoingBack ──┬─▶ RolledBack ──▶ Watching, for a retry
+//!   ▲  ▲      │     ▲ ▼       └─▶ Waiting ─────▶ RolledBack, or Watching for a retry
 //!   │  └──────┼─▶ Held
 //!   └─────────┴─▶ Failed
 //! ```
 
+use minipod_api_types::{image_pins::ImagePins, revision_record::pins_of};
 use minipod_proto::{
     claims,
-    releases::{ReleasePhase, ReleaseSettings},
+    releases::{FailureKind, MAX_RETRIES, ReleasePhase, ReleaseSettings, RolloutWait},
     templates,
 };
 
@@ -20,21 +21,31 @@ use super::{
     super::{REVISION, StoredDeployment, StoredReplicaSet, number, scaling::PodCounts},
     evaluation::{EvaluationResult, ReplicaSetEvaluation, RolloutFailure, pods_since},
     observe::{ObservedPod, PodStage},
+    pull_first::{self, PullState},
     record::{RolloutProgress, RolloutRecord, timer_start},
+    unstarted::{self, FinalStatuses, UnstartedPods},
 };
 use crate::{
     ControllerPlan, PlanContext, SharedObject,
     owner::count,
     pods,
     rollout_analysis::{ALLOWED_STARTUP_EXITS, RolloutRules},
-    sources::CopiesOfSet,
+    sources::{CopiesOfSet, lost_content},
 };
 
 /// The observation period for pods that have run and failed before. It is longer than the first crash back-offs.
 const RECOVERY_S: i64 = 60;
-/// Limits retries, so that a stable revision that never starts on the first attempt cannot bring a bad rollout back
-/// forever.
-const MAX_RETRIES: u32 = 3;
+
+/// What a reconcile pass finds besides the next record.
+#[derive(Default)]
+pub(super) struct PassFindings {
+    /// Whether an observation period or deadline is running.
+    pub is_evaluating: bool,
+    /// The pins that nodes have resolved, and that the new ReplicaSet lacks.
+    pub resolved_pins: ImagePins,
+    /// Whether a pod whose final status matters could still vanish without one.
+    pub lacks_finalizers: bool,
+}
 
 /// The inputs of the decision.
 pub(super) struct PhaseInputs<'a> {
@@ -47,14 +58,13 @@ pub(super) struct PhaseInputs<'a> {
 }
 
 impl<'a> PhaseInputs<'a> {
-    /// The next record, and whether an observation period or deadline is running. `wanted` is the name of the new
-    /// ReplicaSet.
+    /// Computes the next record. `wanted` is the name of the new ReplicaSet.
     pub fn next(
         &self,
         stored: Option<RolloutRecord>,
         wanted: String,
         plan: &mut ControllerPlan,
-    ) -> (RolloutRecord, bool) {
+    ) -> (RolloutRecord, PassFindings) {
         let mut record = stored.unwrap_or_else(|| self.adopt());
         if self.find(&record.verdict.stable).is_none() {
             record.verdict.stable.clear();
@@ -64,28 +74,46 @@ impl<'a> PhaseInputs<'a> {
         let lacks_verification =
             record.verdict.phase == ReleasePhase::Released && record.is_unverified(&wanted) && self.replicas() > 0;
         if record.verdict.set != wanted || lacks_verification {
-            record = RolloutRecord::begin(wanted, record.verdict.stable, self.context.now);
+            if record.is_settled() && self.needs_permission(&record) {
+                record.unstarted = Some(UnstartedPods::none_since(self.context.now));
+            }
+            record.switch_to(wanted, self.context.now);
         }
 
         record.progress.correct_times(self.context);
-        let mut is_evaluating = false;
+        record.verdict.waits_for = None;
+        let unstarted_pods = unstarted::track(self, &mut record);
+        let lacks_finalizers = unstarted_pods.iter().any(|pod| unstarted::lacks_finalizer(pod));
+        let mut findings = PassFindings { lacks_finalizers, ..PassFindings::default() };
+
         match record.verdict.phase {
             ReleasePhase::Released => {}
-            ReleasePhase::Watching => is_evaluating = self.watch(&mut record, plan),
+            ReleasePhase::Watching => {
+                if self.pull(&mut record, &mut findings, plan) {
+                    findings.is_evaluating = self.watch(&mut record, plan);
+                }
+            }
             ReleasePhase::Held | ReleasePhase::Failed => self.hold(&mut record, plan),
             _ if record.verdict.stable.is_empty() => self.enter(ReleasePhase::Failed, &mut record),
+            _ if record.progress.awaits_final_statuses => self.stop_unstarted(&mut record, &unstarted_pods, plan),
             ReleasePhase::GoingBack | ReleasePhase::Waiting => self.roll_back(&mut record, plan),
             ReleasePhase::RolledBack => {}
         }
 
-        (record, is_evaluating)
+        self.plan_retry(&mut record, plan);
+        record.verdict.no_way_back = self.why_no_way_back(&record).unwrap_or_default();
+        if record.is_settled() {
+            record.unstarted = None;
+        }
+
+        (record, findings)
     }
 
-    fn replicas(&self) -> i64 {
+    pub fn replicas(&self) -> i64 {
         self.deployment.spec().replicas
     }
 
-    fn find(&self, name: &str) -> Option<(&'a StoredReplicaSet, PodCounts)> {
+    pub fn find(&self, name: &str) -> Option<(&'a StoredReplicaSet, PodCounts)> {
         let mut all = self.sets.iter().zip(self.counts.iter().copied());
         all.find(|(set, _)| set.name() == name && !set.is_terminating())
     }
@@ -93,6 +121,15 @@ impl<'a> PhaseInputs<'a> {
     /// Whether no other ReplicaSet has pods.
     fn is_alone(&self, name: &str) -> bool {
         self.sets.iter().all(|set| set.name() == name || (set.spec().replicas == 0 && set.status().replicas == 0))
+    }
+
+    /// Whether the rollout replaces pods that serve, or that belong to the stable revision.
+    pub fn has_pods_to_protect(&self, record: &RolloutRecord) -> bool {
+        self.sets
+            .iter()
+            .zip(self.counts)
+            .filter(|(set, _)| set.name() != record.verdict.set && set.spec().replicas > 0)
+            .any(|(set, counts)| counts.ready > 0 || set.name() == record.verdict.stable)
     }
 
     /// The record of a Deployment that has not been guarded so far. The running revision counts as verified.
@@ -113,24 +150,70 @@ impl<'a> PhaseInputs<'a> {
 
     /// Enters a phase, and resets the previous phase's timers.
     fn enter(&self, phase: ReleasePhase, record: &mut RolloutRecord) {
-        let RolloutProgress { proved, could_not_start, retries, .. } = record.progress;
+        let RolloutProgress { proved, could_not_start, needs_pull, is_transient, retry_after_s, .. } = record.progress;
+        let for_retry = RolloutProgress { is_transient, retry_after_s, ..RolloutProgress::default() };
         let since_ms = self.context.now.unix_ms();
+
         record.verdict.phase = phase;
         record.progress = match phase {
-            ReleasePhase::Released | ReleasePhase::RolledBack => RolloutProgress::default(),
-            _ => RolloutProgress { since_ms, proved, could_not_start, retries, ..RolloutProgress::default() },
+            ReleasePhase::Released => RolloutProgress::default(),
+            ReleasePhase::RolledBack => for_retry,
+            _ => RolloutProgress { since_ms, proved, could_not_start, needs_pull, ..for_retry },
         };
+    }
+
+    /// Whether volumes forbid a rollback once a container of another revision may have started.
+    fn needs_permission(&self, record: &RolloutRecord) -> bool {
+        // An intermediate revision may have changed data in PVCs that only the stable revision still references.
+        let stable = self.find(&record.verdict.stable);
+        !self.settings.goes_back_with_claims
+            && (has_claims(&self.deployment.object) || stable.is_some_and(|(set, _)| has_claims(&set.object)))
+    }
+
+    /// Why a rollback could not restore what the stable revision has served.
+    fn why_no_way_back(&self, record: &RolloutRecord) -> Option<String> {
+        if record.verdict.phase == ReleasePhase::Released || record.verdict.set == record.verdict.stable {
+            return None;
+        }
+
+        let (stable, _) = self.find(&record.verdict.stable)?;
+        lost_content(stable, self.context.view)
+    }
+
+    /// Whether the rollout has neither created nor stopped a pod, so that a rollback changes nothing.
+    fn is_untouched(&self, record: &RolloutRecord) -> bool {
+        record.progress.needs_pull && self.is_alone(&record.verdict.stable) && self.has_pods_to_protect(record)
     }
 
     /// The phase that follows a failure.
     fn after_failure(&self, record: &RolloutRecord) -> ReleasePhase {
         let Some((stable, _)) = self.find(&record.verdict.stable) else { return ReleasePhase::Failed };
-        // An intermediate revision may have changed data in PVCs that only the stable revision still references.
-        let has_claims =
-            |workload: &SharedObject| templates::pod_of(workload).is_some_and(|pod| !claims::of_pod(&pod).is_empty());
-        let is_held =
-            !self.settings.goes_back_with_claims && (has_claims(&self.deployment.object) || has_claims(&stable.object));
-        if is_held { ReleasePhase::Held } else { ReleasePhase::GoingBack }
+        if self.is_untouched(record) {
+            ReleasePhase::GoingBack
+        } else if stable.spec().replicas < self.replicas().max(1) && self.why_no_way_back(record).is_some() {
+            ReleasePhase::Failed
+        } else if record.unstarted.is_none() && self.needs_permission(record) {
+            ReleasePhase::Held
+        } else {
+            ReleasePhase::GoingBack
+        }
+    }
+
+    fn enter_after_failure(&self, record: &mut RolloutRecord) {
+        let phase = self.after_failure(record);
+        self.enter(phase, record);
+        record.progress.awaits_final_statuses =
+            phase == ReleasePhase::GoingBack && self.needs_permission(record) && !self.is_untouched(record);
+    }
+
+    fn fail(&self, failure: RolloutFailure, record: &mut RolloutRecord) {
+        record.progress.is_transient = self.is_transient(failure.kind, record);
+        record.progress.retry_after_s = failure.retry_after_s;
+        record.progress.could_not_start = !failure.has_run;
+        record.verdict.cause_kind = Some(failure.kind);
+        record.verdict.cause = failure.cause;
+        record.verdict.failed_pod = failure.pod;
+        self.enter_after_failure(record);
     }
 
     /// `owned` has the pods of the ReplicaSet `name`.
@@ -163,6 +246,7 @@ impl<'a> PhaseInputs<'a> {
             lacks_pods: self.find(name).is_none_or(|(set, _)| set.status().replicas < set.spec().replicas),
             lacks_copy: refusal.is_some()
                 && self.find(name).is_some_and(|(set, _)| CopiesOfSet::of(set, context.view).has_pending_copy()),
+            is_pinned: self.find(name).is_some_and(|(set, _)| is_pinned(set)),
             rules,
             is_stable_down: stable.is_some_and(|(set, counts)| set.spec().replicas > 0 && counts.ready == 0),
             frees_capacity: self.sets.iter().any(|set| set.status().terminating_replicas() > 0),
@@ -170,8 +254,32 @@ impl<'a> PhaseInputs<'a> {
         }
     }
 
-    fn pods_of(&self, name: &str, record: &RolloutRecord) -> Vec<SharedObject> {
+    pub fn pods_of(&self, name: &str, record: &RolloutRecord) -> Vec<SharedObject> {
         pods_since(self.find(name).map(|(set, _)| set), record.progress.since_ms, self.context)
+    }
+
+    /// Has the nodes pull the new images. Returns whether this pass goes on to evaluate the ReplicaSet.
+    fn pull(&self, record: &mut RolloutRecord, findings: &mut PassFindings, plan: &mut ControllerPlan) -> bool {
+        if !record.progress.needs_pull || self.replicas() == 0 {
+            return true;
+        }
+        // The evaluation notices if admission rejects the ReplicaSet.
+        let Some((set, _)) = self.find(&record.verdict.set) else { return true };
+
+        match pull_first::advance(self, set, record, plan) {
+            PullState::Pending(pins) => {
+                record.verdict.waits_for = Some(RolloutWait::Pull);
+                findings.resolved_pins = pins;
+                findings.is_evaluating = true;
+            }
+            PullState::Failed(failure) => self.fail(failure, record),
+            PullState::Finished(pulled_on) => {
+                let since_ms = self.context.now.unix_ms();
+                record.progress = RolloutProgress { since_ms, pulled_on, ..RolloutProgress::default() };
+            }
+        }
+
+        !record.progress.needs_pull
     }
 
     /// Observes the new pods. Returns whether an observation period or deadline is running.
@@ -191,12 +299,13 @@ impl<'a> PhaseInputs<'a> {
 
             match evaluation.run(&mut record.progress, plan) {
                 EvaluationResult::Failed(fault) => {
-                    (record.verdict.cause, record.verdict.failed_pod) = (fault.cause, fault.pod);
-                    record.progress.could_not_start = !fault.has_run;
-                    self.enter(after_failure, record);
+                    self.fail(fault, record);
                     return false;
                 }
-                EvaluationResult::Open => is_evaluating = true,
+                EvaluationResult::Open(waits_for) => {
+                    record.verdict.waits_for = waits_for;
+                    is_evaluating = true;
+                }
                 EvaluationResult::Passed => {
                     (record.progress.proved, is_evaluating) = (ready, record.progress.blocked_since_ms.is_some());
                 }
@@ -217,9 +326,17 @@ impl<'a> PhaseInputs<'a> {
     /// Waits for permission to roll back, or for the pods to recover.
     fn hold(&self, record: &mut RolloutRecord, plan: &mut ControllerPlan) {
         let name = record.verdict.set.clone();
-        let phase = self.after_failure(record);
-        if phase != record.verdict.phase {
-            return self.enter(phase, record);
+        if self.after_failure(record) != record.verdict.phase {
+            return self.enter_after_failure(record);
+        }
+
+        // Without pods nothing can recover, so the rollout begins again once its obstacle is gone.
+        if record.progress.needs_pull {
+            let lacked_set = record.verdict.cause_kind == Some(FailureKind::AdmissionRejected);
+            if self.find(&name).is_some() && (lacked_set || !self.has_pods_to_protect(record)) {
+                record.switch_to(name, self.context.now);
+            }
+            return;
         }
 
         let owned = self.pods_of(&name, record);
@@ -235,11 +352,33 @@ impl<'a> PhaseInputs<'a> {
         let ready = count(&evaluation.pods);
         record.progress.proved = record.progress.proved.min(ready);
         let is_full = ready > 0 && self.find(&name).is_some_and(|(set, _)| ready >= set.spec().replicas);
-        if matches!(evaluation.run(&mut record.progress, plan), EvaluationResult::Passed) && is_full {
-            record.verdict = RolloutRecord::begin(name, record.verdict.stable.clone(), self.context.now).verdict;
-            record.progress.since_ms = self.context.now.unix_ms();
-            record.progress.proved = ready;
-            record.progress.forgiven_exits = evaluation.pods.iter().map(ObservedPod::most_exits).max().unwrap_or(0);
+        match evaluation.run(&mut record.progress, plan) {
+            EvaluationResult::Passed if is_full => {
+                let retries = record.verdict.retries;
+                record.verdict = RolloutRecord::begin(name, record.verdict.stable.clone(), self.context.now).verdict;
+                record.verdict.retries = retries;
+                record.progress.since_ms = self.context.now.unix_ms();
+                record.progress.proved = ready;
+                record.progress.forgiven_exits = evaluation.pods.iter().map(ObservedPod::most_exits).max().unwrap_or(0);
+            }
+            // A node has not acknowledged the observation period, so another one begins.
+            EvaluationResult::Failed(_) => record.progress.ready_since_ms = self.context.now.unix_ms(),
+            EvaluationResult::Passed | EvaluationResult::Open(_) => {}
+        }
+    }
+
+    /// Lets the rollback begin if the final statuses of the failed revision's pods show that none has started.
+    fn stop_unstarted(&self, record: &mut RolloutRecord, pods: &[SharedObject], plan: &mut ControllerPlan) {
+        match unstarted::await_final_statuses(self, record, pods, plan) {
+            FinalStatuses::Pending => {}
+            FinalStatuses::NoneStarted => {
+                record.unstarted = Some(UnstartedPods::none_since(self.context.now));
+                self.enter(ReleasePhase::GoingBack, record);
+            }
+            FinalStatuses::Uncertain => {
+                record.unstarted = None;
+                self.enter_after_failure(record);
+            }
         }
     }
 
@@ -248,10 +387,8 @@ impl<'a> PhaseInputs<'a> {
         let ready = self.find(&stable).map_or(0, |(_, counts)| counts.ready);
         let serves_alone = ready >= self.replicas().min(1) && self.is_alone(&stable);
         if record.verdict.phase == ReleasePhase::Waiting {
-            let retries = record.progress.retries;
-            if serves_alone && ready > 0 && record.progress.could_not_start && retries < MAX_RETRIES {
-                *record = RolloutRecord::begin(record.verdict.set.clone(), stable, self.context.now);
-                record.progress.retries = retries + 1;
+            if serves_alone && ready > 0 && record.progress.could_not_start && record.verdict.retries < MAX_RETRIES {
+                record.retry(self.context.now);
             } else if serves_alone {
                 self.enter(ReleasePhase::RolledBack, record);
             }
@@ -276,11 +413,13 @@ impl<'a> PhaseInputs<'a> {
             // The failed revision must first give up the pods that it no longer needs.
             EvaluationResult::Failed(fault) if !self.is_shrinking(record) => Some(fault),
             EvaluationResult::Failed(_) => None,
-            EvaluationResult::Open if has_unready_pod => None,
-            EvaluationResult::Open | EvaluationResult::Passed => {
+            EvaluationResult::Open(_) if has_unready_pod => None,
+            EvaluationResult::Open(_) | EvaluationResult::Passed => {
                 let end = timer_start(record.progress.since_ms, self.context).plus_seconds(deadline_s + 1);
                 let cause = format!("its pods are not back after {deadline_s} s");
-                self.context.is_due_or_requeue(end, plan).then(|| RolloutFailure::new(&cause, None))
+                self.context
+                    .is_due_or_requeue(end, plan)
+                    .then(|| RolloutFailure::new(FailureKind::NotReady, &cause, None))
             }
         }
     }
@@ -291,4 +430,13 @@ impl<'a> PhaseInputs<'a> {
             set.spec().replicas.max(set.status().replicas) > counts.available.min(record.progress.proved)
         })
     }
+}
+
+fn has_claims(workload: &SharedObject) -> bool {
+    templates::pod_of(workload).is_some_and(|pod| !claims::of_pod(&pod).is_empty())
+}
+
+fn is_pinned(set: &StoredReplicaSet) -> bool {
+    let pins = pins_of(set.meta());
+    !pins.is_empty() && pins.0.values().all(|pin| !pin.is_empty())
 }

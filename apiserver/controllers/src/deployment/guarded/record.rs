@@ -3,11 +3,12 @@
 //! Deployment, and the controller keeps no other state.
 
 use minipod_proto::{
-    releases::{RECORD, ReleaseVerdict},
+    releases::{RECORD, ReleasePhase, ReleaseVerdict},
     v1::{ObjectMeta, Time},
 };
 use serde::{Deserialize, Serialize};
 
+use super::unstarted::UnstartedPods;
 use crate::PlanContext;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -15,8 +16,12 @@ pub(super) struct RolloutRecord {
     /// The part that clients read.
     #[serde(flatten)]
     pub verdict: ReleaseVerdict,
-    #[serde(default, skip_serializing_if = "RolloutProgress::is_empty")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub progress: RolloutProgress,
+    /// `None` if a revision other than the stable one may have written to the volumes, or if there are none. It outlives
+    /// a rollout that does not succeed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unstarted: Option<UnstartedPods>,
 }
 
 /// The controller's own part of the record. Its size does not grow with the replicas.
@@ -41,15 +46,28 @@ pub(super) struct RolloutProgress {
     pub could_not_start: bool,
     /// Why the stable revision does not start.
     pub stable_cause: String,
-    /// How often the controller has retried this rollout.
-    pub retries: u32,
+    /// Whether no pod may be replaced yet, because the nodes may lack the images.
+    #[serde(skip_serializing_if = "is_default")]
+    pub needs_pull: bool,
+    /// The nodes that new pods should prefer because they have the images. Their number is limited.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pulled_on: Vec<String>,
+    /// Whether the rollback waits for the proof that no pod of the failed revision has started.
+    #[serde(skip_serializing_if = "is_default")]
+    pub awaits_final_statuses: bool,
+    /// Whether the cause of the failure can pass by itself.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_transient: bool,
+    /// The delay that a registry has asked for.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retry_after_s: u32,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl RolloutProgress {
-    fn is_empty(&self) -> bool {
-        *self == RolloutProgress::default()
-    }
-
     /// Resets timestamps that were written while the clock was ahead.
     pub fn correct_times(&mut self, context: &PlanContext) {
         for time_ms in [&mut self.since_ms, &mut self.ready_since_ms].into_iter().chain(&mut self.blocked_since_ms) {
@@ -65,10 +83,30 @@ impl RolloutRecord {
 
     /// The record of a rollout that begins now.
     pub fn begin(set: String, stable: String, now: Time) -> RolloutRecord {
+        let needs_pull = set != stable;
         RolloutRecord {
             verdict: ReleaseVerdict { set, stable, ..ReleaseVerdict::default() },
-            progress: RolloutProgress { since_ms: now.unix_ms(), ..RolloutProgress::default() },
+            progress: RolloutProgress { since_ms: now.unix_ms(), needs_pull, ..RolloutProgress::default() },
+            unstarted: None,
         }
+    }
+
+    /// Begins the rollout of `set`, and keeps what is known about earlier ones.
+    pub fn switch_to(&mut self, set: String, now: Time) {
+        let unstarted = self.unstarted.take();
+        *self = RolloutRecord { unstarted, ..RolloutRecord::begin(set, self.verdict.stable.clone(), now) };
+    }
+
+    /// Begins another attempt of a failed rollout.
+    pub fn retry(&mut self, now: Time) {
+        let retries = self.verdict.retries + 1;
+        self.switch_to(self.verdict.set.clone(), now);
+        self.verdict.retries = retries;
+    }
+
+    /// Whether the stable revision is the wanted one, and has replaced all others.
+    pub fn is_settled(&self) -> bool {
+        self.verdict.phase == ReleasePhase::Released && self.verdict.set == self.verdict.stable
     }
 
     pub fn to_annotation(&self) -> String {

@@ -9,9 +9,11 @@ use minipod_proto::{
     v1::Object,
 };
 
+use super::retries::has_retries_left;
 use crate::ControllerTask;
 
-/// The ReplicaSets of unfinished guarded rollouts. Without such a rollout, a pod change costs nothing here.
+/// The ReplicaSets of guarded rollouts that are unfinished or may be retried. Without such a rollout, a pod change
+/// costs nothing here.
 #[derive(Default)]
 pub(crate) struct WatchedSets {
     /// Maps each ReplicaSet's key to its Deployment's key.
@@ -37,7 +39,11 @@ impl WatchedSets {
 
 fn watched_sets(deployment: &Object) -> impl Iterator<Item = String> {
     let verdict = ReleaseVerdict::of(deployment.meta());
-    let open = verdict.filter(|verdict| !matches!(verdict.phase, ReleasePhase::Released | ReleasePhase::RolledBack));
+    let open = verdict.filter(|verdict| match verdict.phase {
+        ReleasePhase::Released => false,
+        ReleasePhase::RolledBack => has_retries_left(verdict),
+        _ => true,
+    });
     let names = open.into_iter().flat_map(|verdict| [verdict.set, verdict.stable]).filter(|name| !name.is_empty());
     names.map(|name| format!("{}/{name}", deployment.meta().namespace))
 }

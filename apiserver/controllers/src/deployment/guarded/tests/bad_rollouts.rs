@@ -3,6 +3,7 @@
 
 use minipod_proto::{
     Kind,
+    image_pins::without_digest,
     releases::{RECORD, ReleasePhase},
     v1::Object,
 };
@@ -20,7 +21,7 @@ fn kinds() -> Vec<(String, &'static str, i64)> {
         (probed("never-ready"), "is not ready after 40 s: container c has not passed its probes", DEADLINE_S),
         (probed("gives-up"), "container c has begun to fail its readiness probe", 6),
         (probed("leaks"), "container c was killed for lack of memory", 4),
-        (probed("absent"), "container c cannot get the image absent: details (ImagePullBackOff)", 1),
+        (probed("absent"), "node one cannot get the image absent", 0),
         (probed("misconfigured"), "container c cannot start: CreateContainerConfigError", 30),
         (
             "containers: [{name: c, image: unmounted, volumeMounts: [{name: v, mountPath: /v}]}], \
@@ -48,7 +49,7 @@ fn admission(cluster: &Cluster, object: &Object) -> Option<&'static str> {
     let Some(pod) = object.as_pod() else {
         return object.to_json().to_string().contains("unwanted-set").then_some("no such ReplicaSet is allowed");
     };
-    match pod.spec().containers[0].image.as_str() {
+    match without_digest(&pod.spec().containers[0].image) {
         "forbidden" => Some("denied by a policy"),
         "good-but-over-quota" if cluster.column("Pod", "/spec/containers/0/image").contains("quota") => {
             Some("exceeded quota")
@@ -94,7 +95,7 @@ fn goes_back(is_killed: bool) {
         let verdict = world.verdict();
         assert!(verdict.cause.contains(cause) && !verdict.cause.contains("secret"), "{cause}: {verdict:?}");
         assert!(is_killed || seconds <= most_s, "{cause}: {seconds} s");
-        assert_eq!(verdict.failed_pod.is_some(), !cause.contains("refuses") && !cause.contains("no node"), "{cause}");
+        assert_eq!(verdict.failed_pod.is_some(), !cause.contains("refuses") && !cause.contains("node"), "{cause}");
         assert_eq!((verdict.stable, world.fewest_good), (stable, 3), "{cause}");
         assert_eq!(world.images().replace("evicted ", ""), "good good good", "{cause}");
         assert_eq!(kubectl_succeeds(&world.cluster), Some(false), "{cause}");

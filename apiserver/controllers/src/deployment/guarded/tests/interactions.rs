@@ -7,11 +7,8 @@ use minipod_proto::{
     sleep::Depth,
 };
 
-use super::world::{CONFIG_MAP, DEADLINE_S, GUARD, READINESS, World, kubectl_succeeds, verdict_in};
+use super::world::{CLAIM, CONFIG_MAP, DEADLINE_S, GUARD, READINESS, RECREATE, World, kubectl_succeeds, verdict_in};
 use crate::sleep::tests::{SERVICE, report_idle};
-
-const RECREATE: &str = "replicas: 1, strategy: {type: Recreate}";
-const CLAIM: &str = "spec: {template: {spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}}}";
 
 #[test]
 fn undo_ends_a_failure_without_a_new_pod_and_restart_tries_again() {
@@ -113,9 +110,12 @@ fn claims_roll_back_only_with_permission() {
 }
 
 #[test]
-fn a_rollout_goes_on_when_the_registry_is_back() {
+fn a_rollout_on_old_agents_goes_on_when_the_registry_is_back() {
     for (image, end, images) in [("good-2", Released, "good-2"), ("absent", RolledBack, "good")] {
         let mut world = World::released(RECREATE);
+        world.cluster.nodes.agent("one").is_old = true;
+        world.cluster.nodes.agent("two").is_old = true;
+        world.cluster.nodes.agent("one").images.clear();
         world.is_registry_down = true;
         world.release(image).run_until(Waiting);
         assert_eq!(
@@ -136,7 +136,7 @@ fn a_lost_or_drained_node_fails_no_rollout() {
     world.node = "two";
     world.release("good-2").run(2).node = "one";
     let new_pod = |world: &World| {
-        let pod = world.pods().into_iter().find(|pod| pod.spec().containers[0].image == "good-2");
+        let pod = world.pods().into_iter().find(|pod| pod.spec().containers[0].image.starts_with("good-2"));
         format!("Pod {}", pod.expect("a new pod").name())
     };
     let lost = new_pod(&world);

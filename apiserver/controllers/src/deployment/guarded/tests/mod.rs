@@ -1,5 +1,9 @@
 //! Tests guarded rollouts (Deployment updates that roll back automatically) from start to finish, in virtual time.
 
+mod acknowledgements;
 mod bad_rollouts;
 mod interactions;
+mod pulls;
+mod retries;
+mod way_back;
 mod world;

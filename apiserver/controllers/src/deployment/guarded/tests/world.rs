@@ -18,6 +18,8 @@ use crate::fake::{Cluster, LocalImage, node};
 pub const GUARD: &str = "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true'";
 /// This probe takes 7 s to fail.
 pub const READINESS: &str = "readinessProbe: {exec: {command: [a]}, periodSeconds: 2}";
+pub const RECREATE: &str = "replicas: 1, strategy: {type: Recreate}";
+pub const CLAIM: &str = "spec: {template: {spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}}}";
 pub const DEADLINE_S: i64 = 40;
 pub const CONFIG_MAP: &str = "kind: ConfigMap\nmetadata: {name: settings}\ndata: {acts: good}";
 
@@ -32,6 +34,8 @@ pub struct World {
     pub cluster: Cluster,
     /// New pods go to this node.
     pub node: &'static str,
+    /// Builds that behave like others for now, for example because their database is down.
+    pub behaviours: BTreeMap<&'static str, &'static str>,
     /// While this is true, requests to the registry fail.
     pub is_registry_down: bool,
     /// The value of `is_registry_down` that the registry last got.
@@ -61,6 +65,7 @@ impl World {
         World {
             cluster,
             node: "one",
+            behaviours: BTreeMap::new(),
             is_registry_down: false,
             was_registry_down: false,
             started: BTreeMap::new(),
@@ -145,6 +150,7 @@ impl World {
             named.and_then(|map| self.cluster.context().view.get(Kind::ConfigMap, &format!("default/{}", map.name)));
         let started = self.started.get(pod.name());
         let build = started.map_or(without_digest(&container.image), |started| &started.image.build);
+        let build = self.behaviours.get(build).copied().unwrap_or(build);
         map.map_or_else(|| build.to_owned(), |map| text(&map.to_json()["data"]["acts"]).to_owned())
     }
 
@@ -154,6 +160,9 @@ impl World {
         let node = pod.node_name().unwrap_or(self.node);
         if pod.is_terminal() || !self.cluster.is_responsive(node) {
             return;
+        }
+        if pod.is_terminating() {
+            return self.store(pod, &json!({"status": {"phase": "Failed"}}));
         }
 
         let container = &pod.spec().containers[0];
