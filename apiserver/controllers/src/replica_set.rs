@@ -10,7 +10,7 @@ use crate::{
     owner::{count, count_to_usize, creation_order},
     pods::{self, BURST, is_active, is_available, is_ready},
     sleep::{self, SleepEffect},
-    sources::CopiesOfSet,
+    sources::{CopiesOfSet, reconcile_pins},
     workload::{ReconciledObject, with_conditions},
 };
 
@@ -64,9 +64,10 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
         format!("{wanted} are wanted, and there were {present}")
     };
     let copies = CopiesOfSet::of(set, context.view);
+    let pins = reconcile_pins(set, &owned, context.view, plan);
     let may_create = present < wanted && !copies.has_pending_copy() && !sleep::awaits_predecessor(&owned);
     if may_create && !pods::waits_after_failures(&owned, context, plan) {
-        let pod = copies.new_pod(plan).map(|pod| Object::from(order.mark(pod)));
+        let pod = copies.new_pod(&pins, context.view, plan).map(|pod| Object::from(order.mark(pod)));
         plan.create_pods(pod.into_iter().cycle().take(count_to_usize(wanted - present).min(BURST)), &why);
     } else if present > wanted {
         pods::sort_for_deletion(&mut active);

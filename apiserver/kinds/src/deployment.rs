@@ -2,7 +2,11 @@
 //! and roll back on failure. The annotations call such a rollout a `release`. Those for `sleep` pause an idle
 //! Deployment or scale it to zero.
 
-use minipod_api_types::rollout_sources::{self, COPIES, PINNED_IMAGES};
+use minipod_api_types::{
+    revision_record::{self, DESIRED, PINS, REQUEST, RevisionRequest, SERVED},
+    rollout_sources::{self, COPIES, PINNED_IMAGES},
+};
+use minipod_cluster_images::is_digest;
 use minipod_proto::{
     Kind, names,
     problem::{Problem, near},
@@ -21,12 +25,15 @@ impl Strategy for DeploymentStrategy {
         immutable: &["spec.selector"],
         status_metadata: &[MetadataField::Annotations, MetadataField::Finalizers],
         // `kubectl rollout undo` sends the server-managed annotations of a ReplicaSet too.
-        server_annotations: &[RECORD, READY_LIMIT, COPIES, PINNED_IMAGES],
+        server_annotations: &[RECORD, READY_LIMIT, COPIES, DESIRED, PINS, SERVED, PINNED_IMAGES],
         ..KindProperties::DEFAULT
     };
 
-    fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
+    fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         sleep::enforce(new, context);
+        crate::shared::image_updates::set_author(old, new, context);
+        prepare_revision_request(old, new);
+
         // Only a client's write activates the annotation: an earlier minipod version may have stored it without effect,
         // and an upgrade must not change a rollout.
         if context.client.is_some() {
@@ -36,6 +43,38 @@ impl Strategy for DeploymentStrategy {
                 meta.annotations.insert(releases::ENFORCED.to_owned(), "true".to_owned());
             }
         }
+    }
+}
+
+fn template_of(deployment: &ObjectDraft) -> &serde_json::Value {
+    &deployment.content()["spec"]["template"]
+}
+
+fn prepare_revision_request(old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
+    // `kubectl rollout undo` sends a ReplicaSet's template with the controller's mark.
+    if revision_record::is_superseded(template_of(new)) {
+        new.edit_content(|content| revision_record::set_superseded(&mut content["spec"]["template"], false));
+    }
+
+    // A new template overtakes a request that the controller has not taken up yet.
+    if let Some(old) = old
+        && let Some(pending) = old.meta().annotations.get(REQUEST)
+        && new.meta().annotations.get(REQUEST) == Some(pending)
+        && template_of(old) != template_of(new)
+    {
+        new.meta_mut().annotations.remove(REQUEST);
+    }
+}
+
+fn request_problem(text: &str) -> Option<Problem> {
+    let path = releases::path_of(REQUEST);
+    match serde_json::from_str(text) {
+        Ok(RevisionRequest::Revision(_)) => None,
+        Ok(RevisionRequest::Content { pins, .. }) => {
+            let wrong = pins.keys().find(|key| !is_digest(key))?;
+            Some(Problem::invalid(path, wrong, "want a digest: sha256: and 64 hexadecimal digits"))
+        }
+        Err(_) => Some(Problem::invalid(path, text, r#"want JSON such as {"revision":"NAME-OF-A-REPLICA-SET"}"#)),
     }
 }
 
@@ -62,6 +101,8 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
     }
 
     let mut problems = ReleaseSettings::problems(&meta.annotations);
+    problems.extend(meta.annotations.get(REQUEST).and_then(|text| request_problem(text)));
+
     let wrong = rollout_sources::ignored(meta).find_map(|entry| match entry {
         Ok(source) => names::dns_subdomain(&source.name).is_err().then(|| source.to_string()),
         Err(text) => Some(text.to_owned()),

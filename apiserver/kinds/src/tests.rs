@@ -163,6 +163,7 @@ fn rollout_annotations_are_validated_and_activated_by_a_client_write() {
         (RELEASE, GUARDED, "guarded|true"),
         (WATCH, "1h", "0|500ms|61m|soon"),
         (BACK_WITH_CLAIMS, "false", "yes"),
+        (minipod_api_types::revision_record::REQUEST, r#"{"revision":"a-1"}"#, "a-1|{}"),
         (IGNORES, "Secret/tls, configmap/flags", "tls|Pod/a|Secret/a b"),
     ] {
         updated(&stored, workload(Kind::Deployment, name, valid), Some(&user)).expect(valid);
@@ -173,6 +174,37 @@ fn rollout_annotations_are_validated_and_activated_by_a_client_write() {
             updated(&new, new.clone(), Some(&user)).expect("an earlier release has stored it");
         }
     }
+}
+
+#[test]
+fn a_revision_request_is_validated_and_lapses_with_a_new_template() {
+    use minipod_api_types::revision_record::{REQUEST, SUPERSEDED};
+
+    let user = User::default();
+    let undo = r#"{"revision":"a-1"}"#;
+    let stored = deployment_with_request(undo, "");
+
+    let marked = deployment_with_request(undo, &format!(", annotations: {{{SUPERSEDED}: 'true'}}"));
+    let undone = updated(&stored, marked, Some(&user)).expect("valid");
+    assert!(!undone.to_json()["spec"].to_string().contains(SUPERSEDED));
+    assert!(undone.meta().annotations.contains_key(REQUEST));
+
+    let edited = updated(&stored, deployment_with_request(undo, ", annotations: {c: d}"), Some(&user)).expect("valid");
+    assert!(!edited.meta().annotations.contains_key(REQUEST));
+
+    let wrong = deployment_with_request(r#"{"content":{"pins":{"i":{"digest":"latest"}}}}"#, "");
+    let error = updated(&stored, wrong, Some(&user)).expect_err("no digest").to_string();
+    assert!(error.contains("latest") && error.contains("want a digest"), "{error}");
+}
+
+fn deployment_with_request(request: &str, pod_metadata: &str) -> Object {
+    let template =
+        format!("{{metadata: {{labels: {{a: b}}{pod_metadata}}}, spec: {{containers: [{{name: c, image: i}}]}}}}");
+    let spec = format!("spec: {{selector: {{matchLabels: {{a: b}}}}, template: {template}}}");
+    let mut deployment = object(Kind::Deployment, &spec);
+    let name = minipod_api_types::revision_record::REQUEST.to_owned();
+    deployment.meta_mut().expect("metadata").annotations.insert(name, request.to_owned());
+    deployment
 }
 
 #[test]

@@ -3,9 +3,12 @@
 //!
 //! The annotations and conditions are those that `kubectl rollout` reads. The `guarded` module adds guarded rollouts
 //! (`release` in the API), which observe each new pod and roll back automatically. A guarded Deployment's revisions
-//! also include its *sources*: the ConfigMaps and Secrets that its pods reference.
+//! also include its *sources*: the ConfigMaps and Secrets that its pods reference, and its images. The `desired`
+//! module chooses among such revisions.
 
+mod desired;
 mod guarded;
+mod history;
 mod scaling;
 mod status;
 #[cfg(test)]
@@ -13,11 +16,14 @@ mod tests;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use desired::{DesiredRevision, RevisionChooser};
 use guarded::GuardedRollout;
-pub(crate) use guarded::WatchedSets;
+pub(crate) use guarded::{FINAL_STATUS, WatchedSets, prefer_pulled_nodes, release_final_status};
 use minipod_api_types::{
     Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec,
-    rollout_sources::{COPIES, PINNED_IMAGES},
+    image_pins::ImagePins,
+    revision_record::{self, HASH_LABEL, RevisionRequest, is_superseded, plain_template, set_superseded},
+    rollout_sources::{COPIES, PINNED_IMAGES, SourceTable},
     template,
 };
 use minipod_proto::{
@@ -27,24 +33,22 @@ use minipod_proto::{
     v1::ObjectMeta,
 };
 use scaling::{Limits, PodCounts, Size};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use crate::{
-    ClusterView, ControllerPlan, ObjectRef, PlanContext, PlannedWrite, Propagation,
-    owner::{count_to_usize, created_ms, document, hash_for_name, name_with_suffix},
+    ClusterView, ControllerPlan, PlanContext, PlannedWrite,
+    owner::{StoredDocument, created_ms, document, hash_for_name, name_with_suffix},
     pods, sleep,
-    sources::{WantedSources, note_pins},
+    sources::{TemplateImages, WantedSources, add_pins, remove_pins},
     workload::ReconciledObject,
 };
 
 type StoredDeployment = ReconciledObject<Deployment>;
 type StoredReplicaSet = ReconciledObject<ReplicaSet>;
 
-/// The label that distinguishes the pods of different ReplicaSets.
-const HASH: &str = "pod-template-hash";
 /// The prefix of the annotations that this controller writes.
 const ANNOTATION_PREFIX: &str = "deployment.kubernetes.io/";
-const REVISION: &str = "deployment.kubernetes.io/revision";
+const REVISION: &str = revision_record::NUMBER;
 const HISTORY: &str = "deployment.kubernetes.io/revision-history";
 /// The annotation with the Deployment's replicas at the time when the ReplicaSet was last scaled.
 const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
@@ -53,11 +57,15 @@ const MAX: &str = "deployment.kubernetes.io/max-replicas";
 /// Maximum number of former revisions that a ReplicaSet lists in [`HISTORY`].
 const HISTORY_LENGTH: usize = 100;
 /// The annotations that a Deployment does not pass on to its new ReplicaSet, besides [`ANNOTATION_PREFIX`].
-const NOT_PASSED_ON: [&str; 6] = [
+const NOT_PASSED_ON: &[&str] = &[
     "kubectl.kubernetes.io/last-applied-configuration",
     releases::RECORD,
     releases::ENFORCED,
-    guarded::FAILED_AS,
+    revision_record::FAILED_AS,
+    revision_record::DESIRED,
+    revision_record::PINS,
+    revision_record::REQUEST,
+    revision_record::SERVED,
     COPIES,
     PINNED_IMAGES,
 ];
@@ -72,12 +80,23 @@ enum NewSet {
     Missing(String),
 }
 
+impl NewSet {
+    fn index(&self) -> Option<usize> {
+        match self {
+            NewSet::Equal(index) | NewSet::Altered(index) => Some(*index),
+            NewSet::Missing(_) => None,
+        }
+    }
+}
+
 /// The state of a rollout in one plan.
 struct RolloutState<'a> {
     deployment: &'a StoredDeployment,
     limits: Limits,
     /// `None` if the Deployment is not guarded.
     release: Option<GuardedRollout>,
+    /// `None` if the Deployment is not guarded.
+    desired: Option<DesiredRevision>,
     sources: WantedSources,
     view: &'a dyn ClusterView,
 }
@@ -91,40 +110,49 @@ impl RolloutState<'_> {
 pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &mut ControllerPlan) {
     let Some(owned) = deployment.adopt_children((context.view, Kind::ReplicaSet), |_| true, plan) else { return };
     let Some(mut sets) = StoredReplicaSet::read_all(owned, plan) else { return };
-    // The pods of the last good revision are deleted last.
-    let stable = ReleaseVerdict::of(deployment.meta()).map(|verdict| verdict.stable).unwrap_or_default();
-    sets.sort_by_key(|set| (set.name() == stable, created_ms(&set.object)));
     let spec = deployment.spec();
+    let view = context.view;
+
+    // The pods of the last good revision are deleted last.
+    let verdict = ReleaseVerdict::of(deployment.meta()).unwrap_or_default();
+    sets.sort_by_key(|set| (set.name() == verdict.stable, created_ms(&set.object)));
     let mut newest_first: Vec<&StoredReplicaSet> = sets.iter().collect();
     newest_first.sort_by_key(|set| Reverse(number(set, REVISION)));
-    let sources = WantedSources::of(deployment, newest_first.iter().map(|set| set.meta()), context.view);
-    let found = find_new(deployment, &sets, &sources, context);
-    let new = match found {
-        NewSet::Equal(index) | NewSet::Altered(index) => Some(index),
-        NewSet::Missing(_) => None,
-    };
+
+    let stored = DesiredRevision::stored(deployment.meta());
+    let mut known_copies = Vec::from_iter(stored.as_ref().map(|stored| stored.sources.clone()));
+    known_copies.extend(newest_first.iter().map(|set| SourceTable::copies_of(set.meta())));
+    let sources = WantedSources::of(deployment, &known_copies, view);
+
+    let request = RevisionRequest::of(deployment.meta());
+    let chooser = RevisionChooser { deployment, sets: &newest_first, sources: &sources, verdict: &verdict, view };
+    let by_template = || find_new(deployment, &sets, &sources, context);
+    let mut desired = releases::is_guarded(deployment.meta()).then(|| match &stored {
+        Some(stored) => chooser.next(stored, request.as_ref()),
+        None => chooser.adopt(by_template().index().map(|index| &sets[index])),
+    });
+    let found = desired.as_ref().map_or_else(by_template, |desired| desired.locate(deployment, &sets));
+    let new = found.index();
+
+    // An undo is complete in itself, and would override the changes that it waited for.
+    let is_undo = matches!(request, Some(RevisionRequest::Revision(_)));
     let begins_rollout = new.is_none_or(|new| sets[new].name() != newest_first[0].name());
-    if begins_rollout && sources.waits_for_debounce(deployment, sets.is_empty(), context, plan) {
+    if begins_rollout && !is_undo && sources.waits_for_debounce(deployment, sets.is_empty(), context, plan) {
         return;
     }
-    let old = || sets.iter().enumerate().filter(|(index, _)| Some(*index) != new).map(|(_, set)| set);
-    let next_revision = old().map(|set| number(set, REVISION)).max().unwrap_or(0).saturating_add(1);
+
+    let old = sets.iter().enumerate().filter(|(index, _)| Some(*index) != new);
+    let next_revision = old.map(|(_, set)| number(set, REVISION)).max().unwrap_or(0).saturating_add(1);
     let revision = new.map(|new| number(&sets[new], REVISION).max(next_revision));
-    let wanted = || match &found {
-        NewSet::Equal(index) | NewSet::Altered(index) => sets[*index].name().to_owned(),
-        NewSet::Missing(hash) => set_name(deployment, hash),
-    };
-    let release = GuardedRollout::of(deployment, &sets, wanted, context, plan);
-    let rollout = RolloutState { deployment, limits: Limits::of(spec), release, sources, view: context.view };
-    let limits = &rollout.limits;
-    let release = rollout.release.as_ref();
-    let alteration = new.filter(|_| matches!(found, NewSet::Altered(_))).map(|index| {
-        format!(
-            "a mutating webhook or policy, or a user, has changed the template of replica set {}: the pods get that \
-             template",
-            sets[index].name()
-        )
+    let release = desired.as_mut().and_then(|desired| {
+        let mut release = GuardedRollout::of(deployment, &sets, || desired.target().set.clone(), context, plan)?;
+        desired.conclude_fallback(&mut release);
+        Some(release)
     });
+    let rollout = RolloutState { deployment, limits: Limits::of(spec), release, desired, sources, view };
+    let release = rollout.release.as_ref();
+
+    let alteration = describe_alteration(&found, &sets);
     let is_complete = status::write(&rollout, &sets, new.zip(revision), alteration.as_deref(), context, plan);
     // Warn only together with a new status, so that an unchanged Deployment writes no events.
     if let Some(message) = alteration
@@ -135,6 +163,7 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     if release.is_some_and(GuardedRollout::is_unsaved) {
         return;
     }
+
     // The next step depends on the counts in the ReplicaSets' statuses. So wait until each status reflects the latest
     // spec of its ReplicaSet.
     let is_seen = |set: &StoredReplicaSet| set.status().observed_generation >= set.meta().generation;
@@ -142,47 +171,82 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         return;
     }
 
-    let mut sizes: Vec<Size> = (0..sets.len()).map(|index| size(&sets[index], rollout.counts(&sets, index))).collect();
+    match next_step(&rollout, &sets, &found, context) {
+        RolloutStep::Create { hash, replicas } => create(&rollout, &sets, hash, next_revision, replicas, plan),
+        RolloutStep::Resize(sizes) => {
+            for (index, (set, size)) in sets.iter().zip(&sizes).enumerate() {
+                let revision = if Some(index) == new { revision } else { None };
+                update(&rollout, set, size.replicas, revision, plan);
+            }
+        }
+    }
+
+    let has_rolled_back = release.is_some_and(|release| release.phase() == ReleasePhase::RolledBack);
+    history::prune(&rollout, &sets, new, is_complete || spec.paused || has_rolled_back, plan);
+}
+
+fn describe_alteration(found: &NewSet, sets: &[StoredReplicaSet]) -> Option<String> {
+    let NewSet::Altered(index) = found else { return None };
+    Some(format!(
+        "a mutating webhook or policy, or a user, has changed the template of replica set {}: the pods get that template",
+        sets[*index].name()
+    ))
+}
+
+/// What one plan does to the ReplicaSets.
+enum RolloutStep<'a> {
+    Create { hash: &'a str, replicas: i64 },
+    Resize(Vec<Size>),
+}
+
+fn next_step<'a>(
+    rollout: &RolloutState,
+    sets: &[StoredReplicaSet],
+    found: &'a NewSet,
+    context: &PlanContext,
+) -> RolloutStep<'a> {
+    let spec = rollout.deployment.spec();
+    let limits = &rollout.limits;
+    let release = rollout.release.as_ref();
+    let new = found.index();
+
+    let mut sizes: Vec<Size> = (0..sets.len()).map(|index| size(&sets[index], rollout.counts(sets, index))).collect();
     let recreates = spec.strategy.r#type == DeploymentStrategyType::Recreate;
-    let is_rescaled = |set: &StoredReplicaSet| {
-        set.spec().replicas > 0
-            && set.meta().annotations.get(DESIRED).is_some_and(|was| *was != limits.replicas.to_string())
-    };
-    let rollback_target = release.and_then(|release| release.rollback_target(&sets, spec.paused));
-    let is_left = |index: &usize| Some(*index) != rollback_target.or(new);
-    let left = || (0..sets.len()).filter(is_left);
-    if rollback_target.is_none() && (spec.paused || sets.iter().any(is_rescaled)) {
+    let rollback_target = release.and_then(|release| release.rollback_target(sets, spec.paused));
+    let awaits_images =
+        rollback_target.is_none() && release.is_some_and(|release| release.awaits_images || new.is_none());
+    let left = || (0..sets.len()).filter(|index| Some(*index) != rollback_target.or(new));
+
+    if rollback_target.is_none() && (spec.paused || sets.iter().any(|set| is_rescaled(set, limits))) {
         scaling::rescale(&mut sizes, new, limits, recreates);
+        if awaits_images && let Some(new) = new {
+            sizes[new].replicas = sizes[new].replicas.min(sets[new].spec().replicas);
+        }
+    } else if awaits_images {
+        // No pod starts or stops until the new ReplicaSet has its pins, and the nodes have the images.
+        if let NewSet::Missing(hash) = found {
+            return RolloutStep::Create { hash, replicas: 0 };
+        }
     } else if recreates && left().any(|index| sizes[index].replicas > 0 || has_pods(&sets[index], context)) {
         left().for_each(|index| sizes[index].replicas = 0);
     } else if let Some(stable) = rollback_target {
         scaling::roll_back(&mut sizes, stable, limits);
     } else if let Some(new) = new {
         scaling::roll(&mut sizes, new, limits);
-    } else if let NewSet::Missing(hash) = &found {
-        let template = without_hash(deployment.template());
-        let same_template_set = newest_first.iter().copied().find(|set| without_hash(set.template()) == template);
-        return create(
-            &rollout,
-            hash,
-            same_template_set,
-            next_revision,
-            scaling::allowed_scale_up(&sizes, 0, limits),
-            plan,
-        );
+    } else if let NewSet::Missing(hash) = found {
+        return RolloutStep::Create { hash, replicas: scaling::allowed_scale_up(&sizes, 0, limits) };
     }
-    for (index, (set, size)) in sets.iter().zip(&sizes).enumerate() {
-        update(&rollout, set, size.replicas, revision.filter(|_| Some(index) == new), plan);
+
+    if let Some(release) = release {
+        release.hold_for_final_statuses(sets, &mut sizes);
     }
-    if is_complete || spec.paused || release.is_some_and(|release| release.phase() == ReleasePhase::RolledBack) {
-        let history = old().filter(|set| !release.is_some_and(|release| release.is_stable(set)));
-        // Helm 3 treats the oldest ReplicaSet with the Deployment's template as the new one, whatever its sources are.
-        let released = new.map(|new| &sets[new]).filter(|new| release.is_some_and(|release| release.is_stable(new)));
-        let (same_template_sets, history) =
-            history.partition(|set| released.is_some_and(|new| has_same_template(new, set)));
-        delete_history(same_template_sets, 0, plan);
-        delete_history(history, spec.revision_history_limit(), plan);
-    }
+    RolloutStep::Resize(sizes)
+}
+
+/// Whether the Deployment's replicas have changed since an active ReplicaSet was last scaled.
+fn is_rescaled(set: &StoredReplicaSet, limits: &Limits) -> bool {
+    set.spec().replicas > 0
+        && set.meta().annotations.get(DESIRED).is_some_and(|was| *was != limits.replicas.to_string())
 }
 
 /// Finds the new ReplicaSet by an equal template, by name, or by a semantically equal template. Without the lookup by
@@ -194,9 +258,9 @@ fn find_new(
     context: &PlanContext,
 ) -> NewSet {
     let template = deployment.template();
-    let wanted = without_hash(template);
+    let wanted = plain_template(template);
     let candidates = || (0..sets.len()).filter(|index| sources.are_in(sets[*index].meta()));
-    let mut equal = candidates().filter(|index| without_hash(sets[*index].template()) == wanted);
+    let mut equal = candidates().filter(|index| plain_template(sets[*index].template()) == wanted);
 
     // Revisions that differ only in sources share a template. Keep the running one, even if guarded rollouts are turned
     // off.
@@ -210,14 +274,14 @@ fn find_new(
     // A ReplicaSet of another owner may already have the name.
     let mut attempt = 0_u64;
     loop {
-        let hash = hash_for_name(&format!("{template}{}{attempt}", sources.record()), 10);
+        let hash = hash_for_name(&format!("{template}{}{attempt}", sources.copies), 10);
         let name = set_name(deployment, &hash);
         if let Some(index) = candidates().find(|index| sets[*index].name() == name) {
             return NewSet::Altered(index);
         } else if context.view.get(Kind::ReplicaSet, &deployment.key_of(&name)).is_none() {
             let meaning = pods::normalized_template(&wanted);
-            let equal =
-                candidates().find(|index| pods::normalized_template(&without_hash(sets[*index].template())) == meaning);
+            let equal = candidates()
+                .find(|index| pods::normalized_template(&plain_template(sets[*index].template())) == meaning);
             return equal.map_or(NewSet::Missing(hash), NewSet::Equal);
         }
         attempt += 1;
@@ -226,25 +290,6 @@ fn find_new(
 
 fn set_name(deployment: &StoredDeployment, hash: &str) -> String {
     name_with_suffix(deployment.name(), hash, 253)
-}
-
-fn has_same_template(left: &StoredReplicaSet, right: &StoredReplicaSet) -> bool {
-    without_hash(left.template()) == without_hash(right.template())
-}
-
-/// A Deployment's template has the label too if a user has copied the labels of a pod.
-fn without_hash(template: &Json) -> Json {
-    let mut template = template.clone();
-    if let Some(meta) = template.get_mut("metadata").and_then(Json::as_object_mut)
-        && let Some(labels) = meta.get_mut("labels").and_then(Json::as_object_mut)
-    {
-        labels.swap_remove(HASH);
-        if labels.is_empty() {
-            meta.swap_remove("labels");
-        }
-    }
-
-    template
 }
 
 /// The number in an annotation; 0 if there is none.
@@ -294,28 +339,70 @@ fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &Stored
     annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));
 }
 
-/// `same_template_set` is the newest ReplicaSet with the same template. Its pinned image versions are carried over, so
-/// that changing a ConfigMap or Secret does not roll out a new image.
+/// Records the content of a guarded Deployment's revision. `pins` has newly resolved images.
+fn note_content(rollout: &RolloutState, set: &mut ObjectMeta, pins: &ImagePins) {
+    let Some(desired) = &rollout.desired else {
+        set.annotations.remove(revision_record::REQUEST);
+        set.annotations.remove(revision_record::SERVED);
+        return remove_pins(set);
+    };
+
+    if desired.target().set == set.name {
+        set.annotations.entry(COPIES.to_owned()).or_insert_with(|| desired.target().copies.to_string());
+        add_pins(set, pins, rollout.view);
+    } else {
+        add_pins(set, &ImagePins::default(), rollout.view);
+    }
+
+    RevisionRequest::Revision(set.name.clone()).write_to(set);
+}
+
+/// Whether a ReplicaSet's template must differ from the Deployment's. Helm 3 waits for the oldest ReplicaSet with an
+/// equal template, and `kubectl rollout undo` refuses to return to one.
+fn needs_superseded_mark(rollout: &RolloutState, set: &StoredReplicaSet, is_new: bool) -> bool {
+    let is_marked = is_superseded(set.template());
+    match &rollout.desired {
+        None => is_marked && !is_new,
+        Some(desired) if desired.revision.set == set.name() => false,
+        Some(_) => is_marked || plain_template(set.template()) == plain_template(rollout.deployment.template()),
+    }
+}
+
+/// The object that has the template for the new ReplicaSet.
+fn template_owner<'a>(rollout: &RolloutState<'a>, sets: &'a [StoredReplicaSet]) -> &'a StoredDocument {
+    if rollout.desired.as_ref().is_some_and(DesiredRevision::is_falling_back)
+        && let Some(release) = &rollout.release
+        && let Some(stable) = sets.iter().find(|set| release.is_stable(set))
+    {
+        return stable;
+    }
+
+    rollout.deployment
+}
+
 fn create(
     rollout: &RolloutState,
+    sets: &[StoredReplicaSet],
     hash: &str,
-    same_template_set: Option<&StoredReplicaSet>,
     revision: i64,
     replicas: i64,
     plan: &mut ControllerPlan,
 ) {
-    let RolloutState { deployment, limits, release, sources, view } = rollout;
-    let mut template = deployment.template().clone();
+    let RolloutState { deployment, limits, release, desired, view, .. } = rollout;
+    let origin = template_owner(rollout, sets);
+    let mut template = origin.template().clone();
+    set_superseded(&mut template, false);
+
     let mut selector = deployment.spec().selector().clone();
     let mut labels = template::labels(&template);
     let mut hashed = labels.clone();
-    hashed.insert(HASH.to_owned(), hash.to_owned());
+    hashed.insert(HASH_LABEL.to_owned(), hash.to_owned());
 
     // If the user's selector requires a different value of the label, the Deployment would not select its own
     // ReplicaSet. Then only owner references distinguish the pods of two ReplicaSets.
     if deployment.selector().is_some_and(|selector| selector.matches(&hashed)) {
-        template["metadata"]["labels"][HASH] = hash.into();
-        selector.match_labels.insert(HASH.to_owned(), hash.to_owned());
+        template["metadata"]["labels"][HASH_LABEL] = hash.into();
+        selector.match_labels.insert(HASH_LABEL.to_owned(), hash.to_owned());
         labels = hashed;
     }
 
@@ -323,14 +410,12 @@ fn create(
     note_revision(&mut meta.annotations, deployment, revision);
     note_size(&mut meta.annotations, limits);
     guarded::note_ready_limit(release.as_ref(), &meta.name, limits, &mut meta.annotations);
-    sources.note_copies(&mut meta);
-    if let Some(pins) =
-        same_template_set.and_then(|same_template_set| same_template_set.meta().annotations.get(PINNED_IMAGES))
-    {
-        meta.annotations.insert(PINNED_IMAGES.to_owned(), pins.clone());
+    if let Some(desired) = desired {
+        let pins = TemplateImages::of(&origin.object).with_newest_loads(&desired.target().pins, *view);
+        note_content(rollout, &mut meta, &pins);
+        meta.annotations.insert(revision_record::SERVED.to_owned(), false.to_string());
     }
 
-    note_pins(&mut meta, &template, release.is_some(), *view);
     let message = format!("created replica set {} with {replicas} replicas", meta.name);
     plan.events.push(scaling_event(&meta.name, 0, replicas, message));
     let min_ready_seconds = deployment.spec().min_ready_seconds;
@@ -354,7 +439,7 @@ fn update(
     revision: Option<i64>,
     plan: &mut ControllerPlan,
 ) {
-    let RolloutState { deployment, limits, release, sources, view } = rollout;
+    let RolloutState { deployment, limits, release, .. } = rollout;
     let mut meta = set.meta().clone();
     let before = set.spec().replicas;
     if replicas != before || replicas > 0 {
@@ -364,17 +449,22 @@ fn update(
     revision.into_iter().for_each(|revision| note_revision(&mut meta.annotations, deployment, revision));
     note_settings(&mut meta.annotations, deployment);
     guarded::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
+    guarded::note_pulled_nodes(release.as_ref(), set.name(), &mut meta.annotations);
     guarded::note_failure(release.as_ref(), set.name(), &mut meta.annotations);
-    if revision.is_some() {
-        sources.note_copies(&mut meta);
-    }
-    if revision.is_some() || replicas > 0 {
-        note_pins(&mut meta, set.template(), release.is_some(), *view);
+
+    let resolved = release.as_ref().map(|release| release.resolved_pins.clone()).unwrap_or_default();
+    note_content(rollout, &mut meta, &resolved);
+    if release.as_ref().is_some_and(|release| release.is_stable(set)) {
+        meta.annotations.insert(revision_record::SERVED.to_owned(), true.to_string());
     }
 
+    let superseded = needs_superseded_mark(rollout, set, revision.is_some());
     let min_ready_s =
         if revision.is_some() { deployment.spec().min_ready_seconds } else { set.spec().min_ready_seconds };
-    if replicas == before && meta == *set.meta() && min_ready_s == set.spec().min_ready_seconds {
+    let has_same_spec = replicas == before
+        && min_ready_s == set.spec().min_ready_seconds
+        && superseded == is_superseded(set.template());
+    if has_same_spec && meta == *set.meta() {
         return;
     }
     if replicas != before {
@@ -384,16 +474,6 @@ fn update(
 
     let mut next = ReplicaSet::clone(&set.typed);
     (next.spec.replicas, next.spec.min_ready_seconds) = (replicas, min_ready_s);
+    set_superseded(&mut next.spec.template, superseded);
     plan.writes.push(PlannedWrite::Update(next.to_document(meta).into()));
-}
-
-/// Keeps the `limit` newest of the old ReplicaSets, and deletes the others if they have no replicas.
-fn delete_history(mut old: Vec<&StoredReplicaSet>, limit: i64, plan: &mut ControllerPlan) {
-    old.retain(|set| !set.is_terminating());
-    old.sort_by_key(|set| number(set, REVISION));
-    for set in &old[..old.len().saturating_sub(count_to_usize(limit))] {
-        if set.spec().replicas == 0 && set.status().replicas == 0 {
-            plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(&set.object), Propagation::Background));
-        }
-    }
 }

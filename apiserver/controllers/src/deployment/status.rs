@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::{
     REVISION, RolloutState, StoredDeployment, StoredReplicaSet,
+    desired::note_desired,
     guarded::{self, GuardedRollout},
 };
 use crate::{
@@ -83,6 +84,7 @@ pub(super) fn write(
     meta.annotations.extend(new.map(|(_, revision)| (REVISION.to_owned(), revision.to_string())));
     let has_new_revision = meta != *deployment.meta();
     guarded::note_record(release, &mut meta.annotations);
+    note_desired(facts.desired.as_ref(), &mut meta.annotations);
     let name = new.map_or("the new replica set".to_owned(), |(new, _)| format!("replica set {}", sets[new].name()));
     let has_new_template = new.is_none() && deployment.status().observed_generation != counts.observed_generation;
     let has_moved = has_new_revision || has_new_template || has_progressed(deployment.status(), &counts);

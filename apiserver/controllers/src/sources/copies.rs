@@ -9,22 +9,26 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{
+    image_pins::ImagePins,
     inactive::TOKEN_SECRET,
+    revision_record::{SUPERSEDED, pins_of},
     rollout_sources::{ABSENT, COPY_OF, COPY_OF_VERSION, SourceName, SourceTable},
 };
 use minipod_proto::{
-    Kind, Phase, releases,
+    Kind, Phase, Resource, releases,
     v1::{ConfigMap, Object, ObjectMeta, OwnerReference, Pod, Secret, object},
 };
 
-use super::{pins, references::references_in};
+use super::{pins::is_usable, pod_pins::pin_new_pod, references::references_in};
 use crate::{
     ClusterView, ControllerPlan, MetadataChange, PlannedWrite, SharedObject,
-    owner::{StoredDocument, hash_for_name, reference_to},
+    owner::{StoredDocument, count, hash_for_name, reference_to},
     pods,
 };
 
 const SUFFIX_LENGTH: usize = 10;
+/// Annotation on a copy that replaces a deleted one, and so may have content that its revisions never ran with.
+const SUBSTITUTE: &str = "minipod.dev/substitute-copy";
 
 /// The state of one copy that a ReplicaSet references.
 enum CopyState {
@@ -72,9 +76,15 @@ impl<'a> CopiesOfSet<'a> {
         self.is_guarded && self.copies.iter().any(|(.., state)| matches!(state, CopyState::Due(_)))
     }
 
+    /// How many copies of this kind new pods must wait for.
+    pub fn pending_count(&self, kind: Kind) -> i64 {
+        let due = self.copies.iter().filter(|(.., state)| matches!(state, CopyState::Due(_)));
+        count(due.filter(|(source, ..)| self.is_guarded && source.kind == kind))
+    }
+
     /// A new pod of the ReplicaSet, with the names of the copies and the pinned images. For a lost copy it references
     /// the source, because a pod with newer content is better than no pod.
-    pub fn new_pod(&self, plan: &mut ControllerPlan) -> Option<Pod> {
+    pub fn new_pod(&self, pins: &ImagePins, view: &dyn ClusterView, plan: &mut ControllerPlan) -> Option<Pod> {
         let mut pod = pods::from_template(self.set, self.set.template(), plan)?;
         for (kind, name, _) in references_in(pod.spec_mut()) {
             let found = self.copies.binary_search_by(|(source, ..)| (source.kind, &source.name).cmp(&(kind, &*name)));
@@ -86,7 +96,9 @@ impl<'a> CopiesOfSet<'a> {
             }
         }
 
-        pins::pin(pod.spec_mut(), self.set.meta());
+        pod.meta_mut().annotations.remove(SUPERSEDED);
+        pin_new_pod(&mut pod, pins, view);
+        crate::deployment::prefer_pulled_nodes(pod.spec_mut(), self.set.meta());
         Some(pod)
     }
 
@@ -141,6 +153,47 @@ impl<'a> CopiesOfSet<'a> {
     }
 }
 
+/// Why new pods of a ReplicaSet would not get the content that it has recorded. `None` if they would.
+pub(crate) fn lost_content(set: &StoredDocument, view: &dyn ClusterView) -> Option<String> {
+    for (source, suffix) in SourceTable::copies_of(set.meta()).0 {
+        if !is_available(&source, &suffix, set, view) {
+            return Some(format!("its copy of {source} was deleted"));
+        }
+    }
+
+    let pins = pins_of(set.meta());
+    let (image, _) = pins.0.iter().find(|(image, pin)| !pin.is_empty() && !is_usable(image, pin, view))?;
+    Some(format!("the cluster no longer has its version of the image {image}"))
+}
+
+/// The copy of a source in a workload's namespace, unless it is about to be deleted with its Secret.
+pub(crate) fn stored_copy(
+    source: &SourceName,
+    suffix: &str,
+    workload: &StoredDocument,
+    view: &dyn ClusterView,
+) -> Option<SharedObject> {
+    let copy = view.get(source.kind, &workload.key_of(&source.copy_name(suffix)))?;
+    (source_of_copy(&copy).as_ref() == Some(source) && !has_lost_its_secret(&copy, view)).then_some(copy)
+}
+
+/// Whether pods can still get the content that a suffix stands for.
+pub(super) fn is_available(
+    source: &SourceName,
+    suffix: &str,
+    workload: &StoredDocument,
+    view: &dyn ClusterView,
+) -> bool {
+    if let Some(copy) = stored_copy(source, suffix, workload, view) {
+        return !copy.meta().annotations.contains_key(SUBSTITUTE);
+    }
+
+    let original = view.get(source.kind, &workload.key_of(&source.name));
+    suffix == ABSENT
+        || original.is_some_and(|original| suffix_for(&original) == suffix)
+        || is_locked(source, &workload.key_of(&source.copy_name(suffix)), view)
+}
+
 /// The pods that reference this object and are not ready.
 fn unready_users<'a>(kind: Kind, name: &str, owned: &'a [SharedObject]) -> impl Iterator<Item = &'a Object> {
     let unready = pods::pods(owned).filter(|(_, pod)| pods::is_active(pod) && !pods::is_ready(pod));
@@ -154,11 +207,15 @@ fn names(pod: &Pod, kind: Kind, name: &str) -> bool {
 
 /// A copy inherits no labels, annotations or type from its source, because other controllers select objects by these.
 fn creation(original: &Object, name: &str, owner: OwnerReference) -> Option<PlannedWrite> {
-    let annotations = [(COPY_OF, original.meta().name.clone()), (COPY_OF_VERSION, version_of(original))];
+    let mut annotations = vec![(COPY_OF, original.meta().name.clone()), (COPY_OF_VERSION, version_of(original))];
+    if !name.ends_with(&suffix_for(original)) {
+        annotations.push((SUBSTITUTE, "true".to_owned()));
+    }
+
     let metadata = Some(ObjectMeta {
         namespace: original.meta().namespace.clone(),
         name: name.to_owned(),
-        annotations: annotations.map(|(key, value)| (key.to_owned(), value)).into(),
+        annotations: annotations.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
         owner_references: vec![owner],
         ..ObjectMeta::default()
     });

@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use minipod_api_types::rollout_sources::SourceTable;
+use minipod_api_types::{revision_record::PINS, rollout_sources::SourceTable};
 use minipod_cluster_images::object_name;
 use minipod_proto::{Kind, releases, templates, v1::Object};
 
-use super::{copies::source_of_copy, pins::loadable_images, references::sources_of};
+use super::{copies::source_of_copy, pins::TemplateImages, references::sources_of};
 use crate::ControllerTask;
 
 type ObjectKey = (Kind, String);
@@ -18,6 +18,8 @@ type ObjectKey = (Kind, String);
 pub(crate) struct SourceIndex {
     tasks: HashMap<ObjectKey, BTreeSet<ControllerTask>>,
     inputs: HashMap<ControllerTask, Vec<ObjectKey>>,
+    /// The Deployment of each ReplicaSet in `inputs`. It must know whether that revision can still return.
+    owners: HashMap<ControllerTask, ControllerTask>,
 }
 
 impl SourceIndex {
@@ -35,6 +37,9 @@ impl SourceIndex {
             let task = if kind == Kind::Secret { ControllerTask::Collect } else { ControllerTask::Control };
             self.set(task(kind, object.key()), after.map(|object| inputs_of(kind, object)).unwrap_or_default());
         }
+        if kind == Kind::ReplicaSet {
+            self.note_owner(object);
+        }
         if self.tasks.is_empty() || !matches!(kind, Kind::ConfigMap | Kind::Secret | Kind::ClusterImage) {
             return Vec::new();
         }
@@ -42,7 +47,19 @@ impl SourceIndex {
         // A Deployment compares its sources with their copies.
         let sources = before.into_iter().chain(after).filter_map(source_of_copy);
         let keys = sources.map(|source| format!("{}/{}", object.meta().namespace, source.name)).chain([object.key()]);
-        keys.filter_map(|key| self.tasks.get(&(kind, key))).flatten().cloned().collect()
+        let tasks = keys.filter_map(|key| self.tasks.get(&(kind, key))).flatten();
+        tasks.flat_map(|task| [task].into_iter().chain(self.owners.get(task))).cloned().collect()
+    }
+
+    fn note_owner(&mut self, set: &Object) {
+        let task = ControllerTask::Control(Kind::ReplicaSet, set.key());
+        self.owners.remove(&task);
+        if self.inputs.contains_key(&task)
+            && let Some(owner) = set.meta().controller()
+        {
+            let key = format!("{}/{}", set.meta().namespace, owner.name);
+            self.owners.insert(task, ControllerTask::Control(Kind::Deployment, key));
+        }
     }
 
     fn set(&mut self, task: ControllerTask, inputs: Vec<ObjectKey>) {
@@ -71,12 +88,15 @@ fn inputs_of(kind: Kind, object: &Object) -> Vec<ObjectKey> {
             for (source, suffix) in SourceTable::copies_of(meta).0 {
                 inputs.extend([&source.name, &source.copy_name(&suffix)].map(|name| neighbour(source.kind, name)));
             }
+            if meta.annotations.contains_key(PINS) {
+                let images = TemplateImages::of(object);
+                inputs.extend(images.references().map(|image| (Kind::ClusterImage, object_name(image))));
+            }
         }
         _ => {
             if let Some(mut pod) = releases::is_guarded(meta).then(|| templates::pod_of(object)).flatten() {
                 inputs
                     .extend(sources_of(meta, pod.spec_mut()).keys().map(|source| neighbour(source.kind, &source.name)));
-                inputs.extend(loadable_images(pod.spec()).iter().map(|image| (Kind::ClusterImage, object_name(image))));
             }
         }
     }

@@ -1,6 +1,5 @@
-//! Makes the content of ConfigMaps and Secrets (*sources*) and of cluster images (from `minictl image load`) part of a
-//! guarded Deployment's revisions, so that a rollback restores them too. A *guarded* Deployment rolls back failed
-//! updates automatically.
+//! Makes the content of ConfigMaps and Secrets (*sources*) and of images part of a guarded Deployment's revisions, so
+//! that a rollback restores them too. A *guarded* Deployment rolls back failed updates automatically.
 //!
 //! A ReplicaSet's template keeps the original names, because Helm finds ReplicaSets by their templates. Its annotations
 //! list snapshot *copies* of the sources and the pinned image versions, and its pods reference those.
@@ -9,9 +8,10 @@
 //! | file | what it determines |
 //! |---|---|
 //! | `references.rs` | which sources a pod references |
-//! | `wanted.rs` | which copies the Deployment's current revision uses |
+//! | `wanted.rs` | which copies have the sources' present content |
 //! | `debounce.rs` | how long a rollout waits for more changes |
-//! | `pins.rs` | which version of each cluster image a ReplicaSet uses |
+//! | `pins.rs` | which version of each image a revision gets |
+//! | `pod_pins.rs` | which pins a pod gets, and which a ReplicaSet adopts from its pods |
 //! | `copies.rs` | when a copy is created and deleted, and which names a pod gets |
 //! | `index.rs` | which objects to reconcile after a source changes |
 
@@ -19,12 +19,14 @@ mod copies;
 mod debounce;
 mod index;
 mod pins;
+mod pod_pins;
 mod references;
 #[cfg(test)]
 mod tests;
 mod wanted;
 
-pub(crate) use copies::{CopiesOfSet, has_lost_its_secret};
+pub(crate) use copies::{CopiesOfSet, has_lost_its_secret, lost_content, stored_copy};
 pub(crate) use index::SourceIndex;
-pub(crate) use pins::note_pins;
-pub(crate) use wanted::WantedSources;
+pub(crate) use pins::{TemplateImages, add_pins, remove_pins};
+pub(crate) use pod_pins::{reconcile_pins, running_pins};
+pub(crate) use wanted::{WantedSources, present_copies, with_stored_copies};

@@ -1,75 +1,136 @@
-//! Pins the cluster images (from `minictl image load`) of a guarded Deployment's ReplicaSet, so that its pods keep
-//! their version when the tag is loaded again. A *guarded* Deployment rolls back failed updates automatically.
+//! Chooses the image pins of a guarded Deployment's revisions, so that their pods keep their version when a tag moves
+//! or is loaded again. A *guarded* Deployment rolls back failed updates automatically.
+//!
+//! An image that exists only on individual nodes gets no pin, because each node may have another build of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use minipod_api_types::rollout_sources::{PINNED_IMAGES, pinned_images};
-use minipod_cluster_images::{ClusterImage, can_hold_replicas, object_name};
-use minipod_proto::{
-    Kind, defaults, images, manifest,
-    v1::{ObjectMeta, PodSpec},
+use minipod_api_types::{
+    image_pins::{ImagePin, ImagePins, is_pinnable},
+    revision_record::{PINS, pins_of},
+    rollout_sources::PINNED_IMAGES,
 };
-use serde_json::Value as Json;
+use minipod_cluster_images::{ClusterImage, object_name};
+use minipod_proto::{
+    Kind, defaults, images, templates,
+    v1::{Object, ObjectMeta},
+};
 
 use crate::ClusterView;
 
-/// Whether an image may be pinned. A pod with the pull policy `Always` wants the registry's version.
-fn follows_loads(image: &str, policy: &str) -> bool {
-    let policy = if policy.is_empty() { defaults::pull_policy(image) } else { policy };
-    policy != "Always" && !image.contains(['@', ',', '='])
+/// The references of a template that need pins. Two containers can put one reference in both groups.
+#[derive(Default)]
+pub(crate) struct TemplateImages {
+    /// Those with the pull policy `Always`, which want the registry's version.
+    always_pulled: BTreeSet<String>,
+    /// The others, which may resolve to cluster images (from `minictl image load`).
+    loadable: BTreeSet<String>,
 }
 
-/// The image references that may resolve to cluster images.
-pub(super) fn loadable_images(spec: &PodSpec) -> BTreeSet<&str> {
-    images::of_spec(spec).filter(|(image, policy)| follows_loads(image, policy)).map(|(image, _)| image).collect()
-}
+impl TemplateImages {
+    pub fn of(workload: &Object) -> TemplateImages {
+        let mut found = TemplateImages::default();
+        let Some(pod) = templates::pod_of(workload) else { return found };
 
-/// Writes the pins of a ReplicaSet with this template into its metadata. A pin stays as long as the cluster has its
-/// version, so a load alone changes no ReplicaSet. Without `is_guarded`, this removes the pins.
-pub(crate) fn note_pins(set: &mut ObjectMeta, template: &Json, is_guarded: bool, view: &dyn ClusterView) {
-    let pod = is_guarded.then(|| manifest::from_value(Kind::Pod, template.clone()).ok()).flatten();
-    let named = pod.as_ref().and_then(|pod| pod.as_pod()).map(|pod| loadable_images(pod.spec())).unwrap_or_default();
-    let stored: BTreeMap<&str, &str> = pinned_images(set).collect();
-    let pins: Vec<String> = named
-        .into_iter()
-        .filter_map(|image| Some(format!("{image}={}", id_for(image, stored.get(image).copied(), view)?)))
-        .collect();
-
-    set.annotations.remove(PINNED_IMAGES);
-    if !pins.is_empty() {
-        set.annotations.insert(PINNED_IMAGES.to_owned(), pins.join(","));
-    }
-}
-
-fn id_for(image: &str, pinned: Option<&str>, view: &dyn ClusterView) -> Option<String> {
-    let loaded = ClusterImage::read(&*view.get(Kind::ClusterImage, &object_name(image))?)?;
-    if let Some(kept) = loaded.status.versions.iter().find(|version| Some(version.id.as_str()) == pinned) {
-        return Some(kept.id.clone());
-    }
-
-    let current = loaded.named_by(image);
-    let first = current.first()?;
-
-    // An image id covers the other architectures only if they were loaded together. An older node agent would try to
-    // pull the id from a registry.
-    let is_understood = current.iter().all(|version| version.load == first.load)
-        && !view
-            .list(Kind::Node, "")
-            .iter()
-            .filter_map(|node| node.as_node())
-            .any(|node| node.is_ready() && !can_hold_replicas(node));
-    is_understood.then(|| first.id.clone())
-}
-
-/// Applies the ReplicaSet's pins to a new pod.
-pub(super) fn pin(spec: &mut PodSpec, set: &ObjectMeta) {
-    let pins: BTreeMap<&str, &str> = pinned_images(set).collect();
-    let containers = spec.init_containers.iter_mut().chain(&mut spec.containers);
-    let of_containers = containers.map(|container| (&mut container.image, &container.image_pull_policy));
-    let volumes = spec.volumes.iter_mut().filter_map(|volume| volume.image.as_mut());
-    for (image, policy) in of_containers.chain(volumes.map(|source| (&mut source.reference, &source.pull_policy))) {
-        if let Some(id) = pins.get(image.as_str()).filter(|_| follows_loads(image, policy)) {
-            *image = format!("{image}@{id}");
+        for (image, policy) in images::of_spec(pod.spec()).filter(|(image, _)| is_pinnable(image)) {
+            let policy = if policy.is_empty() { defaults::pull_policy(image) } else { policy };
+            let group = if policy == "Always" { &mut found.always_pulled } else { &mut found.loadable };
+            group.insert(image.to_owned());
         }
+
+        found
     }
+
+    pub fn references(&self) -> impl Iterator<Item = &String> {
+        self.loadable.union(&self.always_pulled)
+    }
+
+    /// The non-empty pins that apply to this template.
+    pub fn select(&self, pins: &ImagePins) -> ImagePins {
+        ImagePins(self.references().filter_map(|image| Some((image.clone(), pins.get(image)?.clone()))).collect())
+    }
+
+    /// The pins that outlast a change of the template: those of registry images without the pull policy `Always`.
+    pub fn inherit(&self, serving: &ImagePins, view: &dyn ClusterView) -> ImagePins {
+        let mut pins = self.select(serving);
+        pins.0.retain(|image, pin| {
+            !pin.digest.is_empty() && !self.always_pulled.contains(image) && newest_load(image, view).is_none()
+        });
+        pins
+    }
+
+    /// Adds the newest load of each cluster image that has no usable pin. A node must resolve the remaining references.
+    pub fn with_newest_loads(&self, pins: &ImagePins, view: &dyn ClusterView) -> ImagePins {
+        let mut pins = usable(pins, view);
+        for image in &self.loadable {
+            if let Some(newest) = newest_load(image, view) {
+                pins.0.entry(image.clone()).or_insert(newest);
+            }
+        }
+
+        pins
+    }
+
+    /// Whether a revision with the pins `stored` runs the `wanted` content, on all wanted architectures.
+    pub fn have_same_content(&self, wanted: &ImagePins, stored: &ImagePins) -> bool {
+        self.references().all(|image| match (wanted.get(image), stored.get(image)) {
+            (Some(wanted), Some(stored)) => {
+                let has_all_ids = wanted.ids.keys().all(|architecture| stored.id_for(architecture).is_some());
+                stored.is_same_content(wanted) && (has_all_ids || !stored.digest.is_empty())
+            }
+            (None, None) => true,
+            _ => false,
+        })
+    }
+}
+
+pub(super) fn cluster_image(image: &str, view: &dyn ClusterView) -> Option<ClusterImage> {
+    ClusterImage::read(&*view.get(Kind::ClusterImage, &object_name(image))?)
+}
+
+fn newest_load(image: &str, view: &dyn ClusterView) -> Option<ImagePin> {
+    cluster_image(image, view)?.pin_of(image)
+}
+
+/// Whether every node can get the pinned content, from a registry or from the cluster.
+pub(super) fn is_usable(image: &str, pin: &ImagePin, view: &dyn ClusterView) -> bool {
+    !pin.digest.is_empty() || cluster_image(image, view).is_some_and(|loaded| loaded.has_pinned(pin))
+}
+
+/// Leaves out empty pins, and those of versions that a user has removed.
+pub(super) fn usable(pins: &ImagePins, view: &dyn ClusterView) -> ImagePins {
+    let mut pins = pins.clone();
+    pins.0.retain(|image, pin| is_usable(image, pin, view));
+    pins
+}
+
+/// Adds pins to the metadata of a ReplicaSet. A reference that is already resolved keeps its pin.
+pub(crate) fn add_pins(set: &mut ObjectMeta, resolved: &ImagePins, view: &dyn ClusterView) {
+    let mut pins = pins_of(set);
+    for (image, pin) in &resolved.0 {
+        let pin = if is_usable(image, pin, view) { pin.clone() } else { ImagePin::default() };
+        pins.0.entry(image.clone()).or_insert(pin);
+    }
+
+    remove_pins(set);
+    set.annotations.insert(PINS.to_owned(), to_annotation(&pins));
+
+    let for_earlier_versions: Vec<String> = pins
+        .0
+        .iter()
+        .filter(|(image, _)| !image.contains([',', '=']))
+        .filter_map(|(image, pin)| Some(format!("{image}={}", cluster_image(image, view)?.common_id(pin)?)))
+        .collect();
+    if !for_earlier_versions.is_empty() {
+        set.annotations.insert(PINNED_IMAGES.to_owned(), for_earlier_versions.join(","));
+    }
+}
+
+pub(crate) fn remove_pins(set: &mut ObjectMeta) {
+    set.annotations.remove(PINS);
+    set.annotations.remove(PINNED_IMAGES);
+}
+
+pub(super) fn to_annotation(pins: &ImagePins) -> String {
+    serde_json::to_string(pins).unwrap_or_default()
 }

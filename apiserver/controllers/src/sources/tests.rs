@@ -141,8 +141,7 @@ fn only_a_new_content_is_a_rollout() {
         let before = cluster.names("Pod");
         succeed(cluster.patch(object, patch));
         assert_eq!(cluster.names("Pod") != before, is_release, "{annotations}: {object} {patch}");
-        // The earlier revision has the same template, so it is deleted along with its copies.
-        assert!(cluster.all("ConfigMap").len() <= 2 && cluster.all("Secret").len() <= 2, "{object} {patch}");
+        assert_eq!(cluster.all("ReplicaSet").len(), 1 + usize::from(is_release), "{object} {patch}");
     }
 }
 
@@ -270,17 +269,19 @@ fn a_revision_keeps_the_version_of_its_loaded_image() {
     let mut cluster = running(&[&loaded], GUARD, pod);
     assert_eq!(next_image(&mut cluster), "app:1");
     load(&mut cluster, "{id: 'sha256:1', load: 1, current: true}");
+    assert_eq!(next_image(&mut cluster), "app:1", "no pod has reported that version");
+    succeed(cluster.patch("Deployment a", &NEW_TEMPLATE.replace("next", "loaded")));
     assert_eq!(next_image(&mut cluster), "app:1@sha256:1");
     assert_eq!(cluster.column("Pod", "/spec/containers/1/image"), "app:1");
 
     load(&mut cluster, "{id: 'sha256:1', load: 1}, {id: 'sha256:2', load: 2, current: true}");
-    assert_eq!((cluster.created(Kind::ReplicaSet), next_image(&mut cluster).as_str()), (1, "app:1@sha256:1"));
+    assert_eq!((cluster.created(Kind::ReplicaSet), next_image(&mut cluster).as_str()), (2, "app:1@sha256:1"));
     assert!(cluster.patch("Deployment a", NEW_TEMPLATE).column("Pod", "/spec").contains("app:1@sha256:2"));
     assert_eq!(next_image(fail(&mut cluster)), "app:1@sha256:1");
 
-    // A user has removed the first version.
+    // A user has removed the first version, so pods follow the tag.
     load(&mut cluster, "{id: 'sha256:2', load: 2, current: true}");
-    assert_eq!(next_image(&mut cluster), "app:1@sha256:2");
+    assert_eq!(next_image(&mut cluster), "app:1");
 }
 
 #[test]
@@ -290,10 +291,10 @@ fn a_change_of_a_source_rolls_out_no_loaded_image() {
     let second = "id: 'sha256:2', load: 2";
     let loaded = format!("kind: ClusterImage\nmetadata: {{name: {name}}}\nspec: {{image: 'app:1'}}");
     let pod = "containers: [{name: c, image: 'app:1', envFrom: [{configMapRef: {name: m}}]}]";
+    let loaded = format!("{loaded}\nstatus: {{versions: [{{{first}, current: true}}]}}");
     let mut cluster = running(&[MAP, &loaded], GUARD, pod);
-    for versions in [format!("{{{first}, current: true}}"), format!("{{{first}}}, {{{second}, current: true}}")] {
-        succeed(cluster.patch(&format!("ClusterImage {name}"), &format!("status: {{versions: [{versions}]}}")));
-    }
+    let both = format!("status: {{versions: [{{{first}}}, {{{second}, current: true}}]}}");
+    succeed(cluster.patch(&format!("ClusterImage {name}"), &both));
 
     succeed(succeed(cluster.patch("ConfigMap m", "data: {k: two}")));
     assert_eq!(content_of_pod(&cluster), "two");

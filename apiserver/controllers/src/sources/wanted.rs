@@ -1,5 +1,5 @@
-//! Decides which snapshot copies of its *sources* (ConfigMaps and Secrets) a guarded Deployment's current revision
-//! uses. A *guarded* Deployment rolls back failed updates automatically, including their configuration.
+//! Finds the snapshot copies that have the present content of a guarded Deployment's *sources* (ConfigMaps and
+//! Secrets). A *guarded* Deployment rolls back failed updates automatically, including their configuration.
 
 use minipod_api_types::rollout_sources::{ABSENT, COPIES, SourceName, SourceTable};
 use minipod_proto::{
@@ -8,7 +8,7 @@ use minipod_proto::{
 };
 
 use super::{
-    copies::{has_content_of, is_locked, is_token, suffix_for},
+    copies::{has_content_of, is_available, is_locked, is_token, suffix_for},
     references::sources_of,
 };
 use crate::{ClusterView, owner::StoredDocument};
@@ -17,7 +17,7 @@ use crate::{ClusterView, owner::StoredDocument};
 #[derive(Default)]
 pub(crate) struct WantedSources {
     is_guarded: bool,
-    copies: SourceTable,
+    pub copies: SourceTable,
     /// The resourceVersion of each source; empty for a missing one.
     pub(super) versions: SourceTable,
     /// Whether a required source is missing.
@@ -25,25 +25,20 @@ pub(crate) struct WantedSources {
 }
 
 impl WantedSources {
-    /// `sets` has the Deployment's ReplicaSets, the highest revision first.
-    pub fn of<'a>(
-        deployment: &StoredDocument,
-        sets: impl Iterator<Item = &'a ObjectMeta>,
-        view: &dyn ClusterView,
-    ) -> WantedSources {
+    /// `earlier` has the copies that the Deployment knows, the most recent first.
+    pub fn of(deployment: &StoredDocument, earlier: &[SourceTable], view: &dyn ClusterView) -> WantedSources {
         let mut wanted = WantedSources { is_guarded: releases::is_guarded(deployment.meta()), ..Default::default() };
         let Some(mut pod) = wanted.is_guarded.then(|| templates::pod_of(&deployment.object)).flatten() else {
             return wanted;
         };
 
-        let earlier: Vec<SourceTable> = sets.map(SourceTable::copies_of).collect();
         for (source, is_needed) in sources_of(deployment.meta(), pod.spec_mut()) {
             let key = deployment.key_of(&source.name);
             let latest = earlier.first().and_then(|table| table.0.get(&source)).cloned();
             let (suffix, version) = match view.get(source.kind, &key) {
                 Some(original) if is_token(&original) => continue,
                 Some(original) => {
-                    let equal = equal_copy(deployment, (&source, &original), &earlier, view);
+                    let equal = equal_copy(deployment, (&source, &original), earlier, view);
                     (equal.or_else(|| Some(suffix_for(&original))), Some(original.meta().resource_version.clone()))
                 }
                 None if is_locked(&source, &key, view) => (latest, None),
@@ -66,18 +61,47 @@ impl WantedSources {
     pub fn are_in(&self, set: &ObjectMeta) -> bool {
         !self.is_guarded || !set.annotations.contains_key(COPIES) || SourceTable::copies_of(set) == self.copies
     }
+}
 
-    /// A string that distinguishes revisions with the same template. It is empty without sources.
-    pub fn record(&self) -> String {
-        self.copies.to_string()
-    }
-
-    /// Lists the copies in the metadata of the new ReplicaSet.
-    pub fn note_copies(&self, set: &mut ObjectMeta) {
-        if self.is_guarded {
-            set.annotations.entry(COPIES.to_owned()).or_insert_with(|| self.record());
+/// The copies with the present content of those `sources` that exist. Those in `earlier` are preferred.
+pub(crate) fn present_copies(
+    sources: &SourceTable,
+    earlier: &[SourceTable],
+    deployment: &StoredDocument,
+    view: &dyn ClusterView,
+) -> SourceTable {
+    let mut present = SourceTable::default();
+    for source in sources.0.keys() {
+        if let Some(original) = view.get(source.kind, &deployment.key_of(&source.name)) {
+            let equal = equal_copy(deployment, (source, &original), earlier, view);
+            present.0.insert(source.clone(), equal.unwrap_or_else(|| suffix_for(&original)));
         }
     }
+
+    present
+}
+
+/// Replaces entries of `copies` by the `preferred` ones that are available. A client can request any entry, so it must
+/// name a copy of the same source.
+pub(crate) fn with_stored_copies(
+    copies: &SourceTable,
+    preferred: &SourceTable,
+    deployment: &StoredDocument,
+    view: &dyn ClusterView,
+) -> SourceTable {
+    let mut chosen = copies.clone();
+    let Some(mut pod) = templates::pod_of(&deployment.object) else { return chosen };
+    let referenced = sources_of(deployment.meta(), pod.spec_mut());
+
+    for (source, suffix) in &preferred.0 {
+        // A deleted ConfigMap may have no entry, although it has left a copy.
+        let is_used = copies.0.contains_key(source) || referenced.contains_key(source);
+        if is_used && is_available(source, suffix, deployment, view) {
+            chosen.0.insert(source.clone(), suffix.clone());
+        }
+    }
+
+    chosen
 }
 
 /// The suffix of an earlier copy with the current content. Reusing it means that a label change starts no rollout, and

@@ -1,0 +1,123 @@
+//! Passes image pins between a guarded Deployment's ReplicaSet and its pods. Pods get the ReplicaSet's pins, and a
+//! ReplicaSet that lacks one *adopts* the image that its pods run. Neither restarts a container.
+
+use minipod_api_types::{
+    image_pins::{ImagePin, ImagePins, POD_ANNOTATION},
+    revision_record::{PINS, UNKNOWN_ARCHITECTURE, pins_of},
+};
+use minipod_cluster_images::can_hold_replicas;
+use minipod_proto::{Kind, Resource, images, v1::Pod};
+
+use super::pins::{TemplateImages, cluster_image, is_usable, to_annotation, usable};
+use crate::{
+    ClusterView, ControllerPlan, MetadataChange, SharedObject,
+    owner::StoredDocument,
+    pods::{self, BURST},
+};
+
+/// Plans the adoption of missing pins, and pins the existing pods in `owned`. Returns the pins for new pods. These
+/// leave out removed versions, because a pod with a newer image is better than no pod.
+pub(crate) fn reconcile_pins(
+    set: &StoredDocument,
+    owned: &[SharedObject],
+    view: &dyn ClusterView,
+    plan: &mut ControllerPlan,
+) -> ImagePins {
+    let stored = pins_of(set.meta());
+    if !set.meta().annotations.contains_key(PINS) || set.is_terminating() {
+        return usable(&stored, view);
+    }
+
+    let adopted = running_pins(set, view);
+    if adopted != stored {
+        plan.change(&set.object, MetadataChange::Annotate(PINS, Some(to_annotation(&adopted))));
+    }
+
+    let pins = usable(&adopted, view);
+    let annotation = (!pins.is_empty()).then(|| to_annotation(&pins));
+    let outdated = pods::pods(owned).filter(|(_, pod)| pods::is_active(pod) && has_other_pins(pod, &pins));
+    for (pod, _) in outdated.take(BURST) {
+        plan.change(pod, MetadataChange::Annotate(POD_ANNOTATION, annotation.clone()));
+    }
+
+    pins
+}
+
+fn has_other_pins(pod: &Pod, pins: &ImagePins) -> bool {
+    let own = ImagePins::of_pod(pod.meta());
+    images::of_spec(pod.spec()).any(|(image, _)| own.get(image) != pins.get(image))
+}
+
+/// Applies a ReplicaSet's pins to a pod that is not stored yet.
+pub(super) fn pin_new_pod(pod: &mut Pod, pins: &ImagePins, view: &dyn ClusterView) {
+    pins.apply_to_new_pod(pod, |image, pin| {
+        let id = cluster_image(image, view)?.common_id(pin)?;
+
+        // An older node agent would try to pull the id from a registry.
+        let nodes = view.list(Kind::Node, "");
+        let mut ready = nodes.iter().filter_map(|node| node.as_node()).filter(|node| node.is_ready());
+        ready.all(can_hold_replicas).then_some(id)
+    });
+}
+
+/// The pins of a ReplicaSet, including those that it is about to adopt.
+pub(crate) fn running_pins(set: &StoredDocument, view: &dyn ClusterView) -> ImagePins {
+    let mut pins = pins_of(set.meta());
+    let images = TemplateImages::of(&set.object);
+    let open: Vec<&String> = images.references().filter(|image| !is_settled(image, &pins, view)).collect();
+    if open.is_empty() {
+        return pins;
+    }
+
+    let proven = proven_by_pods(set, view);
+    for image in open {
+        if let Some(pin) = proven.get(image).and_then(|pin| for_all_architectures(image, pin, view)) {
+            pins.0.insert(image.clone(), pin);
+        }
+    }
+
+    pins
+}
+
+/// Earlier versions stored the newest load without an architecture, and without asking what the pods ran.
+fn is_settled(image: &str, pins: &ImagePins, view: &dyn ClusterView) -> bool {
+    pins.get(image).is_some_and(|pin| !pin.ids.contains_key(UNKNOWN_ARCHITECTURE) && is_usable(image, pin, view))
+}
+
+/// The images on which a ReplicaSet's pods agree. Pods prove nothing until one of them is ready.
+fn proven_by_pods(set: &StoredDocument, view: &dyn ClusterView) -> ImagePins {
+    let owned = set.children(view, Kind::Pod);
+    if !pods::pods(&owned).any(|(_, pod)| pods::is_ready(pod)) {
+        return ImagePins::default();
+    }
+
+    // Listed pods may lack the statuses of their containers.
+    let complete: Vec<SharedObject> = owned.iter().filter_map(|pod| view.get(Kind::Pod, &pod.key())).collect();
+    let placed: Vec<(&Pod, String)> = pods::pods(&complete)
+        .filter(|(_, pod)| !pod.is_terminal())
+        .filter_map(|(_, pod)| Some((pod, architecture_of(pod, view)?)))
+        .collect();
+    ImagePins::proven_by(placed.iter().map(|(pod, architecture)| (*pod, architecture.as_str())))
+}
+
+fn architecture_of(pod: &Pod, view: &dyn ClusterView) -> Option<String> {
+    let node = view.get(Kind::Node, pod.node_name()?)?;
+    Some(node.as_node()?.status().node_info.as_ref()?.architecture.clone())
+}
+
+/// An architecture without pods gets the version from the same load, or else the newest. `None` for an image that
+/// exists only on individual nodes.
+fn for_all_architectures(image: &str, running: &ImagePin, view: &dyn ClusterView) -> Option<ImagePin> {
+    if !running.digest.is_empty() {
+        return Some(running.clone());
+    }
+
+    let loaded = cluster_image(image, view)?;
+    let mut pin = loaded.pin_of(image)?;
+    for same_load in running.keys().filter_map(|id| loaded.pin_of(id)) {
+        pin.ids.extend(same_load.ids);
+    }
+
+    pin.ids.extend(running.ids.clone());
+    Some(pin)
+}
