@@ -22,7 +22,7 @@ use minipod_apiserver_claim_data::decide::{
 use minipod_apiserver_storage::ledger::Ledger;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_clock::Timers;
-use minipod_decisions::consumers::{idle_templates, references_in_use};
+use minipod_decisions::consumers::{ImageUsage, idle_templates};
 use minipod_proto::{
     Kind, Resource,
     claim_data::{Hold, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
@@ -454,7 +454,8 @@ fn pods_templates_and_sidecars_name_images() {
 
     let named = ["docker.io/library/mariadb:latest", "sha256:12", "r:5000/model:latest", "docker.io/me/log:2"];
     let others = ["docker.io/library/mariadb:10", "docker.io/library/init:1", "r:5000/me/log:2"];
-    assert_eq!(references_in_use(&world, named.into_iter().chain(others).map(str::to_owned).collect()), named);
+    let usage = ImageUsage::of(&world);
+    assert_eq!(Vec::from_iter(named.into_iter().chain(others).filter(|image| usage.mentions(image))), named);
 }
 
 /// Updates the PVC's record of its copies as a complete "move", "restore" or "undo" does. A "failed undo" stops after

@@ -21,9 +21,10 @@ use minipod_proto::{
     v1::{
         AgentHello, AgentMessage, BlobLossReport, ClusterImageLoadRequest, ClusterImageLoadStart,
         ClusterImageLoadSummary, Document, ImageInfo, ImageListResponse, ImageLoadResponse, ImageRemoveRequest,
-        ImageSaveRequest, OpenStream, ReadBlobRequest, TunnelEnd, TunnelFrame, UpdateRequest, agent_message,
-        cluster_image_load_news::News, cluster_image_load_request::Message, cluster_image_load_start::File,
-        cluster_images_client::ClusterImagesClient, image_blobs_client::ImageBlobsClient, images_client::ImagesClient,
+        ImageSaveRequest, OpenStream, ReadBlobRequest, RemoveUnusedTagsRequest, TunnelEnd, TunnelFrame, UpdateRequest,
+        agent_message, cluster_image_load_news::News, cluster_image_load_request::Message,
+        cluster_image_load_start::File, cluster_images_client::ClusterImagesClient,
+        image_blobs_client::ImageBlobsClient, image_usage_client::ImageUsageClient, images_client::ImagesClient,
         nodes_client::NodesClient, open_stream::Request, server_message, tunnel_frame::Frame,
     },
 };
@@ -52,6 +53,8 @@ fn content(digit: char) -> Bytes {
 struct FakeNode {
     blobs: BTreeSet<char>,
     room_bytes: u64,
+    /// The unpacked size that it reports for each archive.
+    unpacked_bytes: u64,
     /// Whether it aborts in the middle of each blob that it sends.
     is_flaky: bool,
     has_broken_disk: bool,
@@ -112,7 +115,13 @@ async fn serve(mut client: NodesClient<Channel>, open: OpenStream, node: SharedN
         },
         Some(Request::ImageList(_)) => {
             let info = |digit| ImageInfo { names: vec![NAME.into()], digest: digest(digit), ..ImageInfo::default() };
-            (Some(Frame::Images(ImageListResponse { images: Vec::from_iter(lock(&node).named.map(info)) })), Code::Ok)
+            (
+                Some(Frame::Images(ImageListResponse {
+                    images: Vec::from_iter(lock(&node).named.map(info)),
+                    kept: Vec::new(),
+                })),
+                Code::Ok,
+            )
         }
         _ => (Some(Frame::Images(ImageListResponse::default())), Code::Ok),
     };
@@ -165,7 +174,14 @@ async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &Sha
             };
             let version = ImageVersion { id, layers, architecture: architecture.into(), ..Default::default() };
             (
-                Some(ImageWorkResponse::Described(vec![DescribedImage { names: vec![name], version }]).to_frame()),
+                Some(
+                    ImageWorkResponse::Described(vec![DescribedImage {
+                        names: vec![name],
+                        version,
+                        unpacked_bytes: node.unpacked_bytes,
+                    }])
+                    .to_frame(),
+                ),
                 Code::Ok,
             )
         }
@@ -186,9 +202,18 @@ async fn try_load(
     on_demand: bool,
     limit: usize,
 ) -> Result<(String, ClusterImageLoadSummary), Status> {
+    load_with(server, layers, ClusterImageLoadStart { on_demand, ..Default::default() }, limit).await
+}
+
+async fn load_with(
+    server: &Server,
+    layers: &str,
+    options: ClusterImageLoadStart,
+    limit: usize,
+) -> Result<(String, ClusterImageLoadSummary), Status> {
     let files =
         layers.chars().map(|digit| File { path: digit.into(), digest: digest(digit), bytes: BLOB_BYTES as u64 });
-    let start = ClusterImageLoadStart { files: files.collect(), name: NAME.into(), on_demand, ..Default::default() };
+    let start = ClusterImageLoadStart { files: files.collect(), name: NAME.into(), ..options };
     let (send, requests) = mpsc::channel(16);
     send.send(ClusterImageLoadRequest { message: Some(Message::Start(start)) }).await.expect("room");
 
@@ -358,7 +383,7 @@ async fn a_version_stays_for_its_architecture_and_for_a_pod_that_runs_it() {
     let mut user = create_pod(server, user).await;
     user.metadata.get_or_insert_default().resource_version.clear();
     let mut images = ImagesClient::new(server.channel().await);
-    for (phase, refusal) in [("Running", "pod default/p runs one of its versions"), ("Succeeded", "")] {
+    for (phase, refusal) in [("Running", "by Pod default/p, and no copy would be left"), ("Succeeded", "")] {
         user.status_mut().phase = phase.into();
         let report = UpdateRequest { object: Some(user.clone().into()), dry_run: false };
         server.objects().await.update_status(report).await.expect("written");
@@ -421,7 +446,7 @@ async fn save_gives_the_clusters_image_and_rm_spares_that_of_a_stopped_workload(
     let request = ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()], force: false };
     let removed = ImagesClient::new(server.channel().await).remove(request).await;
     let error = removed.expect("an answer").into_inner().nodes.remove(0).error;
-    assert!(error.ends_with("a stopped workload needs it: Deployment default/web"), "{error}");
+    assert!(error.contains("is in use by Deployment default/web"), "{error}");
     stored(server).await.expect("the image stays");
 }
 
@@ -436,4 +461,66 @@ async fn a_client_cannot_create_an_image_with_versions_or_under_another_name() {
     image.metadata.name = "web".into();
     let refusal = objects.create(create(image.to_object())).await.expect_err("a second object for the name");
     assert!(refusal.message().contains(&object_name(NAME)), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_load_records_nothing_and_a_full_node_unpacks_nothing() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let nodes = [join(server, "a", 900).await, join(server, "b", 800).await, join(server, "c", 50).await];
+    lock(&nodes[0]).unpacked_bytes = 100;
+
+    let own =
+        ClusterImageLoadStart { repositories: vec!["web".into()], expire_after_seconds: 600, ..Default::default() };
+    let (_, summary) = load_with(server, "a", own, usize::MAX).await.expect("its own repository");
+    assert_eq!(nodes.each_ref().map(|node| lock(node).unpacked.clone()), ["a", "a", ""]);
+    assert!(summary.images[0].expires && summary.warnings.concat().contains("prune --unused-tags"), "{summary:?}");
+    let before = stored(server).await.expect("the image");
+
+    for (layers, repository, expire_after_seconds, words) in [
+        ("b", "web", 0, "the archive is for arm64, and no node is"),
+        ("1", "we", 0, "this load is limited to we"),
+        ("1", "web:1", 0, "without a tag"),
+        ("1", "web", 599, "at least 600"),
+    ] {
+        let start =
+            ClusterImageLoadStart { repositories: vec![repository.into()], expire_after_seconds, ..Default::default() };
+        let refusal = load_with(server, layers, start, usize::MAX).await.expect_err("refused");
+        assert!(refusal.message().contains(words), "{refusal}");
+        assert_eq!(stored(server).await.expect("the image"), before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tag_is_pruned_only_while_nothing_uses_it() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let _node = join(server, "a", 900).await;
+    let mut usage = ImageUsageClient::new(server.channel().await);
+    load(server, "1", true).await;
+    for dry_run in [true, false] {
+        let pruned = usage.remove_unused_tags(RemoveUnusedTagsRequest { dry_run }).await.expect("pruned").into_inner();
+        assert_eq!((pruned.tags, pruned.replica_bytes), (vec![NAME.to_owned()], BLOB_BYTES as u64));
+        assert_eq!(stored(server).await.is_ok(), dry_run);
+    }
+
+    let cron_job = "{apiVersion: batch/v1, kind: CronJob, metadata: {name: report, namespace: default}, spec: {\
+        schedule: '0 3 * * *', suspend: true, jobTemplate: {spec: {template: {spec: {restartPolicy: Never, \
+        containers: [{name: app, image: 'web:1'}]}}}}}}";
+    let cron_job = minipod_proto::manifest::parse(cron_job).expect("a manifest").remove(0);
+    server.objects().await.create(create(cron_job)).await.expect("created");
+    for changed_for in ["CronJob default/report", "nothing"] {
+        let users = load(server, "2", true).await.1.images.remove(0).users;
+        assert_eq!(users.unwrap_or_default().to_string(), changed_for);
+    }
+
+    let pruned = usage.remove_unused_tags(RemoveUnusedTagsRequest { dry_run: false }).await.expect("pruned");
+    assert!(pruned.get_ref().tags.is_empty());
+    for force in [false, true] {
+        let request = ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()], force };
+        let removed = ImagesClient::new(server.channel().await).remove(request).await.expect("a response");
+        let error = &removed.get_ref().nodes[0].error;
+        assert_eq!(error.contains("CronJob default/report"), !force, "{error}");
+        assert_eq!(stored(server).await.is_err(), force);
+    }
 }

@@ -452,7 +452,14 @@ impl Client {
     /// # Errors
     /// The errors common to all calls. The summary has the removed images and per-node errors.
     pub async fn prune_images(&self, nodes: Vec<String>, all: bool) -> Result<ImageListSummary, ClientError> {
-        let request = ImagePruneRequest { nodes, all };
+        self.prune_images_with(ImagePruneRequest { nodes, all, force: false }).await
+    }
+
+    /// As [`Client::prune_images`], with all options.
+    ///
+    /// # Errors
+    /// The errors common to all calls.
+    pub async fn prune_images_with(&self, request: ImagePruneRequest) -> Result<ImageListSummary, ClientError> {
         let call = |channel| async { images_client(channel).prune(request.clone()).await };
         self.call_for(IMAGES_TIMEOUT, Operation::new("prune", "images"), Retry::Always, call).await
     }
@@ -467,8 +474,15 @@ impl Client {
         nodes: Vec<String>,
         images: Vec<String>,
     ) -> Result<ImageListSummary, ClientError> {
-        let operation = Operation::new("remove", format!("images {}", images.join(", ")));
-        let request = ImageRemoveRequest { nodes, images };
+        self.remove_images_with(ImageRemoveRequest { nodes, images, force: false }).await
+    }
+
+    /// As [`Client::remove_images`], with all options.
+    ///
+    /// # Errors
+    /// The errors common to all calls.
+    pub async fn remove_images_with(&self, request: ImageRemoveRequest) -> Result<ImageListSummary, ClientError> {
+        let operation = Operation::new("remove", format!("images {}", request.images.join(", ")));
         let call = |channel| async { images_client(channel).remove(request.clone()).await };
         // A second call would fail, because it would not find the image.
         self.call_for(IMAGES_TIMEOUT, operation, Retry::NeverSent, call).await

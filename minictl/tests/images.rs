@@ -93,3 +93,17 @@ async fn an_image_that_no_backup_has_fails_the_restore_of_the_cluster() {
         assert!(ran.code == Some(code) && ran.stderr.contains(want), "{}", ran.stderr);
     }
 }
+
+#[tokio::test]
+async fn options_that_would_be_ignored_are_refused() {
+    let fake = fake().await;
+    for (arguments, words) in [
+        ("image prune --dry-run", "--unused-tags"),
+        ("image prune --all --dry-run", "cannot be used with"),
+        ("image prune --unused-tags --node a", "cannot be used with"),
+        ("image load - --expire-after 5m", "at least 10m"),
+    ] {
+        let refused = minictl(&fake, &Vec::from_iter(arguments.split(' '))).await;
+        assert!(refused.stderr.contains(words), "{arguments}: {}", refused.stderr);
+    }
+}

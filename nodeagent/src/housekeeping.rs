@@ -161,6 +161,9 @@ impl Housekeeper {
     /// pressure (`has_disk_pressure`). Also removes images that were unused for longer than their maximum age. Returns
     /// whether that freed anything, or `None` while the agent does not know which images are in use.
     fn remove_images(&mut self, has_disk_pressure: bool) -> Option<bool> {
+        if has_disk_pressure {
+            self.host.images.cluster.release_load_leftovers();
+        }
         let dropped_blobs = has_disk_pressure && self.host.images.puller.drop_retained_blobs();
         if self.host.states.images_in_use().is_none() {
             tracing::debug!("not all pods are known yet: every image stays");

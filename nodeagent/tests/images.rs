@@ -133,9 +133,17 @@ fn prune_removes_unused_images_as_requested() {
         let node = Node::with_agent().await;
         node.api.put(scripts("uid-user", "Always", 1, &[("a:app", "sleep 1000")])).await;
         node.wait_running("uid-user").await;
-        let prune = |all| Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all });
+        let prune = |all| Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all, force: false });
         assert_eq!(image_names_in_answer(&node, prune(false)).await, Vec::<String>::new(), "all of them have names");
         assert_eq!(names(&node).await, [BUSYBOX, TOOLBOX]);
+
+        // A workload without a pod here names the image, which no registry has.
+        node.api.name_images(Some(&[TOOLBOX]));
+        let mut pruned = node.api.open("", prune(true)).await;
+        let Some(Frame::Images(list)) = pruned.next().await else { panic!("no response") };
+        assert!(list.images.is_empty() && list.kept.len() == 1 && list.kept[0].names == [TOOLBOX], "{list:?}");
+
+        node.api.name_images(Some(&[]));
         assert_eq!(image_names_in_answer(&node, prune(true)).await, [TOOLBOX]);
         assert_eq!(names(&node).await, [BUSYBOX]);
 
@@ -164,7 +172,7 @@ fn a_restarted_agent_removes_no_image_until_it_knows_which_are_in_use() {
         node.start(&[]);
         let sessions = || (node.api.sessions() >= 2).then_some(());
         node.api.wait_for("a second session", sessions, || node.agent_log()).await;
-        let prune = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true });
+        let prune = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true, force: false });
         let mut pruned = node.api.open("", prune).await;
         // The agent checks the disk several times in this second.
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
@@ -194,7 +202,7 @@ fn an_image_is_removed_by_name_but_never_while_a_pod_uses_it() {
         node.api.put(scripts("uid-user", "Always", 1, &[("a:app", "sleep 1000")])).await;
         node.wait_running("uid-user").await;
         let remove = |image: &str| {
-            Request::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images: vec![image.to_owned()] })
+            Request::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images: vec![image.to_owned()], force: false })
         };
         assert_eq!(image_names_in_answer(&node, remove("minipod.local/none")).await, Vec::<String>::new());
 
@@ -243,7 +251,7 @@ fn an_image_volume_mounts_and_pins_its_image() {
         node.api.put(pod).await;
         let log = node.wait_log(uid, "app", "looked").await;
         assert!(log.contains("/image:\n") && log.contains("Read-only file system") && log.contains("not run"), "{log}");
-        let prune_all = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true });
+        let prune_all = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true, force: false });
         assert_eq!(image_names_in_answer(&node, prune_all.clone()).await, Vec::<String>::new(), "both are in use");
         // A restarted agent must also know that the images are in use.
         node.end(nix::sys::signal::Signal::SIGKILL);

@@ -679,7 +679,7 @@ fn an_image_removed_during_a_registry_request_is_pulled_again() {
         let requests = || (fake_registry.requests() > 0).then_some(());
         node.api.wait_for("a question to the registry", requests, || node.agent_log()).await;
 
-        let prune = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true });
+        let prune = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true, force: false });
         let mut tunnel = node.api.open("", prune).await;
         let gone = loop {
             match tunnel.next().await {

@@ -1,13 +1,17 @@
 //! Finds the images that objects refer to, and compares image references.
 
+use std::fmt;
+
 use crate::{
     sidecars::{Revision, Sidecar},
     templates,
-    v1::{Container, Node, Object, PinnedImage, PodSpec, Volume},
+    v1::{Container, ImageUser, ImageUsers, Node, Object, PinnedImage, PodSpec, Volume},
 };
 
 /// The event reason with which a node reports that it removed an image.
 pub const REMOVED: &str = "ImageRemoved";
+/// The advice in messages about a full disk.
+pub const FREE_SPACE_HINT: &str = "minictl image prune --unused-tags removes the loaded images that nothing uses";
 
 /// A normalized key that is the same for all spellings of a reference. If the reference has a digest, that is the key.
 pub fn key(reference: &str) -> String {
@@ -18,6 +22,44 @@ pub fn key(reference: &str) -> String {
     let name = name.unwrap_or(reference);
     let name = name.strip_prefix("library/").unwrap_or(name);
     name.strip_suffix(":latest").unwrap_or(name).to_owned()
+}
+
+/// A reference without its tag and digest, normalized as by [`key`].
+pub fn repository(reference: &str) -> String {
+    let name = reference.split_once('@').map_or(reference, |(name, _)| name);
+    match name.rsplit_once(':') {
+        Some((repository, tag)) if !tag.contains('/') => key(repository),
+        _ => key(name),
+    }
+}
+
+impl ImageUsers {
+    /// Whether nothing uses the image.
+    pub fn is_empty(&self) -> bool {
+        self.listed.is_empty() && self.others == 0
+    }
+}
+
+/// Formats the users for a message, such as `CronJob shop/report and 2 more`.
+impl fmt::Display for ImageUsers {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const MAX_NAMED: usize = 10;
+
+        let mut names = Vec::new();
+        for ImageUser { kind, namespace, name } in self.listed.iter().take(MAX_NAMED) {
+            let separator = if namespace.is_empty() { "" } else { "/" };
+            names.push(format!("{kind} {namespace}{separator}{name}"));
+        }
+
+        let others = self.listed.len() - names.len() + self.others as usize;
+        match others {
+            0 if names.is_empty() => write!(formatter, "nothing"),
+            1 if names.is_empty() => write!(formatter, "a workload that you may not list"),
+            _ if names.is_empty() => write!(formatter, "{others} workloads that you may not list"),
+            0 => write!(formatter, "{}", names.join(", ")),
+            _ => write!(formatter, "{} and {others} more", names.join(", ")),
+        }
+    }
 }
 
 /// Whether a node's status lists an image. A node with many images lists only some of them.

@@ -114,6 +114,12 @@ async fn a_loaded_image_reaches_later_nodes_and_outlives_its_replica_holders() {
     assert_eq!(version_in(&cluster, &first).await, "first\n", "the new copy serves alone");
 
     until_ready_is(&cluster, "node-b", false).await;
+    let output = cluster.minictl(&["image", "ls", "--copies"]);
+    let listed = text(&output.stdout);
+    assert!(listed.contains("USED-BY") && listed.trim_end().ends_with("<none>"), "{listed}");
+    let unused = cluster.minictl(&["image", "prune", "--unused-tags", "--dry-run"]);
+    assert!(text(&unused.stdout).lines().any(|tag| tag == NAME), "{}", text(&unused.stderr));
+
     minictl(&cluster, &["image", "rm", NAME]);
     stored(&cluster).await.expect_err("the image is removed");
     cluster.local.stop().expect("taken down");

@@ -8,7 +8,7 @@ use minipod_proto::{
 };
 
 use crate::fake::{Cluster, Objects, TEMPLATE};
-use minipod_decisions::consumers::{ClaimUsers, needed_among, placeholder_pods, pods_of, stopped_holder};
+use minipod_decisions::consumers::{ClaimUsers, ImageUsage, placeholder_pods, pods_of, stopped_holder};
 
 const CLAIMS: &str = "volumeClaimTemplates: [{metadata: {name: data}, spec: {}}]";
 const OWN_CLAIM: &str = "spec: {template: {spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: own}}]}}}";
@@ -143,7 +143,8 @@ fn a_node_keeps_the_images_for_a_wake_and_for_the_rollback() {
         ("Awake", "spec: {replicas: 0}", 2, "any", "sha256:1 sha256:2"),
     ] {
         let world = world([patched(&workload(Kind::Deployment, state), patch), sidecar(newest), claim("own").into()]);
-        let present = all.split(' ').chain(["other"]).map(str::to_owned).collect();
-        assert_eq!(needed_among(&world, node, present).join(" "), want, "{state} {patch} {newest} {node}");
+        let needed = ImageUsage::needed_on(&world, node);
+        let kept = Vec::from_iter(all.split(' ').chain(["other"]).filter(|image| needed.mentions(image)));
+        assert_eq!(kept.join(" "), want, "{state} {patch} {newest} {node}");
     }
 }

@@ -19,7 +19,7 @@ use minipod_proto::v1::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::decode::first_message;
+use crate::{decode::first_message, image_usage::visibility};
 
 /// The gRPC services ClusterImages and ImageBlobs.
 #[derive(Clone)]
@@ -54,6 +54,7 @@ impl ClusterImagesApi {
         &self,
         request: Request<Streaming<ClusterImageLoadRequest>>,
     ) -> Result<Response<LoadStream>, Status> {
+        let may_list = visibility(&self.chain.access, &request);
         let mut inbound = request.into_inner();
         let Some(Message::Start(start)) = first_message(&mut inbound).await.message else {
             return Err(Status::invalid_argument("message: a load begins with start"));
@@ -65,7 +66,7 @@ impl ClusterImagesApi {
             Some(Message::Data(data)) => Ok(data),
             _ => Err(Status::invalid_argument("message: only data follows start")),
         });
-        let summary = stream::once(load.finish(upload.boxed())).map_ok(News::Summary);
+        let summary = stream::once(load.finish(upload.boxed(), may_list)).map_ok(News::Summary);
         let all = stream::iter([Ok(wanted)]).chain(summary);
         Ok(Response::new(all.map_ok(|news| ClusterImageLoadNews { news: Some(news) }).boxed()))
     }

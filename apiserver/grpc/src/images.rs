@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use minipod_apiserver_auth::AccessControl;
 use minipod_apiserver_images::ImageReplicas;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::streams::{OUTPUT_QUEUE_CAPACITY, pump_data};
@@ -16,10 +17,10 @@ use minipod_proto::{
     error_reason::{self, ErrorReason},
     images,
     v1::{
-        ImageChunk, ImageInfo, ImageListRequest, ImageListSummary, ImageLoadRequest, ImageLoadStart, ImageLoadSummary,
-        ImagePruneRequest, ImagePullNews, ImagePullRequest, ImageRemoveRequest, ImageSaveRequest, TunnelEnd,
-        image_list_summary, image_load_request, image_load_summary, image_pull_news::News, images_server,
-        open_stream::Request as RequestKind, tunnel_frame::Frame,
+        ImageChunk, ImageInfo, ImageListRequest, ImageListResponse, ImageListSummary, ImageLoadRequest, ImageLoadStart,
+        ImageLoadSummary, ImagePruneRequest, ImagePullNews, ImagePullRequest, ImageRemoveRequest, ImageSaveRequest,
+        KeptImage, TunnelEnd, image_list_summary, image_load_request, image_load_summary, image_pull_news::News,
+        images_server, open_stream::Request as RequestKind, tunnel_frame::Frame,
     },
 };
 use tokio::{sync::mpsc, time::error::Elapsed};
@@ -30,14 +31,17 @@ use crate::decode::first_message;
 
 /// Timeout for a node to unpack an image: up to 128 GiB, at about 100 MB/s. If the node is down, its connection breaks
 /// much earlier.
-const UNPACK_TIMEOUT: Duration = Duration::from_secs(1_800);
+pub(crate) const UNPACK_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// An image load fails if the node accepts no data for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for a node to list its images.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The `Images` gRPC service.
+#[derive(Clone)]
 pub struct ImagesApi {
+    /// Decides which users of an image a caller may see.
+    pub access: Arc<AccessControl>,
     /// The cluster's objects.
     pub registry: Arc<Registry>,
     /// The tunnels to the node agents.
@@ -49,7 +53,7 @@ pub struct ImagesApi {
 impl ImagesApi {
     /// Returns the nodes in `wanted`, which must exist but need not be ready. If `wanted` is empty, returns all ready
     /// nodes.
-    fn ready_nodes(&self, wanted: &[String]) -> Result<Vec<String>, ApiError> {
+    pub(crate) fn ready_nodes(&self, wanted: &[String]) -> Result<Vec<String>, ApiError> {
         if !wanted.is_empty() {
             wanted.iter().try_for_each(|node| keys::check_name("nodes", node))?;
             if let Some(missing) = wanted.iter().find(|node| !self.registry.cache.has(Kind::Node, node)) {
@@ -79,7 +83,7 @@ impl ImagesApi {
         let is_namesake = |own: &ImageInfo| {
             own.names.iter().filter_map(|name| ids.get(&images::key(name))).any(|ids| !ids.contains(&own.digest))
         };
-        let lists = self.request_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await;
+        let lists = self.list_on(nodes).await;
         let mut fitting = Vec::new();
         let mut why = String::new();
 
@@ -120,15 +124,19 @@ impl ImagesApi {
         Ok((tunnel, first))
     }
 
+    pub(crate) async fn list_on(&self, nodes: Vec<String>) -> ImageListSummary {
+        self.request_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await
+    }
+
     /// Sends a request about images to several nodes concurrently.
-    async fn request_all(
+    pub(crate) async fn request_all(
         &self,
         nodes: Vec<String>,
         node_request: &RequestKind,
         time_limit: Duration,
     ) -> ImageListSummary {
         let lists = nodes.into_iter().map(|node| async {
-            let ask = async { read_response(&mut self.tunnels.open(&node, node_request.clone(), "").await?).await };
+            let ask = async { read_list(&mut self.tunnels.open(&node, node_request.clone(), "").await?).await };
             let listed = tokio::time::timeout(time_limit, ask).await.unwrap_or_else(|_| {
                 Err(Status::deadline_exceeded(format!("no response within {} s", time_limit.as_secs())))
             });
@@ -136,8 +144,10 @@ impl ImagesApi {
                 Some(ErrorReason::ImageInUse { image }) => image,
                 _ => String::new(),
             };
-            let (images, error) = images_and_error(listed);
-            image_list_summary::PerNode { node, images, error, image_in_use }
+            let kept = listed.iter().flat_map(|list| &list.kept);
+            let kept = kept.map(|image| KeptImage { image: Some(image.clone()), users: None }).collect();
+            let (images, error) = images_and_error(listed.map(|list| list.images));
+            image_list_summary::PerNode { node, images, error, image_in_use, kept }
         });
         ImageListSummary { nodes: join_all(lists).await }
     }
@@ -213,34 +223,7 @@ impl ImagesApi {
 
     async fn list(&self, request: Request<ImageListRequest>) -> Result<Response<ImageListSummary>, Status> {
         let nodes = self.ready_nodes(&request.into_inner().nodes)?;
-        Ok(Response::new(
-            self.request_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await,
-        ))
-    }
-
-    async fn prune(&self, request: Request<ImagePruneRequest>) -> Result<Response<ImageListSummary>, Status> {
-        let request = request.into_inner();
-        let nodes = self.ready_nodes(&request.nodes)?;
-        let node_request = RequestKind::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: request.all });
-        Ok(Response::new(self.request_all(nodes, &node_request, UNPACK_TIMEOUT).await))
-    }
-
-    async fn remove(&self, request: Request<ImageRemoveRequest>) -> Result<Response<ImageListSummary>, Status> {
-        let request = request.into_inner();
-        if request.images.is_empty() {
-            return Err(ApiError::invalid_field("images", "empty; say which to remove").into());
-        }
-
-        let nodes = self.ready_nodes(&request.nodes)?;
-        let images = request.images.clone();
-        let node_request = RequestKind::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images });
-        let mut summary = self.request_all(nodes, &node_request, UNPACK_TIMEOUT).await;
-
-        // A node refuses while one of its pods uses the image. That pod's replacement needs the cluster's copy.
-        if request.nodes.is_empty() && summary.nodes.iter().all(|node| node.error.is_empty()) {
-            self.replicas.remove(&request.images, &mut summary).await?;
-        }
-        Ok(Response::new(summary))
+        Ok(Response::new(self.list_on(nodes).await))
     }
 
     async fn save(&self, request: Request<ImageSaveRequest>) -> Result<Response<SaveStream>, Status> {
@@ -416,10 +399,16 @@ fn ended_early(node: &str) -> Status {
 }
 
 async fn read_response(tunnel: &mut Tunnel) -> Result<Vec<ImageInfo>, Status> {
+    Ok(read_list(tunnel).await?.images)
+}
+
+async fn read_list(tunnel: &mut Tunnel) -> Result<ImageListResponse, Status> {
     loop {
         match tunnel.next().await? {
-            Some(Frame::Images(list)) => return Ok(list.images),
-            Some(Frame::ImageLoaded(loaded)) => return Ok(loaded.images),
+            Some(Frame::Images(list)) => return Ok(list),
+            Some(Frame::ImageLoaded(loaded)) => {
+                return Ok(ImageListResponse { images: loaded.images, kept: Vec::new() });
+            }
             Some(_) => {}
             None => return Err(ended_early(&tunnel.node)),
         }

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use minipod_apiserver_images::current_usage;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
-use minipod_decisions::consumers;
+use minipod_decisions::consumers::ImageUsage;
 use minipod_proto::v1::{NamedImages, NamedImagesRequest, node_images_server::NodeImages};
 use tonic::{Request, Response, Status};
 
@@ -20,14 +21,18 @@ grpc_service! {
 
 impl NodeImagesApi {
     async fn named(&self, request: Request<NamedImagesRequest>) -> Result<Response<NamedImages>, Status> {
-        let NamedImagesRequest { node, references, present } = request.into_inner();
-        self.0.catch_up().await?;
+        let NamedImagesRequest { node, mut references, mut present } = request.into_inner();
+        if references.is_empty() {
+            self.0.catch_up().await?;
+        } else {
+            let usage = current_usage(&self.0).await?;
+            references.retain(|reference| usage.mentions(reference));
+        }
+
         let cache = Arc::clone(&self.0.cache);
-        // The search decodes every pod and template.
-        let found = tokio::task::spawn_blocking(move || NamedImages {
-            references: consumers::references_in_use(&*cache, references),
-            needed: consumers::needed_among(&*cache, &node, present),
-        });
-        found.await.map(Response::new).map_err(|_| Status::unavailable("the API server is ending"))
+        let needed = tokio::task::spawn_blocking(move || ImageUsage::needed_on(&*cache, &node)).await;
+        let needed = needed.map_err(|_| Status::unavailable("the API server is ending"))?;
+        present.retain(|reference| needed.mentions(reference));
+        Ok(Response::new(NamedImages { references, needed: present }))
     }
 }

@@ -11,6 +11,7 @@ use futures_util::future::{BoxFuture, join_all};
 use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion, WANTED_COPIES};
 use minipod_component_base::lock;
 use minipod_decisions::cluster_images::{HolderState, reconcile_status};
+use minipod_proto::images::FREE_SPACE_HINT;
 use tonic::{Code, Status};
 
 use crate::{
@@ -187,12 +188,17 @@ impl ImageReplicas {
         for inventory in stocks {
             // An extra replica is not worth evicting a node's pods.
             if !inventory.has_space() {
-                failure = Some(Status::resource_exhausted(format!("node {} has no room", inventory.node)));
+                failure =
+                    Some(Status::resource_exhausted(format!("node {} has no room; {FREE_SPACE_HINT}", inventory.node)));
                 continue;
             }
 
             match self.gather(&inventory, source).await.map(|mut left| left.pop()) {
-                Ok(None) => replicas.push(inventory.node),
+                Ok(None) if inventory.missing.is_empty() => replicas.push(inventory.node),
+                Ok(None) => match self.confirm_replica(&inventory.node, version).await {
+                    Ok(()) => replicas.push(inventory.node),
+                    Err(error) => failure = Some(error),
+                },
                 Ok(Some((_, error))) => {
                     failure = Some(of_node(&inventory.node, &error));
                     // If no replica holder can supply a blob, other nodes would only get a useless partial copy.
@@ -209,6 +215,16 @@ impl ImageReplicas {
         }
 
         (replicas, failure)
+    }
+
+    /// Checks that a node still has all blobs of a version, and renews their reservation. A node that needs space
+    /// shortens the reservations of a copy that makes no progress.
+    pub(crate) async fn confirm_replica(&self, node: &str, version: &ImageVersion) -> Result<(), Status> {
+        let inventory = self.inventory(node, &version.blobs()).await.map_err(|error| of_node(node, &error))?;
+        if inventory.missing.is_empty() {
+            return Ok(());
+        }
+        Err(Status::aborted(format!("node {node} has dropped a part of the image meanwhile: load it again")))
     }
 
     /// Recreates a replica of an image version that has none. `open` supplies the blobs that no node has. Returns false

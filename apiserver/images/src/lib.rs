@@ -11,7 +11,8 @@
 //! | `load.rs` | loads an image archive |
 //! | `unpacking.rs` | has nodes unpack images before a pod needs them |
 //! | `removal.rs` | removes images from the cluster |
-//! | `reconcile.rs` | repairs replicas, and garbage-collects older versions |
+//! | `reconcile.rs` | repairs replicas, and garbage-collects older versions and expired tags |
+//! | `usage.rs` | finds what uses each image |
 #![forbid(unsafe_code)]
 
 mod copying;
@@ -21,8 +22,10 @@ mod records;
 mod removal;
 mod transfer;
 mod unpacking;
+mod usage;
 
 pub use load::ImageLoad;
 pub use reconcile::ImageReconciler;
 pub use records::ImageReplicas;
 pub use transfer::BlobStream;
+pub use usage::{MayList, current_usage};

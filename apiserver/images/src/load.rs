@@ -12,9 +12,13 @@ use minipod_cluster_images::{
     ArchiveFile, ClusterImage, DescribedImage, ImageBlob, ImageVersion, ImageWork, ImageWorkResponse, WANTED_COPIES,
     is_digest, object_name, version_for,
 };
-use minipod_decisions::cluster_images::{add_load, can_hold_replicas, reconcile_status};
+use minipod_decisions::cluster_images::{
+    OLD_VERSION_GRACE, add_load, architecture_of, can_hold_replicas, fits, is_mistaken_load, reconcile_status,
+    renew_expiry,
+};
 use minipod_proto::{
     Kind,
+    images::{self, FREE_SPACE_HINT},
     v1::{ClusterImageLoadStart, ClusterImageLoadSummary, cluster_image_load_summary, image_load_summary::PerNode},
 };
 use tonic::Status;
@@ -23,7 +27,7 @@ use crate::{
     BlobStream, ImageReplicas,
     copying::total_bytes,
     transfer::{STALL_TIMEOUT, UNPACK_TIMEOUT, of_node, with_timeout},
-    unpacking::architecture_of,
+    usage::{MayList, current_usage},
 };
 
 /// An archive has at most 64 images of 128 layers. The list of this many files still fits into one message.
@@ -58,6 +62,7 @@ impl ImageLoad {
     ) -> BoxFuture<'static, Result<ImageLoad, Status>> {
         Box::pin(async move {
             check_files(&start)?;
+            check_options(&start)?;
             replicas.registry.catch_up().await?;
             let nodes = replicas.ready_nodes();
             if nodes.is_empty() {
@@ -70,22 +75,68 @@ impl ImageLoad {
     }
 
     /// Completes the load. `upload` streams the bytes of the wanted blobs.
-    pub fn finish(self, upload: BlobStream) -> BoxFuture<'static, Result<ClusterImageLoadSummary, Status>> {
+    pub fn finish(
+        self,
+        upload: BlobStream,
+        may_list: MayList,
+    ) -> BoxFuture<'static, Result<ClusterImageLoadSummary, Status>> {
         Box::pin(async move {
-            let described = self.describe(upload).await.map_err(|error| of_node(&self.node, &error))?;
-            let mut summary = ClusterImageLoadSummary::default();
-            let mut loaded = LoadedVersions::new();
-            for DescribedImage { names, version } in described {
-                let version = self.replicate(version, &mut summary.warnings).await?;
-                names.into_iter().for_each(|name| loaded.entry(name).or_default().push(version.clone()));
+            let mut described = self.describe(upload).await.map_err(|error| of_node(&self.node, &error))?;
+            for (name, versions) in by_name(&described) {
+                self.check_repository(&name)?;
+                self.check_architecture(&name, &versions)?;
             }
+
+            let mut summary = ClusterImageLoadSummary::default();
+            for image in &mut described {
+                image.version = self.replicate(image.version.clone(), &mut summary.warnings).await?;
+            }
+
+            // Whatever can fail comes before the first record.
+            let usage = current_usage(&self.replicas.registry).await?;
+            for DescribedImage { version, .. } in &described {
+                for node in &version.nodes {
+                    self.replicas.confirm_replica(node, version).await?;
+                }
+            }
+
+            let mut loaded = by_name(&described);
             for (name, versions) in &mut loaded {
                 summary.images.extend(self.record(name, versions).await?);
             }
+            for image in summary.images.iter_mut().filter(|image| !image.is_unchanged) {
+                image.users = Some(usage.followers(&image.name).visible(&may_list));
+            }
 
-            self.distribute(loaded, &mut summary).await;
+            self.distribute(loaded, &described, &mut summary).await;
             Ok(summary)
         })
+    }
+
+    /// The auth middleware has checked the caller's permission for the repositories in the request.
+    fn check_repository(&self, name: &str) -> Result<(), Status> {
+        let allowed = &self.start.repositories;
+        if allowed.is_empty() || allowed.contains(&images::repository(name)) {
+            return Ok(());
+        }
+        Err(Status::permission_denied(format!(
+            "nothing was loaded: the archive has image {name}, and this load is limited to {}",
+            allowed.join(", ")
+        )))
+    }
+
+    fn check_architecture(&self, name: &str, versions: &[ImageVersion]) -> Result<(), Status> {
+        let entries = self.replicas.registry.cache.all(Kind::Node);
+        let nodes = Vec::from_iter(entries.iter().filter_map(|entry| entry.object.as_node()));
+        let image = self.replicas.image(&object_name(name)).unwrap_or_else(|| ClusterImage::new(name));
+        if !is_mistaken_load(&image, versions, &nodes) {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "nothing was loaded: {name} stays as it is, because the archive is for {}, and no node is. Build it for \
+             the nodes' architecture, or first add such a node",
+            architectures_of(versions)
+        )))
     }
 
     async fn describe(&self, upload: BlobStream) -> Result<Vec<DescribedImage>, Status> {
@@ -135,6 +186,7 @@ impl ImageLoad {
             before = image.named_by(name).iter().map(|version| version.id.clone()).collect();
             if image.metadata.deletion_timestamp.is_none() {
                 add_load(&mut image.status, versions);
+                renew_expiry(&mut image.status, self.start.expire_after_seconds);
                 reconcile_status(&mut image.status, &states, now);
             }
         };
@@ -154,16 +206,23 @@ impl ImageLoad {
             keepers: version.nodes.clone(),
             bytes: version.bytes(),
             is_unchanged: before.contains(&version.id),
+            expires: image.status.expiry.is_some(),
+            users: None,
         });
         Ok(rows.collect())
     }
 
-    async fn distribute(&self, mut loaded: LoadedVersions, summary: &mut ClusterImageLoadSummary) {
+    async fn distribute(
+        &self,
+        mut loaded: LoadedVersions,
+        described: &[DescribedImage],
+        summary: &mut ClusterImageLoadSummary,
+    ) {
         let mut nodes = Vec::new();
         let mut architectures = BTreeSet::from([String::new()]);
         for entry in self.replicas.registry.cache.all(Kind::Node) {
             let Some(node) = entry.object.as_node().filter(|node| node.is_ready()) else { continue };
-            let architecture = architecture_of(node);
+            let architecture = architecture_of(node).to_owned();
             architectures.insert(architecture.clone());
             if !can_hold_replicas(node) {
                 summary.older_nodes.push(entry.key.clone());
@@ -173,42 +232,103 @@ impl ImageLoad {
         }
 
         for (name, versions) in &mut loaded {
-            if versions.iter().any(|version| architectures.contains(&version.architecture)) {
-                // Nodes with other architectures keep the versions that were loaded for them.
-                let stored = self.replicas.image(&object_name(name)).unwrap_or_default();
-                versions.extend(stored.status.versions.into_iter().filter(|version| version.current));
-            } else {
-                let own: Vec<&str> = versions.iter().map(|version| version.architecture.as_str()).collect();
-                summary.warnings.push(format!("{name} is for {}, and no ready node is", own.join(" and ")));
+            if !versions.iter().any(|version| architectures.contains(&version.architecture)) {
+                summary.warnings.push(format!("{name} is for {}, and no ready node is", architectures_of(versions)));
             }
+
+            // Nodes with other architectures keep the versions that were loaded for them.
+            let stored = self.replicas.image(&object_name(name)).unwrap_or_default();
+            versions.extend(stored.status.versions.into_iter().filter(|version| version.current));
         }
 
-        let unpacking =
-            Vec::from_iter(nodes.into_iter().map(|(node, architecture)| self.unpack_on(node, architecture, &loaded)));
-        summary.nodes = stream::iter(unpacking).buffered(UNPACKING_NODES).collect().await;
+        let unpacking = Vec::from_iter(
+            nodes.into_iter().map(|(node, architecture)| self.unpack_on(node, architecture, &loaded, described)),
+        );
+        let results: Vec<_> = stream::iter(unpacking).buffered(UNPACKING_NODES).collect().await;
+        for (result, warnings) in results {
+            summary.nodes.push(result);
+            summary.warnings.extend(warnings);
+        }
     }
 
+    /// Whether a node can unpack a version without evicting pods. The node that read the archive has done so already.
+    async fn has_room(&self, node: &str, version: &ImageVersion, described: &[DescribedImage]) -> bool {
+        let bytes =
+            described.iter().find(|image| image.version.id == version.id).map_or(0, |image| image.unpacked_bytes);
+        if bytes == 0 || node == self.node {
+            return true;
+        }
+
+        // The attempt to unpack reports a node that does not respond.
+        let inventory = self.replicas.inventory(node, &[]).await;
+        !inventory.is_ok_and(|inventory| inventory.room_bytes < bytes)
+    }
+
+    /// Returns the node's result, and warnings about the images that it has skipped.
     fn unpack_on<'a>(
         &'a self,
         node: String,
         architecture: String,
         loaded: &'a LoadedVersions,
-    ) -> BoxFuture<'a, PerNode> {
+        described: &'a [DescribedImage],
+    ) -> BoxFuture<'a, (PerNode, Vec<String>)> {
         Box::pin(async move {
-            let mut result = PerNode { node, ..PerNode::default() };
+            let mut result = PerNode { node: node.clone(), ..PerNode::default() };
+            let mut warnings = Vec::new();
             for (name, versions) in loaded {
                 let Some(version) = version_for(versions, &architecture) else { continue };
-                match self.replicas.provide(&result.node, name, version).await {
+                if !self.has_room(&node, version, described).await {
+                    warnings.push(format!("node {node} has no room to unpack {name} in advance; {FREE_SPACE_HINT}"));
+                    continue;
+                }
+
+                match self.replicas.provide(&node, name, version).await {
                     // An image with several names is reported once, with all of them.
                     Ok(images) => {
                         result.images.retain(|earlier| images.iter().all(|image| image.digest != earlier.digest));
                         result.images.extend(images);
                     }
+                    // The version is recorded for other nodes, so the load has not failed.
+                    Err(_) if !fits(version, &architecture) => {
+                        warnings.push(format!(
+                            "node {node} has not unpacked {name}, which is for {}",
+                            version.architecture
+                        ));
+                    }
                     Err(error) => result.error = error.message().to_owned(),
                 }
             }
-            result
+            (result, warnings)
         })
+    }
+}
+
+fn by_name(described: &[DescribedImage]) -> LoadedVersions {
+    let mut loaded = LoadedVersions::new();
+    for image in described {
+        for name in &image.names {
+            loaded.entry(name.clone()).or_default().push(image.version.clone());
+        }
+    }
+    loaded
+}
+
+fn architectures_of(versions: &[ImageVersion]) -> String {
+    Vec::from_iter(versions.iter().map(|version| version.architecture.as_str())).join(" and ")
+}
+
+fn check_options(start: &ClusterImageLoadStart) -> Result<(), Status> {
+    let seconds = u64::from(start.expire_after_seconds);
+    let least = OLD_VERSION_GRACE.as_secs();
+    if (1..least).contains(&seconds) {
+        return Err(Status::invalid_argument(format!("expireAfterSeconds: {seconds}; want 0, or at least {least}")));
+    }
+
+    match start.repositories.iter().find(|name| name.is_empty() || images::repository(name) != **name) {
+        Some(name) => Err(Status::invalid_argument(format!(
+            "repositories: {name:?}; want an image name without a tag, docker.io/ and library/, such as shop/web"
+        ))),
+        None => Ok(()),
     }
 }
 

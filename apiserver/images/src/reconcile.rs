@@ -3,23 +3,21 @@
 
 use std::{
     collections::{BTreeSet, HashSet},
-    sync::{Arc, Mutex},
+    sync::Mutex,
     time::{Duration, Instant},
 };
 
 use futures_util::future::BoxFuture;
-use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::events::Recorder;
 use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageBlob, ImageVersion};
 use minipod_component_base::lock;
-use minipod_decisions::cluster_images::{
-    HolderStates, ImageTimers, candidate_holders, digests_in, reconcile_status, version_key,
-};
-use minipod_proto::{Kind, sidecars, templates, v1::ObjectMeta};
+use minipod_decisions::cluster_images::{HolderStates, ImageTimers, candidate_holders, reconcile_status, version_key};
+use minipod_decisions::consumers::ImageUsage;
+use minipod_proto::{Kind, v1::ObjectMeta};
 use tonic::Status;
 
-use crate::ImageReplicas;
+use crate::{ImageReplicas, current_usage};
 
 /// The state of the ClusterImage controller.
 pub struct ImageReconciler {
@@ -92,45 +90,49 @@ impl ImageReconciler {
         let image = self.replicas.edit(name, &mut update).await?;
 
         if let Some(condition) = image.false_condition(AVAILABLE).filter(|_| !was_lost) {
-            // Events for cluster-scoped objects go into this namespace.
-            let meta = ObjectMeta { namespace: "default".to_owned(), ..image.metadata.clone() };
             let message = format!("no node can give {}: {}", image.spec.image, condition.message);
-            self.recorder.of_controlled(Kind::ClusterImage, &meta, ("Warning", &condition.reason, message));
+            self.record_event(&image, ("Warning", &condition.reason, message));
         }
 
         Ok(image)
     }
 
-    /// Drops the older versions that no object has referenced for long enough. Returns whether the cluster had older
-    /// versions.
-    pub fn drop_old_versions(&self) -> BoxFuture<'_, Result<bool, ApiError>> {
+    /// Removes the older versions and the expiring tags that nothing has used for long enough. Returns whether the
+    /// cluster had any such versions or tags.
+    pub fn collect_unused(&self) -> BoxFuture<'_, Result<bool, ApiError>> {
         Box::pin(async move {
             self.replicas.registry.catch_up().await?;
-            let images = self.replicas.images();
-            if images.iter().flat_map(|image| &image.status.versions).all(|version| version.current) {
-                // This cancels the timers of versions that are current again.
-                lock(&self.timers).due_versions(&images, &HashSet::new(), self.began.elapsed());
-                return Ok(false);
-            }
+            let mut images = self.replicas.images();
+            images.retain(|image| {
+                image.status.expiry.is_some() || image.status.versions.iter().any(|version| !version.current)
+            });
+            let usage =
+                if images.is_empty() { ImageUsage::default() } else { current_usage(&self.replicas.registry).await? };
 
-            let cache = Arc::clone(&self.replicas.registry.cache);
-            // The search decodes every pod.
-            let named = tokio::task::spawn_blocking(move || named_digests(&cache)).await;
-            let named = named.map_err(|_| ApiError::Unavailable("the API server is ending".to_owned()))?;
-            let due = lock(&self.timers).due_versions(&images, &named, self.began.elapsed());
+            // Without any images, these calls cancel the timers.
+            let due = lock(&self.timers).due_versions(&images, &usage, self.began.elapsed());
+            let expired = lock(&self.timers).expired_tags(&images, &usage, self.began.elapsed());
+
             for name in BTreeSet::from_iter(due.iter().map(|(name, ..)| name)) {
                 let stays = |version: &ImageVersion| version.current || !due.contains(&version_key(name, version));
                 self.replicas.edit(name, &mut |image| image.status.versions.retain(stays)).await?;
             }
-            Ok(true)
+
+            for image in expired {
+                if self.replicas.remove_unused(image).await? {
+                    let message = format!("{} is removed, because nothing used it before its expiry", image.spec.image);
+                    self.record_event(image, ("Normal", "ImageExpired", message));
+                }
+            }
+            Ok(!images.is_empty())
         })
     }
-}
 
-fn named_digests(cache: &Cache) -> HashSet<String> {
-    let others = [Kind::Pod, Kind::PodTemplate, Kind::ControllerRevision];
-    let entries = templates::KINDS.into_iter().chain(sidecars::KINDS).chain(others).flat_map(|kind| cache.all(kind));
-    entries.flat_map(|entry| digests_in(&entry.object.peek())).collect()
+    fn record_event(&self, image: &ClusterImage, event: (&'static str, &str, String)) {
+        // Events for cluster-scoped objects go into this namespace.
+        let meta = ObjectMeta { namespace: "default".to_owned(), ..image.metadata.clone() };
+        self.recorder.of_controlled(Kind::ClusterImage, &meta, event);
+    }
 }
 
 impl ImageReplicas {

@@ -3,12 +3,9 @@
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_cluster_images::{ClusterImage, ImageVersion, is_digest};
-use minipod_decisions::{cluster_images::remove_named, consumers};
-use minipod_proto::{
-    Kind, images, templates,
-    v1::{ImageInfo, ImageListSummary, Pod},
-};
+use minipod_cluster_images::{ClusterImage, ImageVersion};
+use minipod_decisions::cluster_images::remove_named;
+use minipod_proto::v1::{ImageInfo, ImageListSummary};
 
 use crate::ImageReplicas;
 
@@ -25,15 +22,8 @@ impl ImageReplicas {
             for image in self.images() {
                 let remove =
                     |image: &mut ClusterImage| references.iter().flat_map(|name| remove_named(image, name)).collect();
-                let mut left = image.clone();
-                let removed: Vec<ImageVersion> = remove(&mut left);
+                let removed: Vec<ImageVersion> = remove(&mut image.clone());
                 if removed.is_empty() {
-                    continue;
-                }
-
-                if let Some(reason) = self.reason_to_stay(&image, &left) {
-                    let refusal = format!("image {} stays, because {reason}", image.spec.image);
-                    summary.nodes.iter_mut().for_each(|node| node.error.clone_from(&refusal));
                     continue;
                 }
 
@@ -47,31 +37,29 @@ impl ImageReplicas {
         })
     }
 
-    /// Finds a use of the image that no node could have reported. A node does not know about images that it has not
-    /// unpacked, nor that removing a name also removes its older versions.
-    fn reason_to_stay(&self, before: &ClusterImage, after: &ClusterImage) -> Option<String> {
-        let mut remaining = self.images();
-        remaining.retain(|image| image.metadata.name != after.metadata.name);
-        remaining.push(after.clone());
-        let is_lost = |key: &String| {
-            !before.named_by(key).is_empty() && remaining.iter().all(|image| image.named_by(key).is_empty())
+    /// Removes an image that was found unused, unless it has been loaded again since. Returns whether it is removed.
+    ///
+    /// # Errors
+    /// When the write fails.
+    pub async fn remove_unused(&self, unused: &ClusterImage) -> Result<bool, ApiError> {
+        let mut remove = |image: &mut ClusterImage| {
+            if is_same_load(image, unused) {
+                image.status.versions.clear();
+            }
         };
-
-        let mut workloads = consumers::workloads_with_sleep(&*self.registry.cache, "");
-        workloads.retain(|workload| templates::may_stop(workload) && images::keys_in(workload).iter().any(is_lost));
-        if let Some(workload) = workloads.first() {
-            return Some(format!("a stopped workload needs it: {} {}", workload.kind_of()?, workload.key()));
+        match self.edit(&unused.metadata.name, &mut remove).await {
+            Ok(image) => Ok(image.status.versions.is_empty()),
+            Err(ApiError::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error),
         }
-
-        let runs_lost_digest = |pod: &Pod| {
-            pod.status().phase == "Running"
-                && images::keys_of_spec(pod.spec()).iter().any(|key| is_digest(key) && is_lost(key))
-        };
-
-        let pods = self.registry.cache.all(Kind::Pod);
-        let user = pods.iter().find(|entry| entry.object.peek().as_pod().is_some_and(runs_lost_digest))?;
-        Some(format!("pod {} runs one of its versions", user.key))
     }
+}
+
+fn is_same_load(left: &ClusterImage, right: &ClusterImage) -> bool {
+    let last_load = |image: &ClusterImage| image.status.versions.iter().map(|version| version.load).max();
+    left.metadata.uid == right.metadata.uid
+        && left.status.expiry == right.status.expiry
+        && last_load(left) == last_load(right)
 }
 
 /// Lists a removed version under its replica holders, or under the first node if none of them is ready.
@@ -86,7 +74,7 @@ fn add_row(summary: &mut ImageListSummary, name: &str, version: &ImageVersion) {
                 digest: version.id.clone(),
                 size_bytes: i64::try_from(version.bytes()).unwrap_or(i64::MAX),
                 layers: i64::try_from(version.layers.len()).unwrap_or(i64::MAX),
-                freed_bytes: None,
+                ..ImageInfo::default()
             });
         }
     }

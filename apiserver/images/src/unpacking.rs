@@ -4,10 +4,10 @@ use std::collections::HashMap;
 
 use futures_util::future::BoxFuture;
 use minipod_cluster_images::{ImageVersion, ImageWork, version_for};
-use minipod_decisions::cluster_images::can_hold_replicas;
+use minipod_decisions::cluster_images::{architecture_of, can_hold_replicas};
 use minipod_proto::{
     Kind, images,
-    v1::{ImageInfo, Node, tunnel_frame::Frame},
+    v1::{ImageInfo, tunnel_frame::Frame},
 };
 use tonic::Status;
 
@@ -15,10 +15,6 @@ use crate::{
     ImageReplicas,
     transfer::{UNPACK_TIMEOUT, of_node},
 };
-
-pub(crate) fn architecture_of(node: &Node) -> String {
-    node.status().node_info.as_ref().map(|info| info.architecture.clone()).unwrap_or_default()
-}
 
 impl ImageReplicas {
     /// Has a node unpack an image version, and returns the node's records of it.
@@ -56,7 +52,7 @@ impl ImageReplicas {
         Box::pin(async move {
             let chosen = nodes.iter().find_map(|name| {
                 let entry = self.registry.cache.get(Kind::Node, name)?;
-                Some((name, architecture_of(entry.object.as_node().filter(|node| can_hold_replicas(node))?)))
+                Some((name, architecture_of(entry.object.as_node().filter(|node| can_hold_replicas(node))?).to_owned()))
             });
             let Some((node, architecture)) = chosen else { return Ok(None) };
             let mut provided = None;

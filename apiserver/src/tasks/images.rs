@@ -26,8 +26,8 @@ pub(crate) struct ImageController {
 pub(crate) enum ImageTask {
     /// The replicas of the ClusterImage with this name.
     Copies(String),
-    /// The older versions of all images, because one scan of the workloads covers them all.
-    OldVersions,
+    /// The older versions and the expiry of all images, because one scan of the workloads covers them all.
+    Unused,
 }
 
 impl Controller for ImageController {
@@ -55,7 +55,7 @@ impl Controller for ImageController {
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<ImageTask>) {
         if change.kind == Kind::ClusterImage {
             queue.push(ImageTask::Copies(change.last.key.clone()));
-            queue.push_after(ImageTask::OldVersions, OLD_VERSION_GRACE);
+            queue.push_after(ImageTask::Unused, OLD_VERSION_GRACE);
         } else if self.cache.count(Kind::ClusterImage) > 0 && state_of(change.before) != state_of(change.after) {
             self.upkeep.forget_node(&change.last.key);
             queue.extend(self.cache.all(Kind::ClusterImage).iter().map(|image| ImageTask::Copies(image.key.clone())));
@@ -66,7 +66,7 @@ impl Controller for ImageController {
         let delay = match task {
             ImageTask::Copies(_) if !self.leader.confirm().await => return Ok(TaskOutcome::Failed { refusal: None }),
             ImageTask::Copies(name) => self.upkeep.reconcile(name).await?,
-            ImageTask::OldVersions => self.upkeep.drop_old_versions().await?.then_some(OLD_VERSION_GRACE),
+            ImageTask::Unused => self.upkeep.collect_unused().await?.then_some(OLD_VERSION_GRACE),
         };
         Ok(delay.map_or(TaskOutcome::DONE, TaskOutcome::again_after))
     }

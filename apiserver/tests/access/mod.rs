@@ -10,6 +10,7 @@ mod custom_resources;
 mod daemons;
 mod deletions;
 mod expired_certificates;
+mod images;
 mod kubernetes;
 mod metrics;
 mod mutating_policies;

@@ -5,7 +5,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use futures_util::TryStreamExt;
 use minipod_apiserver_claim_data::protect::{self, read_saved_blob};
 use minipod_cluster_images::{ClusterImage, ImageBlob, ImageLayer, ImageVersion};
-use minipod_proto::data_kinds::Phase;
+use minipod_proto::{
+    Resource,
+    data_kinds::Phase,
+    v1::{Container, ContainerImage, Node, Pod},
+};
 
 use super::{
     nodes::dir_of,
@@ -136,4 +140,32 @@ async fn the_next_backup_heals_a_layer_that_a_check_has_found_damaged() {
 
     world.advance_days(1).await;
     assert_eq!(restorable(&world).await, [0]);
+}
+
+#[tokio::test]
+async fn a_backup_warns_of_a_used_image_that_only_nodes_have() {
+    let mut node = Node::default();
+    node.meta_mut().name = "upgraded".into();
+    for names in ["docker.io/library/web:1", "unused:1", "pulled@sha256:1 pulled:1", "minipod.local/busybox:latest"] {
+        let names = names.split(' ').map(str::to_owned).collect();
+        node.status_mut().images.push(ContainerImage { names, size_bytes: 1 });
+    }
+
+    let mut pod = Pod::default();
+    pod.meta_mut().name = "user".into();
+    for image in ["web:1", "pulled:1", "minipod.local/busybox"] {
+        pod.spec_mut().containers.push(Container { image: image.into(), ..Container::default() });
+    }
+
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    world.put(node);
+    world.put(pod);
+    world.advance_days(1).await;
+    let warnings = world.plan("").status.warnings;
+    assert!(warnings.len() == 1 && warnings[0].contains("web:1 exists only on nodes"), "{warnings:?}");
+
+    load(&world, "web:1", &[0], true);
+    world.advance_days(1).await;
+    assert!(world.plan("").status.warnings.is_empty());
 }

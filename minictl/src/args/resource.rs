@@ -3,7 +3,8 @@
 use minipod_proto::Kind;
 
 /// The resources of the API group `minipod.dev`.
-const MINIPOD_RESOURCES: [&str; 6] = ["images", "inspections", "jointokens", "networks", "schedulings", "stores"];
+const MINIPOD_RESOURCES: [&str; 7] =
+    ["imagerepositories", "images", "inspections", "jointokens", "networks", "schedulings", "stores"];
 
 /// A resource with its API group.
 #[derive(Debug)]

@@ -17,6 +17,8 @@ pub struct ClusterState {
     pub problems: Option<Result<ProblemList, SourceError>>,
     /// The admission policy bindings whose parameters are missing.
     pub missing_params: Vec<(ParamRequirement, MissingParams)>,
+    /// The images that workloads use, and that neither a backup nor a registry has.
+    pub node_local_images: Vec<String>,
     /// The pods and nodes that each known API server lists, by the server's address.
     pub lists: BTreeMap<String, Result<ListedRevisions, SourceError>>,
     /// The revision at which minictl asked the datastore members to hash their data, and their response.

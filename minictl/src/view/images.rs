@@ -6,10 +6,40 @@ use std::collections::BTreeSet;
 use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, can_hold_replicas};
 use minipod_proto::Resource;
 use minipod_proto::container_reasons::WaitingReason;
-use minipod_proto::v1::{Node, Pod};
+use minipod_proto::images::key;
+use minipod_proto::v1::{ImageUser, ImageUsers, ImageUsersResponse, Node, Pod};
 
 use super::table::Table;
 use super::text::size;
+
+/// The title of the last column of `image ls`.
+pub const USED_BY: &str = "USED-BY";
+const MAX_USERS_IN_CELL: usize = 3;
+
+/// A cell without spaces, such as `shop/cronjob/report,+2`.
+pub fn used_by(users: Option<&ImageUsers>) -> String {
+    let Some(users) = users else { return "<unknown>".to_owned() };
+    let mut words = Vec::new();
+    for ImageUser { kind, namespace, name } in users.listed.iter().take(MAX_USERS_IN_CELL) {
+        let separator = if namespace.is_empty() { "" } else { "/" };
+        words.push(format!("{namespace}{separator}{}/{name}", kind.to_lowercase()));
+    }
+
+    let others = users.listed.len() - words.len() + users.others as usize;
+    if others > 0 {
+        words.push(format!("+{others}"));
+    }
+    if words.is_empty() { "<none>".to_owned() } else { words.join(",") }
+}
+
+/// The users of one version of a cluster image.
+pub fn version_users<'a>(
+    all: &'a ImageUsersResponse,
+    image: &ClusterImage,
+    version: &ImageVersion,
+) -> Option<&'a ImageUsers> {
+    all.cluster_images.get(&format!("{}@{}", image.spec.image, version.id))
+}
 
 /// Twelve hexadecimal digits are enough to tell images apart.
 pub fn short_digest(digest: &str) -> String {
@@ -18,15 +48,23 @@ pub fn short_digest(digest: &str) -> String {
 
 /// One row per version. With `nodes`, only the versions with a replica on one of them. Replicas on `unready_nodes` do
 /// not count.
-pub fn copies(images: &[ClusterImage], nodes: &[String], unready_nodes: &[String]) -> Table {
-    let mut table = Table::new(&["IMAGE", "DIGEST", "VERSION", "ARCH", "SIZE", "COPIES", "NODES"]);
+pub fn copies(
+    images: &[ClusterImage],
+    nodes: &[String],
+    unready_nodes: &[String],
+    users: Option<&ImageUsersResponse>,
+) -> Table {
+    let mut header = vec!["IMAGE", "DIGEST", "VERSION", "ARCH", "SIZE", "COPIES", "NODES"];
+    header.extend(users.is_some().then_some(USED_BY));
+    let mut table = Table::new(&header);
+
     let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
     let shown = |node: &String| if unready_nodes.contains(node) { format!("{node}(away)") } else { node.clone() };
     for image in images {
         let is_wanted =
             |version: &&ImageVersion| nodes.is_empty() || nodes.iter().any(|node| version.nodes.contains(node));
         for version in image.status.versions.iter().rev().filter(is_wanted) {
-            table.row([
+            let cells = [
                 image.spec.image.clone(),
                 short_digest(&version.id),
                 if version.current { "current" } else { "older" }.to_owned(),
@@ -34,7 +72,8 @@ pub fn copies(images: &[ClusterImage], nodes: &[String], unready_nodes: &[String
                 size(version.bytes()),
                 version.nodes.iter().filter(|node| !unready_nodes.contains(node)).count().to_string(),
                 or_dash(Vec::from_iter(version.nodes.iter().map(shown)).join(",")),
-            ]);
+            ];
+            table.row(cells.into_iter().chain(users.map(|users| used_by(version_users(users, image, version)))));
         }
     }
 
@@ -63,7 +102,7 @@ pub fn unavailable(image: &ClusterImage) -> Option<String> {
     let start = if lost.is_none() { "start a node that keeps it, or " } else { "" };
     Some(format!(
         "image {name} is not available: {reason}. To get it back, {start}run minictl backup restore latest \
-         --cluster{removal}"
+         --cluster. If a node still has it unpacked, minictl image save and a new load do too{removal}"
     ))
 }
 
@@ -92,7 +131,22 @@ pub fn waits(pod: &Pod, node: Option<&Node>, images: &[ClusterImage]) -> Vec<Str
         let fetched = format!("{belongs}; the node's next attempt fetches it from {holders}");
         if resolves_to_replica(std::slice::from_ref(image), reference) { Some(fetched) } else { unavailable(image) }
     };
-    failed_pulls(pod).into_iter().filter_map(explain).collect()
+    failed_pulls(pod).into_iter().filter_map(|pull| explain(pull).or_else(|| near_name(pull.0, node, images))).collect()
+}
+
+/// Points to an image whose name differs only before the last `/`. podman saves `shop:1` as `localhost/shop:1`.
+fn near_name(reference: &str, node: Option<&Node>, images: &[ClusterImage]) -> Option<String> {
+    let wanted = key(reference);
+    let on_node = node.into_iter().flat_map(|node| &node.status().images).flat_map(|image| &image.names);
+    let names = Vec::from_iter(images.iter().map(|image| &image.spec.image).chain(on_node));
+    if names.iter().any(|name| key(name) == wanted) {
+        return None;
+    }
+
+    let near = names.into_iter().find(|name| key(name).rsplit('/').next() == wanted.rsplit('/').next())?;
+    Some(format!(
+        "image {near} is present, but the pod names {reference}: use that name, or load it with --name {reference}"
+    ))
 }
 
 /// A message about the images that have a replica on the `leaving` nodes, but on no other ready node.
@@ -153,8 +207,23 @@ mod tests {
 
     #[test]
     fn a_replica_on_an_unavailable_node_does_not_count() {
-        let table = copies(&[image("a off", "")], &[], &["off".to_owned()]).render(false);
+        let table = copies(&[image("a off", "")], &[], &["off".to_owned()], None).render(false);
         assert!(Vec::from_iter(table.split_whitespace()).ends_with(&["1", "a,off(away)"]), "{table}");
+    }
+
+    #[test]
+    fn why_finds_the_name_that_podman_gave() {
+        let images = [ClusterImage::new("localhost/shop:1")];
+        assert_says(near_name("shop:1", None, &images), "localhost/shop:1 is present, but the pod names shop:1");
+        assert_eq!(near_name("workshop:1", None, &images), None);
+    }
+
+    #[test]
+    fn the_users_of_an_image_fit_one_cell() {
+        let user = ImageUser { kind: "Job".into(), namespace: "a".into(), name: "b".into() };
+        for (listed, others, want) in [(0, 0, "<none>"), (0, 2, "+2"), (4, 1, "a/job/b,a/job/b,a/job/b,+2")] {
+            assert_eq!(used_by(Some(&ImageUsers { listed: vec![user.clone(); listed], others })), want);
+        }
     }
 
     #[test]
@@ -164,6 +233,7 @@ mod tests {
             ("web:1", "Always", "ImagePullBackOff", "b", "", "set IfNotPresent"),
             ("web@sha256:abc", "Always", "ErrImagePull", "b", AVAILABLE, "backup restore latest --cluster"),
             ("web:1", "Never", "ErrImageNeverPull", "old", "", "node old is too old"),
+            ("localhost/web:1", "Never", "ErrImageNeverPull", "b", "", "docker.io/library/web:1 is present"),
             ("web:2", "Never", "ErrImagePull", "b", "", "nothing"),
             ("web:1", "Always", "CrashLoopBackOff", "b", "", "nothing"),
         ] {

@@ -53,6 +53,9 @@ pub enum ImageError {
         /// The part that exceeds the limit.
         detail: String,
     },
+    /// Unpacking the image would cross an eviction threshold.
+    #[error("the unpacked image needs more than the {0} bytes that are left before the node would evict pods")]
+    NoRoom(u64),
     /// A plain root file system contains no name, so the caller has to supply one.
     #[error("the archive names no image: give a name")]
     NeedsName,
@@ -89,7 +92,7 @@ pub enum ImageError {
     #[error("image {0:?} is in use")]
     InUse(String),
     /// No pod uses the image now, but the cluster still needs it.
-    #[error("image {0:?} is in use: a stopped workload needs it to wake, or a Sidecar's rollout to roll back")]
+    #[error("image {0:?} is in use: a stopped workload needs it to wake, or a rollout to roll back")]
     Needed(String),
     /// The node does not have this blob of a cluster image (one uploaded with `minictl image load`).
     #[error("blob {0} is not on this node")]
@@ -123,7 +126,8 @@ impl ImageError {
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
-        matches!(self, Self::Io(error) if matches!(error.source.kind(), StorageFull | QuotaExceeded))
+        matches!(self, Self::NoRoom(_))
+            || matches!(self, Self::Io(error) if matches!(error.source.kind(), StorageFull | QuotaExceeded))
     }
 }
 

@@ -185,9 +185,14 @@ impl ImageRecord {
         (self.names.is_empty() && !self.was_pulled) || self.names.iter().any(|name| self.pulled_as(name).is_none())
     }
 
+    /// The digests of the manifests and indexes that the image came with.
+    pub fn manifest_digests(&self) -> impl Iterator<Item = &Digest> {
+        self.digests.values().flat_map(RecentSet::values)
+    }
+
     /// The image's names, its id, and the digests of its manifests.
     pub fn names_and_digests(&self) -> impl Iterator<Item = &str> {
-        let digests = self.digests.values().flat_map(RecentSet::values).chain([&self.id]);
+        let digests = self.manifest_digests().chain([&self.id]);
         self.names.iter().map(String::as_str).chain(digests.map(Digest::as_str))
     }
 

@@ -144,6 +144,9 @@ impl<R: Read> Tar<R> {
         // Unlike `read_exact`, this distinguishes the end of the archive from a partial block.
         let mut next_block = self.inner.by_ref().take(BLOCK as u64);
         let read_bytes = io::copy(&mut next_block, &mut block.as_mut_slice()).map_err(from_io)?;
+        if self.position == 0 {
+            check_compression(&block)?;
+        }
         match read_bytes as usize {
             0 => return Ok(None),
             BLOCK => {}
@@ -341,6 +344,18 @@ pub(super) fn from_io(error: io::Error) -> ImageError {
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => cut_short(),
         Err(error) => ImageError::Archive(error),
     }
+}
+
+/// Recognizes the first block of a compression format that minipod cannot read.
+fn check_compression(block: &[u8; BLOCK]) -> Result<(), ImageError> {
+    let program = match block {
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => "xz",
+        [b'B', b'Z', b'h', _, b'1', b'A', b'Y', b'&', b'S', b'Y', ..] => "bzip2",
+        _ => return Ok(()),
+    };
+    Err(ImageError::Unsupported(format!(
+        "{program} compression; want gzip, zstd or none: {program} -dc FILE | minictl image load -"
+    )))
 }
 
 fn cut_short() -> ImageError {

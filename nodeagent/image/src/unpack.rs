@@ -26,6 +26,8 @@ use super::tree::{Dir, EntryKind, Meta, is_blocked, is_image_xattr, join, parent
 use super::{Digest, ImageError, zstd};
 
 const GZIP: [u8; 2] = [0x1f, 0x8b];
+/// The disk space that a file or directory may take beyond its bytes: one block.
+const ENTRY_DISK_BYTES: u64 = 4096;
 pub(super) const WHITEOUT: &[u8] = b".wh.";
 pub(super) const OPAQUE: &[u8] = b".wh..wh..opq";
 /// Prefix of the metadata files of aufs, a file system that old versions of docker used. They mean nothing to
@@ -44,11 +46,13 @@ pub(super) struct Budget<'a> {
     /// Compressed bytes of the layers that are already unpacked.
     packed_bytes: u64,
     entries: u64,
+    /// See [`crate::LoadOptions::room_bytes`].
+    pub(super) room_bytes: Option<u64>,
 }
 
 impl<'a> Budget<'a> {
     pub(super) fn new(limits: &'a Limits) -> Self {
-        Self { limits, bytes: 0, packed_bytes: 0, entries: 0 }
+        Self { limits, bytes: 0, packed_bytes: 0, entries: 0, room_bytes: None }
     }
 
     fn entries(&mut self, layer: &str, more: u64) -> Result<(), ImageError> {
@@ -195,7 +199,12 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
     /// Counts decompressed bytes against the limits. The sizes in the headers of a decompression bomb can lie.
     fn count_bytes(&mut self, count: usize) -> Result<(), ImageError> {
         self.budget.bytes += count as u64;
-        let Budget { limits, bytes, packed_bytes, .. } = *self.budget;
+        let Budget { limits, bytes, packed_bytes, entries, room_bytes } = *self.budget;
+        if let Some(room_bytes) = room_bytes
+            && bytes + entries * ENTRY_DISK_BYTES > room_bytes
+        {
+            return Err(ImageError::NoRoom(room_bytes));
+        }
         if bytes > limits.unpacked_bytes {
             return Err(too_big(limits.unpacked_bytes, "bytes", "the layers, unpacked"));
         }

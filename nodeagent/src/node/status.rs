@@ -114,7 +114,8 @@ fn unreachable_peers(reachability: &Reachability) -> Option<Box<UnreachablePeers
 fn conditions(measured: NodeMeasurements<'_>, previous: Option<&NodeStatus>, now_wall_ms: u64) -> Vec<NodeCondition> {
     let PressureConditions { memory: low_memory, disk: low_disk, pids: low_pids } = measured.pressure_conditions;
     let memory = format!("{} MiB of memory available", measured.memory_available_bytes >> 20);
-    let disk = format!("{} % of the disk free", measured.disk_free_percent);
+    let advice = if low_disk { format!("; {}", minipod_proto::images::FREE_SPACE_HINT) } else { String::new() };
+    let disk = format!("{} % of the disk free{advice}", measured.disk_free_percent);
     let not_ready = match (measured.network_ready, measured.reachability) {
         // The Node object keeps this message while the machine is off, so the text covers both states.
         _ if measured.is_shutting_down => Some((SHUTDOWN, "the machine is shutting down or has shut down".to_owned())),

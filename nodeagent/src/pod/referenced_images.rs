@@ -61,12 +61,10 @@ impl NamedImages {
         }
 
         let present = images.store.list();
-        let loaded: Vec<ImageRecord> = present.iter().filter(|image| images.may_be_last_copy(image)).cloned().collect();
+        let loaded = last_copies(images, &present);
         match tokio::runtime::Handle::current().block_on(query(images, &loaded, &present)) {
-            Ok(v1::NamedImages { references, needed }) => {
-                let named = references.into_iter().chain(needed.iter().cloned()).collect();
-                let needed = ids_with(&present, &needed.into_iter().collect());
-                self.protected = ProtectedImages { loaded: ids_with(&loaded, &named), needed };
+            Ok(response) => {
+                self.protected = ProtectedImages::of(response, &loaded, &present);
                 self.answered_at = Instant::now();
                 self.protected.choose(all, has_disk_pressure, &plan)
             }
@@ -80,6 +78,12 @@ impl NamedImages {
 }
 
 impl ProtectedImages {
+    fn of(response: v1::NamedImages, loaded: &[ImageRecord], present: &[ImageRecord]) -> Self {
+        let needed: HashSet<String> = response.needed.into_iter().collect();
+        let named = response.references.into_iter().chain(needed.iter().cloned()).collect();
+        Self { loaded: ids_with(loaded, &named), needed: ids_with(present, &needed) }
+    }
+
     /// A node under disk pressure evicts pods and wakes no scaled-to-zero workloads, so it removes a protected pulled
     /// image as a last resort.
     fn choose(
@@ -94,30 +98,50 @@ impl ProtectedImages {
     }
 }
 
-/// The image names and digests needed to wake a scaled-to-zero workload on this node, or to roll back an injected
-/// sidecar.
+/// The image names and digests needed to wake a scaled-to-zero workload on this node, or to roll back a guarded
+/// Deployment or an injected sidecar.
 ///
 /// # Errors
 /// When no API server responds.
 pub async fn needed_references(images: &Images) -> Result<HashSet<String>, Status> {
-    match query(images, &[], &images.store.list()).await {
-        Ok(response) => Ok(response.needed.into_iter().collect()),
+    Ok(query_for_user(images, &[], &images.store.list()).await?.needed.into_iter().collect())
+}
+
+/// The images that a prune keeps. They are the same as for garbage collection.
+///
+/// # Errors
+/// When no API server responds.
+pub async fn protected_ids(images: &Images) -> Result<HashSet<Digest>, Status> {
+    let present = images.store.list();
+    let loaded = last_copies(images, &present);
+    let protected = ProtectedImages::of(query_for_user(images, &loaded, &present).await?, &loaded, &present);
+    Ok(&protected.loaded | &protected.needed)
+}
+
+fn last_copies(images: &Images, present: &[ImageRecord]) -> Vec<ImageRecord> {
+    present.iter().filter(|image| images.may_be_last_copy(image)).cloned().collect()
+}
+
+async fn query_for_user(
+    images: &Images,
+    loaded: &[ImageRecord],
+    present: &[ImageRecord],
+) -> Result<v1::NamedImages, Status> {
+    match query(images, loaded, present).await {
+        Ok(response) => Ok(response),
         // The API server is too old for this request.
-        Err(status) if status.code() == Code::Unimplemented => Ok(HashSet::new()),
-        Err(status) => {
-            Err(Status::unavailable(format!("ask for the images of stopped workloads: {}", status.message())))
-        }
+        Err(status) if status.code() == Code::Unimplemented => Ok(v1::NamedImages::default()),
+        Err(status) => Err(Status::unavailable(format!("ask which images workloads need: {}", status.message()))),
     }
 }
 
 /// The images that have one of these names or digests.
-#[must_use]
-pub(crate) fn ids_with(images: &[ImageRecord], references: &HashSet<String>) -> HashSet<Digest> {
+fn ids_with(images: &[ImageRecord], references: &HashSet<String>) -> HashSet<Digest> {
     let found = images.iter().filter(|image| image.names_and_digests().any(|name| references.contains(name)));
     found.map(|image| image.id.clone()).collect()
 }
 
-pub(crate) fn without(all: &[GcCandidate], protected: &HashSet<Digest>) -> Vec<GcCandidate> {
+fn without(all: &[GcCandidate], protected: &HashSet<Digest>) -> Vec<GcCandidate> {
     all.iter().filter(|image| !protected.contains(&image.id)).cloned().collect()
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use minipod_cluster_images::{ImageBlob, ImageWork, ImageWorkResponse};
 use minipod_component_base::blocking_pipe::Reader;
+use minipod_proto::images::FREE_SPACE_HINT;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{ImageLoadResponse, TunnelFrame};
 use prost::bytes::Bytes;
@@ -14,8 +15,8 @@ use tonic::Status;
 
 use super::images::{info, load_status, send_written};
 use super::tunnel::{Tunnel, blocking};
+use crate::image::LoadOptions;
 use crate::image::cluster::NamedVersion;
-use crate::image::{ImageError, LoadOptions};
 use crate::pod::images::Images;
 
 /// The number of frames queued for writing to disk: 2 MiB in total.
@@ -34,8 +35,10 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
             send_written(tunnel, move |mut out| cluster.blobs.send(&blobs, &mut out)).await
         }
         ImageWork::Describe { files, name, entrypoint } => {
-            let options = LoadOptions { name: Some(name), entrypoint, ..LoadOptions::default() };
-            let described = images.cluster.describe(files, options).await.map_err(|error| work_status(&error))?;
+            let (_, room_bytes) = missing_blobs_and_free_space(images, Vec::new()).await?;
+            let options =
+                LoadOptions { name: Some(name), entrypoint, room_bytes: Some(room_bytes), ..LoadOptions::default() };
+            let described = images.cluster.describe(files, options).await.map_err(|error| load_status(&error))?;
             tunnel.send(ImageWorkResponse::Described(described).to_frame()).await
         }
         ImageWork::Provide { image, version } => {
@@ -45,15 +48,11 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
                 // The API server sends nothing more, so this arm only notices a disconnect.
                 _ = tunnel.incoming.message() => return Err(Status::cancelled("the API server has ended the work")),
             };
-            let record = record.map_err(|error| work_status(&error))?;
+            let record = record.map_err(|error| load_status(&error))?;
             images.notify_loaded();
             tunnel.send(Frame::ImageLoaded(ImageLoadResponse { images: vec![info(&record)] })).await
         }
     }
-}
-
-fn work_status(error: &ImageError) -> Status {
-    if error.is_disk_full() { Status::resource_exhausted(crate::report::chain(error)) } else { load_status(error) }
 }
 
 async fn missing_blobs_and_free_space(
@@ -73,7 +72,7 @@ async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob
     let bytes = total_bytes(&missing);
     if bytes > room_bytes {
         return Err(Status::resource_exhausted(format!(
-            "the image needs {bytes} bytes, and node {} would evict pods after {room_bytes}: free some disk space",
+            "the image needs {bytes} bytes, and node {} would evict pods after {room_bytes}; {FREE_SPACE_HINT}",
             images.node.name
         )));
     }
@@ -97,5 +96,5 @@ async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob
     let is_cut_off = awaited_bytes > 0 && !sender.is_closed();
     drop(sender);
     let stored = storing.await.map_err(|error| Status::internal(error.to_string()))?;
-    stored.map_err(|error| if is_cut_off { Status::aborted("the upload was cut off") } else { work_status(&error) })
+    stored.map_err(|error| if is_cut_off { Status::aborted("the upload was cut off") } else { load_status(&error) })
 }

@@ -1,17 +1,18 @@
 //! Serves requests about the node's images: load, list, pull, save, remove and prune. Each request has a tunnel, its
 //! own connection to the API server, whose messages are called frames.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_component_base::blocking_pipe::Writer;
 use minipod_proto::claim_work::WantedImage;
 use minipod_proto::error_reason::{self, ErrorReason};
+use minipod_proto::images::FREE_SPACE_HINT;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
-    ImageInfo, ImageListResponse, ImageLoadResponse, ImageLoadStart, ImagePullProgress, ImagePullRequest,
-    ImageSaveRequest,
+    ImageInfo, ImageListResponse, ImageLoadResponse, ImageLoadStart, ImagePruneRequest, ImagePullProgress,
+    ImagePullRequest, ImageRemoveRequest, ImageSaveRequest,
 };
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -22,7 +23,7 @@ use super::tunnel::{FRAME_QUEUE, Tunnel};
 use crate::image::pull::{Fetched, Progress, PullError};
 use crate::image::{ImageError, ImageRecord, LoadOptions, gc, secrets};
 use crate::pod::images::{Images, RemovalCause};
-use crate::pod::referenced_images::{ids_with, needed_references, without};
+use crate::pod::referenced_images::{needed_references, protected_ids};
 use crate::report::chain;
 
 /// The maximum archive chunk size per frame.
@@ -77,6 +78,7 @@ pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -
 pub(super) fn load_status(error: &ImageError) -> Status {
     let text = chain(error);
     match error {
+        _ if error.is_disk_full() => Status::resource_exhausted(format!("{text}; {FREE_SPACE_HINT}")),
         ImageError::Io { .. } | ImageError::Locked(_) => Status::internal(text),
         ImageError::TooBig { .. } => Status::resource_exhausted(text),
         ImageError::NotFound(_) | ImageError::BlobAbsent(_) => Status::not_found(text),
@@ -92,26 +94,41 @@ pub(super) fn load_status(error: &ImageError) -> Status {
 /// Lists the images.
 pub async fn list(images: &Images, tunnel: &Tunnel) -> Result<(), Status> {
     let list = images.store.list().iter().map(info).collect();
-    tunnel.send(Frame::Images(ImageListResponse { images: list })).await
+    tunnel.send(Frame::Images(ImageListResponse { images: list, kept: Vec::new() })).await
 }
 
-/// Removes unused images: only untagged ones, or all of them if `all` is set.
-pub async fn prune(images: &Arc<Images>, tunnel: &Tunnel, all: bool) -> Result<(), Status> {
+/// Removes unused images: only untagged ones, or all of them if `all` is set. Also lists those that stay for workloads
+/// without a pod here.
+pub async fn prune(images: &Arc<Images>, tunnel: &Tunnel, request: ImagePruneRequest) -> Result<(), Status> {
     images.puller.drop_retained_blobs();
-    let task_images = images.clone();
-    let needed = ids_with(&images.store.list(), &needed_references(images).await?);
-    let choose = move |images: &[gc::GcCandidate]| gc::prune(&without(images, &needed), all);
-    let pruned = tokio::task::spawn_blocking(move || task_images.remove_unused(RemovalCause::User, choose)).await;
-    let removed_images =
-        pruned.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))?;
-    tunnel.send(Frame::Images(ImageListResponse { images: removed_images.iter().map(removed).collect() })).await
+    let protected = if request.force { HashSet::new() } else { protected_ids(images).await? };
+
+    let images = images.clone();
+    let pruning = tokio::task::spawn_blocking(move || {
+        images.cluster.release_load_leftovers();
+        let mut kept = Vec::new();
+        let removed_images = images.remove_unused(RemovalCause::User, |candidates| {
+            let mut ids = gc::prune(candidates, request.all);
+            let needed = ids.iter().filter(|id| protected.contains(*id));
+            kept.extend(needed.filter_map(|id| images.store.get(id.as_str())).map(|image| info(&image)));
+            ids.retain(|id| !protected.contains(id));
+            ids
+        });
+        removed_images.map(|list| ImageListResponse { images: list.iter().map(removed).collect(), kept })
+    });
+
+    let pruned = pruning.await.map_err(|error| Status::internal(error.to_string()))?;
+    tunnel.send(Frame::Images(pruned.map_err(|error| load_status(&error))?)).await
 }
 
-/// Removes images by their names.
-pub async fn remove(images: &Arc<Images>, tunnel: &Tunnel, names: Vec<String>) -> Result<(), Status> {
+/// Removes images by their names. The API server has checked that no workload loses its last copy.
+pub async fn remove(images: &Arc<Images>, tunnel: &Tunnel, request: ImageRemoveRequest) -> Result<(), Status> {
+    let ImageRemoveRequest { images: names, force, .. } = request;
+    let needed = if force || names.is_empty() { HashSet::new() } else { needed_references(images).await? };
+
     let task_images = images.clone();
-    let needed = needed_references(images).await?;
     let removing = tokio::task::spawn_blocking(move || {
+        task_images.cluster.release_load_leftovers();
         let mut removed_images = Vec::new();
         for name in &names {
             match task_images.remove(name, &needed) {
@@ -122,7 +139,12 @@ pub async fn remove(images: &Arc<Images>, tunnel: &Tunnel, names: Vec<String>) -
         Ok(removed_images)
     });
     let removed_images = removing.await.map_err(|error| Status::internal(error.to_string()))??;
-    tunnel.send(Frame::Images(ImageListResponse { images: removed_images.iter().map(removed).collect() })).await
+    tunnel
+        .send(Frame::Images(ImageListResponse {
+            images: removed_images.iter().map(removed).collect(),
+            kept: Vec::new(),
+        }))
+        .await
 }
 
 /// The error for an image that cannot be removed. It also lists the requested images that were removed before the
@@ -165,7 +187,7 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
                 images.notify_loaded();
                 // Reads the image's record again, because the image may have more names on this node.
                 let image = images.store.get(image.id.as_str()).unwrap_or(image);
-                return tunnel.send(Frame::Images(ImageListResponse { images: vec![info(&image)] })).await;
+                return tunnel.send(Frame::Images(ImageListResponse { images: vec![info(&image)], kept: Vec::new() })).await;
             }
             // Cancel safe: a cancelled wait consumes no tick.
             _ = ticks.tick() => {
@@ -248,6 +270,8 @@ pub(super) fn info(image: &ImageRecord) -> ImageInfo {
         size_bytes: i64::try_from(image.size_bytes).unwrap_or(i64::MAX),
         layers: i64::try_from(image.layers.len()).unwrap_or(i64::MAX),
         freed_bytes: None,
+        manifests: image.manifest_digests().map(ToString::to_string).collect(),
+        is_pulled: !image.may_be_loaded(),
     }
 }
 

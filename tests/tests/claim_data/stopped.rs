@@ -65,7 +65,7 @@ async fn a_stopped_workload_keeps_its_claims_and_its_image() {
     // The node that holds the standby copies (volume replicas) needs the image too.
     until_standby_has(&cluster, "db-data", now_ms()).await;
     admin.ok("image prune --all");
-    admin.refused("image rm minipod.local/nginx", "a stopped workload needs it");
+    admin.refused("image rm minipod.local/nginx", "is in use by");
     cluster.cut_link(&lost, true);
     until_both_on(&cluster, "db", other_node(&lost)).await;
     db.is(&cluster, State::Stopped).await.expect("a failover wakes nothing");

@@ -73,6 +73,8 @@ pub(super) async fn save(attempt: &Arc<BackupAttempt>, earlier: Option<Manifest>
         outcome.warnings.extend(part.warnings);
     }
 
+    let unsaved_images = images::node_local_warnings(attempt.destination.view());
+    outcome.warnings.extend(unsaved_images.into_iter().map(|warning| ("ImageNotBackedUp", warning)));
     outcome
 }
 

@@ -14,8 +14,11 @@ use futures_util::StreamExt;
 use minipod_api_types::ClusterView;
 use minipod_apiserver_images::BlobStream;
 use minipod_backup::{FoundBlobs, MISSING_IMAGE, Manifest, SavedBlobs};
-use minipod_cluster_images::{BLOB_FRAME_BYTES, ClusterImage, ImageBlob, ImageVersion};
+use minipod_cluster_images::{
+    BLOB_FRAME_BYTES, ClusterImage, ImageBlob, ImageVersion, node_local_names, node_local_warning,
+};
 use minipod_component_base::blocking_pipe::Writer;
+use minipod_decisions::consumers::ImageUsage;
 use minipod_proto::Kind;
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -46,6 +49,18 @@ pub(super) fn unsaved(view: &dyn ClusterView, stored: Option<&Manifest>) -> Miss
             .map(|image| missing_entry(&image.spec.image, "its backup has not ended yet"))
             .collect(),
     }
+}
+
+/// A warning for each image that a workload uses, and that neither a backup nor a registry has.
+pub(super) fn node_local_warnings(view: &dyn ClusterView) -> Vec<String> {
+    let nodes = view.list(Kind::Node, "");
+    let names = node_local_names(nodes.iter().filter_map(|node| node.as_node()), &images_in(view));
+    if names.is_empty() {
+        return Vec::new();
+    }
+
+    let usage = ImageUsage::of(view);
+    names.into_iter().filter(|name| !usage.users([name]).is_empty()).map(node_local_warning).collect()
 }
 
 fn missing_entry(name: &str, reason: &str) -> (String, String) {

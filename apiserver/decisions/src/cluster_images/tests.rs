@@ -1,6 +1,6 @@
 //! Tests of replica placement and version retention for cluster images, which the cluster stores without a registry.
 
-use std::{collections::HashSet, time::Duration};
+use std::time::Duration;
 
 use minipod_cluster_images::{ClusterImage, ClusterImageStatus, ImageVersion};
 use minipod_proto::{
@@ -9,9 +9,10 @@ use minipod_proto::{
 };
 
 use super::{
-    HolderState, HolderStates, ImageTimers, add_load, candidate_holders, digests_in, reconcile_status, remove_named,
-    versions::unneeded, versions_for_node,
+    HolderState, HolderStates, ImageTimers, add_load, candidate_holders, reconcile_status, remove_named,
+    unused_versions, versions_for_node,
 };
+use crate::consumers::ImageUsage;
 
 fn digest(letter: &str) -> String {
     format!("sha256:{}", letter.repeat(64))
@@ -73,7 +74,7 @@ fn copies_follow_the_nodes() {
         let case = format!("{nodes} {holders}");
         assert_eq!(candidate_holders(&kept_by(holders), &states), names(next), "{case}");
 
-        let mut status = ClusterImageStatus { versions: vec![kept_by(holders)], conditions: Vec::new() };
+        let mut status = ClusterImageStatus { versions: vec![kept_by(holders)], ..Default::default() };
         reconcile_status(&mut status, &states, Time::default());
         assert_eq!(status.versions, [kept_by(staying)], "{case}");
 
@@ -154,7 +155,7 @@ fn a_load_replaces_the_version_of_its_architecture() {
 
 #[test]
 fn a_second_load_repairs_and_forgets_no_copy() {
-    let mut status = ClusterImageStatus { versions: vec![kept_by("a/bc")], conditions: Vec::new() };
+    let mut status = ClusterImageStatus { versions: vec![kept_by("a/bc")], ..Default::default() };
     add_load(&mut status, &[kept_by("ba")]);
     assert_eq!(status.versions, [ImageVersion { load: 1, current: true, ..kept_by("ab/c") }]);
 }
@@ -211,8 +212,9 @@ fn an_older_version_stays_while_an_object_names_its_load() {
         (revision(&pinned).into(), "c2 d2"),
         (revision("sha256:ää").into(), "a1 b1 c2 d2"),
     ] {
-        let named = HashSet::from_iter(digests_in(&object));
-        assert_eq!(shown(unneeded(&image.status, &named)), wanted, "{object:?}");
+        let mut usage = ImageUsage::default();
+        usage.add(&object);
+        assert_eq!(shown(unused_versions(&image, &usage)), wanted, "{object:?}");
     }
 }
 
@@ -231,8 +233,12 @@ fn an_older_version_goes_ten_minutes_after_its_last_user() {
         (1798, "", &[2]),
         (1799, "", &[1, 2]),
     ] {
-        let named = names(named).iter().map(|letter| digest(letter)).collect();
-        let keys = timers.due_versions(&images, &named, Duration::from_secs(second));
+        let mut pod = Pod::default();
+        pod.spec_mut().containers.push(Container { image: digest(named), ..Container::default() });
+        let mut usage = ImageUsage::default();
+        usage.add(&pod.into());
+
+        let keys = timers.due_versions(&images, &usage, Duration::from_secs(second));
         let mut loads = Vec::from_iter(keys.into_iter().map(|(_, _, load)| load));
         loads.sort_unstable();
         assert_eq!(loads, due, "second {second}");

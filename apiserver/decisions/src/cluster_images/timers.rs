@@ -1,22 +1,25 @@
 //! Timers for cluster images (those from `minictl image load`): when a replica holder has been unhealthy for too long
-//! (*overdue*), and when an older version is removed. `now` is the monotonic time since the server started, so a
-//! restart only prolongs the wait.
+//! (*overdue*), and when an older version or an expiring tag is removed. `now` is the monotonic time since the server
+//! started, so a clock jump has no effect, and a restart only prolongs the wait.
 
 use std::{
     collections::{HashMap, HashSet},
     time::Duration,
 };
 
-use minipod_cluster_images::{ClusterImage, ImageVersion};
+use minipod_cluster_images::{ClusterImage, ImageExpiry, ImageVersion};
 
 use super::{
     copies::{HolderState, HolderStates},
-    versions::unneeded,
+    removal::{unused_tags, unused_versions},
 };
+use crate::consumers::ImageUsage;
 
 /// How long an older version is kept after the last reference to it. A client has this time between loading a version
 /// and using it in a workload, or while it replaces a workload.
 pub const OLD_VERSION_GRACE: Duration = Duration::from_secs(600);
+/// After a longer gap between two scans, as when another server was the leader, a tag may have been in use unnoticed.
+const MAX_SCAN_GAP: Duration = OLD_VERSION_GRACE.saturating_mul(3);
 /// A node that is unhealthy for this many grace periods is overdue: 5 minutes by default, which is enough for a reboot.
 const OVERDUE_GRACE_PERIODS: u32 = 20;
 
@@ -34,6 +37,9 @@ pub fn version_key(name: &str, version: &ImageVersion) -> VersionKey {
 pub struct ImageTimers {
     unhealthy_since: HashMap<String, Duration>,
     unneeded_since: HashMap<VersionKey, Duration>,
+    /// By the uid of a ClusterImage and its expiry, which each load changes.
+    unused_since: HashMap<(String, ImageExpiry), Duration>,
+    last_expiry_scan: Duration,
 }
 
 impl ImageTimers {
@@ -55,16 +61,11 @@ impl ImageTimers {
         states
     }
 
-    /// The older versions that have been absent from `named`, the referenced digests, for [`OLD_VERSION_GRACE`].
-    pub fn due_versions(
-        &mut self,
-        images: &[ClusterImage],
-        named: &HashSet<String>,
-        now: Duration,
-    ) -> HashSet<VersionKey> {
+    /// The older versions that have been unused for [`OLD_VERSION_GRACE`].
+    pub fn due_versions(&mut self, images: &[ClusterImage], usage: &ImageUsage, now: Duration) -> HashSet<VersionKey> {
         let earlier = std::mem::take(&mut self.unneeded_since);
         for image in images {
-            for version in unneeded(&image.status, named) {
+            for version in unused_versions(image, usage) {
                 let key = version_key(&image.metadata.name, version);
                 let first_seen = earlier.get(&key).copied().unwrap_or(now);
                 self.unneeded_since.insert(key, first_seen);
@@ -73,5 +74,32 @@ impl ImageTimers {
 
         let due = self.unneeded_since.iter().filter(|(_, since)| now >= **since + OLD_VERSION_GRACE);
         due.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The images with an expiry that every scan has found unused for that long.
+    pub fn expired_tags<'a>(
+        &mut self,
+        images: &'a [ClusterImage],
+        usage: &ImageUsage,
+        now: Duration,
+    ) -> Vec<&'a ClusterImage> {
+        let mut earlier = std::mem::take(&mut self.unused_since);
+        if now > self.last_expiry_scan + MAX_SCAN_GAP {
+            earlier.clear();
+        }
+        self.last_expiry_scan = now;
+
+        let mut expired = Vec::new();
+        for image in unused_tags(images, usage) {
+            let Some(expiry) = image.status.expiry else { continue };
+            let key = (image.metadata.uid.clone(), expiry);
+            let since = earlier.get(&key).copied().unwrap_or(now);
+            self.unused_since.insert(key, since);
+
+            if now >= since + Duration::from_secs(expiry.after_seconds.into()).max(OLD_VERSION_GRACE) {
+                expired.push(image);
+            }
+        }
+        expired
     }
 }

@@ -1,13 +1,9 @@
 //! Maintains the versions of a cluster image (an image that the cluster replicates itself, without a registry). A
 //! *load* is one `minictl image load`, which adds a version for each of its architectures.
 
-use std::collections::HashSet;
+use minipod_cluster_images::{ClusterImage, ClusterImageStatus, ImageExpiry, ImageVersion};
+use minipod_proto::{images, v1::Node};
 
-use minipod_cluster_images::{ClusterImage, ClusterImageStatus, ImageVersion, is_digest};
-use minipod_proto::{images, v1::Object};
-
-/// The length of `sha256:` with its hex digits.
-const DIGEST_BYTES: usize = 71;
 /// Each rebuild of an unchanged image may produce a different index. A version remembers this many of the newest
 /// digests.
 const MAX_MANIFESTS: usize = 32;
@@ -64,32 +60,37 @@ pub fn remove_named(image: &mut ClusterImage, reference: &str) -> Vec<ImageVersi
     removed
 }
 
-/// The digests that a running pod or a JSON-encoded object refers to. The whole JSON text is searched, so that each
-/// earlier revision of a workload or a Sidecar (an object that injects a container into pods) keeps its image.
-#[must_use]
-pub fn digests_in(object: &Object) -> Vec<String> {
-    let mut texts: Vec<&str> = object.meta().annotations.values().map(String::as_str).collect();
-    texts.extend(object.as_document().map(|document| document.content.as_str()));
-    let mut keys = Vec::new();
-    if let Some(pod) = object.as_pod() {
-        if pod.is_terminal() {
-            return Vec::new();
-        }
-        keys = images::keys_of_spec(pod.spec());
-        let statuses = pod.status().container_statuses.iter().chain(&pod.status().init_container_statuses);
-        texts.extend(statuses.map(|status| status.image_id.as_str()));
-    }
-
-    let candidates = texts.into_iter().chain(keys.iter().map(String::as_str)).flat_map(|text| {
-        text.match_indices("sha256:").filter_map(move |(start, _)| text.get(start..start + DIGEST_BYTES))
-    });
-    candidates.filter(|text| is_digest(text)).map(str::to_owned).collect()
+/// Sets when an image expires, as each load does. Without `after_seconds` it never expires.
+pub fn renew_expiry(status: &mut ClusterImageStatus, after_seconds: u32) {
+    let renewals = status.expiry.map_or(0, |expiry| expiry.renewals.wrapping_add(1));
+    status.expiry = (after_seconds > 0).then_some(ImageExpiry { after_seconds, renewals });
 }
 
-/// The older versions that no digest in `named` refers to. A digest covers all versions of its load.
+/// A node's architecture, such as `amd64`.
 #[must_use]
-pub fn unneeded<'a>(status: &'a ClusterImageStatus, named: &HashSet<String>) -> Vec<&'a ImageVersion> {
-    let needed = status.versions.iter().filter(|version| version.digests().any(|digest| named.contains(digest)));
-    let loads: HashSet<u64> = needed.map(|version| version.load).collect();
-    status.versions.iter().filter(|version| !version.current && !loads.contains(&version.load)).collect()
+pub fn architecture_of(node: &Node) -> &str {
+    node.status().node_info.as_ref().map_or("", |info| &info.architecture)
+}
+
+/// Whether a version is for this architecture, or for any.
+#[must_use]
+pub fn fits(version: &ImageVersion, architecture: &str) -> bool {
+    version.architecture.is_empty() || version.architecture == architecture
+}
+
+/// Whether a load has nothing for any node, although nodes can run what the name stands for now. The first load of a
+/// name is never mistaken: some builders write a wrong architecture, and a kernel may emulate others.
+#[must_use]
+pub fn is_mistaken_load(image: &ClusterImage, loaded: &[ImageVersion], nodes: &[&Node]) -> bool {
+    let runs = |version: &ImageVersion| nodes.iter().any(|node| fits(version, architecture_of(node)));
+    if loaded.iter().any(runs) {
+        return false;
+    }
+
+    let current = image.named_by(&image.spec.image);
+    if current.is_empty() {
+        nodes.iter().any(|node| images::is_on(node, &image.spec.image))
+    } else {
+        current.into_iter().any(runs)
+    }
 }

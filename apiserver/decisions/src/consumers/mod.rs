@@ -9,5 +9,6 @@ mod images;
 mod pods;
 
 pub use claims::{ClaimUsers, idle_templates, node_of, stopped_holder};
-pub use images::{needed_among, references_in_use};
+pub(crate) use images::lookup_key;
+pub use images::{ImageConsumers, ImageUsage};
 pub use pods::{first_pod_of, placeholder_pods, pods_of, workloads_with_sleep};

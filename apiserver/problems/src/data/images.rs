@@ -15,7 +15,9 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
         if let Some(lack) = image.false_condition(AVAILABLE) {
             // Removing the image by name would also delete an intact current version.
             let lost = image.status.versions.iter().find(|version| version.nodes.is_empty());
-            let removal = lost.map(|version| format!(", or give it up with minictl image rm {}", version.id));
+            let removal = lost.map(|version| {
+                format!(" (minictl image save may still work), or give it up with minictl image rm {}", version.id)
+            });
             let cause = format!("image {name} is not available: {}{}", lack.message, removal.unwrap_or_default());
             let comes_back = lost.is_none()
                 && image.status.versions.iter().flat_map(|version| &version.nodes).any(|holder| is_lost(view, holder));

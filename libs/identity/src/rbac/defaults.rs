@@ -20,7 +20,8 @@
 //! | `clusterbackups`, `clusterbackuppasswords` | the same | the same for the cluster's repository | |
 //! | `images` | `list` | lists the images on nodes | |
 //! | `images` | `get` | saves images to a file | |
-//! | `images` | `create` | loads and pulls images | |
+//! | `images` | `create` | loads and pulls images, for all namespaces | |
+//! | `imagerepositories` | `create` | loads images; a resource name is an image name without its tag | |
 //! | `images` | `delete` | removes images, by name or because no pod uses them | |
 //! | `inspections` | `get` | reads the datastore and the nodes' kernels for `minictl check` | |
 //! | `stores` | `get` | shows the members of the datastore and their status | |

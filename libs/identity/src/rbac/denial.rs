@@ -15,6 +15,8 @@ use crate::user::{ANONYMOUS, SERVICE_ACCOUNT, User};
 
 /// The role that allows everything. Messages mention it, but never suggest binding it.
 const CLUSTER_ADMIN: &str = "cluster-admin";
+/// The one resource whose creation a rule can limit by name.
+const IMAGE_REPOSITORIES: &str = "imagerepositories.minipod.dev";
 /// The default user-facing roles, least privileged first.
 const USER_FACING_ROLES: [&str; 5] = [EXTERNAL_IPS, "view", "edit", "admin", CLUSTER_ADMIN];
 
@@ -42,7 +44,8 @@ pub(super) fn request(policy: &Policy, request: &Request) -> String {
     let target = qualified(request.group, &resource);
     // A rule with `resourceNames` never allows a create. The name `*` marks a permission that cannot be limited by
     // name.
-    let is_creation = request.verb.ends_with("create") && request.subresource.is_empty();
+    let is_creation =
+        request.verb.ends_with("create") && request.subresource.is_empty() && target != IMAGE_REPOSITORIES;
     let only = match request.name {
         name if name.is_empty() || name == "*" || is_creation => String::new(),
         name => format!(" --resource-name={}", shell_quote(name)),
@@ -54,7 +57,15 @@ pub(super) fn request(policy: &Policy, request: &Request) -> String {
         rule_flags: (request.resource != "*")
             .then(|| format!("--verb={} --resource={}{only}", shell_quote(request.verb), shell_quote(&target))),
     };
-    denial.sentence(default_roles(policy, |role| role.allows(request, &resource, number)))
+    let sentence = denial.sentence(default_roles(policy, |role| role.allows(request, &resource, number)));
+
+    if is_creation && target == "images.minipod.dev" {
+        return format!(
+            "{sentence}\nThis permission replaces the images of all namespaces. For a team's own images, allow create \
+             on {IMAGE_REPOSITORIES} with --resource-name=REPOSITORY, and load with --repository=REPOSITORY"
+        );
+    }
+    sentence
 }
 
 /// Explains why a non-resource request was denied.

@@ -1,6 +1,7 @@
 //! A rule of `minictl check`: warns about data that backups protect less well than it may seem. Actual failures, such
 //! as a failed backup, are detected by the API server.
 
+use minipod_cluster_images::node_local_warning;
 use minipod_proto::data_kinds::{BackupDestination, BackupPlan, PLAN_KINDS};
 use minipod_proto::v1::{Object, PersistentVolumeClaim as Claim, Time};
 use minipod_proto::{Kind, Resource};
@@ -27,6 +28,10 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
         let size = claim.resize_problem().map(|why| format!("claim {} cannot get its size: {why}", claim.key()));
         out.warnings
             .extend([left_out(claim, &schedules), size, shared_machine(claim, &destinations)].into_iter().flatten());
+    }
+
+    if !destinations.is_empty() {
+        out.warnings.extend(cluster_state.node_local_images.iter().map(|name| node_local_warning(name)));
     }
 }
 
@@ -110,6 +115,18 @@ mod tests {
         let found = out.warnings.join("\n");
         assert!(out.findings.is_empty());
         assert!(found.contains(want) && found.is_empty() == want.is_empty(), "want {want:?}: {found}");
+    }
+
+    #[test]
+    fn a_node_local_image_is_reported_once_the_cluster_has_backups() {
+        let mut cluster_state = ClusterState { node_local_images: vec!["shop:1".into()], ..ClusterState::default() };
+        let mut out = Evaluation::default();
+        evaluate(&cluster_state, &mut out);
+        assert!(out.warnings.is_empty());
+
+        cluster_state.objects.insert(Kind::BackupDestination, Ok(vec![object(Kind::BackupDestination, "spec: {}")]));
+        evaluate(&cluster_state, &mut out);
+        assert!(out.warnings.concat().contains("image shop:1 exists only on nodes"), "{:?}", out.warnings);
     }
 
     #[test]

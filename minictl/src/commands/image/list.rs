@@ -36,19 +36,26 @@ pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliE
     if options.copies {
         let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await?.items;
         let kept = Vec::from_iter(listed.iter().filter_map(ClusterImage::read));
+        let users = loaded_images::users(client, Vec::new()).await;
         if options.output.is_json() {
-            print_json_items(json::images::versions(&kept, nodes, &unready_nodes))?;
+            print_json_items(json::images::versions(&kept, nodes, &unready_nodes, users.as_ref()))?;
         } else {
-            print(&images::copies(&kept, nodes, &unready_nodes).render(true))?;
+            print(&images::copies(&kept, nodes, &unready_nodes, users.as_ref()).render(true))?;
         }
         warn_of_unavailable(&kept);
         return Ok(());
     }
 
     let (unpacked, kept) = tokio::join!(client.list_images(nodes.clone()), loaded_images::visible(client));
+    let unpacked = unpacked?;
+    let users =
+        loaded_images::users(client, unpacked.nodes.iter().flat_map(|node| node.images.clone()).collect()).await;
     if options.output.is_json() {
-        let unpacked = unpacked?;
-        let report = json::images::report(&unpacked, json::images::versions(&kept, nodes, &unready_nodes));
+        let report = json::images::report(
+            &unpacked,
+            users.as_ref(),
+            json::images::versions(&kept, nodes, &unready_nodes, users.as_ref()),
+        );
         print_json(&report)?;
         warn_of_unavailable(&kept);
         return match report.node_errors.len() {
@@ -57,8 +64,12 @@ pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliE
         };
     }
 
-    let copies = images::copies(&kept, nodes, &unready_nodes);
-    let printed = print_images(&unpacked?, if copies.is_empty() { NO_IMAGES } else { "no node has unpacked an image" });
+    let copies = images::copies(&kept, nodes, &unready_nodes, users.as_ref());
+    let printed = print_images(
+        &unpacked,
+        users.as_ref(),
+        if copies.is_empty() { NO_IMAGES } else { "no node has unpacked an image" },
+    );
     if !copies.is_empty() {
         print_stderr!("\nthe cluster keeps:\n{}", copies.render(true).trim_end());
     }

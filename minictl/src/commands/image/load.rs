@@ -1,6 +1,7 @@
 //! `minictl image load`: uploads an image archive to the cluster, which replicates it on several nodes (`keepers` in
 //! the API), or only to specific nodes.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -11,6 +12,7 @@ use minipod_client::{Client, ClientError};
 use minipod_cluster_images::BLOB_FRAME_BYTES;
 use minipod_proto::v1::image_load_summary::PerNode;
 use minipod_proto::v1::{ClusterImageLoadStart, ClusterImageLoadSummary, ImageLoadStart, ImageLoadSummary};
+use minipod_proto::{duration, images};
 use tokio::io::AsyncReadExt;
 
 use super::archive::{ARCHIVE_HINT, ArchiveSource, ListedArchive};
@@ -18,6 +20,7 @@ use super::table::ImageTable;
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_note, print_stderr, print_warning};
 use crate::error::CliError;
+use crate::loaded_images;
 use crate::view::text::{self, size};
 
 #[derive(Debug, Args)]
@@ -33,6 +36,21 @@ pub struct LoadArgs {
     /// Entrypoint for a bare root filesystem. Repeat for each argument.
     #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     pub entrypoint: Vec<String>,
+    /// Fail unless all images have this name, apart from their tags. The load then needs only the permission for this
+    /// repository. Can be repeated.
+    #[arg(long = "repository", value_name = "NAME", conflicts_with = "nodes")]
+    pub repositories: Vec<String>,
+    /// Remove the loaded tags once nothing has used them for this long, such as 72h [default: never].
+    #[arg(long, value_name = "DURATION", value_parser = expiry_seconds, conflicts_with = "nodes")]
+    pub expire_after: Option<u32>,
+}
+
+fn expiry_seconds(text: &str) -> Result<u32, String> {
+    match u32::try_from(duration::parse(text)?.as_secs()) {
+        Ok(seconds @ 600..) => Ok(seconds),
+        Ok(_) => Err("want at least 10m".to_owned()),
+        Err(_) => Err("want a shorter duration, such as 72h".to_owned()),
+    }
 }
 
 /// The result of [`load_on_demand`].
@@ -60,11 +78,17 @@ struct ClusterLoad {
 
 /// Loads the archive, and prints the images that the nodes received.
 pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliError> {
-    let LoadArgs { file, nodes, name, entrypoint } = options;
+    let LoadArgs { file, nodes, name, entrypoint, repositories, expire_after } = options;
     let name = name.clone();
     let entrypoint = entrypoint.clone();
     let results = if nodes.is_empty() {
-        let start = ClusterImageLoadStart { name, entrypoint, ..Default::default() };
+        let start = ClusterImageLoadStart {
+            name,
+            entrypoint,
+            repositories: repositories.iter().map(|name| images::repository(name)).collect(),
+            expire_after_seconds: expire_after.unwrap_or(0),
+            ..Default::default()
+        };
         let loaded = load_for_cluster(&connection.client, ArchiveSource::Path(file.clone()), start).await;
         let loaded = loaded.map_err(|error| match advice(&error.message_with_causes()) {
             Some(hint) => CliError::failed(error.message_with_causes(), hint),
@@ -76,9 +100,17 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
         for image in &loaded.summary.images {
             print_stderr!("{}", text::line(&format!("{} is kept by {}", image.name, image.keepers.join(", "))));
         }
+        print_effects(&loaded.summary, expire_after.is_some());
         loaded.summary.nodes
     } else {
-        load(&connection.client, file, ImageLoadStart { nodes: nodes.clone(), name, entrypoint }, true).await?.nodes
+        let start = ImageLoadStart { nodes: nodes.clone(), name, entrypoint };
+        let results = load(&connection.client, file, start, true).await?.nodes;
+        let tags =
+            results.iter().flat_map(|node| &node.images).flat_map(|image| &image.names).map(String::as_str).collect();
+        for (tag, users) in loaded_images::used_tags(&connection.client, tags).await {
+            print_note!("{tag} is the image of {users}");
+        }
+        results
     };
     if results.is_empty() {
         return Err(no_node_is_ready(&file.display().to_string()));
@@ -95,6 +127,26 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
     }
 
     table.print(results.len())
+}
+
+/// Says whose image a load has changed, and what else the table of nodes does not show.
+fn print_effects(summary: &ClusterImageLoadSummary, wants_expiry: bool) {
+    let mut reported = BTreeSet::new();
+    for image in &summary.images {
+        if let Some(users) = &image.users
+            && !users.is_empty()
+            && reported.insert(&image.name)
+        {
+            print_note!("{} has changed for {users}; running containers keep their version", image.name);
+        }
+    }
+
+    if wants_expiry && !summary.images.iter().any(|image| image.expires) {
+        print_warning!("the cluster has an earlier release, so the image does not expire");
+    }
+    if !summary.images.is_empty() && summary.nodes.iter().any(|node| !node.error.is_empty()) {
+        print_note!("the cluster has recorded the load; the nodes that failed try again when a pod needs the image");
+    }
 }
 
 /// A hint for a node's error, if the archive caused it.
@@ -140,10 +192,12 @@ async fn load_for_cluster(
     let listing = tokio::task::spawn_blocking(|| ListedArchive::read(source)).await;
     let archive = listing.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
     let to_nodes = ImageLoadStart { nodes: Vec::new(), name: start.name.clone(), entrypoint: start.entrypoint.clone() };
+    // A direct load into nodes cannot be limited to repositories.
+    let is_limited = !start.repositories.is_empty();
     let (whole, whole_bytes) = archive.whole();
     let whole = with_progress(whole, whole_bytes);
     let load = match client.begin_image_load(ClusterImageLoadStart { files: archive.files.clone(), ..start }).await {
-        Err(ClientError::Unsupported { .. }) => {
+        Err(ClientError::Unsupported { .. }) if !is_limited => {
             let nodes = client.load_image(to_nodes, whole).await?.nodes;
             if !nodes.is_empty() {
                 print_note!("the cluster has an earlier release, so only the nodes that are ready now get the image");
@@ -160,7 +214,9 @@ async fn load_for_cluster(
         print_warning!("{warning}");
     }
 
-    if !summary.older_nodes.is_empty() {
+    if is_limited && !summary.older_nodes.is_empty() {
+        print_warning!("these nodes get the image only after their upgrade: {}", summary.older_nodes.join(", "));
+    } else if !summary.older_nodes.is_empty() {
         let older = ImageLoadStart { nodes: summary.older_nodes.clone(), ..to_nodes };
         summary.nodes.extend(client.load_image(older, whole).await?.nodes);
         summary.nodes.sort_by(|first, second| first.node.cmp(&second.node));

@@ -33,12 +33,12 @@ pub enum ImageCommand {
     /// Save images to an OCI archive, which docker and podman can also load.
     Save(SaveArgs),
     /// Untag images, and delete those left without a tag unless a pod uses them. Without --node, the cluster's replicas
-    /// of a loaded image are removed too.
+    /// of a loaded image are removed too. The last copy of an image that a workload needs stays.
     #[command(name = "rm", visible_alias = "delete", alias = "remove")]
     Remove(RemoveArgs),
     /// Remove dangling images: those that no pod on their node uses and whose tags have moved to newer images.
     Prune(PruneArgs),
-    /// List the images on the nodes, and the replicas of images loaded into the cluster.
+    /// List the images on the nodes, and the replicas of images loaded into the cluster, with what uses them.
     #[command(visible_alias = "list")]
     Ls(ListArgs),
 }

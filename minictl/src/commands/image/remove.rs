@@ -3,18 +3,19 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use minipod_client::Query;
+use minipod_proto::images::{self, FREE_SPACE_HINT};
 use minipod_proto::v1::image_list_summary::PerNode;
-use minipod_proto::v1::{ImageListSummary, Pod};
-use minipod_proto::{Resource, images};
+use minipod_proto::v1::{ImageListSummary, ImagePruneRequest, ImageRemoveRequest, KeptImage};
 
 use super::table::print_images;
 use crate::compat;
 use crate::connection::Connection;
-use crate::console::print_stderr;
+use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::loaded_images;
-use crate::view::text::size;
+use crate::view::backups::counted;
+use crate::view::images::short_digest;
+use crate::view::text::{self, size};
 
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
@@ -24,6 +25,9 @@ pub struct RemoveArgs {
     /// Limit to this node. Can be repeated [default: all ready nodes].
     #[arg(long = "node", value_name = "NAME")]
     pub nodes: Vec<String>,
+    /// Also remove images that workloads need, even their last copy. A node still keeps the images of its own pods.
+    #[arg(long)]
+    pub force: bool,
 }
 
 #[derive(Debug, Args)]
@@ -35,13 +39,23 @@ pub struct PruneArgs {
     /// loaded with --node must be loaded again.
     #[arg(short, long)]
     pub all: bool,
+    /// Also remove images that workloads need, even their last copy. A node still keeps the images of its own pods.
+    #[arg(long)]
+    pub force: bool,
+    /// Instead, remove the images loaded into the cluster that nothing uses, with their replicas.
+    #[arg(long, conflicts_with_all = ["nodes", "all", "force"])]
+    pub unused_tags: bool,
+    /// With --unused-tags, only list them.
+    #[arg(long, requires = "unused_tags", conflicts_with_all = ["nodes", "all", "force"])]
+    pub dry_run: bool,
 }
 
 /// Untags images. Fails if no node has any of them.
 pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), CliError> {
-    let RemoveArgs { images, nodes } = options;
+    let RemoveArgs { images, nodes, force } = options;
     let references = with_whole_digests(connection, images, nodes).await?;
-    let removed = connection.client.remove_images(nodes.clone(), references.clone()).await?;
+    let request = ImageRemoveRequest { nodes: nodes.clone(), images: references, force: *force };
+    let removed = connection.client.remove_images_with(request).await?;
     let has_answer = |node: &PerNode| !node.images.is_empty() || !node.error.is_empty();
     if !removed.nodes.iter().any(has_answer) {
         let message = format!("no node has {}", images.join(" or "));
@@ -49,26 +63,17 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
     }
 
     let is_in_use = |node: &PerNode| !node.image_in_use.is_empty() || compat::is_image_in_use(&node.error);
-    if let [image] = &references[..]
-        && nodes.is_empty()
-        && removed.nodes.iter().any(is_in_use)
+    let errors: BTreeSet<&str> =
+        removed.nodes.iter().map(|node| node.error.as_str()).filter(|error| !error.is_empty()).collect();
+    if errors.len() == 1
         && removed.nodes.iter().all(|node| node.images.is_empty())
+        && let Some(refusal) = removed.nodes.iter().find(|node| is_in_use(node))
     {
-        let pods = connection.client.list::<Pod>(&Query::all()).await.map(|list| list.items).unwrap_or_default();
-        let users = Vec::from_iter(pods.iter().filter(|pod| uses(pod, image)));
-        if let Some(first) = users.first() {
-            let others = if users.len() > 1 { format!(" and {} more", users.len() - 1) } else { String::new() };
-            let message = format!("image {image:?} is in use by pod {}{others}", first.key());
-            return Err(CliError::failed(message, "delete the workload first, or give it another image"));
-        }
+        let hint = "delete the workload first, or give it another image; --force removes an image that no pod runs";
+        return Err(CliError::failed(text::line(&refusal.error).into_owned(), hint));
     }
 
     print_removed(&removed, "")
-}
-
-fn uses(pod: &Pod, reference: &str) -> bool {
-    let mut parts = images::of_spec(pod.spec()).flat_map(|(image, _)| image.split('@'));
-    !pod.is_terminal() && parts.any(|part| images::key(part) == images::key(reference))
 }
 
 /// The hex digits of an abbreviated digest, as shown in tables.
@@ -114,9 +119,52 @@ fn complete(reference: &str, digests: &BTreeSet<&str>) -> Result<String, CliErro
 
 /// Removes images that no pod uses.
 pub async fn prune(connection: &Connection, options: &PruneArgs) -> Result<(), CliError> {
-    let removed = connection.client.prune_images(options.nodes.clone(), options.all).await?;
+    if options.unused_tags {
+        return prune_unused_tags(connection, options.dry_run).await;
+    }
+
+    let request = ImagePruneRequest { nodes: options.nodes.clone(), all: options.all, force: options.force };
+    let removed = connection.client.prune_images_with(request).await?;
     let hint = if options.all { "" } else { " or has a name (--all removes those with names too)" };
-    print_removed(&removed, &format!("nothing was removed: every image is in use{hint}"))
+    let result = print_removed(&removed, &format!("nothing was removed: every unpacked image is in use{hint}"));
+
+    let kept = removed.nodes.iter().flat_map(|node| &node.kept);
+    for line in kept.filter_map(kept_line).collect::<BTreeSet<_>>() {
+        print_stderr!("{}", text::line(&line));
+    }
+
+    // This is only advice, and an older API server cannot give it.
+    let unused = connection.client.remove_unused_tags(true).await.unwrap_or_default();
+    if !unused.tags.is_empty() {
+        print_stderr!("the cluster keeps {}; {FREE_SPACE_HINT}", counted(unused.tags.len() as u64, "unused tag"));
+    }
+    result
+}
+
+fn kept_line(kept: &KeptImage) -> Option<String> {
+    let image = kept.image.as_ref()?;
+    let name = image.names.first().cloned().unwrap_or_else(|| short_digest(&image.digest));
+    Some(format!("{name} stays for {} (--force removes it)", kept.users.as_ref()?))
+}
+
+/// Prints only the tags on standard output.
+async fn prune_unused_tags(connection: &Connection, is_dry_run: bool) -> Result<(), CliError> {
+    let response = connection.client.remove_unused_tags(is_dry_run).await?;
+    for tag in &response.tags {
+        print(&format!("{}\n", text::line(tag)))?;
+    }
+    for warning in &response.warnings {
+        print_warning!("{warning}");
+    }
+
+    if response.tags.is_empty() {
+        print_stderr!("the cluster has no unused tags; see what uses them: minictl image ls --copies");
+    } else {
+        let verb = if is_dry_run { "would remove" } else { "removed" };
+        let tags = counted(response.tags.len() as u64, "unused tag");
+        print_stderr!("{verb} {tags}, with {} in each replica", size(response.replica_bytes));
+    }
+    Ok(())
 }
 
 /// Prints the removed images, or the message in `nothing` if there are none. Scripts read standard output, so only the
@@ -125,7 +173,7 @@ fn print_removed(summary: &ImageListSummary, nothing: &str) -> Result<(), CliErr
     if summary.nodes.iter().any(|node| !node.images.is_empty()) {
         print_stderr!("removed:");
     }
-    let result = print_images(summary, nothing);
+    let result = print_images(summary, None, nothing);
     if let Some(freed) = freed(summary) {
         print_stderr!("{freed}");
     }

@@ -1,10 +1,12 @@
 //! The table that the `minictl image` commands print, with one row per image and node.
 
-use minipod_proto::v1::{ImageInfo, ImageListSummary};
+use std::collections::BTreeMap;
+
+use minipod_proto::v1::{ImageInfo, ImageListSummary, ImageUsers, ImageUsersResponse};
 
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
-use crate::view::images::short_digest;
+use crate::view::images::{USED_BY, short_digest, used_by};
 use crate::view::table::Table;
 use crate::view::text;
 use crate::view::text::size;
@@ -13,21 +15,31 @@ use crate::view::text::size;
 pub struct ImageTable {
     table: Table,
     errors: usize,
+    /// The content of the last column by digest, if the table has that column.
+    users: Option<BTreeMap<String, ImageUsers>>,
 }
 
 impl Default for ImageTable {
     fn default() -> ImageTable {
-        ImageTable { table: Table::new(&["NODE", "IMAGE", "DIGEST", "LAYERS", "SIZE"]), errors: 0 }
+        ImageTable::new(None)
     }
 }
 
 impl ImageTable {
+    fn new(users: Option<&ImageUsersResponse>) -> ImageTable {
+        let mut header = vec!["NODE", "IMAGE", "DIGEST", "LAYERS", "SIZE"];
+        header.extend(users.is_some().then_some(USED_BY));
+        ImageTable { table: Table::new(&header), errors: 0, users: users.map(|users| users.node_images.clone()) }
+    }
+
     /// Adds a row for an image on a node.
     pub fn add(&mut self, node: &str, image: &ImageInfo) {
         let names = if image.names.is_empty() { "<none>".to_owned() } else { image.names.join(",") };
         let digest = short_digest(&image.digest);
         let bytes = u64::try_from(image.size_bytes).unwrap_or(0);
-        self.table.row([node.to_owned(), names, digest, image.layers.to_string(), size(bytes)]);
+        let users = self.users.as_ref().map(|users| used_by(users.get(&image.digest)));
+        self.table
+            .row([node.to_owned(), names, digest, image.layers.to_string(), size(bytes)].into_iter().chain(users));
     }
 
     /// Prints and counts a node's error.
@@ -57,8 +69,12 @@ impl ImageTable {
 
 /// Prints a table with the images of each node. If there are no images, prints the message in `nothing` on standard
 /// error. Fails if a node reports an error.
-pub fn print_images(summary: &ImageListSummary, nothing: &str) -> Result<(), CliError> {
-    let mut table = ImageTable::default();
+pub fn print_images(
+    summary: &ImageListSummary,
+    users: Option<&ImageUsersResponse>,
+    nothing: &str,
+) -> Result<(), CliError> {
+    let mut table = ImageTable::new(users);
     for node in &summary.nodes {
         node.images.iter().for_each(|image| table.add(&node.node, image));
         if !node.error.is_empty() {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use minipod_cluster_images::ClusterImage;
-use minipod_proto::v1::ImageListSummary;
+use minipod_proto::v1::{ImageListSummary, ImageUsers, ImageUsersResponse};
 use serde::Serialize;
 
 use super::non_empty;
+use crate::view::images::version_users;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -25,6 +26,30 @@ struct NodeImage<'a> {
     digest: &'a str,
     layer_count: i64,
     size_bytes: i64,
+    used_by: Option<Users<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Users<'a> {
+    items: Vec<User<'a>>,
+    other_count: u32,
+}
+
+#[derive(Serialize)]
+struct User<'a> {
+    kind: &'a str,
+    namespace: Option<&'a str>,
+    name: &'a str,
+}
+
+fn used_by(users: &ImageUsers) -> Users<'_> {
+    let items = users.listed.iter().map(|user| User {
+        kind: &user.kind,
+        namespace: non_empty(&user.namespace),
+        name: &user.name,
+    });
+    Users { items: items.collect(), other_count: users.others }
 }
 
 /// A version of an image that was loaded into the cluster.
@@ -38,9 +63,14 @@ pub struct Version<'a> {
     size_bytes: u64,
     nodes: &'a [String],
     ready_copies: usize,
+    used_by: Option<Users<'a>>,
 }
 
-pub fn report<'a>(unpacked: &'a ImageListSummary, cluster_images: Vec<Version<'a>>) -> Report<'a> {
+pub fn report<'a>(
+    unpacked: &'a ImageListSummary,
+    users: Option<&'a ImageUsersResponse>,
+    cluster_images: Vec<Version<'a>>,
+) -> Report<'a> {
     let mut report = Report { items: Vec::new(), cluster_images, node_errors: BTreeMap::new() };
     for node in &unpacked.nodes {
         report.items.extend(node.images.iter().map(|image| NodeImage {
@@ -49,6 +79,7 @@ pub fn report<'a>(unpacked: &'a ImageListSummary, cluster_images: Vec<Version<'a
             digest: &image.digest,
             layer_count: image.layers,
             size_bytes: image.size_bytes,
+            used_by: users.and_then(|users| users.node_images.get(&image.digest)).map(used_by),
         }));
         if !node.error.is_empty() {
             report.node_errors.insert(&node.node, &node.error);
@@ -58,7 +89,12 @@ pub fn report<'a>(unpacked: &'a ImageListSummary, cluster_images: Vec<Version<'a
 }
 
 /// With `nodes`, only the versions with a replica on one of them.
-pub fn versions<'a>(images: &'a [ClusterImage], nodes: &[String], unready_nodes: &[String]) -> Vec<Version<'a>> {
+pub fn versions<'a>(
+    images: &'a [ClusterImage],
+    nodes: &[String],
+    unready_nodes: &[String],
+    users: Option<&'a ImageUsersResponse>,
+) -> Vec<Version<'a>> {
     let mut versions = Vec::new();
     for image in images {
         versions.extend(image.status.versions.iter().rev().map(|version| Version {
@@ -69,6 +105,7 @@ pub fn versions<'a>(images: &'a [ClusterImage], nodes: &[String], unready_nodes:
             size_bytes: version.bytes(),
             nodes: &version.nodes,
             ready_copies: version.nodes.iter().filter(|node| !unready_nodes.contains(node)).count(),
+            used_by: users.and_then(|users| version_users(users, image, version)).map(used_by),
         }));
     }
 

@@ -45,6 +45,19 @@ pub struct BlobStore {
     pub(super) changed: Notify,
 }
 
+/// Stops pins from aging while the node receives, reads or sends blobs, however long that step of a load takes.
+pub(super) struct BlobTransfer<'a> {
+    store: &'a BlobStore,
+    began_ms: u64,
+}
+
+impl Drop for BlobTransfer<'_> {
+    fn drop(&mut self) {
+        lock(&self.store.retention).end_upload(boot_ms() - self.began_ms);
+        self.store.changed.notify_one();
+    }
+}
+
 /// Parses a digest received from the API server.
 pub(super) fn parse_digest(text: &str) -> Result<Digest, ImageError> {
     Digest::try_from(text.to_owned()).map_err(ImageError::Malformed)
@@ -123,13 +136,13 @@ impl BlobStore {
             return Err(too_big(self.max_bytes, "bytes", "the archive, in its file ".to_owned() + &blob.digest));
         }
 
-        let began_ms = boot_ms();
+        let _transfer = self.begin_transfer();
+        blobs.iter().try_for_each(|blob| self.add(content.by_ref().take(blob.bytes), Some(blob)).map(drop))
+    }
+
+    pub(super) fn begin_transfer(&self) -> BlobTransfer<'_> {
         lock(&self.retention).begin_upload();
-        let stored =
-            blobs.iter().try_for_each(|blob| self.add(content.by_ref().take(blob.bytes), Some(blob)).map(drop));
-        lock(&self.retention).end_upload(boot_ms() - began_ms);
-        self.changed.notify_one();
-        stored
+        BlobTransfer { store: self, began_ms: boot_ms() }
     }
 
     /// Stores one blob and pins it.
@@ -177,6 +190,8 @@ impl BlobStore {
         if let Some(blob) = blobs.iter().find(|blob| !self.has(blob)) {
             return Err(ImageError::BlobAbsent(blob.digest.clone()));
         }
+
+        let _transfer = self.begin_transfer();
         blobs.iter().try_for_each(|blob| self.send_one(&blob.digest, out))
     }
 

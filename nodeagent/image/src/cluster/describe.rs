@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_cluster_images::{ArchiveFile, DescribedImage, ImageBlob, ImageLayer, ImageVersion};
+use minipod_component_base::clock::boot_ms;
 use minipod_component_base::lock;
 
 use super::ClusterImageStore;
@@ -39,16 +40,34 @@ impl ClusterImageStore {
     ) -> Result<Vec<DescribedImage>, ImageError> {
         let cluster = self.clone();
         let work = move || {
+            let _transfer = cluster.blobs.begin_transfer();
             let mut layout = Layout::create(&cluster.store)?;
             let described = cluster.describe_in(&mut layout, &files, &options);
             Ok((described.map_err(|error| cluster.diagnose_corruption(&files, error))?, layout))
         };
         let (described, layout) = self.store.in_load_slot(work).await?;
+
+        let dir = layout.dir.clone();
+        lock(&self.described_layouts).insert(dir.clone(), layout);
+        let cluster = Arc::downgrade(self);
         tokio::spawn(async move {
             tokio::time::sleep(KEEP_LAYERS).await;
-            drop(layout);
+            drop(cluster.upgrade().and_then(|cluster| lock(&cluster.described_layouts).remove(&dir)));
         });
         Ok(described)
+    }
+
+    /// Gives up what earlier loads have reserved to speed up their next step or a retry: their unpacked layers at once,
+    /// and their blobs soon. Blocks.
+    pub fn release_load_leftovers(&self) {
+        let layouts = std::mem::take(&mut *lock(&self.described_layouts));
+        drop(layouts);
+        lock(&self.blobs.retention).shorten_pins(boot_ms());
+    }
+
+    /// The size of these layers, as far as they are unpacked on this node.
+    fn unpacked_bytes<'a>(&self, diff_ids: impl IntoIterator<Item = &'a Digest>) -> u64 {
+        BTreeSet::from_iter(diff_ids).into_iter().filter_map(|diff_id| self.store.layers().bytes(diff_id)).sum()
     }
 
     /// Checks whether a corrupt blob from an earlier load caused `error`. The check deletes such a blob, so that the
@@ -89,14 +108,19 @@ impl ClusterImageStore {
         }
 
         minipod_fs::remove::file(&plain)?;
-        let diff_ids = self.verify_layers(layout, &planned, &self.as_archive(&blobs)?)?;
+        let diff_ids = self.verify_layers(layout, &planned, &self.as_archive(&blobs)?, options.room_bytes)?;
         if let Some(whole) = blobs.get("").filter(|_| planned.iter().all(|image| image.id.is_some())) {
             // The archive's files are stored as separate blobs by this point.
             lock(&self.blobs.retention).release(&whole.digest);
             self.blobs.changed.notify_one();
         }
 
-        Ok(planned.into_iter().map(|image| described(image, &blobs, &diff_ids)).collect())
+        let mut images = Vec::from_iter(planned.into_iter().map(|image| described(image, &blobs, &diff_ids)));
+        for image in &mut images {
+            image.unpacked_bytes =
+                self.unpacked_bytes(image.version.layers.iter().map(|layer| &diff_ids[&layer.digest]));
+        }
+        Ok(images)
     }
 
     /// Opens an archive that has arrived as one blob. A compressed one is first decompressed to `plain`.
@@ -149,6 +173,7 @@ impl ClusterImageStore {
         layout: &mut Layout,
         planned: &[PlannedImage],
         source: &Archive,
+        mut room_bytes: Option<u64>,
     ) -> Result<HashMap<String, Digest>, ImageError> {
         let table = self.table();
         let known = table.rows.values().flat_map(|row| &row.versions).flat_map(|version| &version.layers);
@@ -163,7 +188,8 @@ impl ClusterImageStore {
                 proven.is_none() || (layer.diff.is_some() && layer.diff.as_ref() != proven)
             };
             let layers: Vec<&PlannedLayer> = images.flat_map(|image| &image.layers).filter(is_new).collect();
-            let unpacked = self.store.unpack_layers(&layout.dir, &mut layout.pinned, source, &layers)?;
+            let unpacked = self.store.unpack_layers(&layout.dir, &mut layout.pinned, source, &layers, room_bytes)?;
+            room_bytes = room_bytes.map(|room| room.saturating_sub(self.unpacked_bytes(&unpacked)));
             diff_ids.extend(layers.iter().flat_map(|layer| &layer.blob).map(Digest::to_string).zip(unpacked));
         }
 
@@ -189,5 +215,5 @@ fn described(image: PlannedImage, blobs: &FileBlobs, diff_ids: &HashMap<String, 
         layers,
         ..ImageVersion::default()
     };
-    DescribedImage { names: image.names, version }
+    DescribedImage { names: image.names, version, unpacked_bytes: 0 }
 }

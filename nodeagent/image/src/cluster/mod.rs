@@ -26,6 +26,7 @@ use minipod_proto::v1::ClusterImageChanges;
 pub use self::blobs::BlobStore;
 pub use self::fetch::BlobSource;
 pub use self::maintenance::MaintenanceOutcome;
+use crate::layout::Layout;
 use crate::record::architecture;
 use crate::{Digest, ImageError, ImageRecord, ImageStore};
 
@@ -45,6 +46,8 @@ pub struct ClusterImageStore {
     /// Per-fetch locks, keyed by image or layer id.
     fetch_locks: Mutex<HashMap<String, fetch::WeakFetchLock>>,
     maintenance: Mutex<maintenance::MaintenanceState>,
+    /// Keeps the layers of recently read archives unpacked, by the layout's directory.
+    described_layouts: Mutex<HashMap<PathBuf, Layout>>,
 }
 
 /// A version of a cluster image.
@@ -79,6 +82,7 @@ impl ClusterImageStore {
             incoming_table,
             fetch_locks,
             maintenance,
+            described_layouts: Mutex::default(),
         }))
     }
 

@@ -15,6 +15,8 @@ use minipod_cluster_images::ImageTable;
 pub(super) const PIN_MS: u64 = 3_600_000;
 /// How long a blob is retained if the table does not mention it.
 pub(super) const UNREFERENCED_MS: u64 = 24 * PIN_MS;
+/// What remains of a pin when the node needs space. A load that makes progress renews or prolongs it in time.
+pub(super) const SHORT_PIN_MS: u64 = 60_000;
 const AT_ONCE: u64 = 0;
 
 /// Tracks why, and until when, each of the node's blobs is retained.
@@ -25,6 +27,8 @@ pub(super) struct BlobRetention {
     assigned: Option<HashSet<String>>,
     /// By digest: the time from which a blob may be deleted, unless it is in `assigned`.
     expiry_ms: HashMap<String, u64>,
+    /// The blobs that are retained for [`UNREFERENCED_MS`], because they may be last copies.
+    unreferenced: HashSet<String>,
     /// The number of uploads in progress. An upload may outlast a pin, so pins do not age during uploads.
     uploads: usize,
 }
@@ -37,6 +41,15 @@ impl BlobRetention {
     /// Unpins a blob that has served its purpose.
     pub(super) fn release(&mut self, digest: &str) {
         self.expiry_ms.insert(digest.to_owned(), AT_ONCE);
+    }
+
+    /// Lets the blobs of failed and abandoned loads expire soon.
+    pub(super) fn shorten_pins(&mut self, now_ms: u64) {
+        for (digest, expiry_ms) in &mut self.expiry_ms {
+            if !self.unreferenced.contains(digest) {
+                *expiry_ms = (now_ms + SHORT_PIN_MS).min(*expiry_ms);
+            }
+        }
     }
 
     fn keep_until(&mut self, digest: &str, until_ms: u64) {
@@ -73,6 +86,7 @@ impl BlobRetention {
                     // The table lists the replica, so the pins have served their purpose.
                     for blob in version.blobs() {
                         self.expiry_ms.remove(&blob.digest);
+                        self.unreferenced.remove(&blob.digest);
                     }
                 }
             }
@@ -81,6 +95,9 @@ impl BlobRetention {
         let assigned: HashSet<String> = new.kept_by(node).into_iter().map(|blob| blob.digest).collect();
         for blob in old.kept_by(node).iter().filter(|blob| !assigned.contains(&blob.digest)) {
             self.keep_until(&blob.digest, if is_complete { now_ms + UNREFERENCED_MS } else { AT_ONCE });
+            if is_complete {
+                self.unreferenced.insert(blob.digest.clone());
+            }
         }
         self.assigned = Some(assigned);
     }
@@ -89,8 +106,13 @@ impl BlobRetention {
     pub(super) fn expired(&mut self, present: &HashSet<String>, now_ms: u64) -> Vec<String> {
         let Some(assigned) = &self.assigned else { return Vec::new() };
         self.expiry_ms.retain(|digest, _| present.contains(digest));
+        self.unreferenced.retain(|digest| present.contains(digest));
+
         let mut expired = Vec::new();
         for digest in present.difference(assigned) {
+            if !self.expiry_ms.contains_key(digest) {
+                self.unreferenced.insert(digest.clone());
+            }
             let expiry_ms = *self.expiry_ms.entry(digest.clone()).or_insert(now_ms + UNREFERENCED_MS);
             if expiry_ms == AT_ONCE || (expiry_ms <= now_ms && self.uploads == 0) {
                 expired.push(digest.clone());
@@ -126,6 +148,7 @@ mod tests {
             let mut words = steps.next().unwrap_or("wait").split(' ');
             match words.next().expect("a verb") {
                 "hold" => retention.pin("b", now_ms),
+                "prune" => retention.shorten_pins(now_ms),
                 "upload" => retention.begin_upload(),
                 "uploaded" => retention.end_upload(120 * 60_000),
                 "disconnect" => retention.end_session(),
@@ -163,6 +186,13 @@ mod tests {
             ("hold, whole, upload", None),
             ("hold, whole, upload, uploaded", Some(180)),
             ("whole v1, upload, change", Some(2)),
+            ("hold, whole, prune", Some(3)),
+            ("whole v1, hold, prune, change", Some(3)),
+            ("hold, whole, prune, hold", Some(63)),
+            ("hold, whole, upload, prune", None),
+            ("whole v1, hold, prune", None),
+            ("whole, hold, prune", Some(24 * 60)),
+            ("whole v1, whole, prune", Some(1 + 24 * 60)),
         ] {
             assert_eq!(minute_of_removal(steps), minute, "{steps}");
         }

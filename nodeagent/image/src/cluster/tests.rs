@@ -17,7 +17,7 @@ use minipod_proto::v1::ClusterImageChanges;
 use serde_json::json;
 
 use super::maintenance::FIRST_SCRUB_MS;
-use super::retention::{PIN_MS, UNREFERENCED_MS};
+use super::retention::{PIN_MS, SHORT_PIN_MS, UNREFERENCED_MS};
 use super::{BlobSource, ClusterImageStore, NamedVersion};
 use crate::access::PodCredentials;
 use crate::pull::{Credentials, Progress};
@@ -159,7 +159,7 @@ async fn each_archive_format_gives_the_same_image_as_a_single_node_load() {
         let node = TestNode::new();
         let single = TestNode::new();
         let described = holder.describe(&files, NAME).await.expect("describe");
-        let [DescribedImage { names: given, version }] = described.as_slice() else { panic!("{described:?}") };
+        let [DescribedImage { names: given, version, .. }] = described.as_slice() else { panic!("{described:?}") };
         assert_eq!((given.as_slice(), holder.cluster.store.list().len()), (&[NAME.to_owned()][..], 0));
         let version = ImageVersion { current: true, nodes: vec!["keeper".into()], ..version.clone() };
         holder.receive_table(&[&version], true);
@@ -423,4 +423,52 @@ fn a_broken_upload_leaves_only_its_complete_blobs() {
     fs::write(node.dir.path().join("images/blobs/.part-7"), "of a crash").expect("write");
     ClusterImageStore::open(node.cluster.store.clone(), "node".into()).expect("open");
     assert_eq!(names(&node.dir.path().join("images/blobs")).len(), 1);
+}
+
+#[tokio::test]
+async fn a_load_counts_the_unpacked_size() {
+    let archive = gzip(&tarball(&[(FILE, "big", &"x".repeat(100_000))]));
+    let blob = blob_of(&archive);
+    let node = TestNode::new();
+    node.cluster.blobs.receive(std::slice::from_ref(&blob), archive.as_slice()).expect("receive");
+    let files = vec![ArchiveFile { path: String::new(), blob }];
+    let with_room = |bytes| LoadOptions { name: Some(NAME.into()), room_bytes: Some(bytes), ..Default::default() };
+
+    let refusal = node.cluster.describe(files.clone(), with_room(50_000)).await.expect_err("no room");
+    assert!(refusal.is_disk_full(), "{refusal:?}");
+
+    let described = node.cluster.describe(files, with_room(200_000)).await.expect("room");
+    assert_eq!(described[0].unpacked_bytes, 100_000);
+}
+
+#[tokio::test]
+async fn the_leftovers_of_a_failed_load_are_released() {
+    let node = TestNode::new();
+    node.receive_table(&[], true);
+    let unrecorded = node.keep_layers(&[layer("a")], 1).await;
+    let diff_id = Digest::parse(&unrecorded.layers[0].diff_id).expect("a digest");
+    assert!(node.cluster.store.layers().bytes(&diff_id).is_some());
+
+    node.cluster.release_load_leftovers();
+    assert_eq!(node.cluster.store.layers().bytes(&diff_id), None);
+
+    node.cluster.reconcile(boot_ms() + SHORT_PIN_MS);
+    assert!(names(&node.dir.path().join("images/blobs")).is_empty());
+}
+
+#[tokio::test]
+async fn an_unsupported_compression_is_named() {
+    for (magic, advice) in [(&b"\xfd7zXZ\0"[..], "xz -dc FILE"), (&b"BZh91AY&SY"[..], "bzip2 -dc FILE")] {
+        for length in [100, 2000] {
+            let mut archive = magic.to_vec();
+            archive.resize(length, 1);
+
+            let node = TestNode::new();
+            let of_cluster = node.describe(&whole(&archive), NAME).await.expect_err("refused");
+            let of_node = node.load_locally(&archive, LoadOptions::default()).expect_err("refused");
+            for error in [of_cluster, of_node] {
+                assert!(error.to_string().contains(advice), "{error}");
+            }
+        }
+    }
 }

@@ -157,8 +157,9 @@ impl ImageStore {
         pinned: &mut Vec<Digest>,
         source: &Archive,
         layers: &[&PlannedLayer],
+        room_bytes: Option<u64>,
     ) -> Result<Vec<Digest>, ImageError> {
-        let options = LoadOptions::default();
+        let options = LoadOptions { room_bytes, ..LoadOptions::default() };
         let mut load = self.begin_load(work_dir, pinned, source, &options, BlobTrust::VerifyUnpack);
         layers.iter().map(|layer| Ok(self.load_layer(&mut load, layer)?.0)).collect()
     }
@@ -172,7 +173,8 @@ impl ImageStore {
         trust: BlobTrust,
     ) -> Load<'a, 'a> {
         // One budget for all images: an archive of many images has the same limits as an archive of one.
-        let budget = Budget::new(&self.options.limits);
+        let mut budget = Budget::new(&self.options.limits);
+        budget.room_bytes = options.room_bytes;
         let usable_layers = options.reused_layers.layers.clone();
         Load { work_dir, source, budget, pinned, options, usable_layers, trust }
     }

@@ -128,6 +128,8 @@ pub struct LoadOptions {
     /// The list of cluster images, which the cluster stores and distributes without a registry. A locally loaded image
     /// overrides the cluster image of the same name until that one changes.
     pub cluster_images: Arc<ImageTable>,
+    /// The disk space that new layers may take. Bytes are counted before they are written.
+    pub room_bytes: Option<u64>,
 }
 
 /// All images of this node. Share it by [`Arc`]; every method may be called from any thread. Methods that are not
