@@ -149,11 +149,9 @@ fn revision_to_restore<'a>(
         return history.last_good().or_else(|| history.current());
     }
 
-    if verdict.waits_for == Some(RolloutWait::Pull) {
-        let running = history.revisions.iter().rfind(|revision| has_pods(revision, sets));
-        return running.or_else(|| history.last_good()).or_else(|| history.current());
-    }
-    history.current()
+    let running = history.revisions.iter().rfind(|revision| has_pods(revision, sets));
+    let is_pulling = verdict.waits_for == Some(RolloutWait::Pull);
+    running.or_else(|| if is_pulling { history.last_good() } else { None }).or_else(|| history.current())
 }
 
 /// Whether a workload's pods use PersistentVolumeClaims.

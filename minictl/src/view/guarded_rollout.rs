@@ -38,7 +38,8 @@ pub fn awaits_changes(deployment: &Object) -> bool {
 /// Why the rollout has failed, where the pods are now, and what to do. `None` unless it has failed.
 pub fn failure(deployment: &Object) -> Option<String> {
     let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed())?;
-    let retry = next_retry(&verdict).map(|retry| format!(" (retry {retry})")).unwrap_or_default();
+    let retry =
+        verdict.retry_at_ms.map(|due_ms| format!(" (due at {})", Time::from_unix_ms(due_ms))).unwrap_or_default();
     Some(condition(deployment, releases::CONDITION).map_or(verdict.cause, |released| released.message) + &retry)
 }
 

@@ -40,7 +40,7 @@ pub async fn choose_revisions(connection: &Connection, created: &mut [Object], s
         };
 
         report(&plan);
-        handle_replaced_loads(&mut plan, &loaded);
+        handle_missing_loads(&mut plan, &loaded);
 
         let request = plan.request();
         if !takes_requests {
@@ -106,22 +106,24 @@ fn report(plan: &RestorePlan) {
     }
 }
 
-/// Handles the loaded images of which the cluster has only other versions. None of those may start on restored data.
-fn handle_replaced_loads(plan: &mut RestorePlan, loaded: &[ClusterImage]) {
+/// Handles the pinned loads that the cluster may lack. The controller would take the tag's last load instead, and that
+/// must not start on restored data. `loaded` is also empty for a user who may not list images.
+fn handle_missing_loads(plan: &mut RestorePlan, loaded: &[ClusterImage]) {
     let name = objects::name(&plan.deployment);
     for (image, pin) in plan.pins.0.clone() {
         let stored = loaded.iter().find(|stored| stored.pin_of(&image).is_some());
-        if !pin.digest.is_empty() || stored.is_none_or(|stored| stored.has_pinned(&pin)) {
+        if !pin.digest.is_empty() || stored.is_some_and(|stored| stored.has_pinned(&pin)) {
             continue;
         }
 
-        plan.pins.0.remove(&image);
-        let missing = format!("{name} had version {} of {image}, which is not found", guarded_rollout::version(&pin));
+        let version = format!("version {} of {image}", guarded_rollout::version(&pin));
         if has_claims(&plan.deployment) {
+            plan.pins.0.remove(&image);
             pin_in_template(&mut plan.deployment, &image, &pin);
-            print_warning!("{missing}; its pods wait until you load that version, or apply the Deployment again");
-        } else {
-            print_warning!("{missing}; it gets the last load");
+            print_warning!("{name} starts only if {version} is loaded: its template names it until the next apply");
+        } else if !loaded.is_empty() {
+            plan.pins.0.remove(&image);
+            print_warning!("{name} had {version}, which is not found; it gets the last load");
         }
     }
 }
