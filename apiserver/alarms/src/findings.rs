@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use minipod_component_base::hash::fnv1a;
 use minipod_proto::{
     Kind,
-    alarms::{Alarm, AlarmTarget, MinSeverity},
+    alarms::{Alarm, AlarmFormat, AlarmTarget, MinSeverity},
     v1::{Problem, Time},
 };
 
@@ -14,6 +14,8 @@ use crate::clipped;
 
 pub(crate) const CRITICAL: &str = "critical";
 pub(crate) const WARNING: &str = "warning";
+/// The severity of a *notice*, which reports a success, and of a test.
+pub(crate) const INFO: &str = "info";
 /// The problem kind of a datastore outage.
 pub(crate) const STORE_DOWN: &str = "StoreDown";
 /// The maximum size of a cause, a remedy and a command. This bounds the size of a target's status.
@@ -55,6 +57,8 @@ pub struct TargetProblems {
     /// Whether a silence covers the current datastore outage.
     pub(crate) is_outage_silenced: bool,
     pub(crate) is_certain: bool,
+    /// Whether the receiver keeps track of firing alerts, so that a notice needs a resolution.
+    pub(crate) resolves_notices: bool,
     /// Keyed by alert id. Empty unless the target requests logs.
     pub(crate) logs: HashMap<String, LogSource>,
 }
@@ -100,6 +104,18 @@ impl TargetProblems {
     pub fn with_silences_of(mut self, problems: &[Problem]) -> TargetProblems {
         self.is_outage_silenced |=
             problems.iter().any(|problem| problem.kind == STORE_DOWN && problem.silence.is_some());
+        self
+    }
+
+    /// Adds the notices for the target's namespaces. Each is announced once.
+    #[must_use]
+    pub fn with_notices(mut self, target: &AlarmTarget, notices: &[Problem]) -> TargetProblems {
+        self.resolves_notices = target.spec.format == AlarmFormat::Alertmanager;
+
+        let namespaces = &target.spec.namespaces;
+        for notice in notices.iter().filter(|notice| namespaces.is_empty() || namespaces.contains(&notice.namespace)) {
+            self.add(target, alert_id(&notice.id, ""), &Problem { severity: INFO.to_owned(), ..notice.clone() });
+        }
         self
     }
 

@@ -14,7 +14,7 @@ use minipod_proto::alarms::Alarm;
 
 use crate::{
     Moment, TargetProblems,
-    findings::{CRITICAL, WARNING},
+    findings::{CRITICAL, INFO, WARNING},
     relapses::Relapses,
     reminders::Reminders,
 };
@@ -318,6 +318,10 @@ impl AlertTracker {
                 alert.ended_at = end_of(&alert.id);
                 self.ended.extend(alert.ended_at.map(|_| (alert.id.clone(), now.running)));
             }
+        }
+
+        if !findings.resolves_notices {
+            self.retain(|alert| !(alert.severity == INFO && alert.announced && alert.ended_at.is_some()));
         }
     }
 

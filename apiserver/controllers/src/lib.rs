@@ -15,6 +15,7 @@
 //! |---|---|
 //! | `replica_set`, `deployment`, `stateful_set`, `daemon_set`, `job`, `cron_job` | the pods and status of each kind |
 //! | `sources` | versions ConfigMaps, Secrets and images for guarded rollouts, which roll back on failure |
+//! | `image_updates` | automatic image updates of guarded Deployments and Sidecars |
 //! | `endpoints` | the EndpointSlices, Endpoints and status of a Service |
 //! | [`address_pool`] | allocates virtual IPs to LoadBalancer Services |
 //! | [`autoscaler`] | the HorizontalPodAutoscaler |
@@ -41,6 +42,7 @@ mod deployment;
 mod endpoints;
 #[cfg(test)]
 mod fake;
+mod image_updates;
 mod job;
 pub mod network;
 #[cfg(test)]
@@ -102,6 +104,7 @@ fn creates_in_terminating_namespace(plan: &ControllerPlan, view: &dyn ClusterVie
 fn next_step(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
     let (kind, key) = match task {
         ControllerTask::Collect(kind, key) => return collector::plan(*kind, key, context),
+        ControllerTask::UpdateImages(kind, key) => return image_updates::plan(*kind, key, context),
         ControllerTask::Control(Kind::Service, key) => return endpoints::plan(key, context),
         ControllerTask::Control(kind, key) => (*kind, key),
     };

@@ -12,7 +12,7 @@ use crate::{
     ClusterView,
     collector::{self, FOREGROUND, ORPHAN},
     deployment::WatchedSets,
-    endpoints,
+    endpoints, image_updates,
     job::TRACKING,
     quota,
     selector_index::SelectorIndex,
@@ -43,6 +43,8 @@ pub enum ControllerTask {
     Control(Kind, String),
     /// Reconciled by the garbage collector.
     Collect(Kind, String),
+    /// Reconciled by the controller for automatic image updates.
+    UpdateImages(Kind, String),
 }
 
 /// Finds the tasks that a change triggers. It caches the parsed selectors of all workloads and Services, so that they
@@ -116,6 +118,7 @@ impl Triggers {
             tasks.extend(all(Kind::ResourceQuota, namespace));
         }
 
+        tasks.extend(image_updates::task_of(kind, object));
         tasks.extend(endpoints::triggers::after(view, kind, before, after));
         tasks.extend(sleep::triggers::after(view, kind, before, after, has_new_spec));
         tasks.extend(self.sources.after(kind, before, after, has_new_spec));

@@ -1,7 +1,7 @@
 //! Reads the result of a Job.
 
-use minipod_api_types::{JobCondition, JobStatus};
-use minipod_proto::v1::Time;
+use minipod_api_types::{Job, JobCondition, JobStatus, SharedObject};
+use minipod_proto::{Kind, templates, v1::Time};
 
 /// The two condition types that report one result of a Job.
 pub struct ResultConditions {
@@ -23,4 +23,16 @@ pub fn outcome(status: &JobStatus) -> Option<(bool, Time)> {
     };
     let last = status.conditions.iter().find(is_final)?;
     Some((last.r#type == SUCCESS.terminal, last.last_transition_time.unwrap_or_default()))
+}
+
+/// Like [`templates::is_current`], but also true for an unfinished Job that no other workload stands for.
+pub fn may_create_pods(workload: &SharedObject) -> bool {
+    if workload.kind_of() != Some(Kind::Job) {
+        return templates::is_current(workload);
+    }
+
+    let meta = workload.meta();
+    meta.deletion_timestamp.is_none()
+        && meta.controller().is_none()
+        && workload.content::<Job>().is_some_and(|job| outcome(&job.status).is_none())
 }

@@ -84,6 +84,7 @@ pub use self::{
     shared::{
         create::prepare_create,
         document::{check_content, set_status},
+        image_updates::misspelled_update_annotations,
         managed_fields,
         sleep::misspelled_sleep_annotations,
         subresource::{MetadataField, Subresource},

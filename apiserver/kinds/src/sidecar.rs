@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use minipod_api_types::image_updates::SIDECAR_UNDO;
 use minipod_decisions::sidecar::{record_spec, steps::StepSize, versions::used_volumes};
 use minipod_kube_schema::rules::Rules;
 use minipod_proto::{
@@ -18,7 +19,9 @@ use minipod_proto::{
 use serde_json::json;
 
 use crate::{
-    Generation, KindProperties, ObjectDraft, WriteContext, shared::validation::check_by_schema, strategy::Strategy,
+    Generation, KindProperties, ObjectDraft, WriteContext,
+    shared::{image_updates, validation::check_by_schema},
+    strategy::Strategy,
 };
 
 /// Each pod has a copy of the template, and two during a rollout.
@@ -40,10 +43,13 @@ impl Strategy for SidecarStrategy {
             // A different representation of the same template is not a new revision.
             new.preserve_stored_representation(old);
         }
+        image_updates::set_author(old, new, context);
+
         if let Some(mut sidecar) = read(new).filter(|_| check_by_schema(Rules::All, old, new).is_ok()) {
             record_spec(&mut sidecar, old.and_then(read).map(|old| old.spec).as_ref(), context.now);
             new.set_status(json!(sidecar.status));
         }
+        new.meta_mut().annotations.remove(SIDECAR_UNDO);
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {

@@ -130,6 +130,10 @@ kinds! {
     ReleaseFailed Warning 0;
     /// A Sidecar rollout is waiting for pods that it may not update.
     ReleaseStuck Warning 1800 early;
+    /// The rollout of an automatic image update has failed.
+    ImageUpdateFailed Warning 0;
+    /// Automatic image updates cannot start.
+    ImageUpdateBlocked Warning 120;
     /// A HorizontalPodAutoscaler cannot read its workload or its metrics.
     AutoscalerFailing Warning 300;
     /// The load needs more replicas than a HorizontalPodAutoscaler may create.

@@ -22,6 +22,7 @@
 //! | `nodes.rs` | the rules for nodes, the pod network and the scheduler |
 //! | `node_services.rs` | the rule for a node's DNS server, gateway and other daemons |
 //! | `silences` | marks the problems that must not alert |
+//! | `notices.rs` | the successful image updates that alert targets are told about |
 //! | `routes.rs` | the rules for Ingresses, Gateway API routes and Services |
 //! | `fault_starts.rs` | remembers when routes and Services became misconfigured |
 //! | `scenario.rs` | plays the scripts in `testdata`, for tests |
@@ -40,6 +41,7 @@ mod findings;
 mod kinds;
 mod node_services;
 mod nodes;
+mod notices;
 mod pods;
 mod problem;
 mod routes;

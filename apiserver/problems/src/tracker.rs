@@ -7,7 +7,7 @@ use minipod_api_types::{ClusterView, SharedObject};
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind,
-    v1::{Object, Time, object},
+    v1::{self, Object, Time, object},
 };
 
 use crate::{
@@ -17,6 +17,7 @@ use crate::{
     evaluation::{Delay, Evaluation, Observation, SETTLE_S},
     findings::{self, Finding},
     nodes,
+    notices::Notices,
     pods::SuspectPod,
     routes,
     schedules::Schedules,
@@ -37,6 +38,8 @@ pub struct ProblemReport {
     /// Early reports: failures of certain kinds that are too recent to be problems, for objects without a problem.
     /// Their `since` is not set.
     pub early_reports: Vec<Problem>,
+    /// Recent successes, for alert targets only.
+    pub notices: Vec<v1::Problem>,
     /// The states that have not lasted long enough, have only just cleared, or that another problem hides. If such a
     /// state was a problem before, perhaps on another API server, then that problem is not resolved. The list is
     /// sorted.
@@ -67,6 +70,7 @@ pub struct ProblemTracker {
     suspects: Suspects,
     availability: Availability,
     schedules: Schedules,
+    notices: Notices,
     observations: BTreeMap<ProblemId, Observation>,
     first_evaluation_ms: i64,
 }
@@ -80,6 +84,7 @@ impl ProblemTracker {
             suspects: Suspects::default(),
             availability: Availability::default(),
             schedules: Schedules::default(),
+            notices: Notices::default(),
             observations: BTreeMap::new(),
             first_evaluation_ms: i64::MAX,
         }
@@ -121,6 +126,7 @@ impl ProblemTracker {
                 }
             }
             _ if findings::KINDS.contains(&kind) => {
+                self.notices.note(kind, key, object);
                 let object = object.cloned().map(SharedObject::from);
                 match kind {
                     Kind::CronJob => self.schedules.note(key, object.as_ref()),
@@ -183,6 +189,7 @@ impl ProblemTracker {
         dependencies::find(&mut evaluation);
         data::find(&mut evaluation);
         routes::find(&mut evaluation);
+        let notices = self.notices.current(&mut evaluation);
         evaluation.linger();
         if evaluation.found.values().any(|found| !found.has_begun) {
             evaluation.is_due_or_requeue_ms(warm_up_until_ms);
@@ -209,6 +216,7 @@ impl ProblemTracker {
             problems,
             pending,
             early_reports,
+            notices,
             unconfirmed: unconfirmed.collect(),
             unproven: unproven.collect(),
             is_settled,

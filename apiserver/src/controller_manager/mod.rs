@@ -37,7 +37,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 pub(crate) use leader::Leader;
-use minipod_api_types::ClusterView;
+use minipod_api_types::{ClusterView, image_updates};
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_claim_data::runner::LeaderElection;
 use minipod_apiserver_grpc::usage::UsageApi;
@@ -145,6 +145,11 @@ impl Controllers {
         self.queries.forget(&control);
         queue.forget(control);
         queue.forget(ControllerTask::Collect(kind, key.to_owned()));
+        if image_updates::KINDS.contains(&kind) {
+            let updates = ControllerTask::UpdateImages(kind, key.to_owned());
+            self.queries.forget(&updates);
+            queue.forget(updates);
+        }
         if kind == Kind::HorizontalPodAutoscaler {
             lock(&self.histories).remove(key);
         }
@@ -213,7 +218,7 @@ impl Controllers {
             ControllerTask::Control(Kind::HorizontalPodAutoscaler, key) => {
                 Box::pin(self.plan_autoscaler(key, refusal)).await
             }
-            ControllerTask::Control(..) => {
+            ControllerTask::Control(..) | ControllerTask::UpdateImages(..) => {
                 let node_responses = &self.queries.responses(task);
                 minipod_controllers::plan(task, &PlanContext { node_responses, ..self.context(refusal) })
             }

@@ -39,8 +39,10 @@ impl Controllers {
         plan: ControllerPlan,
         throttle: &mut WriteThrottle,
     ) -> Result<(), TaskOutcome> {
-        let (ControllerTask::Control(kind, key) | ControllerTask::Collect(kind, key)) = task;
-        let subject = self.cache().get(*kind, key).filter(|_| matches!(task, ControllerTask::Control(..)));
+        let (ControllerTask::Control(kind, key)
+        | ControllerTask::Collect(kind, key)
+        | ControllerTask::UpdateImages(kind, key)) = task;
+        let subject = self.cache().get(*kind, key).filter(|_| !matches!(task, ControllerTask::Collect(..)));
         let tell = |what| {
             if let Some(subject) = &subject {
                 self.chain.recorder.of_controlled(*kind, subject.object.meta(), what);

@@ -46,6 +46,8 @@ pub struct FoundProblems {
     pub pending: Vec<Problem>,
     /// See [`ProblemReport::early_reports`]. Only `minictl check` shows them.
     pub early_reports: Vec<Problem>,
+    /// See [`ProblemReport::notices`].
+    pub notices: Vec<Problem>,
     /// The sorted ids of the failure states that have not lasted long enough, or that another problem masks. If such a
     /// state was already reported as a problem, that problem is not resolved.
     pub unconfirmed: Vec<String>,
@@ -98,6 +100,7 @@ impl FoundProblems {
             pending,
             early_reports,
             unconfirmed,
+            notices: report.notices.clone(),
             unproven: report.unproven.clone(),
             caveats,
             is_settled: report.is_settled,

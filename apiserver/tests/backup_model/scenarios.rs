@@ -376,3 +376,21 @@ async fn a_deletion_spares_the_backup_of_the_same_name_in_another_namespace() {
     assert_eq!(world.backups("blog").await.unwrap(), of_blog[1..]);
     assert_eq!(world.backups("shop").await.unwrap(), of_shop);
 }
+
+#[test]
+fn image_updates_delete_only_their_own_old_backups_and_none_from_before_a_failure() {
+    let mut plan = minipod_proto::data_kinds::BackupPlan::default();
+    plan.metadata.namespace = "blog".into();
+    plan.metadata.name = "update-web-bcdfgh".into();
+    let mut all = Vec::from_iter((0..7).map(|number| Manifest {
+        name: number.to_string(),
+        namespace: "blog".into(),
+        plan: format!("BackupPlan/update-web-bcdfgh/uid-{number}"),
+        ..Manifest::default()
+    }));
+    all[0].plan = "BackupPlan/update-web/uid".into();
+    assert_eq!(expired(&plan, &all, &[], &[].into()), [""; 0], "a user's single backup deletes nothing");
+
+    plan.metadata.annotations.insert("minipod.dev/before-update".into(), r#"{"protected": ["2"]}"#.into());
+    assert_eq!(expired(&plan, &all, &[], &[].into()), ["3", "1"]);
+}

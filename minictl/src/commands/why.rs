@@ -20,8 +20,8 @@ use crate::view::why_cron_job::CronJobRuns;
 use crate::view::why_problems::subject_of;
 use crate::view::why_report::{WhyReport, joined};
 use crate::view::{
-    admission_denials, claim_data, eviction_forecast, explanation, sidecar, text, why, why_blocked, why_other,
-    why_workload,
+    admission_denials, claim_data, eviction_forecast, explanation, image_updates, sidecar, text, why, why_blocked,
+    why_other, why_workload,
 };
 use crate::{fields, loaded_images, objects, resources, sites, targets};
 
@@ -203,7 +203,8 @@ async fn object_report(connection: &Connection, object: &Object) -> Result<WhyRe
     } else if let Some(claim) = object.as_claim() {
         claim_details(connection, claim).await
     } else if let Some(found) = objects::sidecar(object)? {
-        joined(&sidecar::why::lines(&found))
+        let updates = image_updates::section(object.meta(), minipod_clock::now().into());
+        joined(&[sidecar::why::lines(&found), updates].concat())
     } else if kind == Kind::APIService {
         joined(&[why_workload::api_service(object)])
     } else if why_blocked::PARENT_KINDS.contains(&kind) {
@@ -277,6 +278,7 @@ async fn workload_report(connection: &Connection, kind: Kind, object: &Object) -
     super::why_rollout::add_to(&mut lines, connection, object, &pods).await;
     lines.extend(why_workload::hint(kind, object, &pods, &diagnoses));
     super::why_sleep::add_to(&mut lines, connection, object, &pods).await;
+    lines.extend(image_updates::section(object.meta(), minipod_clock::now().into()));
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
     lines.extend(loaded_images::explain_waits(&connection.client, &pods).await.iter().map(|line| format!("  {line}")));

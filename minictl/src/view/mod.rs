@@ -12,6 +12,7 @@ pub mod eviction_forecast;
 pub mod explanation;
 pub mod gateway;
 pub mod guarded_rollout;
+pub mod image_updates;
 pub mod images;
 pub mod injected_sidecars;
 pub mod json;

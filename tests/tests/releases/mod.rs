@@ -4,14 +4,16 @@
 mod acknowledgements;
 mod app;
 mod bad;
+mod image_updates;
 mod long;
 mod registry;
+mod undo_and_restore;
 mod visitor;
 
 use std::net::SocketAddr;
 use std::process::Command;
 
-use minipod_proto::releases::ReleasePhase;
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, image, text};
 use minipod_tests::wait;
@@ -77,20 +79,16 @@ fn follow_the_page(shell: &Shell) {
         promises += usize::from(!promise.is_empty());
     }
 
-    assert_eq!(promises, 4);
+    assert_eq!(promises, 5);
 }
 
 /// This app's ConfigMap has been changed to a bad value.
 async fn old_pods_keep_the_old_content(cluster: &Cluster, app: &App) {
-    let failed = app.until_phase(ReleasePhase::RolledBack).await.set;
-    app.patch(Kind::Secret, &json!({"stringData": {"word": "second"}})).await;
+    let first = app.until_phase(ReleasePhase::RolledBack).await.stable;
     let status = cluster.minictl(&["rollout", "status", &app.argument()]);
     assert!(text(&status.stderr).contains("| cannot read the greeting"), "{status:?}");
-    assert_ne!(app.until_phase(ReleasePhase::RolledBack).await.set, failed);
     let why = output_of(cluster, &["why", &app.argument()]);
-    assert!(why.contains("3 of its pods still use an old content of Secret/wrong-config"), "{why}");
-    let undone = text(&cluster.minictl(&["rollout", "undo", &app.argument()]).stderr);
-    assert!(undone.contains("the earlier content of ConfigMap/wrong-config is in ConfigMap/wrong-config-"), "{undone}");
+    assert!(why.contains("the earlier content of ConfigMap/wrong-config is in ConfigMap/wrong-config-"), "{why}");
 
     let pods = app.until_three_pods().await;
     cluster.exec(pods[0].name(), "web", &["kill", "1"]).await.expect("a signal");
@@ -107,6 +105,17 @@ async fn old_pods_keep_the_old_content(cluster: &Cluster, app: &App) {
             RESPONSE
         );
     }
+
+    // A new password reaches the pods, although the ConfigMap is still wrong.
+    app.patch(Kind::Secret, &json!({"stringData": {"word": "second"}})).await;
+    wait::until("a good revision with the new Secret", async || {
+        let verdict = ReleaseVerdict::of(app.deployment().await.meta()).expect("a verdict");
+        let has_passed = verdict.stable != first && verdict.phase == ReleasePhase::RolledBack;
+        if has_passed { Ok(()) } else { Err(format!("{verdict:?}")) }
+    })
+    .await;
+    app.until_three_pods().await;
+    assert_eq!(fetch(address_of(cluster, app)), "hello second");
 
     app.patch(Kind::ConfigMap, &json!({"data": {"GREETING": "welcome"}})).await;
     output_of(cluster, &["rollout", "status", &app.argument()]);

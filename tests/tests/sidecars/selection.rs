@@ -4,10 +4,10 @@ use minipod_client::DeleteOptions;
 use minipod_proto::Kind;
 use minipod_proto::sidecars::Phase;
 use minipod_proto::v1::Pod;
-use minipod_tests::cluster::Cluster;
+use minipod_tests::cluster::{Cluster, pod};
 
 use super::processes::Processes;
-use super::team::TestNamespace;
+use super::team::{APP, TestNamespace};
 
 async fn a_running_pod_gets_and_loses_the_sidecar(team: TestNamespace) {
     team.add_pod("a", "", "").await;
@@ -103,6 +103,25 @@ async fn a_larger_sidecar_waits_for_quota(team: TestNamespace) {
     team.assert_runs(&before, &["v3"]).await;
 }
 
+async fn a_refused_pod_rolls_an_untried_revision_back(team: TestNamespace) {
+    let requests = "resources: {requests: {cpu: 10m}}";
+    team.add(Kind::ResourceQuota, "a", "spec: {hard: {requests.cpu: 100m}}").await;
+    let sidecar = team.add_sidecar(&format!("container: {{{requests}}}")).await;
+    team.add_pod("a", "", requests).await;
+    sidecar.until("a verified revision", |status| status.find(1).is_some_and(|first| first.released)).await;
+    team.client.delete_object(Kind::Pod, &team.namespace, "a", &DeleteOptions::default()).await.expect("deleted");
+    sidecar.until("no pod", |status| status.selected_pods == 0).await;
+    sidecar.release("container: {resources: null}").await;
+
+    let metadata = format!("{{name: b, namespace: {}}}", team.namespace);
+    let spec = format!("{{containers: [{{{APP}, {requests}}}]}}");
+    let refused = pod(&format!("{{apiVersion: v1, kind: Pod, metadata: {metadata}, spec: {spec}}}"));
+    team.client.create_object(refused.into(), false).await.expect_err("the quota requires requests");
+    sidecar.until("the rollback", |status| status.phase == Phase::RolledBack).await;
+    team.add_pod("b", "", requests).await;
+    team.until_ready().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_get_the_sidecar_or_the_status_says_why_not() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
@@ -112,6 +131,7 @@ async fn pods_get_the_sidecar_or_the_status_says_why_not() {
         a_pod_without_the_volume_is_skipped(TestNamespace::new(&cluster, "volume").await),
         an_overlap_waits_for_room(TestNamespace::new(&cluster, "room").await),
         a_larger_sidecar_waits_for_quota(TestNamespace::new(&cluster, "quota").await),
+        a_refused_pod_rolls_an_untried_revision_back(TestNamespace::new(&cluster, "refused").await),
     );
     super::check_and_stop(cluster).await;
 }

@@ -31,7 +31,7 @@ enum Urgency {
 
 fn urgency(message: &AlertMessage) -> Urgency {
     let firing = || message.alarms.iter().filter(|alert| alert.is_news() && alert.ended_at.is_none());
-    match firing().next() {
+    match firing().find(|alert| !text::is_notice(alert)) {
         None => Urgency::Resolved,
         Some(alert) if alert.kind == text::TEST_KIND => Urgency::Test,
         Some(_) if firing().any(|alert| alert.severity == CRITICAL) => Urgency::Critical,

@@ -8,7 +8,10 @@ use minipod_component_base::log_line;
 use minipod_proto::{Kind, alarms::Alarm};
 
 use super::{AlertMessage, LIST_COMMAND};
-use crate::{clipped, findings::CRITICAL};
+use crate::{
+    clipped,
+    findings::{CRITICAL, INFO},
+};
 
 pub(super) const TEST_KIND: &str = "AlarmTest";
 /// The maximum number of alerts that a message describes.
@@ -26,12 +29,15 @@ enum Change {
     Escalated,
     Fired,
     Reminder,
+    Notice,
     Resolved,
 }
 
 impl Change {
     fn of(alert: &Alarm) -> Change {
-        if alert.ended_at.is_some() {
+        if is_notice(alert) {
+            Change::Notice
+        } else if alert.ended_at.is_some() {
             Change::Resolved
         } else if alert.escalated_at.is_some() {
             Change::Escalated
@@ -41,6 +47,11 @@ impl Change {
             Change::Fired
         }
     }
+}
+
+/// Whether an alert reports a success.
+pub(super) fn is_notice(alert: &Alarm) -> bool {
+    alert.severity == INFO && alert.kind != TEST_KIND
 }
 
 /// How a receiver's text is kept from being interpreted.
@@ -82,7 +93,7 @@ pub(super) fn title(message: &AlertMessage) -> String {
 
     let prefix = match first {
         Change::Escalated => "now critical: ",
-        Change::Fired => "",
+        Change::Fired | Change::Notice => "",
         Change::Reminder => "still open: ",
         Change::Resolved => "ended: ",
     };
@@ -115,6 +126,10 @@ fn paragraph(alert: &Alarm) -> String {
     let subject = subject(alert);
     let cause = log_line::escape(&alert.cause);
     let since = alert.since.unwrap_or_default();
+    if is_notice(alert) {
+        return format!("INFO {subject}, at {since}\n{cause}");
+    }
+
     let Some(end) = alert.ended_at else {
         let note = match Change::of(alert) {
             Change::Escalated => " (was a warning)",
@@ -164,12 +179,14 @@ pub(super) fn body(message: &AlertMessage, limit_bytes: usize, markup: Markup) -
     }
 
     let left_out = &changes[paragraphs.len()..];
-    let left_out_ends = || left_out.iter().filter(|alert| alert.ended_at.is_some());
+    let left_out_ends = || left_out.iter().filter(|alert| Change::of(alert) == Change::Resolved);
     let ended = left_out_ends().count();
     let least = if left_out_ends().any(|alert| alert.id.is_empty()) { "at least " } else { "" };
     let unnamed = message.alarms.iter().filter(|alert| !alert.is_news()).chain(left_out.iter().copied());
-    let open = count(unnamed.filter(|alert| alert.ended_at.is_none()));
+    let open = count(unnamed.filter(|alert| alert.ended_at.is_none() && !is_notice(alert)));
     let mut footer = Vec::new();
+    let notices = count(left_out.iter().copied().filter(|alert| is_notice(alert)));
+    footer.extend((notices > 0).then(|| format!("Other updates: {notices}")));
     footer.extend((ended > 0).then(|| format!("Other ended problems: {least}{ended}")));
     footer.extend((open > 0).then(|| format!("Other open problems: {open}\n$ {LIST_COMMAND}")));
     paragraphs.extend((!footer.is_empty()).then(|| footer.join("\n")));

@@ -6,6 +6,7 @@ mod escalation;
 mod failures;
 mod formats;
 mod messages;
+mod notices;
 mod random;
 mod silences;
 
@@ -97,6 +98,7 @@ struct World {
     servers: Vec<Server>,
     started: usize,
     problems: Vec<Problem>,
+    notices: Vec<Problem>,
     unconfirmed: Vec<String>,
     is_certain: bool,
     findings: TargetProblems,
@@ -128,6 +130,7 @@ impl World {
             servers: Vec::new(),
             started: 0,
             problems: Vec::new(),
+            notices: Vec::new(),
             unconfirmed: Vec::new(),
             is_certain: true,
             findings: TargetProblems::default(),
@@ -188,7 +191,8 @@ impl World {
         let unconfirmed = &self.unconfirmed;
         let is_certain = self.is_certain;
         self.findings =
-            TargetProblems::new(&self.target, ProblemSnapshot { problems, unconfirmed, is_certain, in_namespace });
+            TargetProblems::new(&self.target, ProblemSnapshot { problems, unconfirmed, is_certain, in_namespace })
+                .with_notices(&self.target, &self.notices);
         self.lists += 1;
 
         let before = self.received.len();

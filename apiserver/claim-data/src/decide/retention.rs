@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use minipod_api_types::image_updates::{BackupPurpose, KEPT_BACKUPS};
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_decisions::timetable;
 use minipod_proto::{
@@ -18,10 +19,22 @@ use super::content::awaits_data;
 /// The names of a plan's expired backups in one repository. `all` is sorted oldest first. `claims` are the PVCs in the
 /// repository's namespace. The `pinned` backups are always kept.
 pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &BTreeSet<String>) -> Vec<String> {
-    if plan.spec.schedule.is_empty() {
+    if !has_retention(plan) {
         return Vec::new();
     }
+    let Some(purpose) = BackupPurpose::of(&plan.metadata) else { return beyond_counts(plan, all, claims, pinned) };
 
+    let mut counted = plan.clone();
+    counted.spec.keep = Some(KEPT_BACKUPS.into());
+    beyond_counts(&counted, all, claims, &pinned.iter().cloned().chain(purpose.protected).collect())
+}
+
+/// Whether a plan deletes its old backups: it has a schedule, or runs before each automatic image update.
+pub fn has_retention(plan: &BackupPlan) -> bool {
+    !plan.spec.schedule.is_empty() || BackupPurpose::of(&plan.metadata).is_some()
+}
+
+fn beyond_counts(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &BTreeSet<String>) -> Vec<String> {
     let plan_name = format!("{}/{}", plan.kind(), plan.metadata.name);
     let own: Vec<&Manifest> = all.iter().rev().filter(|backup| plan_of(backup) == plan_name).collect();
 

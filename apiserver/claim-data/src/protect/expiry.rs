@@ -9,7 +9,11 @@ use minipod_backup::{Manifest, Repository};
 use minipod_proto::{Kind, data_kinds::VolumeRestore};
 
 use super::{Destination, JobResult, LockedRepository, UNLIMITED, attempt::BackupAttempt, report};
-use crate::decide::{content::claims_of, restore::source_namespace, retention::expired};
+use crate::decide::{
+    content::claims_of,
+    restore::source_namespace,
+    retention::{expired, has_retention},
+};
 
 /// A repository that is busy for longer keeps its old backups until the plan's next attempt.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -17,7 +21,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Deletes the backups that a schedule no longer keeps. It runs after each attempt, even after a failed one.
 pub(super) async fn apply(attempt: &BackupAttempt) -> JobResult<()> {
     let plan = &attempt.plan;
-    if plan.spec.schedule.is_empty() {
+    if !has_retention(plan) {
         return Ok(());
     }
 

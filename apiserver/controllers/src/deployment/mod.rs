@@ -18,10 +18,12 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use desired::{DesiredRevision, RevisionChooser};
 use guarded::GuardedRollout;
+pub(crate) use guarded::wanted_images;
 pub(crate) use guarded::{FINAL_STATUS, WatchedSets, prefer_pulled_nodes, release_final_status};
 use minipod_api_types::{
     Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec,
     image_pins::ImagePins,
+    image_updates,
     revision_record::{self, HASH_LABEL, RevisionRequest, is_superseded, plain_template, set_superseded},
     rollout_sources::{COPIES, PINNED_IMAGES, SourceTable},
     template,
@@ -61,6 +63,8 @@ const NOT_PASSED_ON: &[&str] = &[
     "kubectl.kubernetes.io/last-applied-configuration",
     releases::RECORD,
     releases::ENFORCED,
+    image_updates::AUTHOR,
+    image_updates::RECORD,
     revision_record::FAILED_AS,
     revision_record::DESIRED,
     revision_record::PINS,
@@ -332,7 +336,10 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Stored
 /// ReplicaSet has the current settings.
 fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment) {
     let is_setting = |name: &str| {
-        sleep::is_setting(name) || releases::SETTINGS.contains(&name) || silences::parse_key(name).is_some()
+        sleep::is_setting(name)
+            || releases::SETTINGS.contains(&name)
+            || image_updates::SETTINGS.contains(&name)
+            || silences::parse_key(name).is_some()
     };
     annotations.retain(|name, _| !is_setting(name));
     let present = deployment.meta().annotations.iter().filter(|(name, _)| is_setting(name));

@@ -5,7 +5,10 @@
 use std::collections::{HashMap, HashSet};
 
 use minipod_api_types::{CronJob, DecodedObject, Job};
-use minipod_decisions::sidecar::{TemplateTrial, TrialSubject};
+use minipod_decisions::{
+    jobs::may_create_pods,
+    sidecar::{TemplateTrial, TrialSubject},
+};
 use minipod_proto::{
     Kind, Resource,
     resources::{node_allocatable, pod_requests},
@@ -61,10 +64,8 @@ pub(super) struct TemplateChecks {
 impl TemplateResults {
     /// Records the admission result.
     pub fn note(&mut self, trial: TemplateTrial, refusal: Option<String>) {
+        let outcome = refusal.map_or(Outcome::Passed, |why| Outcome::Failed(trial.failure(&why)));
         let subject = trial.subject;
-        let failed =
-            |why| Outcome::Failed(FailureCause::quoting(format!("admission refuses {} with it", subject.name), why));
-        let outcome = refusal.map_or(Outcome::Passed, failed);
         self.outcomes.insert(subject.uid.clone(), (subject, outcome));
     }
 
@@ -137,7 +138,7 @@ impl TemplateResults {
         for kind in templates::KINDS {
             for workload in view.list(kind, &sidecar.metadata.namespace) {
                 let uid = workload.meta().uid.as_str();
-                if templates::is_current(&workload) && (!with_reached_pods.contains(uid) || woken.contains(uid)) {
+                if may_create_pods(&workload) && (!with_reached_pods.contains(uid) || woken.contains(uid)) {
                     let subject = TrialSubject::of_workload(kind, &workload);
                     let lacks_pods = || !with_old_pods.contains(uid) && wants_pods(kind, workload.decoded());
                     visit(subject, &lacks_pods, &|| templates::first_pod_of(&workload));

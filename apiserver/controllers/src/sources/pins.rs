@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use minipod_api_types::{
     image_pins::{ImagePin, ImagePins, is_pinnable},
+    image_updates::UpdateSettings,
     revision_record::{PINS, pins_of},
     rollout_sources::PINNED_IMAGES,
 };
@@ -25,11 +26,14 @@ pub(crate) struct TemplateImages {
     always_pulled: BTreeSet<String>,
     /// The others, which may resolve to cluster images (from `minictl image load`).
     loadable: BTreeSet<String>,
+    /// Whether automatic updates follow the tags. An edit must then not bypass their minimum age and backup.
+    has_updates: bool,
 }
 
 impl TemplateImages {
     pub fn of(workload: &Object) -> TemplateImages {
-        let mut found = TemplateImages::default();
+        let mut found =
+            TemplateImages { has_updates: UpdateSettings::of(workload.meta()).is_some(), ..TemplateImages::default() };
         let Some(pod) = templates::pod_of(workload) else { return found };
 
         for (image, policy) in images::of_spec(pod.spec()).filter(|(image, _)| is_pinnable(image)) {
@@ -50,11 +54,14 @@ impl TemplateImages {
         ImagePins(self.references().filter_map(|image| Some((image.clone(), pins.get(image)?.clone()))).collect())
     }
 
-    /// The pins that outlast a change of the template: those of registry images without the pull policy `Always`.
+    /// The pins that outlast a change of the template: those of registry images with automatic updates, or without
+    /// the pull policy `Always`.
     pub fn inherit(&self, serving: &ImagePins, view: &dyn ClusterView) -> ImagePins {
         let mut pins = self.select(serving);
         pins.0.retain(|image, pin| {
-            !pin.digest.is_empty() && !self.always_pulled.contains(image) && newest_load(image, view).is_none()
+            !pin.digest.is_empty()
+                && (self.has_updates || !self.always_pulled.contains(image))
+                && newest_load(image, view).is_none()
         });
         pins
     }

@@ -1,9 +1,10 @@
 //! Maintains the revision history in the status of a Sidecar, an object that injects a container into pods. A revision
 //! is created in the write that changes the spec, so the next new pod and the controller agree on it.
 
+use minipod_api_types::image_updates::{SIDECAR_UNDO, UpdateSettings};
 use minipod_proto::{
     sidecars::{Attach, Phase, Revision, Sidecar, Spec, Status},
-    v1::Time,
+    v1::{PinnedImage, Time},
 };
 
 const CHANGE_CAUSE: &str = "kubernetes.io/change-cause";
@@ -15,47 +16,82 @@ const MAX_REVISIONS: usize = 10;
 /// Together with the spec and the last-applied annotation, this keeps the object well below the datastore's size limit.
 const MAX_HISTORY_BYTES: usize = 512 << 10;
 
-/// Starts a rollout if the spec has a different template from `old`, which is `None` for a new object.
+/// Starts a rollout if the spec has a different template from `old`, which is `None` for a new object, or if the object
+/// has [`SIDECAR_UNDO`].
 pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
-    let Sidecar { metadata, spec, status, .. } = sidecar;
+    let Sidecar { metadata, spec, status, .. } = &*sidecar;
+    let undo_target = metadata
+        .annotations
+        .get(SIDECAR_UNDO)
+        .and_then(|number| status.find(number.parse().ok()?))
+        .filter(|target| target.template == spec.template);
+    let has_failed = failure(status).is_some();
+
     // A failure may be due to the deadline or to `handover` (whether old and new versions overlap), so changing either
     // retries the rollout.
     let settings = |spec: &Spec| (spec.handover, spec.rollout.deadline_seconds);
-    let tries_again = |old: &Spec| failure(status).is_some() && settings(old) != settings(spec);
+    let tries_again = |old: &Spec| has_failed && settings(old) != settings(spec);
     if old.is_some_and(|old| old.template == spec.template && !tries_again(old))
+        && undo_target.is_none_or(|target| target.number == status.revision && !has_failed)
         && status.find(status.revision).is_some()
     {
         return;
     }
 
-    let is_first = status.revisions.is_empty();
     let is_good = |it: &Revision| it.released || (it.number == status.stable_revision && it.failure.is_empty());
-    let same = status.revisions.iter().rfind(|revision| is_good(revision) && revision.template == spec.template);
-    if same.is_some_and(|same| same.number == status.stable_revision) {
-        status.revision = status.stable_revision;
+    let same = undo_target
+        .or_else(|| status.revisions.iter().rfind(|revision| is_good(revision) && revision.template == spec.template));
+    if same.is_some_and(|same| same.number == status.stable_revision && is_good(same)) {
+        sidecar.status.revision = sidecar.status.stable_revision;
     } else {
-        let cause = metadata.annotations.get(CHANGE_CAUSE).map_or("", String::as_str);
-        let revision = Revision {
-            number: status.revisions.last().map_or(0, |last| last.number).saturating_add(1),
-            created_at: Some(now),
-            change_cause: cause.chars().take(MAX_CAUSE_CHARS).collect(),
+        let image = match updated_image(sidecar) {
+            Some(updated) if undo_target.is_none() => Some(updated.clone()),
             // Reverting to an earlier template also reverts to its pinned image, even if the tag has moved.
-            image: same.and_then(|same| same.image.clone()),
-            released: false,
-            failure: String::new(),
-            template: spec.template.clone(),
+            _ => same.and_then(|same| same.image.clone()),
         };
-        status.revision = revision.number;
-
-        // There are no existing pods to update.
-        if is_first && spec.attach == Attach::NewPods {
-            status.stable_revision = revision.number;
-        }
-
-        status.revisions.push(revision);
-        trim(status);
+        let cause = metadata.annotations.get(CHANGE_CAUSE).cloned().unwrap_or_default();
+        add_revision(sidecar, image, &cause, now);
     }
 
+    begin_rollout(&mut sidecar.status, now);
+}
+
+/// Starts a rollout of the present template with another image.
+pub fn record_image_update(sidecar: &mut Sidecar, image: Option<PinnedImage>, cause: &str, now: Time) {
+    add_revision(sidecar, image, cause, now);
+    begin_rollout(&mut sidecar.status, now);
+}
+
+/// The pin that automatic updates maintain, which an edit keeps. Updates pull by digest, so a node may still have an
+/// older image under the tag, and the registry may have one that has failed.
+fn updated_image(sidecar: &Sidecar) -> Option<&PinnedImage> {
+    UpdateSettings::of(&sidecar.metadata)?;
+    let pinned = sidecar.status.find(sidecar.status.stable_revision)?.image.as_ref();
+    pinned.filter(|pinned| pinned.name == sidecar.spec.template.container.image && !pinned.digest.is_empty())
+}
+
+fn add_revision(sidecar: &mut Sidecar, image: Option<PinnedImage>, cause: &str, now: Time) {
+    let Sidecar { spec, status, .. } = sidecar;
+    status.revision = status.revisions.last().map_or(0, |last| last.number).saturating_add(1);
+
+    // There are no existing pods to update.
+    if status.revisions.is_empty() && spec.attach == Attach::NewPods {
+        status.stable_revision = status.revision;
+    }
+
+    status.revisions.push(Revision {
+        number: status.revision,
+        created_at: Some(now),
+        change_cause: cause.chars().take(MAX_CAUSE_CHARS).collect(),
+        image,
+        released: false,
+        failure: String::new(),
+        template: spec.template.clone(),
+    });
+    trim(status);
+}
+
+fn begin_rollout(status: &mut Status, now: Time) {
     status.phase = Phase::Progressing;
     status.step = 1;
     status.step_started_at = Some(now.into());

@@ -2,6 +2,7 @@
 //! sidecar a `helper` (`PodHelper`, `spec.helpers`). Their rollouts are in the controllers crate.
 
 pub mod compat;
+pub mod first_pod;
 pub mod history;
 pub mod selection;
 pub mod steps;
@@ -17,6 +18,7 @@ pub use self::{
     history::record_spec,
     selection::{Injector, Injectors, sort_by_precedence},
 };
+use crate::rollout_analysis::FailureCause;
 
 /// A change that the API server could not perform.
 #[derive(Debug, Clone)]
@@ -42,6 +44,13 @@ pub struct TemplateTrial {
     pub needs_quota: bool,
     /// The workload or the pod that the result is about.
     pub subject: TrialSubject,
+}
+
+impl TemplateTrial {
+    /// The failure of a revision that is to blame for this admission error.
+    pub fn failure(&self, refusal: &str) -> FailureCause {
+        FailureCause::quoting(format!("admission refuses {} with it", self.subject.name), refusal)
+    }
 }
 
 /// The subject of a dry run: a workload at one resourceVersion, or a pod that represents future pods like it.

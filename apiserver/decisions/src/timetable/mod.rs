@@ -37,7 +37,14 @@ impl Timetable {
     /// # Errors
     /// When one of them is invalid.
     pub fn of(spec: &Json) -> Result<Timetable, Problem> {
-        let schedule = text(&spec["schedule"]);
+        Timetable::new(text(&spec["schedule"]), text(&spec["timeZone"]))
+    }
+
+    /// Parses a schedule and the name of a time zone, which is empty for UTC.
+    ///
+    /// # Errors
+    /// As [`Timetable::of`], with the paths of a spec.
+    pub fn new(schedule: &str, time_zone: &str) -> Result<Timetable, Problem> {
         let wrong = |why: &str| wrong_schedule(schedule, why);
         if schedule.len() > SCHEDULE_BYTES || !schedule.is_ascii() {
             return Err(wrong(&format!("at most {SCHEDULE_BYTES} ASCII characters")));
@@ -51,7 +58,7 @@ impl Timetable {
                 Rule::Extended(Box::new(parser.build().parse(schedule).map_err(|_| wrong(&why))?))
             }
         };
-        Ok(Timetable { rule, zone: zone_of(spec)? })
+        Ok(Timetable { rule, zone: zone_named(time_zone)? })
     }
 
     /// The last scheduled time up to `now`, and the first scheduled time after `now`. `since` is the time of the last
@@ -92,15 +99,15 @@ pub fn next_time(spec: &Json, now: Time) -> Option<Time> {
 /// unknown zone counts as UTC.
 #[must_use]
 pub fn local_day(spec: &Json, time: Time) -> (i64, i32) {
-    let zone = zone_of(spec).unwrap_or(TimeZone::UTC);
+    let zone = zone_named(text(&spec["timeZone"])).unwrap_or(TimeZone::UTC);
     let moment = Timestamp::from_second(time.seconds).unwrap_or(Timestamp::UNIX_EPOCH);
     let local_s = moment.as_second() + i64::from(zone.to_offset(moment).seconds());
     let date = zone.to_datetime(moment).date();
     (local_s.div_euclid(86_400), i32::from(date.year()) * 12 + i32::from(date.month()))
 }
 
-fn zone_of(spec: &Json) -> Result<TimeZone, Problem> {
-    match text(&spec["timeZone"]) {
+fn zone_named(name: &str) -> Result<TimeZone, Problem> {
+    match name {
         "" | "UTC" | "Etc/UTC" => Ok(TimeZone::UTC),
         name => TimeZone::get(name).map_err(|_| {
             let wanted = "a zone such as Europe/Berlin, from the package tzdata on the API server's machine";

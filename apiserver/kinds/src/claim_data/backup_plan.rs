@@ -1,5 +1,6 @@
 //! The write rules (strategy) for BackupPlans and ClusterBackupPlans, which specify what to back up and when.
 
+use minipod_api_types::image_updates::BACKUP_PURPOSE;
 use minipod_decisions::timetable;
 use minipod_proto::{
     data_kinds::{Exclusion, Hook, MAX_HOOK_SECONDS, MAX_HOOKS, MAX_KEEP, MAX_PAUSE_SECONDS, PlanSpec},
@@ -23,6 +24,7 @@ impl Strategy for BackupPlanStrategy {
         generation: Generation::CountsSpec,
         // An annotation records the user whose permissions a backup runs with.
         status_metadata: &[MetadataField::Labels, MetadataField::Finalizers],
+        server_annotations: &[BACKUP_PURPOSE],
         ..KindProperties::DEFAULT
     };
 

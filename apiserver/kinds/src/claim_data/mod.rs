@@ -48,7 +48,7 @@ fn read<Spec: DeserializeOwned + Default>(document: &ObjectDraft) -> serde_json:
     document.read::<Typed<Spec, IgnoredAny>>().map(|typed| typed.spec)
 }
 
-fn author_of(context: &WriteContext) -> Option<String> {
+pub(crate) fn author_of(context: &WriteContext) -> Option<String> {
     let user = context.client?;
     let uid = if user.name.starts_with(SERVICE_ACCOUNT) { user.uid.clone() } else { String::new() };
     serde_json::to_string(&Author { name: user.name.clone(), groups: user.groups.clone(), uid }).ok()
@@ -59,6 +59,8 @@ fn author_of(context: &WriteContext) -> Option<String> {
 fn set_author(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
     let author = match old {
         Some(old) if has_same_work(old, new) => old.meta().annotations.get(AUTHOR).cloned(),
+        // An automatic image update acts for the user who configured it.
+        None if context.client.is_none() => new.meta().annotations.get(AUTHOR).cloned(),
         _ => author_of(context),
     };
     let annotations = &mut new.meta_mut().annotations;

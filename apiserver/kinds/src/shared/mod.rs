@@ -5,6 +5,7 @@ pub(crate) mod create;
 pub(crate) mod document;
 pub(crate) mod fill;
 pub(crate) mod finalizers;
+pub(crate) mod image_updates;
 pub mod managed_fields;
 pub(crate) mod server_metadata;
 pub(crate) mod sleep;

@@ -33,6 +33,7 @@ pub(crate) fn keep(kind: Kind, stored: &ObjectMeta, meta: &mut ObjectMeta, part:
     {
         copy(key, &stored.annotations, &mut meta.annotations);
     }
+    super::image_updates::keep_server_annotations(kind, stored, meta, part);
     for key in properties_of(kind).server_labels {
         copy(key, &stored.labels, &mut meta.labels);
     }

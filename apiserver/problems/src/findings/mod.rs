@@ -2,6 +2,7 @@
 //! read no other object and no clock, so the tracker caches their results until the object changes.
 
 mod cluster;
+mod image_updates;
 mod jobs;
 mod sidecars;
 mod workloads;
@@ -100,13 +101,14 @@ pub(crate) fn of(kind: Kind, object: &SharedObject) -> Vec<Finding> {
     }
 
     let Some(stored) = StoredDocument::of(object.clone()) else { return Vec::new() };
+    let of_updates = image_updates::of_record(kind, object.meta());
     let finding = match kind {
         Kind::Job => jobs::of_job(object, parent.unwrap_or(subject)),
         Kind::CronJob => jobs::of_cron_job(object, subject),
         Kind::Sidecar | Kind::ClusterSidecar => sidecars::of_sidecar(object, subject),
         Kind::APIService => cluster::of_api_service(&stored, subject),
         Kind::AlarmTarget => cluster::of_alarm_target(object, subject),
-        _ => return workloads::of_workload(&stored, &subject),
+        _ => return [workloads::of_workload(&stored, &subject), of_updates].concat(),
     };
-    finding.into_iter().collect()
+    finding.into_iter().chain(of_updates).collect()
 }

@@ -59,6 +59,7 @@ impl TargetView {
                 let is_certain = found.is_certain();
                 TargetProblems::new(&self.target, ProblemSnapshot { problems, unconfirmed, is_certain, in_namespace })
                     .with_silences_of(&found.pending)
+                    .with_notices(&self.target, &found.notices)
             });
             self.found = found;
         }

@@ -139,7 +139,14 @@ impl WriteChain {
         mut new: Object,
         traceparent: &str,
     ) -> Result<Option<CreatedObject>, ApiError> {
-        admission.run_steps(None, &mut new).await.map_err(|error| add_sources_to_error(error, &new))?;
+        if let Err(error) = admission.run_steps(None, &mut new).await {
+            if !request.dry_run
+                && let Some(pod) = new.as_pod()
+            {
+                self.blame_sidecars(pod).await;
+            }
+            return Err(add_sources_to_error(error, &new));
+        }
 
         // The field is always overwritten, because a client may send a copy of another pod.
         if let Some(meta) = new.meta_mut() {

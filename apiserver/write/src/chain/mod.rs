@@ -20,6 +20,7 @@ mod create_on_update;
 mod delete;
 mod events;
 mod pod_preview;
+mod rejected_pods;
 mod run_steps;
 mod sidecars;
 mod steps;

@@ -203,6 +203,7 @@ impl<'a> Admission<'a> {
             Step::WorkloadAnnotations => {
                 notes::add(|notes| notes.warnings.extend(kinds::misspelled_sleep_annotations(new)));
                 notes::add(|notes| notes.warnings.extend(kinds::misspelled_rollout_annotations(new)));
+                notes::add(|notes| notes.warnings.extend(kinds::misspelled_update_annotations(new)));
             }
             Step::Policies if self.has_admission_rules => {
                 Box::pin(extensions.check_policies(request, Payload::Object { old, new })).await?;

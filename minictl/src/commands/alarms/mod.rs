@@ -160,7 +160,7 @@ fn accepted_response(request: &AlarmTestRequest, result: &AlarmTestResult) -> Re
 }
 
 fn open_problems(target: &AlarmTarget) -> usize {
-    let open = target.status.alarms.iter().filter(|alarm| alarm.ended_at.is_none());
+    let open = target.status.alarms.iter().filter(|alarm| alarm.ended_at.is_none() && alarm.severity != "info");
     open.map(|alarm| alarm.further.len().max(1)).sum()
 }
 

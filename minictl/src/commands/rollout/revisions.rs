@@ -2,6 +2,7 @@
 //! (which injects a container into pods) keeps them in its status, and the other kinds use ControllerRevisions.
 
 use minipod_api_types::image_pins::ImagePins;
+use minipod_api_types::image_updates::{SIDECAR_UNDO, UpdateRecord};
 use minipod_api_types::revision_record::{FAILED_AS, NUMBER, accepts_requests, has_served, pins_of, set_superseded};
 use minipod_api_types::{ControllerRevision, DecodedObject, ReplicaSet};
 use minipod_kube_schema::{elements, text};
@@ -236,6 +237,9 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
         match sidecar {
             Some(_) => set_sidecar_template(&mut json["spec"], &found.template),
             None => json["spec"]["template"] = found.template.clone(),
+        }
+        if sidecar.is_some() && UpdateRecord::of(object.meta()).is_some() {
+            json["metadata"]["annotations"][SIDECAR_UNDO] = found.number.to_string().into();
         }
         objects::remove_field(&mut json, &["metadata", "annotations", CAUSE]);
         found.cause.iter().for_each(|cause| json["metadata"]["annotations"][CAUSE] = cause.as_str().into());

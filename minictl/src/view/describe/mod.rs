@@ -43,6 +43,7 @@ impl Page {
         page.map("Labels", &meta.labels);
         page.map("Annotations", &meta.annotations);
         page.time("Created", meta.creation_timestamp, now);
+        page.list("Image updates", &super::image_updates::lines(meta, now), |page, line| page.line(line));
         page
     }
 

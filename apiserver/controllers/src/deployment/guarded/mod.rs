@@ -39,6 +39,7 @@ use minipod_proto::{
     Kind,
     releases::{READY_LIMIT, RECORD, ReleasePhase, ReleaseSettings, ReleaseVerdict},
 };
+pub(crate) use pull_first::wanted_images;
 use pull_targets::PULLED_ON;
 pub(crate) use pull_targets::prefer_pulled_nodes;
 use record::RolloutRecord;

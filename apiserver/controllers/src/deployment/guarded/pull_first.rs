@@ -286,7 +286,7 @@ fn failure_of(target: &PullTarget, image: &WantedImage, error: &NodeQueryError) 
 }
 
 /// The distinct images of a template, as its pods would request them.
-fn wanted_images(pod: &Pod, view: &dyn ClusterView) -> Vec<WantedImage> {
+pub(crate) fn wanted_images(pod: &Pod, view: &dyn ClusterView) -> Vec<WantedImage> {
     let mut policies: BTreeMap<&str, &str> = BTreeMap::new();
     for (reference, policy) in images::of_spec(pod.spec()) {
         let policy = if policy.is_empty() { defaults::pull_policy(reference) } else { policy };

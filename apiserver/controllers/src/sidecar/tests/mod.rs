@@ -3,6 +3,7 @@
 //! a node's pods request.
 
 mod apps;
+mod image_updates;
 mod without_pods;
 
 use minipod_decisions::sidecar::*;
@@ -116,19 +117,23 @@ impl World {
         self.sidecar.status.phase
     }
 
+    fn view(&self) -> Objects {
+        let Sidecar { kind, metadata, spec, status } = &self.sidecar;
+        let document = Document::from_json(json!({"kind": kind, "metadata": metadata, "spec": spec, "status": status}));
+        let others = [Object::from(document.expect("an object")), self.node.clone().into()];
+        let others = others.into_iter().chain(self.others.clone());
+        let entry = |it: Object| ((it.kind_of().expect("a kind"), it.key()), SharedObject::from(it));
+        Objects(self.pods.iter().cloned().map(Object::from).chain(others).map(entry).collect())
+    }
+
     /// Lets the node report, and runs one reconcile pass. Returns whether the pass had anything to do.
     fn step(&mut self) -> bool {
         self.pods
             .iter_mut()
             .filter(|pod| !node_loss::has_stale_status(pod))
             .for_each(|pod| (self.agent)(pod, self.now));
-        let Sidecar { kind, metadata, spec, status } = &self.sidecar;
-        let document = Document::from_json(json!({"kind": kind, "metadata": metadata, "spec": spec, "status": status}));
-        let others = [Object::from(document.expect("an object")), self.node.clone().into()];
-        let others = others.into_iter().chain(self.others.clone());
-        let key = format!("n/{}", metadata.name);
-        let entry = |it: Object| ((it.kind_of().expect("a kind"), it.key()), SharedObject::from(it));
-        let view = Objects(self.pods.iter().cloned().map(Object::from).chain(others).map(entry).collect());
+        let key = format!("n/{}", self.sidecar.metadata.name);
+        let view = self.view();
         let context = PlanContext::new(&view, self.now);
         let SidecarPlan { plan, changes, templates, .. } =
             plan((Kind::Sidecar, &key), &mut self.memory, &self.busy, &context);

@@ -160,3 +160,41 @@ fn pods_that_are_left_out_show_and_allow_a_trial() {
         assert_eq!(world.conditions(), ["Ready=True Complete"]);
     }
 }
+
+#[test]
+fn a_later_job_whose_pod_is_refused_rolls_an_untried_revision_back() {
+    let finished = json!([{"type": "Complete", "status": "True"}]);
+    for (conditions, phase, image) in [(json!([]), Phase::RolledBack, "good"), (finished, Phase::Complete, "refused")] {
+        let mut world = World::after_verification();
+        world.release("refused");
+        assert_eq!(world.run(5), Phase::Complete);
+
+        let job = json!({
+            "metadata": {"name": "next", "namespace": "n", "uid": "next"},
+            "spec": {"template": {"spec": {"containers": [{"name": "app", "image": "good"}]}}},
+            "status": {"conditions": conditions},
+        });
+        world.put(Kind::Job, job);
+        assert_eq!(world.run(1), phase);
+        assert_eq!(image_of(&world.new_pod("new")), image);
+    }
+}
+
+#[test]
+fn a_refused_pod_without_a_workload_rolls_back_only_an_untried_revision() {
+    let mut world = World::after_verification();
+    let pod = world.new_pod("verified");
+    assert!(first_pod::trial(&world.sidecar, &pod.spec().helpers[0], &pod).is_none());
+
+    world.release("refused");
+    world.run(5);
+    let pod = world.new_pod("bare");
+    let injected = &pod.spec().helpers[0];
+    let trial = first_pod::trial(&world.sidecar, injected, &pod).expect("a dry run");
+    assert_eq!(image_of(&trial.without), "good");
+
+    let failed = first_pod::failed_status(&world.sidecar, injected, &trial.failure("no"), world.now);
+    world.sidecar.status = failed.expect("a failure");
+    assert_eq!(image_of(&world.new_pod("next")), "good");
+    assert_eq!(world.run(1), Phase::RolledBack);
+}

@@ -2,6 +2,7 @@
 
 mod acknowledgements;
 mod bad_rollouts;
+mod image_updates;
 mod interactions;
 mod pulls;
 mod retries;

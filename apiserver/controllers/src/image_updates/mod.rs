@@ -1,0 +1,108 @@
+//! Automatic image updates for guarded Deployments and Sidecars. Each scheduled *run* takes these steps:
+//!
+//! ```text
+//!  resolve the tags ─▶ check the age ─▶ pull ─▶ back up ─▶ request the rollout ─▶ record its result
+//! ```
+//!
+//! All state is in the object's [`UpdateRecord`]. The request for the rollout is in the same write as the record, and
+//! every earlier step can be repeated, so the API server may exit at any point.
+//!
+//! | file | responsibility |
+//! |---|---|
+//! | `subject.rs` | what differs between Deployments and Sidecars |
+//! | `schedule.rs` | when runs start, and when tags are polled in between |
+//! | `run.rs` | the steps of a run |
+//! | `queries.rs` | resolves and pulls images through nodes |
+//! | `candidates.rs` | which digests qualify |
+//! | `volumes.rs`, `backups.rs` | what needs a backup, and the BackupPlans for it |
+//! | `outcome.rs` | the result of the rollout |
+
+mod backups;
+mod candidates;
+mod outcome;
+mod queries;
+mod run;
+mod schedule;
+mod subject;
+mod volumes;
+
+use minipod_api_types::image_updates::{AUTHOR, KINDS, RECORD, UpdateRecord, UpdateSettings, UpdateStep};
+use minipod_proto::{
+    Kind,
+    v1::{Object, ObjectMeta},
+};
+
+use self::{run::RunPlanner, subject::UpdateSubject};
+use crate::{ControllerPlan, ControllerTask, PlanContext, PlannedWrite, owner::StoredDocument};
+
+/// Why a run cannot continue.
+#[derive(Debug)]
+enum UpdateError {
+    /// The run ends, and the user has to act.
+    Blocked(String),
+    /// The cause can pass.
+    Transient { message: String, retry_after_s: i64 },
+}
+
+/// The task that an object's change triggers, if it has or had automatic updates.
+pub(crate) fn task_of(kind: Kind, object: &Object) -> Option<ControllerTask> {
+    let is_involved =
+        KINDS.contains(&kind) && [AUTHOR, RECORD].iter().any(|name| object.meta().annotations.contains_key(*name));
+    is_involved.then(|| ControllerTask::UpdateImages(kind, object.key()))
+}
+
+pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPlan {
+    let mut plan = ControllerPlan::default();
+    let document = context.view.get(kind, key).and_then(StoredDocument::of);
+    let Some(subject) = document.and_then(|document| UpdateSubject::of(document, context.view)) else { return plan };
+
+    let stored = stored_record(subject.meta());
+    let mut record = stored.clone();
+    outcome::follow(&subject, &mut record, context.now, &mut plan);
+    if is_rolling_out(&record) {
+        return plan;
+    }
+
+    let settings = UpdateSettings::of(subject.meta());
+    if record.settings != settings {
+        start_over(&mut record, settings.clone());
+    }
+
+    // A result gets a write of its own, because a plan has room for only one warning.
+    if let Some(settings) = &settings
+        && record.last_result == stored.last_result
+    {
+        RunPlanner { subject: &subject, settings, context, record: &mut record, plan: &mut plan }.advance();
+    }
+
+    if record != stored {
+        let mut object = Object::clone(&subject.document.object);
+        if let Some(meta) = object.meta_mut() {
+            record.store(meta);
+        }
+
+        plan.writes.push(match &record.pending {
+            Some(update) if is_rolling_out(&record) => subject.request_rollout(object, update, context.now),
+            _ => PlannedWrite::Status(object),
+        });
+    }
+
+    plan
+}
+
+fn stored_record(meta: &ObjectMeta) -> UpdateRecord {
+    UpdateRecord::of(meta).unwrap_or_else(|| UpdateRecord { uid: meta.uid.clone(), ..UpdateRecord::default() })
+}
+
+fn is_rolling_out(record: &UpdateRecord) -> bool {
+    record.pending.as_ref().is_some_and(|update| update.step == UpdateStep::RollingOut)
+}
+
+/// Drops what depends on the former settings. What is known about digests stays.
+fn start_over(record: &mut UpdateRecord, settings: Option<UpdateSettings>) {
+    record.settings = settings;
+    record.due_at = None;
+    record.pending = None;
+    record.obstacle = None;
+    record.last_run_failed = false;
+}

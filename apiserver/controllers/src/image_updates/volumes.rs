@@ -1,0 +1,120 @@
+//! Finds the persistent data that a new image could change. Volumes that end with their pod do not count.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_decisions::sidecar::selection::Selection;
+use minipod_proto::{
+    Kind, Resource,
+    sidecars::Sidecar,
+    templates,
+    v1::{Container, Pod, Volume},
+};
+
+use super::{UpdateError, subject::UpdateSubject};
+use crate::ClusterView;
+
+/// For each namespace, the uids of PVCs by their names.
+pub(super) type WritableClaims = BTreeMap<String, BTreeMap<String, String>>;
+
+/// The PVCs to back up. Fails if any other persistent volume is writable.
+pub(super) fn writable_claims(subject: &UpdateSubject, view: &dyn ClusterView) -> Result<WritableClaims, UpdateError> {
+    if let Some(sidecar) = &subject.sidecar {
+        return of_sidecar(subject, sidecar, view);
+    }
+
+    // Admission may have added volumes that the template lacks.
+    let running = subject.pods(view);
+    let template = templates::pod_of(&subject.document.object);
+    let mut claims = WritableClaims::new();
+    for pod in running.iter().filter_map(|object| object.as_pod()).chain(&template) {
+        let spec = pod.spec();
+        let own = spec.all_containers().filter(|container| spec.helper(&container.name).is_none());
+        add_volumes_of(pod, &own.flat_map(writable_names).collect(), view, &mut claims)?;
+    }
+
+    Ok(claims)
+}
+
+fn of_sidecar(
+    subject: &UpdateSubject,
+    sidecar: &Sidecar,
+    view: &dyn ClusterView,
+) -> Result<WritableClaims, UpdateError> {
+    let template = &sidecar.spec.template;
+    let mut names: BTreeSet<&str> = writable_names(&template.container).collect();
+    for volume in &template.volumes {
+        if names.remove(volume.name.as_str()) {
+            check_source(volume)?;
+        }
+    }
+
+    let mut claims = WritableClaims::new();
+    if names.is_empty() {
+        return Ok(claims);
+    }
+
+    // A workload without pods gets the new image with its next one.
+    let selection = Selection::of(sidecar);
+    let future: Vec<Pod> = templates::KINDS
+        .into_iter()
+        .flat_map(|kind| view.list(kind, &sidecar.metadata.namespace))
+        .filter(|workload| minipod_decisions::jobs::may_create_pods(workload))
+        .flat_map(|workload| templates::pods_of(&workload))
+        .filter(|pod| selection.has(pod, view))
+        .collect();
+
+    let running = subject.pods(view);
+    for pod in running.iter().filter_map(|object| object.as_pod()).chain(&future) {
+        add_volumes_of(pod, &names, view, &mut claims)?;
+    }
+
+    Ok(claims)
+}
+
+fn writable_names(container: &Container) -> impl Iterator<Item = &str> {
+    let mounts = container.volume_mounts.iter().filter(|mount| !mount.read_only).map(|mount| mount.name.as_str());
+    mounts.chain(container.volume_devices.iter().map(|device| device.name.as_str()))
+}
+
+fn add_volumes_of(
+    pod: &Pod,
+    names: &BTreeSet<&str>,
+    view: &dyn ClusterView,
+    claims: &mut WritableClaims,
+) -> Result<(), UpdateError> {
+    for volume in pod.spec().volumes.iter().filter(|volume| names.contains(volume.name.as_str())) {
+        check_source(volume)?;
+
+        let Some(source) = volume.persistent_volume_claim.as_ref().filter(|source| !source.read_only) else { continue };
+        let key = format!("{}/{}", pod.namespace(), source.claim_name);
+        let object = view.get(Kind::PersistentVolumeClaim, &key);
+        let Some(claim) = object.as_ref().and_then(|object| object.as_claim()) else { continue };
+        if !claim.is_directory() {
+            return Err(unprotected(volume, &format!("PVC {key}, which is not on local storage")));
+        }
+
+        claims.entry(pod.namespace().to_owned()).or_default().insert(claim.name().to_owned(), claim.uid().to_owned());
+    }
+
+    Ok(())
+}
+
+fn check_source(volume: &Volume) -> Result<(), UpdateError> {
+    // Sockets and character devices store nothing.
+    if volume.host_path.as_ref().is_some_and(|source| !matches!(source.r#type.as_str(), "Socket" | "CharDevice")) {
+        Err(unprotected(volume, "a hostPath"))
+    } else if volume.nfs.as_ref().is_some_and(|source| !source.read_only) {
+        Err(unprotected(volume, "an NFS share"))
+    } else if volume.csi.as_ref().is_some_and(|source| source.read_only != Some(true)) {
+        Err(unprotected(volume, "a CSI volume"))
+    } else {
+        Ok(())
+    }
+}
+
+fn unprotected(volume: &Volume, source: &str) -> UpdateError {
+    UpdateError::Blocked(format!(
+        "volume {} is writable, and backups cannot include {source}: mount it read-only, or use a local PVC",
+        volume.name
+    ))
+}

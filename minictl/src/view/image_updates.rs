@@ -1,0 +1,86 @@
+//! The state of automatic image updates, for `minictl why` and `minictl describe`.
+
+use minipod_api_types::image_updates::{UpdateOutcome, UpdateRecord, UpdateStep, short_digest};
+use minipod_proto::v1::{ObjectMeta, Time};
+
+use super::text;
+
+/// An indented section. It is empty for an object that has never had automatic updates.
+pub fn section(meta: &ObjectMeta, now: Time) -> Vec<String> {
+    let mut section: Vec<String> = lines(meta, now).iter().map(|line| format!("    {line}")).collect();
+    if !section.is_empty() {
+        section.insert(0, "  automatic image updates:".to_owned());
+    }
+    section
+}
+
+/// One line for each fact.
+pub fn lines(meta: &ObjectMeta, now: Time) -> Vec<String> {
+    let Some(record) = UpdateRecord::of(meta) else { return Vec::new() };
+    let mut lines = vec![activity(&record)];
+    if let Some(backoff) = record.backoff.as_ref().filter(|backoff| backoff.time.seconds > now.seconds) {
+        lines.push(format!("waiting until {}: {}", backoff.time, backoff.message));
+    }
+    for (reference, candidate) in &record.candidates {
+        lines.push(format!(
+            "new: {reference} at {}, first seen {}",
+            short_digest(&candidate.digest),
+            candidate.first_seen
+        ));
+    }
+    if let Some(run) = &record.last_run {
+        lines.push(format!("last run, {}: {}", run.time, run.message));
+    }
+
+    if let Some(result) = &record.last_result {
+        lines.push(format!("last update, {}: {}", result.finished_at, result.message()));
+        if result.outcome != UpdateOutcome::Succeeded {
+            let backups = result.update.backups.iter();
+            lines.extend(backups.map(|backup| format!("to restore the earlier data: {}", backup.restore_command())));
+        }
+    }
+
+    lines.iter().map(|line| text::line(line).into_owned()).collect()
+}
+
+fn activity(record: &UpdateRecord) -> String {
+    if let Some(update) = &record.pending {
+        let step = match update.step {
+            UpdateStep::Pulling => "pulling",
+            UpdateStep::BackingUp => "backing up the volumes",
+            UpdateStep::RollingOut => "rolling out",
+        };
+        return format!("updating {}: {step}", update.summary());
+    }
+
+    match (&record.obstacle, record.due_at) {
+        (Some(obstacle), _) => format!("blocked: {}", obstacle.message),
+        (None, Some(due_at)) => format!("next run: {due_at}"),
+        (None, None) => "no run is scheduled".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_api_types::image_updates::{UpdateBackup, UpdateResult};
+
+    use super::*;
+
+    #[test]
+    fn a_failed_update_shows_its_restore_command_and_no_control_character() {
+        let cause = "exit code 1\x1b[2J".to_owned();
+        let mut result = UpdateResult { outcome: UpdateOutcome::Failed, cause, ..UpdateResult::default() };
+        result.update.backups.push(UpdateBackup {
+            namespace: "shop".into(),
+            destination: "nas".into(),
+            name: "b".into(),
+        });
+        let mut meta = ObjectMeta::default();
+        assert_eq!(section(&meta, Time::default()), [""; 0]);
+
+        UpdateRecord { last_result: Some(result), ..UpdateRecord::default() }.store(&mut meta);
+        let shown = section(&meta, Time::default()).join("\n");
+        assert!(shown.contains("has failed: exit code 1") && !shown.contains('\x1b'), "{shown}");
+        assert!(shown.ends_with("minictl backup restore b --from nas --overwrite -n shop"), "{shown}");
+    }
+}

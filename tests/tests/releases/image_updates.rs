@@ -1,0 +1,59 @@
+//! Automatic image updates from Debian's registry, with real backups and an alert receiver.
+
+use minipod_tests::alarm_receiver::AlertReceiver;
+use minipod_tests::app_registry::{push_version, start_with_registry};
+use minipod_tests::cluster::example;
+use minipod_tests::registry::Registry;
+
+use super::output_of;
+
+const APP: &str = "deployment/notes";
+const READ_DATA: [&str; 5] = ["exec", APP, "--", "cat", "/data/versions"];
+
+/// The example with short times. Each start appends its version to a file, and the version `bad` then exits.
+fn manifest(registry: &Registry) -> String {
+    let mut manifest = example("image-updates.yaml");
+    for (original, replacement) in [
+        ("docker.io/library/busybox", format!("{}/app", registry.host).as_str()),
+        ("0 4 * * 0", "@every 2s"),
+        ("min-age: 3d", "min-age: 1s"),
+        ("trap exit", "echo $VERSION >>/data/versions; test $VERSION != bad || exit 1; trap exit"),
+    ] {
+        assert!(manifest.contains(original), "the example lacks {original}");
+        manifest = manifest.replace(original, replacement);
+    }
+    manifest
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_waits_for_its_backup_reports_its_result_and_can_be_restored() {
+    let (cluster, registry) = start_with_registry(Registry::at).await;
+    let receiver = AlertReceiver::start().await;
+    let url = receiver.url();
+    output_of(&cluster, &["alerts", "add", "ops", &url, "--format=alertmanager", "--group-wait=1s", "--no-test"]);
+
+    push_version(&registry, "app:stable", "one");
+    cluster.create_all(&manifest(&registry)).await;
+    cluster.until_output_has(&["why", APP], "blocked: its volumes need a backup").await;
+
+    let digest = push_version(&registry, "app:stable", "two");
+    let directory = tempfile::tempdir().expect("a directory");
+    output_of(&cluster, &["backup", "destination", "nas", &format!("--directory=a:{}", directory.path().display())]);
+    let alerts = receiver.until_transition("ImageUpdated", false).await;
+    assert!(alerts.iter().any(|alert| alert.object == APP && alert.cause.contains(&digest[..19])), "{alerts:?}");
+    assert_eq!(output_of(&cluster, &READ_DATA), "one\ntwo\n");
+
+    push_version(&registry, "app:stable", "bad");
+    let alerts = receiver.until_transition("ImageUpdateFailed", false).await;
+    let why = output_of(&cluster, &["why", APP]);
+    let advice = why.lines().find_map(|line| line.trim().strip_prefix("to restore the earlier data: minictl "));
+    let restore: Vec<&str> = advice.expect(&why).split(' ').collect();
+    assert!(alerts.iter().any(|alert| alert.cause.contains(restore[2])), "{alerts:?}");
+
+    output_of(&cluster, &["rollout", "undo", APP]);
+    cluster.until_output_has(&READ_DATA, "bad\ntwo\n").await;
+    output_of(&cluster, &restore);
+    cluster.until_output_has(&READ_DATA, "one\ntwo\ntwo\n").await;
+    cluster.until_output_has(&["describe", APP], "which was rolled out before").await;
+    cluster.local.stop().expect("taken down");
+}
