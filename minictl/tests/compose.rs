@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use minipod_api_types::Service;
+use minipod_api_types::revision_record::{PINS, REQUEST};
 use minipod_client::fake::Fake;
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::v1::Object;
@@ -365,4 +366,71 @@ async fn ports_close_although_up_fails() {
     let published = fake.stored(Kind::Service, "shop/web-published").expect("a Service");
     assert_eq!(Vec::from_iter(Service::of(&published).spec.external_ports()), [81]);
     assert!(!has(&fake, Kind::Service, "old-node-ports") && has(&fake, Kind::Deployment, "old"));
+}
+
+/// Acts as the controller: takes up the request of `db`, and records that it serves this digest.
+async fn serve_digest(fake: &Fake, digest: &str) {
+    let verdict = json!({"phase": "Released", "set": "db-1", "stable": "db-1"}).to_string();
+    let annotations = json!({releases::ENFORCED: "true", releases::RECORD: verdict, REQUEST: null});
+    change(fake, "db", json!({"metadata": {"annotations": annotations}})).await;
+
+    let uid = deployment(fake, "db")["metadata"]["uid"].take();
+    let owners = json!([{"apiVersion": "apps/v1", "kind": "Deployment", "name": "db", "uid": uid, "controller": true}]);
+    let annotations = json!({PINS: json!({"db": {"digest": digest}}).to_string()});
+    let metadata = json!({"name": "db-1", "namespace": "shop", "ownerReferences": owners, "annotations": annotations});
+    let set = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": metadata});
+    fake.put(Object::from_json(Kind::ReplicaSet, set).expect("a ReplicaSet"));
+}
+
+/// Runs a command, and returns the revision request that `db` then has.
+async fn request_after(fake: &Fake, dir: &TempDir, words: &str) -> String {
+    ok(&compose(fake, dir, words).await);
+    deployment(fake, "db")["metadata"]["annotations"][REQUEST].as_str().unwrap_or_default().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn up_runs_the_digest_of_the_last_pull_even_after_down() {
+    let fake = fake().await;
+    let dir = project("name: shop\nservices: {db: {image: db}}");
+    start_db(&fake, &dir).await;
+    serve_digest(&fake, "sha256:16").await;
+
+    fake.put_image_tag("db", "sha256:17");
+    assert_eq!(request_after(&fake, &dir, "up").await, "");
+    assert_eq!(request_after(&fake, &dir, "pull").await, "");
+
+    fake.put_image_tag("db", "sha256:18");
+    assert!(request_after(&fake, &dir, "up").await.contains("sha256:17"));
+    assert!(!has(&fake, Kind::ConfigMap, "minipod.compose-images"));
+    serve_digest(&fake, "sha256:17").await;
+
+    let revision = fake.revision();
+    ok(&compose(&fake, &dir, "up").await);
+    fails_with(&compose(&fake, &project("name: shop\nservices: {db: {image: new}}"), "up --pull never").await, "new");
+    assert_eq!(fake.revision(), revision);
+
+    ok(&compose(&fake, &dir, "down").await);
+    assert!(request_after(&fake, &dir, "up").await.contains("sha256:17"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pull_policy_always_rolls_out_only_a_moved_tag() {
+    let fake = fake().await;
+    let dir = project("name: shop\nservices: {db: {image: db, pull_policy: always}}");
+
+    // The server is too old to resolve tags, and after its upgrade the running version is not known at first.
+    start_db(&fake, &dir).await;
+    fails_with(&compose(&fake, &dir, "up --pull always").await, "does not support");
+    fake.put_image_tag("db", "sha256:16");
+    assert_eq!(request_after(&fake, &dir, "up").await, "");
+
+    serve_digest(&fake, "sha256:16").await;
+    let revision = fake.revision();
+    ok(&compose(&fake, &dir, "up").await);
+    ok(&compose(&fake, &dir, "pull").await);
+    assert_eq!(fake.revision(), revision);
+
+    fake.put_image_tag("db", "sha256:17");
+    assert!(request_after(&fake, &dir, "up --pull missing --force-recreate").await.contains("sha256:16"));
+    assert!(request_after(&fake, &dir, "up").await.contains("sha256:17"));
 }

@@ -17,6 +17,7 @@ mod kubectl;
 mod network;
 mod problems;
 mod restore;
+mod revisions;
 mod rollouts;
 mod sidecars;
 mod silences;

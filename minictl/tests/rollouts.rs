@@ -108,4 +108,9 @@ async fn why_points_to_the_retained_log_of_the_pod_that_failed_a_rollout() {
     let ran = minictl(&fake, &["why", "deploy/a"]).await;
     let is_command = |line: &str| line.contains("minictl logs a-3-x -c c ") && line.ends_with(" --gone");
     assert!(ran.stdout.contains("| panic") && ran.stdout.lines().any(is_command), "{}{}", ran.stdout, ran.stderr);
+
+    let without_lines = crate::support::fake().await;
+    without_lines.put(fake.stored(Kind::Deployment, "default/a").expect("the Deployment"));
+    let ran = minictl(&without_lines, &["why", "deploy/a"]).await;
+    assert!(ran.stdout.lines().any(is_command), "{}{}", ran.stdout, ran.stderr);
 }

@@ -61,11 +61,13 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "claim_data::idle_standby::a_long_idle"),
     ("tests", "clocks::every_jump"),
     ("tests", "compose::first_hour::"),
+    ("tests", "compose::pull::"),
     ("tests", "gateway::browser::"),
     ("tests", "gateway::hung_daemons::"),
     ("tests", "page::"),
     ("tests", "releases::acknowledgements::several_api_servers"),
     ("tests", "releases::long::"),
+    ("tests", "releases::undo_and_restore::"),
     ("tests chaos", "alarms::long::"),
     ("tests install", "troubles::three_api_servers"),
 ];

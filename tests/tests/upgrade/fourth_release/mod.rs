@@ -4,6 +4,7 @@ mod alerts;
 mod clients;
 mod compose;
 mod encryption;
+mod pins;
 mod rollouts;
 mod snapshots;
 
@@ -13,6 +14,7 @@ use crate::old_user::OldUser;
 use alerts::Alerts;
 use clients::Clients;
 use compose::Project;
+use pins::PulledProject;
 
 #[test]
 #[ignore = "needs the programs of commit 05f262cb: cargo xtask upgrade-test"]
@@ -23,24 +25,27 @@ fn a_rolling_upgrade_keeps_projects_rollouts_alerts_and_encryption() {
 
     let alerts = Alerts::start(&user);
     let project = Project::start(&user);
+    let pulled = PulledProject::start(&user, &daemons);
     rollouts::begin(&user);
     let clients = Clients::start(&user);
     snapshots::assert_none(&daemons);
-    let before = state(&user, &daemons, &project);
+    let before = state(&user, &daemons, &project, &pulled);
 
     let scheduler = daemons.scheduler();
     for name in SERVERS.into_iter().chain([scheduler.as_str()]).chain(NODES) {
         user.upgrade(&mut daemons, name);
         alerts.await_heartbeat();
         clients.assert_served(name);
-        assert_same(&before, &state(&user, &daemons, &project), name);
+        assert_same(&before, &state(&user, &daemons, &project, &pulled), name);
     }
     user.current("check");
     snapshots::await_first(&user, &daemons);
 
+    pulled.await_pins();
+    pulled.up_with_current_minictl();
     project.up_with_current_minictl();
     user.await_a_round_of_work("compose-up");
-    assert_same(&before, &state(&user, &daemons, &project), "compose up");
+    assert_same(&before, &state(&user, &daemons, &project, &pulled), "compose up");
 
     rollouts::complete(&user);
     clients.assert_served("the rollout");
@@ -48,10 +53,11 @@ fn a_rolling_upgrade_keeps_projects_rollouts_alerts_and_encryption() {
 
     rollouts::fail_and_roll_back(&user);
     alerts.assert_delivery_continues();
+    pulled.assert_only_up_follows_the_tag();
     project.assert_down_keeps_only_the_directory();
 }
 
 /// Everything that the upgrade must leave unchanged.
-fn state(user: &OldUser, daemons: &Daemons, project: &Project) -> Vec<String> {
-    [project.state(), rollouts::state(user), encryption::state(user, daemons)].concat()
+fn state(user: &OldUser, daemons: &Daemons, project: &Project, pulled: &PulledProject) -> Vec<String> {
+    [project.state(), pulled.state(), rollouts::state(user), encryption::state(user, daemons)].concat()
 }

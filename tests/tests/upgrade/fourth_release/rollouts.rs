@@ -2,6 +2,7 @@
 //! version 1 of a loaded image to version 2 under the same tag, and both are observing their first new pod throughout
 //! the upgrade. Afterwards `good` completes and `bad` rolls back.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 
 use minipod_tests::cluster::image;
@@ -18,7 +19,7 @@ const BUILD_IMAGE: &str = r#"tar -xf "$1"; gzip -dcf "blobs/sha256/$(ls -S blobs
 const UNCHANGED: [(&str, &str); 5] = [
     ("pods", POD_FIELDS),
     ("deployments", "{.metadata.generation} {.spec} {.status.updatedReplicas} {.status.conditions[*].reason}"),
-    ("replicasets", "{.metadata.generation} {.metadata.annotations} {.spec}"),
+    ("replicasets", "{.metadata.generation} {.spec}"),
     ("configmaps", "{.data}"),
     ("clusterimages", "{.spec} {.status.versions}"),
 ];
@@ -43,7 +44,17 @@ pub fn begin(user: &OldUser) {
 }
 
 pub fn state(user: &OldUser) -> Vec<String> {
-    user.state("default", &UNCHANGED)
+    let mut lines = user.state("default", &UNCHANGED);
+
+    // The upgrade adds the revision record to a ReplicaSet, and keeps all its other annotations.
+    let format = r#"jsonpath={range .items[*]}{.metadata.annotations}{"\n"}{end}"#;
+    for json in user.run(&["get", "replicasets", "-o", format]).trim().lines() {
+        let mut annotations: BTreeMap<String, String> = serde_json::from_str(json).expect(json);
+        annotations.retain(|name, _| !name.starts_with("minipod.dev/revision-"));
+        lines.push(format!("replicasets {annotations:?}"));
+    }
+
+    lines
 }
 
 pub fn complete(user: &OldUser) {
