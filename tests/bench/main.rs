@@ -5,6 +5,7 @@
 mod compose;
 mod failover;
 mod gateway;
+mod image_update;
 mod kubernetes_api;
 mod login;
 mod network;
@@ -76,6 +77,8 @@ enum Bench {
         #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..=1000))]
         pods: u16,
     },
+    /// The downtime of a `Recreate` update from a registry, with and without a guarded rollout.
+    ImageUpdate,
     /// Exec latency, log throughput, and scraping the metrics of 250 pods.
     Access,
     /// Only the metrics of `access`.
@@ -180,6 +183,7 @@ async fn main() -> ExitCode {
         Bench::Sleep => ("sleep", sleep::run().await),
         Bench::Gateway(flags) => ("gateway", gateway::run(flags)),
         Bench::Network => ("network", network::run().await.map_err(|error| error.to_string())),
+        Bench::ImageUpdate => ("image-update", image_update::run().await),
         Bench::Up => ("up", up::run()),
         Bench::Compose(flags) => ("compose", compose::run(&flags).await),
         Bench::Login => ("login", login::run().await),

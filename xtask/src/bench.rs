@@ -68,6 +68,7 @@ const BENCHES: &[Bench] = &[
     Bench { name: "footprint", binary: "minipod-bench", arguments: &["footprint"], needs: setup::PODMAN },
     Bench { name: "density", binary: "minipod-bench", arguments: &["density"], needs: &[] },
     Bench { name: "sidecar-release", binary: "minipod-bench", arguments: &["sidecar-release"], needs: &[] },
+    Bench { name: "image-update", binary: "minipod-bench", arguments: &["image-update"], needs: &[] },
     Bench { name: "sleep", binary: "minipod-bench", arguments: &["sleep"], needs: &[] },
     Bench { name: "network", binary: "minipod-bench", arguments: &["network"], needs: &[] },
     Bench { name: "access", binary: "minipod-bench", arguments: &["access"], needs: &[] },
