@@ -5,6 +5,7 @@
 #   minictl patch configmap greeter -p '{"data":{"PORT":"eighty"}}'
 #   minictl rollout status deployment/greeter   # fails, and the old pods still serve
 #   minictl why deployment/greeter
+#   minictl rollout undo deployment/greeter     # back to the template, ConfigMap and image that served
 apiVersion: v1
 kind: ConfigMap
 metadata:
