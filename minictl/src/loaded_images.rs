@@ -50,7 +50,6 @@ pub async fn used_tags(client: &Client, tags: BTreeSet<&str>) -> Vec<(String, Im
         return Vec::new();
     }
 
-    // The API server looks `digest` up like any other reference, and returns it as the key.
     let images = tags.into_iter().map(|tag| ImageInfo { digest: tag.to_owned(), ..ImageInfo::default() }).collect();
     let response = users(client, images).await.unwrap_or_default();
     response.node_images.into_iter().filter(|(_, users)| !users.is_empty()).collect()

@@ -204,7 +204,7 @@ fn node_names(state: &State) -> impl Iterator<Item = String> {
 
 fn image_info(name: String, file: &[u8]) -> ImageInfo {
     let size_bytes = i64::try_from(file.len()).unwrap_or(i64::MAX);
-    ImageInfo { names: vec![name], digest: "sha256:fake".into(), size_bytes, layers: 1, freed_bytes: None }
+    ImageInfo { names: vec![name], digest: "sha256:fake".into(), size_bytes, layers: 1, ..ImageInfo::default() }
 }
 
 type SaveStream = ReceiverStream<Result<ImageChunk, Status>>;
