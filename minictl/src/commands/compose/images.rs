@@ -15,7 +15,7 @@ use minipod_proto::v1::{Node, Object};
 use minipod_proto::{Kind, Resource, images, templates};
 
 use super::build_order;
-use super::changes::{ServiceSelection, is_workload};
+use super::changes::{ServiceSelection, is_workload, job_pins};
 use super::engine::{BuildCall, EngineImage, ImageEngine};
 use crate::commands::image;
 use crate::connection::Connection;
@@ -284,7 +284,9 @@ async fn loaded_version(
 
 /// The reference, pinned by id, that an earlier `up` used for this image.
 fn stored_reference(name: &str, stored: &[Object]) -> Option<String> {
-    let containers = stored.iter().filter_map(templates::pod_of).flat_map(|pod| pod.spec().containers.clone());
+    // A Job's registry image has a digest too.
+    let pods = stored.iter().filter(|object| job_pins(object).get(name).is_none()).filter_map(templates::pod_of);
+    let containers = pods.flat_map(|pod| pod.spec().containers.clone());
     containers.map(|container| container.image).find(|reference| {
         let pinned = reference.split_once('@').map(|(pinned, _)| pinned.strip_prefix("localhost/").unwrap_or(pinned));
         pinned.is_some_and(|pinned| images::key(pinned) == images::key(name))

@@ -1,18 +1,18 @@
 //! Decides which version of each registry image a Compose service gets. As in Docker, only a pull changes it. A *pin*
 //! ties a tag to a digest. No I/O.
 //!
-//! A Deployment's revisions hold its pins, and `up` changes them with a [`RevisionRequest`]. A Job has them in an
-//! annotation of its pod template.
+//! A Deployment's revisions hold its pins, and `up` changes them with a [`RevisionRequest`]. A Job has them in its
+//! pod template, where an annotation tells them apart from the digests of the Compose file and of loaded images.
 
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
-use minipod_api_types::image_pins::{ImagePin, ImagePins, POD_ANNOTATION, is_pinnable};
+use minipod_api_types::image_pins::{ImagePin, ImagePins, is_pinnable, without_digest};
 use minipod_api_types::revision_record::{RevisionHistory, RevisionRequest};
 use minipod_api_types::{Job, KindContent};
 use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, images, templates};
+use minipod_proto::{Kind, Resource, images, templates};
 
 use super::changes::{find_by_kind_and_name, is_workload, job_pins, must_run_again};
 
@@ -191,11 +191,18 @@ pub fn differs(pin: &ImagePin, other: Option<&ImagePin>) -> bool {
     other.is_none_or(|other| !other.is_same_content(pin))
 }
 
-/// The references of a workload that have no digest, each with its pull policy.
+/// The references of a workload that had no digest before `up` pinned them, each with its pull policy.
 fn tags_of(workload: &Object) -> BTreeMap<String, PullPolicy> {
     let pod = templates::pod_of(workload).unwrap_or_default();
+    let pinned = ImagePins::of_pod(pod.meta());
+
     let mut tags = BTreeMap::new();
-    for (image, policy) in images::of_spec(pod.spec()).filter(|(image, _)| is_pinnable(image)) {
+    for (reference, policy) in images::of_spec(pod.spec()) {
+        let image = without_digest(reference);
+        if !is_pinnable(reference) && pinned.get(image).is_none() {
+            continue;
+        }
+
         let policy = match policy {
             "Always" => PullPolicy::Always,
             "Never" => PullPolicy::Never,
@@ -213,7 +220,11 @@ fn pin_job(job: &mut Object, pins: &ImagePins) {
         return;
     }
 
+    let Some(mut pod) = templates::pod_of(job) else { return };
+    pins.apply_to_new_pod(&mut pod, |_, _| None);
+
     let mut content = Job::of(job);
-    content.spec.template["metadata"]["annotations"][POD_ANNOTATION] = serde_json::json!(pins).to_string().into();
+    content.spec.template["metadata"]["annotations"] = serde_json::json!(pod.meta().annotations);
+    content.spec.template["spec"] = serde_json::json!(pod.spec());
     *job = content.to_document(job.meta().clone()).into();
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use minipod_api_types::image_pins::{ImagePin, ImagePins};
 use minipod_compose::{ComposePlan, LocalEntry, LocalFiles, PinnedImages};
 use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
 use minipod_proto::v1::{Node, Object};
@@ -18,6 +19,7 @@ use serde_json::{Value, json};
 use super::changes::{ProjectChanges, ServiceSelection, needs_new_service};
 use super::engine::{BuildCall, EngineImage, find_inspected};
 use super::images::{ImageOrigin, ImageOriginInputs, architectures_for};
+use super::pins::{PinsByWorkload, ProjectPins};
 use super::scope::{OrphanPolicy, ProjectScope};
 use super::stages::{AppliedGroup, GroupStage, WatchedProject, after_apply, before_apply};
 use crate::objects;
@@ -362,6 +364,33 @@ fn a_job_has_the_stage_of_its_conditions_and_pods() {
             )),
             expected
         );
+    }
+}
+
+#[test]
+fn a_job_runs_again_only_for_another_digest() {
+    let services = ["migrate: {image: app, x-minipod: {one_off: true}}"];
+    let mut stored = Vec::new();
+    for (pulled, runs_again, image) in [
+        ("sha256:16", false, "app@sha256:16"),
+        ("", false, "app@sha256:16"),
+        ("sha256:16", false, "app@sha256:16"),
+        ("sha256:17", true, "app@sha256:17"),
+    ] {
+        let mut plan = plan(&services);
+        let known = ProjectPins::new(&stored, &[], PinsByWorkload::new());
+        let mut planned = plan.objects.iter_mut().map(|planned| &mut planned.object);
+        let job = planned.find(|object| object.kind_of() == Some(Kind::Job)).expect("a Job");
+
+        let chosen = known.choose(job, &ImagePins([("app".to_owned(), ImagePin::of_digest(pulled))].into()));
+        known.write(job, &chosen, false);
+        let job = job.clone();
+        assert_eq!(job.to_json()["spec"]["template"]["spec"]["containers"][0]["image"], image);
+
+        let choice = ServiceSelection::new(&plan, &[], true);
+        let conflicts = ProjectChanges::decide(&plan, &choice, &scope(&services, &stored), false).conflicting.len();
+        assert_eq!(conflicts, usize::from(runs_again), "{pulled}");
+        stored = vec![job];
     }
 }
 
