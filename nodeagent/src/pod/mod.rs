@@ -5,7 +5,6 @@
 //! - [`execute`] performs the steps. [`host`] holds the agent components that they need.
 //! - [`container`] builds sandbox and container specs, and [`shim`] sends them to the pod's supervisor, the process
 //!   that runs its containers.
-//! - `image_lookup` decides which image a container gets, and from where.
 //! - [`probe`] checks whether containers are healthy, and [`sidecar_observation`] whether they still are after an
 //!   injected sidecar is updated.
 //! - [`record`] checkpoints a pod's state to disk, and [`recover`] finds the pods again after an agent restart.
@@ -21,7 +20,6 @@ pub mod failpoints;
 #[cfg(test)]
 mod handover_tests;
 pub mod host;
-pub(crate) mod image_lookup;
 pub mod images;
 pub mod log_retention;
 mod mirrors;

@@ -15,7 +15,7 @@ use super::tunnel::Tunnel;
 use crate::image::pull::{Fetched, Progress, PullError};
 use crate::image::{ImageError, ImageRecord, Keyring, secrets};
 use crate::pod::execute::StepError;
-use crate::pod::image_lookup::{ImageLocation, ImageRequest, RequestedPin, digest_reference, pulled_as};
+use crate::pod::execute::image_lookup::{ImageLocation, ImageRequest, RequestedPin, digest_reference, pulled_as};
 use crate::pod::images::Images;
 use crate::report::chain;
 

@@ -9,13 +9,13 @@ use minipod_proto::Resource as _;
 use minipod_proto::image_pins::{ImagePin, ImagePins};
 use minipod_proto::references::Reference as Source;
 
+use super::image_lookup::{ImageLocation, ImageRequest, RequestedPin};
 use super::{StepContext, StepError, StepOutput, container};
 use crate::api::events::{FETCH_WAITS, PULL_WAITS, pull_progress};
 use crate::clock::boot_ms;
 use crate::image::cluster::NamedVersion;
 use crate::image::pull::Progress;
 use crate::image::{ImageRecord, Keyring, secrets};
-use crate::pod::image_lookup::{ImageLocation, ImageRequest, RequestedPin};
 
 /// The agent reports the progress of a pull that takes longer than this.
 const FIRST_PROGRESS_DELAY: Duration = Duration::from_secs(2);

@@ -13,6 +13,7 @@ mod external_volumes;
 mod fill;
 mod hooks;
 mod image;
+pub(crate) mod image_lookup;
 pub(super) mod listener;
 mod sandbox;
 mod sidecars;

@@ -12,13 +12,13 @@ use minipod_proto::v1::PodHelper;
 
 use super::containers::prepare_run;
 use super::image::{ImageOrigin, obtain_image, pin_of};
+use super::image_lookup::{self, RequestedPin};
 use super::sandbox::{port_mappings, sandbox_netns};
 use super::{
     StepContext, StepError, StepOutput, blocking, container, prepare_volumes, set_mode, shim, unless_cancelled,
 };
 use crate::image::ImageRecord;
 use crate::node::gateway::check_host_port;
-use crate::pod::image_lookup::{self, RequestedPin};
 use crate::pod::plan::model::Run;
 use crate::pod::shim::ShimError;
 use crate::report::chain;

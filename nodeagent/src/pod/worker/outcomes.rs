@@ -19,8 +19,8 @@ use crate::api::events::{Severity, start_failure, step_failure};
 use crate::clock::{boot_ms, wall_ms};
 use crate::image::ImageRecord;
 use crate::net::PodNetwork;
+use crate::pod::execute::image_lookup::pulled_as;
 use crate::pod::execute::{ImageOrigin, StepError, StepOutput};
-use crate::pod::image_lookup::pulled_as;
 use crate::pod::plan::backoff::{forget, image_delay_ms, record_exit, record_start, step_delay_ms, waiting_for_image};
 use crate::pod::plan::model::{
     Ended, Image, ObservedContainer, REPLACED, RESTARTED, RestartPolicy, Run, RunState, SandboxState,

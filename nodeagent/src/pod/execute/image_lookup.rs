@@ -8,11 +8,11 @@ use std::sync::Arc;
 use minipod_component_base::version::architecture;
 use minipod_proto::image_pins::{ImagePin, is_pinnable};
 
-use super::execute::{ImageOrigin, StepError};
-use super::images::Images;
+use super::{ImageOrigin, StepError};
 use crate::image::cluster::NamedVersion;
 use crate::image::pull::PullError;
 use crate::image::{Digest, ImageRecord, Keyring, Reference};
+use crate::pod::images::Images;
 
 /// A pin, and how far the node trusts it.
 #[derive(Debug, Clone)]
