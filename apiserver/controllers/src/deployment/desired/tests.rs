@@ -103,7 +103,7 @@ impl App {
     fn set_password(&mut self, value: &str) -> &mut App {
         self.cluster.change("Secret s", |object| {
             let Some(object::Kind::Secret(secret)) = &mut object.kind else { panic!("no Secret") };
-            secret.data.insert("k".to_owned(), value.as_bytes().to_vec());
+            secret.data.insert("k".to_owned(), value.as_bytes().to_vec().into());
         });
         self
     }
