@@ -63,7 +63,9 @@ pub fn warnings(rules: &[PolicyRule]) -> Vec<Problem> {
             }
         }
 
-        let objects_alone = rule.resources.iter().all(|resource| !resource.contains(['/', '*']));
+        // A load names its repositories in the request.
+        let objects_alone =
+            rule.resources.iter().all(|resource| !resource.contains(['/', '*']) && resource != "imagerepositories");
         if !rule.resource_names.is_empty() && objects_alone && rule.verbs.iter().any(|verb| verb == "create") {
             let wanted = "does not allow create, because a new object has no name in the request; want a rule without \
                           resourceNames for it";
