@@ -10,7 +10,7 @@ use minipod_proto::v1::{Container, GoneContainer, GonePod, KeptRun, Pod, Time};
 use minipod_proto::{Resource, kept_logs, node_loss};
 
 use super::host::PodHost;
-use super::plan::model::Ended;
+use super::plan::model::{Ended, RESTARTED};
 use super::pods::Pods;
 use super::record::Record;
 use crate::clock::wall_ms;
@@ -181,7 +181,7 @@ mod tests {
     use minipod_proto::v1::{OwnerReference, PodCondition, PodHelper, Probe};
 
     use super::*;
-    use crate::pod::plan::model::{RESTARTED, Run, RunState, Terminal};
+    use crate::pod::plan::model::{Run, RunState, Terminal};
     use crate::pod::record::ContainerRecord;
 
     const NOW_MS: u64 = 10 * RECENT_MS;
