@@ -52,6 +52,8 @@ mod quota;
 mod quota_tests;
 mod replica_set;
 mod revisions;
+#[cfg(test)]
+mod rollout_model;
 mod selector_index;
 pub mod sidecar;
 mod sleep;

@@ -81,9 +81,13 @@ impl Cluster {
         self.settle()
     }
 
+    pub fn is_reachable(&self, node: &str) -> bool {
+        is_ready(node, &self.objects)
+    }
+
     /// Whether a node receives pods and reports their statuses.
     pub fn is_responsive(&mut self, node: &str) -> bool {
-        is_ready(node, &self.objects) && !self.nodes.agent(node).is_stalled
+        self.is_reachable(node) && !self.nodes.agent(node).is_stalled
     }
 
     /// Lets a node get the image with which a container starts.
@@ -110,6 +114,13 @@ impl Cluster {
         let image = self.image_for(node, pod, container).ok()?;
         Some(json!({"name": container.name, "ready": true, "imageID": image.status_id(&container.image),
             "state": {"running": {"startedAt": self.now}}}))
+    }
+
+    /// Sends the final status of a pod that a finalizer keeps, if its node can.
+    pub fn report_stopped(&mut self, pod: &Pod) {
+        if !pod.is_terminal() && pod.node_name().is_none_or(|node| self.is_responsive(node)) {
+            self.set_phase(pod.name(), "Failed");
+        }
     }
 
     pub fn pods(&self) -> Vec<Pod> {
