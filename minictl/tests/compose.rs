@@ -391,7 +391,7 @@ async fn request_after(fake: &Fake, dir: &TempDir, words: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn up_runs_the_digest_of_the_last_pull_even_after_down() {
     let fake = fake().await;
-    let dir = project("name: shop\nservices: {db: {image: db}}");
+    let dir = project("name: shop\nservices: {db: {image: '${DB_IMAGE:-db}'}}");
     start_db(&fake, &dir).await;
     serve_digest(&fake, "sha256:16").await;
 
@@ -406,9 +406,11 @@ async fn up_runs_the_digest_of_the_last_pull_even_after_down() {
 
     let revision = fake.revision();
     ok(&compose(&fake, &dir, "up").await);
-    fails_with(&compose(&fake, &project("name: shop\nservices: {db: {image: new}}"), "up --pull never").await, "new");
+    file(dir.path(), ".env", "DB_IMAGE=absent\n");
+    fails_with(&compose(&fake, &dir, "up --pull never").await, "no such image");
     assert_eq!(fake.revision(), revision);
 
+    file(dir.path(), ".env", "");
     ok(&compose(&fake, &dir, "down").await);
     assert!(request_after(&fake, &dir, "up").await.contains("sha256:17"));
 }
