@@ -12,7 +12,10 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use crate::{ControllerPlan, PlannedWrite, fake::Cluster};
+use crate::{
+    ControllerPlan, PlannedWrite,
+    fake::{Cluster, image_id},
+};
 
 const GUARD: &str = "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true'";
 const MAP: &str = "kind: ConfigMap\nmetadata: {name: m, labels: {a: b}, annotations: {c: d}}\ndata: {k: one}";
@@ -257,46 +260,42 @@ fn guarded_rollouts_turn_on_and_off_without_new_pods() {
     assert!(!cluster.column("Deployment", "/status/conditions").contains("Sources"));
 }
 
+fn load<'a>(cluster: &'a mut Cluster, build: &str) -> &'a mut Cluster {
+    succeed(cluster.load_image("app:1", build, &["amd64"]))
+}
+
+fn pinned(build: &str) -> String {
+    format!("app:1@{}", image_id(build, "amd64"))
+}
+
 #[test]
 fn a_revision_keeps_the_version_of_its_loaded_image() {
-    let image = format!("ClusterImage {}", object_name("app:1"));
-    let loaded = format!("kind: ClusterImage\nmetadata: {{name: {}}}\nspec: {{image: 'app:1'}}", object_name("app:1"));
-    let load = |cluster: &mut Cluster, versions: &str| {
-        succeed(cluster.patch(&image, &format!("status: {{versions: [{versions}]}}")));
-    };
     let pod = "containers: [{name: c, image: 'app:1'}, {name: d, image: 'app:1', imagePullPolicy: Always}]";
     let next_image = |cluster: &mut Cluster| succeed(delete_pod(cluster)).column("Pod", "/spec/containers/0/image");
-    let mut cluster = running(&[&loaded], GUARD, pod);
-    assert_eq!(next_image(&mut cluster), "app:1");
-    load(&mut cluster, "{id: 'sha256:1', load: 1, current: true}");
-    assert_eq!(next_image(&mut cluster), "app:1", "no pod has reported that version");
+    let mut cluster = running(&[], GUARD, pod);
+    assert_eq!(next_image(load(&mut cluster, "v1")), "app:1", "no pod has reported that version");
+
     succeed(cluster.patch("Deployment a", &NEW_TEMPLATE.replace("next", "loaded")));
-    assert_eq!(next_image(&mut cluster), "app:1@sha256:1");
+    assert_eq!(next_image(&mut cluster), pinned("v1"));
     assert_eq!(cluster.column("Pod", "/spec/containers/1/image"), "app:1");
 
-    load(&mut cluster, "{id: 'sha256:1', load: 1}, {id: 'sha256:2', load: 2, current: true}");
-    assert_eq!((cluster.created(Kind::ReplicaSet), next_image(&mut cluster).as_str()), (2, "app:1@sha256:1"));
-    assert!(cluster.patch("Deployment a", NEW_TEMPLATE).column("Pod", "/spec").contains("app:1@sha256:2"));
-    assert_eq!(next_image(fail(&mut cluster)), "app:1@sha256:1");
+    load(&mut cluster, "v2");
+    assert_eq!((cluster.created(Kind::ReplicaSet), next_image(&mut cluster)), (2, pinned("v1")));
+    assert!(cluster.patch("Deployment a", NEW_TEMPLATE).column("Pod", "/spec").contains(&pinned("v2")));
+    assert_eq!(next_image(fail(&mut cluster)), pinned("v1"));
 
     // A user has removed the first version, so pods follow the tag.
-    load(&mut cluster, "{id: 'sha256:2', load: 2, current: true}");
-    assert_eq!(next_image(&mut cluster), "app:1");
+    cluster.delete(&format!("ClusterImage {}", object_name("app:1")));
+    assert_eq!(next_image(load(&mut cluster, "v2")), "app:1");
 }
 
 #[test]
 fn a_change_of_a_source_rolls_out_no_loaded_image() {
-    let name = object_name("app:1");
-    let first = "id: 'sha256:1', load: 1";
-    let second = "id: 'sha256:2', load: 2";
-    let loaded = format!("kind: ClusterImage\nmetadata: {{name: {name}}}\nspec: {{image: 'app:1'}}");
     let pod = "containers: [{name: c, image: 'app:1', envFrom: [{configMapRef: {name: m}}]}]";
-    let loaded = format!("{loaded}\nstatus: {{versions: [{{{first}, current: true}}]}}");
-    let mut cluster = running(&[MAP, &loaded], GUARD, pod);
-    let both = format!("status: {{versions: [{{{first}}}, {{{second}, current: true}}]}}");
-    succeed(cluster.patch(&format!("ClusterImage {name}"), &both));
+    let mut cluster = Cluster::with(MAP);
+    succeed(load(&mut cluster, "v1").add(&deployment("a", GUARD, pod)));
 
-    succeed(succeed(cluster.patch("ConfigMap m", "data: {k: two}")));
+    succeed(load(&mut cluster, "v2").patch("ConfigMap m", "data: {k: two}"));
     assert_eq!(content_of_pod(&cluster), "two");
-    assert_eq!(cluster.column("Pod", "/spec/containers/0/image"), "app:1@sha256:1");
+    assert_eq!(cluster.column("Pod", "/spec/containers/0/image"), pinned("v1"));
 }
