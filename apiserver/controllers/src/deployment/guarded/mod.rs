@@ -107,7 +107,8 @@ impl GuardedRollout {
     /// Replaces the verdict of a rollout that has passed by that of an earlier one, which remains rolled back.
     pub fn return_to_failure(&mut self, failure: ReleaseVerdict) {
         let stable = self.next.verdict.stable.clone();
-        self.next.progress.is_transient = failure.cause_kind.is_some_and(|kind| kind.is_transient());
+        self.next.progress.is_transient =
+            failure.retry_at_ms.is_some() || failure.cause_kind.is_some_and(|kind| kind.is_transient());
         self.next.verdict =
             ReleaseVerdict { phase: ReleasePhase::RolledBack, stable, no_way_back: String::new(), ..failure };
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use minipod_diagnosis::status::has_begun;
 use minipod_proto::{
-    Kind, Resource,
+    Kind,
     disruption::DISRUPTION_TARGET,
     v1::{Object, Pod, Time},
 };

@@ -96,7 +96,7 @@ fn goes_back(is_killed: bool) {
         assert!(verdict.cause.contains(cause) && !verdict.cause.contains("secret"), "{cause}: {verdict:?}");
         assert!(is_killed || seconds <= most_s, "{cause}: {seconds} s");
         assert_eq!(verdict.failed_pod.is_some(), !cause.contains("refuses") && !cause.contains("node"), "{cause}");
-        assert_eq!((verdict.stable, world.fewest_good), (stable, 3), "{cause}");
+        assert_eq!((verdict.stable, world.run(1).fewest_good), (stable, 3), "{cause}");
         assert_eq!(world.images().replace("evicted ", ""), "good good good", "{cause}");
         assert_eq!(kubectl_succeeds(&world.cluster), Some(false), "{cause}");
 
@@ -136,7 +136,8 @@ fn a_wrong_config_map_rolls_back() {
 
         world.cluster.patch("ConfigMap settings", "data: {acts: good-again}");
         world.run_until(ReleasePhase::Released);
-        assert!(helm_succeeds(&world.cluster, 3) && world.cluster.all("ReplicaSet").len() == 1);
+        assert!(helm_succeeds(&world.cluster, 3));
+        assert_eq!(world.cluster.all("ReplicaSet").len(), 2, "the previous good revision stays");
         assert_eq!(world.fewest_good, 3);
     }
 }

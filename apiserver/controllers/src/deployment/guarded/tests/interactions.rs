@@ -19,7 +19,8 @@ fn undo_ends_a_failure_without_a_new_pod_and_restart_tries_again() {
     assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Watching, None));
 
     world.run_until(RolledBack);
-    world.patch("spec: {template: {metadata: {annotations: null}}}").release("good");
+    let pod = format!("{{containers: [{{name: c, image: good, {READINESS}}}]}}");
+    world.patch(&format!("spec: {{template: {{metadata: {{annotations: null}}, spec: {pod}}}}}"));
     assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Released, Some(true)));
     assert_eq!(world.cluster.names("Pod"), pods);
 
@@ -251,7 +252,7 @@ fn an_observation_period_begins_again_after_a_restart_or_a_step_of_the_clock() {
 }
 
 #[test]
-fn the_repair_of_a_config_map_ends_the_failure_at_once_and_the_history_keeps_it() {
+fn the_repair_of_a_config_map_ends_the_failure_at_once_and_drops_the_failed_revision() {
     let container = format!("image: i, envFrom: [{{configMapRef: {{name: settings}}}}], {READINESS}");
     for repair in ["data: {acts: good}", "data: {acts: good-2}"] {
         let mut world = World::new(GUARD, "replicas: 2", &container);
@@ -260,11 +261,13 @@ fn the_repair_of_a_config_map_ends_the_failure_at_once_and_the_history_keeps_it(
         world.run_until(RolledBack);
         assert_eq!(kubectl_succeeds(&world.cluster), Some(false));
 
+        let failed_as = "/metadata/annotations/minipod.dev~1release-failed-as";
+        assert_eq!(world.cluster.column("ReplicaSet", failed_as), "RolledBack");
+
         world.cluster.patch("ConfigMap settings", repair);
         assert_eq!(kubectl_succeeds(&world.cluster), None, "{repair}");
         world.run(3);
-        let marks = world.cluster.column("ReplicaSet", "/metadata/annotations/minipod.dev~1release-failed-as");
-        assert!(repair.ends_with("good}") || marks.trim() == "RolledBack", "{marks}");
+        assert_eq!(world.cluster.column("ReplicaSet", failed_as), "", "{repair}");
 
         world.run_until(Released);
         assert_eq!(kubectl_succeeds(&world.cluster), Some(true), "{repair}");
