@@ -161,7 +161,7 @@ pub fn deployment(app: &str, template: Template, setup: Setup) -> String {
         "kind": "Deployment",
         "metadata": {"name": app, "annotations": if setup.unguarded { json!({}) } else { guard() }},
         "spec": {
-            "replicas": 1,
+            "replicas": setup.first_replicas(),
             "progressDeadlineSeconds": 60,
             "revisionHistoryLimit": 20,
             "strategy": {"type": if setup.recreate { "Recreate" } else { "RollingUpdate" }},

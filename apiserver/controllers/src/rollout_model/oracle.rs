@@ -95,7 +95,7 @@ impl Oracle {
         Oracle {
             setup,
             manifests,
-            replicas: 1,
+            replicas: setup.first_replicas(),
             is_paused: false,
             wanted: vec![Request::new(manifests, setup.origin, published)],
             just_replaced: Vec::new(),
@@ -111,6 +111,13 @@ impl Oracle {
         let earlier = self.just_replaced.iter().chain(&self.wanted);
         let readings = earlier.map(|request| request.edited(manifests, self.last_good(), self.setup.origin, published));
         self.request(manifests, readings.collect());
+    }
+
+    /// Writing a source again with the content that an undo or a restore has set aside may count as asking for it.
+    pub fn rewrite_source(&mut self) {
+        let sources = self.manifests.sources;
+        let renewed = self.wanted.iter().map(|request| Request { sources, ..request.clone() });
+        self.request(self.manifests, renewed.chain(self.wanted.clone()).collect());
     }
 
     fn request(&mut self, manifests: Manifests, readings: Vec<Request>) {

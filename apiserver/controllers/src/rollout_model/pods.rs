@@ -120,7 +120,7 @@ impl Pods {
         }
 
         let node = nodes[self.scheduled % nodes.len()];
-        self.scheduled += 1;
+        self.scheduled += usize::from(nodes.len() > 1);
         let simulated = SimulatedPod {
             app: pod.meta().labels["app"].clone(),
             node,

@@ -38,6 +38,11 @@ fn a_new_password_arrives_although_it_came_with_a_broken_edit() {
 }
 
 #[test]
+fn a_retry_survives_a_fallback_to_the_last_good_template() {
+    check(with_database(), &[SetPassword(Broken), RolloutRestart, Wait(5), SetPassword(V2)]);
+}
+
+#[test]
 fn taking_a_setting_back_keeps_the_newest_load() {
     check(Setup::default(), &[Publish("app:1", V2), SetSetting(V3), Settle, SetSetting(V1)]);
 }

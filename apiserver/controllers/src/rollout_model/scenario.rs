@@ -43,6 +43,14 @@ pub struct Setup {
     pub mixed: bool,
 }
 
+impl Setup {
+    /// Nothing says which separate archives belong together. A new guard can learn that only from a pod on each
+    /// architecture.
+    pub fn first_replicas(self) -> usize {
+        if self.unguarded && self.mixed && self.origin == Origin::LoadedSeparately { NODES.len() } else { 1 }
+    }
+}
+
 /// A failure that ends by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outage {

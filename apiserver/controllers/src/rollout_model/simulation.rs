@@ -114,6 +114,9 @@ impl Simulation {
             Step::AddGuard => web.setup.unguarded,
             // Without the guard, nothing is promised about these edits.
             _ if web.setup.unguarded => false,
+            // The API server drops a write that changes nothing.
+            Step::SetConfig(config) => config != web.manifests.sources.config,
+            Step::SetPassword(password) => password != web.manifests.sources.password,
             Step::Resume => web.is_paused,
             Step::Pause | Step::Undo | Step::RolloutRestart => !web.is_paused,
             _ => true,
@@ -154,6 +157,7 @@ impl Simulation {
                 let sources = Sources { config, ..sources };
                 self.cluster.delete(&format!("ConfigMap {CONFIG_MAP}")).add(&sources.to_config_map());
                 self.note_sources(sources);
+                self.oracles.values_mut().for_each(Oracle::rewrite_source);
             }
             Step::RecreateSecret(password) => {
                 let sources = Sources { password, deletions: sources.deletions + 1, ..sources };

@@ -2,10 +2,14 @@
 //! Otherwise a broken template would keep an app on a revoked password.
 //!
 //! A change is first tried with the desired revision, which it may fix. If that rolls back, the *fallback* is rolled
-//! out: the stable (last good) revision with only those sources that changed after the failed edit.
+//! out: the stable (last good) revision with only those sources that changed after the failed edit. If the stable
+//! revision no longer works either, it is also tried with the present Secrets, whenever they changed.
 
 use minipod_api_types::rollout_sources::SourceTable;
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::{
+    Kind,
+    releases::{ReleasePhase, ReleaseVerdict},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{super::guarded::GuardedRollout, ChosenRevision, DesiredRevision, RevisionChooser};
@@ -20,6 +24,9 @@ pub(super) struct FallbackState {
     /// Those of them that the stable revision has yet to be tried with.
     #[serde(skip_serializing_if = "is_empty")]
     untried_sources: SourceTable,
+    /// The Secrets that it has been offered because its own pods fail.
+    #[serde(skip_serializing_if = "is_empty")]
+    offered_secrets: SourceTable,
     #[serde(rename = "fallback", skip_serializing_if = "Option::is_none")]
     active: Option<Fallback>,
 }
@@ -29,6 +36,20 @@ struct Fallback {
     revision: ChosenRevision,
     /// The desired revision's verdict, which applies again once the fallback has passed.
     failure: ReleaseVerdict,
+}
+
+impl FallbackState {
+    /// Queues the Secrets that differ from the `served` ones, once for each content. A password that came with a broken
+    /// edit may have revoked the old one all the same.
+    fn offer_changed_secrets(&mut self, served: &SourceTable) {
+        let mut changed = self.stable_sources.clone();
+        changed.0.retain(|source, suffix| source.kind == Kind::Secret && served.0.get(source) != Some(suffix));
+
+        if is_empty(&self.untried_sources) && changed != self.offered_secrets {
+            self.untried_sources = changed.clone();
+            self.offered_secrets = changed;
+        }
+    }
 }
 
 fn is_empty(table: &SourceTable) -> bool {
@@ -80,6 +101,7 @@ impl RevisionChooser<'_> {
         }
         if next.revision.set != previous.revision.set {
             state.active = None;
+            state.offered_secrets.0.clear();
         }
 
         let served = SourceTable::copies_of(stable.meta());
@@ -98,6 +120,9 @@ impl RevisionChooser<'_> {
             }
         }
 
+        if self.verdict.phase == ReleasePhase::Waiting && self.verdict.set == next.target().set {
+            next.fallback.offer_changed_secrets(&served);
+        }
         if !self.is_fallback_due(next) {
             return;
         }
