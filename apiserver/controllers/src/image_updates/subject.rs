@@ -18,7 +18,7 @@ use minipod_proto::{
     releases::{ReleasePhase, ReleaseVerdict},
     sidecars::{Phase, Revision, Sidecar},
     templates,
-    v1::{Object, ObjectMeta, Pod, Time},
+    v1::{Object, ObjectMeta, Time},
 };
 
 use crate::{ClusterView, PlannedWrite, SharedObject, deployment::wanted_images, owner::StoredDocument};

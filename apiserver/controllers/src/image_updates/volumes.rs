@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_decisions::sidecar::selection::Selection;
+use minipod_decisions::{jobs::may_create_pods, sidecar::selection::Selection};
 use minipod_proto::{
     Kind, Resource,
     sidecars::Sidecar,
@@ -58,7 +58,7 @@ fn of_sidecar(
     let future: Vec<Pod> = templates::KINDS
         .into_iter()
         .flat_map(|kind| view.list(kind, &sidecar.metadata.namespace))
-        .filter(|workload| minipod_decisions::jobs::may_create_pods(workload))
+        .filter(may_create_pods)
         .flat_map(|workload| templates::pods_of(&workload))
         .filter(|pod| selection.has(pod, view))
         .collect();
