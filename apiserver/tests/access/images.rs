@@ -13,7 +13,8 @@ use crate::identity::SecureCluster;
 async fn a_team_loads_only_its_repositories_and_sees_only_its_workloads() {
     let secure = SecureCluster::start().await;
     let rules = "rules: [{apiGroups: [minipod.dev], resources: [images], verbs: [list]}, \
-                 {apiGroups: [minipod.dev], resources: [imagerepositories], verbs: [create], resourceNames: [own/web]}]";
+                 {apiGroups: [minipod.dev], resources: [imagerepositories], verbs: [create], \
+                 resourceNames: [own/web]}]";
     secure.add(object("ClusterRole", "name: loader", rules)).await;
     secure.add(binding("", "eve", "loader")).await;
     for namespace in ["own", "other"] {

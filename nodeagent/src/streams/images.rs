@@ -187,7 +187,8 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
                 images.notify_loaded();
                 // Reads the image's record again, because the image may have more names on this node.
                 let image = images.store.get(image.id.as_str()).unwrap_or(image);
-                return tunnel.send(Frame::Images(ImageListResponse { images: vec![info(&image)], kept: Vec::new() })).await;
+                let response = ImageListResponse { images: vec![info(&image)], kept: Vec::new() };
+                return tunnel.send(Frame::Images(response)).await;
             }
             // Cancel safe: a cancelled wait consumes no tick.
             _ = ticks.tick() => {
