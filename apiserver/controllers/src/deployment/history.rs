@@ -1,6 +1,8 @@
 //! Deletes a Deployment's old ReplicaSets. Those of a guarded Deployment (one that rolls back automatically) also hold
 //! *copies* of ConfigMaps and Secrets, which count against quotas and are deleted with their last ReplicaSet.
 
+use std::collections::BTreeMap;
+
 use minipod_api_types::{
     ResourceQuota,
     revision_record::{FAILED_AS, has_served},
@@ -8,7 +10,7 @@ use minipod_api_types::{
 };
 use minipod_proto::{Kind, quantity::Quantity, v1::Object};
 
-use super::{REVISION, RolloutState, StoredReplicaSet, number};
+use super::{HISTORY, REVISION, RolloutState, StoredReplicaSet, number};
 use crate::{
     ControllerPlan, ObjectRef, PlannedWrite, Propagation, SharedObject,
     owner::{count, count_to_usize},
@@ -70,6 +72,22 @@ pub(super) fn prune(
 
     for set in deleted {
         plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(&set.object), Propagation::Background));
+    }
+}
+
+/// Gives an old ReplicaSet its earlier number back if a return to it was abandoned. Undo relies on the numbers of good
+/// revisions being in the order in which they have served.
+pub(super) fn restore_number(set: &StoredReplicaSet, stable_number: i64, annotations: &mut BTreeMap<String, String>) {
+    let is_good = has_served(set.meta()) == Some(true) && !annotations.contains_key(FAILED_AS);
+    if !is_good || number(set, REVISION) <= stable_number {
+        return;
+    }
+    let Some(history) = annotations.remove(HISTORY) else { return };
+
+    let (earlier, former) = history.rsplit_once(',').unwrap_or(("", &history));
+    annotations.insert(REVISION.to_owned(), former.to_owned());
+    if !earlier.is_empty() {
+        annotations.insert(HISTORY.to_owned(), earlier.to_owned());
     }
 }
 

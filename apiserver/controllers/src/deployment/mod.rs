@@ -102,6 +102,8 @@ struct RolloutState<'a> {
     /// `None` if the Deployment is not guarded.
     desired: Option<DesiredRevision>,
     sources: WantedSources,
+    /// The number of the last good revision of a guarded Deployment.
+    stable_number: Option<i64>,
     view: &'a dyn ClusterView,
 }
 
@@ -153,7 +155,8 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         desired.conclude_fallback(&mut release);
         Some(release)
     });
-    let rollout = RolloutState { deployment, limits: Limits::of(spec), release, desired, sources, view };
+    let stable_number = sets.iter().find(|set| set.name() == verdict.stable).map(|set| number(set, REVISION));
+    let rollout = RolloutState { deployment, limits: Limits::of(spec), release, desired, sources, stable_number, view };
     let release = rollout.release.as_ref();
 
     let alteration = describe_alteration(&found, &sets);
@@ -453,7 +456,12 @@ fn update(
         note_size(&mut meta.annotations, limits);
     }
 
-    revision.into_iter().for_each(|revision| note_revision(&mut meta.annotations, deployment, revision));
+    if let Some(revision) = revision {
+        note_revision(&mut meta.annotations, deployment, revision);
+    } else if let Some(stable_number) = rollout.stable_number {
+        history::restore_number(set, stable_number, &mut meta.annotations);
+    }
+
     note_settings(&mut meta.annotations, deployment);
     guarded::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
     guarded::note_pulled_nodes(release.as_ref(), set.name(), &mut meta.annotations);

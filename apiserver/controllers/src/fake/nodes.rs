@@ -1,4 +1,4 @@
-//! What tests do to the nodes of the in-memory cluster: load images, start pods, and cut a node off.
+//! What tests do to the nodes of the in-memory cluster: load images, get a pod's image, and cut a node off.
 
 use minipod_cluster_images::{ClusterImage, ImageVersion, object_name};
 use minipod_decisions::{cluster_images::add_load, node_queries::NodeQueryError};
@@ -7,7 +7,7 @@ use minipod_proto::{
     node_loss::NODE_NOT_READY,
     v1::{Container, Pod},
 };
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use super::{Cluster, LocalImage, agents::is_ready, image_id};
 use crate::ClusterView;
@@ -93,27 +93,6 @@ impl Cluster {
     /// Lets a node get the image with which a container starts.
     pub fn image_for(&mut self, node: &str, pod: &Pod, container: &Container) -> Result<LocalImage, NodeQueryError> {
         self.nodes.image_for(node, pod, container, &self.objects)
-    }
-
-    /// Runs the pending pods on a node. Those that get their images become ready, and the others stay pending.
-    pub fn start_pods(&mut self, node: &str) -> &mut Cluster {
-        for pod in self.pods().iter().filter(|pod| pod.status().phase.is_empty()) {
-            let containers = pod.spec().containers.iter();
-            let statuses: Option<Vec<Json>> = containers.map(|container| self.start(node, pod, container)).collect();
-            if let Some(statuses) = statuses {
-                let patch = json!({"spec": {"nodeName": node}, "status": {"containerStatuses": statuses}});
-                self.patch(&format!("Pod {}", pod.name()), &patch.to_string()).set_phase(pod.name(), "Ready");
-            }
-        }
-
-        self
-    }
-
-    /// The status of a container that has just started.
-    fn start(&mut self, node: &str, pod: &Pod, container: &Container) -> Option<Json> {
-        let image = self.image_for(node, pod, container).ok()?;
-        Some(json!({"name": container.name, "ready": true, "imageID": image.status_id(&container.image),
-            "state": {"running": {"startedAt": self.now}}}))
     }
 
     /// Sends the final status of a pod that a finalizer keeps, if its node can.

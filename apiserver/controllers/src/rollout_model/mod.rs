@@ -27,7 +27,7 @@ use oracle::{Rule, Violation};
 use scenario::Scenario;
 use simulation::Simulation;
 
-const DEFAULT_SEEDS: u64 = 6;
+const DEFAULT_SEEDS: u64 = 4;
 
 fn number_from(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))

@@ -3,10 +3,10 @@
 
 use minipod_api_types::{
     image_pins::{ImagePin, ImagePins, POD_ANNOTATION},
-    revision_record::{PINS, UNKNOWN_ARCHITECTURE, pins_of},
+    revision_record::{PINS, UNKNOWN_ARCHITECTURE, has_served, pins_of},
 };
 use minipod_cluster_images::can_hold_replicas;
-use minipod_proto::{Kind, Resource, images, v1::Pod};
+use minipod_proto::{Kind, Resource, images, node_loss::has_stale_status, v1::Pod};
 
 use super::pins::{TemplateImages, cluster_image, is_usable, to_annotation, usable};
 use crate::{
@@ -84,10 +84,12 @@ fn is_settled(image: &str, pins: &ImagePins, view: &dyn ClusterView) -> bool {
     pins.get(image).is_some_and(|pin| !pin.ids.contains_key(UNKNOWN_ARCHITECTURE) && is_usable(image, pin, view))
 }
 
-/// The images on which a ReplicaSet's pods agree. Pods prove nothing until one of them is ready.
+/// The images on which a ReplicaSet's pods agree. Pods prove nothing until one of them is ready. An unreachable
+/// node hides that, so its pods count unless the revision has never served.
 fn proven_by_pods(set: &StoredDocument, view: &dyn ClusterView) -> ImagePins {
     let owned = set.children(view, Kind::Pod);
-    if !pods::pods(&owned).any(|(_, pod)| pods::is_ready(pod)) {
+    let may_have_served = has_served(set.meta()) != Some(false);
+    if !pods::pods(&owned).any(|(_, pod)| pods::is_ready(pod) || (may_have_served && has_stale_status(pod))) {
         return ImagePins::default();
     }
 

@@ -104,13 +104,19 @@ impl GuardedRollout {
         }
     }
 
-    /// Replaces the verdict of a rollout that has passed by that of an earlier one, which remains rolled back.
+    /// Replaces the verdict of a rollout that has passed by that of an earlier one, which remains rolled back. The
+    /// back-off of its retry starts again.
     pub fn return_to_failure(&mut self, failure: ReleaseVerdict) {
         let stable = self.next.verdict.stable.clone();
         self.next.progress.is_transient =
             failure.retry_at_ms.is_some() || failure.cause_kind.is_some_and(|kind| kind.is_transient());
-        self.next.verdict =
-            ReleaseVerdict { phase: ReleasePhase::RolledBack, stable, no_way_back: String::new(), ..failure };
+        self.next.verdict = ReleaseVerdict {
+            phase: ReleasePhase::RolledBack,
+            stable,
+            no_way_back: String::new(),
+            retry_at_ms: None,
+            ..failure
+        };
     }
 
     pub fn phase(&self) -> ReleasePhase {

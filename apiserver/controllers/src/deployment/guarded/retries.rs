@@ -94,6 +94,11 @@ impl PhaseInputs<'_> {
             return kind.is_transient();
         }
 
+        // The old pods fail too, but may be back before the rollback is complete.
+        if self.find(&record.verdict.stable).is_some_and(|(set, counts)| set.spec().replicas > 0 && counts.ready == 0) {
+            return true;
+        }
+
         let stable = self.copies_of(&record.verdict.stable);
         let mut changed = self.copies_of(&record.verdict.set);
         changed.0.retain(|source, suffix| stable.0.get(source) != Some(&*suffix));
