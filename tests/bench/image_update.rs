@@ -1,5 +1,5 @@
-//! The `image-update` benchmark: the downtime of a `Recreate` Deployment that gets a new image from a registry, with and
-//! without a guarded rollout. The downtime is the longest gap between two responses from the app's node port.
+//! The `image-update` benchmark: the downtime of a `Recreate` Deployment that gets a new image from a registry, with
+//! and without a guarded rollout. The downtime is the longest gap between two responses from the app's node port.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

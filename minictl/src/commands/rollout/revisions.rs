@@ -155,8 +155,8 @@ fn changed_sources(previous: &ObjectMeta, set: &ObjectMeta) -> Vec<String> {
     sources.chain(images).collect()
 }
 
-/// The revision whose template `undo` restores. A guarded Deployment gets here only on an older API server, which cannot
-/// return to earlier ConfigMaps and Secrets.
+/// The revision whose template `undo` restores. A guarded Deployment gets here only on an older API server, which
+/// cannot return to earlier ConfigMaps and Secrets.
 async fn workload_target(
     connection: &Connection,
     kind: Kind,

@@ -1,4 +1,5 @@
-//! A Compose project with registry images, which the old release has not pinned. The upgrade must pin what its pods run.
+//! A Compose project with registry images, which the old release has not pinned. The upgrade must pin what its pods
+//! run.
 
 use std::net::Ipv4Addr;
 

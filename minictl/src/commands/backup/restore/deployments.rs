@@ -1,5 +1,5 @@
-//! Restores each Deployment with guarded rollouts as the revision that it was serving: its template, the contents of its
-//! ConfigMaps and Secrets, and its image versions. [`plan_restore`] chooses the revision.
+//! Restores each Deployment with guarded rollouts as the revision that it was serving: its template, the contents of
+//! its ConfigMaps and Secrets, and its image versions. [`plan_restore`] chooses the revision.
 
 use std::collections::BTreeMap;
 
