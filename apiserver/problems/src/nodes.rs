@@ -177,6 +177,27 @@ impl<'a> SuspectNodes<'a> {
         self.report_network(evaluation);
     }
 
+    /// For each workload whose failing nodes all have only tolerated problems, one of those nodes.
+    pub fn tolerated_by_workload(&self, evaluation: &Evaluation) -> BTreeMap<ProblemObject, ProblemObject> {
+        let mut tolerated: BTreeMap<ProblemObject, ProblemObject> = BTreeMap::new();
+        let mut alerting: BTreeSet<&ProblemObject> = BTreeSet::new();
+        for (stored, impact) in self.nodes.values() {
+            let node = ProblemObject::of(Kind::Node, stored.meta());
+            for problem in evaluation.problems_of(&node) {
+                if evaluation.is_tolerated(&problem.id) {
+                    tolerated.extend(impact.workloads.iter().map(|workload| (workload.clone(), node.clone())));
+                } else {
+                    alerting.extend(&impact.workloads);
+                }
+            }
+        }
+
+        for workload in alerting {
+            tolerated.remove(workload);
+        }
+        tolerated
+    }
+
     /// One node behind a firewall makes every node report a failure, so they are combined into one network problem.
     fn report_network(&self, evaluation: &mut Evaluation) {
         let nodes = || self.nodes.values().filter_map(|(stored, _)| stored.as_node());

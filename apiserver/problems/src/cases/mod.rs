@@ -7,6 +7,7 @@ mod cron_runs;
 mod description;
 mod outages;
 mod pending;
+mod silenced_nodes;
 
 use std::collections::BTreeMap;
 
@@ -109,6 +110,7 @@ pub(crate) fn find<'a>(
     }
 
     let mut outages: BTreeMap<ProblemObject, Problem> = BTreeMap::new();
+    let mut hidden_outages = Vec::new();
     for (subject, mut case) in cases {
         let namespace = view.get(Kind::Namespace, &subject.namespace);
         if namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some()) {
@@ -126,6 +128,7 @@ pub(crate) fn find<'a>(
         case.attribute_wake(&subject, &mut nodes, view);
         choice::report(&subject, &case, &suspects.warnings, evaluation);
         case.report_failed_replacements(&subject, &suspects.warnings, evaluation);
+        hidden_outages.extend(silenced_nodes::hidden_outage(&case));
         if let Some(outage) = case.readiness_outage(&subject, &suspects.warnings, evaluation) {
             outages.insert(subject, outage);
         }
@@ -134,6 +137,7 @@ pub(crate) fn find<'a>(
     availability.find(outages, evaluation);
     cron_runs::hold_failed_runs(evaluation);
     nodes.report(evaluation);
+    silenced_nodes::report(hidden_outages, &nodes, evaluation);
 }
 
 /// Sorts the symptoms of pods into cases, and reports any scheduler problem.
