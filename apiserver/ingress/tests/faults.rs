@@ -1,5 +1,8 @@
 //! Tests the search for failing routes and broken Services, and that `minictl why` uses the same words.
 
+use std::cell::Cell;
+
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_ingress::{
     endpoints::NO_ENDPOINTS,
     explain::{self, ExplanationInputs, RequestUrl},
@@ -8,6 +11,7 @@ use minipod_apiserver_ingress::{
 use minipod_decisions::route_fault::{FaultEvidence, RouteFault};
 use minipod_proto::{
     Kind, manifest,
+    selector::LabelSelector,
     v1::{Document, FailingBackend, NodeWarnings, Time},
 };
 use minipod_routing::{
@@ -191,6 +195,11 @@ fn a_canary_has_a_fault_only_if_requests_can_reach_it() {
     }
 }
 
+const SLEEPING_WIKI: &str = "
+metadata: {annotations: {minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: Stop, minipod.dev/enforced: 'true'}}
+spec: {replicas: 1, template: {metadata: {labels: {app: wiki}}, spec: {containers: [{name: c}]}}}
+status: {conditions: [{type: Sleeping, status: 'True', reason: Stopped, lastTransitionTime: '2027-01-01T00:00:00Z'}]}";
+
 #[test]
 fn an_app_that_scales_to_zero_has_a_fault_if_it_is_unready_or_may_not_be_woken() {
     let mut world = site();
@@ -203,16 +212,54 @@ fn an_app_that_scales_to_zero_has_a_fault_if_it_is_unready_or_may_not_be_woken()
     let fault = faults(&world).remove(0);
     assert_eq!((fault.evidence, fault.workloads[0].name.as_str()), (FaultEvidence::NoReadyPod, "wiki"));
 
-    let asleep = "
-metadata: {annotations: {minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: Stop, minipod.dev/enforced: 'true'}}
-spec: {replicas: 1, template: {metadata: {labels: {app: wiki}}, spec: {containers: [{name: c}]}}}
-status: {conditions: [{type: Sleeping, status: 'True', reason: Stopped, lastTransitionTime: '2027-01-01T00:00:00Z'}]}";
-    world.put(Kind::Deployment, "a/wiki", asleep);
+    world.put(Kind::Deployment, "a/wiki", SLEEPING_WIKI);
     assert_eq!(reasons(&world), "");
 
     world.policy("a/closed", "podSelector: {}");
     assert_eq!(reasons(&world), "Ingress NetworkPolicyDenies");
     assert!(world.first_wrong(URL).contains(&faults(&world)[0].cause));
+}
+
+/// Counts the Deployments that are listed.
+struct CountingView<'a>(&'a World, Cell<usize>);
+
+impl ClusterView for CountingView<'_> {
+    fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
+        self.0.get(kind, key)
+    }
+
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<SharedObject> {
+        let objects = self.0.select(kind, namespace, labels);
+        if kind == Kind::Deployment {
+            self.1.set(self.1.get() + objects.len());
+        }
+        objects
+    }
+
+    fn dependents(&self, uid: &str) -> Vec<SharedObject> {
+        self.0.dependents(uid)
+    }
+
+    fn obeys_owners(&self, uid: &str) -> bool {
+        self.0.obeys_owners(uid)
+    }
+}
+
+#[test]
+fn the_workloads_of_many_sleeping_sites_are_listed_once() {
+    let mut world = site();
+    for number in 0..20 {
+        let app = format!("wiki-{number}");
+        let key = format!("a/{app}");
+        let wake = Wake { address: "10.43.0.9:80".parse().expect("an address"), timeout_s: 60 };
+        world.row(&Row::Backend(Backend { name: format!("{key}:80"), wake: Some(wake), ..Backend::default() }));
+        world.put(Kind::Deployment, &key, &SLEEPING_WIKI.replace("wiki", &app));
+        put_service(&mut world, &key, &app, "80");
+    }
+
+    let view = CountingView(&world, Cell::new(0));
+    assert_eq!(explain::faults(&view, &world.table, Time::default()), []);
+    assert_eq!(view.1.get(), 20);
 }
 
 const ROUTE: &str = "a/HTTPRoute/web";

@@ -20,7 +20,8 @@ use minipod_routing::{
 
 use super::{
     inputs::{ExplanationInputs, StepResult, Steps, listed, service_and_port},
-    selection::{ServiceSelection, WorkloadLists},
+    selection::ServiceSelection,
+    workloads::WorkloadLists,
 };
 use crate::note::{Note, Stage};
 

@@ -31,8 +31,9 @@ use super::{
     IngressSummary, backend, blocked,
     inputs::{Cause, ExplanationInputs, Steps, service_and_port},
     nodes, responses,
-    selection::{ServiceSelection, WorkloadLists},
+    selection::ServiceSelection,
     subject_of,
+    workloads::{ServiceSleepView, WorkloadLists},
 };
 use crate::{
     endpoints::NO_ENDPOINTS,
@@ -253,9 +254,11 @@ impl FaultSearch<'_> {
         for row in facts.rows_below(BACKEND_PREFIX) {
             let Row::Backend(Backend { name, wake: Some(wake), .. }) = row else { continue };
             let (service, _) = service_and_port(&name);
-            let note = if explains_lack_of_pods(service, facts.view) {
+            let view = ServiceSleepView::new(facts.view, service, &mut self.workloads);
+            let note = if explains_lack_of_pods(service, &view) {
+                let of_service = ExplanationInputs { view: &view, ..*facts };
                 let mut steps = Steps::default();
-                backend::policy_of_wake(facts, service, wake.address.port(), &gateways, &mut steps);
+                backend::policy_of_wake(&of_service, service, wake.address.port(), &gateways, &mut steps);
                 let Some(text) = steps.first_wrong() else { continue };
                 Note::fatal(Stage::Endpoints, "NetworkPolicyDenies", text)
             } else {

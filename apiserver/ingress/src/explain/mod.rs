@@ -14,6 +14,7 @@
 //! | `gateways` | all steps for Gateways and their routes |
 //! | `responses` | responses |
 //! | `selection` | none: it finds the mistakes in a Service's selector and target ports |
+//! | `workloads` | none: it finds the workloads behind a Service |
 //! | `faults`, `blocked` | none: they find the first failing step of all routes, for problem detection |
 
 mod backend;
@@ -27,6 +28,7 @@ mod responses;
 mod route;
 mod selection;
 mod summary;
+mod workloads;
 
 use std::collections::BTreeSet;
 

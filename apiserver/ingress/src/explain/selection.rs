@@ -1,40 +1,21 @@
 //! Finds the pods and workloads that a Service selects, and the mistakes in its selector and its target ports.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use minipod_api_types::{ClusterView, IntOrString, Service, ServicePort, SharedObject, TypedObject};
-use minipod_decisions::{
-    owner::{StoredDocument, top_workload},
-    pods, sleep,
-};
+use minipod_decisions::{owner::top_workload, pods};
 use minipod_proto::{
-    Kind, Resource, templates,
+    Kind, Resource,
     v1::{Pod, ProblemSubject},
 };
 
-use super::inputs::{Cause, listed};
+use super::{
+    inputs::{Cause, listed},
+    workloads::WorkloadLists,
+};
 
 /// Only this many of a Service's pods are read for their owners and their ports.
 const MAX_READ_PODS: usize = 16;
-
-/// Lists the workloads of each namespace at most once.
-#[derive(Default)]
-pub(super) struct WorkloadLists(HashMap<String, Vec<StoredDocument>>);
-
-impl WorkloadLists {
-    fn of(&mut self, view: &dyn ClusterView, namespace: &str) -> &[StoredDocument] {
-        self.0.entry(namespace.to_owned()).or_insert_with(|| {
-            let all = templates::KINDS.into_iter().flat_map(|kind| view.list(kind, namespace));
-            all.filter(|object| !is_revision(object)).filter_map(StoredDocument::of).collect()
-        })
-    }
-}
-
-/// Whether the object's template is only a copy of its owner's, and may be outdated.
-fn is_revision(object: &SharedObject) -> bool {
-    let owner = object.meta().controller().and_then(|owner| Kind::from_name(&owner.kind));
-    matches!(owner, Some(Kind::Deployment | Kind::CronJob))
-}
 
 /// A Service that has a selector, and the pods that match it.
 pub(super) struct ServiceSelection<'a> {
@@ -56,12 +37,6 @@ impl<'a> ServiceSelection<'a> {
         self.matching.iter().filter_map(|object| object.as_pod()).filter(|pod| pods::is_active(pod))
     }
 
-    /// The workloads whose pod template matches.
-    fn templates<'w>(&self, lists: &'w mut WorkloadLists) -> Vec<&'w StoredDocument> {
-        let all = lists.of(self.view, &self.service.meta().namespace);
-        all.iter().filter(|workload| sleep::selects(&self.service, workload)).collect()
-    }
-
     /// The workloads and standalone pods that should serve. Empty if all are scaled to zero.
     pub fn workloads(&self, lists: &mut WorkloadLists) -> Vec<ProblemSubject> {
         let mut names = BTreeSet::new();
@@ -73,7 +48,7 @@ impl<'a> ServiceSelection<'a> {
         }
 
         if names.is_empty() {
-            let mut wanted = self.templates(lists);
+            let mut wanted = lists.selected_by(self.view, &self.service);
             wanted.retain(|workload| workload.workload_fields().is_some_and(|fields| fields.replicas > 0));
             names.extend(wanted.iter().map(|workload| (workload.kind.name().to_owned(), workload.name().to_owned())));
         }
@@ -85,7 +60,7 @@ impl<'a> ServiceSelection<'a> {
     /// Why the port with this name or number cannot get endpoints. Without `port`, this checks all ports.
     pub fn mistake(&self, port: Option<&str>, lists: &mut WorkloadLists) -> Option<Cause> {
         if self.matching.is_empty() {
-            return self.templates(lists).is_empty().then(|| self.wrong_selector());
+            return lists.selected_by(self.view, &self.service).is_empty().then(|| self.wrong_selector());
         }
 
         let ports = self.service.spec.ports.iter();
