@@ -5,6 +5,8 @@
 pub const AWAITS_WRITE: &str = "AwaitsWrite";
 /// The reason for an ignored annotation that would affect neither requests nor responses.
 pub const NEEDLESS: &str = "NeedlessAnnotation";
+/// The reason for a TLS Secret that does not exist.
+pub const CERTIFICATE_MISSING: &str = "CertificateMissing";
 /// The reason of the note on a canary that gets no requests.
 pub(crate) const CANARY_UNUSED: &str = "CanaryUnused";
 

@@ -14,7 +14,7 @@ use minipod_routing::{
 };
 
 use crate::{
-    note::{Note, Stage},
+    note::{CERTIFICATE_MISSING, Note, Stage},
     table::GatewayTable,
 };
 
@@ -55,6 +55,17 @@ impl<'a> ExplanationInputs<'a> {
             Row::Backend(backend) => Some(backend),
             _ => None,
         }
+    }
+
+    /// The note about a missing TLS Secret, if visitors of this host get a certificate from the cluster instead.
+    #[must_use]
+    pub fn missing_secret_note(&self, host: &str) -> Option<&'a Note> {
+        let ingresses = self.table.uncertified_hosts.get(host)?;
+        let mut notes = ingresses.iter().flat_map(|key| self.notes(key, host));
+        let note = notes.find(|note| note.reason == CERTIFICATE_MISSING)?;
+
+        let is_passed_through = self.site(host).is_some_and(|site| site.passthrough.is_some());
+        (!is_passed_through).then_some(note)
     }
 
     /// The notes (diagnostics) of an Ingress that apply to one of its hosts.

@@ -5,7 +5,7 @@ use super::context::{SiteContext, SiteDraft};
 use crate::{
     ingress::Ingress,
     key_pair::KeyPair,
-    note::{Note, Stage},
+    note::{CERTIFICATE_MISSING, Note, Stage},
     text::{is_wildcard_or_catch_all, wildcard_of},
 };
 
@@ -145,7 +145,7 @@ fn use_secret<'a>(context: &mut SiteContext<'a>, ingress: &'a Ingress, host: &st
         let message = format!("the gateway shows a certificate from the cluster, because the Secret {secret} {cause}");
         Note::warning(Stage::Certificate, reason, message)
     };
-    let found = context.objects.key_pair(secret).ok_or_else(|| unusable("CertificateMissing", "does not exist"))?;
+    let found = context.objects.key_pair(secret).ok_or_else(|| unusable(CERTIFICATE_MISSING, "does not exist"))?;
     let pair = Result::as_ref(&found).map_err(|why| unusable("InvalidCertificate", &format!("is invalid: {why}")))?;
     if !context.counted_secrets.contains(secret) {
         let taken = context.budget.take_of_namespace(&ingress.namespace, pair.row.1.len(), 0);

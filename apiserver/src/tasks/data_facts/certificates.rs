@@ -5,7 +5,9 @@
 use std::{collections::HashMap, path::Path};
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_ingress::{key_pair::LeafCertificate, objects::cluster_secret, table::GatewayTable};
+use minipod_apiserver_ingress::{
+    explain::ExplanationInputs, key_pair::LeafCertificate, objects::cluster_secret, table::GatewayTable,
+};
 use minipod_apiserver_pki::Pki;
 use minipod_apiserver_problems::data::{CertificateFacts, CertificateRole, CertificateValidity, OngoingFailure};
 use minipod_proto::{
@@ -43,6 +45,8 @@ fn parse_validity(chain: &[u8]) -> Option<CertificateValidity> {
 pub(super) struct SecretReader {
     /// By the Secret's key.
     known: HashMap<String, ReadSecret>,
+    /// The hosts that are self-signed because the TLS Secret of their Ingress is missing.
+    missing_secrets: HashMap<String, OngoingFailure>,
 }
 
 struct ReadSecret {
@@ -89,7 +93,27 @@ impl SecretReader {
             self.known.insert(key, read);
         }
 
+        self.add_missing_secrets(&mut all, &ExplanationInputs { view: cache, table, now, may_read: &|_, _| false });
         all
+    }
+
+    /// A missing TLS Secret is a failure only if its substitute is self-signed. Charts often name a Secret for
+    /// cert-manager, and work as well with a certificate from ACME or from the cluster's CA.
+    fn add_missing_secrets(&mut self, certificates: &mut [CertificateFacts], inputs: &ExplanationInputs) {
+        let before = std::mem::take(&mut self.missing_secrets);
+        for certificate in certificates {
+            if let CertificateRole::OfSite { host, .. } = &certificate.role
+                && certificate.failure.is_none()
+                && certificate.validity.is_some_and(|validity| validity.is_self_signed)
+                && let Some(note) = inputs.missing_secret_note(host)
+            {
+                let since = before.get(host).map_or(inputs.now, |failure| failure.since);
+                let reason = format!("{}; that certificate is self-signed", note.message);
+                let failure = OngoingFailure { since, reason };
+                self.missing_secrets.insert(host.clone(), failure.clone());
+                certificate.failure = Some(failure);
+            }
+        }
     }
 }
 
@@ -110,6 +134,11 @@ fn read_secret(key: &str, stored: Option<&Object>, is_of_site: bool) -> (Option<
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use minipod_apiserver_cache::Limits;
+    use minipod_apiserver_ingress::note::{CERTIFICATE_MISSING, Note, Stage};
+    use minipod_component_base::metrics::Registry;
     use minipod_identity::authority::CertificateAuthority;
     use minipod_proto::{Resource, v1::Secret};
 
@@ -135,5 +164,37 @@ mod tests {
         }
 
         assert!(read_secret("n/s", None, true).1.is_some() && read_secret("n/s", None, false).1.is_none());
+    }
+
+    #[tokio::test]
+    async fn a_missing_tls_secret_is_a_failure_while_its_host_is_self_signed() {
+        let cache = Cache::new(Limits::default(), &Registry::default());
+        let note = Note::warning(Stage::Certificate, CERTIFICATE_MISSING, "no Secret".to_owned());
+        let mut table = GatewayTable::default();
+        table.notes.insert("a/web".into(), vec![Note { host: Some("shop".into()), ..note }]);
+        for host in ["shop", "blog"] {
+            Arc::make_mut(&mut table.uncertified_hosts).entry(host.into()).or_default().insert("a/web".into());
+        }
+
+        let mut reader = SecretReader::default();
+        for (now_s, host, is_self_signed, want_since_s) in [
+            (1, "shop", true, Some(1)),
+            (2, "shop", true, Some(1)),
+            (3, "shop", false, None),
+            (4, "blog", true, None),
+            (5, "shop", true, Some(5)),
+        ] {
+            let mut certificates = [CertificateFacts {
+                role: CertificateRole::OfSite { secret: String::new(), host: host.into(), ingresses: Vec::new() },
+                validity: Some(CertificateValidity { start_s: 0, end_s: 100, is_self_signed }),
+                failure: None,
+            }];
+            let now = Time::from_unix(now_s, 0);
+            let inputs = ExplanationInputs { view: &*cache, table: &table, now, may_read: &|_, _| false };
+
+            reader.add_missing_secrets(&mut certificates, &inputs);
+
+            assert_eq!(certificates[0].failure.as_ref().map(|failure| failure.since.seconds), want_since_s, "{now_s}");
+        }
     }
 }
