@@ -7,6 +7,8 @@ use std::{
 
 use minipod_routing::traffic::{HISTORY_MINUTES, RequestCounts};
 
+use super::stats::RequestOutcome;
+
 /// Holds only the minutes that had a request: at most 3 KiB, and nothing for an unused route.
 #[derive(Default)]
 pub struct History {
@@ -28,9 +30,11 @@ pub fn minute_of(time: SystemTime) -> u64 {
 impl History {
     /// Counts a request.
     pub fn record(&mut self, minute: u64, status: u16, duration_us: u64) {
+        // A client that has given up got no response at all.
+        let is_client_error = (400..500).contains(&status) && status != RequestOutcome::CLIENT_GONE.status;
         let counts = RequestCounts {
             requests: 1,
-            client_errors: (400..500).contains(&status).into(),
+            client_errors: is_client_error.into(),
             server_errors: (status >= 500).into(),
             total_latency_us: duration_us,
             max_latency_us: duration_us,
@@ -80,5 +84,14 @@ mod tests {
 
         history.record(500, 200, 1);
         assert_eq!((history.minutes.len(), history.by_age(500).len()), (1, 1));
+    }
+
+    #[test]
+    fn a_client_that_gives_up_counts_as_a_request_without_an_error() {
+        let mut history = History::default();
+        history.record(1, RequestOutcome::CLIENT_GONE.status, 10);
+
+        let want = RequestCounts { requests: 1, total_latency_us: 10, max_latency_us: 10, ..RequestCounts::default() };
+        assert_eq!(history.by_age(1), [(0, want)]);
     }
 }
