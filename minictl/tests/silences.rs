@@ -46,6 +46,10 @@ async fn silences_are_added_listed_and_removed_by_the_clock_of_the_server() {
     let stored = fake.stored(Kind::Pod, "default/web").expect("the pod");
     assert_eq!(json!(stored.meta().annotations), json!({"silence.minipod.dev/PodNotReady": "{}"}));
     assert!(silence(&fake, "remove pod/web").await.stderr.contains("one of: PodNotReady"));
+
+    ok(&silence(&fake, "add --cluster --kind NodeLost").await);
+    ok(&silence(&fake, "add namespace/kube-system --kind JobFailed").await);
+    assert!(silence(&fake, "add namespace/kube-system --kind NodeLost").await.stderr.contains("cannot have"));
 }
 
 #[tokio::test]
@@ -55,6 +59,7 @@ async fn a_silence_that_would_have_no_effect_or_no_end_is_refused() {
     let owner = OwnerReference { kind: "ReplicaSet".into(), controller: Some(true), ..OwnerReference::default() };
     owned.meta_mut().owner_references.push(owner);
     fake.put(owned);
+    fake.put(pod("solo"));
 
     fake.put_problems(ProblemList::default());
     assert!(silence(&fake, "add node/node-a --for 1h").await.stderr.contains("too old"));
@@ -67,6 +72,9 @@ async fn a_silence_that_would_have_no_effect_or_no_end_is_refused() {
         ("add nodes --for 1h", "exactly one object"),
         ("add --cluster -n shop --for 1h", "namespace/NAME"),
         ("add pod/web-1 --for 1h", "no problems of its own"),
+        ("add pod/solo --kind NodeLost", "add node/NAME --kind NodeLost"),
+        ("add pod/solo --kind StoreDown", "add --cluster --kind StoreDown"),
+        ("add pod/solo --kind JobFailed", "pod/solo cannot have JobFailed"),
     ] {
         let refused = silence(&fake, words).await;
         assert!(refused.code != Some(0) && refused.stderr.contains(wanted), "{words}: {}", refused.stderr);

@@ -7,6 +7,7 @@ use minipod_proto::silences::{CLUSTER_NAMESPACE, SilenceScope, parse_key};
 use minipod_proto::v1::ObjectMeta;
 use serde_json::json;
 
+use super::kinds::objects_with;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::resources::{self, HttpResource};
@@ -94,6 +95,22 @@ impl Holder {
         }
 
         Ok(())
+    }
+
+    /// Fails if neither the object nor anything in it can have a problem of this kind.
+    pub fn check_can_have(&self, problem_kind: &str) -> Result<(), CliError> {
+        let Some(kinds) = objects_with(problem_kind) else { return Ok(()) };
+        let may_contain_one = self.kind == Kind::Namespace && kinds.iter().copied().any(Kind::namespaced);
+        if self.scope == SilenceScope::Cluster || may_contain_one || kinds.contains(&self.kind) {
+            return Ok(());
+        }
+
+        let example = match kinds.first() {
+            Some(kind) => display_name(SilenceScope::Object, kind.name(), "NAME"),
+            None => "--cluster".to_owned(),
+        };
+        let message = format!("{} cannot have {problem_kind} problems", self.name());
+        Err(CliError::usage(message, format!("try: minictl silence add {example} --kind {problem_kind}")))
     }
 
     /// Fails if a problem of this kind affects the object but belongs to another, such as the route to a workload.

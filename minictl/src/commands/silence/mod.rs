@@ -1,6 +1,7 @@
 //! `minictl silence`: manages the annotations that keep problems from alerting.
 
 mod holder;
+mod kinds;
 mod list;
 
 use std::time::Duration;
@@ -102,6 +103,7 @@ async fn add(connection: &Connection, options: &AddSilenceArgs) -> Result<(), Cl
     let holder = Holder::find(connection, &options.silence.holder).await?;
     holder.check_can_have_problems()?;
     holder.check_is_not_only_affected(connection, kind).await?;
+    holder.check_can_have(kind)?;
     holder.annotate(connection, kind, Some(value)).await?;
 
     let end = until.map_or_else(|| "you remove the silence".to_owned(), |until| until.to_string());
