@@ -127,7 +127,9 @@ impl ProblemFinder {
             let finder = Arc::clone(self);
             let search = tokio::task::spawn_blocking(move || {
                 let cpu_before = thread_cpu_time();
-                finder.sources.route_facts();
+                if finder.sources.is_route_search_stale() {
+                    finder.sources.route_facts();
+                }
                 thread_cpu_time().saturating_sub(cpu_before)
             });
             let cpu_time = search.await.unwrap_or_default();
@@ -194,31 +196,47 @@ impl ProblemFinder {
 mod tests {
     use minipod_apiserver_cache::Limits;
     use minipod_apiserver_grpc::explaining::SchedulerLink;
+    use minipod_apiserver_ingress::table::GatewayTable;
     use minipod_apiserver_problems::TimeScale;
     use minipod_apiserver_tunnels::sessions::{Identity, Sessions};
     use minipod_component_base::metrics::Registry;
 
     use super::*;
 
-    #[tokio::test]
-    async fn users_share_a_scan_until_an_input_changes() {
-        let data = watch::Sender::default();
-        let scheduler = watch::Sender::default();
+    fn empty_sources() -> ProblemSources {
         let cache = Cache::new(Limits::default(), &Registry::default());
-        let time_scale = TimeScale::USUAL;
-        let data = data.subscribe();
         let sessions = Sessions::new(Identity::new(String::new(), String::new()), cache.clone(), &Registry::default());
-        let sources = ProblemSources {
+        ProblemSources {
             gateway: watch::channel(None).1,
-            fault_starts: Mutex::default(),
+            last_route_search: Mutex::default(),
             cache,
             sessions,
-            data,
-            scheduler: scheduler.subscribe(),
-            time_scale,
+            data: watch::Sender::default().subscribe(),
+            scheduler: watch::Sender::default().subscribe(),
+            time_scale: TimeScale::USUAL,
             restarted_ms: None,
-        };
-        let finder = ProblemFinder::new(sources);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_scan_also_dates_the_route_faults() {
+        let mut table = GatewayTable::default();
+        let gateway = watch::Sender::new(Some(Arc::new(table.clone())));
+        let finder = ProblemFinder::new(ProblemSources { gateway: gateway.subscribe(), ..empty_sources() });
+        assert!(finder.sources.is_route_search_stale());
+
+        finder.current().await;
+        assert!(!finder.sources.is_route_search_stale());
+
+        table.notes_version += 1;
+        gateway.send_replace(Some(Arc::new(table)));
+        assert!(finder.sources.is_route_search_stale());
+    }
+
+    #[tokio::test]
+    async fn users_share_a_scan_until_an_input_changes() {
+        let scheduler = watch::Sender::default();
+        let finder = ProblemFinder::new(ProblemSources { scheduler: scheduler.subscribe(), ..empty_sources() });
         tokio::spawn(Arc::clone(&finder).run());
         tokio::task::yield_now().await;
         assert!(lock(&finder.scanner).is_none(), "nobody has asked");

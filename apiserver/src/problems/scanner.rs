@@ -10,7 +10,7 @@ use std::{
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_grpc::explaining::SchedulerLink;
-use minipod_apiserver_ingress::explain;
+use minipod_apiserver_ingress::{explain, table::GatewayTable};
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_problems::{
     ClusterFacts, FaultStarts, ProblemId, ProblemKind, ProblemReport, ProblemTracker, TimeScale, data::DataFacts,
@@ -21,6 +21,8 @@ use minipod_component_base::lock;
 use minipod_proto::{Kind, v1::Problem};
 use nix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
+
+use crate::tasks::data_facts;
 
 /// The cooldown after a scan, as a multiple of its CPU time. This limits scans to 2 % of a core.
 const COOLDOWN_FACTOR: u32 = 50;
@@ -108,6 +110,19 @@ impl FoundProblems {
     }
 }
 
+/// What a search for route faults leaves for the next one.
+#[derive(Default)]
+pub struct RouteSearch {
+    starts: FaultStarts,
+    /// The cache's revision before the search.
+    revision: i64,
+    routing_version: Option<usize>,
+}
+
+fn routing_version(table: &GatewayTable) -> usize {
+    table.history.version + table.notes_version
+}
+
 /// The server components that the problem detection rules read.
 pub struct ProblemSources {
     pub cache: Arc<Cache>,
@@ -115,7 +130,7 @@ pub struct ProblemSources {
     pub data: watch::Receiver<Arc<DataFacts>>,
     pub scheduler: watch::Receiver<SchedulerLink>,
     pub gateway: GatewayTables,
-    pub fault_starts: Mutex<FaultStarts>,
+    pub last_route_search: Mutex<RouteSearch>,
     pub time_scale: TimeScale,
     /// See [`ProblemSources::restart_ms`].
     pub restarted_ms: Option<i64>,
@@ -131,13 +146,23 @@ impl ProblemSources {
     /// Searches for the faults of routes and Services, and records when each was first seen. Other facts are unset.
     pub(super) fn route_facts(&self) -> ClusterFacts {
         // The lock keeps an older search from overwriting a newer one.
-        let mut starts = lock(&self.fault_starts);
+        let mut search = lock(&self.last_route_search);
         let Some(table) = self.gateway.borrow().clone() else { return ClusterFacts::default() };
+
+        search.revision = self.cache.revision();
+        search.routing_version = Some(routing_version(&table));
 
         let now = minipod_clock::now().into();
         let routes = explain::faults(&*self.cache, &table, now);
-        starts.update(&routes, now);
-        ClusterFacts { routes, fault_starts: starts.clone(), ..ClusterFacts::default() }
+        search.starts.update(&routes, now);
+        ClusterFacts { routes, fault_starts: search.starts.clone(), ..ClusterFacts::default() }
+    }
+
+    /// Whether anything has changed since the last search for route faults, which may have been part of a scan.
+    pub(super) fn is_route_search_stale(&self) -> bool {
+        let search = lock(&self.last_route_search);
+        let version = self.gateway.borrow().as_deref().map(routing_version);
+        search.revision != self.cache.revision() || search.routing_version != version
     }
 
     /// Whether every node's agent has been connected to some API server since this time.
@@ -176,7 +201,7 @@ impl ScanInputs {
             changed_at,
             data: Arc::clone(&sources.data.borrow()),
             scheduler: *sources.scheduler.borrow(),
-            routing_version: sources.gateway.borrow().as_ref().map(|table| table.history.version + table.notes_version),
+            routing_version: sources.gateway.borrow().as_deref().map(routing_version),
         }
     }
 
@@ -187,12 +212,7 @@ impl ScanInputs {
             SchedulerLink::LeftAt(time) => (Some(false), Some(time)),
         };
         let is_mere_restart = sources.restarted_ms == Some(self.steady_since_ms);
-
-        // The facts are polled, so for some seconds after each start they still say that the datastore is unreachable.
-        let mut data = DataFacts::clone(&self.data);
-        if !self.is_cut_off {
-            data.store.unreachable = None;
-        }
+        let data = data_facts::current(&self.data, self.is_cut_off);
 
         ClusterFacts { has_scheduler, scheduler_left_at, is_mere_restart, data, ..sources.route_facts() }
     }

@@ -275,7 +275,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
     let gateway = watch::Sender::new(None);
     let problems = ProblemFinder::new(ProblemSources {
         gateway: gateway.subscribe(),
-        fault_starts: std::sync::Mutex::default(),
+        last_route_search: std::sync::Mutex::default(),
         restarted_ms: ProblemSources::restart_ms(),
         cache: Arc::clone(&registry.cache),
         sessions: Arc::clone(&sessions),

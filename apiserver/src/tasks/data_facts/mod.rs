@@ -29,6 +29,17 @@ const STORE_TICKS: u32 = 2;
 /// How often to check the certificates, in ticks.
 const CERTIFICATE_TICKS: u32 = 6;
 
+/// The published facts, without a datastore outage that has ended since the last poll, as after each start. A task
+/// cannot do this, because a request may arrive before it wakes. `is_cut_off` is the cache's present state.
+pub(crate) fn current(published: &DataFacts, is_cut_off: bool) -> DataFacts {
+    let mut facts = published.clone();
+    if !is_cut_off {
+        facts.store.unreachable = None;
+    }
+
+    facts
+}
+
 /// Polls its sources, and publishes the results through `facts`. `gateway` provides the ingress proxy's routing table,
 /// which lists the certificates in use.
 pub(crate) struct DataFactsTask {
@@ -150,5 +161,19 @@ impl DataFactsTask {
 
             previous != *field
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_datastore_outage_ends_without_a_poll() {
+        let mut published = DataFacts::default();
+        published.store.unreachable = Some(OngoingFailure::default());
+
+        assert_eq!(current(&published, true), published);
+        assert_eq!(current(&published, false), DataFacts::default());
     }
 }
