@@ -26,8 +26,15 @@ pub struct DeleteArgs {
     /// Resources to delete: KIND NAME…, KIND/NAME…, or KIND with -l or --all.
     #[arg(value_name = "KIND [NAME]", required_unless_present = "files")]
     pub targets: Vec<String>,
-    #[command(flatten)]
-    pub select: SelectArgs,
+    /// In all namespaces.
+    #[arg(short = 'A', long)]
+    pub all_namespaces: bool,
+    /// Label selector, such as app=web,tier!=db or 'env in (a,b)'.
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    pub selector: Option<String>,
+    /// Field selector, such as spec.nodeName=node-a or status.phase=Pending.
+    #[arg(long, value_name = "SELECTOR")]
+    pub field_selector: Option<String>,
     /// Delete the resources in a manifest file, a directory, or - for stdin. -l filters them.
     #[arg(short, long = "filename", value_name = "FILE", conflicts_with = "targets")]
     pub files: Vec<String>,
@@ -67,6 +74,15 @@ pub struct DeleteArgs {
 }
 
 impl DeleteArgs {
+    /// The flags are not a [`SelectArgs`] themselves, because that cannot tell an empty selector from none.
+    fn select(&self) -> SelectArgs {
+        SelectArgs {
+            all_namespaces: self.all_namespaces,
+            selector: self.selector.clone().unwrap_or_default(),
+            field_selector: self.field_selector.clone().unwrap_or_default(),
+        }
+    }
+
     /// The dry-run query parameter. It is omitted if the value is empty.
     fn dry_run_parameter(&self) -> (&'static str, &'static str) {
         ("dryRun", if self.dry_run { "All" } else { "" })
@@ -163,10 +179,11 @@ async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<Ch
         return Ok((known.into_iter().filter_map(ChosenObject::of).collect(), custom));
     }
 
+    let select = options.select();
     let chosen = match resources::custom(connection, &options.targets).await {
-        None => (targets::choose(connection, &options.targets, &options.select, options.all).await?, Vec::new()),
+        None => (targets::choose(connection, &options.targets, &select, options.all).await?, Vec::new()),
         Some((resource, names)) => {
-            targets::check_choice(&resource.plural, &names, &options.select, options.all)?;
+            targets::check_choice(&resource.plural, &names, &select, options.all)?;
             let named = |name: String| {
                 let metadata = Some(ObjectMeta { name, ..ObjectMeta::default() });
                 Document {
@@ -178,7 +195,7 @@ async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<Ch
                 .into()
             };
             match names.is_empty() {
-                true => (Vec::new(), resource.objects(connection, &[], &options.select).await?),
+                true => (Vec::new(), resource.objects(connection, &[], &select).await?),
                 false => (Vec::new(), names.into_iter().map(named).collect()),
             }
         }
@@ -192,12 +209,17 @@ async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<Ch
 
 /// As in kubectl, a label selector applies to the labels in the manifests.
 fn select_from_manifests(connection: &Connection, options: &DeleteArgs) -> Result<Vec<Object>, CliError> {
-    if !options.select.field_selector.is_empty() {
+    if options.field_selector.is_some() {
         return Err(CliError::usage("--field-selector does not apply to manifests", "select with -l, or name a kind"));
     }
 
-    let selector = LabelSelector::parse(&options.select.selector)
+    let selector = LabelSelector::parse(options.selector.as_deref().unwrap_or_default())
         .map_err(|error| CliError::usage(error.to_string(), "write a selector such as app=web,tier!=db"))?;
+
+    // A blank selector, as from an unset shell variable, would match every object.
+    if options.selector.is_some() && selector.is_everything() {
+        return Err(CliError::usage("the selector is empty", "write one such as app=web, or leave out -l"));
+    }
 
     let mut objects = manifests::read_with_custom(connection, &options.files, options.recursive)?;
     objects.retain(|object| selector.matches(&object.meta().labels));
