@@ -299,15 +299,20 @@ impl Simulation {
 impl Simulation {
     fn set_outage(&mut self, outage: Outage, is_active: bool) {
         match outage {
-            Outage::Stalled(node) if is_active => self.cluster.stall(node),
-            Outage::Stalled(node) => self.cluster.resume(node),
-            Outage::Unreachable(node) => self.cluster.set_reachable(node, !is_active),
+            Outage::Stalled(node) if is_active => {
+                self.cluster.stall(node);
+            }
+            Outage::Stalled(node) => {
+                self.cluster.resume(node);
+            }
+            Outage::Unreachable(node) => {
+                self.cluster.set_reachable(node, !is_active);
+            }
             Outage::Images => {
                 self.cluster.nodes.registry.failure = is_active.then_some(NodeQueryErrorKind::Unavailable);
                 self.cluster.nodes.are_holders_down = is_active;
-                return;
             }
-        };
+        }
     }
 
     fn tick(&mut self) -> Result<(), Violation> {
