@@ -29,7 +29,7 @@ fn a_client_follows_its_database_to_a_new_password() {
 
 #[test]
 fn a_new_password_arrives_after_a_failed_edit() {
-    check(Setup { database: true, ..recreating() }, &[SetSetting(Broken), Settle, SetPassword(V2)]);
+    check(Setup { database: true, ..recreating() }, &[SetSetting(Broken), Wait(6), SetPassword(V3)]);
 }
 
 #[test]
@@ -39,23 +39,23 @@ fn a_new_password_arrives_although_it_came_with_a_broken_edit() {
 
 #[test]
 fn a_retry_survives_a_fallback_to_the_last_good_template() {
-    check(with_database(), &[SetPassword(Broken), RolloutRestart, Wait(5), SetPassword(V2)]);
+    check(with_database(), &[SetPassword(Unstable), RolloutRestart, Settle, SetPassword(V2)]);
 }
 
 #[test]
 fn a_rollout_is_retried_if_the_old_pods_failed_at_the_same_time() {
-    check(with_database(), &[SetTag("app:2"), SetPassword(V2), Wait(8), SetPassword(V1)]);
+    check(with_database(), &[SetPassword(V3), Settle, SetTag("app:2"), SetPassword(V2), Wait(8), SetPassword(V3)]);
 }
 
 #[test]
 fn a_new_guard_pins_the_pods_of_an_unreachable_node() {
-    let steps = [Publish("app:1", Broken), Begin(Unreachable("one"), 12), AddGuard, SetPassword(V3)];
+    let steps = [Publish("app:1", Broken), Begin(Unreachable("one"), 12), AddGuard, SetPassword(V3), SetTag("absent")];
     check(Setup { unguarded: true, ..Setup::default() }, &steps);
 }
 
 #[test]
 fn an_abandoned_undo_does_not_reorder_the_history() {
-    check(Setup::default(), &[RolloutRestart, Settle, Undo, SetSetting(V3), Settle, Undo]);
+    check(Setup::default(), &[RolloutRestart, Wait(6), Undo, SetSetting(V3), Settle, Undo]);
 }
 
 #[test]
