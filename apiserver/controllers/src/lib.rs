@@ -74,6 +74,7 @@ use minipod_decisions::{
     needed_config, owner, pods, policies, rollout_analysis,
 };
 use minipod_proto::Kind;
+pub use sources::without_pinned_digests;
 pub use triggers::{ControllerTask, Triggers};
 
 use owner::StoredDocument;

@@ -10,7 +10,7 @@ use crate::{
     owner::{count, count_to_usize, creation_order},
     pods::{self, BURST, is_active, is_available, is_ready},
     sleep::{self, SleepEffect},
-    sources::{CopiesOfSet, reconcile_pins},
+    sources::{CopiesOfSet, pin_existing_pods, reconcile_pins},
     workload::{ReconciledObject, with_conditions},
 };
 
@@ -64,7 +64,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
         format!("{wanted} are wanted, and there were {present}")
     };
     let copies = CopiesOfSet::of(set, context.view);
-    let pins = reconcile_pins(set, &owned, context.view, plan);
+    let pins = reconcile_pins(set, context.view, plan);
     let may_create = present < wanted && !copies.has_pending_copy() && !sleep::awaits_predecessor(&owned);
     if may_create && !pods::waits_after_failures(&owned, context, plan) {
         let pod = copies.new_pod(&pins, context.view, plan).map(|pod| Object::from(order.mark(pod)));
@@ -79,6 +79,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     // is rejected, the others are skipped.
     copies.provide(&owned, plan);
     forget_old_failures(&owned, context, plan);
+    pin_existing_pods(set, &owned, &pins, plan);
 }
 
 fn forget_old_failures(owned: &[SharedObject], context: &PlanContext, plan: &mut ControllerPlan) {
@@ -89,7 +90,14 @@ fn forget_old_failures(owned: &[SharedObject], context: &PlanContext, plan: &mut
 
 #[cfg(test)]
 mod tests {
-    use crate::fake::{Cluster, TEMPLATE};
+    use minipod_api_types::revision_record::PINS;
+    use minipod_proto::{Kind, manifest};
+    use serde_json::json;
+
+    use crate::{
+        ControllerTask, PlanContext, PlannedWrite,
+        fake::{Cluster, Objects, TEMPLATE, digest_of},
+    };
 
     fn cluster(replicas: u32) -> Cluster {
         Cluster::with(&format!("kind: ReplicaSet\nmetadata: {{name: a}}\nspec: {{replicas: {replicas}, {TEMPLATE}}}"))
@@ -114,6 +122,25 @@ mod tests {
             cluster.set_phase("", "Failed").pass(1);
         }
         assert!((12..=21).contains(&cluster.all("Pod").len()), "{}", cluster.names("Pod"));
+    }
+
+    #[test]
+    fn scale_down_does_not_depend_on_pinning_the_pods() {
+        let cluster = cluster(2);
+        let PlanContext { view, now, .. } = cluster.context();
+        let pins = json!({"old": {"digest": digest_of("old")}}).to_string();
+        let task = ControllerTask::Control(Kind::ReplicaSet, "default/a".to_owned());
+
+        for (replicas, expected_changes) in [(2, 2), (1, 0)] {
+            let patch = json!({"metadata": {"annotations": {PINS: pins}}, "spec": {"replicas": replicas}});
+            let set = manifest::merge_patch(&view.list(Kind::ReplicaSet, "")[0], patch.to_string().as_bytes()).unwrap();
+            let mut objects = Objects([((Kind::ReplicaSet, set.key()), set.into())].into());
+            objects.0.extend(view.list(Kind::Pod, "").into_iter().map(|pod| ((Kind::Pod, pod.key()), pod)));
+
+            let writes = crate::plan(&task, &PlanContext::new(&objects, now)).writes;
+            let changes = writes.iter().filter(|write| matches!(write, PlannedWrite::Change(..)));
+            assert_eq!(changes.count(), expected_changes, "{writes:?}");
+        }
     }
 
     #[test]

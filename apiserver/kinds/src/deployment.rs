@@ -3,7 +3,7 @@
 //! Deployment or scale it to zero.
 
 use minipod_api_types::{
-    revision_record::{self, DESIRED, PINS, REQUEST, RevisionRequest, SERVED},
+    revision_record::{self, DESIRED, PINS, REQUEST, RevisionRequest, SERVED, SUPERSEDED},
     rollout_sources::{self, COPIES, PINNED_IMAGES},
 };
 use minipod_cluster_images::is_digest;
@@ -51,8 +51,9 @@ fn template_of(deployment: &ObjectDraft) -> &serde_json::Value {
 }
 
 fn prepare_revision_request(old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
-    // `kubectl rollout undo` sends a ReplicaSet's template with the controller's mark.
-    if revision_record::is_superseded(template_of(new)) {
+    // An undo sends a ReplicaSet's template with the controller's mark, which names that ReplicaSet.
+    let marked_set = template_of(new)["metadata"]["annotations"][SUPERSEDED].as_str().map(str::to_owned);
+    if marked_set.is_some() {
         new.edit_content(|content| revision_record::set_superseded(&mut content["spec"]["template"], false));
     }
 
@@ -63,6 +64,13 @@ fn prepare_revision_request(old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
         && template_of(old) != template_of(new)
     {
         new.meta_mut().annotations.remove(REQUEST);
+    }
+
+    // An older minictl sends no request. An older API server may have stored the mark of an earlier undo.
+    if let Some(set) = marked_set
+        && old.is_some_and(|old| !revision_record::is_superseded(template_of(old)))
+    {
+        RevisionRequest::Revision(set).write_to(new.meta_mut());
     }
 }
 

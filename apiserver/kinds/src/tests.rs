@@ -184,10 +184,10 @@ fn a_revision_request_is_validated_and_lapses_with_a_new_template() {
     let undo = r#"{"revision":"a-1"}"#;
     let stored = deployment_with_request(undo, "");
 
-    let marked = deployment_with_request(undo, &format!(", annotations: {{{SUPERSEDED}: 'true'}}"));
+    let marked = deployment_with_request(undo, &format!(", annotations: {{{SUPERSEDED}: a-2}}"));
     let undone = updated(&stored, marked, Some(&user)).expect("valid");
     assert!(!undone.to_json()["spec"].to_string().contains(SUPERSEDED));
-    assert!(undone.meta().annotations.contains_key(REQUEST));
+    assert_eq!(undone.meta().annotations[REQUEST], r#"{"revision":"a-2"}"#, "the mark alone selects the revision");
 
     let edited = updated(&stored, deployment_with_request(undo, ", annotations: {c: d}"), Some(&user)).expect("valid");
     assert!(!edited.meta().annotations.contains_key(REQUEST));

@@ -15,6 +15,7 @@ use minipod_component_base::lock;
 use minipod_controllers::{
     ControllerTask,
     throttle::{OwnershipCheck, WriteEffect, WriteThrottle},
+    without_pinned_digests,
 };
 use minipod_decisions::{ControllerPlan, ObjectRef, PlannedWrite};
 use minipod_proto::{Kind, v1::Object};
@@ -158,8 +159,7 @@ impl Controllers {
 
     /// Creates an object. Treats it as rejected if admission changed it so that its controller would not recognize it.
     async fn create(&self, wanted: Object, observer: &Observer) -> Result<(), ApiError> {
-        let check = |stored: &Object| observer.counting.check(&wanted, stored).map_err(ApiError::Forbidden);
-        check(&wanted)?;
+        observer.counting.check(&wanted, &wanted).map_err(ApiError::Forbidden)?;
         let request = WriteRequest::by_controller(Operation::Create, kind_of(&wanted)?);
 
         // Only a webhook can alter the object. Without one, skip copying and decoding each pod.
@@ -169,13 +169,31 @@ impl Controllers {
             return Ok(());
         }
 
+        let result = self.create_with_rules(&request, &wanted, observer).await;
+        // A list of exact image names admits the user's template, but not the digests that its pins have added.
+        if matches!(result, Err(ApiError::Denied(_)))
+            && let Some(by_tag) = wanted.as_pod().and_then(without_pinned_digests).map(Object::from)
+        {
+            return self.create_with_rules(&request, &by_tag, observer).await;
+        }
+
+        result
+    }
+
+    async fn create_with_rules(
+        &self,
+        request: &WriteRequest<'static>,
+        wanted: &Object,
+        observer: &Observer,
+    ) -> Result<(), ApiError> {
+        let check = |stored: &Object| observer.counting.check(wanted, stored).map_err(ApiError::Forbidden);
         if observer.needs_dry_run {
             let dry_run = request.clone().with_dry_run(true);
             check(&self.chain.create(&dry_run, wanted.clone()).await?.object()?)?;
         }
 
-        let stored = self.chain.create(&request, wanted.clone()).await?.object()?;
-        lock(&observer.effects).push(WriteEffect::of_creation(&wanted, &stored, &observer.counting));
+        let stored = self.chain.create(request, wanted.clone()).await?.object()?;
+        lock(&observer.effects).push(WriteEffect::of_creation(wanted, &stored, &observer.counting));
         check(&stored)
     }
 

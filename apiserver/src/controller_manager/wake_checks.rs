@@ -20,6 +20,7 @@ use minipod_controllers::{
     ControllerTask,
     throttle::WriteThrottle,
     wake_check::{self, CheckedWorkload, WakeFinding},
+    without_pinned_digests,
 };
 use minipod_decisions::ControllerPlan;
 use minipod_proto::{Kind, Resource, templates::SLEEPING_KINDS, v1::Pod};
@@ -164,7 +165,16 @@ impl Controllers {
         let next = subject.next_pods(&self.context(None));
         let mut pods = Vec::new();
         for pod in next {
-            match self.chain.dry_run_without_quotas(pod.into()).await {
+            let by_tag = without_pinned_digests(&pod);
+            let mut result = self.chain.dry_run_without_quotas(pod.into()).await;
+            // The real creation makes this second attempt too.
+            if matches!(result, Err(ApiError::Denied(_)))
+                && let Some(by_tag) = by_tag
+            {
+                result = self.chain.dry_run_without_quotas(by_tag.into()).await;
+            }
+
+            match result {
                 Ok(admitted) => pods.push(admitted.as_pod()?.encode_to_vec()),
                 Err(ApiError::Store(_) | ApiError::Unavailable(_) | ApiError::NamespaceTerminating { .. }) => {
                     return None;

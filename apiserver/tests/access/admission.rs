@@ -299,3 +299,20 @@ async fn a_taint_evicts_a_later_pod_when_its_toleration_expires() {
     let pod = admin.expect(&format!("PATCH {CORE}/pods/stays"), "{metadata: {labels: null}}", 200).await;
     assert!(pod["metadata"]["deletionTimestamp"].is_null(), "{pod}");
 }
+
+#[tokio::test]
+async fn a_policy_on_exact_image_names_admits_pinned_pods() {
+    let secure = SecureCluster::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    add_policy(&secure, "CREATE", "pods", "object.spec.containers[0].image == 'app:1'").await;
+
+    let pins = json!({"app:1": {"digest": format!("sha256:{:064}", 1)}});
+    let metadata = format!("name: web, annotations: {{minipod.dev/revision-pins: '{pins}'}}");
+    let template = "{metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: 'app:1'}]}}";
+    let spec = format!("spec: {{selector: {{matchLabels: {{a: b}}}}, template: {template}}}");
+    secure.add(object("ReplicaSet", &metadata, &spec)).await;
+
+    for expected in [r#""image":"app:1""#, "minipod.dev/image-pins"] {
+        admin.until_shown(&format!("{CORE}/pods"), expected).await;
+    }
+}

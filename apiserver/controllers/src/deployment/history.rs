@@ -14,7 +14,7 @@ use super::{HISTORY, REVISION, RolloutState, StoredReplicaSet, number};
 use crate::{
     ControllerPlan, ObjectRef, PlannedWrite, Propagation, SharedObject,
     owner::{count, count_to_usize},
-    sources::{CopiesOfSet, stored_copy},
+    sources::{CopiesOfSet, copy_overridden_sources, stored_copy},
 };
 
 /// Plans the deletions. `new` is the index of the new ReplicaSet. `revisionHistoryLimit` applies only if `is_settled`.
@@ -73,6 +73,21 @@ pub(super) fn prune(
     for set in deleted {
         plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(&set.object), Propagation::Background));
     }
+}
+
+/// Copies the present content of the sources for which a restore has requested other content. Only such a copy shows
+/// that a later write has changed nothing but metadata. Under a quota, the room is left to the next rollout.
+pub(super) fn record_overridden_sources(rollout: &RolloutState, new: &StoredReplicaSet, plan: &mut ControllerPlan) {
+    let Some(desired) = &rollout.desired else { return };
+    if new.is_terminating() {
+        return;
+    }
+
+    let mut overridden = desired.sources.clone();
+    overridden.0.retain(|source, suffix| {
+        desired.revision.copies.0.get(source) != Some(suffix) && quota_limit(rollout, source.kind).is_none()
+    });
+    copy_overridden_sources(&overridden, new, rollout.view, plan);
 }
 
 /// Gives an old ReplicaSet its earlier number back if a return to it was abandoned. Undo relies on the numbers of good

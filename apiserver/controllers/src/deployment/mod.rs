@@ -91,6 +91,13 @@ impl NewSet {
             NewSet::Missing(_) => None,
         }
     }
+
+    fn name(&self, deployment: &StoredDeployment, sets: &[StoredReplicaSet]) -> String {
+        match self {
+            NewSet::Equal(index) | NewSet::Altered(index) => sets[*index].name().to_owned(),
+            NewSet::Missing(hash) => set_name(deployment, hash),
+        }
+    }
 }
 
 /// The state of a rollout in one plan.
@@ -135,7 +142,7 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     let by_template = || find_new(deployment, &sets, &sources, context);
     let mut desired = releases::is_guarded(deployment.meta()).then(|| match &stored {
         Some(stored) => chooser.next(stored, request.as_ref()),
-        None => chooser.adopt(by_template().index().map(|index| &sets[index])),
+        None => chooser.adopt(&by_template().name(deployment, &sets)),
     });
     let found = desired.as_ref().map_or_else(by_template, |desired| desired.locate(deployment, &sets));
     let new = found.index();
@@ -186,6 +193,10 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
                 update(&rollout, set, size.replicas, revision, plan);
             }
         }
+    }
+
+    if let Some(new) = new {
+        history::record_overridden_sources(&rollout, &sets[new], plan);
     }
 
     let has_rolled_back = release.is_some_and(|release| release.phase() == ReleasePhase::RolledBack);
@@ -368,14 +379,22 @@ fn note_content(rollout: &RolloutState, set: &mut ObjectMeta, pins: &ImagePins) 
 }
 
 /// Whether a ReplicaSet's template must differ from the Deployment's. Helm 3 waits for the oldest ReplicaSet with an
-/// equal template, and `kubectl rollout undo` refuses to return to one.
+/// equal template, and `kubectl rollout undo` refuses to return to one. An older minictl sends only the template, so
+/// the mark also names each earlier revision that has pins.
 fn needs_superseded_mark(rollout: &RolloutState, set: &StoredReplicaSet, is_new: bool) -> bool {
     let is_marked = is_superseded(set.template());
     match &rollout.desired {
         None => is_marked && !is_new,
         Some(desired) if desired.revision.set == set.name() => false,
+        Some(_) if is_pinned_history(rollout, set) => true,
         Some(_) => is_marked || plain_template(set.template()) == plain_template(rollout.deployment.template()),
     }
+}
+
+fn is_pinned_history(rollout: &RolloutState, set: &StoredReplicaSet) -> bool {
+    revision_record::has_served(set.meta()) == Some(true)
+        && !rollout.release.as_ref().is_some_and(|release| release.is_stable(set))
+        && revision_record::pins_of(set.meta()).keys().next().is_some()
 }
 
 /// The object that has the template for the new ReplicaSet.
@@ -489,6 +508,11 @@ fn update(
 
     let mut next = ReplicaSet::clone(&set.typed);
     (next.spec.replicas, next.spec.min_ready_seconds) = (replicas, min_ready_s);
-    set_superseded(&mut next.spec.template, superseded);
+    if superseded {
+        next.spec.template["metadata"]["annotations"][revision_record::SUPERSEDED] = set.name().into();
+    } else {
+        set_superseded(&mut next.spec.template, false);
+    }
+
     plan.writes.push(PlannedWrite::Update(next.to_document(meta).into()));
 }

@@ -108,8 +108,7 @@ impl<'a> CopiesOfSet<'a> {
             return;
         }
 
-        let owner =
-            || OwnerReference { controller: None, block_owner_deletion: None, ..reference_to(&self.set.object) };
+        let owner = || shared_owner(self.set);
         for (source, name, state) in &self.copies {
             match state {
                 CopyState::Stored(copy) => {
@@ -150,6 +149,30 @@ impl<'a> CopiesOfSet<'a> {
         }
 
         plan.delete_pods(harmed.into_values(), "it follows a ConfigMap or a Secret of a later revision");
+    }
+}
+
+fn shared_owner(set: &StoredDocument) -> OwnerReference {
+    OwnerReference { controller: None, block_owner_deletion: None, ..reference_to(&set.object) }
+}
+
+/// Plans the missing ones among these copies of present content. The ReplicaSet owns them, but its pods use others.
+pub(crate) fn copy_overridden_sources(
+    present: &SourceTable,
+    set: &StoredDocument,
+    view: &dyn ClusterView,
+    plan: &mut ControllerPlan,
+) {
+    for (source, suffix) in &present.0 {
+        let name = source.copy_name(suffix);
+        let key = set.key_of(&name);
+        if view.get(source.kind, &key).is_none()
+            && !is_locked(source, &key, view)
+            && let Some(original) = view.get(source.kind, &set.key_of(&source.name))
+            && suffix_for(&original) == *suffix
+        {
+            plan.writes.extend(creation(&original, &name, shared_owner(set)));
+        }
     }
 }
 

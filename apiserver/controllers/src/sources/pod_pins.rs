@@ -10,19 +10,14 @@ use minipod_proto::{Kind, Resource, images, node_loss::has_stale_status, v1::Pod
 
 use super::pins::{TemplateImages, cluster_image, is_usable, to_annotation, usable};
 use crate::{
-    ClusterView, ControllerPlan, MetadataChange, SharedObject,
+    ClusterView, ControllerPlan, MetadataChange, PlannedWrite, SharedObject,
     owner::StoredDocument,
     pods::{self, BURST},
 };
 
-/// Plans the adoption of missing pins, and pins the existing pods in `owned`. Returns the pins for new pods. These
-/// leave out removed versions, because a pod with a newer image is better than no pod.
-pub(crate) fn reconcile_pins(
-    set: &StoredDocument,
-    owned: &[SharedObject],
-    view: &dyn ClusterView,
-    plan: &mut ControllerPlan,
-) -> ImagePins {
+/// Plans the adoption of missing pins. Returns the pins for the pods. These leave out removed versions, because
+/// a pod with a newer image is better than no pod.
+pub(crate) fn reconcile_pins(set: &StoredDocument, view: &dyn ClusterView, plan: &mut ControllerPlan) -> ImagePins {
     let stored = pins_of(set.meta());
     if !set.meta().annotations.contains_key(PINS) || set.is_terminating() {
         return usable(&stored, view);
@@ -33,14 +28,28 @@ pub(crate) fn reconcile_pins(
         plan.change(&set.object, MetadataChange::Annotate(PINS, Some(to_annotation(&adopted))));
     }
 
-    let pins = usable(&adopted, view);
-    let annotation = (!pins.is_empty()).then(|| to_annotation(&pins));
-    let outdated = pods::pods(owned).filter(|(_, pod)| pods::is_active(pod) && has_other_pins(pod, &pins));
+    usable(&adopted, view)
+}
+
+/// Pins the existing pods in `owned`, unless the plan creates or deletes anything. Admission may refuse every update
+/// of a pod, and a refused update cancels the plan's deletions.
+pub(crate) fn pin_existing_pods(
+    set: &StoredDocument,
+    owned: &[SharedObject],
+    pins: &ImagePins,
+    plan: &mut ControllerPlan,
+) {
+    let is_scaling =
+        plan.writes.iter().any(|write| matches!(write, PlannedWrite::Create(_) | PlannedWrite::Delete(..)));
+    if is_scaling || !set.meta().annotations.contains_key(PINS) || set.is_terminating() {
+        return;
+    }
+
+    let annotation = (!pins.is_empty()).then(|| to_annotation(pins));
+    let outdated = pods::pods(owned).filter(|(_, pod)| pods::is_active(pod) && has_other_pins(pod, pins));
     for (pod, _) in outdated.take(BURST) {
         plan.change(pod, MetadataChange::Annotate(POD_ANNOTATION, annotation.clone()));
     }
-
-    pins
 }
 
 fn has_other_pins(pod: &Pod, pins: &ImagePins) -> bool {
@@ -58,6 +67,28 @@ pub(super) fn pin_new_pod(pod: &mut Pod, pins: &ImagePins, view: &dyn ClusterVie
         let mut ready = nodes.iter().filter_map(|node| node.as_node()).filter(|node| node.is_ready());
         ready.all(can_hold_replicas).then_some(id)
     });
+}
+
+/// A new pod with the image names of its template, for admission that accepts only these. Its annotation still pins
+/// it. `None` if no pin has added a digest.
+#[must_use]
+pub fn without_pinned_digests(pinned: &Pod) -> Option<Pod> {
+    let pins = ImagePins::of_pod(pinned.meta());
+    let mut pod = pinned.clone();
+    let spec = pod.spec_mut();
+    let of_containers =
+        spec.init_containers.iter_mut().chain(&mut spec.containers).map(|container| &mut container.image);
+    let of_volumes = spec.volumes.iter_mut().filter_map(|volume| Some(&mut volume.image.as_mut()?.reference));
+
+    for image in of_containers.chain(of_volumes) {
+        if let Some((tag, digest)) = image.split_once('@')
+            && pins.get(tag).is_some_and(|pin| pin.keys().any(|key| key == digest))
+        {
+            *image = tag.to_owned();
+        }
+    }
+
+    (pod != *pinned).then_some(pod)
 }
 
 /// The pins of a ReplicaSet, including those that it is about to adopt.

@@ -75,7 +75,7 @@ impl CheckedWorkload {
         let sets =
             ReconciledObject::<ReplicaSet>::read_all(self.workload.children(context.view, Kind::ReplicaSet), unused);
         let of_set = |set: &ReconciledObject<ReplicaSet>| {
-            let pins = reconcile_pins(set, &[], context.view, unused);
+            let pins = reconcile_pins(set, context.view, unused);
             let mut pod = CopiesOfSet::of(set, context.view).new_pod(&pins, context.view, unused)?;
             // Admission errors contain the pod's name, so a random name would change them each time.
             pod.meta_mut().name = name_with_suffix(set.name(), "xxxxx", 63);

@@ -120,7 +120,11 @@ impl RevisionChooser<'_> {
             }
         }
 
-        if self.verdict.phase == ReleasePhase::Waiting && self.verdict.set == next.target().set {
+        // A failure without a kind is from an earlier version, and an upgrade starts no rollout.
+        if self.verdict.phase == ReleasePhase::Waiting
+            && self.verdict.cause_kind.is_some()
+            && self.verdict.set == next.target().set
+        {
             next.fallback.offer_changed_secrets(&served);
         }
         if !self.is_fallback_due(next) {

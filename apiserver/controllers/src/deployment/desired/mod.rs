@@ -96,11 +96,11 @@ pub(super) struct RevisionChooser<'a> {
 
 impl<'a> RevisionChooser<'a> {
     /// The choice for a Deployment that has none stored. It continues the latest rollout, so that neither an upgrade nor
-    /// adding the guard replaces a pod. `matching` is the ReplicaSet with the present template and sources.
-    pub fn adopt(&self, matching: Option<&StoredReplicaSet>) -> DesiredRevision {
+    /// adding the guard replaces a pod. `matching` names the ReplicaSet for the present template and sources.
+    pub fn adopt(&self, matching: &str) -> DesiredRevision {
         let mut implied = DesiredRevision::default();
         if let Some(latest) = self.find(&self.verdict.set).or(self.sets.first().copied()) {
-            let is_current = matching.is_some_and(|set| set.name() == latest.name());
+            let is_current = matching == latest.name();
             let copies = if is_current { self.sources.copies.clone() } else { SourceTable::copies_of(latest.meta()) };
             implied.template = template_hash(if is_current { self.deployment.template() } else { latest.template() });
             implied.sources = copies.clone();
@@ -110,7 +110,13 @@ impl<'a> RevisionChooser<'a> {
         // A request that an earlier version has stored without effect stays without effect.
         let is_newly_guarded = self.verdict.set.is_empty();
         let request = if is_newly_guarded { RevisionRequest::of(self.deployment.meta()) } else { None };
-        self.next(&implied, request.as_ref())
+        let mut adopted = self.next(&implied, request.as_ref());
+
+        // The ReplicaSet of a failed rollout may have been rejected or deleted. Another name would start it again.
+        if matching == self.verdict.set && self.find(matching).is_none() {
+            matching.clone_into(&mut adopted.revision.set);
+        }
+        adopted
     }
 
     pub fn next(&self, previous: &DesiredRevision, request: Option<&RevisionRequest>) -> DesiredRevision {

@@ -5,7 +5,7 @@ use minipod_api_types::{
     Deployment, KindContent, ReplicaSet,
     image_pins::{ImagePin, ImagePins},
     revision_record::{
-        DESIRED, HASH_LABEL, PINS, RevisionHistory, RevisionRequest, SERVED, is_superseded, set_superseded,
+        DESIRED, HASH_LABEL, PINS, RevisionHistory, RevisionRequest, SERVED, SUPERSEDED, is_superseded, set_superseded,
     },
     rollout_sources::{COPIES, PINNED_IMAGES, SourceTable},
 };
@@ -15,7 +15,7 @@ use minipod_proto::{
     Kind, Resource,
     releases::{
         RECORD,
-        ReleasePhase::{Released, RolledBack},
+        ReleasePhase::{Released, RolledBack, Waiting},
         ReleaseVerdict,
     },
     v1::{Object, Pod, object},
@@ -25,6 +25,8 @@ use serde_json::json;
 use crate::{
     SharedObject,
     fake::{Cluster, digest_of, image_id, node},
+    owner::hash_for_name,
+    without_pinned_digests,
 };
 
 const GUARD: &str = "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true', minipod.dev/release-watch: 1s";
@@ -410,4 +412,80 @@ fn old_agents_get_a_pin_once_their_pods_run() {
 
     assert_eq!(app.publish(LATEST, "v2").set_label("a").settle(), "v2 m1 s1");
     assert_eq!(app.publish(LATEST, "v3").drain_to("two").settle(), "v2 m1 s1");
+}
+
+#[test]
+fn restored_content_outlasts_a_new_label_on_the_original() {
+    let mut app = App::running(GUARD, LATEST);
+    app.cluster.delete("Deployment a");
+    app.cluster
+        .add("kind: ConfigMap\nmetadata: {name: m-0123456789, annotations: {minipod.dev/copy-of: m}}\ndata: {k: m0}");
+
+    let copies = SourceTable::parse("ConfigMap/m=0123456789");
+    let request = RevisionRequest::Content { copies, pins: ImagePins::default() }.to_annotation();
+    app.cluster.add(&deployment("a", &format!("{GUARD}, minipod.dev/revision-request: '{request}'"), LATEST));
+    assert_eq!(app.settle(), "v1 m0 s1");
+
+    app.cluster.patch("ConfigMap m", "metadata: {labels: {a: b}}");
+    assert_eq!(app.settle(), "v1 m0 s1");
+    assert_eq!(app.set_config("m2").settle(), "v1 m2 s1");
+}
+
+#[test]
+fn the_template_of_an_earlier_revision_names_it_for_an_older_minictl() {
+    let mut app = App::running(GUARD, LOADED);
+    let first = app.verdict().set;
+    app.publish(LOADED, "v2").set_label("a").settle();
+
+    let template = ReplicaSet::of(&app.get(Kind::ReplicaSet, &first)).spec.template;
+    assert_eq!(template["metadata"]["annotations"][SUPERSEDED], first);
+}
+
+#[test]
+fn an_upgrade_does_not_repeat_a_failure_whose_replica_set_is_gone() {
+    let mut app = App::running(GUARD, PULLED);
+    app.set_config("bad").settle();
+    let failed = app.history().current().expect("a revision").clone();
+    app.cluster.delete(&format!("ReplicaSet {}", failed.set));
+
+    // The earlier version has left the pins out of the name.
+    let template = Deployment::of(&app.get(Kind::Deployment, "a")).spec.template;
+    let set = format!("a-{}", hash_for_name(&format!("{template}{}0", failed.copies), 10));
+    let stored = ReleaseVerdict { set, cause_kind: None, ..app.verdict() };
+    assert_upgrade_keeps(&mut app, &stored);
+}
+
+#[test]
+fn an_upgrade_does_not_give_a_failed_secret_to_a_waiting_deployment() {
+    let mut app = App::running(GUARD, PULLED);
+    app.set_password("bad").set_label("a").settle();
+    app.cluster.set_phase(&app.cluster.names("Pod"), "Running");
+
+    let stored = ReleaseVerdict { phase: Waiting, cause_kind: None, retry_at_ms: None, ..app.verdict() };
+    assert_upgrade_keeps(&mut app, &stored);
+}
+
+/// Gives the Deployment only the record that an earlier version would have stored.
+fn assert_upgrade_keeps(app: &mut App, stored: &ReleaseVerdict) {
+    let pods = app.cluster.names("Pod");
+    let patch = json!({"metadata": {"annotations": {DESIRED: null, RECORD: json!(stored).to_string()}}});
+    app.patch(&patch.to_string()).settle();
+
+    assert_eq!(app.verdict(), *stored);
+    assert_eq!(app.cluster.names("Pod"), pods);
+}
+
+#[test]
+fn a_pod_whose_digest_is_denied_stays_pinned_under_its_tag() {
+    let mut app = App::running(GUARD, LATEST);
+    app.publish(LATEST, "v2");
+
+    let by_tag = without_pinned_digests(&app.cluster.pods()[0]).expect("it had a digest");
+    let container = &by_tag.spec().containers[0];
+    assert_eq!(container.image, LATEST);
+    assert_eq!(app.cluster.image_for("one", &by_tag, container).expect("an image").build, "v1");
+
+    let mut own_digest = by_tag.clone();
+    own_digest.spec_mut().containers[0].image = format!("{LATEST}@{}", digest_of("v2"));
+    assert_eq!(without_pinned_digests(&own_digest), None);
 }

@@ -66,10 +66,15 @@ pub(super) fn advance(
         return PullState::Finished(Vec::new());
     }
 
+    let mut images = wanted_images(&pod, context.view);
+    for image in &mut images {
+        image.pull_secrets.extend(old_pods.added_pull_secrets.iter().cloned());
+    }
+
     let start = Time::from_unix_ms(record.progress.since_ms);
     let pull = Pull {
         inputs,
-        images: wanted_images(&pod, context.view),
+        images,
         pins: pins_of(set.meta()),
         targets,
         needed_nodes: old_pods.nodes.len().max(1),
@@ -104,6 +109,8 @@ struct OldPods {
     nodes: BTreeSet<String>,
     /// Whether admission changes image names, for example to a mirror. The template's names may then be unusable.
     have_renamed_images: bool,
+    /// The pull Secrets that their templates lack. A webhook that has added them will give them to the new pods too.
+    added_pull_secrets: BTreeSet<String>,
 }
 
 impl OldPods {
@@ -111,8 +118,11 @@ impl OldPods {
         let mut old_pods = OldPods::default();
         for set in inputs.sets.iter().filter(|set| set.name() != new.name() && set.spec().replicas > 0) {
             let Some(template) = templates::pod_of(&set.object) else { continue };
+            let written_secrets = pull_secrets(&template, inputs.context.view);
             let owned = set.children(inputs.context.view, Kind::Pod);
             for (_, pod) in pods::pods(&owned).filter(|(_, pod)| pods::is_active(pod)) {
+                let secrets = pod.spec().image_pull_secrets.iter().map(|secret| set.key_of(&secret.name));
+                old_pods.added_pull_secrets.extend(secrets.filter(|key| !written_secrets.contains(key)));
                 old_pods.nodes.extend(pod.node_name().map(str::to_owned));
                 old_pods.have_renamed_images |= template.spec().all_containers().any(|written| {
                     let admitted = pod.spec().container(&written.name);

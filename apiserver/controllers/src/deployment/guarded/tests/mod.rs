@@ -2,6 +2,7 @@
 
 mod acknowledgements;
 mod bad_rollouts;
+mod container_restarts;
 mod image_updates;
 mod interactions;
 mod pulls;

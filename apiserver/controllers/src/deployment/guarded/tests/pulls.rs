@@ -145,3 +145,12 @@ fn a_first_rollout_starts_when_its_image_arrives() {
     world.cluster.pass(3600).nodes.registry.push("absent", "good");
     world.run_until(Released);
 }
+
+#[test]
+fn a_pull_uses_the_secrets_that_admission_has_given_the_old_pods() {
+    let mut world = World::released(RECREATE);
+    let pod = format!("Pod {}", world.cluster.names("Pod"));
+    world.cluster.patch(&pod, "spec: {imagePullSecrets: [{name: pull}]}");
+    world.cluster.nodes.registry.required_secret = Some("default/pull".to_owned());
+    assert_eq!(world.release("good-2").images(), "good-2");
+}
