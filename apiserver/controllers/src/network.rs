@@ -22,6 +22,9 @@ use crate::{
     exposure::{self, ExposedAt, Exposure},
 };
 
+/// The label of a Compose project's objects.
+const COMPOSE_PROJECT: &str = "compose.minipod.dev/project";
+
 type HintedEndpoint = (service_route::Endpoint, EndpointHints);
 
 fn number(value: i64) -> u32 {
@@ -53,9 +56,15 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
     // A headless Service's endpoints are used only for DNS.
     let used = slices.iter().filter(|slice| spec.is_headless() || !service_traffic::is_slice_unproxied(slice.meta()));
 
+    // Compose publishes unready addresses only so that a starting pod finds its own name. Its last pod stays listed.
+    let overrides_publishing = spec.is_headless()
+        && spec.publish_not_ready_addresses
+        && service.meta().labels.contains_key(COMPOSE_PROJECT)
+        && endpoint_count(slices) > 1;
+
     // If connections can be held until a scaled-to-zero workload starts a new pod, terminating pods are not needed as a
     // fallback.
-    let endpoints = endpoints(&spec.ports, used, wake_timeout_s.is_none());
+    let endpoints = endpoints(&spec.ports, used, wake_timeout_s.is_none(), overrides_publishing);
     let mut route = ServiceRoute {
         key: key.to_owned(),
         cluster_ip: spec.cluster_ip.clone(),
@@ -72,7 +81,7 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
         health_check_node_port: if is_enforced { number(spec.health_check_node_port) } else { 0 },
         withdraws_deleted_pods: spec.is_headless()
             && service.parsed().pod_selector().is_some()
-            && !spec.publish_not_ready_addresses,
+            && (overrides_publishing || !spec.publish_not_ready_addresses),
         is_of_other_proxy: service_traffic::other_proxy(service.meta()).is_some(),
         ..ServiceRoute::default()
     };
@@ -85,6 +94,10 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
     Some(route)
 }
 
+fn endpoint_count(slices: &[SharedObject]) -> usize {
+    slices.iter().filter_map(SharedObject::content::<EndpointSlice>).map(|slice| slice.endpoints.len()).sum()
+}
+
 fn routed_port(port: &ServicePort) -> service_route::Port {
     service_route::Port {
         name: port.name.clone(),
@@ -95,10 +108,12 @@ fn routed_port(port: &ServicePort) -> service_route::Port {
 }
 
 /// The ready IPv4 endpoints, sorted by address string. `with_ending` adds the terminating ones that still serve.
+/// With `overrides_publishing`, a terminating endpoint is not ready even if its slice says so.
 fn endpoints<'a>(
     ports: &[ServicePort],
     slices: impl Iterator<Item = &'a SharedObject>,
     with_ending: bool,
+    overrides_publishing: bool,
 ) -> Vec<HintedEndpoint> {
     let mut endpoints = Vec::new();
     for slice in slices.filter_map(SharedObject::content::<EndpointSlice>) {
@@ -111,10 +126,11 @@ fn endpoints<'a>(
             ports.iter().map(|port| target(port).map_or(0, |target| number(target.port()))).collect();
         for endpoint in &slice.endpoints {
             let is_last_resort = endpoint.conditions().serving() && endpoint.is_terminating();
-            if endpoint.is_ready() || (is_last_resort && with_ending) {
+            let is_ready = endpoint.is_ready() && !(overrides_publishing && endpoint.is_terminating());
+            if is_ready || (is_last_resort && with_ending) {
                 let routed = service_route::Endpoint {
                     ip: endpoint.address().to_owned(),
-                    is_ending: !endpoint.is_ready(),
+                    is_ending: !is_ready,
                     node: endpoint.node_name().to_owned(),
                     hostname: endpoint.hostname().to_owned(),
                     ports: targets.clone(),

@@ -81,3 +81,30 @@ fn a_pod_with_an_ipv6_address_is_no_endpoint() {
     assert_eq!(slice["endpoints"].as_array().map(Vec::len), Some(1));
     assert_eq!(slice["endpoints"][0]["addresses"], json!(["10.42.0.2"]));
 }
+
+#[test]
+fn a_replaced_compose_pod_leaves_dns_although_unready_addresses_are_published() {
+    let deleted =
+        json!({"addresses": ["10.0.0.1"], "conditions": {"ready": true, "serving": true, "terminating": true}});
+    let replacement = json!({"addresses": ["10.0.0.2"], "conditions": {"ready": true}});
+
+    for (label, endpoints, is_withdrawn) in [
+        ("compose.minipod.dev/project", json!([deleted, replacement]), true),
+        ("compose.minipod.dev/project", json!([deleted]), false),
+        ("other", json!([deleted, replacement]), false),
+    ] {
+        let cluster = Cluster::with(&format!(
+            "kind: Service\nmetadata: {{name: s, labels: {{{label}: a}}}}\n\
+             spec: {{clusterIP: None, selector: {{app: a}}, publishNotReadyAddresses: true}}"
+        ));
+        let content = json!({"addressType": "IPv4", "endpoints": endpoints});
+        let slice = document(Kind::EndpointSlice, ObjectMeta::default(), content);
+
+        let route = network::route("default/s", &[slice.into()], cluster.context().view).expect("a route");
+        assert_eq!(
+            [route.withdraws_deleted_pods, route.endpoints[0].is_ending],
+            [is_withdrawn; 2],
+            "{label} {endpoints}"
+        );
+    }
+}
