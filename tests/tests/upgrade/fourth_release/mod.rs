@@ -52,6 +52,7 @@ fn a_rolling_upgrade_keeps_projects_rollouts_alerts_and_encryption() {
     drop(clients);
 
     rollouts::fail_and_roll_back(&user);
+    rollouts::undo_with_old_minictl(&user);
     alerts.assert_delivery_continues();
     pulled.assert_only_up_follows_the_tag();
     project.assert_down_keeps_only_the_directory();

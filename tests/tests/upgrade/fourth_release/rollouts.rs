@@ -80,6 +80,13 @@ pub fn fail_and_roll_back(user: &OldUser) {
     await_pods(user, "bad", &["version 1", "version 1"]);
 }
 
+/// The old minictl sends only the earlier template, whose tag now has version 2.
+pub fn undo_with_old_minictl(user: &OldUser) {
+    user.old("rollout undo deployment/good");
+    user.old("rollout status deployment/good");
+    await_pods(user, "good", &["version 1", "version 1"]);
+}
+
 fn load_image(user: &OldUser, version: &str) {
     let directory = temporary();
     let mut build = Command::new("sh");
