@@ -203,6 +203,27 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     history::prune(&rollout, &sets, new, is_complete || spec.paused || has_rolled_back, plan);
 }
 
+/// The pins of a guarded rollout that has not begun to replace pods, and can be given up without a risk to volumes.
+pub(crate) fn unstarted_pins(document: &StoredDocument, view: &dyn ClusterView) -> Option<ImagePins> {
+    let meta = document.meta();
+    let deployment = document.object.content::<Deployment>()?;
+    let verdict = ReleaseVerdict::of(meta)?;
+    let is_observed = deployment.status.observed_generation >= meta.generation && RevisionRequest::of(meta).is_none();
+    if !is_observed || verdict.set == verdict.stable || !guarded::can_withdraw(meta) {
+        return None;
+    }
+
+    for set in document.children(view, Kind::ReplicaSet) {
+        let has_replicas = set.content::<ReplicaSet>()?.spec.replicas > 0;
+        let should_serve = set.meta().name == verdict.stable && deployment.spec.replicas > 0;
+        if has_replicas != should_serve {
+            return None;
+        }
+    }
+
+    Some(DesiredRevision::stored(meta)?.revision.pins)
+}
+
 fn describe_alteration(found: &NewSet, sets: &[StoredReplicaSet]) -> Option<String> {
     let NewSet::Altered(index) = found else { return None };
     Some(format!(

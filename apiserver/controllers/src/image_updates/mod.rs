@@ -24,6 +24,8 @@ mod queries;
 mod run;
 mod schedule;
 mod subject;
+#[cfg(test)]
+mod tests;
 mod volumes;
 
 use minipod_api_types::image_updates::{AUTHOR, KINDS, RECORD, UpdateRecord, UpdateSettings, UpdateStep};
@@ -58,6 +60,12 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
 
     let stored = stored_record(subject.meta());
     let mut record = stored.clone();
+    if let Some(message) = outcome::withdraw(&subject, &mut record, context) {
+        plan.events.push(("ImageUpdateCancelled", message));
+        plan.writes.push(subject.request_serving_images(with_record(&subject, &record), context.now));
+        return plan;
+    }
+
     outcome::follow(&subject, &mut record, context.now, &mut plan);
     if is_rolling_out(&record) {
         return plan;
@@ -76,11 +84,7 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     }
 
     if record != stored {
-        let mut object = Object::clone(&subject.document.object);
-        if let Some(meta) = object.meta_mut() {
-            record.store(meta);
-        }
-
+        let object = with_record(&subject, &record);
         plan.writes.push(match &record.pending {
             Some(update) if is_rolling_out(&record) => subject.request_rollout(object, update, context.now),
             _ => PlannedWrite::Status(object),
@@ -88,6 +92,14 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     }
 
     plan
+}
+
+fn with_record(subject: &UpdateSubject, record: &UpdateRecord) -> Object {
+    let mut object = Object::clone(&subject.document.object);
+    if let Some(meta) = object.meta_mut() {
+        record.store(meta);
+    }
+    object
 }
 
 fn stored_record(meta: &ObjectMeta) -> UpdateRecord {

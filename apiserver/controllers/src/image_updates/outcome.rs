@@ -2,12 +2,26 @@
 
 use minipod_api_types::{
     image_pins::ImagePins,
-    image_updates::{ImageUpdate, KEPT_BACKUPS, UpdateOutcome, UpdateRecord, UpdateResult, UpdateStep},
+    image_updates::{ImageUpdate, KEPT_BACKUPS, TimedMessage, UpdateOutcome, UpdateRecord, UpdateResult, UpdateStep},
 };
 use minipod_proto::v1::Time;
 
 use super::subject::{RolloutState, UpdateSubject};
-use crate::ControllerPlan;
+use crate::{ControllerPlan, PlanContext};
+
+/// Gives up an update whose rollout the user has stopped before it reached a pod, because its backup would be stale by
+/// the time that it continues. A later run can install the same digests. Returns the message for the user.
+pub(super) fn withdraw(subject: &UpdateSubject, record: &mut UpdateRecord, context: &PlanContext) -> Option<String> {
+    let reason = subject.idle_reason?;
+    let pins = subject.unstarted_pins(context.view)?;
+    let update = record.pending.take_if(|update| !update.backups.is_empty() && is_in(update, &pins))?;
+
+    let message = format!("withdrew the update of {}, because {reason}", update.summary());
+    record.tried.retain(|digest| update.changes.iter().all(|change| change.to.digest != *digest));
+    record.due_at = None;
+    record.last_run = Some(TimedMessage { time: context.now, message: message.clone() });
+    Some(message)
+}
 
 /// Finishes the update that is rolling out, or revises the last result.
 pub(super) fn follow(subject: &UpdateSubject, record: &mut UpdateRecord, now: Time, plan: &mut ControllerPlan) {

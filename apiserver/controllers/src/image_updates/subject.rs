@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minipod_api_types::{
     Deployment,
     image_pins::{ImagePin, ImagePins, is_pinnable},
-    image_updates::ImageUpdate,
+    image_updates::{ImageUpdate, SIDECAR_UNDO},
     revision_record::{RevisionHistory, RevisionRequest, accepts_requests},
 };
 use minipod_cluster_images::object_name;
@@ -21,7 +21,11 @@ use minipod_proto::{
     v1::{Object, ObjectMeta, Time},
 };
 
-use crate::{ClusterView, PlannedWrite, SharedObject, deployment::wanted_images, owner::StoredDocument};
+use crate::{
+    ClusterView, PlannedWrite, SharedObject,
+    deployment::{unstarted_pins, wanted_images},
+    owner::StoredDocument,
+};
 
 const PAUSED: &str = "its rollouts are paused";
 
@@ -51,7 +55,7 @@ pub(super) struct UpdateSubject {
     pub serving: ImagePins,
     /// The pins of the newest rollout.
     pub newest: ImagePins,
-    /// The digests of all revisions.
+    /// The digests of the revisions that have served or failed.
     pub known_digests: BTreeSet<String>,
 }
 
@@ -94,7 +98,11 @@ impl UpdateSubject {
             0 => Some("it has no replicas to verify an update"),
             _ => deployment.spec.paused.then_some(PAUSED),
         };
-        let digests = history.revisions.iter().flat_map(|revision| revision.pins.keys());
+        let digests = history
+            .revisions
+            .iter()
+            .filter(|revision| revision.has_served != Some(false) || revision.failed_as.is_some())
+            .flat_map(|revision| revision.pins.keys());
         Some(UpdateSubject {
             sidecar: None,
             state,
@@ -127,7 +135,11 @@ impl UpdateSubject {
         } else {
             Some("no pod has run it yet")
         };
-        let pinned = status.revisions.iter().filter_map(|revision| revision.image.as_ref());
+        let pinned = status
+            .revisions
+            .iter()
+            .filter(|revision| revision.released || !revision.failure.is_empty())
+            .filter_map(|revision| revision.image.as_ref());
         Some(UpdateSubject {
             state,
             idle_reason,
@@ -199,7 +211,32 @@ impl UpdateSubject {
         let reference = &sidecar.spec.template.container.image;
         let image = pins.get(reference).map(|pin| pin.to_pinned_image(reference));
         history::record_image_update(&mut sidecar, image, &format!("automatic update of {}", update.summary()), now);
+        self.write_sidecar_status(&sidecar, &object)
+    }
 
+    /// The pins of a stopped rollout that has reached no pod.
+    pub fn unstarted_pins(&self, view: &dyn ClusterView) -> Option<ImagePins> {
+        let Some(Sidecar { status, .. }) = &self.sidecar else { return unstarted_pins(&self.document, view) };
+        let is_unstarted = status.phase == Phase::Paused && status.step <= 1 && status.updated_pods == 0;
+        is_unstarted.then(|| self.newest.clone())
+    }
+
+    /// Like [`Self::request_rollout`], for the images of the last good revision.
+    pub fn request_serving_images(&self, mut object: Object, now: Time) -> PlannedWrite {
+        let Some(mut sidecar) = self.sidecar.clone() else {
+            if let Some(meta) = object.meta_mut() {
+                RevisionRequest::for_pins(self.serving.clone()).write_to(meta);
+            }
+            return PlannedWrite::Update(object);
+        };
+
+        sidecar.metadata.annotations.insert(SIDECAR_UNDO.to_owned(), self.base.clone());
+        history::record_spec(&mut sidecar, None, now);
+        self.write_sidecar_status(&sidecar, &object)
+    }
+
+    /// Writes the status of `sidecar` together with the annotations of `object`.
+    fn write_sidecar_status(&self, sidecar: &Sidecar, object: &Object) -> PlannedWrite {
         let mut written = self.document.edited_copy(|json| json["status"] = serde_json::json!(sidecar.status));
         if let Some(meta) = written.meta_mut() {
             meta.annotations.clone_from(&object.meta().annotations);

@@ -38,6 +38,7 @@ use minipod_api_types::{image_pins::ImagePins, revision_record::FAILED_AS};
 use minipod_proto::{
     Kind,
     releases::{READY_LIMIT, RECORD, ReleasePhase, ReleaseSettings, ReleaseVerdict},
+    v1::ObjectMeta,
 };
 pub(crate) use pull_first::wanted_images;
 use pull_targets::PULLED_ON;
@@ -144,6 +145,17 @@ impl GuardedRollout {
         };
         sets.iter().position(|set| goes_back && self.is_stable(set))
     }
+}
+
+/// Whether a Deployment's rollout may still create pods, and its volumes allow giving it up.
+pub(super) fn can_withdraw(deployment: &ObjectMeta) -> bool {
+    let Some(record) = RolloutRecord::of(deployment) else { return false };
+    if record.verdict.phase.has_failed() {
+        return record.verdict.phase == ReleasePhase::RolledBack && record.progress.is_transient;
+    }
+
+    record.unstarted.is_some_and(|pods| pods.is_empty())
+        || ReleaseSettings::of(deployment).is_some_and(|settings| settings.goes_back_with_claims)
 }
 
 /// Writes the record into the annotations of a Deployment, or removes it.

@@ -46,6 +46,10 @@ impl UnstartedPods {
         UnstartedPods { since_ms: now.unix_ms(), uids: BTreeSet::new() }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.uids.is_empty()
+    }
+
     fn concerns(&self, object: &Object) -> bool {
         // Creation timestamps have a resolution of one second.
         self.uids.contains(&object.meta().uid)

@@ -12,7 +12,36 @@ use crate::{
 
 impl World {
     fn updating() -> World {
-        let mut world = World::new(2);
+        World::with_updates(World::new(2))
+    }
+
+    /// A ClusterSidecar that writes to a PVC in each of the namespaces `m` and `n`.
+    fn updating_cluster() -> World {
+        let mut world = World::new(0);
+        let mounts = json!([{"name": "data", "mountPath": "/a"}]);
+        world.sidecar.kind = Kind::ClusterSidecar.name().into();
+        world.sidecar.metadata.namespace.clear();
+        world.sidecar.spec.template.container.volume_mounts = serde_json::from_value(mounts).expect("mounts");
+        world.sidecar.status.revisions[0].template = world.sidecar.spec.template.clone();
+        world.put(Kind::BackupDestination, json!({"metadata": {"name": "nas"}, "spec": {}}));
+
+        for namespace in ["m", "n"] {
+            world.put(Kind::Namespace, json!({"metadata": {"name": namespace}}));
+            world.put(Kind::PersistentVolumeClaim, json!({"metadata": {"name": "data", "namespace": namespace}}));
+
+            let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+            let mut pod = world.new_pod(namespace);
+            pod.meta_mut().namespace = namespace.into();
+            pod.spec_mut().volumes = serde_json::from_value(volumes).expect("volumes");
+            Injector::of(&world.sidecar).inject(&mut pod, &world.view(), world.now).expect("the sidecar fits");
+            world.pods.push(pod);
+        }
+
+        world.run(1);
+        World::with_updates(world)
+    }
+
+    fn with_updates(mut world: World) -> World {
         world.run(3);
         world.node.status_mut().declared_features.push(features::IMAGE_PINS.into());
         world.node.status_mut().node_info.get_or_insert_default().architecture = "amd64".into();
@@ -34,11 +63,12 @@ impl World {
         loop {
             let view = self.view();
             let context = PlanContext { node_responses: &responses, ..PlanContext::new(&view, self.now) };
-            let mut plan = crate::plan(&ControllerTask::UpdateImages(Kind::Sidecar, "n/s".into()), &context);
+            let mut plan = crate::plan(&ControllerTask::UpdateImages(self.kind(), self.key()), &context);
             plan.node_queries.retain(|query| !responses.contains_key(query));
 
             match plan.writes.pop() {
                 Some(PlannedWrite::Create(object)) => self.others.push(object),
+                Some(PlannedWrite::Delete(target, _)) => self.others.retain(|object| object.key() != target.key),
                 Some(PlannedWrite::Status(object)) => {
                     self.sidecar = object.as_document().and_then(Sidecar::read).expect("a Sidecar");
                 }
@@ -55,6 +85,13 @@ impl World {
         self.reconcile_updates(build);
         self.run(40);
         self.reconcile_updates(build);
+    }
+
+    fn finish_backup(&mut self, namespace: &str) {
+        let mut plan = self.view().list(Kind::BackupPlan, namespace)[0].to_json();
+        plan["status"] = json!({"phase": "Succeeded", "lastBackup": "saved", "finishedAt": self.now});
+        self.put(Kind::BackupPlan, plan);
+        self.reconcile_updates("v2");
     }
 
     fn runs_build(&self, build: &str) -> bool {
@@ -127,4 +164,41 @@ fn a_sidecar_update_waits_for_the_volumes_that_it_writes_even_in_workloads_witho
     assert_eq!(world.sidecar.status.revision, 1);
     let plan = BackupPlan::read(&world.view().list(Kind::BackupPlan, "n")[0]).expect("a plan");
     assert_eq!(plan.spec.claims, ["data"]);
+}
+
+#[test]
+fn a_cluster_sidecar_update_waits_for_a_backup_in_each_namespace() {
+    let mut world = World::updating_cluster();
+    world.run_update("v2");
+    world.finish_backup("m");
+    assert_eq!(world.sidecar.status.revision, 1);
+
+    world.finish_backup("n");
+    assert_eq!(world.run(40), Phase::Complete);
+    assert!(world.runs_build("v2"));
+
+    world.reconcile_updates("v2");
+    let result = world.update_record().last_result.expect("a result");
+    assert_eq!(result.outcome, UpdateOutcome::Succeeded);
+    assert_eq!(result.update.backups.len(), 2);
+}
+
+#[test]
+fn a_pause_withdraws_a_sidecar_update_only_before_its_first_pod() {
+    let mut world = World::updating_cluster();
+    for (seconds_before_pause, updated_pods) in [(0, 0), (1, 2)] {
+        world.run_update("v2");
+        assert_eq!(world.sidecar.status.revision, 1, "each attempt needs its own backups");
+        world.finish_backup("m");
+        world.finish_backup("n");
+        world.run(seconds_before_pause);
+
+        world.edit(|spec| spec.paused = true);
+        assert_eq!(world.run(1), Phase::Paused);
+        world.reconcile_updates("v2");
+
+        world.edit(|spec| spec.paused = false);
+        assert_eq!(world.run(40), Phase::Complete);
+        assert_eq!(world.pods.iter().filter(|pod| has_build(pod, "v2")).count(), updated_pods);
+    }
 }

@@ -117,6 +117,15 @@ impl World {
         self.sidecar.status.phase
     }
 
+    fn kind(&self) -> Kind {
+        if self.sidecar.metadata.namespace.is_empty() { Kind::ClusterSidecar } else { Kind::Sidecar }
+    }
+
+    fn key(&self) -> String {
+        let name = &self.sidecar.metadata.name;
+        if self.kind() == Kind::Sidecar { format!("n/{name}") } else { name.clone() }
+    }
+
     fn view(&self) -> Objects {
         let Sidecar { kind, metadata, spec, status } = &self.sidecar;
         let document = Document::from_json(json!({"kind": kind, "metadata": metadata, "spec": spec, "status": status}));
@@ -132,11 +141,11 @@ impl World {
             .iter_mut()
             .filter(|pod| !node_loss::has_stale_status(pod))
             .for_each(|pod| (self.agent)(pod, self.now));
-        let key = format!("n/{}", self.sidecar.metadata.name);
+        let key = self.key();
         let view = self.view();
         let context = PlanContext::new(&view, self.now);
         let SidecarPlan { plan, changes, templates, .. } =
-            plan((Kind::Sidecar, &key), &mut self.memory, &self.busy, &context);
+            plan((self.kind(), &key), &mut self.memory, &self.busy, &context);
         let is_idle = plan.writes.is_empty() && changes.is_empty() && templates.is_empty();
         for trial in templates {
             let refusal = (image_of(&trial.with) == "refused").then(|| "no".to_owned());

@@ -2,7 +2,7 @@
 //! backup controller.
 
 use minipod_api_types::{
-    image_updates::{self, BackupPurpose, UpdateOutcome, UpdateRecord, UpdateResult},
+    image_updates::{self, BackupPurpose, UpdateOutcome, UpdateRecord, UpdateResult, UpdateStep},
     revision_record::RevisionRequest,
 };
 use minipod_decisions::node_queries::NodeQueryErrorKind;
@@ -334,4 +334,35 @@ fn an_update_wakes_a_sleeping_app_to_verify_the_image() {
 
     world.move_tag("exits").after_next_run();
     assert_eq!(world.update_result().outcome, UpdateOutcome::Failed);
+}
+
+#[test]
+fn an_update_that_is_stopped_before_its_first_pod_waits_for_a_new_backup() {
+    for (stop, resume) in [("paused: true", "paused: false"), ("replicas: 0", "replicas: 1")] {
+        let mut world = World::updating("", CLAIM);
+        world.move_tag("good-2").start_next_run().cluster.stall("one");
+        world.finish_backup("Succeeded", "stale").run(3);
+        assert_eq!(world.update_record().pending.expect("an update").step, UpdateStep::RollingOut);
+
+        world.patch(&format!("spec: {{{stop}}}")).cluster.resume("one");
+        world.run(10).cluster.pass(HOUR);
+        assert_eq!(world.patch(&format!("spec: {{{resume}}}")).run(60).cluster.builds(), "good", "{stop}");
+
+        assert_eq!(world.after_next_run(), "good", "{stop}");
+        assert_eq!(world.finish_backup("Succeeded", "fresh").run(60).cluster.builds(), "good-2", "{stop}");
+        assert_eq!(world.update_result().update.backups[0].name, "fresh");
+    }
+}
+
+#[test]
+fn an_update_that_may_have_changed_the_data_continues_after_a_stop() {
+    for (stop, resume) in [("paused: true", "paused: false"), ("replicas: 0", "replicas: 1")] {
+        let mut world = World::updating("", CLAIM);
+        world.move_tag("good-2").start_next_run().finish_backup("Succeeded", "first").run(4);
+        assert!(world.cluster.builds().contains("good-2"));
+        assert_eq!(world.verdict().phase, ReleasePhase::Watching);
+
+        world.patch(&format!("spec: {{{stop}}}")).run(10).cluster.pass(HOUR);
+        assert_eq!(world.patch(&format!("spec: {{{resume}}}")).run(60).cluster.builds(), "good-2", "{stop}");
+    }
 }
