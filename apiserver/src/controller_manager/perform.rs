@@ -43,7 +43,10 @@ impl Controllers {
         let (ControllerTask::Control(kind, key)
         | ControllerTask::Collect(kind, key)
         | ControllerTask::UpdateImages(kind, key)) = task;
-        let subject = self.cache().get(*kind, key).filter(|_| !matches!(task, ControllerTask::Collect(..)));
+        let subject = match task {
+            ControllerTask::Collect(..) => None,
+            _ => self.cache().get(*kind, key),
+        };
         let tell = |what| {
             if let Some(subject) = &subject {
                 self.chain.recorder.of_controlled(*kind, subject.object.meta(), what);
