@@ -207,6 +207,41 @@ async fn why_names_a_load_and_a_config_map_that_are_not_running() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn why_points_only_to_copies_and_logs_that_exist() {
+    let fake = with_history().await;
+    let pod = json!({"name": "a-4-x", "container": "c"});
+    let mut verdict = json!({"phase": "RolledBack", "set": "a-4", "stable": "a-2", "failedPod": pod});
+
+    verdict["causeKind"] = "Crashed".into();
+    fake.put(deployment("a", "v2", &verdict));
+    let why = run(&fake, "why deploy/a").await.stdout;
+    assert!(why.contains("Secret/m-old") && why.contains("--gone"), "{why}");
+
+    verdict["causeKind"] = "Misconfigured".into();
+    verdict["noWayBack"] = "its copy of Secret/m was deleted".into();
+    fake.put(deployment("a", "v2", &verdict));
+    fake.remove(Kind::Secret, "default/m-old");
+    let why = run(&fake, "why deploy/a").await.stdout;
+    assert!(!why.contains("Secret/m-old") && !why.contains("--gone"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn why_names_an_image_that_was_loaded_after_the_failure() {
+    let fake = fake().await;
+    let mut failed = set("a", 2, "v2", "");
+    patch(&mut failed, &json!({"metadata": {"annotations": {PINS: null}}}));
+    fake.put(failed);
+    fake.put(deployment("a", "v2", &json!({"phase": "RolledBack", "set": "a-2", "causeKind": "ImageRejected"})));
+
+    let line = "app:1 has been loaded since, but is not running";
+    assert!(!run(&fake, "why deploy/a").await.stdout.contains(line));
+
+    load_twice(&fake);
+    let why = run(&fake, "why deploy/a").await.stdout;
+    assert!(why.contains(line), "{why}");
+}
+
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Server {
     Current,

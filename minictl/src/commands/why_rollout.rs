@@ -1,13 +1,16 @@
 //! The part of `minictl why` for a Deployment with guarded rollouts (automatic rollback; "releases" in the API): the
 //! last log lines of a failed pod, and the pods that run with outdated per-revision copies of ConfigMaps and Secrets.
 
+use std::collections::BTreeSet;
+
+use minipod_api_types::image_pins::is_pinnable;
 use minipod_api_types::revision_choice::has_same_content;
 use minipod_api_types::revision_record::RevisionRecord;
 use minipod_api_types::rollout_sources::{ABSENT, SourceName, SourceTable};
 use minipod_proto::references::{Reference, references};
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict, is_guarded};
+use minipod_proto::releases::{FailureKind, ReleasePhase, ReleaseVerdict, is_guarded};
 use minipod_proto::v1::{Object, Pod, Secret};
-use minipod_proto::{Kind, Resource};
+use minipod_proto::{Kind, Resource, images, templates};
 
 use crate::connection::Connection;
 use crate::view::{guarded_rollout, sidecar::in_namespace, text};
@@ -23,7 +26,13 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     let sets = targets::owned(connection, deployment, Kind::ReplicaSet).await.unwrap_or_default();
     let verdict = ReleaseVerdict::of(deployment.meta()).unwrap_or_default();
     let is_gone = |name: &str| verdict.phase.has_failed() && pods.iter().all(|pod| pod.name() != name);
-    if let Some(pod) = verdict.failed_pod.as_ref().filter(|pod| !pod.container.is_empty() && is_gone(&pod.name)) {
+    let lacks_logs = matches!(
+        verdict.cause_kind,
+        Some(FailureKind::ImageRejected | FailureKind::ImageUnavailable | FailureKind::Misconfigured)
+    );
+    if !lacks_logs
+        && let Some(pod) = verdict.failed_pod.as_ref().filter(|pod| !pod.container.is_empty() && is_gone(&pod.name))
+    {
         let argument = text::line(&format!("{} -c {}", pod.name, pod.container)).into_owned();
         let argument = in_namespace(&argument, &deployment.meta().namespace);
         more.push(format!("its node keeps more lines for a day: minictl logs {argument} --gone"));
@@ -32,7 +41,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     let [newest, stable] = [&verdict.set, &verdict.stable].map(|name| sets.iter().find(|set| set.meta().name == *name));
     if let Some((stable, newest)) = stable.zip(newest).filter(|_| verdict.phase.has_failed()) {
         let changed = guarded_rollout::changed_sources(stable.meta(), newest.meta());
-        more.extend((!changed.is_empty()).then(|| guarded_rollout::earlier_contents(&changed)));
+        more.extend(earlier_contents(connection, &deployment.meta().namespace, &verdict, changed).await);
         more.extend(
             guarded_rollout::changed_images(stable.meta(), newest.meta()).into_iter().map(|(_, sentence)| sentence),
         );
@@ -41,6 +50,9 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     more.extend(guarded_rollout::no_way_back(deployment.meta()));
     if let Some(newest) = newest.map(RevisionRecord::of) {
         more.extend(newer_loads(connection, deployment, &newest).await);
+        if verdict.phase == ReleasePhase::RolledBack && verdict.cause_kind == Some(FailureKind::ImageRejected) {
+            more.extend(late_loads(connection, deployment, &newest).await);
+        }
         if verdict.phase == ReleasePhase::Released && !guarded_rollout::awaits_changes(deployment) {
             more.extend(newer_config_maps(connection, deployment, &newest).await);
         }
@@ -77,6 +89,26 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     lines.extend(more.iter().map(|line| format!("  {}", text::line(line))));
 }
 
+/// Says which copies have the earlier contents of the `changed` sources. It omits deleted copies.
+async fn earlier_contents(
+    connection: &Connection,
+    namespace: &str,
+    verdict: &ReleaseVerdict,
+    changed: Vec<(SourceName, String)>,
+) -> Option<String> {
+    let mut remaining = Vec::new();
+    for (source, copy) in changed {
+        if verdict.no_way_back.is_empty()
+            || copy.ends_with(ABSENT)
+            || connection.client.get_object(source.kind, namespace, &copy).await.is_ok()
+        {
+            remaining.push((source, copy));
+        }
+    }
+
+    (!remaining.is_empty()).then(|| guarded_rollout::earlier_contents(&remaining))
+}
+
 /// A line for each image that was loaded again after the revision had pinned it.
 async fn newer_loads(connection: &Connection, deployment: &Object, revision: &RevisionRecord) -> Vec<String> {
     let pins = Vec::from_iter(revision.pins.0.iter().filter(|(_, pin)| pin.digest.is_empty() && !pin.is_empty()));
@@ -95,6 +127,20 @@ async fn newer_loads(connection: &Connection, deployment: &Object, revision: &Re
     }
 
     lines
+}
+
+/// A line for each image that was first loaded after the revision had failed without it.
+async fn late_loads(connection: &Connection, deployment: &Object, revision: &RevisionRecord) -> Vec<String> {
+    let Some(pod) = templates::pod_of(deployment) else { return Vec::new() };
+    let loaded = loaded_images::visible(&connection.client).await;
+
+    let references: BTreeSet<&str> = images::of_spec(pod.spec()).map(|(image, _)| image).collect();
+    references
+        .into_iter()
+        .filter(|image| is_pinnable(image) && revision.pins.get(image).is_none())
+        .filter(|image| loaded.iter().any(|candidate| candidate.pin_of(image).is_some()))
+        .map(|image| not_running(&format!("{image} has been loaded since, but"), deployment))
+        .collect()
 }
 
 /// A line for each ConfigMap whose earlier content an undo or a restore has brought back.

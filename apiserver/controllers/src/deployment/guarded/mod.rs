@@ -164,6 +164,10 @@ pub(super) fn note_record(rollout: Option<&GuardedRollout>, annotations: &mut BT
         Some(rollout) => annotations.insert(RECORD.to_owned(), rollout.next.to_annotation()),
         None => annotations.remove(RECORD),
     };
+
+    // These describe a ReplicaSet, from which `kubectl rollout undo` copies them.
+    annotations.remove(FAILED_AS);
+    annotations.remove(PULLED_ON);
 }
 
 /// Marks the ReplicaSet of a failed rollout. The annotation stays until that ReplicaSet is retried.

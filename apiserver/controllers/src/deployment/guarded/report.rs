@@ -1,7 +1,7 @@
 //! Reports the state of a guarded rollout in the Deployment's conditions and events. Such a rollout (`release` in the
 //! API) observes each new pod, and returns to the last good (*stable*) ReplicaSet if one fails.
 
-use minipod_proto::releases::{BACK_WITH_CLAIMS, CONDITION, MAX_RETRIES, ReleasePhase, RolloutWait};
+use minipod_proto::releases::{BACK_WITH_CLAIMS, CONDITION, FailureKind, MAX_RETRIES, ReleasePhase, RolloutWait};
 
 use super::GuardedRollout;
 use crate::{Conditions, ControllerPlan};
@@ -56,6 +56,9 @@ impl GuardedRollout {
         let verdict = &self.next.verdict;
         let progress = &self.next.progress;
         let stable = &verdict.stable;
+        let is_failed_pull = verdict.failed_pod.is_none()
+            && matches!(verdict.cause_kind, Some(FailureKind::ImageRejected | FailureKind::ImageUnavailable));
+
         match verdict.phase {
             ReleasePhase::GoingBack if progress.awaits_final_statuses => {
                 "Its pods stop, and it rolls back if none of their containers has started".to_owned()
@@ -63,7 +66,7 @@ impl GuardedRollout {
             ReleasePhase::GoingBack | ReleasePhase::RolledBack if !verdict.no_way_back.is_empty() => {
                 format!("The remaining pods of replica set {stable} stay")
             }
-            ReleasePhase::GoingBack if progress.needs_pull => {
+            ReleasePhase::GoingBack | ReleasePhase::RolledBack if progress.needs_pull || is_failed_pull => {
                 format!("It has replaced no pod, and replica set {stable} is kept")
             }
             ReleasePhase::GoingBack => format!("The pods return to replica set {stable}"),

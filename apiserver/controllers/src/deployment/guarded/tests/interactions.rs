@@ -273,3 +273,12 @@ fn the_repair_of_a_config_map_ends_the_failure_at_once_and_drops_the_failed_revi
         assert_eq!(kubectl_succeeds(&world.cluster), Some(true), "{repair}");
     }
 }
+
+#[test]
+fn a_deployment_drops_the_annotations_that_kubectl_copies_from_a_replica_set() {
+    let mut world = World::released("replicas: 1");
+    world.patch("metadata: {annotations: {minipod.dev/release-failed-as: Held, minipod.dev/pulled-on: one}}").run(1);
+
+    let annotations = world.cluster.all("Deployment")[0]["metadata"]["annotations"].to_string();
+    assert!(!annotations.contains("failed-as") && !annotations.contains("pulled-on"), "{annotations}");
+}

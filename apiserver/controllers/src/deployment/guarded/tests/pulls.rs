@@ -33,6 +33,9 @@ fn a_mistyped_tag_fails_at_once_and_stops_no_pod() {
     assert_eq!((verdict.phase, verdict.cause_kind), (RolledBack, Some(FailureKind::ImageRejected)));
     assert_eq!(verdict.retry_at_ms, None);
     assert_eq!(world.cluster.names("Pod"), pods);
+
+    let condition = world.condition("Released").to_string();
+    assert!(condition.contains("It has replaced no pod"), "{condition}");
 }
 
 #[test]
