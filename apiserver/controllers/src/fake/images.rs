@@ -19,8 +19,9 @@ pub fn digest_of(build: &str) -> String {
     image_id(build, "index")
 }
 
-/// The id of a build's image for one architecture.
+/// The id of a build's image for one architecture. `BUILD+arm64` has the same amd64 image as `BUILD`.
 pub fn image_id(build: &str, architecture: &str) -> String {
+    let build = if architecture == "amd64" { build.trim_end_matches("+arm64") } else { build };
     let mut hasher = DefaultHasher::new();
     (build, architecture).hash(&mut hasher);
     format!("sha256:{}", format!("{:016x}", hasher.finish()).repeat(4))

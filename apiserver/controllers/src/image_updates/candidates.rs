@@ -5,13 +5,16 @@ use minipod_api_types::{
     image_pins::ImagePin,
     image_updates::{Candidate, ImageChange, MIN_AGE, UpdateRecord, short_digest},
 };
+use minipod_decisions::cluster_images::architecture_of;
+use minipod_proto::Kind;
 
 use super::subject::UpdateSubject;
-use crate::PlanContext;
+use crate::{ClusterView, PlanContext};
 
-/// After this many digests in a row that were replaced before a run could install them, the user is told that updates may never happen.
+/// After this many digests in a row that were replaced before a run could install them, the user is told that
+/// updates may never happen.
 const MAX_REPLACED: u32 = 3;
-/// How many tried digests a record keeps.
+/// How many tried digests and image ids a record keeps.
 const MAX_TRIED: usize = 100;
 
 /// What the resolved tags mean for a run.
@@ -58,6 +61,34 @@ pub(super) fn assess(
             assessment.notes.push(format!("{reference} points to {short}, which is too young until {old_enough_at}"));
         }
         record.candidates.insert(reference, candidate);
+    }
+
+    assessment
+}
+
+/// Drops the pulled digests that have a tried image for every node. An index gets a new digest whenever its publisher
+/// rebuilds any architecture.
+pub(super) fn assess_content(
+    pulled: Vec<ImageChange>,
+    record: &mut UpdateRecord,
+    view: &dyn ClusterView,
+) -> Assessment {
+    let nodes = view.list(Kind::Node, "");
+    let mut assessment = Assessment::default();
+    for change in pulled {
+        let mut ids =
+            nodes.iter().filter_map(|object| object.as_node()).map(|node| change.to.ids.get(architecture_of(node)));
+        if !ids.all(|id| id.is_some_and(|id| record.tried.contains(id))) {
+            assessment.changes.push(change);
+            continue;
+        }
+
+        let short = short_digest(&change.to.digest);
+        assessment
+            .notes
+            .push(format!("{} points to {short}, which has no new image for these nodes", change.reference));
+        record.candidates.remove(&change.reference);
+        remember(record, &change.to.digest);
     }
 
     assessment

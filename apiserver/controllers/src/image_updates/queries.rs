@@ -65,27 +65,54 @@ impl<'a> ImageQueries<'a> {
         Ok(Some(resolved))
     }
 
-    /// Pulls the new images on the nodes of the object's pods, or else on any node. Returns whether that is done.
-    pub fn pull(&self, changes: &[ImageChange], plan: &mut ControllerPlan) -> Result<bool, UpdateError> {
+    /// Pulls the new images on the nodes of the object's pods, or else on any node. Returns the changes with the image
+    /// ids that these nodes got.
+    pub fn pull(
+        &self,
+        changes: &[ImageChange],
+        plan: &mut ControllerPlan,
+    ) -> Result<Option<Vec<ImageChange>>, UpdateError> {
         let groups: Vec<&[String]> = match self.hosts {
             0 => vec![&self.nodes],
             hosts => self.nodes[..hosts].chunks(1).collect(),
         };
 
-        for change in changes {
+        let mut pulled = changes.to_vec();
+        for change in &mut pulled {
             let Some(image) = self.images.iter().find(|image| image.reference == change.reference) else {
                 return Err(UpdateError::Blocked(format!("{} is no longer a registry image", change.reference)));
             };
 
             let request = NodeRequest::ProvideImage(image.clone(), Some(change.to.clone()));
+            let action = format!("pull {}", image.reference);
             for nodes in &groups {
-                if self.ask_any(nodes, &request, &format!("pull {}", image.reference), plan)?.is_none() {
-                    return Ok(false);
+                let Some(pin) = self.ask_any(nodes, &request, &action, plan)? else { return Ok(None) };
+                change.to.ids.extend(pin.ids);
+            }
+        }
+
+        Ok(Some(pulled))
+    }
+
+    /// The ids of the images that the changes replace, as far as the nodes of the object's pods report them.
+    pub fn replaced_ids(&self, changes: &[ImageChange], plan: &mut ControllerPlan) -> Option<Vec<String>> {
+        let mut ids = Vec::new();
+        for change in changes {
+            let Some(image) = self.images.iter().find(|image| image.reference == change.reference) else { continue };
+
+            // This policy keeps the node from contacting the registry.
+            let reference = format!("{}@{}", change.reference, change.from);
+            let request =
+                NodeRequest::ResolveImage(WantedImage { reference, pull_policy: "Never".to_owned(), ..image.clone() });
+            for node in &self.nodes[..self.hosts] {
+                let query = NodeQuery { node: node.clone(), request: request.clone(), attempt: self.attempt };
+                if let Ok(NodeResponse::Image(pin)) = self.context.query_node(query, plan)? {
+                    ids.extend(pin.ids.values().cloned());
                 }
             }
         }
 
-        Ok(true)
+        Some(ids)
     }
 
     /// Asks one node after another, for as long as the failures may be the nodes' own.

@@ -145,15 +145,9 @@ impl RunPlanner<'_> {
         }
 
         let attempt = due_at.seconds.max(retry_at.seconds);
-        match &mut self.record.pending {
+        match &self.record.pending {
             None => self.begin_update(attempt),
-            Some(update) if update.step == UpdateStep::Pulling => {
-                if ImageQueries::new(self.subject, attempt, self.context).pull(&update.changes, self.plan)? {
-                    update.step = UpdateStep::BackingUp;
-                    self.record.backoff = None;
-                }
-                Ok(())
-            }
+            Some(update) if update.step == UpdateStep::Pulling => self.pull(update.clone(), attempt),
             Some(_) => self.back_up(),
         }
     }
@@ -197,6 +191,27 @@ impl RunPlanner<'_> {
         Ok(())
     }
 
+    /// Moves on to the backup once the nodes have the images, unless only their digests are new.
+    fn pull(&mut self, update: ImageUpdate, attempt: i64) -> Result<(), UpdateError> {
+        let queries = ImageQueries::new(self.subject, attempt, self.context);
+        let Some(pulled) = queries.pull(&update.changes, self.plan)? else { return Ok(()) };
+        let Some(replaced_ids) = queries.replaced_ids(&pulled, self.plan) else { return Ok(()) };
+
+        self.record.backoff = None;
+        for id in &replaced_ids {
+            candidates::remember(self.record, id);
+        }
+
+        let Assessment { changes, notes, .. } = candidates::assess_content(pulled, self.record, self.context.view);
+        if changes.is_empty() {
+            self.end_run(&notes.join("; "));
+        } else {
+            self.record.pending = Some(ImageUpdate { step: UpdateStep::BackingUp, changes, ..update });
+        }
+
+        Ok(())
+    }
+
     /// Moves on to the rollout once all volumes that are writable at that moment have their backup.
     fn back_up(&mut self) -> Result<(), UpdateError> {
         let wanted = backups::wanted_plans(self.subject, &self.settings.destination, self.record, self.context.view)?;
@@ -206,7 +221,9 @@ impl RunPlanner<'_> {
         for change in &update.changes {
             self.record.candidates.remove(&change.reference);
             candidates::remember(self.record, &change.from);
-            candidates::remember(self.record, &change.to.digest);
+            for key in change.to.keys() {
+                candidates::remember(self.record, key);
+            }
         }
 
         self.plan.events.push(("ImageUpdateStarted", format!("updating {}", update.summary())));

@@ -11,7 +11,7 @@ use minipod_proto::{Kind, data_kinds::BackupPlan, releases::ReleasePhase, sleep:
 use super::world::{GUARD, World};
 use crate::{
     SharedObject,
-    fake::{QUERY_TIMEOUT_S, digest_of},
+    fake::{QUERY_TIMEOUT_S, digest_of, node},
     sleep::tests::{SERVICE, report_idle},
 };
 
@@ -172,6 +172,24 @@ fn a_failed_digest_is_not_tried_again_even_by_an_edit_and_a_later_one_is() {
     world.patch("spec: {template: {spec: {hostname: edited}}}").run(30);
     assert_eq!(world.verdict().phase, ReleasePhase::Released);
     assert_eq!(world.cluster.builds(), "good-2");
+}
+
+#[test]
+fn a_rebuild_for_an_absent_architecture_neither_restarts_pods_nor_repeats_a_failure() {
+    let mut world = World::stateless("");
+    assert_eq!(world.move_tag("exits").after_next_run(), "good");
+
+    let pods = world.cluster.created(Kind::Pod);
+    for build in ["exits+arm64", "good+arm64"] {
+        world.move_tag(build).after_next_run();
+        assert_eq!(world.cluster.created(Kind::Pod), pods, "{build}");
+        assert!(world.update_record().last_run.expect("a run").message.contains("no new image"));
+    }
+
+    let mut mixed = World::stateless("");
+    mixed.cluster.add(&node("three", "arm64"));
+    mixed.move_tag("good+arm64").after_next_run();
+    assert_eq!(mixed.update_result().update.changes[0].to.digest, digest_of("good+arm64"));
 }
 
 #[test]
