@@ -49,6 +49,14 @@ pub(super) struct ImageToSave<'a> {
 /// names in that repository. If it is the image's id, all names.
 pub(super) fn names_for(record: &ImageRecord, reference: &str) -> BTreeSet<String> {
     let requested = if Digest::parse(reference).is_some() { None } else { Reference::parse(reference).ok() };
+    // An image that was pulled by digest lacks the tag in `repository:tag@digest`.
+    if let Some(pinned) = &requested
+        && pinned.digest.is_some()
+        && let Some(name) = pinned.name()
+    {
+        return BTreeSet::from([name]);
+    }
+
     let is_requested = |name: &&String| {
         // After a pull by digest the image has a name with that digest. An archive can contain only names with tags.
         let own = Reference::parse(name).ok().filter(|own| own.digest.is_none());

@@ -43,6 +43,15 @@ async fn an_update_waits_for_its_backup_reports_its_result_and_can_be_restored()
     assert!(alerts.iter().any(|alert| alert.object == APP && alert.cause.contains(&digest[..19])), "{alerts:?}");
     assert_eq!(output_of(&cluster, &READ_DATA), "one\ntwo\n");
 
+    // The node has pulled the image only by its digest.
+    let tag = format!("{}/app:stable", registry.host);
+    let archive = directory.path().join("app.tar");
+    output_of(&cluster, &["image", "save", &tag, &format!("--output={}", archive.display())]);
+    let saved = std::fs::read(&archive).expect("an archive");
+    let saved = String::from_utf8_lossy(&saved);
+    assert!(saved.contains(&format!("\"{tag}\"")) && saved.contains("VERSION=two"));
+    std::fs::remove_file(archive).expect("removed");
+
     push_version(&registry, "app:stable", "bad");
     let alerts = receiver.until_transition("ImageUpdateFailed", false).await;
     let why = output_of(&cluster, &["why", APP]);

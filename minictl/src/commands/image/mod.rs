@@ -4,6 +4,7 @@ mod archive;
 mod list;
 mod load;
 mod pull;
+mod references;
 mod remove;
 mod save;
 mod table;

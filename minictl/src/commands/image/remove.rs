@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use minipod_proto::images::{self, FREE_SPACE_HINT};
+use minipod_proto::images::FREE_SPACE_HINT;
 use minipod_proto::v1::image_list_summary::PerNode;
 use minipod_proto::v1::{ImageListSummary, ImagePruneRequest, ImageRemoveRequest, KeptImage};
 
+use super::references::with_whole_digests;
 use super::table::print_images;
 use crate::compat;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::loaded_images;
 use crate::view::backups::counted;
 use crate::view::images::short_digest;
 use crate::view::text::{self, size};
@@ -59,7 +59,10 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
     let has_answer = |node: &PerNode| !node.images.is_empty() || !node.error.is_empty();
     if !removed.nodes.iter().any(has_answer) {
         let message = format!("no node has {}", images.join(" or "));
-        return Err(CliError::usage(message, "see: minictl image ls"));
+        return Err(CliError::usage(
+            message,
+            "see: minictl image ls. Guarded rollouts pull by digest, so give the digest of such an image",
+        ));
     }
 
     let is_in_use = |node: &PerNode| !node.image_in_use.is_empty() || compat::is_image_in_use(&node.error);
@@ -74,47 +77,6 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
     }
 
     print_removed(&removed, "")
-}
-
-/// The hex digits of an abbreviated digest, as shown in tables.
-fn short_digits(reference: &str) -> Option<&str> {
-    let digits = reference.strip_prefix("sha256:").unwrap_or(reference);
-    ((12..64).contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(digits)
-}
-
-/// Expands abbreviated digests. An image name takes precedence over a digest with that prefix.
-async fn with_whole_digests(
-    connection: &Connection,
-    references: &[String],
-    nodes: &[String],
-) -> Result<Vec<String>, CliError> {
-    if references.iter().all(|reference| short_digits(reference).is_none()) {
-        return Ok(references.to_vec());
-    }
-
-    let listed = connection.client.list_images(nodes.to_vec()).await?;
-    let kept = loaded_images::visible(&connection.client).await;
-    let unpacked = || listed.nodes.iter().flat_map(|node| &node.images);
-    let ids = kept.iter().flat_map(|image| &image.status.versions).map(|version| version.id.as_str());
-    let digests = BTreeSet::from_iter(unpacked().map(|image| image.digest.as_str()).chain(ids));
-    let names = unpacked().flat_map(|image| &image.names).chain(kept.iter().map(|image| &image.spec.image));
-    let names = BTreeSet::from_iter(names.map(|name| images::key(name)));
-    let whole = |reference: &String| {
-        if names.contains(&images::key(reference)) { Ok(reference.clone()) } else { complete(reference, &digests) }
-    };
-    references.iter().map(whole).collect()
-}
-
-fn complete(reference: &str, digests: &BTreeSet<&str>) -> Result<String, CliError> {
-    let Some(start) = short_digits(reference).map(|digits| format!("sha256:{digits}")) else {
-        return Ok(reference.to_owned());
-    };
-    let found: Vec<&str> = digests.iter().copied().filter(|digest| digest.starts_with(&start)).collect();
-    if found.len() > 1 {
-        let hint = format!("want one of: {}", found.join(", "));
-        return Err(CliError::failed(format!("several digests begin with {reference}"), hint));
-    }
-    Ok(found.first().copied().unwrap_or(reference).to_owned())
 }
 
 /// Removes images that no pod uses.
@@ -144,7 +106,7 @@ pub async fn prune(connection: &Connection, options: &PruneArgs) -> Result<(), C
 fn kept_line(kept: &KeptImage) -> Option<String> {
     let image = kept.image.as_ref()?;
     let name = image.names.first().cloned().unwrap_or_else(|| short_digest(&image.digest));
-    Some(format!("{name} stays for {} (--force removes it)", kept.users.as_ref()?))
+    Some(format!("{name} stays for {} (--force removes it where no pod runs it)", kept.users.as_ref()?))
 }
 
 /// Prints only the tags on standard output.
@@ -200,19 +162,6 @@ mod tests {
     use minipod_proto::v1::ImageInfo;
 
     use super::*;
-
-    #[test]
-    fn a_short_digest_stands_for_the_only_one_that_begins_with_it() {
-        let digests = BTreeSet::from(["sha256:aaaaaaaaaaaa1", "sha256:bbbbbbbbbbbb1", "sha256:bbbbbbbbbbbb2"]);
-        for (reference, want) in [
-            ("aaaaaaaaaaaa", Some("sha256:aaaaaaaaaaaa1")),
-            ("sha256:aaaaaaaaaaaa", Some("sha256:aaaaaaaaaaaa1")),
-            ("aaa", Some("aaa")),
-            ("bbbbbbbbbbbb", None),
-        ] {
-            assert_eq!(complete(reference, &digests).ok().as_deref(), want, "{reference}");
-        }
-    }
 
     #[test]
     fn freed_space_is_summed_over_all_nodes() {

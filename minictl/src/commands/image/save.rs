@@ -9,6 +9,7 @@ use minipod_client::ImageArchive;
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 
+use super::references::{with_pinned_digests, with_whole_digests};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::output_file;
@@ -33,7 +34,7 @@ pub async fn run(connection: &Connection, options: &SaveArgs) -> Result<(), CliE
     if to_stdout && io::stdout().is_terminal() {
         return Err(CliError::usage("an archive is not for a terminal", "name a file with --output, or send it on"));
     }
-    let archive = connection.client.save_images(nodes.clone(), images.clone()).await?;
+    let archive = request(connection, images, nodes).await?;
     if to_stdout {
         let path = Path::new("/dev/stdout");
         let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(CliError::file("write", path))?;
@@ -56,6 +57,20 @@ pub async fn run(connection: &Connection, options: &SaveArgs) -> Result<(), CliE
         let _ = tokio::fs::remove_file(&part).await;
     }
     received
+}
+
+async fn request(connection: &Connection, images: &[String], nodes: &[String]) -> Result<ImageArchive, CliError> {
+    let references = with_whole_digests(connection, images, nodes).await?;
+    let error = match connection.client.save_images(nodes.to_vec(), references.clone()).await {
+        Err(error) if error.is_not_found() => error,
+        result => return Ok(result?),
+    };
+
+    let pinned = with_pinned_digests(connection, &references, nodes).await?;
+    if pinned == references {
+        return Err(error.into());
+    }
+    Ok(connection.client.save_images(nodes.to_vec(), pinned).await?)
 }
 
 /// Writes a whole archive to `out`. `path` is only used in error messages.
