@@ -35,6 +35,11 @@ pub fn lines(meta: &ObjectMeta, now: Time) -> Vec<String> {
     if let Some(result) = &record.last_result {
         lines.push(format!("last update, {}: {}", result.finished_at, result.message()));
         if result.outcome != UpdateOutcome::Succeeded {
+            lines.push("after a rollback, only `rollout undo --to-revision N` tries these images again".to_owned());
+            if !result.update.backups.is_empty() {
+                lines.push("a restore loses all writes since the backup".to_owned());
+            }
+
             let backups = result.update.backups.iter();
             lines.extend(backups.map(|backup| format!("to restore the earlier data: {}", backup.restore_command())));
         }
@@ -81,6 +86,7 @@ mod tests {
         UpdateRecord { last_result: Some(result), ..UpdateRecord::default() }.store(&mut meta);
         let shown = section(&meta, Time::default()).join("\n");
         assert!(shown.contains("has failed: exit code 1") && !shown.contains('\x1b'), "{shown}");
+        assert!(shown.contains("--to-revision") && shown.contains("loses all writes"), "{shown}");
         assert!(shown.ends_with("minictl backup restore b --from nas --overwrite -n shop"), "{shown}");
     }
 }

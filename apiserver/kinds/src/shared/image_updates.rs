@@ -1,6 +1,6 @@
 //! Validates and activates the annotations for automatic image updates.
 
-use minipod_api_types::image_updates::{AUTHOR, KINDS, RECORD, SCHEDULE, SETTINGS, TIME_ZONE, UpdateSettings};
+use minipod_api_types::image_updates::{AUTHOR, KINDS, MIN_AGE, RECORD, SCHEDULE, SETTINGS, TIME_ZONE, UpdateSettings};
 use minipod_decisions::timetable::Timetable;
 use minipod_proto::{
     Kind,
@@ -89,13 +89,28 @@ fn all_problems(object: &ObjectDraft) -> Vec<Problem> {
 
 fn check_values(meta: &ObjectMeta) -> Result<(), Problem> {
     let Some(settings) = UpdateSettings::parse(&meta.annotations)? else { return Ok(()) };
+
+    // Someone who means days would get seconds, and no protection.
+    if let Some(age) = meta.annotations.get(MIN_AGE)
+        && settings.min_age_s > 0
+        && !age.ends_with(char::is_alphabetic)
+    {
+        return Err(Problem::invalid(path_of(MIN_AGE), age, "want a unit, as in 12h or 3d"));
+    }
+
+    if settings.schedule.contains("TZ=") {
+        let advice = format!("want the time zone in {TIME_ZONE}");
+        return Err(Problem::invalid(path_of(SCHEDULE), &settings.schedule, advice));
+    }
+
     for (name, zone) in [(SCHEDULE, ""), (TIME_ZONE, settings.time_zone.as_str())] {
         Timetable::new(&settings.schedule, zone).map_err(|problem| Problem { path: path_of(name), ..problem })?;
     }
     Ok(())
 }
 
-/// A warning for each annotation that looks like a misspelled setting of automatic updates.
+/// A warning for each annotation that looks like a misspelled setting of automatic updates, and for each setting
+/// among the labels.
 #[must_use]
 pub fn misspelled_update_annotations(object: &ObjectDraft) -> Vec<String> {
     if !object.kind_of().is_some_and(|kind| KINDS.contains(&kind)) {
@@ -109,12 +124,16 @@ pub fn misspelled_update_annotations(object: &ObjectDraft) -> Vec<String> {
             warnings.push(format!("{} has no effect: did you mean {meant}?", path_of(name)));
         }
     }
+
+    for name in SETTINGS.into_iter().filter(|name| object.meta().labels.contains_key(*name)) {
+        warnings.push(format!("metadata.labels[{name}] has no effect: move it to metadata.annotations"));
+    }
     warnings
 }
 
 #[cfg(test)]
 mod tests {
-    use minipod_api_types::image_updates::{BACKUP_PURPOSE, BACKUP_TO, MIN_AGE};
+    use minipod_api_types::image_updates::{BACKUP_PURPOSE, BACKUP_TO};
     use minipod_identity::User;
     use minipod_proto::{data_kinds, manifest, v1::Object};
 
@@ -153,12 +172,21 @@ mod tests {
             (NIGHTLY.replace("0 3", "0 25"), SCHEDULE, "five fields"),
             (format!("{NIGHTLY}, {TIME_ZONE}: Berlin"), TIME_ZONE, "Europe/Berlin"),
             (format!("{NIGHTLY}, {MIN_AGE}: 1w"), MIN_AGE, "3d"),
+            (format!("{NIGHTLY}, {MIN_AGE}: '3'"), MIN_AGE, "a unit"),
+            (NIGHTLY.replace("0 3", "TZ=UTC 0 3"), SCHEDULE, TIME_ZONE),
             (format!("{NIGHTLY}, {MIN_AGE}: 366d"), MIN_AGE, "365d"),
             (format!("{NIGHTLY}, {BACKUP_TO}: /mnt"), BACKUP_TO, "destination"),
         ] {
             let error = write(None, &deployment(&annotations, ""), Some("ann")).expect_err(&annotations);
             assert!(error.contains(field) && error.contains(advice), "{error}");
         }
+    }
+
+    #[test]
+    fn an_update_setting_among_the_labels_gets_a_warning() {
+        let text = deployment(NIGHTLY, "").replace("name: a,", &format!("name: a, labels: {{{MIN_AGE}: 3d}},"));
+        let warnings = misspelled_update_annotations(&write(None, &text, Some("ann")).expect("valid").into());
+        assert_eq!(warnings, [format!("metadata.labels[{MIN_AGE}] has no effect: move it to metadata.annotations")]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use minipod_api_types::image_updates::{KINDS, UpdateRecord};
 use minipod_proto::{Kind, v1::ObjectMeta};
 
 use super::Finding;
-use crate::{ProblemKind, ProblemObject};
+use crate::{ProblemKind, ProblemObject, problem::minictl};
 
 pub(super) fn of_record(kind: Kind, meta: &ObjectMeta) -> Vec<Finding> {
     let record = if KINDS.contains(&kind) { UpdateRecord::of(meta) } else { None };
@@ -23,7 +23,8 @@ pub(super) fn of_record(kind: Kind, meta: &ObjectMeta) -> Vec<Finding> {
             [only] => format!("; if the new version has changed the data, then run {}", only.restore_command()),
             _ => "; minictl why lists the backups to restore".to_owned(),
         };
-        let remedy = format!("run minictl rollout undo{restore}");
+        let target = format!("{}/{}", kind.name().to_lowercase(), meta.name);
+        let remedy = format!("run {}{restore}", minictl(&["rollout", "undo", &target], &meta.namespace));
 
         let since = Some(result.finished_at);
         let mut finding = Finding::new(ProblemKind::ImageUpdateFailed, subject, &result.message(), since);
@@ -32,4 +33,20 @@ pub(super) fn of_record(kind: Kind, meta: &ObjectMeta) -> Vec<Finding> {
     }
 
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_api_types::image_updates::UpdateResult;
+
+    use super::*;
+
+    #[test]
+    fn the_remedy_for_a_failed_update_is_a_complete_command() {
+        let mut meta = ObjectMeta { name: "logs".into(), namespace: "shop".into(), ..ObjectMeta::default() };
+        let result = UpdateResult { is_unresolved: true, ..UpdateResult::default() };
+        UpdateRecord { last_result: Some(result), ..UpdateRecord::default() }.store(&mut meta);
+
+        assert_eq!(of_record(Kind::Sidecar, &meta)[0].problem.remedy, "run minictl rollout undo sidecar/logs -n shop");
+    }
 }
