@@ -90,10 +90,10 @@ pub async fn warn_of_absent_images(connection: &Connection, applications: &[Appl
     let Ok(listed) = connection.client.list_images(Vec::new()).await else { return };
     let present = listed.nodes.iter().flat_map(|node| &node.images);
     let present = present.flat_map(|image| image.names.iter().chain([&image.digest]));
-    let present: BTreeSet<String> = present.map(|name| images::key(name)).collect();
+    let present: BTreeSet<String> = present.flat_map(|name| keys_of(name)).collect();
     let needed: BTreeSet<&str> = applications.iter().flat_map(|app| &app.images).map(String::as_str).collect();
     let kept = loaded_images::visible(&connection.client).await;
-    let is_absent = |name: &&str| !present.contains(&images::key(name)) && !resolves_to_replica(&kept, name);
+    let is_absent = |name: &&str| !is_present(name, &present) && !resolves_to_replica(&kept, name);
     let absent = Vec::from_iter(needed.into_iter().filter(is_absent));
 
     if !absent.is_empty() {
@@ -101,5 +101,35 @@ pub async fn warn_of_absent_images(connection: &Connection, applications: &[Appl
             "no node has these images: {}. Load those that no registry has: minictl image load FILE",
             absent.join(", ")
         );
+    }
+}
+
+/// A guarded rollout pulls by digest, which sets no tag. Such a name therefore stands for its whole repository.
+fn keys_of(name: &str) -> Vec<String> {
+    let mut keys = vec![images::key(name)];
+    if name.contains('@') {
+        keys.push(repository_key(name));
+    }
+    keys
+}
+
+fn repository_key(reference: &str) -> String {
+    format!("{}:*", images::repository(reference))
+}
+
+fn is_present(reference: &str, keys: &BTreeSet<String>) -> bool {
+    keys.contains(&images::key(reference)) || keys.contains(&repository_key(reference))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_that_was_pulled_by_digest_needs_no_load() {
+        let keys = ["docker.io/library/db@sha256:1", "web:latest"].into_iter().flat_map(keys_of).collect();
+        assert!(is_present("db:17", &keys));
+        assert!(is_present("web", &keys));
+        assert!(!is_present("web:2", &keys));
     }
 }
