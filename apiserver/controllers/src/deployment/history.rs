@@ -51,6 +51,8 @@ pub(super) fn prune(
             }
         }
 
+        // Deleting a failed revision frees no copy that a good one shares.
+        kept.extend(old.iter().copied().filter(|set| !has_never_served(set)));
         deleted.extend(old.extract_if(.., |set| {
             is_idle(rollout, set)
                 && has_never_served(set)

@@ -376,7 +376,9 @@ fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &Stored
             || image_updates::SETTINGS.contains(&name)
             || silences::parse_key(name).is_some()
     };
-    annotations.retain(|name, _| !is_setting(name));
+
+    // During an upgrade, a leader of an earlier version passes on the desired revision like a user's annotation.
+    annotations.retain(|name, _| !is_setting(name) && name != revision_record::DESIRED);
     let present = deployment.meta().annotations.iter().filter(|(name, _)| is_setting(name));
     annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));
 }

@@ -13,6 +13,8 @@ use crate::old_user::OldUser;
 use crate::support::{temporary, until};
 
 const APPS: [&str; 2] = ["good", "bad"];
+/// A Deployment's annotation, which an old leader copies to its ReplicaSet. An upgraded one removes it there.
+const DESIRED_REVISION: &str = "minipod.dev/desired-revision";
 /// Builds `root.tar`: the layer of the busybox archive `$1`, and the file `/version` containing `$2`.
 const BUILD_IMAGE: &str = r#"tar -xf "$1"; gzip -dcf "blobs/sha256/$(ls -S blobs/sha256 | head -1)" >root.tar
     echo "$2" >version; tar -rf root.tar version"#;
@@ -50,7 +52,7 @@ pub fn state(user: &OldUser) -> Vec<String> {
     let format = r#"jsonpath={range .items[*]}{.metadata.annotations}{"\n"}{end}"#;
     for json in user.run(&["get", "replicasets", "-o", format]).trim().lines() {
         let mut annotations: BTreeMap<String, String> = serde_json::from_str(json).expect(json);
-        annotations.retain(|name, _| !name.starts_with("minipod.dev/revision-"));
+        annotations.retain(|name, _| !name.starts_with("minipod.dev/revision-") && name != DESIRED_REVISION);
         lines.push(format!("replicasets {annotations:?}"));
     }
 
@@ -58,6 +60,7 @@ pub fn state(user: &OldUser) -> Vec<String> {
 }
 
 pub fn complete(user: &OldUser) {
+    user.await_output("get replicasets -o json", |sets| !sets.contains(DESIRED_REVISION));
     let before = await_pods(user, "good", &["version 1", "version 1", "version 2"]);
 
     set_observation_period(user, "good", "1s");

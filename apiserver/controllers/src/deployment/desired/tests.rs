@@ -365,6 +365,14 @@ fn a_restored_deployment_gets_its_own_copy_of_a_shared_config_map_but_no_other_s
 }
 
 #[test]
+fn a_failed_revision_without_copies_of_its_own_stays_in_the_history() {
+    let mut app = App::running(GUARD, LOADED);
+    app.publish(LOADED, "bad").set_label("a").settle();
+    assert_eq!(app.publish(LOADED, "v2").set_config("m2").set_label("b").settle(), "v2 m2 s1");
+    assert_eq!(app.history().revisions.len(), 3);
+}
+
+#[test]
 fn neither_failures_nor_the_history_exhaust_a_quota() {
     let mut app = App::running(GUARD, LOADED);
     for password in ["bad-1", "bad-2"] {
