@@ -15,8 +15,8 @@ fn manifest(registry: &Registry) -> String {
     let mut manifest = example("image-updates.yaml");
     for (original, replacement) in [
         ("docker.io/library/busybox", format!("{}/app", registry.host).as_str()),
-        ("0 4 * * 0", "@every 2s"),
-        ("min-age: 3d", "min-age: 1s"),
+        ("0 4 * * 0", "* * * * *"),
+        ("min-age: 3d", "min-age: 0s"),
         ("trap exit", "echo $VERSION >>/data/versions; test $VERSION != bad || exit 1; trap exit"),
     ] {
         assert!(manifest.contains(original), "the example lacks {original}");
@@ -39,6 +39,7 @@ async fn an_update_waits_for_its_backup_reports_its_result_and_can_be_restored()
     let digest = push_version(&registry, "app:stable", "two");
     let directory = tempfile::tempdir().expect("a directory");
     output_of(&cluster, &["backup", "destination", "nas", &format!("--directory=a:{}", directory.path().display())]);
+    cluster.until_output_has(&["events"], "ImageUpdateStarted").await;
     let alerts = receiver.until_transition("ImageUpdated", false).await;
     assert!(alerts.iter().any(|alert| alert.object == APP && alert.cause.contains(&digest[..19])), "{alerts:?}");
     assert_eq!(output_of(&cluster, &READ_DATA), "one\ntwo\n");
@@ -53,6 +54,7 @@ async fn an_update_waits_for_its_backup_reports_its_result_and_can_be_restored()
     std::fs::remove_file(archive).expect("removed");
 
     push_version(&registry, "app:stable", "bad");
+    cluster.until_output_has(&["why", APP], "to restore the earlier data").await;
     let alerts = receiver.until_transition("ImageUpdateFailed", false).await;
     let why = output_of(&cluster, &["why", APP]);
     let advice = why.lines().find_map(|line| line.trim().strip_prefix("to restore the earlier data: minictl "));

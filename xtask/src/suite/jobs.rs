@@ -66,6 +66,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "gateway::hung_daemons::"),
     ("tests", "page::"),
     ("tests", "releases::acknowledgements::several_api_servers"),
+    ("tests", "releases::image_updates::"),
     ("tests", "releases::long::"),
     ("tests", "releases::undo_and_restore::"),
     ("tests chaos", "alarms::long::"),
