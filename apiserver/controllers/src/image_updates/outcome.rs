@@ -17,7 +17,7 @@ pub(super) fn withdraw(subject: &UpdateSubject, record: &mut UpdateRecord, conte
     let update = record.pending.take_if(|update| !update.backups.is_empty() && is_in(update, &pins))?;
 
     let message = format!("withdrew the update of {}, because {reason}", update.summary());
-    record.tried.retain(|digest| update.changes.iter().all(|change| change.to.digest != *digest));
+    record.tried.retain(|tried| update.changes.iter().flat_map(|change| change.to.keys()).all(|key| key != tried));
     record.due_at = None;
     record.last_run = Some(TimedMessage { time: context.now, message: message.clone() });
     Some(message)
