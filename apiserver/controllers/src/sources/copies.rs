@@ -14,14 +14,15 @@ use minipod_api_types::{
     revision_record::{SUPERSEDED, pins_of},
     rollout_sources::{ABSENT, COPY_OF, COPY_OF_VERSION, SourceName, SourceTable},
 };
+use minipod_diagnosis::{Context, missing_config};
 use minipod_proto::{
-    Kind, Phase, Resource, releases,
+    Kind, Phase, Resource, releases, templates,
     v1::{ConfigMap, Object, ObjectMeta, OwnerReference, Pod, Secret, object},
 };
 
 use super::{pins::is_usable, pod_pins::pin_new_pod, references::references_in};
 use crate::{
-    ClusterView, ControllerPlan, MetadataChange, PlannedWrite, SharedObject,
+    ClusterView, ControllerPlan, MetadataChange, PlannedWrite, SharedObject, needed_config,
     owner::{StoredDocument, count, hash_for_name, reference_to},
     pods,
 };
@@ -82,13 +83,32 @@ impl<'a> CopiesOfSet<'a> {
         count(due.filter(|(source, ..)| self.is_guarded && source.kind == kind))
     }
 
+    /// Describes the first ConfigMap, Secret or key that a new pod would lack.
+    pub fn missing_config(&self, view: &dyn ClusterView) -> Option<String> {
+        let pod = templates::pod_of(&self.set.object)?;
+        let lookup = needed_config::lookup(&pod, view);
+        let lookup_copy = |kind: Kind, name: &str| match self.find(kind, name) {
+            Some((copy, CopyState::Stored(_))) => lookup(kind, copy),
+            _ => lookup(kind, name),
+        };
+
+        let context = Context { lookup: Some(&lookup_copy), ..Context::default() };
+        missing_config(&pod, &context).map(|cause| cause.to_string())
+    }
+
+    /// The name and the state of a source's copy.
+    fn find(&self, kind: Kind, name: &str) -> Option<(&String, &CopyState)> {
+        let found = self.copies.binary_search_by(|(source, ..)| (source.kind, source.name.as_str()).cmp(&(kind, name)));
+        let (_, copy, state) = &self.copies[found.ok()?];
+        Some((copy, state))
+    }
+
     /// A new pod of the ReplicaSet, with the names of the copies and the pinned images. For a lost copy it references
     /// the source, because a pod with newer content is better than no pod.
     pub fn new_pod(&self, pins: &ImagePins, view: &dyn ClusterView, plan: &mut ControllerPlan) -> Option<Pod> {
         let mut pod = pods::from_template(self.set, self.set.template(), plan)?;
         for (kind, name, _) in references_in(pod.spec_mut()) {
-            let found = self.copies.binary_search_by(|(source, ..)| (source.kind, &source.name).cmp(&(kind, &*name)));
-            if let Some((_, copy, state)) = found.ok().map(|index| &self.copies[index])
+            if let Some((copy, state)) = self.find(kind, name)
                 && self.is_guarded
                 && !matches!(state, CopyState::Lost(_))
             {

@@ -26,7 +26,7 @@ use crate::{
 
 /// How long a pod may be blocked by a lack of capacity, by admission or by a missing ConfigMap. A rejected creation is
 /// retried within 20 s.
-const BLOCKED_TIMEOUT_S: i64 = 30;
+pub(super) const BLOCKED_TIMEOUT_S: i64 = 30;
 /// A cause may quote a webhook or a registry, and has to fit into an annotation.
 const MAX_CAUSE_CHARS: usize = 1000;
 

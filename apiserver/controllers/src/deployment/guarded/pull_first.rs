@@ -1,5 +1,6 @@
 //! The first step of a guarded rollout: one node resolves each tag to a *pin*, the exact content, and then the nodes
-//! that will run the new pods pull that content. No old pod stops before this has succeeded.
+//! that will run the new pods pull that content. No old pod stops before this has succeeded, or while a ConfigMap
+//! or Secret that they need is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,13 +21,13 @@ use minipod_proto::{
 
 use super::{
     super::{StoredReplicaSet, scaling::Limits},
-    evaluation::RolloutFailure,
+    evaluation::{BLOCKED_TIMEOUT_S, RolloutFailure},
     phases::PhaseInputs,
     pull_targets::{MAX_TARGETS, PullTarget, PullTargets},
     queries::{QuerySchedule, QueryState},
     record::{RolloutRecord, timer_start},
 };
-use crate::{ClusterView, ControllerPlan, owner::count_to_usize, pods};
+use crate::{ClusterView, ControllerPlan, PlanContext, owner::count_to_usize, pods, sources::CopiesOfSet};
 
 /// How often a request is sent before the rollout fails. This bridges the restart of an agent.
 const ATTEMPTS: i64 = 4;
@@ -41,6 +42,8 @@ const RECHECK_INTERVAL_S: i64 = 5;
 pub(super) enum PullState {
     /// Nodes are working, or these new pins must first be stored on the ReplicaSet.
     Pending(ImagePins),
+    /// A ConfigMap, Secret or key is missing. An operator may be about to create it.
+    AwaitsConfig,
     /// Pods may be replaced. They should prefer these nodes; the list is empty if any node will do.
     Finished(Vec<String>),
     Failed(RolloutFailure),
@@ -61,6 +64,13 @@ pub(super) fn advance(
     let Some(pod) = templates::pod_of(&set.object) else { return PullState::Finished(Vec::new()) };
     let targets = PullTargets::choose(&pod, inputs.replicas(), &old_pods.nodes, context.view);
     let protects_pods = inputs.has_pods_to_protect(record);
+    if protects_pods
+        && stops_first(inputs)
+        && let Some(missing) = CopiesOfSet::of(set, context.view).missing_config(context.view)
+    {
+        return wait_for_config(&missing, record, context, plan);
+    }
+
     let lacks_nodes = targets.chosen.is_empty() && (old_pods.nodes.is_empty() || !protects_pods);
     if lacks_nodes || old_pods.have_renamed_images {
         return PullState::Finished(Vec::new());
@@ -101,6 +111,28 @@ pub(super) fn advance(
     } else {
         PullState::Finished(Vec::new())
     }
+}
+
+/// Whether an old pod may stop before its replacement has started.
+fn stops_first(inputs: &PhaseInputs) -> bool {
+    let spec = inputs.deployment.spec();
+    spec.strategy.r#type == DeploymentStrategyType::Recreate || Limits::of(spec).unavailable > 0
+}
+
+fn wait_for_config(
+    missing: &str,
+    record: &RolloutRecord,
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
+) -> PullState {
+    let cause = format!("its pods cannot start: {missing}");
+    let deadline = timer_start(record.progress.since_ms, context).plus_seconds(BLOCKED_TIMEOUT_S);
+    if context.is_due_or_requeue(deadline, plan) {
+        return PullState::Failed(RolloutFailure::new(FailureKind::Misconfigured, &cause, None));
+    }
+
+    plan.wake_at(context.now.plus_seconds(RECHECK_INTERVAL_S));
+    PullState::AwaitsConfig
 }
 
 /// What the pods of the other ReplicaSets show about the new ones.
@@ -270,9 +302,8 @@ impl Pull<'_> {
     /// replacement, the scheduler's choice is better. So it is if more pods need spreading than nodes have pulled.
     fn needs_steering(&self, supplied: usize, has_failed_node: bool) -> bool {
         let spec = self.inputs.deployment.spec();
-        let stops_first = spec.strategy.r#type == DeploymentStrategyType::Recreate || Limits::of(spec).unavailable > 0;
         let spread = count_to_usize(spec.replicas).min(self.targets.eligible);
-        (stops_first || has_failed_node) && supplied < self.targets.eligible && spread <= MAX_TARGETS
+        (stops_first(self.inputs) || has_failed_node) && supplied < self.targets.eligible && spread <= MAX_TARGETS
     }
 }
 

@@ -39,6 +39,26 @@ fn a_mistyped_tag_fails_at_once_and_stops_no_pod() {
 }
 
 #[test]
+fn a_mistyped_secret_stops_no_pod_and_its_creation_starts_the_rollout() {
+    let mut world = World::released(RECREATE);
+    let pods = world.cluster.names("Pod");
+
+    world.patch(
+        "spec: {template: {spec: {containers: [{name: c, image: good-2, envFrom: [{secretRef: {name: db}}]}]}}}",
+    );
+    assert!(world.run_until(RolledBack) >= 30, "an operator has time to create the Secret");
+
+    let verdict = world.verdict();
+    assert_eq!(verdict.cause_kind, Some(FailureKind::Misconfigured));
+    assert!(verdict.cause.contains("db"), "{}", verdict.cause);
+    assert_eq!(world.cluster.names("Pod"), pods);
+
+    world.cluster.add("kind: Secret\nmetadata: {name: db}");
+    world.run_until(Released);
+    assert_eq!(world.images(), "good-2");
+}
+
+#[test]
 fn the_old_pod_serves_during_a_slow_pull_and_the_tag_is_resolved_once() {
     let mut world = World::released(RECREATE);
     world.cluster.nodes.agent("one").pull_s = 20;
