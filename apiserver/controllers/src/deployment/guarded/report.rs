@@ -56,8 +56,11 @@ impl GuardedRollout {
         let verdict = &self.next.verdict;
         let progress = &self.next.progress;
         let stable = &verdict.stable;
-        let is_failed_pull = verdict.failed_pod.is_none()
-            && matches!(verdict.cause_kind, Some(FailureKind::ImageRejected | FailureKind::ImageUnavailable));
+        let has_failed_before_pods = verdict.failed_pod.is_none()
+            && matches!(
+                verdict.cause_kind,
+                Some(FailureKind::ImageRejected | FailureKind::ImageUnavailable | FailureKind::Misconfigured)
+            );
 
         match verdict.phase {
             ReleasePhase::GoingBack if progress.awaits_final_statuses => {
@@ -66,7 +69,7 @@ impl GuardedRollout {
             ReleasePhase::GoingBack | ReleasePhase::RolledBack if !verdict.no_way_back.is_empty() => {
                 format!("The remaining pods of replica set {stable} stay")
             }
-            ReleasePhase::GoingBack | ReleasePhase::RolledBack if progress.needs_pull || is_failed_pull => {
+            ReleasePhase::GoingBack | ReleasePhase::RolledBack if progress.needs_pull || has_failed_before_pods => {
                 format!("It has replaced no pod, and replica set {stable} is kept")
             }
             ReleasePhase::GoingBack => format!("The pods return to replica set {stable}"),

@@ -51,6 +51,7 @@ fn a_mistyped_secret_stops_no_pod_and_its_creation_starts_the_rollout() {
     let verdict = world.verdict();
     assert_eq!(verdict.cause_kind, Some(FailureKind::Misconfigured));
     assert!(verdict.cause.contains("db"), "{}", verdict.cause);
+    assert!(world.condition("Released").to_string().contains("It has replaced no pod"));
     assert_eq!(world.cluster.names("Pod"), pods);
 
     world.cluster.add("kind: Secret\nmetadata: {name: db}");
