@@ -31,6 +31,9 @@ use crate::{ClusterView, ControllerPlan, PlanContext, owner::count_to_usize, pod
 
 /// How often a request is sent before the rollout fails. This bridges the restart of an agent.
 const ATTEMPTS: i64 = 4;
+/// A short progress deadline is meant for the app. After a restart of the API server, the step also has to wait for the
+/// leader election and for the agents to reconnect.
+const MIN_PULL_TIMEOUT_S: i64 = 30;
 /// How long the step waits for nodes that it does not need.
 const SPARE_TIMEOUT_S: i64 = 3;
 /// How long a rollout without old pods waits for its pins. Its pods then get their images by tag.
@@ -97,7 +100,7 @@ pub(super) fn advance(
     }
 
     let deadline_s = inputs.deployment.spec().progress_deadline_seconds();
-    let timeout_s = if protects_pods { deadline_s } else { RESOLVE_TIMEOUT_S };
+    let timeout_s = if protects_pods { deadline_s.max(MIN_PULL_TIMEOUT_S) } else { RESOLVE_TIMEOUT_S };
     if !context.is_due_or_requeue(timer_start(start.unix_ms(), context).plus_seconds(timeout_s), plan) {
         plan.wake_at(context.now.plus_seconds(RECHECK_INTERVAL_S));
         state

@@ -60,6 +60,19 @@ fn a_mistyped_secret_stops_no_pod_and_its_creation_starts_the_rollout() {
 }
 
 #[test]
+fn a_short_progress_deadline_leaves_the_nodes_time_to_respond() {
+    let mut world = World::released(RECREATE);
+    world.cluster.nodes.agent("one").pull_s = 20;
+    world.patch("spec: {progressDeadlineSeconds: 15}");
+
+    let verdict = world.release("good-2").run(18).verdict();
+    assert_eq!((verdict.waits_for, verdict.retries), (Some(RolloutWait::Pull), 0));
+
+    world.run_until(Released);
+    assert_eq!(world.images(), "good-2");
+}
+
+#[test]
 fn the_old_pod_serves_during_a_slow_pull_and_the_tag_is_resolved_once() {
     let mut world = World::released(RECREATE);
     world.cluster.nodes.agent("one").pull_s = 20;
