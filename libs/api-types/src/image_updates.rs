@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::image_pins::ImagePin;
+use crate::image_pins::{ImagePin, ImagePins};
 
 /// The kinds that support automatic updates.
 pub const KINDS: [Kind; 3] = [Kind::Deployment, Kind::Sidecar, Kind::ClusterSidecar];
@@ -147,6 +147,14 @@ impl UpdateRecord {
         meta.annotations.insert(RECORD.to_owned(), serde_json::json!(self).to_string());
     }
 
+    /// The update that has requested these pins, while it is rolling out or its failure is unresolved.
+    #[must_use]
+    pub fn unfinished_update_to(&self, pins: &ImagePins) -> Option<&ImageUpdate> {
+        let rolling_out = self.pending.iter().filter(|update| update.step == UpdateStep::RollingOut);
+        let failed = self.last_result.iter().filter(|result| result.is_unresolved).map(|result| &result.update);
+        rolling_out.chain(failed).find(|update| update.is_in(pins))
+    }
+
     /// Why updates do not happen, if the user has to act.
     #[must_use]
     pub fn blocker(&self) -> Option<&TimedMessage> {
@@ -195,6 +203,12 @@ pub struct ImageUpdate {
 }
 
 impl ImageUpdate {
+    /// Whether these pins have all of its new images.
+    #[must_use]
+    pub fn is_in(&self, pins: &ImagePins) -> bool {
+        self.changes.iter().all(|change| pins.get(&change.reference).is_some_and(|pin| pin.is_same_content(&change.to)))
+    }
+
     /// The changes for a message, such as `app:1 to sha256:0123456789ab`.
     #[must_use]
     pub fn summary(&self) -> String {

@@ -1,8 +1,7 @@
 //! Records how the rollout of an automatic update has ended.
 
-use minipod_api_types::{
-    image_pins::ImagePins,
-    image_updates::{ImageUpdate, KEPT_BACKUPS, TimedMessage, UpdateOutcome, UpdateRecord, UpdateResult, UpdateStep},
+use minipod_api_types::image_updates::{
+    ImageUpdate, KEPT_BACKUPS, TimedMessage, UpdateOutcome, UpdateRecord, UpdateResult, UpdateStep,
 };
 use minipod_proto::v1::Time;
 
@@ -14,7 +13,7 @@ use crate::{ControllerPlan, PlanContext};
 pub(super) fn withdraw(subject: &UpdateSubject, record: &mut UpdateRecord, context: &PlanContext) -> Option<String> {
     let reason = subject.idle_reason?;
     let pins = subject.unstarted_pins(context.view)?;
-    let update = record.pending.take_if(|update| !update.backups.is_empty() && is_in(update, &pins))?;
+    let update = record.pending.take_if(|update| !update.backups.is_empty() && update.is_in(&pins))?;
 
     let message = format!("withdrew the update of {}, because {reason}", update.summary());
     record.tried.retain(|tried| update.changes.iter().flat_map(|change| change.to.keys()).all(|key| key != tried));
@@ -40,7 +39,7 @@ pub(super) fn follow(subject: &UpdateSubject, record: &mut UpdateRecord, now: Ti
     }
 
     // A failed rollout that stays because of its volumes can still recover.
-    let has_recovered = last.is_unresolved && is_in(&last.update, &subject.serving);
+    let has_recovered = last.is_unresolved && last.update.is_in(&subject.serving);
     let is_undone = last.outcome == UpdateOutcome::Succeeded
         && last.update.changes.iter().all(|change| subject.serving_digest(&change.reference) == change.from);
     last.is_unresolved = false;
@@ -49,15 +48,11 @@ pub(super) fn follow(subject: &UpdateSubject, record: &mut UpdateRecord, now: Ti
     }
 }
 
-fn is_in(update: &ImageUpdate, pins: &ImagePins) -> bool {
-    update.changes.iter().all(|change| pins.get(&change.reference).is_some_and(|pin| pin.is_same_content(&change.to)))
-}
-
 fn result_of(update: ImageUpdate, subject: &UpdateSubject, now: Time) -> UpdateResult {
     let mut result = UpdateResult { update, finished_at: now, ..UpdateResult::default() };
     result.outcome = match &subject.state {
-        _ if is_in(&result.update, &subject.serving) => UpdateOutcome::Succeeded,
-        RolloutState::Failed { cause, .. } if is_in(&result.update, &subject.newest) => {
+        _ if result.update.is_in(&subject.serving) => UpdateOutcome::Succeeded,
+        RolloutState::Failed { cause, .. } if result.update.is_in(&subject.newest) => {
             result.cause.clone_from(cause);
             result.is_unresolved = true;
             UpdateOutcome::Failed

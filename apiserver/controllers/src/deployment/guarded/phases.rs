@@ -388,7 +388,8 @@ impl<'a> PhaseInputs<'a> {
         let ready = self.find(&stable).map_or(0, |(_, counts)| counts.ready);
         let serves_alone = ready >= self.replicas().min(1) && self.is_alone(&stable);
         if record.verdict.phase == ReleasePhase::Waiting {
-            if serves_alone && ready > 0 && record.progress.could_not_start && record.verdict.retries < MAX_RETRIES {
+            let may_retry = record.verdict.retries < MAX_RETRIES && !self.is_abandoned_update(&record.verdict);
+            if serves_alone && ready > 0 && record.progress.could_not_start && may_retry {
                 record.retry(self.context.now);
             } else if serves_alone {
                 self.enter(ReleasePhase::RolledBack, record);

@@ -1,8 +1,10 @@
 //! Decides whether and when a failed guarded rollout is tried again: if its cause can pass, or if the pods of the last
-//! good (*stable*) revision fail too.
+//! good (*stable*) revision fail too. Automatic image updates have stricter rules.
 
 use minipod_api_types::{
     Deployment,
+    image_updates::UpdateRecord,
+    revision_record::pins_of,
     rollout_sources::{SourceName, SourceTable},
 };
 use minipod_proto::{
@@ -47,9 +49,19 @@ impl PhaseInputs<'_> {
         }
     }
 
+    /// Whether the failed rollout is an automatic image update that gets no further attempt. It gets one only if its
+    /// failure says nothing about the image, and if it needed no backup: the old pods have kept writing since.
+    pub(super) fn is_abandoned_update(&self, verdict: &ReleaseVerdict) -> bool {
+        let Some(updates) = UpdateRecord::of(self.deployment.meta()) else { return false };
+        let Some((set, _)) = self.find(&verdict.set) else { return false };
+        let Some(update) = updates.unfinished_update_to(&pins_of(set.meta())) else { return false };
+
+        !update.backups.is_empty() || !verdict.cause_kind.is_some_and(FailureKind::is_transient)
+    }
+
     /// A retry that `is_scheduled` stays so until it is due, because a crashing pod is ready now and then.
     fn is_worth_retrying(&self, record: &RolloutRecord, is_scheduled: bool, plan: &mut ControllerPlan) -> bool {
-        if self.deployment.spec().paused || self.replicas() == 0 {
+        if self.deployment.spec().paused || self.replicas() == 0 || self.is_abandoned_update(&record.verdict) {
             return false;
         }
 

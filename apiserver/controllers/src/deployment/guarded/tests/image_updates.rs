@@ -175,6 +175,36 @@ fn a_failed_digest_is_not_tried_again_even_by_an_edit_and_a_later_one_is() {
 }
 
 #[test]
+fn a_failed_digest_is_not_retried_when_the_old_pods_fail_too() {
+    let mut world = World::stateless("");
+    assert_eq!(world.move_tag("exits").after_next_run(), "good");
+
+    world.behaviours.insert("good", "exits");
+    for _ in 0..120 {
+        assert_eq!(world.run(1).cluster.builds(), "good");
+    }
+    assert_eq!(world.verdict().retries, 0);
+}
+
+#[test]
+fn an_update_that_meets_an_outage_is_retried_only_if_it_needs_no_backup() {
+    for (source, builds, outcome) in
+        [("emptyDir: {}", "good-2", UpdateOutcome::Succeeded), (CLAIM, "good", UpdateOutcome::Failed)]
+    {
+        let mut world = World::updating("", source);
+        world.move_tag("good-2").start_next_run();
+        if source == CLAIM {
+            world.finish_backup("Succeeded", "stale");
+        }
+
+        world.run_until(ReleasePhase::Watching).cluster.stall("one").stall("two");
+        world.run_until(ReleasePhase::RolledBack).cluster.resume("one").resume("two");
+        assert_eq!(world.run(400).cluster.builds(), builds, "{source}");
+        assert_eq!(world.update_result().outcome, outcome, "{source}");
+    }
+}
+
+#[test]
 fn a_rebuild_for_an_absent_architecture_neither_restarts_pods_nor_repeats_a_failure() {
     let mut world = World::stateless("");
     assert_eq!(world.move_tag("exits").after_next_run(), "good");
