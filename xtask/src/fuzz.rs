@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 28] = [
+const TARGETS: [(&str, Option<&str>); 29] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
@@ -20,6 +20,7 @@ const TARGETS: [(&str, Option<&str>); 28] = [
     ("ingress_snippet", None),
     ("sleep_ignore", None),
     ("alerts", None),
+    ("rollout_annotations", Some("fuzz/seeds/rollout_annotations")),
     ("cron_schedule", None),
     ("plugin_headers", None),
     ("ip_header", None),
