@@ -95,12 +95,27 @@ fn an_update_removes_only_inactive_legacy_finalizers_of_a_namespace() {
     }
 }
 
+fn cron_job(spec: &str) -> Object {
+    let pod = "{spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}";
+    object(Kind::CronJob, &format!("spec: {{{spec}, jobTemplate: {{spec: {{template: {pod}}}}}}}"))
+}
+
+#[test]
+fn a_cron_job_records_when_it_gets_new_run_times() {
+    for (old, new, is_recorded) in [
+        ("schedule: '@daily', suspend: true", "schedule: '@daily'", true),
+        ("schedule: '@daily'", "schedule: '@hourly'", true),
+        ("schedule: '@daily'", "schedule: '@daily', timeZone: Europe/Berlin", true),
+        ("schedule: '@daily'", "schedule: '@daily', suspend: true", false),
+        ("schedule: '@daily'", "schedule: '@daily', concurrencyPolicy: Forbid", false),
+    ] {
+        let stored = updated(&cron_job(old), cron_job(new), Some(&User::default())).expect("a valid update");
+        assert_eq!(stored.meta().annotations.contains_key("minipod.dev/rescheduled-at"), is_recorded, "{new}");
+    }
+}
+
 #[test]
 fn a_stored_cron_job_with_a_wrong_schedule_can_be_suspended() {
-    let cron_job = |more: &str| {
-        let pod = "{spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}";
-        object(Kind::CronJob, &format!("spec: {{{more}, jobTemplate: {{spec: {{template: {pod}}}}}}}"))
-    };
     let stored = cron_job("schedule: never");
     validate(None, &stored, Subresource::None).expect_err("no schedule");
     updated(&stored, cron_job("schedule: never, suspend: true"), None).expect("the schedule stays");
@@ -255,7 +270,7 @@ fn no_client_writes_a_record_of_the_server() {
         (Kind::Service, "ports-added-at listed-nodes copied-labels copied-annotations"),
         (Kind::EndpointSlice, "wake-timeout sleep-ignored"),
         (Kind::Node, "agent agent-resources outside-of-range"),
-        (Kind::CronJob, "former-schedule-time"),
+        (Kind::CronJob, "former-schedule-time rescheduled-at"),
         (Kind::VolumeAttachment, "volume-handle"),
         (Kind::BackupDestination, "care"),
         (Kind::VolumeMove, "cause"),

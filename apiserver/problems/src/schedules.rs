@@ -4,44 +4,22 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{ConcurrencyPolicy, CronJob, SharedObject};
-use minipod_decisions::{owner::StoredDocument, timetable::next_time};
+use minipod_decisions::{owner::StoredDocument, timetable::{RESCHEDULED_AT, next_time}};
 use minipod_proto::{Kind, v1::Time};
 
 use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation};
 
-/// The fields of a CronJob that determine when it runs.
-#[derive(PartialEq)]
-struct Timing {
-    schedule: String,
-    time_zone: Option<String>,
-    is_suspended: bool,
-}
-
-struct Schedule {
-    timing: Timing,
-    /// When the tracker saw `timing` change. No run was missed before that. `i64::MAX` until the next evaluation.
-    changed_ms: i64,
-    /// The CronJob need not be read before this time, unless it changes.
-    quiet_until_ms: i64,
-}
-
-/// The schedules of all CronJobs, by key.
+/// The CronJobs that are not suspended, by key. Each has the time before which it need not be read, unless it changes.
 #[derive(Default)]
-pub(crate) struct Schedules(BTreeMap<String, Schedule>);
+pub(crate) struct Schedules(BTreeMap<String, i64>);
 
 impl Schedules {
     /// Records the latest state of a CronJob; `None` if it is gone.
     pub fn note(&mut self, key: &str, object: Option<&SharedObject>) {
-        let earlier = self.0.remove(key);
-        let Some(CronJob { spec, .. }) = object.and_then(|object| object.content::<CronJob>()) else { return };
-        let timing =
-            Timing { schedule: spec.schedule.clone(), time_zone: spec.time_zone.clone(), is_suspended: spec.suspend };
-        let changed_ms = match earlier {
-            Some(earlier) if earlier.timing == timing => earlier.changed_ms,
-            Some(_) => i64::MAX,
-            None => 0,
+        match object.and_then(|object| object.content::<CronJob>()) {
+            Some(cron_job) if !cron_job.spec.suspend => self.0.insert(key.to_owned(), 0),
+            _ => self.0.remove(key),
         };
-        self.0.insert(key.to_owned(), Schedule { timing, changed_ms, quiet_until_ms: 0 });
     }
 
     pub fn forget_missing(&mut self, exists: impl Fn(Kind, &str) -> bool) {
@@ -50,18 +28,17 @@ impl Schedules {
 
     /// Applies the rule. It runs after the rules for pods and Jobs, which know more specific causes.
     pub fn find(&mut self, evaluation: &mut Evaluation) {
-        for (key, schedule) in self.0.iter_mut().filter(|(_, schedule)| !schedule.timing.is_suspended) {
-            schedule.changed_ms = schedule.changed_ms.min(evaluation.timers.now_ms);
-            if !evaluation.is_due_or_requeue_ms(schedule.quiet_until_ms) {
+        for (key, quiet_until_ms) in &mut self.0 {
+            if !evaluation.is_due_or_requeue_ms(*quiet_until_ms) {
                 continue;
             }
 
             let stored = evaluation.view.get(Kind::CronJob, key).and_then(StoredDocument::of);
             let Some(stored) = stored.filter(|stored| !stored.is_terminating()) else { continue };
             let Some(cron_job) = stored.object.content::<CronJob>() else { continue };
-            let Some((since, miss)) = first_miss(&stored, cron_job, schedule.changed_ms, evaluation) else { continue };
+            let Some((since, miss)) = first_miss(&stored, cron_job, evaluation) else { continue };
             if !evaluation.is_due_or_requeue(since) {
-                schedule.quiet_until_ms = since.unix_ms();
+                *quiet_until_ms = since.unix_ms();
                 continue;
             }
 
@@ -85,15 +62,14 @@ enum Miss {
 }
 
 /// The time from which the CronJob is behind unless its status changes. `None` if it has no further run.
-fn first_miss(
-    stored: &StoredDocument,
-    cron_job: &CronJob,
-    changed_ms: i64,
-    evaluation: &Evaluation,
-) -> Option<(Time, Miss)> {
+fn first_miss(stored: &StoredDocument, cron_job: &CronJob, evaluation: &Evaluation) -> Option<(Time, Miss)> {
+    let rescheduled = stored.meta().annotations.get(RESCHEDULED_AT).and_then(|text| text.parse::<Time>().ok());
+    let changed_ms = rescheduled.map(|time| time.unix_ms()).filter(|time_ms| !evaluation.timers.is_ahead(*time_ms));
+
     let status = &cron_job.status;
     let next_run = |time_ms: i64| next_time(stored.spec_json(), Time::from_unix_ms(time_ms));
-    let good_ms = status.last_successful_time.or(stored.meta().creation_timestamp)?.unix_ms().max(changed_ms);
+    let good_ms = status.last_successful_time.or(stored.meta().creation_timestamp)?.unix_ms();
+    let good_ms = good_ms.max(changed_ms.unwrap_or_default());
     let started_ms = status.last_schedule_time.map_or(0, |time| time.unix_ms());
 
     // The first run after the cluster was off had no predecessor that could have succeeded.

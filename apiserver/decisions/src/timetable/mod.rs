@@ -16,6 +16,9 @@ use serde_json::Value as Json;
 
 /// The annotation that keeps a CronJob's `lastScheduleTime` from before the clock was set back. That time may be right.
 pub const FORMER_TIME: &str = "minipod.dev/former-schedule-time";
+/// The annotation with the time at which a CronJob was last resumed or given another schedule. It has missed no run
+/// before that.
+pub const RESCHEDULED_AT: &str = "minipod.dev/rescheduled-at";
 /// Maximum length of a schedule. It is enough to list all minutes, hours and days.
 const SCHEDULE_BYTES: usize = 1_000;
 
