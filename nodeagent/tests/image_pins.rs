@@ -65,7 +65,7 @@ fn queries_report_typed_causes_and_obey_rate_limits() {
     on_a_node(|| async {
         let (mut replies, manifest, _) = fake_registry::image(b"hello");
         for (tag, reply) in [
-            ("1", Reply::GetOnly(manifest.clone())),
+            ("1", Reply::GetOnly(manifest.clone(), "405 Method Not Allowed")),
             ("private", Reply::Unauthorized("Basic realm=\"test\"".into())),
             ("broken", Reply::Status("500 Internal Server Error", Vec::new())),
             ("busy", Reply::Status("429 Too Many Requests\r\nRetry-After: 900", Vec::new())),

@@ -1084,13 +1084,16 @@ async fn a_redirect_target_gets_no_credentials() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn digest_lookup_falls_back_to_get_if_head_is_unsupported() {
-    let (mut replies, manifest, _) = image(b"ours");
-    replies.insert("/v2/a/b/manifests/1".to_owned(), Reply::GetOnly(manifest.clone()));
-    let fake_registry = FakeRegistry::start(replies);
-    let dir = tempfile::tempdir().expect("a directory");
-    let (_, puller) = puller(dir.path(), &fake_registry.host);
-    let found = puller.digest(&format!("{}/a/b:1", fake_registry.host), &Keyring::default()).await.expect("it has it");
-    assert_eq!(found, digest(&manifest));
+    for status in ["404 Not Found", "405 Method Not Allowed"] {
+        let (mut replies, manifest, _) = image(b"ours");
+        replies.insert("/v2/a/b/manifests/1".to_owned(), Reply::GetOnly(manifest.clone(), status));
+        let fake_registry = FakeRegistry::start(replies);
+        let dir = tempfile::tempdir().expect("a directory");
+        let (_, puller) = puller(dir.path(), &fake_registry.host);
+        let found =
+            puller.digest(&format!("{}/a/b:1", fake_registry.host), &Keyring::default()).await.expect("it has it");
+        assert_eq!(found, digest(&manifest), "{status}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,8 +21,8 @@ const TLS_HANDSHAKE: u8 = 22;
 pub enum Reply {
     /// Sends this content type and body.
     Body(&'static str, Vec<u8>),
-    /// A manifest that the server sends for GET requests. It rejects HEAD requests.
-    GetOnly(Vec<u8>),
+    /// A manifest that the server sends for GET requests. It rejects HEAD requests with this status.
+    GetOnly(Vec<u8>, &'static str),
     /// Sends the whole body but announces this length. If the length is greater, the connection closes too early.
     WrongLength(Vec<u8>, usize),
     /// Closes the connection after this many bytes. Supports requests for the rest (`Range`).
@@ -173,10 +173,10 @@ fn send_response(
             send(ok_head(kind, body.len()).as_bytes())?;
             send(body)
         }
-        Some(Reply::GetOnly(_)) if !request.starts_with("GET ") => {
-            send(head("405 Method Not Allowed", "Content-Length: 0").as_bytes())
+        Some(Reply::GetOnly(_, status)) if !request.starts_with("GET ") => {
+            send(head(status, "Content-Length: 0").as_bytes())
         }
-        Some(Reply::GetOnly(body)) => {
+        Some(Reply::GetOnly(body, _)) => {
             send(ok_head(MANIFEST, body.len()).as_bytes())?;
             send(body)
         }

@@ -64,8 +64,9 @@ impl PullAttempt<'_> {
     pub(super) async fn digest(&self, limit: u64) -> Result<Digest, PullError> {
         let failed = |error| self.error("look up the manifest", error);
         let digest_header = match self.client.digest(&self.manifest_reference()).await {
-            // Some registries do not support the request for the digest alone (405, 501). Then the agent fetches the
-            // manifest.
+            // Some registries and proxies do not support the request for the digest alone (404, 405, 501). Then the
+            // agent fetches the manifest.
+            Err(RegistryError::NotFound) => None,
             Err(RegistryError::Status { status, .. }) if !is_transient(status) => None,
             digest_header => digest_header.map_err(failed)?,
         };
