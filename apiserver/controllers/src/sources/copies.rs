@@ -118,7 +118,7 @@ impl<'a> CopiesOfSet<'a> {
 
         pod.meta_mut().annotations.remove(SUPERSEDED);
         pin_new_pod(&mut pod, pins, view);
-        crate::deployment::prefer_pulled_nodes(pod.spec_mut(), self.set.meta());
+        crate::deployment::prefer_pulled_nodes(&mut pod, self.set, pins, view);
         Some(pod)
     }
 

@@ -6,13 +6,14 @@
 use minipod_proto::{
     Kind, Resource, claims,
     releases::{FailedPod, FailureKind, RolloutWait},
-    v1::Time,
+    v1::{Pod, Time},
 };
 
 use super::{
     super::StoredReplicaSet,
     acknowledgement::{self, ACKNOWLEDGEMENT_TIMEOUT_S, Acknowledgement},
     observe::{ObservedPod, PodStage},
+    pull_targets::Constraints,
     record::{RolloutProgress, timer_start},
 };
 use crate::{
@@ -241,7 +242,7 @@ impl ReplicaSetEvaluation<'_> {
             }
             (Some(refusal), _) => (format!("the API server refuses its pods: {refusal}"), true),
             (None, Some(seen)) => {
-                (format!("pod {} fits no node: {}", seen.pod.key(), seen.why), !self.may_find_capacity(seen))
+                (format!("pod {} fits no node: {}", seen.pod.key(), seen.why), !self.may_find_capacity(seen.pod))
             }
             (None, None) => {
                 // An admission rejection is unknown until the next attempt, for example after another API server takes
@@ -264,13 +265,26 @@ impl ReplicaSetEvaluation<'_> {
         is_over.then(|| RolloutFailure::new(kind, &cause, None))
     }
 
-    /// Whether a pod may be unschedulable only temporarily: a node is drained or lost, other pods are being preempted,
-    /// or a PVC is not ready.
-    fn may_find_capacity(&self, seen: &ObservedPod) -> bool {
-        let is_unavailable =
-            |object: &SharedObject| object.as_node().is_some_and(|node| !node.is_ready() || node.spec().unschedulable);
-        !seen.pod.status().nominated_node_name.is_empty()
-            || !claims::all_of_pod(seen.pod).is_empty()
-            || self.context.view.list(Kind::Node, "").iter().any(is_unavailable)
+    /// Whether a pod may be unschedulable only temporarily: one of its nodes is drained or lost, other pods are being
+    /// preempted, or a PVC is not ready.
+    fn may_find_capacity(&self, pod: &Pod) -> bool {
+        let view = self.context.view;
+        let constraints = Constraints::of(pod, view);
+        let nodes = view.list(Kind::Node, "");
+        let lacks_node = nodes
+            .iter()
+            .filter_map(|object| object.as_node())
+            .any(|node| (!node.is_ready() || node.spec().unschedulable) && constraints.match_node(node));
+
+        lacks_node
+            || !pod.status().nominated_node_name.is_empty()
+            || claims::all_of_pod(pod).iter().any(|name| !self.is_claim_ready(pod, name))
+    }
+
+    /// Whether a PVC has its volume, or gets a directory with its first pod, and no move or restore holds it.
+    fn is_claim_ready(&self, pod: &Pod, name: &str) -> bool {
+        let stored = self.context.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
+        let Some(claim) = stored.as_ref().and_then(|object| object.as_claim()) else { return false };
+        (claim.is_bound() || claim.may_get_directory()) && claim.data().why_held(name).is_none()
     }
 }

@@ -2,15 +2,16 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
+use minipod_api_types::{image_pins::ImagePins, revision_record::has_served};
 use minipod_proto::{
     Kind, Resource, claims, images, scheduling,
-    v1::{Node, NodeSelectorRequirement, NodeSelectorTerm, ObjectMeta, Pod, PodSpec, PreferredSchedulingTerm},
+    v1::{Node, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, PreferredSchedulingTerm},
 };
 use minipod_volume_binding::volume::Volume;
 
 use crate::{
     ClusterView,
-    owner::{count_to_usize, hash_for_name},
+    owner::{StoredDocument, count_to_usize, hash_for_name},
 };
 
 /// Annotation of a ReplicaSet that is under observation: the comma-separated nodes that its new pods prefer.
@@ -21,6 +22,8 @@ pub(super) const MAX_TARGETS: usize = 32;
 const SPARE_TARGETS: usize = 2;
 /// The highest weight of a preferred node affinity.
 const MAX_WEIGHT: i32 = 100;
+/// The lowest weight. It outweighs the load of nodes, but not the preferences that a user has written.
+const MIN_WEIGHT: i32 = 1;
 
 /// A node that should get the images.
 pub(super) struct PullTarget {
@@ -79,7 +82,7 @@ impl PullTargets {
 }
 
 /// What restricts a pod to certain nodes.
-struct Constraints<'a> {
+pub(super) struct Constraints<'a> {
     pod: &'a Pod,
     /// The nodes that have the directories of its PVCs.
     directory_nodes: Vec<String>,
@@ -87,7 +90,7 @@ struct Constraints<'a> {
 }
 
 impl<'a> Constraints<'a> {
-    fn of(pod: &'a Pod, view: &dyn ClusterView) -> Constraints<'a> {
+    pub fn of(pod: &'a Pod, view: &dyn ClusterView) -> Constraints<'a> {
         let mut constraints = Constraints { pod, directory_nodes: Vec::new(), volumes: Vec::new() };
         for name in claims::of_pod(pod) {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
@@ -102,17 +105,22 @@ impl<'a> Constraints<'a> {
         constraints
     }
 
-    fn allow(&self, node: &Node) -> bool {
+    /// Whether the pod's volumes and selectors admit the node, whatever its present state.
+    pub fn match_node(&self, node: &Node) -> bool {
         let name = node.name();
-        if let Some(assigned) = self.pod.node_name() {
-            return assigned == name;
-        }
-
-        let spec = self.pod.spec();
         let labels = &node.meta().labels;
         self.directory_nodes.iter().all(|directory_node| directory_node == name)
             && self.volumes.iter().all(|volume| volume.allows_node(name, labels))
-            && scheduling::node_matches(spec, labels, name)
+            && scheduling::node_matches(self.pod.spec(), labels, name)
+    }
+
+    fn allow(&self, node: &Node) -> bool {
+        if let Some(assigned) = self.pod.node_name() {
+            return assigned == node.name();
+        }
+
+        let spec = self.pod.spec();
+        self.match_node(node)
             && scheduling::untolerated(&node.spec().taints, &spec.tolerations).is_none()
             && (!node.spec().unschedulable || scheduling::tolerates_unschedulable(&spec.tolerations))
     }
@@ -132,19 +140,50 @@ fn preference_for(node: &Node, spec: &PodSpec) -> i64 {
 
 /// Makes a new pod of this ReplicaSet prefer the nodes that have its images. The affinity is not a required one, which
 /// would leave the pod unschedulable if those nodes are full or lost.
-pub(crate) fn prefer_pulled_nodes(spec: &mut PodSpec, set: &ObjectMeta) {
-    let Some(nodes) = set.annotations.get(PULLED_ON) else { return };
-    let affinity = spec.affinity.get_or_insert_default().node_affinity.get_or_insert_default();
+pub(crate) fn prefer_pulled_nodes(pod: &mut Pod, set: &StoredDocument, pins: &ImagePins, view: &dyn ClusterView) {
+    if let Some(nodes) = set.meta().annotations.get(PULLED_ON) {
+        prefer_nodes(pod.spec_mut(), nodes.split(','), MAX_WEIGHT);
+    } else if has_served(set.meta()) == Some(true) {
+        // The registry may be down by now, or may have deleted a digest that has lost its tag.
+        let replicas = set.workload_fields().map_or(0, |fields| count_to_usize(fields.replicas));
+        let nodes = nodes_with_images(pod, replicas, pins, view);
+        prefer_nodes(pod.spec_mut(), nodes.iter().map(String::as_str), MIN_WEIGHT);
+    }
+}
 
+/// The eligible nodes that have all pinned registry images. Empty if all eligible nodes have them, or if fewer do than
+/// there are replicas to spread.
+fn nodes_with_images(pod: &Pod, replicas: usize, pins: &ImagePins, view: &dyn ClusterView) -> Vec<String> {
+    let digests: Vec<&str> = pins.0.values().map(|pin| pin.digest.as_str()).filter(|key| !key.is_empty()).collect();
+    if digests.is_empty() || replicas > MAX_TARGETS {
+        return Vec::new();
+    }
+
+    let stored = view.list(Kind::Node, "");
+    let constraints = Constraints::of(pod, view);
+    let (supplied, others): (Vec<&Node>, Vec<&Node>) = stored
+        .iter()
+        .filter_map(|object| object.as_node())
+        .filter(|node| node.is_ready() && constraints.allow(node))
+        .partition(|node| digests.iter().all(|digest| images::is_on(node, digest)));
+    if others.is_empty() || !(replicas..=MAX_TARGETS).contains(&supplied.len()) {
+        return Vec::new();
+    }
+
+    supplied.iter().map(|node| node.name().to_owned()).collect()
+}
+
+fn prefer_nodes<'a>(spec: &mut PodSpec, nodes: impl Iterator<Item = &'a str>, weight: i32) {
     // A requirement on the name takes only one value.
-    for node in nodes.split(',') {
+    for node in nodes {
         let requirement = NodeSelectorRequirement {
             key: "metadata.name".to_owned(),
             operator: "In".to_owned(),
             values: vec![node.to_owned()],
         };
         let preference = Some(NodeSelectorTerm { match_fields: vec![requirement], ..NodeSelectorTerm::default() });
-        let term = PreferredSchedulingTerm { weight: MAX_WEIGHT, preference };
+        let affinity = spec.affinity.get_or_insert_default().node_affinity.get_or_insert_default();
+        let term = PreferredSchedulingTerm { weight, preference };
         affinity.preferred_during_scheduling_ignored_during_execution.push(term);
     }
 }

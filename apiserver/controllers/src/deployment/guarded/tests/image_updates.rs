@@ -6,7 +6,12 @@ use minipod_api_types::{
     revision_record::RevisionRequest,
 };
 use minipod_decisions::node_queries::NodeQueryErrorKind;
-use minipod_proto::{Kind, data_kinds::BackupPlan, releases::ReleasePhase, sleep::Depth};
+use minipod_proto::{
+    Kind,
+    data_kinds::BackupPlan,
+    releases::{FailureKind, ReleasePhase},
+    sleep::Depth,
+};
 
 use super::world::{GUARD, World};
 use crate::{
@@ -193,12 +198,15 @@ fn an_update_that_meets_an_outage_is_retried_only_if_it_needs_no_backup() {
     {
         let mut world = World::updating("", source);
         world.move_tag("good-2").start_next_run();
+        world.run(3).cluster.stall("one").stall("two");
         if source == CLAIM {
             world.finish_backup("Succeeded", "stale");
         }
 
-        world.run_until(ReleasePhase::Watching).cluster.stall("one").stall("two");
-        world.run_until(ReleasePhase::RolledBack).cluster.resume("one").resume("two");
+        world.run_until(ReleasePhase::RolledBack);
+        assert!(world.verdict().cause_kind.is_some_and(FailureKind::is_transient), "{:?}", world.verdict());
+
+        world.cluster.resume("one").resume("two");
         assert_eq!(world.run(400).cluster.builds(), builds, "{source}");
         assert_eq!(world.update_result().outcome, outcome, "{source}");
     }

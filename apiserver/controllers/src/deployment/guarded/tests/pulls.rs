@@ -10,7 +10,7 @@ use minipod_proto::releases::{
 };
 
 use super::world::{CLAIM, DEADLINE_S, GUARD, RECREATE, World};
-use crate::fake::node;
+use crate::fake::{digest_of, node};
 
 fn pulling_nodes(world: &World) -> BTreeSet<&str> {
     let queries = world.cluster.sent_queries.iter();
@@ -132,6 +132,20 @@ fn few_nodes_of_a_large_cluster_pull_and_the_new_pod_prefers_them() {
 }
 
 #[test]
+fn pods_of_a_served_revision_prefer_the_nodes_with_its_digest_if_they_can_still_spread() {
+    let present = format!("status: {{images: [{{names: ['good@{}']}}]}}", digest_of("good"));
+    for (replicas, nodes, expected) in [(1, "two", "two"), (2, "two", ""), (1, "one two", "")] {
+        let mut world = World::released(&format!("replicas: {replicas}, strategy: {{type: Recreate}}"));
+        for node in nodes.split(' ') {
+            world.cluster.patch(&format!("Node {node}"), &present);
+        }
+
+        world.release("exits").run_until(RolledBack);
+        assert_eq!(preferred_nodes(&world).join(" "), expected, "{replicas} on {nodes}");
+    }
+}
+
+#[test]
 fn only_nodes_that_can_get_the_pod_pull() {
     for (node_patch, pod_fields, expected) in [
         ("spec: {unschedulable: true}", "hostname: a", "two"),
@@ -141,12 +155,7 @@ fn only_nodes_that_can_get_the_pod_pull() {
         ("{}", "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]", "two"),
     ] {
         let mut world = World::released(RECREATE);
-        world.cluster.add("kind: PersistentVolumeClaim\nmetadata: {name: data}\nspec: {accessModes: [ReadWriteOnce]}");
-        world.cluster.change("PersistentVolumeClaim data", |object| {
-            let mut claim = object.as_claim().expect("a claim").clone();
-            claim.bind("two");
-            *object = claim.into();
-        });
+        world.add_claim_on("two");
         world.cluster.patch("Node one", node_patch);
 
         world.patch(&format!("spec: {{template: {{spec: {{{pod_fields}}}}}}}"));

@@ -10,7 +10,7 @@ use minipod_proto::{
 
 use super::{
     super::record::RolloutRecord,
-    world::{CLAIM, GUARD, RECREATE, World},
+    world::{CLAIM, DEADLINE_S, GUARD, RECREATE, World},
 };
 
 fn database() -> World {
@@ -44,6 +44,22 @@ fn volumes_roll_back_if_no_container_has_started() {
     world.cluster.nodes.agent("two").is_old = true;
     assert_eq!(world.release("absent").images(), "absent");
     world.run_until(RolledBack);
+}
+
+#[test]
+fn a_pod_that_fits_no_node_gets_its_deadline_only_while_its_volume_or_node_may_return() {
+    for (claim_node, cordoned_node, limit_s) in
+        [(Some("one"), "two", 30), (Some("one"), "one", DEADLINE_S), (None, "two", DEADLINE_S)]
+    {
+        let mut world = database();
+        if let Some(node) = claim_node {
+            world.add_claim_on(node);
+        }
+        world.cluster.patch(&format!("Node {cordoned_node}"), "spec: {unschedulable: true}");
+
+        let elapsed_s = world.release("huge").run_until(GoingBack);
+        assert!((limit_s..limit_s + 5).contains(&elapsed_s), "{claim_node:?} {cordoned_node}: {elapsed_s}");
+    }
 }
 
 #[test]

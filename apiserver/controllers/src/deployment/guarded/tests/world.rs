@@ -92,6 +92,16 @@ impl World {
         self.patch(&format!("spec: {{template: {{spec: {{containers: [{{name: c, image: {image}, {READINESS}}}]}}}}}}"))
     }
 
+    /// Creates the PVC of [`CLAIM`], with its directory on this node.
+    pub fn add_claim_on(&mut self, node: &str) {
+        self.cluster.add("kind: PersistentVolumeClaim\nmetadata: {name: data}\nspec: {accessModes: [ReadWriteOnce]}");
+        self.cluster.change("PersistentVolumeClaim data", |object| {
+            let mut claim = object.as_claim().expect("a claim").clone();
+            claim.bind(node);
+            *object = claim.into();
+        });
+    }
+
     pub fn verdict(&self) -> ReleaseVerdict {
         verdict_in(&self.cluster).expect("a verdict")
     }
