@@ -187,3 +187,17 @@ async fn only_the_text_has_the_last_log_line_of_a_problem() {
 
     assert!(fake.log_requests()[0].previous);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cordoned_node_says_how_it_gets_pods_again() {
+    let fake = fake().await;
+    for (name, is_cordoned) in [("drained", true), ("open", false)] {
+        let node = format!(
+            "{{apiVersion: v1, kind: Node, metadata: {{name: {name}}}, spec: {{unschedulable: {is_cordoned}}}}}"
+        );
+        fake.put(Object::from_json(Kind::Node, manifest::parse_value(&node).expect("YAML")).expect("a node"));
+
+        let output = minictl(&fake, &["why", &format!("node/{name}")]).await;
+        assert_eq!(ok(&output).contains(&format!("minictl uncordon {name}")), is_cordoned, "{}", output.stdout);
+    }
+}

@@ -26,7 +26,7 @@ pub enum Cause {
     AwaitingScheduler { scheduler: String },
     /// The scheduler finds no node, and explains that in `message`. `node_selector` has the pod's `KEY=VALUE` pairs, if
     /// a node was rejected for its labels.
-    Unschedulable { message: String, node_selector: Vec<String> },
+    Unschedulable { message: String, node_selector: Vec<String>, has_cordoned_node: bool },
     /// The pod's node is not ready, so the pod's status is stale.
     NodeNotReady { node: String },
     /// The pod's node is shutting down, or is off.

@@ -24,3 +24,8 @@ pub(crate) fn may_be_probe_kill(container: &Container, exit_code: i32) -> bool {
 pub(crate) fn has_label_mismatch(message: &str) -> bool {
     message.contains("didn't match Pod's node affinity/selector")
 }
+
+/// Whether the message of `PodScheduled` rejects a cordoned node. Every release uses kube-scheduler's wording.
+pub(crate) fn has_cordoned_node(message: &str) -> bool {
+    message.contains("node(s) were unschedulable")
+}

@@ -140,13 +140,27 @@ pub(crate) fn remedy(diagnosis: &Diagnosis) -> Option<String> {
         }
         Some(RootCause::Probe(report)) => Some(probe_remedy(report).to_owned()),
         Some(RootCause::NodeWarning { .. }) | None => match &diagnosis.cause {
-            Cause::Unschedulable { node_selector, .. } if !node_selector.is_empty() => Some(format!(
-                "the pod's nodeSelector requires {}: label a node that has room for it, or change the selector",
-                node_selector.join(",")
-            )),
+            Cause::Unschedulable { node_selector, has_cordoned_node, .. } => {
+                scheduling_remedy(node_selector, *has_cordoned_node)
+            }
             other => cause_remedy(other).map(str::to_owned),
         },
     }
+}
+
+fn scheduling_remedy(node_selector: &[String], has_cordoned_node: bool) -> Option<String> {
+    let mut remedies = Vec::new();
+    if has_cordoned_node {
+        remedies.push("if the pod belongs on a cordoned node, run minictl uncordon NODE".to_owned());
+    }
+    if !node_selector.is_empty() {
+        remedies.push(format!(
+            "the pod's nodeSelector requires {}: make room on such a node, label another one, or change the selector",
+            node_selector.join(",")
+        ));
+    }
+
+    if remedies.is_empty() { None } else { Some(remedies.join("; ")) }
 }
 
 fn probe_remedy(report: &ProbeReport) -> &'static str {

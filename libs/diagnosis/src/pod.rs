@@ -84,9 +84,10 @@ fn unscheduled(pod: &Pod, context: &Context) -> Diagnosis {
         } else {
             Vec::new()
         };
+        let has_cordoned_node = compat::has_cordoned_node(&message);
         return Diagnosis {
             root: missing_claim(pod, context),
-            ..with(Cause::Unschedulable { message, node_selector })
+            ..with(Cause::Unschedulable { message, node_selector, has_cordoned_node })
         };
     }
 

@@ -225,6 +225,16 @@ fn the_remedy_names_a_node_selector_that_rejects_a_node() {
 }
 
 #[test]
+fn the_remedy_for_a_drained_node_is_to_uncordon_it() {
+    let mut waiting: Pod = parse("{spec: {nodeSelector: {disk: nvme}}}");
+    let message = "1 node(s) didn't match Pod's node affinity/selector, 1 node(s) were unschedulable";
+    waiting.status_mut().set_condition("PodScheduled", "False", "Unschedulable", message, Time::from_unix(1, 0));
+
+    let remedy = alone(&waiting).remedy().expect("a remedy");
+    assert!(remedy.starts_with("if the pod belongs on a cordoned node, run minictl uncordon"), "{remedy}");
+}
+
+#[test]
 fn an_image_without_a_registry_must_not_always_be_pulled() {
     for (image, policy, is_advised) in
         [("minipod.local/web", "Always", true), ("minipod.local/web", "IfNotPresent", false), ("web", "Always", false)]

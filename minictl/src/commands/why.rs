@@ -220,7 +220,12 @@ async fn node_details(connection: &Connection, node: &Node) -> String {
     let ready = if node.is_ready() { joined(&[format!("node {name} is ready")]) } else { String::new() };
     let problems = why::node_problems(name, Some(node), minipod_clock::now().into());
     let affected = if node.is_ready() { Vec::new() } else { super::why_nodes::affected(connection, name).await };
-    ready + &problems + &unusual_paths(connection, node, Severity::Note).await + &joined(&affected)
+    let mut cordon = Vec::new();
+    if node.spec().unschedulable {
+        cordon.push(format!("node {name} is cordoned, and gets no new pods until you run: minictl uncordon {name}"));
+    }
+
+    ready + &problems + &joined(&cordon) + &unusual_paths(connection, node, Severity::Note).await + &joined(&affected)
 }
 
 /// Whether an object is a terminating namespace that still contains pods.
