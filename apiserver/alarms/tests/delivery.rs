@@ -152,6 +152,7 @@ fn a_wrong_secret_is_refused_without_its_values() {
         (&[("url", "https://hidden.example"), ("token", "Bearer hidden")], "the key token"),
         (&[("url", "https://me:hidden@a.example"), ("token", "hidden")], "either"),
         (&[("url", "https://hidden.example"), ("ca.crt", "hidden")], "the key ca.crt"),
+        (&[("url", "smtp://hidden.test?from=Ops <a@b.test>&to=a@b.test")], "write a space as %20"),
         (&[("url", "smtp://hidden.test?from=a@b.test")], "to=ADDRESS"),
         (&[("url", "smtp://hidden.test?to=a@b.test")], "after from="),
         (&[("url", "smtp://hidden.test?from=a@b.test&to=a@b.test%0D%0ABcc:c@d.test")], "after to="),

@@ -65,6 +65,6 @@ async fn an_update_waits_for_its_backup_reports_its_result_and_can_be_restored()
     cluster.until_output_has(&READ_DATA, "bad\ntwo\n").await;
     output_of(&cluster, &restore);
     cluster.until_output_has(&READ_DATA, "one\ntwo\ntwo\n").await;
-    cluster.until_output_has(&["describe", APP], "which was rolled out before").await;
+    cluster.until_output_has(&["describe", APP], "which was tried or skipped before").await;
     cluster.local.stop().expect("taken down");
 }

@@ -77,9 +77,14 @@ impl Receiver {
         // A value that was read from a file often ends with a line break.
         let [url, token, ca_bundle] =
             [URL_KEY, TOKEN_KEY, CA_KEY].map(|key| value(key).trim_start_matches('\u{feff}').trim().to_owned());
-        let is_one_word = !url.contains(char::is_whitespace);
+        if url.contains(char::is_whitespace) {
+            return Err(format!(
+                "want the key {URL_KEY} with one URL without spaces or line breaks; write a space as %20"
+            ));
+        }
+
         let has_known_scheme = |url: &Url| matches!(url.scheme(), "http" | "https" | "smtp" | "smtps");
-        let url = Url::parse(&url).ok().filter(|url| is_one_word && has_known_scheme(url)).ok_or_else(|| {
+        let url = Url::parse(&url).ok().filter(has_known_scheme).ok_or_else(|| {
             format!("want the key {URL_KEY} with one URL that begins with https://, http://, smtp:// or smtps://")
         })?;
 

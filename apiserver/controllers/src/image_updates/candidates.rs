@@ -45,7 +45,7 @@ pub(super) fn assess(
 
         let short = short_digest(&pin.digest);
         if record.tried.contains(&pin.digest) || subject.known_digests.contains(&pin.digest) {
-            assessment.notes.push(format!("{reference} points to {short}, which was rolled out before"));
+            assessment.notes.push(format!("{reference} points to {short}, which was tried or skipped before"));
             remember(record, &pin.digest);
             continue;
         }

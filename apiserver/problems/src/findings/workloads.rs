@@ -73,7 +73,11 @@ fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
         ReleasePhase::Waiting => "the last good revision does not start either",
         _ => "has no good revision to roll back to",
     };
-    let cause = format!("the rollout has failed, and {consequence}: {}", verdict.cause);
+    let cause = match verdict.phase {
+        // After the colon, the cause would read as that of the last good revision.
+        ReleasePhase::Waiting => format!("the rollout has failed ({}), and {consequence}", verdict.cause),
+        _ => format!("the rollout has failed, and {consequence}: {}", verdict.cause),
+    };
     let since = condition(releases::CONDITION).and_then(|released| released.last_transition_time);
     let mut finding = Finding::new(ProblemKind::ReleaseFailed, subject.clone(), &cause, since);
     if let Some(pod) = verdict.failed_pod {
