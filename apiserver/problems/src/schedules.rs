@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{ConcurrencyPolicy, CronJob, SharedObject};
-use minipod_decisions::{owner::StoredDocument, timetable::{RESCHEDULED_AT, next_time}};
+use minipod_decisions::{
+    owner::StoredDocument,
+    timetable::{RESCHEDULED_AT, next_time},
+};
 use minipod_proto::{Kind, v1::Time};
 
 use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation};
