@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash, Hasher},
     net::{Ipv4Addr, SocketAddr},
 };
 
@@ -165,6 +166,7 @@ impl ServiceEndpoints<'_> {
                 let (endpoints, note) = self.endpoints(backend, &port.name, holder);
                 let number = u16::try_from(port.port).unwrap_or(0);
                 row.wake = self.wake(number).filter(|_| endpoints.is_empty());
+                row.service_digest = self.digest(port);
                 row.ignored = self.ignored(number).map(Box::new);
                 row.endpoints = endpoints;
                 note
@@ -179,6 +181,17 @@ impl ServiceEndpoints<'_> {
     fn wake(&self, port: u16) -> Option<Wake> {
         let timeout_s = self.slices.iter().filter_map(|slice| slice.wake_timeout_s).max()?;
         Some(Wake { address: SocketAddr::new(self.service?.spec.cluster_ip.parse().ok()?, port), timeout_s })
+    }
+
+    /// See [`Backend::service_digest`].
+    fn digest(&self, port: &ServicePort) -> Option<u64> {
+        if self.slices.iter().all(|slice| slice.wake_timeout_s.is_none()) {
+            return None;
+        }
+
+        let mut hasher = DefaultHasher::new();
+        (&self.service?.spec.selector, format!("{:?}", port.target_port)).hash(&mut hasher);
+        Some(hasher.finish())
     }
 
     /// The requests that do not keep the Service's workload awake; `None` if all requests to this port do.

@@ -129,3 +129,22 @@ fn a_pod_with_host_network_needs_the_setting_for_its_namespace() {
         assert_eq!(row.endpoints.len(), want, "{setting} {holder:?} {port}");
     }
 }
+
+#[test]
+fn only_the_row_of_an_app_that_scales_to_zero_shows_a_change_of_its_service() {
+    let digest = |wake_timeout_s, app: &str, target_port: u16| {
+        let spec = json!({"selector": {"app": app}, "ports": [{"port": 80, "targetPort": target_port}]});
+        let service = read_service(json!({"spec": spec}));
+        let slices = [BackendSlice { wake_timeout_s, ..BackendSlice::default() }];
+        let port = ServiceBackendPort { number: 80, ..ServiceBackendPort::default() };
+        let backend = BackendRef::new("a", "web", port).expect("valid names");
+        let source = ServiceEndpoints { service: Some(&service), slices: &slices, network: &network(false) };
+        source.resolve(&backend, &mut |_, _| AddressOwner::Pod).0.service_digest
+    };
+
+    let original = digest(Some(60), "web", 3000);
+    assert_eq!(original, digest(Some(30), "web", 3000));
+    assert_ne!(original, digest(Some(60), "web", 8080));
+    assert_ne!(original, digest(Some(60), "wiki", 3000));
+    assert_eq!(digest(None, "web", 3000), None);
+}

@@ -16,8 +16,8 @@ use minipod_proto::{
 };
 use minipod_routing::{
     gateway_api::{GROUP, Source},
-    route::{Action, Canary},
-    table::{Backend, Row, Wake},
+    route::{Action, Canary, ExternalAuth, Forward, PathMatch, Route},
+    table::{Backend, Row, Site, Wake},
     traffic::{FailureReason, FailureStreak, RequestCounts},
 };
 
@@ -52,6 +52,31 @@ fn faults(world: &World) -> Vec<RouteFault> {
     explain::faults(world, &world.table, Time::default())
 }
 
+/// The first cause, without the name of the site's rule.
+fn first_cause(world: &World) -> String {
+    faults(world)[0].cause.trim_start_matches("shop.example/cart: ").to_owned()
+}
+
+fn objects_of_url(world: &World, url: &str) -> Vec<String> {
+    let facts = ExplanationInputs { view: world, table: &world.table, now: Time::default(), may_read: &|_, _| true };
+    let trace = explain::url(&facts, &RequestUrl::parse(url).expect("a URL"));
+    trace.objects.into_iter().map(|object| object.name).collect()
+}
+
+/// Lets the node report that the app of the site's rule responds with 500.
+fn report_server_errors(world: &mut World) {
+    let failing_backends = vec![FailingBackend {
+        route: KEY.into(),
+        rule: "shop.example/cart".into(),
+        backend: BACKEND.into(),
+        reason: FailureReason::ServerError.name().into(),
+        http_status: 500,
+        ..FailingBackend::default()
+    }];
+    let warnings = NodeWarnings { failing_backends, ..NodeWarnings::default() };
+    world.node(|node| node.status_mut().warnings = Some(Box::new(warnings)));
+}
+
 fn reasons(world: &World) -> String {
     let lines = faults(world).into_iter().map(|fault| format!("{} {}", fault.object.kind, fault.reason));
     lines.collect::<Vec<_>>().join(", ")
@@ -77,7 +102,11 @@ fn a_broken_route_has_one_fault_in_the_words_of_its_first_wrong_step() {
         let fault = faults(&world).remove(0);
         assert_eq!(fault.evidence, FaultEvidence::Configuration);
         for subject in [URL, KEY] {
-            assert!(world.first_wrong(subject).contains(&fault.cause), "{fault:?}: {}", world.first_wrong(subject));
+            assert!(
+                world.first_wrong(subject).contains(&first_cause(&world)),
+                "{fault:?}: {}",
+                world.first_wrong(subject)
+            );
         }
 
         let facts =
@@ -164,6 +193,48 @@ fn refused_connections_name_the_target_port_and_the_declared_ports() {
 }
 
 #[test]
+fn a_broken_rule_neither_hides_nor_explains_another_rule() {
+    let mut world = site();
+    let action = Action::Forward(Box::new(Forward { backend: "a/gone:80".into(), ..Forward::default() }));
+    let route = Route { source: KEY.into(), path: PathMatch::Prefix("/legacy".into()), action, ..Route::default() };
+    world.row(&Row::Site(Site { host: "old.example".into(), routes: vec![route], ..Site::default() }));
+    world.fatal(KEY, Stage::Service, Some("a/gone:80"), "no Service");
+    assert_eq!(objects_of_url(&world, "http://old.example/legacy"), ["shop"]);
+    assert!(objects_of_url(&world, "http://shop.example/cart").is_empty());
+
+    report_server_errors(&mut world);
+    assert_eq!(objects_of_url(&world, "http://shop.example/cart"), ["shop"]);
+    assert_eq!(
+        Vec::from_iter(faults(&world).into_iter().map(|fault| fault.cause)),
+        [
+            "old.example/legacy: no Service",
+            "requests for shop.example/cart get 500: the pods of the Service a/web send this error themselves"
+        ]
+    );
+}
+
+#[test]
+fn the_fault_of_an_auth_server_names_the_annotation() {
+    let mut world = site();
+    let auth = ExternalAuth { backend: "a/gone:80".into(), ..ExternalAuth::default() };
+    world.route(|route| route.guards.external = Some(auth));
+    world.fatal(KEY, Stage::Service, Some("a/gone:80"), "no Service");
+
+    assert_eq!(faults(&world)[0].cause, "the auth server (auth-url) of shop.example/cart: no Service");
+}
+
+#[test]
+fn abandoned_requests_are_not_shown_as_successes() {
+    let world = site();
+    let facts = ExplanationInputs { view: &world, table: &world.table, now: Time::default(), may_read: &|_, _| true };
+    for (abandoned, want) in [(0, "(0 got 4xx, 0 got 5xx)"), (6, "(0 got 4xx, 0 got 5xx, 6 got no response)")] {
+        let minutes = [RequestCounts { requests: 6, abandoned, ..RequestCounts::default() }];
+        let step = explain::responses(&facts, &minutes, Vec::new()).remove(0);
+        assert!(step.text.contains(want) && step.is_warning == (abandoned > 0), "{step:?}");
+    }
+}
+
+#[test]
 fn an_address_shows_a_controller_that_needs_no_ingress_class() {
     let mut world = site();
     for (addresses, want) in [("", "Ingress ClassMissing"), ("{ip: 192.0.2.1}", "")] {
@@ -201,7 +272,7 @@ spec: {replicas: 1, template: {metadata: {labels: {app: wiki}}, spec: {container
 status: {conditions: [{type: Sleeping, status: 'True', reason: Stopped, lastTransitionTime: '2027-01-01T00:00:00Z'}]}";
 
 #[test]
-fn an_app_that_scales_to_zero_has_a_fault_if_it_is_unready_or_may_not_be_woken() {
+fn an_app_that_scales_to_zero_has_a_fault_if_it_is_unready_fails_requests_or_may_not_be_woken() {
     let mut world = site();
     let wake = Wake { address: "10.43.0.9:80".parse().expect("an address"), timeout_s: 60 };
     world.row(&Row::Backend(Backend { name: BACKEND.into(), wake: Some(wake), ..Backend::default() }));
@@ -209,15 +280,19 @@ fn an_app_that_scales_to_zero_has_a_fault_if_it_is_unready_or_may_not_be_woken()
         "spec: {clusterIP: 10.43.0.9, selector: {app: wiki}, ports: [{port: 80, protocol: TCP, targetPort: 80}]}";
     world.put(Kind::Service, "a/web", service);
     put_deployment(&mut world, "wiki", 1);
+    report_server_errors(&mut world);
+    assert_eq!(reasons(&world), "Ingress NoEndpoints");
     let fault = faults(&world).remove(0);
     assert_eq!((fault.evidence, fault.workloads[0].name.as_str()), (FaultEvidence::NoReadyPod, "wiki"));
 
     world.put(Kind::Deployment, "a/wiki", SLEEPING_WIKI);
+    assert_eq!(reasons(&world), "Ingress ServerError", "sleep repairs nothing");
+    world.node(|_| {});
     assert_eq!(reasons(&world), "");
 
     world.policy("a/closed", "podSelector: {}");
     assert_eq!(reasons(&world), "Ingress NetworkPolicyDenies");
-    assert!(world.first_wrong(URL).contains(&faults(&world)[0].cause));
+    assert!(world.first_wrong(URL).contains(&first_cause(&world)));
 }
 
 /// Counts the Deployments that are listed.

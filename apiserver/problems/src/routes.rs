@@ -1,5 +1,6 @@
 //! Problem rules for Ingresses, Gateway API routes and Services. The ingress control plane finds their faults, and
-//! these rules decide when a fault alerts, and whether it is only the symptom of a workload's problem.
+//! these rules decide when a fault alerts, and whether it is only the symptom of a workload's problem. All faults
+//! of one object share one problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,11 @@ use minipod_proto::{
     v1::{ProblemSubject, Time},
 };
 
-use crate::{Problem, ProblemId, ProblemKind, ProblemObject, Severity, evaluation::Evaluation};
+use crate::{
+    Problem, ProblemId, ProblemKind, ProblemObject, Severity,
+    evaluation::{Delay, Evaluation},
+    problem::one_line,
+};
 
 /// A route may lack ready pods for this long, if no other rule finds anything wrong with its workloads.
 const STARTUP_S: i64 = 600;
@@ -27,18 +32,63 @@ pub(crate) fn find(evaluation: &mut Evaluation) {
     }
 
     let known = WorkloadProblems::read(evaluation);
+    let mut unexplained: BTreeMap<ProblemId, Vec<&RouteFault>> = BTreeMap::new();
     for fault in &facts.routes {
         let namespace = evaluation.view.get(Kind::Namespace, &fault.object.namespace);
         if namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some()) {
             continue;
         }
 
-        match fault.evidence {
-            FaultEvidence::Configuration => report_misconfigured(evaluation, fault),
+        let is_own = match fault.evidence {
+            FaultEvidence::Configuration => {
+                report_misconfigured(evaluation, fault);
+                true
+            }
             FaultEvidence::NoReadyPod => report_unready(evaluation, fault, &known),
             FaultEvidence::Requests { since, span_s } => report_requests(evaluation, fault, &known, since, span_s),
+        };
+        if is_own {
+            unexplained.entry(problem_of(fault).id).or_default().push(fault);
         }
     }
+
+    for (id, faults) in unexplained.into_iter().filter(|(_, faults)| faults.len() > 1) {
+        if let Some(problem) = visible_problem(evaluation, &id) {
+            describe_all(problem, faults);
+        }
+    }
+}
+
+fn visible_problem<'a>(evaluation: &'a mut Evaluation, id: &ProblemId) -> Option<&'a mut Problem> {
+    let listed = evaluation.found.get_mut(id).and_then(|observation| observation.listed.as_mut());
+    listed.or(evaluation.pending.get_mut(id))
+}
+
+/// Makes a problem describe several faults. The first gives it the reason and the remedy.
+fn describe_all(problem: &mut Problem, mut faults: Vec<&RouteFault>) {
+    // A cause may be truncated, and a misconfigured rule may have been dead for long.
+    faults.sort_by_key(|fault| fault.evidence == FaultEvidence::Configuration);
+    let Some(first) = faults.first() else { return };
+
+    let causes = Vec::from_iter(faults.iter().map(|fault| fault.cause.as_str()));
+    problem.cause = one_line(&format!("{} causes: {}", causes.len(), causes.join("; ")));
+    problem.count = u32::try_from(causes.len()).unwrap_or(u32::MAX);
+    first.reason.clone_into(&mut problem.reason);
+    problem.remedy.clone_from(&first.remedy);
+
+    // Silences of all related Services or workloads cover the problem, so these must stand for all its faults.
+    problem.related.clear();
+    if faults.iter().all(|fault| fault.service.is_some()) {
+        problem.relate(faults.iter().filter_map(|fault| fault.service.as_ref()).map(object_of));
+    }
+    if faults.iter().all(|fault| !fault.workloads.is_empty()) {
+        problem.relate(faults.iter().flat_map(|fault| &fault.workloads).map(object_of));
+    }
+}
+
+/// Whether an earlier fault of the same object has reported the problem, or is waiting to.
+fn is_claimed(evaluation: &Evaluation, id: &ProblemId) -> bool {
+    evaluation.found.get(id).is_some_and(|observation| observation.delay != Delay::Hidden)
 }
 
 /// What the other rules have found.
@@ -82,20 +132,26 @@ fn report_misconfigured(evaluation: &mut Evaluation, fault: &RouteFault) {
     evaluation.report(start.map(|start| start.seen_at), problem);
 }
 
-fn report_unready(evaluation: &mut Evaluation, fault: &RouteFault, known: &WorkloadProblems) {
+/// Returns false if another problem explains the fault.
+fn report_unready(evaluation: &mut Evaluation, fault: &RouteFault, known: &WorkloadProblems) -> bool {
     let problem = problem_of(fault);
     let causes = known.behind(fault);
     attribute(evaluation, fault, &causes);
-    if evaluation.found.contains_key(&problem.id) {
-        return;
-    }
+    let is_claimed = is_claimed(evaluation, &problem.id);
 
     let has_only_tolerated_causes = !causes.is_empty() && causes.iter().all(|id| evaluation.is_tolerated(id));
     if has_only_tolerated_causes && problem.id.kind == ProblemKind::RouteFailing {
-        return evaluation.report(None, problem);
+        if !is_claimed {
+            evaluation.report(None, problem);
+        }
+        return true;
     }
     if !causes.is_empty() || fault.workloads.iter().any(|workload| known.observed.contains(&object_of(workload))) {
-        return evaluation.hide(problem.id);
+        evaluation.hide(problem.id);
+        return false;
+    }
+    if is_claimed {
+        return true;
     }
 
     let since_ms = evaluation.since_ms(&problem.id, None);
@@ -105,15 +161,17 @@ fn report_unready(evaluation: &mut Evaluation, fault: &RouteFault, known: &Workl
     } else {
         evaluation.wait(problem.id, since);
     }
+    true
 }
 
+/// Returns false if another problem explains the fault.
 fn report_requests(
     evaluation: &mut Evaluation,
     fault: &RouteFault,
     known: &WorkloadProblems,
     since: Option<Time>,
     span_s: i64,
-) {
+) -> bool {
     // Only a new failure shows that the fault still exists. One burst during a restart must not alert just because no
     // visitor has come since.
     let problem = problem_of(fault);
@@ -127,19 +185,22 @@ fn report_requests(
     if evaluation.has_begun(&problem.id) || (has_lasted && causes.is_empty()) {
         evaluation.list(since, problem);
     } else if causes.is_empty() {
-        evaluation.wait(problem.id.clone(), since);
+        if !is_claimed(evaluation, &problem.id) {
+            evaluation.wait(problem.id.clone(), since);
+        }
         evaluation.report_pending(since, problem);
     } else {
         attribute(evaluation, fault, &causes);
         evaluation.hide(problem.id);
+        return false;
     }
+    true
 }
 
 /// Adds the route and its Service to the problems that explain its fault. These take a site down, so they are critical.
 fn attribute(evaluation: &mut Evaluation, fault: &RouteFault, causes: &[&ProblemId]) {
     for id in causes {
-        let listed = evaluation.found.get_mut(*id).and_then(|observation| observation.listed.as_mut());
-        let Some(problem) = listed.or(evaluation.pending.get_mut(*id)) else { continue };
+        let Some(problem) = visible_problem(evaluation, id) else { continue };
 
         // The list is bounded, and may be full of pods.
         let others = std::mem::take(&mut problem.related);

@@ -17,6 +17,7 @@
 //! | `= PROBLEM // PROBLEM` | expects problems, each as substrings of its text between `…` |
 //! | `? PROBLEM // PROBLEM`, `quiet` | expects pending problems, expects that there never was any problem |
 //! | `route KIND misconfigured\|unready\|SPAN\|repaired` | sets the fault of `web`; `SPAN` is that of failed requests |
+//! | `route KIND STATE,STATE` | gives `web` several faults |
 //! | `concerns KIND` | expects the first problem to be related to an object of this kind |
 //! | `news N` | expects N firing and resolved notifications so far |
 
@@ -228,9 +229,9 @@ impl Scenario {
             ["age", time] => {
                 assert_eq!(self.timers.now_ms - self.report.problems[0].since.unix_ms(), milliseconds(time));
             }
-            ["route", kind, state] => {
+            ["route", kind, states] => {
                 let now = self.now();
-                self.facts.routes = Vec::from_iter(route_fault(kind, state, now));
+                self.facts.routes = states.split(',').filter_map(|state| route_fault(kind, state, now)).collect();
                 self.facts.fault_starts.update(&self.facts.routes, now);
             }
             ["concerns", kind] => assert!(self.report.problems[0].related.iter().any(|object| object.kind == kind)),

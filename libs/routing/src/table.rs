@@ -166,6 +166,10 @@ pub struct Backend {
     /// earlier failures have become meaningless. `None` without such policies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy_digest: Option<u64>,
+    /// Changes with the Service's selector and target port. Set only if the workload scales to zero, because it may
+    /// have no endpoints that would show such a change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_digest: Option<u64>,
 }
 
 /// The source ports from which the gateway sends requests that do not count as activity, so that the pod's node can

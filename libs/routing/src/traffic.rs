@@ -47,6 +47,9 @@ pub struct RequestCounts {
     /// Those with a 5xx status.
     #[serde(rename = "5xx")]
     pub server_errors: u64,
+    /// Those whose client left before the response.
+    #[serde(rename = "left")]
+    pub abandoned: u64,
     /// The sum of the times until the response headers.
     #[serde(rename = "sum")]
     pub total_latency_us: u64,
@@ -62,6 +65,7 @@ impl RequestCounts {
         self.requests = self.requests.saturating_add(other.requests);
         self.client_errors = self.client_errors.saturating_add(other.client_errors);
         self.server_errors = self.server_errors.saturating_add(other.server_errors);
+        self.abandoned = self.abandoned.saturating_add(other.abandoned);
         self.total_latency_us = self.total_latency_us.saturating_add(other.total_latency_us);
         self.max_latency_us = self.max_latency_us.max(other.max_latency_us);
     }
@@ -86,6 +90,8 @@ pub enum FailureReason {
     ServerError,
     /// The external auth server neither allowed nor denied the request.
     AuthServerFailed,
+    /// The workload was scaled to zero, and had no ready pod within its wake timeout.
+    WakeTimeout,
     /// A reason from a newer release.
     #[default]
     #[serde(other)]
@@ -105,6 +111,7 @@ impl FailureReason {
             FailureReason::ResponseTimeout => "ResponseTimeout",
             FailureReason::ServerError => "ServerError",
             FailureReason::AuthServerFailed => "AuthServerFailed",
+            FailureReason::WakeTimeout => "WakeTimeout",
             FailureReason::RequestsFailing => "RequestsFailing",
         }
     }
@@ -118,8 +125,8 @@ impl FailureReason {
     /// Whether the app has not seen the request, so that any other path would have failed too.
     #[must_use]
     pub fn is_independent_of_path(self) -> bool {
-        use FailureReason::{AuthServerFailed, BackendTlsFailed, BackendUnreachable, ConnectionRefused};
-        matches!(self, ConnectionRefused | BackendUnreachable | BackendTlsFailed | AuthServerFailed)
+        use FailureReason::{AuthServerFailed, BackendTlsFailed, BackendUnreachable, ConnectionRefused, WakeTimeout};
+        matches!(self, ConnectionRefused | BackendUnreachable | BackendTlsFailed | AuthServerFailed | WakeTimeout)
     }
 }
 

@@ -360,7 +360,13 @@ impl<'a> RequestContext<'a> {
         }
 
         let Some(auth) = &route.guards.external else { return challenge.map_or(Ok(None), Err) };
-        let woken = wake::wait_until_awake(&shared.table, self.table, &auth.backend).await?;
+        let woken = wake::wait_until_awake(&shared.table, self.table, &auth.backend).await;
+        if woken.is_err() {
+            let result = CallResult::Failed(FailureReason::AuthServerFailed);
+            self.call = self.table.backend(&auth.backend).map(|row| BackendCall::new(counted, row, self.began, result));
+        }
+
+        let woken = woken?;
         let backend = woken.as_deref().unwrap_or(self.table).backend(&auth.backend);
         let proxy_authorization = self.proxy_authorization.take();
         let auth_request =
@@ -410,6 +416,9 @@ impl<'a> RequestContext<'a> {
         let shared = &self.worker.shared;
         let row = self.table.backend(backend);
         let is_ignored = ignored::is_ignored(row, self.sender.address, self.target.path());
+        if let Some(row) = row.filter(|row| row.wake.is_some() && !is_ignored) {
+            self.call = Some(BackendCall::new(found.counted, row, self.began, wake::begin_waiting(row, self.began)));
+        }
         let woken = if is_ignored { None } else { wake::wait_until_awake(&shared.table, self.table, backend).await? };
         let timeouts = Timeouts::new(&shared.limits, Some(forward), hops::is_grpc(&head.headers));
         let protocol = match forward.protocol {

@@ -6,7 +6,8 @@ use std::{
     collections::{HashMap, HashSet},
     hash::{BuildHasher, RandomState},
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError, RwLock, atomic::AtomicUsize},
+    sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, atomic::AtomicUsize},
+    time::Instant,
 };
 
 use http::HeaderValue;
@@ -152,15 +153,19 @@ impl CountedRoute {
 pub struct Backend {
     /// A hash of its name.
     pub id: u64,
-    /// Changes when an endpoint leaves or a NetworkPolicy changes. Earlier failures then predict nothing.
+    /// Changes when a NetworkPolicy or the Service changes, or an endpoint leaves other than by scaling to zero.
+    /// Earlier failures then predict nothing.
     pub epoch: u64,
     policy_digest: Option<u64>,
+    service_digest: Option<u64>,
     /// The endpoints.
     pub endpoints: Vec<Endpoint>,
     /// Counts the requests for the round robin. All versions of the row share it.
     pub round_robin: Arc<AtomicUsize>,
     /// How to wake its workload. Set while that is scaled to zero.
     pub wake: Option<rows::Wake>,
+    /// When the first request began to wait for the workload. The row is replaced once that has woken.
+    pub waking_since: OnceLock<Instant>,
     /// The requests that do not keep its workload from counting as idle.
     pub ignored: Option<Box<rows::IgnoredTraffic>>,
 }
@@ -321,16 +326,23 @@ fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, RowError> {
         id: hash_of(&backend.name),
         epoch: old.filter(|old| keeps_epoch(old, &backend)).map_or_else(|| fastrand::u64(..), |old| old.epoch),
         policy_digest: backend.policy_digest,
+        service_digest: backend.service_digest,
         endpoints,
         round_robin,
         wake: backend.wake,
+        waking_since: OnceLock::new(),
         ignored: backend.ignored,
     })
 }
 
 fn keeps_epoch(old: &Backend, new: &rows::Backend) -> bool {
+    if old.policy_digest != new.policy_digest || old.service_digest != new.service_digest {
+        return false;
+    }
+
+    // Sleep repairs nothing: the next request starts the same app again.
     let addresses: HashSet<&SocketAddr> = new.endpoints.iter().collect();
-    old.policy_digest == new.policy_digest && old.endpoints.iter().all(|endpoint| addresses.contains(&endpoint.address))
+    new.wake.is_some() || old.endpoints.iter().all(|endpoint| addresses.contains(&endpoint.address))
 }
 
 fn certificate(row: Row) -> Result<Certificate, RowError> {

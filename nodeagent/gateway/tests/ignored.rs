@@ -25,7 +25,7 @@ fn rows(ignored: IgnoredTraffic, endpoints: &[SocketAddr], wake: Option<Wake>) -
         endpoints: endpoints.into(),
         wake,
         ignored: Some(Box::new(ignored)),
-        policy_digest: None,
+        ..table::Backend::default()
     };
     [site(HOST, [closed, route("/", web())]), Row::Backend(backend)]
 }

@@ -3,7 +3,7 @@
 use minipod_routing::{
     control::GatewayQuery,
     route::Forward,
-    table::Row,
+    table::{self, Row, Wake},
     traffic::{FailureStreak, GatewayTraffic, RequestCounts},
 };
 
@@ -67,4 +67,34 @@ async fn an_apps_errors_are_counted_and_a_success_ends_their_streak() {
         }
         assert_eq!([total.requests, total.client_errors, total.server_errors], want);
     }
+}
+
+#[tokio::test]
+async fn a_streak_survives_scaling_to_zero_until_a_success_or_a_change_of_the_service() {
+    let [service, backend] = ["service", "a"].map(Backend::start);
+    let awake = shop([route("/", web())], &[backend.address]);
+    let asleep = |service_digest| {
+        let wake = Some(Wake { address: service.address, timeout_s: 1 });
+        let row = table::Backend { name: web().backend, wake, service_digest, ..table::Backend::default() };
+        [site(HOST, [route("/", web())]), Row::Backend(row)]
+    };
+
+    let gateway = Gateway::start(&awake).await;
+    gateway.fetch(get("/").header("status-from-a", 500)).await;
+    gateway.change(&asleep(None), "").await;
+    assert_eq!(failing(&gateway).await, "shop.test/ web ServerError 500 x1");
+    assert_eq!(count(&service.counts.connections), 0, "a report wakes nothing");
+
+    assert_eq!(gateway.fetch(get("/")).await.status, 503);
+    gateway.change(&awake, "").await;
+    assert_eq!(failing(&gateway).await, "shop.test/ web WakeTimeout 503 x2");
+
+    gateway.fetch(get("/")).await;
+    gateway.change(&asleep(None), "").await;
+    assert_eq!(failing(&gateway).await, "");
+
+    gateway.fetch(get("/")).await;
+    assert_eq!(failing(&gateway).await, "shop.test/ web WakeTimeout 503 x1");
+    gateway.change(&asleep(Some(7)), "").await;
+    assert_eq!(failing(&gateway).await, "", "another targetPort may be the repair");
 }

@@ -2,11 +2,12 @@
 //! `minictl why`.
 //!
 //! Explaining every route would be too slow. So this starts from the signs of trouble: a fatal note (a diagnostic in
-//! the routing table), an object that the table lacks, a NetworkPolicy, and a node's report of failing requests. The
-//! first cause that is found for a route is its fault.
+//! the routing table), an object that the table lacks, a NetworkPolicy, and a node's report of failing requests. A
+//! route may have several faults, so that one broken rule does not hide another. The first cause that is found for a
+//! backend is its fault.
 
 use std::{
-    cell::LazyCell,
+    cell::{LazyCell, OnceCell},
     collections::{BTreeMap, BTreeSet},
 };
 
@@ -24,12 +25,12 @@ use minipod_routing::{
     gateway_api::{ApiKind, GROUP, Source},
     route::Route,
     table::{BACKEND_PREFIX, Backend, Row, SITE_PREFIX},
-    traffic::{FailureReason, FailureStreak},
+    traffic::{FailureReason, FailureStreak, rule_name},
 };
 
 use super::{
     IngressSummary, backend, blocked,
-    inputs::{Cause, ExplanationInputs, Steps, service_and_port},
+    inputs::{Cause, ExplanationInputs, MatchedRule, Steps, listed, service_and_port},
     nodes, responses,
     selection::ServiceSelection,
     subject_of,
@@ -51,6 +52,8 @@ pub fn faults(view: &dyn ClusterView, table: &GatewayTable, now: Time) -> Vec<Ro
         workloads: WorkloadLists::default(),
         causes: BTreeMap::new(),
         unready: Vec::new(),
+        asleep: BTreeSet::new(),
+        backend_uses: OnceCell::new(),
     };
 
     search.unserved_ingresses();
@@ -67,10 +70,66 @@ pub fn faults(view: &dyn ClusterView, table: &GatewayTable, now: Time) -> Vec<Ro
 struct FaultSearch<'a> {
     facts: &'a ExplanationInputs<'a>,
     workloads: WorkloadLists,
-    /// By the route's source.
-    causes: BTreeMap<String, RouteFault>,
+    /// By the route's source, and the part of it that fails.
+    causes: BTreeMap<(String, FailingPart), RouteFault>,
     /// The backends without a ready pod. That is usually their workload's problem, and must not mask another cause.
     unready: Vec<RouteFault>,
+    /// The backends that lack endpoints only because their workload is scaled to zero.
+    asleep: BTreeSet<String>,
+    /// By source and backend. Filled on first use, because that decodes all sites.
+    backend_uses: OnceCell<BTreeMap<(String, String), BackendUse>>,
+}
+
+/// Tells the faults of one route apart.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum FailingPart {
+    /// All rules with this backend.
+    Backend(String),
+    /// One backend of one rule, according to a gateway.
+    Requests { rule: String, backend: String },
+    /// Whatever this cause describes.
+    Other(String),
+}
+
+/// What a route needs a backend for.
+#[derive(Default)]
+struct BackendUse {
+    /// See [`rule_name`].
+    rules: BTreeSet<String>,
+    is_auth_server: bool,
+}
+
+fn backend_uses(facts: &ExplanationInputs) -> BTreeMap<(String, String), BackendUse> {
+    let mut uses: BTreeMap<_, BackendUse> = BTreeMap::new();
+    for site in facts.sites_below(SITE_PREFIX) {
+        for route in &site.routes {
+            for (source, name) in used_backends(route) {
+                let used = uses.entry((source.to_owned(), name.to_owned())).or_default();
+                used.rules.insert(rule_name(&site.host, &route.path));
+                used.is_auth_server |= route.guards.external.as_ref().is_some_and(|auth| auth.backend == name);
+            }
+        }
+    }
+    uses
+}
+
+/// What the gateways of the ready nodes report.
+fn node_reports(facts: &ExplanationInputs) -> Vec<FailingBackend> {
+    let nodes = facts.view.list(Kind::Node, "");
+    let ready = nodes.iter().filter_map(|node| node.as_node()).filter(|node| node.is_ready());
+    let warnings = ready.filter_map(|node| node.status().warnings.as_deref());
+    warnings.flat_map(|warnings| warnings.failing_backends.iter().cloned()).collect()
+}
+
+/// For a rule whose configuration works: whether its route has a fault, which is not about this rule.
+pub(super) fn only_other_rules_fail(facts: &ExplanationInputs, matched: &MatchedRule) -> bool {
+    let mut reports = node_reports(facts);
+    reports.retain(|report| report.route == matched.source);
+    if reports.iter().any(|report| matched.rule.as_ref().is_none_or(|rule| *rule == report.rule)) {
+        return false;
+    }
+
+    !reports.is_empty() || facts.table.notes.get(&matched.source).into_iter().flatten().any(|note| note.is_fatal)
 }
 
 fn fault_of(object: ProblemSubject, cause: Cause) -> RouteFault {
@@ -117,7 +176,32 @@ fn idle_canaries(facts: &ExplanationInputs) -> BTreeSet<String> {
 }
 
 impl FaultSearch<'_> {
-    fn add(&mut self, source: &str, backend: Option<&str>, cause: Cause, evidence: FaultEvidence) {
+    /// Adds a fault that the objects show. Its cause begins with the rules that use the backend.
+    fn add(&mut self, source: &str, backend: Option<&str>, mut cause: Cause, evidence: FaultEvidence) {
+        let Some(name) = backend else {
+            return self.insert(source, FailingPart::Other(cause.text.clone()), None, cause, evidence);
+        };
+
+        let uses = self.backend_uses.get_or_init(|| backend_uses(self.facts));
+        if let Some(used) = uses.get(&(source.to_owned(), name.to_owned())) {
+            let role = if used.is_auth_server { "the auth server (auth-url) of " } else { "" };
+            cause.text = format!("{role}{}: {}", listed(&used.rules), cause.text);
+        }
+        self.insert(source, FailingPart::Backend(name.to_owned()), backend, cause, evidence);
+    }
+
+    fn has_backend_fault(&self, source: &str, backend: &str) -> bool {
+        self.causes.contains_key(&(source.to_owned(), FailingPart::Backend(backend.to_owned())))
+    }
+
+    fn insert(
+        &mut self,
+        source: &str,
+        part: FailingPart,
+        backend: Option<&str>,
+        cause: Cause,
+        evidence: FaultEvidence,
+    ) {
         let mut fault = RouteFault { evidence, ..fault_of(subject_of(source), cause) };
         if let Some((service, _)) = backend.filter(|backend| share_namespace(backend, source)).map(service_and_port) {
             fault.service = Some(service_subject(service));
@@ -129,7 +213,7 @@ impl FaultSearch<'_> {
         if evidence == FaultEvidence::NoReadyPod {
             self.unready.push(fault);
         } else {
-            self.causes.entry(source.to_owned()).or_insert(fault);
+            self.causes.entry((source.to_owned(), part)).or_insert(fault);
         }
     }
 
@@ -198,7 +282,11 @@ impl FaultSearch<'_> {
 
     /// `None` if the note is about an app that is scaled to zero.
     fn cause_of_note(&mut self, source: &str, note: &Note) -> Option<(Cause, FaultEvidence)> {
-        let stated = Cause { reason: note.reason, text: note.message.clone(), remedy: "" };
+        let text = match &note.host {
+            Some(host) if note.backend.is_none() && !note.message.contains(host) => format!("{host}: {}", note.message),
+            _ => note.message.clone(),
+        };
+        let stated = Cause { reason: note.reason, text, remedy: "" };
         if note.reason != NO_ENDPOINTS {
             return Some((stated, FaultEvidence::Configuration));
         }
@@ -227,7 +315,7 @@ impl FaultSearch<'_> {
         let gateways = nodes::callers(facts);
         for route in facts.sites_below(SITE_PREFIX).flat_map(|site| site.routes) {
             let Some(row) = used_backends(&route).into_iter().find_map(|(_, name)| blocked.get(name)) else { continue };
-            if self.causes.contains_key(&route.source) {
+            if self.has_backend_fault(&route.source, &row.name) {
                 continue;
             }
 
@@ -256,6 +344,7 @@ impl FaultSearch<'_> {
             let (service, _) = service_and_port(&name);
             let view = ServiceSleepView::new(facts.view, service, &mut self.workloads);
             let note = if explains_lack_of_pods(service, &view) {
+                self.asleep.insert(name.clone());
                 let of_service = ExplanationInputs { view: &view, ..*facts };
                 let mut steps = Steps::default();
                 backend::policy_of_wake(&of_service, service, wake.address.port(), &gateways, &mut steps);
@@ -285,19 +374,15 @@ impl FaultSearch<'_> {
 
     fn failing_requests(&mut self) {
         let facts = self.facts;
-        let nodes = facts.view.list(Kind::Node, "");
-        let ready = nodes.iter().filter_map(|node| node.as_node()).filter(|node| node.is_ready());
-        let mut reports: Vec<&FailingBackend> = ready
-            .filter_map(|node| node.status().warnings.as_deref())
-            .flat_map(|warnings| &warnings.failing_backends)
-            .collect();
+        let mut reports = node_reports(facts);
         reports.sort_by_key(|report| std::cmp::Reverse(report.span_seconds));
 
         for report in reports {
-            // A node's report lags behind the table.
-            if self.causes.contains_key(&report.route)
+            // A node's report lags behind the table. An app that has gone back to sleep is still broken.
+            let has_endpoints = facts.backend(&report.backend).is_some_and(|row| !row.endpoints.is_empty());
+            if self.has_backend_fault(&report.route, &report.backend)
                 || !facts.table.notes.contains_key(&report.route)
-                || facts.backend(&report.backend).is_none_or(|row| row.endpoints.is_empty())
+                || !(has_endpoints || self.asleep.contains(&report.backend))
             {
                 continue;
             }
@@ -311,7 +396,8 @@ impl FaultSearch<'_> {
                 ..FailureStreak::default()
             };
             let evidence = FaultEvidence::Requests { since: report.since, span_s: report.span_seconds };
-            self.add(&report.route, Some(&report.backend), responses::cause_of(facts, &streak), evidence);
+            let part = FailingPart::Requests { rule: report.rule, backend: report.backend.clone() };
+            self.insert(&report.route, part, Some(&report.backend), responses::cause_of(facts, &streak), evidence);
         }
     }
 

@@ -111,13 +111,17 @@ pub struct RequestTrace {
     pub addresses: Vec<String>,
     /// The rules that get the request.
     pub rules: Vec<MatchedRule>,
-    /// The owners of these rules, and the Ingresses and routes that list the host in vain.
+    /// The objects whose problems concern the request: the owners of these rules, unless only their other rules fail,
+    /// and the Ingresses and routes that list the host in vain.
     pub objects: Vec<ProblemSubject>,
 }
 
 impl RequestTrace {
-    fn new(steps: Steps, addresses: Vec<String>) -> RequestTrace {
-        let sources = BTreeSet::from_iter(steps.matched.iter().map(|rule| &rule.source).chain(&steps.unserved));
+    fn new(facts: &ExplanationInputs, steps: Steps, addresses: Vec<String>) -> RequestTrace {
+        // A certificate's problem names the owner too.
+        let passes = !steps.list.iter().any(|step| step.is_wrong || (step.is_warning && step.name == "certificate"));
+        let concerned = steps.matched.iter().filter(|rule| !(passes && faults::only_other_rules_fail(facts, rule)));
+        let sources = BTreeSet::from_iter(concerned.map(|rule| &rule.source).chain(&steps.unserved));
         let objects = sources.into_iter().map(|source| subject_of(source)).collect();
         RequestTrace { steps: steps.list, addresses, rules: steps.matched, objects }
     }
@@ -140,15 +144,15 @@ pub fn url(facts: &ExplanationInputs, url: &RequestUrl) -> RequestTrace {
     let site = matching::site_for(&url.host, |host| facts.site(host));
     if let Some((site, gateway)) = site.as_ref().and_then(|site| Some((site, site.gateway.as_ref()?))) {
         gateways::shared_url(facts, url, site, gateway, &mut steps);
-        return RequestTrace::new(steps, Vec::new());
+        return RequestTrace::new(facts, steps, Vec::new());
     }
 
     let has_ingress = site.as_ref().is_some_and(|site| !site.host.is_empty() && !site.routes.is_empty())
         || route::unserved_claims(facts, &url.host, &BTreeSet::new(), StepResult::Fails, &mut Steps::default());
     let has_default = site.as_ref().is_some_and(|site| !site.routes.is_empty());
     match if has_ingress { None } else { gateways::own_url(facts, url, has_default, &mut steps) } {
-        Some(addresses) => RequestTrace::new(steps, addresses),
-        None => RequestTrace::new(url_of_ingress(facts, url, site), Vec::new()),
+        Some(addresses) => RequestTrace::new(facts, steps, addresses),
+        None => RequestTrace::new(facts, url_of_ingress(facts, url, site), Vec::new()),
     }
 }
 

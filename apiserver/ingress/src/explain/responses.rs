@@ -34,7 +34,8 @@ pub fn responses(facts: &ExplanationInputs, minutes: &[RequestCounts], mut strea
     let hour = sum(minutes);
     if let Some(mean_us) = hour.total_latency_us.checked_div(hour.requests) {
         let recent = sum(&minutes[minutes.len().saturating_sub(RECENT_MINUTES)..]);
-        let verdict = if recent.server_errors > 0 { StepResult::Warning } else { StepResult::Passes };
+        let has_failures = recent.server_errors > 0 || recent.abandoned > 0;
+        let verdict = if has_failures { StepResult::Warning } else { StepResult::Passes };
         let text = format!(
             "last {RECENT_MINUTES} minutes: {}. Last hour: {}, mean latency {} ms",
             counts_text(&recent),
@@ -55,7 +56,9 @@ fn sum(minutes: &[RequestCounts]) -> RequestCounts {
 
 fn counts_text(counts: &RequestCounts) -> String {
     let noun = if counts.requests == 1 { "request" } else { "requests" };
-    format!("{} {noun} ({} got 4xx, {} got 5xx)", counts.requests, counts.client_errors, counts.server_errors)
+    let RequestCounts { requests, client_errors, server_errors, abandoned, .. } = *counts;
+    let unanswered = if abandoned > 0 { format!(", {abandoned} got no response") } else { String::new() };
+    format!("{requests} {noun} ({client_errors} got 4xx, {server_errors} got 5xx{unanswered})")
 }
 
 fn add_streak(facts: &ExplanationInputs, streak: &FailureStreak, steps: &mut Steps) {
@@ -104,6 +107,10 @@ pub(super) fn cause_of(facts: &ExplanationInputs, streak: &FailureStreak) -> Cau
         FailureReason::AuthServerFailed => {
             ("fail as its auth server".to_owned(), "check the auth server's log, and its URL in the route")
         }
+        FailureReason::WakeTimeout => (
+            "do not become ready in time when a request wakes them".to_owned(),
+            "check the app's log, whether it listens on the Service's targetPort, and minipod.dev/wake-timeout",
+        ),
         FailureReason::RequestsFailing => ("fail them".to_owned(), "check the route's access log"),
     };
 

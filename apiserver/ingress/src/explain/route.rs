@@ -167,7 +167,8 @@ pub(super) fn guards(route: &Route, notes: &[&Note], worst: StepResult, steps: &
         steps.passes("guard", "a client without a valid name and password gets 401");
     }
     if let Some(external) = external {
-        steps.passes("guard", format!("{} must accept each request first", external.backend));
+        steps
+            .passes("guard", format!("the auth server {} (auth-url) must accept each request first", external.backend));
     }
 
     steps.notes(notes, Stage::Guard, worst);

@@ -9,7 +9,7 @@ use minipod_routing::traffic::{HISTORY_MINUTES, RequestCounts};
 
 use super::stats::RequestOutcome;
 
-/// Holds only the minutes that had a request: at most 3 KiB, and nothing for an unused route.
+/// Holds only the minutes that had a request: at most 4 KiB, and nothing for an unused route.
 #[derive(Default)]
 pub struct History {
     /// The oldest first.
@@ -31,11 +31,13 @@ impl History {
     /// Counts a request.
     pub fn record(&mut self, minute: u64, status: u16, duration_us: u64) {
         // A client that has given up got no response at all.
-        let is_client_error = (400..500).contains(&status) && status != RequestOutcome::CLIENT_GONE.status;
+        let is_abandoned = status == RequestOutcome::CLIENT_GONE.status;
+        let is_client_error = (400..500).contains(&status) && !is_abandoned;
         let counts = RequestCounts {
             requests: 1,
             client_errors: is_client_error.into(),
             server_errors: (status >= 500).into(),
+            abandoned: is_abandoned.into(),
             total_latency_us: duration_us,
             max_latency_us: duration_us,
         };
@@ -75,8 +77,14 @@ mod tests {
             history.record(minute, 502, 30);
         }
 
-        let want =
-            RequestCounts { requests: 2, client_errors: 1, server_errors: 1, total_latency_us: 40, max_latency_us: 30 };
+        let want = RequestCounts {
+            requests: 2,
+            client_errors: 1,
+            server_errors: 1,
+            abandoned: 0,
+            total_latency_us: 40,
+            max_latency_us: 30,
+        };
         assert_eq!(history.minutes.len(), HISTORY_MINUTES);
         assert_eq!(history.by_age(1_199).last(), Some(&(0, want)));
         assert_eq!(history.by_age(1_258), [(59, want)]);
@@ -87,11 +95,17 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_gives_up_counts_as_a_request_without_an_error() {
+    fn a_client_that_gives_up_counts_as_abandoned_and_not_as_an_error() {
         let mut history = History::default();
         history.record(1, RequestOutcome::CLIENT_GONE.status, 10);
 
-        let want = RequestCounts { requests: 1, total_latency_us: 10, max_latency_us: 10, ..RequestCounts::default() };
+        let want = RequestCounts {
+            requests: 1,
+            abandoned: 1,
+            total_latency_us: 10,
+            max_latency_us: 10,
+            ..RequestCounts::default()
+        };
         assert_eq!(history.by_age(1), [(0, want)]);
     }
 }

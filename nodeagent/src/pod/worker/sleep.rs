@@ -230,7 +230,7 @@ impl Worker {
         ready.status = false;
         ready.reason = "NotListening";
         ready.message =
-            format!("the pod accepts no connection yet at the port {} of its Service, or behind it", ports.join(", "));
+            format!("the pod accepts no connection yet at its Service's targetPort {}, or behind it", ports.join(", "));
     }
 }
 
