@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use minipod_api_types::Service;
+use minipod_api_types::image_updates::{AUTHOR, SCHEDULE};
 use minipod_api_types::revision_record::{PINS, REQUEST};
 use minipod_client::fake::Fake;
 use minipod_cluster_images::{ClusterImage, ImageVersion};
@@ -435,4 +436,73 @@ async fn pull_policy_always_rolls_out_only_a_moved_tag() {
     fake.put_image_tag("db", "sha256:17");
     assert!(request_after(&fake, &dir, "up --pull missing --force-recreate").await.contains("sha256:16"));
     assert!(request_after(&fake, &dir, "up").await.contains("sha256:17"));
+}
+
+const WITH_MIGRATION: &str =
+    "name: shop\nservices: {db: {image: db}, migrate: {image: db, x-minipod: {one_off: true}}}";
+
+/// Runs `up` for the one-off service `migrate`, which never finishes, and returns its image.
+async fn migration_image_after(fake: &Fake, dir: &TempDir, words: &str) -> Value {
+    compose(fake, dir, &format!("{words} migrate --wait-timeout=1s")).await;
+    let job = fake.stored(Kind::Job, "shop/migrate").expect("a Job");
+    job.to_json()["spec"]["template"]["spec"]["containers"][0]["image"].take()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn up_ignores_a_pull_if_the_version_has_changed_since() {
+    let fake = fake().await;
+    start_db(&fake, &project("name: shop\nservices: {db: {image: db}}")).await;
+    serve_digest(&fake, "sha256:16").await;
+
+    let dir = project(WITH_MIGRATION);
+    fake.put_image_tag("db", "sha256:17");
+    ok(&compose(&fake, &dir, "pull").await);
+    serve_digest(&fake, "sha256:18").await;
+
+    assert_eq!(migration_image_after(&fake, &dir, "up").await, "db@sha256:18");
+    ok(&compose(&fake, &dir, "down migrate").await);
+
+    let ran = compose(&fake, &dir, "up db").await;
+    assert!(ran.code == Some(0) && ran.stderr.contains("db: ignores db@17"), "{}", ran.stderr);
+    assert_eq!(deployment(&fake, "db")["metadata"]["annotations"][REQUEST], Value::Null);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn up_keeps_the_version_that_was_restored_after_down() {
+    let fake = fake().await;
+    let dir = project(WITH_MIGRATION);
+    let (started, ()) = tokio::join!(compose(&fake, &dir, "up db"), make_ready(&fake, "db", 1));
+    ok(&started);
+    serve_digest(&fake, "sha256:17").await;
+    assert_eq!(migration_image_after(&fake, &dir, "up").await, "db@sha256:17");
+
+    let saved = fake.stored(Kind::Deployment, "shop/db").expect("a Deployment");
+    ok(&compose(&fake, &dir, "down").await);
+    fake.put(saved);
+    serve_digest(&fake, "sha256:16").await;
+
+    assert_eq!(migration_image_after(&fake, &dir, "up").await, "db@sha256:16");
+    assert_eq!(request_after(&fake, &dir, "up db").await, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_pull_moves_a_tag_that_has_automatic_updates() {
+    let fake = fake().await;
+    let dir = project(&WITH_MIGRATION.replace("db: {image: db}", "db: {image: db, pull_policy: always}"));
+    let (started, ()) = tokio::join!(compose(&fake, &dir, "up db"), make_ready(&fake, "db", 1));
+    ok(&started);
+    serve_digest(&fake, "sha256:16").await;
+
+    // This pull precedes the schedule.
+    fake.put_image_tag("db", "sha256:17");
+    ok(&compose(&fake, &dir, "pull db").await);
+    change(&fake, "db", json!({"metadata": {"annotations": {SCHEDULE: "@daily", AUTHOR: "admin"}}})).await;
+
+    for words in ["up db", "up db --pull always", "pull"] {
+        let ran = compose(&fake, &dir, words).await;
+        assert!(ran.code == Some(0) && ran.stderr.contains("automatic updates are on"), "{words}: {}", ran.stderr);
+        assert_eq!(deployment(&fake, "db")["metadata"]["annotations"][REQUEST], Value::Null, "{words}");
+        assert!(!has(&fake, Kind::ConfigMap, "minipod.compose-images"), "{words}");
+    }
+    assert_eq!(migration_image_after(&fake, &dir, "up --pull always").await, "db@sha256:16");
 }

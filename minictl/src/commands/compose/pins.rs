@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 
 use clap::ValueEnum;
 use minipod_api_types::image_pins::{ImagePin, ImagePins, is_pinnable, without_digest};
+use minipod_api_types::image_updates::UpdateSettings;
 use minipod_api_types::revision_record::{RevisionHistory, RevisionRequest};
 use minipod_api_types::{Job, KindContent};
 use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, Resource, images, templates};
+use serde::{Deserialize, Serialize};
 
 use super::changes::{find_by_kind_and_name, is_workload, job_pins, must_run_again};
 
@@ -28,7 +30,19 @@ pub enum PullPolicy {
 }
 
 /// Pins by workload name.
-pub type PinsByWorkload = BTreeMap<String, ImagePins>;
+type PinsByWorkload = BTreeMap<String, ImagePins>;
+
+/// Saved versions by workload name and image reference.
+pub type SavedPins = BTreeMap<String, BTreeMap<String, SavedPin>>;
+
+/// A version that `pull` or `down` has left for the next `up`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SavedPin {
+    pin: ImagePin,
+    /// The [`ProjectPins::baseline`] that the command left behind. If a restore, an undo or an update has changed it
+    /// since, `pin` may not match the data any more.
+    baseline: Option<String>,
+}
 
 /// The image versions of a project before a command changes it.
 pub struct ProjectPins<'a> {
@@ -38,7 +52,7 @@ pub struct ProjectPins<'a> {
     /// What each workload was last asked to run. It differs from `running` after a rollback.
     requested: PinsByWorkload,
     /// What `pull` and `down` have saved for the next `up`.
-    pub saved: PinsByWorkload,
+    pub saved: SavedPins,
 }
 
 /// The image versions that `up` gives one workload.
@@ -53,7 +67,7 @@ pub struct WorkloadPins {
 
 impl<'a> ProjectPins<'a> {
     /// `sets` has the ReplicaSets of the namespace.
-    pub fn new(stored: &'a [Object], sets: &[Object], saved: PinsByWorkload) -> Self {
+    pub fn new(stored: &'a [Object], sets: &[Object], saved: SavedPins) -> Self {
         let mut project = ProjectPins { stored, running: BTreeMap::new(), requested: BTreeMap::new(), saved };
         for workload in stored.iter().filter(|object| is_workload(object)) {
             let meta = workload.meta();
@@ -82,8 +96,54 @@ impl<'a> ProjectPins<'a> {
 
     /// The version that any Deployment of the project runs. New services and Jobs get it too.
     fn shared(&self, image: &str) -> Option<&ImagePin> {
-        let mut deployments = self.stored.iter().filter(|object| object.kind_of() == Some(Kind::Deployment));
-        deployments.find_map(|deployment| self.running(deployment, image))
+        self.deployments().find_map(|deployment| self.running(deployment, image))
+    }
+
+    fn deployments(&self) -> impl Iterator<Item = &'a Object> {
+        self.stored.iter().filter(|object| object.kind_of() == Some(Kind::Deployment))
+    }
+
+    /// The digest that last worked on a workload's data: for a Job, that of its app. It is empty if it is unknown, and
+    /// `None` if the workload does not have the image.
+    fn baseline(&self, workload: &Object, image: &str) -> Option<&str> {
+        let of_app = if workload.kind_of() == Some(Kind::Job) { self.shared(image) } else { None };
+        match of_app.or_else(|| self.running(workload, image)) {
+            Some(pin) => Some(&pin.digest),
+            None => self.is_deployed(workload, image).then_some(""),
+        }
+    }
+
+    /// Whether only automatic updates may move this tag, because they wait for a minimum age and a backup. That
+    /// includes the Jobs that share it, which may migrate the data.
+    pub fn has_automatic_updates(&self, workload: &Object, image: &str) -> bool {
+        let is_job = workload.kind_of() == Some(Kind::Job);
+        self.deployments().filter(|deployment| is_job || deployment.meta().name == workload.meta().name).any(
+            |deployment| UpdateSettings::of(deployment.meta()).is_some() && self.baseline(deployment, image).is_some(),
+        )
+    }
+
+    /// The entry that makes the next `up` run this version, unless something else changes the version first.
+    pub fn saved_entry(&self, workload: &Object, image: &str, pin: ImagePin) -> SavedPin {
+        SavedPin { pin, baseline: self.baseline(workload, image).map(str::to_owned) }
+    }
+
+    /// The saved version, if it still applies.
+    fn saved_pin(&self, workload: &Object, image: &str) -> Option<&ImagePin> {
+        let saved = self.saved.get(&workload.meta().name)?.get(image)?;
+        let baseline = self.baseline(workload, image);
+
+        // A Job must still catch up if its app got the version first.
+        let is_reached = baseline == Some(saved.pin.digest.as_str());
+        let is_pending = baseline == saved.baseline.as_deref() && !self.has_automatic_updates(workload, image);
+        (is_reached || is_pending).then_some(&saved.pin)
+    }
+
+    /// The saved versions of a workload that no longer apply, by image reference.
+    pub fn outdated(&self, workload: &Object) -> impl Iterator<Item = (&String, &ImagePin)> {
+        let saved = self.saved.get(&workload.meta().name).into_iter().flatten();
+        saved
+            .filter(move |(image, _)| self.saved_pin(workload, image).is_none())
+            .map(|(image, saved)| (image, &saved.pin))
     }
 
     /// Whether the stored workload already has this reference.
@@ -114,7 +174,7 @@ impl<'a> ProjectPins<'a> {
                 // With an unknown version, even an unmoved tag would restart the service. That takes the flag.
                 PullPolicy::Always => present.is_some() || !is_deployed || flag.is_some(),
                 PullPolicy::Missing => false,
-                PullPolicy::Never => !is_deployed && present.or(pin_in(&self.saved, planned, &image)).is_none(),
+                PullPolicy::Never => !is_deployed && present.or(self.saved_pin(planned, &image)).is_none(),
             };
             if is_needed {
                 lookups.insert(image, policy);
@@ -129,7 +189,7 @@ impl<'a> ProjectPins<'a> {
         let is_job = planned.kind_of() == Some(Kind::Job);
         let mut chosen = WorkloadPins::default();
         for (image, policy) in tags_of(planned) {
-            let pulled = resolved.get(&image).or(pin_in(&self.saved, planned, &image));
+            let pulled = resolved.get(&image).or(self.saved_pin(planned, &image));
             let present = self.present(planned, &image);
             // A migration must match the app, which may have been updated or rolled back since.
             let kept = if is_job { self.shared(&image).or(present) } else { present };
@@ -140,8 +200,8 @@ impl<'a> ProjectPins<'a> {
             } else {
                 differs(pin, pin_in(&self.requested, planned, &image))
             };
-            chosen.needs_request |=
-                differs(pin, present) || (policy == PullPolicy::Always && resolved.get(&image).is_none());
+            let follows_tag = policy == PullPolicy::Always && !self.has_automatic_updates(planned, &image);
+            chosen.needs_request |= differs(pin, present) || (follows_tag && resolved.get(&image).is_none());
             chosen.pins.0.insert(image, pin.clone());
         }
 
@@ -165,16 +225,22 @@ impl<'a> ProjectPins<'a> {
     }
 
     /// What to save before these workloads are removed, so that the next `up` starts the same versions on their data.
-    pub fn saved_for_removal(&self, removed: &[&Object]) -> PinsByWorkload {
-        let mut changes = PinsByWorkload::new();
+    pub fn saved_for_removal(&self, removed: &[&Object]) -> SavedPins {
+        let staying = Vec::from_iter(self.stored.iter().filter(|object| !removed.contains(object)).cloned());
+        let mut running = self.running.clone();
+        running.retain(|name, _| staying.iter().any(|object| is_workload(object) && object.meta().name == *name));
+        let afterwards = ProjectPins { stored: &staying, running, requested: BTreeMap::new(), saved: BTreeMap::new() };
+
+        let mut changes = SavedPins::new();
         for workload in removed.iter().filter(|object| is_workload(object)) {
             let name = &workload.meta().name;
             let mut all = self.running.get(name).cloned().unwrap_or_default();
             all.0.extend(self.choose(workload, &ImagePins::default()).pins.0);
             all.0.retain(|_, pin| !pin.digest.is_empty());
 
-            if !all.is_empty() {
-                changes.insert(name.clone(), all);
+            for (image, pin) in all.0 {
+                let entry = afterwards.saved_entry(workload, &image, pin);
+                changes.entry(name.clone()).or_default().insert(image, entry);
             }
         }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use minipod_api_types::image_pins::{ImagePin, ImagePins};
+use minipod_api_types::image_updates::SCHEDULE;
 use minipod_client::ClientError;
 use minipod_compose::ComposePlan;
 use minipod_compose_file::ComposeOptions;
@@ -12,10 +13,10 @@ use minipod_proto::templates;
 use minipod_proto::v1::{Object, ResolveTagRequest};
 
 use super::changes::{ServiceSelection, is_workload};
-use super::pins::{PinsByWorkload, ProjectPins, PullPolicy, WorkloadPins, differs};
+use super::pins::{ProjectPins, PullPolicy, SavedPins, WorkloadPins, differs};
 use super::{images, project, saved_pins, stored};
 use crate::connection::Connection;
-use crate::console::{print_progress, print_warning};
+use crate::console::{print_note, print_progress, print_warning};
 use crate::error::CliError;
 use crate::view::images::short_digest;
 use crate::view::text;
@@ -38,12 +39,12 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let known = saved_pins::read(connection, namespace, &stored).await?;
 
     let mut resolver = TagResolver { connection, resolved: BTreeMap::new() };
-    let mut changes = PinsByWorkload::new();
+    let mut changes = SavedPins::new();
     for workload in choice.objects(&plan).filter(|object| is_workload(object)) {
         let name = &workload.meta().name;
         let moved = changes.entry(name.clone()).or_default();
 
-        for (image, policy) in known.lookups(workload, Some(PullPolicy::Always)) {
+        for (image, policy) in allowed_lookups(&known, workload, Some(PullPolicy::Always)) {
             let present = known.present(workload, &image);
             if present.is_none() && images::is_built_or_loaded(connection, &project, &plan, &image, &stored).await? {
                 print_progress!("{name}: {} is skipped, because it is built or loaded", text::line(&image));
@@ -53,7 +54,8 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
             let pin = resolver.resolve(workload, &image, policy).await?;
             if differs(&pin, present) {
                 print_progress!("{name}: the next `up` runs {}", versioned(&image, &pin));
-                moved.0.insert(image, pin);
+                let entry = known.saved_entry(workload, &image, pin);
+                moved.insert(image, entry);
             } else {
                 print_progress!("{name}: {} is up to date", versioned(&image, &pin));
             }
@@ -84,6 +86,9 @@ pub async fn pin_workloads(
         let resolved = resolver.resolve_for_up(workload, known, flag).await?;
         let chosen = known.choose(workload, &resolved);
 
+        for (image, pin) in known.outdated(workload).filter(|(image, _)| resolved.get(image).is_none()) {
+            print_note!("{name}: ignores {}, which an earlier `pull` or `down` saved", versioned(image, pin));
+        }
         for (image, pin) in &chosen.pins.0 {
             if chosen.are_new && known.running(workload, image).is_some_and(|old| !old.is_same_content(pin)) {
                 print_progress!("{name}: updates to {}", versioned(image, pin));
@@ -95,6 +100,28 @@ pub async fn pin_workloads(
     }
 
     Ok(all)
+}
+
+/// Leaves out the tags that only automatic updates may move, and says so.
+fn allowed_lookups(
+    known: &ProjectPins<'_>,
+    workload: &Object,
+    flag: Option<PullPolicy>,
+) -> BTreeMap<String, PullPolicy> {
+    let name = &workload.meta().name;
+    let mut allowed = BTreeMap::new();
+    for (image, policy) in known.lookups(workload, flag) {
+        if known.has_automatic_updates(workload, &image) {
+            print_note!(
+                "{name}: {} keeps its version, because automatic updates are on. To update sooner, change {SCHEDULE}",
+                text::line(&image)
+            );
+        } else {
+            allowed.insert(image, policy);
+        }
+    }
+
+    allowed
 }
 
 fn versioned(image: &str, pin: &ImagePin) -> String {
@@ -133,7 +160,7 @@ impl TagResolver<'_> {
         flag: Option<PullPolicy>,
     ) -> Result<ImagePins, CliError> {
         let mut resolved = ImagePins::default();
-        for (image, policy) in known.lookups(workload, flag) {
+        for (image, policy) in allowed_lookups(known, workload, flag) {
             match self.resolve(workload, &image, policy).await {
                 Ok(pin) => {
                     resolved.0.insert(image, pin);

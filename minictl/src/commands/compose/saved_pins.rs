@@ -7,7 +7,7 @@ use minipod_client::{ClientError, DeleteOptions, Query};
 use minipod_proto::v1::{ConfigMap, Object};
 use minipod_proto::{Kind, Resource};
 
-use super::pins::{PinsByWorkload, ProjectPins};
+use super::pins::{ProjectPins, SavedPins};
 use crate::connection::Connection;
 use crate::error::{CliError, if_found};
 use crate::{operations, waiting};
@@ -34,7 +34,7 @@ pub async fn read<'a>(
         found => found?,
     };
 
-    let mut saved = PinsByWorkload::new();
+    let mut saved = SavedPins::new();
     for (workload, json) in map.data {
         let pins = serde_json::from_str(&json).map_err(|error| {
             let message = format!("configmap/{NAME}: data[{workload}] is not a table of image digests: {error}");
@@ -47,14 +47,14 @@ pub async fn read<'a>(
 }
 
 /// Replaces the saved versions of these workloads. Empty pins remove an entry.
-pub async fn update(connection: &Connection, namespace: &str, changes: &PinsByWorkload) -> Result<(), CliError> {
+pub async fn update(connection: &Connection, namespace: &str, changes: &SavedPins) -> Result<(), CliError> {
     if changes.is_empty() {
         return Ok(());
     }
     waiting::retry_on_conflict(async || try_update(connection, namespace, changes).await).await
 }
 
-async fn try_update(connection: &Connection, namespace: &str, changes: &PinsByWorkload) -> Result<(), CliError> {
+async fn try_update(connection: &Connection, namespace: &str, changes: &SavedPins) -> Result<(), CliError> {
     let client = &connection.client;
     let stored = if_found(client.get::<ConfigMap>(namespace, NAME).await)?;
 

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::changes::{ProjectChanges, ServiceSelection, needs_new_service};
 use super::engine::{BuildCall, EngineImage, find_inspected};
 use super::images::{ImageOrigin, ImageOriginInputs, architectures_for};
-use super::pins::{PinsByWorkload, ProjectPins};
+use super::pins::{ProjectPins, SavedPins};
 use super::scope::{OrphanPolicy, ProjectScope};
 use super::stages::{AppliedGroup, GroupStage, WatchedProject, after_apply, before_apply};
 use crate::objects;
@@ -378,7 +378,7 @@ fn a_job_runs_again_only_for_another_digest() {
         ("sha256:17", true, "app@sha256:17"),
     ] {
         let mut plan = plan(&services);
-        let known = ProjectPins::new(&stored, &[], PinsByWorkload::new());
+        let known = ProjectPins::new(&stored, &[], SavedPins::new());
         let mut planned = plan.objects.iter_mut().map(|planned| &mut planned.object);
         let job = planned.find(|object| object.kind_of() == Some(Kind::Job)).expect("a Job");
 

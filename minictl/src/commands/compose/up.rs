@@ -6,7 +6,6 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::stream::{self, StreamExt};
 use minipod_api_types::HorizontalPodAutoscaler;
-use minipod_api_types::image_pins::ImagePins;
 use minipod_client::{ClientError, Query};
 use minipod_compose::ComposePlan;
 use minipod_compose_file::{ComposeOptions, ComposeProblems, ComposeProject};
@@ -18,7 +17,7 @@ use super::changes::{ProjectChanges, ServiceGroup, ServiceSelection, find_by_kin
 use super::closing::PortClosing;
 use super::follow::ProjectWriter;
 use super::images::{self, ImageArgs, PreparedImages};
-use super::pins::{PinsByWorkload, PullPolicy};
+use super::pins::{PullPolicy, SavedPins};
 use super::scope::{OrphanPolicy, ProjectScope};
 use super::stages::{GroupStage, WatchedProject};
 use super::{addresses, data_warnings, project, pull, saved_pins, stored};
@@ -155,13 +154,13 @@ async fn prepare(
 
 /// Clears the saved versions of the workloads that `up` has written. The others keep theirs for the next attempt.
 fn used_pins(
-    saved: &PinsByWorkload,
+    saved: &SavedPins,
     groups: &[ServiceGroup<'_>],
     stages: &[GroupStage],
     stored: &[Object],
     watched: &WatchedProject,
-) -> PinsByWorkload {
-    let mut used = PinsByWorkload::new();
+) -> SavedPins {
+    let mut used = SavedPins::new();
     for (group, stage) in groups.iter().zip(stages) {
         let name = &group.workload.meta().name;
         let Some(now) = watched.workloads(group.workload.kind_of()).by_name.get(name) else { continue };
@@ -170,7 +169,7 @@ fn used_pins(
         // The revision of a failed Deployment has its pins, but a failed Job is created anew.
         let has_revision = !group.is_job() && before.is_none_or(|before| before.generation != now.meta().generation);
         if saved.contains_key(name) && (has_revision || matches!(stage, GroupStage::Done(_))) {
-            used.insert(name.clone(), ImagePins::default());
+            used.insert(name.clone(), BTreeMap::new());
         }
     }
 
