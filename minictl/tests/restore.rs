@@ -2,12 +2,15 @@
 
 use std::time::{Duration, SystemTime};
 
+use minipod_api_types::revision_record::PINS;
 use minipod_client::fake::Fake;
 use minipod_client::{Client, Options, Query};
 use minipod_proto::data_kinds::{BackupPlan, Phase, Progress, VolumeMove, VolumeRestore};
 use minipod_proto::sidecars::{Attach, Sidecar};
-use minipod_proto::v1::{BackupObject, BackupSummary, Object, PersistentVolumeClaim, Time, backup_summary};
-use minipod_proto::{Kind, Resource, claims, manifest};
+use minipod_proto::v1::{
+    BackupObject, BackupSummary, Object, OwnerReference, PersistentVolumeClaim, Time, backup_summary,
+};
+use minipod_proto::{Kind, Resource, claims, manifest, releases};
 use serde_json::json;
 
 use crate::support::*;
@@ -235,5 +238,50 @@ async fn a_sidecar_comes_back_with_a_revision_that_has_worked() {
         let spec = stored.map(|it| Sidecar::read(it.as_document().unwrap()).unwrap().spec);
         let found = spec.as_ref().map(|spec| (spec.template.container.image.as_str(), spec.attach));
         assert_eq!(found, image.zip(Some(Attach::Running)), "{name}");
+    }
+}
+
+/// A guarded Deployment without replicas that uses a PVC, and the ReplicaSet that pins its image.
+fn guarded_app(claim: &str, image: &str, digest: &str) -> [Object; 2] {
+    let volumes = format!("volumes: [{{name: data, persistentVolumeClaim: {{claimName: {claim}}}}}]");
+    let template = format!("{{spec: {{containers: [{{name: app, image: '{image}'}}], {volumes}}}}}");
+    let spec = format!("spec: {{replicas: 0, template: {template}}}");
+
+    let mut deployment = object(Kind::Deployment, "app", &spec);
+    let meta = deployment.meta_mut().unwrap();
+    let verdict = json!({"phase": "Released", "set": "app-1", "stable": "app-1"});
+    meta.uid = "app-uid".into();
+    meta.annotations.insert(releases::RELEASE.into(), releases::GUARDED.into());
+    meta.annotations.insert(releases::ENFORCED.into(), "true".into());
+    meta.annotations.insert(releases::RECORD.into(), verdict.to_string());
+
+    let mut set = object(Kind::ReplicaSet, "app-1", &spec);
+    let meta = set.meta_mut().unwrap();
+    let owner = OwnerReference { name: "app".into(), uid: "app-uid".into(), ..OwnerReference::default() };
+    meta.owner_references.push(OwnerReference { kind: "Deployment".into(), controller: Some(true), ..owner });
+    meta.annotations.insert(PINS.into(), json!({image: {"digest": digest}}).to_string());
+    [deployment, set]
+}
+
+#[tokio::test]
+async fn a_kept_deployment_with_other_images_than_its_restored_data_gets_a_warning() {
+    for (claim, image, digest, words, warns) in [
+        ("web", "app:1", "sha256:17", "second --overwrite", true),
+        ("web", "app:1", "sha256:17", "latest --claim web --overwrite", true),
+        ("web", "app:2", "", "second --overwrite", true),
+        ("web", "app:1", "sha256:16", "second --overwrite", false),
+        ("web", "app:1", "sha256:17", "second", false),
+        ("db", "app:1", "sha256:17", "latest --claim web --overwrite", false),
+    ] {
+        let claims = [("db", "bound"), ("log", "bound"), ("web", "bound")];
+        let fake = cluster(&claims, &guarded_app(claim, "app:1", "sha256:16")).await;
+        for live in guarded_app(claim, image, digest) {
+            fake.put(live);
+        }
+
+        let (ran, _) = restore(&fake, words).await;
+        let has_warning =
+            ran.stderr.contains("has app:1@16. To return to those, run `minictl rollout undo deployment/app");
+        assert_eq!(has_warning, warns, "{claim} {image} {digest} {words}: {}", ran.stderr);
     }
 }

@@ -9,6 +9,7 @@
 //! | `sanitize.rs`, `objects.rs`, `plans.rs` | create the other objects |
 //! | `deployments.rs`, `revisions.rs` | choose the revisions of Deployments and of Sidecars |
 //! | `images.rs` | restores the cluster's loaded images |
+//! | `kept_images.rs` | warns about existing Deployments whose images do not match the restored data |
 //! | `test_restore/` | isolates a restore into another namespace from the original |
 //! | `workloads.rs`, `startup.rs` | check that the applications run again |
 
@@ -17,6 +18,7 @@ mod claims;
 mod cluster;
 mod deployments;
 mod images;
+mod kept_images;
 mod namespace;
 pub mod objects;
 mod plans;

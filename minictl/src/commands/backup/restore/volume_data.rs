@@ -27,6 +27,8 @@ pub fn backups(fills: &[GroupRestore]) -> impl Iterator<Item = String> {
 impl RestoreRun<'_> {
     /// Starts all restores, and waits for them. Returns whether all have succeeded.
     pub(super) async fn fill(&self, fills: &[GroupRestore], failures: &mut FailureCounter) -> bool {
+        self.warn_of_other_images(fills).await;
+
         let mut started = Vec::new();
         for fill in fills {
             started.extend(failures.count(self.start(fill).await).map(|meta| (fill, meta)));
