@@ -11,9 +11,16 @@ use crate::view::table::Table;
 use crate::view::text;
 use crate::view::text::size;
 
+/// The widest IMAGE cell that other rows line up with: enough for one name with a digest. Scripts read the names, so
+/// longer cells are not shortened.
+const MAX_ALIGNED_NAMES_CHARS: usize = 110;
+
 /// A table of images. Node errors are printed immediately, and counted towards the command's result.
 pub struct ImageTable {
+    /// The rows that line up.
     table: Table,
+    /// One entry for each row: its text if it is too wide to line up, or `None` if it is in `table`.
+    rows: Vec<Option<String>>,
     errors: usize,
     /// The content of the last column by digest, if the table has that column.
     users: Option<BTreeMap<String, ImageUsers>>,
@@ -29,7 +36,12 @@ impl ImageTable {
     fn new(users: Option<&ImageUsersResponse>) -> ImageTable {
         let mut header = vec!["NODE", "IMAGE", "DIGEST", "LAYERS", "SIZE"];
         header.extend(users.is_some().then_some(USED_BY));
-        ImageTable { table: Table::new(&header), errors: 0, users: users.map(|users| users.node_images.clone()) }
+        ImageTable {
+            table: Table::new(&header),
+            rows: Vec::new(),
+            errors: 0,
+            users: users.map(|users| users.node_images.clone()),
+        }
     }
 
     /// Adds a row for an image on a node.
@@ -38,8 +50,21 @@ impl ImageTable {
         let digest = short_digest(&image.digest);
         let bytes = u64::try_from(image.size_bytes).unwrap_or(0);
         let users = self.users.as_ref().map(|users| used_by(users.get(&image.digest)));
-        self.table
-            .row([node.to_owned(), names, digest, image.layers.to_string(), size(bytes)].into_iter().chain(users));
+
+        let is_aligned = names.chars().count() <= MAX_ALIGNED_NAMES_CHARS;
+        let cells = [node.to_owned(), names, digest, image.layers.to_string(), size(bytes)].into_iter().chain(users);
+        if is_aligned {
+            self.table.row(cells);
+            self.rows.push(None);
+        } else {
+            self.rows.push(Some(text::line(&Vec::from_iter(cells).join("   ")).into_owned()));
+        }
+    }
+
+    fn render(&self) -> String {
+        let mut aligned = self.table.clone().take_rows().into_iter();
+        let rows = self.rows.iter().filter_map(|wide| wide.clone().or_else(|| aligned.next()));
+        std::iter::once(self.table.header()).chain(rows).map(|line| line + "\n").collect()
     }
 
     /// Prints and counts a node's error.
@@ -56,8 +81,8 @@ impl ImageTable {
     /// Prints the table if it has rows. Fails if a node had an error. `all` is the total number of nodes, for the error
     /// message.
     pub fn print(&self, all: usize) -> Result<(), CliError> {
-        if !self.table.is_empty() {
-            print(&self.table.render(true))?;
+        if !self.rows.is_empty() {
+            print(&self.render())?;
         }
         self.result(all)
     }
@@ -82,11 +107,34 @@ pub fn print_images(
         }
     }
 
-    if table.table.is_empty() && table.errors == 0 {
+    if table.rows.is_empty() && table.errors == 0 {
         print_stderr!("{nothing}");
         return Ok(());
     }
 
-    print(&table.table.render(true))?;
+    print(&table.render())?;
     table.result(summary.nodes.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_with_many_names_keeps_them_and_widens_no_other_row() {
+        let long = ["a", "b"].map(|name| format!("{name}@sha256:{}", "1".repeat(64)));
+        let mut table = ImageTable::default();
+        for names in [vec!["first:1".to_owned()], long.to_vec(), vec!["last:1".to_owned()]] {
+            table.add("n", &ImageInfo { names, digest: "sha256:abc".into(), ..ImageInfo::default() });
+        }
+
+        let wide = format!("n   {}   abc   0   0B", long.join(","));
+        let expected = [
+            "NODE   IMAGE     DIGEST   LAYERS   SIZE",
+            "n      first:1   abc      0        0B",
+            &wide,
+            "n      last:1    abc      0        0B",
+        ];
+        assert_eq!(Vec::from_iter(table.render().lines()), expected);
+    }
 }
