@@ -1,6 +1,6 @@
 //! The state of automatic image updates, for `minictl why` and `minictl describe`.
 
-use minipod_api_types::image_updates::{UpdateOutcome, UpdateRecord, UpdateStep, short_digest};
+use minipod_api_types::image_updates::{UpdateOutcome, UpdateRecord, UpdateResult, UpdateStep, short_digest};
 use minipod_proto::v1::{ObjectMeta, Time};
 
 use super::text;
@@ -36,16 +36,34 @@ pub fn lines(meta: &ObjectMeta, now: Time) -> Vec<String> {
         lines.push(format!("last update, {}: {}", result.finished_at, result.message()));
         if result.outcome != UpdateOutcome::Succeeded {
             lines.push("after a rollback, only `rollout undo --to-revision N` tries these images again".to_owned());
-            if !result.update.backups.is_empty() {
-                lines.push("a restore loses all writes since the backup".to_owned());
-            }
-
-            let backups = result.update.backups.iter();
-            lines.extend(backups.map(|backup| format!("to restore the earlier data: {}", backup.restore_command())));
+            lines.extend(backup_lines(result));
         }
     }
 
     lines.iter().map(|line| text::line(line).into_owned()).collect()
+}
+
+/// Once the workload serves again, a restore may be done already, and would only lose new writes. It is then no longer
+/// advised.
+fn backup_lines(result: &UpdateResult) -> Vec<String> {
+    let backups = &result.update.backups;
+    let mut lines = Vec::new();
+    if result.is_unresolved && !backups.is_empty() {
+        lines.push("a restore loses all writes since the backup".to_owned());
+    }
+
+    for backup in backups {
+        lines.push(if result.is_unresolved {
+            format!("to restore the earlier data: {}", backup.restore_command())
+        } else {
+            format!(
+                "backup from before it: {} in destination {}, namespace {}",
+                backup.name, backup.destination, backup.namespace
+            )
+        });
+    }
+
+    lines
 }
 
 fn activity(record: &UpdateRecord) -> String {
@@ -67,14 +85,15 @@ fn activity(record: &UpdateRecord) -> String {
 
 #[cfg(test)]
 mod tests {
-    use minipod_api_types::image_updates::{UpdateBackup, UpdateResult};
+    use minipod_api_types::image_updates::UpdateBackup;
 
     use super::*;
 
     #[test]
-    fn a_failed_update_shows_its_restore_command_and_no_control_character() {
+    fn a_failed_update_shows_its_restore_command_until_an_undo_and_no_control_character() {
         let cause = "exit code 1\x1b[2J".to_owned();
-        let mut result = UpdateResult { outcome: UpdateOutcome::Failed, cause, ..UpdateResult::default() };
+        let mut result =
+            UpdateResult { outcome: UpdateOutcome::Failed, cause, is_unresolved: true, ..UpdateResult::default() };
         result.update.backups.push(UpdateBackup {
             namespace: "shop".into(),
             destination: "nas".into(),
@@ -83,10 +102,15 @@ mod tests {
         let mut meta = ObjectMeta::default();
         assert_eq!(section(&meta, Time::default()), [""; 0]);
 
-        UpdateRecord { last_result: Some(result), ..UpdateRecord::default() }.store(&mut meta);
+        UpdateRecord { last_result: Some(result.clone()), ..UpdateRecord::default() }.store(&mut meta);
         let shown = section(&meta, Time::default()).join("\n");
         assert!(shown.contains("has failed: exit code 1") && !shown.contains('\x1b'), "{shown}");
         assert!(shown.contains("--to-revision") && shown.contains("loses all writes"), "{shown}");
         assert!(shown.ends_with("minictl backup restore b --from nas --overwrite -n shop"), "{shown}");
+
+        result.is_unresolved = false;
+        UpdateRecord { last_result: Some(result), ..UpdateRecord::default() }.store(&mut meta);
+        let shown = section(&meta, Time::default()).join("\n");
+        assert!(shown.ends_with("b in destination nas, namespace shop") && !shown.contains("restore"), "{shown}");
     }
 }
