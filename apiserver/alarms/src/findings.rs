@@ -18,6 +18,8 @@ pub(crate) const WARNING: &str = "warning";
 pub(crate) const INFO: &str = "info";
 /// The problem kind of a datastore outage.
 pub(crate) const STORE_DOWN: &str = "StoreDown";
+/// The problem kind whose count is the number of an object's failing rules. Each may be a site of its own.
+const ROUTE_FAILING: &str = "RouteFailing";
 /// The maximum size of a cause, a remedy and a command. This bounds the size of a target's status.
 const TEXT_BYTES: usize = 600;
 
@@ -59,6 +61,8 @@ pub struct TargetProblems {
     pub(crate) is_certain: bool,
     /// Whether the receiver keeps track of firing alerts, so that a notice needs a resolution.
     pub(crate) resolves_notices: bool,
+    /// By alert id: how many rules of a route fail.
+    pub(crate) failing_rules: HashMap<String, u32>,
     /// Keyed by alert id. Empty unless the target requests logs.
     pub(crate) logs: HashMap<String, LogSource>,
 }
@@ -145,6 +149,10 @@ impl TargetProblems {
         if target.spec.with_logs && !problem.pod.is_empty() && !problem.container.is_empty() {
             let pod = format!("{}/{}", problem.namespace, problem.pod);
             self.logs.insert(id.clone(), LogSource { pod, container: problem.container.clone() });
+        }
+
+        if problem.kind == ROUTE_FAILING {
+            self.failing_rules.insert(id.clone(), problem.count);
         }
 
         let kind = problem.object_kind.to_lowercase();

@@ -15,7 +15,7 @@ use minipod_proto::alarms::Alarm;
 use crate::{
     Moment, TargetProblems,
     findings::{CRITICAL, INFO, WARNING},
-    relapses::Relapses,
+    relapses::{PeakCount, Relapses},
     reminders::Reminders,
 };
 
@@ -61,6 +61,8 @@ pub(crate) struct AlertTracker {
     /// The ids of the listed problems that are critical and not silenced.
     critical: HashSet<String>,
     relapses: Relapses,
+    /// By id, for the alerts about routes.
+    failing_rules: HashMap<String, PeakCount>,
     reminders: Reminders,
     /// Since when there have been unsent changes.
     changes: BTreeMap<Topic, Duration>,
@@ -91,6 +93,7 @@ impl AlertTracker {
         self.note_newest(findings);
         self.apply_silences(findings);
         self.repeat_relapses(now, unit);
+        self.repeat_for_further_rules(findings, now, unit);
         self.remind(now, reminder_interval);
 
         let mut changes = BTreeMap::new();
@@ -159,6 +162,19 @@ impl AlertTracker {
                 relapse.ease(now.running);
             }
             self.relapses.insert(alert.id.clone(), relapse);
+        }
+    }
+
+    /// Repeats the alert about a route when more of its rules fail, so that a dead rule hides no outage.
+    fn repeat_for_further_rules(&mut self, findings: &TargetProblems, now: Moment, unit: Duration) {
+        let mut before = std::mem::take(&mut self.failing_rules);
+        for alert in &mut self.alarms {
+            let mut peak = before.remove(&alert.id);
+            if let Some(&count) = findings.failing_rules.get(&alert.id) {
+                let peak = peak.get_or_insert(PeakCount::new(count, now.running));
+                alert.reminder_due |= peak.observe(count, now.running, unit * FLAP_UNITS) && alert.announced;
+            }
+            self.failing_rules.extend(peak.map(|peak| (alert.id.clone(), peak)));
         }
     }
 

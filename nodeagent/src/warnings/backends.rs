@@ -1,7 +1,7 @@
 //! Decides which of the gateway's failure streaks (consecutive failed requests for one rule) the Node's status lists.
 //! An entry has no counts, so a lasting failure causes only a few writes.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
 
 use minipod_proto::v1::{FailingBackend, Time};
 use minipod_routing::traffic::FailureStreak;
@@ -16,30 +16,31 @@ const SPAN_STEPS_S: [u32; 4] = [2, 4, 12, 120];
 /// The gateway is not trusted. No valid name is longer, in bytes.
 const MAX_NAME_BYTES: usize = 800;
 
-/// The next list, with one entry per route. `streaks` has the oldest first. See [`FailureStreak::is_current`] for
-/// `haste`.
+/// The next list, with one entry per streak. See [`FailureStreak::is_current`] for `haste`.
 pub(super) fn failing_backends(
     streaks: &[FailureStreak],
     before: &[FailingBackend],
     now: Time,
     haste: u32,
 ) -> Vec<FailingBackend> {
-    let mut by_route: HashMap<&str, &FailureStreak> = HashMap::new();
-    for streak in streaks.iter().filter(|streak| is_failing(streak, haste)) {
-        let longest = by_route.entry(&streak.source).or_insert(streak);
-        if span_step_s(streak) > span_step_s(longest) {
-            *longest = streak;
-        }
-    }
+    let mut failing = Vec::from_iter(streaks.iter().filter(|streak| is_failing(streak, haste)));
+    failing.sort_by_key(|&streak| (&streak.source, Reverse(span_step_s(streak)), &streak.rule, &streak.backend));
 
-    // The namespaces take turns, so that one team's failures do not crowd out another's.
-    let mut chosen = Vec::from_iter(by_route.into_values());
-    chosen.sort_by_key(|&streak| streak.source.as_str());
-    let namespaces = chosen.chunk_by(|first, second| first.source.split('/').next() == second.source.split('/').next());
-    let mut ranked = Vec::from_iter(namespaces.flat_map(|streaks| streaks.iter().enumerate()));
+    // Namespaces take turns, and so do the routes of each, so that one team's or route's failures crowd out no other's.
+    let namespaces =
+        failing.chunk_by(|first, second| first.source.split('/').next() == second.source.split('/').next());
+    let ranked = take_turns(namespaces.map(|of_namespace| {
+        take_turns(of_namespace.chunk_by(|first, second| first.source == second.source).map(<[_]>::to_vec))
+    }));
+
+    ranked.into_iter().take(MAX_LISTED).map(|streak| entry_of(streak, before, now)).collect()
+}
+
+/// The first item of each group, then the second of each, and so on.
+fn take_turns<T>(groups: impl Iterator<Item = Vec<T>>) -> Vec<T> {
+    let mut ranked = Vec::from_iter(groups.flat_map(|group| group.into_iter().enumerate()));
     ranked.sort_by_key(|(turn, _)| *turn);
-
-    ranked.into_iter().take(MAX_LISTED).map(|(_, streak)| entry_of(streak, before, now)).collect()
+    ranked.into_iter().map(|(_, item)| item).collect()
 }
 
 fn is_failing(streak: &FailureStreak, haste: u32) -> bool {
@@ -57,11 +58,13 @@ fn span_step_s(streak: &FailureStreak) -> i64 {
 
 fn entry_of(streak: &FailureStreak, before: &[FailingBackend], now: Time) -> FailingBackend {
     let span_seconds = span_step_s(streak);
-    let earlier = before.iter().find(|entry| entry.route == streak.source && entry.span_seconds <= span_seconds);
+    let earlier = before.iter().find(|entry| {
+        (&entry.route, &entry.rule, &entry.backend) == (&streak.source, &streak.rule, &streak.backend)
+            && entry.span_seconds <= span_seconds
+    });
 
     // A backend may alternate between statuses, which is not worth a write.
     if let Some(earlier) = earlier
-        && (&earlier.rule, &earlier.backend) == (&streak.rule, &streak.backend)
         && earlier.reason == streak.reason.name()
     {
         return FailingBackend { span_seconds, ..earlier.clone() };
@@ -123,6 +126,17 @@ mod tests {
             let listed = failing_backends(std::slice::from_ref(&streak), &[], Time::from_unix(9_000, 0), 1);
             assert_eq!(listed.first().map(|entry| entry.span_seconds), want_span_s, "{}", streak.source);
         }
+    }
+
+    #[test]
+    fn each_failing_rule_is_listed_and_one_route_cannot_crowd_out_another() {
+        let rule = |number| FailureStreak { rule: format!("shop.test/{number}"), ..streak("a/shop", 9, 9, 0) };
+        let mut streaks = Vec::from_iter((0..200).map(rule));
+        streaks.push(streak("a/wiki", 9, 9, 0));
+
+        let listed = failing_backends(&streaks, &[], Time::from_unix(9_000, 0), 1);
+        let first = Vec::from_iter(listed[..3].iter().map(|entry| (entry.route.as_str(), entry.rule.as_str())));
+        assert_eq!(first, [("a/shop", "shop.test/0"), ("a/wiki", ""), ("a/shop", "shop.test/1")]);
     }
 
     #[test]

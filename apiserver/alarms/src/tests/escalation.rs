@@ -47,6 +47,17 @@ fn a_second_outage_is_sent_but_an_oscillating_severity_is_not() {
 }
 
 #[test]
+fn a_further_failing_rule_repeats_the_alert_of_a_route_but_a_flapping_one_does_not() {
+    let route = |count| [Problem { count, ..problem("RouteFailing", "a") }];
+    let mut world = World::new(1);
+    assert_eq!(world.have(&route(1), 20), ["+a"]);
+    for (repaired_s, messages) in [(100, 1), (100, 0), (1_900, 1)] {
+        assert_eq!(world.have(&route(1), repaired_s), SILENCE);
+        assert_eq!(world.have(&route(2), 20), vec!["*a"; messages], "after {repaired_s} s with one rule");
+    }
+}
+
+#[test]
 fn a_rise_in_severity_survives_a_sender_crash() {
     for (crash, messages) in [(Crash::BeforeSave, 1), (Crash::AfterSave, 1), (Crash::AfterSend, 2)] {
         let mut world = World::new(3);
