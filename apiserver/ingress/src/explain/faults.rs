@@ -283,7 +283,7 @@ impl FaultSearch<'_> {
     /// `None` if the note is about an app that is scaled to zero.
     fn cause_of_note(&mut self, source: &str, note: &Note) -> Option<(Cause, FaultEvidence)> {
         let text = match &note.host {
-            Some(host) if note.backend.is_none() && !note.message.contains(host) => format!("{host}: {}", note.message),
+            Some(host) if note.backend.is_none() => format!("{host}: {}", note.message),
             _ => note.message.clone(),
         };
         let stated = Cause { reason: note.reason, text, remedy: "" };
