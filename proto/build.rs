@@ -40,6 +40,7 @@ const NOT_IN_JSON: &[&str] = &[
     "NodeStatus.movingAddresses",
     "NodeStatus.unreachablePeers",
     "NodeStatus.agentRejection",
+    "NodeStatus.duplicateMachine",
     "NodeStatus.network",
     "NodeStatus.warnings",
     "DaemonFailure.daemon",
@@ -204,6 +205,7 @@ const BOXED: &[&str] = &[
     "NodeStatus.movingAddresses",
     "NodeStatus.unreachablePeers",
     "NodeStatus.agentRejection",
+    "NodeStatus.duplicateMachine",
     "NodeStatus.network",
     "NodeStatus.warnings",
 ];

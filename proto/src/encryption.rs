@@ -16,6 +16,8 @@ pub const MAX_ADDRESSES: usize = 4;
 pub const MAX_PATHS: usize = 32;
 /// The type of the condition that is true while a node's pods cannot reach those of some other node.
 pub const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
+/// The key of the `NoSchedule` taint on a node whose pods are cut off from the cluster.
+pub const NETWORK_UNAVAILABLE_TAINT: &str = "node.kubernetes.io/network-unavailable";
 
 impl EncryptionStage {
     /// The stages, from unencrypted to encrypted. The operators `<` and `>` follow this order, with `Unspecified`

@@ -51,6 +51,10 @@ pub enum ErrorReason {
     BackupPasswordInvalid,
     /// A PodDisruptionBudget blocks the eviction.
     DisruptionBudget,
+    /// Another machine is connected as this node.
+    DuplicateNode,
+    /// Another node has this WireGuard key.
+    DuplicateKey,
     /// A server-side apply would change fields that other field managers own.
     FieldManagerConflict,
     /// No node can take the volumes of a move.
@@ -70,11 +74,13 @@ pub enum ErrorReason {
 }
 
 impl ErrorReason {
-    const WITHOUT_METADATA: [ErrorReason; 12] = [
+    const WITHOUT_METADATA: [ErrorReason; 14] = [
         ErrorReason::AdmissionDenied,
         ErrorReason::BackupDestinationUnusable,
         ErrorReason::BackupPasswordInvalid,
         ErrorReason::DisruptionBudget,
+        ErrorReason::DuplicateKey,
+        ErrorReason::DuplicateNode,
         ErrorReason::FieldManagerConflict,
         ErrorReason::NoNodeFits,
         ErrorReason::NotRunning,
@@ -97,6 +103,8 @@ impl ErrorReason {
             ErrorReason::BackupDestinationUnusable => "BACKUP_DESTINATION_UNUSABLE",
             ErrorReason::BackupPasswordInvalid => "BACKUP_PASSWORD_INVALID",
             ErrorReason::DisruptionBudget => "DISRUPTION_BUDGET",
+            ErrorReason::DuplicateKey => "DUPLICATE_KEY",
+            ErrorReason::DuplicateNode => "DUPLICATE_NODE",
             ErrorReason::FieldManagerConflict => "FIELD_MANAGER_CONFLICT",
             ErrorReason::NoNodeFits => "NO_NODE_FITS",
             ErrorReason::NotRunning => "NOT_RUNNING",

@@ -38,3 +38,9 @@ pub const CONFIRMATIONS: &str = "Confirmations";
 pub const CONTAINER_RESTART: &str = "ContainerRestart";
 /// The agent resolves and pulls images for a rollout, and obeys [`crate::image_pins::POD_ANNOTATION`].
 pub const IMAGE_PINS: &str = "ImagePins";
+/// The agent opens a Service's ports only where the Service and the node allow it, see [`crate::publishing`].
+pub const RESTRICTED_PUBLISHING: &str = "RestrictedPublishing";
+/// The agent probes the network from a namespace on its bridge, and responds to the probes of other nodes.
+pub const POD_PATH_PROBES: &str = "PodPathProbes";
+/// The agent can give pods outgoing IPv6 connections, see [`crate::ipv6_egress`].
+pub const IPV6_EGRESS: &str = "IPv6Egress";
