@@ -113,6 +113,8 @@ pub struct ObservedReplica {
     /// Whether it knows that an idle volume's standby replica is newer than its timestamp, see
     /// [`ReplicaSummary::knows_idle_standby`].
     pub knows_idle_standby: bool,
+    /// Whether it restricts where Services are published, see [`ReplicaSummary::knows_publishing`].
+    pub knows_publishing: bool,
     /// When it wrote the record, see [`ReplicaSummary::written_ms`].
     pub written_ms: i64,
     /// Why its scheduled datastore snapshots fail, see [`ReplicaSummary::snapshot_failure`].

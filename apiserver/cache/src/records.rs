@@ -66,6 +66,9 @@ pub struct ReplicaSummary {
     /// timestamp.
     #[prost(bool, tag = "33")]
     pub knows_idle_standby: bool,
+    /// Whether the server tells nodes where a Service may be published. Version 0.1.2 publishes it everywhere.
+    #[prost(bool, tag = "40")]
+    pub knows_publishing: bool,
 }
 
 /// A recurring failure of an API server's background task.

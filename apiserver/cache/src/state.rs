@@ -534,6 +534,7 @@ impl CacheState {
                     knows_additions: summary.knows_additions,
                     knows_encryption: summary.knows_encryption,
                     knows_idle_standby: summary.knows_idle_standby,
+                    knows_publishing: summary.knows_publishing,
                     written_ms: summary.written_ms,
                     snapshot_failure: summary.snapshot_failure,
                     renewal_failure: summary.renewal_failure,

@@ -1,18 +1,18 @@
 //! Converts a Service into the form that nodes need: addresses and ports instead of selectors and names.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, mem::take};
 
 use minipod_api_types::{
     AddressType, EndpointHints, EndpointSlice, IpMode, Service, ServicePort, ServiceType, SessionAffinity,
     TrafficPolicy, service_traffic,
 };
 use minipod_proto::{
-    Kind,
+    Kind, publishing,
     selector::LabelSelector,
     sleep,
     v1::{
         ServiceRoute,
-        service_route::{self, LimitedBalancer, Preference},
+        service_route::{self, LimitedBalancer, Preference, RestrictedPorts},
     },
 };
 
@@ -91,7 +91,30 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
     let balancer = balancer(&service, &exposure, exposure::is_balancer_on(view), is_enforced);
     let ranges = is_enforced.then(|| service_traffic::source_ranges(service.meta(), service.parsed())).flatten();
     expose(&exposure, balancer, ranges, &mut route);
+    if exposure.is_restricted() {
+        restrict(&exposure, &mut route);
+    }
     Some(route)
+}
+
+/// Moves the ports that all nodes would open into [`RestrictedPorts`], which only nodes that obey the restriction read.
+fn restrict(exposure: &Exposure, route: &mut ServiceRoute) {
+    let is_limited_balancer = route.limited_balancer.as_mut().is_some_and(|limited| take(&mut limited.is_on_nodes));
+    let ports = RestrictedPorts {
+        is_load_balancer: take(&mut route.is_load_balancer) || is_limited_balancer,
+        node_ports: route.ports.iter_mut().map(|port| take(&mut port.node_port)).collect(),
+        health_check_node_port: take(&mut route.health_check_node_port),
+        ..RestrictedPorts::default()
+    };
+
+    let Some(publication) = &exposure.publication else { return };
+    let nodes = match &publication.nodes {
+        None => String::new(),
+        Some(selector) if selector.is_everything() => publishing::ALL_NODES.to_owned(),
+        Some(selector) => selector.to_string(),
+    };
+    let address = publication.address.map(|address| address.to_string()).unwrap_or_default();
+    route.restricted_ports = Some(RestrictedPorts { nodes, address, ..ports });
 }
 
 fn endpoint_count(slices: &[SharedObject]) -> usize {
@@ -278,6 +301,33 @@ mod tests {
             });
             let found = (shown(route.is_load_balancer, &route.external_ips), found.unwrap_or_default());
             assert_eq!(found, (open.to_owned(), limited.to_owned()), "{annotations} {field} {switch}");
+        }
+    }
+
+    #[test]
+    fn an_agent_that_knows_no_restrictions_gets_no_port_of_a_restricted_service() {
+        let open = "type: LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: 31000";
+        let limited = format!("{open}, loadBalancerSourceRanges: [192.0.2.0/24]");
+        for spec in [open, &limited] {
+            for (annotation, want) in [
+                ("minipod.dev/publish-on: ' disk = ssd'", Some(("disk=ssd", ""))),
+                ("minipod.dev/publish-on: '*'", Some(("*", ""))),
+                ("minipod.dev/publish-at: 127.0.0.1", Some(("", "127.0.0.1"))),
+                ("minipod.dev/publish-at: localhost", None),
+            ] {
+                let route = route_of(&format!("annotations: {{{MARK}, {annotation}}}"), spec, "on", &[]);
+                assert!(!route.is_load_balancer && route.health_check_node_port == 0, "{annotation}");
+                assert!(route.limited_balancer.is_none_or(|balancer| !balancer.is_on_nodes), "{annotation}");
+
+                let want = want.map(|(nodes, address)| RestrictedPorts {
+                    nodes: nodes.into(),
+                    address: address.into(),
+                    is_load_balancer: true,
+                    node_ports: vec![0],
+                    health_check_node_port: 31_000,
+                });
+                assert_eq!(route.restricted_ports, want, "{annotation}");
+            }
         }
     }
 

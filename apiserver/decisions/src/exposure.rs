@@ -13,8 +13,9 @@ use std::{
 
 use minipod_api_types::{Service, ServicePort, ServiceSpec, ServiceType, inactive, service_traffic};
 use minipod_proto::{
-    Kind,
-    v1::{ConfigMap, Object, ObjectMeta},
+    Kind, features,
+    publishing::Publication,
+    v1::{ConfigMap, Node, Object, ObjectMeta},
 };
 use minipod_routing::{
     HTTP_PORT, HTTPS_PORT,
@@ -102,7 +103,7 @@ impl fmt::Display for Port {
 /// The addresses at which a Service exposes its ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExposedAt {
-    /// At all addresses of all nodes, as a LoadBalancer.
+    /// At the nodes' own addresses, as a LoadBalancer. [`Exposure::publication`] says at which.
     Nodes,
     /// At one of its `externalIPs`.
     Address(IpAddr),
@@ -138,6 +139,9 @@ pub struct Exposure {
     pub named_address: String,
     /// Its [`sharing_key`], if that has an effect.
     pub sharing_key: Option<String>,
+    /// Where its node ports and its ports at [`ExposedAt::Nodes`] are open. `None`: nowhere, because its annotations
+    /// are invalid.
+    pub publication: Option<Publication>,
     created_ms: i64,
     added_ms: BTreeMap<String, i64>,
 }
@@ -183,14 +187,41 @@ impl Exposure {
             denied: Vec::new(),
             named_address: named_address(service, spec),
             sharing_key: sharing_key(service.meta()).filter(|_| inactive::is_enforced(service.meta())).cloned(),
+            publication: Publication::of(service.meta()).ok(),
             created_ms: created_ms(service),
             added_ms: entries.filter_map(entry).collect(),
         }
     }
 
+    /// Whether the Service chooses the nodes or the address at which it is published.
+    #[must_use]
+    pub fn is_restricted(&self) -> bool {
+        self.publication != Some(Publication::default())
+    }
+
+    /// The only address at which the Service asks to be published.
+    #[must_use]
+    pub fn published_address(&self) -> Option<Ipv4Addr> {
+        self.publication.as_ref()?.address
+    }
+
+    /// Whether this node opens the Service's node ports, and its ports at [`ExposedAt::Nodes`]. An older agent opens
+    /// none of a restricted Service, and all of the others.
+    #[must_use]
+    pub fn is_on(&self, node: &Node) -> bool {
+        if !node.declares(features::RESTRICTED_PUBLISHING) {
+            return !self.is_restricted();
+        }
+        self.publication.as_ref().is_some_and(|publication| publication.is_on(node))
+    }
+
     /// Whether this LoadBalancer gets its address from the pool. One that predates the pool stays on the nodes'
-    /// addresses until it requests a pool address.
+    /// addresses until it requests a pool address. A restricted one always stays there.
     pub fn uses_pool(&self, pool: &Pool) -> bool {
+        if self.is_restricted() {
+            return false;
+        }
+
         let is_younger = match &pool.older {
             Some(older) => !older.contains(&self.key),
             None => pool.since_s.is_some_and(|since_s| self.since_ms(&ExposedAt::Nodes) / 1_000 >= since_s),

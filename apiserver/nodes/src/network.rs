@@ -8,8 +8,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use minipod_api_types::service_traffic::ZONE;
 use minipod_apiserver_cache::wire::EncodedMessage;
-use minipod_proto::v1::{NetworkRules, ReservedAddresses, ServiceRoute};
+use minipod_proto::{
+    publishing::Labels,
+    v1::{NetworkRules, PublishingLabels, ReservedAddresses, ServiceRoute},
+};
 use prost::Message;
 use tokio::sync::watch;
 
@@ -28,18 +32,34 @@ pub struct ServiceRows {
     parts: Vec<Arc<Part>>,
     /// A message with only the reserved addresses, which no Service may use.
     reserved: Bytes,
-    /// The zone of each node that has one. An agent gets only its own.
-    zones: Arc<BTreeMap<Arc<str>, Arc<str>>>,
+    /// For each node, by name: a message with its zone and its labels. An agent gets only its own.
+    nodes: Vec<Arc<Part>>,
 }
 
 impl Default for ServiceRows {
     fn default() -> ServiceRows {
-        ServiceRows {
-            parts: (0..PARTS).map(|_| Arc::default()).collect(),
-            reserved: Bytes::new(),
-            zones: Arc::default(),
-        }
+        let empty = || (0..PARTS).map(|_| Arc::default()).collect();
+        ServiceRows { parts: empty(), reserved: Bytes::new(), nodes: empty() }
     }
+}
+
+fn part_of(key: &str) -> usize {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(key) as usize % PARTS
+}
+
+/// Sets or removes a row. Returns whether anything changed.
+fn set_row(parts: &mut [Arc<Part>], key: Arc<str>, row: Option<NetworkRules>) -> bool {
+    let row = row.map(|row| Bytes::from(row.encode_to_vec()));
+    let part = &mut parts[part_of(&key)];
+    if part.get(&key) == row.as_ref() {
+        return false;
+    }
+
+    match row {
+        Some(row) => Arc::make_mut(part).insert(key, row),
+        None => Arc::make_mut(part).remove(&key),
+    };
+    true
 }
 
 impl ServiceRows {
@@ -51,17 +71,7 @@ impl ServiceRows {
     /// Sets or removes a Service's row. Returns whether anything changed.
     pub fn set(&mut self, key: Arc<str>, route: Option<ServiceRoute>) -> bool {
         let row = route.map(|route| NetworkRules { services: vec![route], ..NetworkRules::default() });
-        let row = row.map(|row| Bytes::from(row.encode_to_vec()));
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&key);
-        let part = &mut self.parts[hash as usize % PARTS];
-        if part.get(&key) == row.as_ref() {
-            return false;
-        }
-        match row {
-            Some(row) => Arc::make_mut(part).insert(key, row),
-            None => Arc::make_mut(part).remove(&key),
-        };
-        true
+        set_row(&mut self.parts, key, row)
     }
 
     /// Sets the reserved addresses. Returns whether they have changed.
@@ -71,20 +81,19 @@ impl ServiceRows {
         old != self.reserved
     }
 
-    /// Sets a node's zone; an empty string clears it. Returns whether anything changed.
-    pub fn set_zone(&mut self, node: &str, zone: &str) -> bool {
-        if self.zone(node) == zone {
-            return false;
-        }
-        match zone {
-            "" => Arc::make_mut(&mut self.zones).remove(node),
-            zone => Arc::make_mut(&mut self.zones).insert(node.into(), zone.into()),
-        };
-        true
+    /// Sets a node's [labels for publishing](minipod_proto::publishing::labels), which include its zone. `None`: the
+    /// node was deleted. Returns whether anything changed.
+    pub fn set_node(&mut self, node: &str, labels: Option<Labels>) -> bool {
+        let row = labels.map(|labels| NetworkRules {
+            zone: Some(labels.get(ZONE).cloned().unwrap_or_default()),
+            publishing_labels: Some(PublishingLabels { labels }),
+            ..NetworkRules::default()
+        });
+        set_row(&mut self.nodes, node.into(), row)
     }
 
-    fn zone(&self, node: &str) -> &str {
-        self.zones.get(node).map_or("", |zone| zone)
+    fn node(&self, node: &str) -> Option<&Bytes> {
+        self.nodes[part_of(node)].get(node)
     }
 
     /// The message that turns `old` into these rows; without `old`, a complete message.
@@ -156,7 +165,7 @@ impl AgentRules {
         }
     }
 
-    /// The message that updates the agent to this table. It is empty if only the zones of other nodes have changed.
+    /// The message that updates the agent to this table. It is empty if only the labels of other nodes have changed.
     fn advance(&mut self, table: &Arc<RuleTable>) -> Bytes {
         let old = self.sent.replace(Arc::clone(table));
         let changes = match &old {
@@ -166,13 +175,13 @@ impl AgentRules {
             old => table.rows.changes_since(old.as_ref().map(|old| &old.rows)),
         };
 
-        let zone = table.rows.zone(&self.node);
-        if old.is_some_and(|old| old.rows.zone(&self.node) == zone) {
-            return changes;
+        // A node that this table lacks keeps its labels, so that its restrictions outlast the deletion of its object.
+        match table.rows.node(&self.node) {
+            Some(own) if old.is_none_or(|old| old.rows.node(&self.node) != Some(own)) => {
+                [&changes[..], own].concat().into()
+            }
+            _ => changes,
         }
-
-        let zone = NetworkRules { zone: Some(zone.to_owned()), ..NetworkRules::default() }.encode_to_vec();
-        [&changes[..], &zone].concat().into()
     }
 }
 
@@ -208,15 +217,28 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_gets_its_own_zone_first_and_after_each_change() {
+    fn an_agent_gets_its_own_zone_and_labels_first_and_after_each_change() {
         let mut agent = AgentRules::new(watch::channel(None).1, "a");
         let mut rows = ServiceRows::default();
-        let steps = [("b", "east", Some("")), ("a", "east", Some("east")), ("b", "", None), ("a", "", Some(""))];
-        for (number, (node, zone, want)) in (1..).zip(steps) {
-            assert_eq!([rows.set_zone(node, zone), rows.set_zone(node, zone)], [true, false]);
+
+        // The node, its label as KEY=VALUE (empty: the node is deleted), and the zone that the agent then receives.
+        let steps = [
+            ("a", "disk=ssd".to_owned(), Some("")),
+            ("b", format!("{ZONE}=east"), None),
+            ("a", format!("{ZONE}=east"), Some("east")),
+            ("b", String::new(), None),
+            ("a", "disk=hdd".to_owned(), Some("")),
+            ("a", String::new(), None),
+        ];
+        for (number, (node, label, want)) in (1..).zip(steps) {
+            let labels = label.split_once('=').map(|(key, value)| Labels::from([(key.to_owned(), value.to_owned())]));
+            assert_eq!([rows.set_node(node, labels.clone()), rows.set_node(node, labels.clone())], [true, false]);
+
             let message = agent.advance(&Arc::new(RuleTable::new(number, rows.clone())));
             assert_eq!(message.is_empty(), want.is_none());
-            assert_eq!(NetworkRules::decode(message).expect("a message").zone.as_deref(), want);
+            let message = NetworkRules::decode(message).expect("a message");
+            assert_eq!(message.zone.as_deref(), want);
+            assert_eq!(message.publishing_labels.map(|own| own.labels), want.and(labels));
         }
     }
 }

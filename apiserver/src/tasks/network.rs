@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_api_types::{ClusterView, service_traffic::ZONE};
+use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::network::{RuleTable, ServiceRows};
@@ -18,6 +18,7 @@ use minipod_decisions::exposure;
 use minipod_proto::{
     Kind,
     cluster_ip_sources::{self, AllowedSources},
+    publishing,
     v1::{ClusterIpSources, Node, ReservedAddresses, ServiceRoute},
 };
 use tokio::sync::watch;
@@ -148,20 +149,22 @@ impl Services {
         has_new_rows
     }
 
-    /// Returns whether the node's zone has changed.
+    /// Returns whether the node's labels have changed.
     fn follow_node(&mut self, name: &str, states: [Option<&CachedObject>; 2]) -> bool {
         let objects = states.map(|state| state.map(|entry| entry.object.peek()));
         let [old, new] = objects.each_ref().map(|object| object.as_ref().and_then(|object| object.as_node()));
         self.addresses.change(Kind::Node, name, &own_addresses(old), &own_addresses(new));
-        let zone = objects[1].as_ref().and_then(|node| node.meta().labels.get(ZONE));
-        self.rows.set_zone(name, zone.map_or("", String::as_str))
+        self.rows.set_node(name, new.map(publishing::labels))
     }
 }
 
 /// The value of a Service in [`Services::exposed`].
 fn exposed_addresses(route: &ServiceRoute) -> Option<Vec<String>> {
     let limited = route.limited_balancer.iter().flat_map(|balancer| &balancer.addresses);
-    let is_exposed = route.is_load_balancer || route.limited_balancer.is_some() || !route.external_ips.is_empty();
+    let is_exposed = route.is_load_balancer
+        || route.limited_balancer.is_some()
+        || route.restricted_ports.is_some()
+        || !route.external_ips.is_empty();
     is_exposed.then(|| route.external_ips.iter().chain(limited).cloned().collect())
 }
 

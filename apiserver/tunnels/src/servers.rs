@@ -54,8 +54,16 @@ pub fn second_addresses(own: &Identity, cache: &Cache) -> BTreeMap<String, Strin
 /// The addresses of running API servers that are too old for encryption between nodes and for machine join tokens
 /// (which add a host as both API server and node).
 pub fn without_encryption(cache: &Cache) -> Vec<String> {
-    let old =
-        cache.replicas().into_values().filter(|seen| !seen.knows_encryption && seen.at.elapsed() < SUMMARY_TIMEOUT);
+    running_where(cache, |seen| !seen.knows_encryption)
+}
+
+/// The addresses of running API servers that would publish a restricted Service on all nodes and addresses.
+pub fn without_publishing(cache: &Cache) -> Vec<String> {
+    running_where(cache, |seen| !seen.knows_publishing)
+}
+
+fn running_where(cache: &Cache, is_old: impl Fn(&ObservedReplica) -> bool) -> Vec<String> {
+    let old = cache.replicas().into_values().filter(|seen| is_old(seen) && seen.at.elapsed() < SUMMARY_TIMEOUT);
     let addresses: BTreeSet<String> = old.map(|seen| shown(seen.secure, seen.address)).collect();
     addresses.into_iter().collect()
 }

@@ -59,6 +59,7 @@ impl Identity {
             knows_additions,
             knows_encryption,
             knows_idle_standby: true,
+            knows_publishing: true,
             ..ReplicaSummary::default()
         }
     }
