@@ -113,12 +113,11 @@ impl NodesApi {
         let user = Caller::of(&request).user;
         if let (Some(name), Some(given)) = (user.node_name(), &mut request.get_mut().node) {
             let known = self.shared.registry.cache.get(Kind::Node, name);
-            if let Some(refusal) =
-                labels::rejection_reason(known.as_ref().and_then(|entry| entry.object.as_node()), given)
-            {
+            let stored = known.as_ref().and_then(|entry| entry.object.as_node());
+            if let Some(refusal) = labels::rejection_reason(stored, given) {
                 return Err(ApiError::Forbidden(refusal).into());
             }
-            labels::drop_reserved(given);
+            labels::drop_reserved(stored, given);
         }
 
         let source = request.extensions().get::<Peer>().and_then(|peer| peer.address).map(|address| address.ip());

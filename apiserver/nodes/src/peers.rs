@@ -1,14 +1,16 @@
 //! Validates what a node reports in `status.network`, adds the fields that only the API server knows, and describes the
 //! node as a WireGuard peer for the others.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_component_base::ip;
 use minipod_proto::{
     Resource, base64,
     encryption::{MAX_ADDRESSES, MAX_PATHS, is_relay},
+    names,
     problem::Problem,
+    publishing::MAX_MACHINE_ADDRESSES,
     v1::{Node, NodeNetwork, NodeStatus, WireGuardPeer},
 };
 
@@ -56,9 +58,11 @@ fn problems(network: &NodeNetwork) -> Vec<Problem> {
         refuse("port", &network.port.to_string(), "want a port from 1 to 65535");
     }
 
-    for (field, count, limit) in
-        [("addresses", network.addresses.len(), MAX_ADDRESSES), ("paths", network.paths.len(), MAX_PATHS)]
-    {
+    for (field, count, limit) in [
+        ("addresses", network.addresses.len(), MAX_ADDRESSES),
+        ("machineAddresses", network.machine_addresses.len(), MAX_MACHINE_ADDRESSES),
+        ("paths", network.paths.len(), MAX_PATHS),
+    ] {
         if count > limit {
             refuse(field, &count.to_string(), &format!("want at most {limit} entries"));
         }
@@ -66,6 +70,13 @@ fn problems(network: &NodeNetwork) -> Vec<Problem> {
 
     for address in network.addresses.iter().take(MAX_ADDRESSES).filter(|address| for_others(address).is_none()) {
         refuse("addresses", address, "want an IP address that other machines can call");
+    }
+
+    if let Some(address) = network.machine_addresses.iter().find(|address| address.parse::<Ipv4Addr>().is_err()) {
+        refuse("machineAddresses", address, "want an IPv4 address");
+    }
+    if names::label_value(&network.detected_site).is_err() {
+        refuse("detectedSite", &network.detected_site, "want a label value");
     }
 
     let relays = network.paths.iter().map(|path| &path.relay).filter(|relay| !relay.is_empty());
@@ -104,7 +115,9 @@ pub(crate) fn record_registration(
     let registered_from = source.map(|source| source.to_string()).unwrap_or_default();
     // A connection from this machine may have come through a proxy, so its address says nothing about the node.
     let seen_address = if is_local { String::new() } else { registered_from.clone() };
-    let server_fields = NodeNetwork { seen_address, registered_from, has_api_server, ..NodeNetwork::default() };
+    let detected_site = stored.and_then(Node::network).map(|network| network.detected_site.clone()).unwrap_or_default();
+    let server_fields =
+        NodeNetwork { seen_address, registered_from, has_api_server, detected_site, ..NodeNetwork::default() };
     add_server_fields(submitted.status_mut(), &server_fields);
 }
 
@@ -130,6 +143,11 @@ fn add_server_fields(status: &mut NodeStatus, server_fields: &NodeNetwork) {
     let Some(network) = status.network.as_deref_mut() else { return };
     network.registered_from.clone_from(&server_fields.registered_from);
     network.has_api_server = server_fields.has_api_server;
+    // An agent that has just started may not have heard from its router yet.
+    if network.detected_site.is_empty() {
+        network.detected_site.clone_from(&server_fields.detected_site);
+    }
+
     let is_own = network.addresses.iter().any(|own| is_same_machine(own, &server_fields.seen_address));
     network.seen_address = if is_own { String::new() } else { server_fields.seen_address.clone() };
     // A node that reports its router's address declares that the router forwards packets to it, as with 1:1 NAT.
@@ -207,6 +225,20 @@ mod tests {
             let endpoints: Vec<String> = hosts.split_whitespace().map(|host| format!("{host}:7657")).collect();
             assert_eq!((peer.endpoints, peer.is_behind_nat), (endpoints, is_behind_nat), "{named} from {source}");
             assert_eq!(&after_report(reported, &node, None), node.status(), "{named} from {source}");
+        }
+    }
+
+    #[test]
+    fn a_node_keeps_its_site_until_it_detects_another() {
+        let at = |site: &str| node("192.168.1.5", NodeNetwork { detected_site: site.to_owned(), ..network("") });
+        let stored = at("lan-1");
+        for (reported, want) in [("", "lan-1"), ("lan-2", "lan-2")] {
+            let mut registered = at(reported);
+            record_registration(&mut registered, Some(&stored), None, &[]);
+            let later = after_report(at(reported).status().clone(), &stored, None);
+            for status in [registered.status(), &later] {
+                assert_eq!(status.network.as_ref().expect("a network").detected_site, want);
+            }
         }
     }
 

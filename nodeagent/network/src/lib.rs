@@ -21,6 +21,7 @@
 //! |---|---|
 //! | `ipam`, `ports`, `inspect` | on-disk records of pod addresses and host ports |
 //! | `nodes`, `routes`, `route_table`, `uplink` | routes to other nodes, direct or over VXLAN |
+//! | `location` | the machine's addresses, and the router that identifies its site |
 //! | `reachability`, `echo`, `path_mtu`, `unencrypted_mtu` | ICMP probes and path MTU discovery |
 //! | `firewall`, `host_firewall`, `conntrack`, `sysctls` | nftables, iptables and kernel settings |
 //! | `netlink`, `nfnetlink`, `links`, `requests` | netlink sockets and messages |
@@ -50,6 +51,7 @@ mod host_firewall;
 mod inspect;
 mod ipam;
 mod links;
+mod location;
 mod netlink;
 mod netns;
 mod network;
@@ -75,6 +77,7 @@ pub use cidr::{Cidr, mac_of};
 pub use error::NetError;
 pub use firewall::{ApiForward, DNS_PORT, NAMESERVER};
 pub use inspect::Attachment;
+pub use location::{machine_addresses, router_hardware_address};
 pub use netns::Netns;
 pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, is_veth_name, remove_from_machine, veth_names};
 pub use nodes::OtherNode;

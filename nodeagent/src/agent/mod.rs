@@ -25,7 +25,7 @@ use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
     CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, CONFIRMATIONS, CONTAINER_RESTART, ENCRYPTION, FILL_VOLUMES, GATEWAY,
     GATEWAY_SERVICE, HELPERS, IMAGE_PINS, INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS, PERSISTENT_VOLUMES,
-    POD_LEVEL_RESIZE, STANDBY_CHECKS,
+    POD_LEVEL_RESIZE, RESTRICTED_PUBLISHING, STANDBY_CHECKS,
 };
 use tokio::sync::watch;
 
@@ -167,7 +167,9 @@ impl Agent {
         let known = KnownServers::load(paths.api_servers());
 
         let network = Arc::new(NodeNetwork::new(net_config(config, &settings, &known), paths.pod_cidr()));
-        let rules = ServiceRules::new(&config.bridge, &name);
+        let mut rules = ServiceRules::new(&config.bridge, &name);
+        // An older API server sends no labels, and a label may keep this node from publishing Services.
+        rules.set_labels(&config.labels.iter().cloned().collect());
         let dns = DnsProcess::new(paths.clone(), config.resolv_conf.clone());
         let freezer = recover_claims(&paths, config);
         let sleep = Arc::new(NodeSleep::new(&config.bridge, freezer.clone()));
@@ -542,7 +544,7 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     features.extend(
         always
             .into_iter()
-            .chain([CONFIRMATIONS, CONTAINER_RESTART])
+            .chain([CONFIRMATIONS, CONTAINER_RESTART, RESTRICTED_PUBLISHING])
             .chain([
                 POD_LEVEL_RESIZE,
                 INIT_CONTAINER_RESIZE,
@@ -558,6 +560,7 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     NodeSettings {
         labels: config.labels.clone(),
         taints: config.taints.clone(),
+        bridge: config.bridge.clone(),
         features,
         data_dir: config.data_dir.clone(),
         configured_ip: config.node_ip,

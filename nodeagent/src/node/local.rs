@@ -17,6 +17,7 @@ use minipod_proto::v1::{
 
 use super::address::{addresses_towards, is_outdated, is_usable_by_peers, own_addresses};
 use super::encryption::LocalPeer;
+use super::location::Location;
 use super::lock;
 use super::machine::Machine;
 use super::network::NodeNetwork;
@@ -42,6 +43,8 @@ pub struct NodeSettings {
     pub features: Vec<String>,
     /// The agent's data directory. Its file system is the disk that pods use.
     pub data_dir: PathBuf,
+    /// The name of the pods' bridge.
+    pub bridge: String,
     /// The node's address, if the operator has set it.
     pub configured_ip: Option<IpAddr>,
     /// The flags for WireGuard. The node adds its key and its addresses.
@@ -133,6 +136,7 @@ pub struct LocalNode {
     /// Whether a full-tunnel VPN was ignored when `ip` was last determined.
     ignores_vpn: AtomicBool,
     peer: Mutex<LocalPeer>,
+    location: Mutex<Location>,
     /// The last measured status, and the time of the measurement on the boot clock.
     last_status: Mutex<Option<(u64, NodeStatus)>>,
     observations: Mutex<NodeObservations>,
@@ -146,6 +150,7 @@ impl LocalNode {
         let mut peer = settings.peer.clone();
         peer.load_key(&settings.data_dir);
         let peer = Mutex::new(peer);
+        let location = Mutex::new(Location::new(&settings.bridge));
         Self {
             name,
             machine,
@@ -154,6 +159,7 @@ impl LocalNode {
             ip,
             ignores_vpn: AtomicBool::new(false),
             peer,
+            location,
             last_status: Mutex::default(),
             observations: Mutex::default(),
         }
@@ -308,7 +314,8 @@ impl LocalNode {
 
         let mut peer = lock(&self.peer);
         peer.load_key(&self.settings.data_dir);
-        status.network = Some(Box::new(peer.status(&encryption)));
+        let network_status = status.network.insert(Box::new(peer.status(&encryption)));
+        lock(&self.location).report(network_status, boot_ms());
         *last = Some((boot_ms(), status.clone()));
         status
     }

@@ -11,6 +11,7 @@ pub mod gateway;
 mod health_ports;
 pub mod kernel_tables;
 pub mod local;
+mod location;
 pub mod machine;
 pub mod network;
 pub mod policies;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use minipod_nodeagent_dns::{RulesReader, RulesWriter};
-use minipod_proto::v1::{NetworkRules, RefusedPort, ReservedAddresses, ServiceRoute};
+use minipod_proto::v1::{NetworkRules, PublishingLabels, RefusedPort, ReservedAddresses, ServiceRoute};
 use tokio::sync::Notify;
 
 use super::dns::DnsProcess;
@@ -37,6 +37,8 @@ struct ServiceCache {
     reserved: ReservedAddresses,
     /// This node's topology zone, or empty if it has none.
     zone: String,
+    /// `None` until an API server has sent this node's labels.
+    labels: Option<PublishingLabels>,
     /// The changes to `services` that the data plane does not have yet.
     changes: ServiceChanges,
     /// The Services as currently loaded into nftables. On a busy machine they are seconds behind `services`.
@@ -90,6 +92,9 @@ impl ServiceCache {
         if let Some(zone) = message.zone {
             self.zone = zone;
         }
+        if message.publishing_labels.is_some() {
+            self.labels = message.publishing_labels;
+        }
     }
 }
 
@@ -100,7 +105,7 @@ struct DataPlane {
     dns: DnsProcess,
     health_ports: HealthPorts,
     file: RulesWriter,
-    /// The reserved addresses and the zone as last saved.
+    /// The reserved addresses, the zone and the labels as last saved.
     saved_settings: NetworkRules,
     /// Whether the last write of the file has failed, which is logged only once.
     is_file_behind: bool,
@@ -295,11 +300,16 @@ impl NodeServices {
 
     fn reconcile(&self, network: &Network) {
         let data_plane = &mut *lock(&self.data_plane);
-        let (changes, reserved, zone) = match &mut *lock(&self.known) {
-            Some(known) => (std::mem::take(&mut known.changes), known.reserved.clone(), known.zone.clone()),
+        let (changes, reserved, zone, labels) = match &mut *lock(&self.known) {
+            Some(known) => {
+                (std::mem::take(&mut known.changes), known.reserved.clone(), known.zone.clone(), known.labels.clone())
+            }
             None => return,
         };
         data_plane.rules.set_zone(&zone);
+        if let Some(own) = &labels {
+            data_plane.rules.set_labels(&own.labels);
+        }
 
         let outcome = self.sync_rules(network, data_plane, changes.clone(), &reserved);
         let mut refused = data_plane.rules.refused();
@@ -309,7 +319,12 @@ impl NodeServices {
         // Record the changes as loaded even after a failure, because making pods wait would not fix the rules.
         lock(&self.known).get_or_insert_default().record_loaded(changes.clone());
         self.network.problems.record(Subsystem::Services, outcome);
-        let settings = NetworkRules { reserved_addresses: Some(reserved), zone: Some(zone), ..NetworkRules::default() };
+        let settings = NetworkRules {
+            reserved_addresses: Some(reserved),
+            zone: Some(zone),
+            publishing_labels: labels,
+            ..NetworkRules::default()
+        };
         let saved = self.save(data_plane, changes, settings);
         let outcome = self.sync_dns(network, data_plane, saved);
         self.network.problems.record(Subsystem::Dns, outcome.map_err(|error| chain(&error)));
@@ -344,7 +359,7 @@ impl NodeServices {
         checked
     }
 
-    /// Updates the file. `settings` contains the reserved addresses and the zone.
+    /// Updates the file. `settings` contains the reserved addresses, the zone and the labels.
     fn save(&self, data_plane: &mut DataPlane, changes: ServiceChanges, settings: NetworkRules) -> io::Result<()> {
         let has_new_settings = settings != data_plane.saved_settings;
         if data_plane.file.is_current() && (!changes.is_empty() || has_new_settings) {
@@ -428,14 +443,17 @@ mod tests {
     }
 
     #[test]
-    fn the_zone_outlasts_a_restart_and_a_message_without_one() {
+    fn the_zone_and_the_labels_outlast_a_restart_and_a_message_without_them() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("rules");
-        let settings = NetworkRules { zone: Some("east".into()), ..Default::default() };
+        let labels = Some(PublishingLabels { labels: [("minipod.dev/publish".into(), "requested".into())].into() });
+        let settings =
+            NetworkRules { zone: Some("east".into()), publishing_labels: labels.clone(), ..Default::default() };
         RulesWriter::new(path.clone()).replace(std::iter::empty(), &settings).expect("written");
         let mut known = ServiceCache::default();
         RulesReader::new(path).read_updates().into_iter().for_each(|message| known.update(message));
         known.update(NetworkRules { is_complete: true, ..Default::default() });
         assert_eq!(known.zone, "east");
+        assert_eq!(known.labels, labels);
     }
 }

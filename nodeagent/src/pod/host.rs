@@ -205,6 +205,7 @@ pub(super) mod tests {
         let outbox = Arc::<Outbox>::default();
         let inputs = StatusInputs { network: network.clone(), cluster, images: store.clone(), outbox: outbox.clone() };
         let settings = NodeSettings {
+            bridge: "mptest0".to_owned(),
             labels: Vec::new(),
             taints: Vec::new(),
             features: Vec::new(),

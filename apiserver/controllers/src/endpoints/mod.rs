@@ -11,6 +11,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 pub(crate) mod triggers;
+mod unpublished;
 
 use std::collections::BTreeMap;
 

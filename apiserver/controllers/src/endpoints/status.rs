@@ -1,7 +1,9 @@
-//! Writes a Service's status: the addresses of a LoadBalancer, and any port conflicts.
+//! Writes a Service's status: the addresses of a LoadBalancer, any port conflicts, and whether no node publishes it.
 //!
 //! The controller itself detects two Services that expose the same port in the same way. Nodes report all other
 //! conflicts in their `status.refusedPorts`.
+
+use std::net::Ipv4Addr;
 
 use minipod_api_types::{IpMode, LoadBalancerIngress};
 use minipod_proto::{
@@ -10,10 +12,10 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use super::StoredService;
+use super::{StoredService, unpublished};
 use crate::{
     Conditions, ControllerPlan, MetadataChange, PlanContext, PlannedWrite, SharedObject,
-    exposure::{self, ExposedAt, Exposure},
+    exposure::{self, ExposedAt, Exposure, Port},
     owner::{hash_for_name, is_same_but_for_zeros},
 };
 
@@ -29,16 +31,20 @@ const NAMED: usize = 3;
 /// How long nodes have to report a port conflict before a LoadBalancer first lists them.
 const CONFLICT_REPORT_WAIT_MS: i64 = 1_000;
 
-/// The address at which a node serves LoadBalancers; `None` if the node is not ready or has no address.
-pub(super) fn public_address(node: &Node) -> Option<&str> {
-    node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| node.is_ready())
+/// The address at which a node serves LoadBalancers; `None` if the node is not ready or has no IPv4 address. Services
+/// do not answer over IPv6.
+pub(super) fn public_address(node: &Node) -> Option<Ipv4Addr> {
+    if !node.is_ready() {
+        return None;
+    }
+    ["ExternalIP", "InternalIP"].into_iter().find_map(|kind| node.address(kind)?.parse().ok())
 }
 
 /// The addresses at which a Service is reachable, and its port conflicts.
 #[derive(Default)]
-struct Outcome<'a> {
+struct Outcome {
     /// The addresses for the status of a LoadBalancer.
-    addresses: Vec<&'a str>,
+    addresses: Vec<Ipv4Addr>,
     /// A message for each port that the Service cannot use on any node.
     lost: Vec<String>,
     /// A message for each port that it cannot use on some nodes.
@@ -53,13 +59,13 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
     if !exposure.places.is_empty() {
         exposure = exposure.with_pool(&exposure::pool(context.view));
     }
-    let virtual_ip = exposure.virtual_ip.map(|address| address.to_string());
+    let virtual_ip = exposure.virtual_ip;
     let is_exposed = !exposure.places.is_empty() || virtual_ip.is_some() || !exposure.node_ports.is_empty();
     let held: Vec<SharedObject> = if is_exposed { context.view.list(Kind::Node, "") } else { Vec::new() };
     let nodes: Vec<&Node> = held.iter().filter_map(|node| node.as_node()).collect();
     let mut outcome = evaluate_ports(&exposure, &exposure::competing_services(context.view, &exposure), &nodes);
-    match virtual_ip.as_deref() {
-        Some(address) if is_outside(address, &nodes) => {
+    match virtual_ip {
+        Some(address) if is_outside(&address.to_string(), &nodes) => {
             outcome.lost.push(format!("an address: {address} of the pool lies in no network of the nodes"));
         }
         address => outcome.addresses.extend(address),
@@ -75,7 +81,8 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
         false => service.spec().load_balancer_class.is_none(),
     };
     if may_list {
-        let entry = |ip: &str| LoadBalancerIngress { ip: ip.to_owned(), ip_mode: IpMode::VIP, ..Default::default() };
+        let entry =
+            |ip: Ipv4Addr| LoadBalancerIngress { ip: ip.to_string(), ip_mode: IpMode::VIP, ..Default::default() };
         let mut ingress: Vec<_> = outcome.addresses.iter().copied().map(entry).collect();
         if stored.is_empty()
             && !ingress.is_empty()
@@ -88,7 +95,11 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
         listed = (!ingress.is_empty()).then(|| hash(&ingress));
         status["loadBalancer"] = json!({"ingress": ingress});
     }
-    status["conditions"] = conditions(service, &outcome, context, plan);
+
+    let mut conditions = Conditions::of(service.status_json(), context.now, None);
+    unpublished::set_condition(&mut conditions, service.meta(), &exposure, &nodes, plan);
+    set_conflict_condition(&mut conditions, &outcome, plan);
+    status["conditions"] = conditions.into_json();
     if !is_same_but_for_zeros(service.status_json(), &status)
         || listed.as_ref() != service.meta().annotations.get(LISTED)
     {
@@ -132,13 +143,37 @@ fn conflict_report_deadline(exposure: &Exposure, context: &PlanContext) -> Optio
     is_recent.then(|| Time::from_unix_ms(asked_ms + CONFLICT_REPORT_WAIT_MS))
 }
 
-fn evaluate_ports<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Node]) -> Outcome<'a> {
+/// The rival that has asked for this port first, if it was earlier than `exposure`.
+fn first_rival<'a>(
+    exposure: &Exposure,
+    rivals: impl Iterator<Item = &'a Exposure>,
+    place: ExposedAt,
+    port: &Port,
+) -> Option<&'a Exposure> {
+    let earlier = rivals.filter(|rival| rival.precedes(exposure, place, port));
+    earlier.reduce(|a, b| if b.precedes(a, place, port) { b } else { a })
+}
+
+/// A message for each port of a LoadBalancer that an earlier one has on this node. The node itself reports a conflict
+/// between a LoadBalancer at one address and another at all addresses.
+fn conflicts_on(node: &Node, exposure: &Exposure, rivals: &[Exposure]) -> Vec<String> {
+    let is_here = |rival: &&Exposure| rival.published_address() == exposure.published_address() && rival.is_on(node);
+    let mut conflicts = Vec::new();
+    for port in &exposure.ports {
+        if let Some(first) = first_rival(exposure, rivals.iter().filter(is_here), ExposedAt::Nodes, port) {
+            conflicts.push(format!("{port} at node {}: service {} has asked for it first", node.name(), first.key));
+        }
+    }
+    conflicts
+}
+
+fn evaluate_ports(exposure: &Exposure, rivals: &[Exposure], nodes: &[&Node]) -> Outcome {
     let mut outcome = Outcome::default();
     let mut is_balancer = exposure.places.contains(&ExposedAt::Nodes);
     for &place in &exposure.places {
+        let is_everywhere = |rival: &&Exposure| place != ExposedAt::Nodes || rival.publication == exposure.publication;
         for port in &exposure.ports {
-            let earlier = rivals.iter().filter(|rival| rival.precedes(exposure, place, port));
-            let Some(first) = earlier.reduce(|a, b| if b.precedes(a, place, port) { b } else { a }) else { continue };
+            let Some(first) = first_rival(exposure, rivals.iter().filter(is_everywhere), place, port) else { continue };
             let at = if place == ExposedAt::Nodes { "the nodes".to_owned() } else { place.to_string() };
             outcome.lost.push(format!("{port} at {at}: service {} has asked for it first", first.key));
             is_balancer &= place != ExposedAt::Nodes;
@@ -146,12 +181,16 @@ fn evaluate_ports<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Nod
     }
 
     let mut of_balancer = Vec::new();
-    for node in nodes {
-        let Some(address) = public_address(node) else { continue };
-        let mut answers = true;
+    for node in nodes.iter().filter(|node| node.is_ready()) {
+        let Some(address) = exposure.published_address().or_else(|| public_address(node)) else { continue };
+        let is_published = is_balancer && exposure.is_on(node);
+        let conflicts = if is_published { conflicts_on(node, exposure, rivals) } else { Vec::new() };
+        let mut answers = is_published && conflicts.is_empty();
+        of_balancer.extend(conflicts);
+
         for refused in node.status().refused_ports.iter().filter(|it| it.service == exposure.key) {
             let RefusedPort { port, cause, .. } = refused;
-            let is_at_node = refused.address.is_empty() || refused.address == address;
+            let is_at_node = refused.address.is_empty() || refused.address.parse() == Ok(address);
             let on_node = || format!("{port} at node {}: {cause}", node.name());
             match refused.request.as_str() {
                 refused_ports::EXTERNAL_IP => {
@@ -160,7 +199,7 @@ fn evaluate_ports<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Nod
                         outcome.lost.push(text);
                     }
                 }
-                refused_ports::LOAD_BALANCER if is_at_node && is_balancer => {
+                refused_ports::LOAD_BALANCER if is_at_node && is_published => {
                     answers = false;
                     of_balancer.push(on_node());
                 }
@@ -169,7 +208,7 @@ fn evaluate_ports<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Nod
             }
         }
 
-        if is_balancer && answers && outcome.addresses.len() < LISTED_NODES {
+        if answers && outcome.addresses.len() < LISTED_NODES && !outcome.addresses.contains(&address) {
             outcome.addresses.push(address);
         }
     }
@@ -182,13 +221,12 @@ fn evaluate_ports<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Nod
     outcome
 }
 
-/// The Service's conditions. Plans an event when the conflicts have changed.
-fn conditions(service: &StoredService, outcome: &Outcome, context: &PlanContext, plan: &mut ControllerPlan) -> Json {
-    let mut conditions = Conditions::of(service.status_json(), context.now, None);
+/// Plans an event when the conflicts have changed.
+fn set_conflict_condition(conditions: &mut Conditions, outcome: &Outcome, plan: &mut ControllerPlan) {
     let all: Vec<&str> = outcome.lost.iter().chain(&outcome.gaps).map(String::as_str).collect();
     if all.is_empty() {
         conditions.remove(CONFLICT);
-        return conditions.into_json();
+        return;
     }
 
     let mut message = format!("the Service does not get {}", all[..all.len().min(NAMED)].join("; "));
@@ -202,7 +240,6 @@ fn conditions(service: &StoredService, outcome: &Outcome, context: &PlanContext,
     }
 
     conditions.set(CONFLICT, "True", reason, &message);
-    conditions.into_json()
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! Tests the status of LoadBalancer Services: the listed node addresses, and port conflicts.
 
-use minipod_proto::{Kind, refused_ports, v1::RefusedPort};
+use minipod_proto::{
+    Kind, Resource, refused_ports,
+    v1::{Node, Object, RefusedPort},
+};
 use serde_json::Value as Json;
 
 use crate::{ControllerPlan, ControllerTask, PlannedWrite, fake::Cluster, network};
@@ -11,7 +14,9 @@ const BALANCER: &str = "type: LoadBalancer, clusterIP: 10.43.0.9, ports: [{port:
 fn cluster() -> Cluster {
     let node = |number: u8| {
         format!(
-            "{{kind: Node, metadata: {{name: n{number}}}, status: {{conditions: [{{type: Ready, status: 'True'}}], \
+            "{{kind: Node, metadata: {{name: n{number}, labels: {{id: n{number}}}}}, \
+             status: {{conditions: [{{type: Ready, status: 'True'}}], \
+             declaredFeatures: [RestrictedPublishing], \
              addresses: [{{type: InternalIP, address: 192.0.2.{number}}}]}}}}"
         )
     };
@@ -28,6 +33,22 @@ fn create(cluster: &mut Cluster, kind: Kind, yaml: &str) {
 fn add(cluster: &mut Cluster, name: &str, spec: &str) {
     create(cluster, Kind::Service, &format!("{{metadata: {{name: {name}}}, spec: {{{spec}}}}}"));
     cluster.pass(1);
+}
+
+/// Adds a LoadBalancer with these annotations, which are YAML without braces and without the prefix `minipod.dev/`.
+fn add_restricted(cluster: &mut Cluster, name: &str, annotations: &str) {
+    let annotations = annotations.replace("publish-", "minipod.dev/publish-");
+    let yaml = format!("{{metadata: {{name: {name}, annotations: {{{annotations}}}}}, spec: {{{BALANCER}}}}}");
+    create(cluster, Kind::Service, &yaml);
+    cluster.pass(1);
+}
+
+/// A changed copy of a node.
+fn edit_node(cluster: &mut Cluster, name: &str, edit: impl FnOnce(&mut Node)) -> Object {
+    let nodes = cluster.context().view.list(Kind::Node, "");
+    let mut node = nodes.iter().find(|it| it.meta().name == name).and_then(|it| it.as_node()).expect("a node").clone();
+    edit(&mut node);
+    node.into()
 }
 
 /// A Service's listed addresses, and its condition's reason and message.
@@ -103,6 +124,64 @@ fn only_nodes_that_answer_are_listed() {
         refuse(&mut cluster, node, request, address);
         assert_eq!(status(&cluster, "web"), want, "{node} {request} {address}");
     }
+}
+
+#[test]
+fn a_restricted_service_lists_only_where_it_is_published() {
+    let nowhere = "no node publishes the Service:";
+    for (annotations, want) in [
+        ("publish-on: id=n2", "192.0.2.2".to_owned()),
+        ("publish-on: '*'", "192.0.2.1 192.0.2.2".to_owned()),
+        ("publish-at: 192.0.2.1", "192.0.2.1".to_owned()),
+        ("publish-at: 127.0.0.1", "127.0.0.1".to_owned()),
+        ("publish-on: id=n3", format!("NoNodeSelected {nowhere} no node matches id=n3 (minipod.dev/publish-on)")),
+        (
+            "publish-on: id=n2, publish-at: 192.0.2.1",
+            format!("AddressNotOnNode {nowhere} no selected node has the address 192.0.2.1 (minipod.dev/publish-at)"),
+        ),
+    ] {
+        let mut cluster = cluster();
+        add_restricted(&mut cluster, "web", annotations);
+        assert_eq!(status(&cluster, "web"), want, "{annotations}");
+    }
+}
+
+#[test]
+fn services_share_a_port_only_where_both_are_published() {
+    let lost = "the Service does not get TCP/80 at node n1: service default/shop has asked for it first";
+    for (first, second, want) in [
+        ("publish-on: id=n1", "publish-on: id=n2", "192.0.2.2".to_owned()),
+        ("publish-on: id=n1", "", format!("192.0.2.2 PortTakenOnSomeNodes {lost}")),
+        ("", "publish-on: id=n1", format!("PortTaken {lost}")),
+        ("", "publish-at: 127.0.0.1", "127.0.0.1".to_owned()),
+        ("publish-at: 192.0.2.1", "publish-at: 192.0.2.2", "192.0.2.2".to_owned()),
+    ] {
+        let mut cluster = cluster();
+        add_restricted(&mut cluster, "shop", first);
+        add_restricted(&mut cluster, "blog", second);
+        assert_eq!(status(&cluster, "blog"), want, "{first} | {second}");
+    }
+}
+
+#[test]
+fn the_list_follows_the_policy_and_the_address_family_of_a_node() {
+    let mut cluster = cluster();
+    add(&mut cluster, "web", BALANCER);
+    let restrict = |node: &mut Node| {
+        node.meta_mut().labels.insert("minipod.dev/publish".into(), "requested".into());
+    };
+
+    let node = edit_node(&mut cluster, "n1", restrict);
+    cluster.perform(ControllerPlan { writes: vec![PlannedWrite::Update(node)], ..ControllerPlan::default() });
+    assert_eq!(status(&cluster, "web"), "192.0.2.2");
+
+    let node = edit_node(&mut cluster, "n2", |node| node.status_mut().addresses[0].address = "2001:db8::2".into());
+    cluster.perform(ControllerPlan { writes: vec![PlannedWrite::Status(node)], ..ControllerPlan::default() });
+    assert_eq!(status(&cluster, "web"), "");
+
+    let node = edit_node(&mut cluster, "n2", restrict);
+    cluster.perform(ControllerPlan { writes: vec![PlannedWrite::Update(node)], ..ControllerPlan::default() });
+    assert!(status(&cluster, "web").starts_with("NotRequested"));
 }
 
 #[test]

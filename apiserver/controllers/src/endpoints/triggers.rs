@@ -4,6 +4,7 @@ use minipod_api_types::service_traffic::{self, ZONE};
 use minipod_api_types::{Service, has_new_spec};
 use minipod_proto::{
     Kind,
+    publishing::{self, ADDRESS_ANNOTATION, NODES_ANNOTATION, Publication},
     v1::{Node, Object},
 };
 
@@ -23,7 +24,9 @@ pub(crate) fn after(
     let states = || before.into_iter().chain(after);
     let mut keys = Vec::new();
     match kind {
-        Kind::Service if before.zip(after).is_none_or(|(old, new)| has_new_spec(old, new)) => {
+        Kind::Service
+            if before.zip(after).is_none_or(|(old, new)| has_new_spec(old, new) || has_new_publication(old, new)) =>
+        {
             for state in states().filter(|state| exposure::may_be_exposed(&Service::of(state))) {
                 keys.extend(
                     exposure::competing_services(view, &Exposure::of(state)).into_iter().map(|rival| rival.key),
@@ -40,8 +43,14 @@ pub(crate) fn after(
             let old = before.and_then(Object::as_node);
             let new = after.and_then(Object::as_node);
             let has_moved = old.and_then(public_address) != new.and_then(public_address);
-            if has_moved || old.and_then(outside) != new.and_then(outside) {
+            let may_publish_others = old.map(publishing_inputs) != new.map(publishing_inputs);
+            if has_moved || may_publish_others || old.and_then(outside) != new.and_then(outside) {
                 keys = exposed_service_keys(view);
+            }
+            if may_publish_others {
+                let services = view.list(Kind::Service, "");
+                let restricted = services.iter().filter(|service| Publication::is_chosen_by(service.meta()));
+                keys.extend(restricted.map(|service| service.key()));
             }
 
             let [old, new] =
@@ -64,6 +73,16 @@ pub(crate) fn after(
     }
 
     keys.into_iter().map(|key| ControllerTask::Control(Kind::Service, key)).collect()
+}
+
+fn has_new_publication(old: &Object, new: &Object) -> bool {
+    let keys = [NODES_ANNOTATION, ADDRESS_ANNOTATION];
+    keys.into_iter().any(|key| old.meta().annotations.get(key) != new.meta().annotations.get(key))
+}
+
+/// All that decides which Services a node publishes.
+fn publishing_inputs(node: &Node) -> impl PartialEq {
+    (publishing::labels(node), publishing::ipv4_addresses(node), &node.status().declared_features, node.is_ready())
 }
 
 fn exposed_service_keys(view: &dyn ClusterView) -> Vec<String> {

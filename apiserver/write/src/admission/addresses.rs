@@ -11,13 +11,13 @@ use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_decisions::{
-    exposure::{ADDED_AT, Exposure},
+    exposure::{ADDED_AT, ExposedAt, Exposure},
     service_ranges::additional_ranges,
 };
 use minipod_proto::{Kind, problem::Problem, v1::ObjectMeta};
 use serde_json::Value as Json;
 
-use super::exposure;
+use super::{exposure, publishing};
 use crate::{
     registry::{
         Registry,
@@ -57,6 +57,7 @@ pub async fn assign(
     notes::add(|notes| notes.warnings.extend(service_traffic::warnings(new.meta(), &content)));
     let mut spec = content.value.spec;
     exposure::check(registry, &old_exposure, &exposure)?;
+    publishing::check_service(registry, old.map(ObjectDraft::meta), new.meta(), &spec).await?;
     let own = match old {
         Some(_) => before.clone(),
         // If a Service of this name has the requested address, the error must be about the name. The commit reports it.
@@ -65,6 +66,11 @@ pub async fn assign(
     spec.cluster_ip = cluster_ip(registry, &exposure.key, &spec, &own).await?;
     assign_ports(registry, &exposure, new.meta(), &mut spec, &own).await?;
     new.edit_content(|content| copy_addresses(&spec, &mut content["spec"]));
+
+    // A Service that moves to other nodes or addresses must not take the port of one that is there already.
+    if old.is_some() && publishing::reaches_further(&registry.cache, &old_exposure, &exposure) {
+        old_exposure.places.retain(|place| *place != ExposedAt::Nodes);
+    }
 
     // Only the API server writes this annotation.
     let added_at = old.and_then(|_| exposure.added_at(&old_exposure, registry.now().unix_ms()));

@@ -10,6 +10,7 @@ pub mod limit_range;
 pub mod pod_additions;
 pub mod pod_security;
 pub mod priority;
+pub(crate) mod publishing;
 pub mod quota;
 pub(crate) mod resize;
 pub mod runtime_class;

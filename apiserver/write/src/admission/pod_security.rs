@@ -28,6 +28,17 @@ fn default_level(registry: &Registry) -> Level {
     registry.settings.get().pod_security
 }
 
+/// The level that this namespace enforces.
+///
+/// # Errors
+/// When the datastore cannot be read.
+pub(super) async fn enforced_level(registry: &Registry, namespace: &str) -> Result<Level, ApiError> {
+    registry.settings.known().await?;
+    let default = default_level(registry);
+    let namespace = registry.cached_or_stored(Kind::Namespace, namespace).await?;
+    Ok(namespace.map_or(default, |namespace| Policy::of(&namespace.object.meta().labels, default).0.enforce.level))
+}
+
 /// Checks a new object: a pod against the standard of its namespace, and a namespace for invalid labels.
 ///
 /// # Errors

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     admission::{
         addresses, escalation, exposure, ingress, ingress_class, limit_range, pod_additions, pod_security, priority,
-        quota, resize, service_account, service_links, sidecars, signers, silences, storage_class,
+        publishing, quota, resize, service_account, service_links, sidecars, signers, silences, storage_class,
     },
     extensions::{Payload, validate_custom},
     registry::{OBJECT_LIMIT_BYTES, addresses::AddressChange},
@@ -171,6 +171,9 @@ impl<'a> Admission<'a> {
             // A no-op update allocates no address.
             Step::Addresses if kind == Kind::Service && old != Some(&*new) => {
                 self.addresses = Box::pin(addresses::assign(registry, old, new)).await?;
+            }
+            Step::Addresses if let Some(node) = new.maybe_without_text().as_node() => {
+                publishing::check_node(&registry.cache, old.map(ObjectDraft::meta), node)?;
             }
             Step::Addresses if kind == Kind::Namespace => {
                 exposure::check_balancer_switch(old.map(ObjectDraft::meta), new.meta())?;

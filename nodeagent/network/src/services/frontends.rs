@@ -5,11 +5,13 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
+use minipod_proto::publishing::Labels;
 use minipod_proto::v1::{RefusedPort, ServiceRoute};
 
 pub(super) use super::grants::Frontend;
 use super::grants::{PortGrants, PortRefusal, PortRequest, RefusalCause};
 use super::machine::{Machine, PortHolder};
+use super::published::{self, PublishedPorts};
 use super::targets::{self, Affinity, NodeLocation, ServiceHealth, Target};
 use crate::Protocol;
 
@@ -84,8 +86,8 @@ impl Routed {
         Some(Routed { cluster_ip: route.cluster_ip.parse().ok()?, route })
     }
 
-    fn requests(&self) -> Vec<PortRequest> {
-        if self.route.key == API_SERVICE { Vec::new() } else { PortRequest::all(&self.route) }
+    fn requests(&self, labels: &Labels) -> Vec<PortRequest> {
+        if self.route.key == API_SERVICE { Vec::new() } else { PortRequest::all(&self.route, labels) }
     }
 }
 
@@ -118,7 +120,7 @@ struct Part {
 
 impl Routing {
     pub fn new(node: &str) -> Routing {
-        Routing { here: NodeLocation { node: node.to_owned(), zone: String::new() }, ..Routing::default() }
+        Routing { here: NodeLocation { node: node.to_owned(), ..NodeLocation::default() }, ..Routing::default() }
     }
 
     /// Sets the node's zone. Returns the Services that the next [`Routing::change`] must get because of that.
@@ -127,8 +129,21 @@ impl Routing {
             return ServiceChanges::new();
         }
         zone.clone_into(&mut self.here.zone);
-        let with_zones = self.services.iter().filter(|(_, service)| !service.route.by_zone.is_empty());
-        with_zones.map(|(key, service)| (key.clone(), Some(Arc::clone(&service.route)))).collect()
+        self.services_where(|route| !route.by_zone.is_empty())
+    }
+
+    /// Sets the node's labels. Returns the Services that the next [`Routing::change`] must get because of that.
+    pub fn set_labels(&mut self, labels: &Labels) -> ServiceChanges {
+        if self.here.labels == *labels {
+            return ServiceChanges::new();
+        }
+        self.here.labels.clone_from(labels);
+        self.services_where(published::depends_on_labels)
+    }
+
+    fn services_where(&self, is_wanted: fn(&ServiceRoute) -> bool) -> ServiceChanges {
+        let wanted = self.services.iter().filter(|(_, service)| is_wanted(&service.route));
+        wanted.map(|(key, service)| (key.clone(), Some(Arc::clone(&service.route)))).collect()
     }
 
     pub fn health_ports(&self) -> BTreeMap<u16, ServiceHealth> {
@@ -161,7 +176,7 @@ impl Routing {
     /// state.
     pub fn changes_requests(&self, changes: &ServiceChanges) -> bool {
         changes.iter().any(|(key, route)| {
-            let new = Routed::of(route.clone()).map(|new| new.requests()).unwrap_or_default();
+            let new = Routed::of(route.clone()).map(|new| new.requests(&self.here.labels)).unwrap_or_default();
             new != self.requests.get(key).map_or(&[][..], Vec::as_slice)
         })
     }
@@ -192,7 +207,7 @@ impl Routing {
                 stale.extend(self.move_cluster_ip(&key, old_ip, new_ip));
             }
 
-            match new.as_ref().map(Routed::requests).filter(|requests| !requests.is_empty()) {
+            match new.as_ref().map(|new| new.requests(&self.here.labels)).filter(|requests| !requests.is_empty()) {
                 Some(requests) => self.requests.insert(key.clone(), requests),
                 None => self.requests.remove(&key),
             };
@@ -268,7 +283,7 @@ impl Routing {
         }
 
         self.wakeable.extend((route.wake_timeout_seconds > 0).then(|| key.clone()));
-        if let Ok(port @ 1..) = u16::try_from(route.health_check_node_port) {
+        if let Ok(port @ 1..) = u16::try_from(PublishedPorts::of(route, &self.here.labels).health_port) {
             self.health.insert(key.clone(), (port, ServiceHealth::of(route, &self.here.node)));
         }
 
@@ -315,7 +330,7 @@ impl Routing {
                 let Frontend { protocol, port, .. } = request.frontend;
                 all.push(RefusedPort {
                     service: key.clone(),
-                    request: request.request_type().to_owned(),
+                    request: request.kind.name().to_owned(),
                     address: address.map(|ip| ip.to_string()).unwrap_or_default(),
                     is_own_address: address.is_some_and(|ip| self.is_own_address(ip)),
                     port: format!("{}/{port}", protocol.name().to_ascii_uppercase()),

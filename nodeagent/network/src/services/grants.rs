@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
+use minipod_proto::publishing::Labels;
 use minipod_proto::refused_ports;
 use minipod_proto::v1::ServiceRoute;
 
 use super::machine::{Machine, PortHolder};
+use super::published::PublishedPorts;
 use crate::Protocol;
 
 /// An address and port at which the node accepts traffic for a Service.
@@ -32,6 +34,32 @@ impl Frontend {
     pub fn at(self, address: Option<Ipv4Addr>) -> Frontend {
         Frontend { address, ..self }
     }
+
+    pub fn is_loopback(self) -> bool {
+        self.address.is_some_and(|ip| ip.is_loopback())
+    }
+}
+
+/// How a Service requests a frontend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    /// A node port, at the node's own addresses.
+    NodePort,
+    /// The Service's own port, at the node's own addresses.
+    LoadBalancer,
+    /// The Service's own port, at an address that need not be the node's.
+    ExternalIp,
+}
+
+impl RequestKind {
+    /// The value of `RefusedPort.request`.
+    pub fn name(self) -> &'static str {
+        match self {
+            RequestKind::NodePort => refused_ports::NODE_PORT,
+            RequestKind::LoadBalancer => refused_ports::LOAD_BALANCER,
+            RequestKind::ExternalIp => refused_ports::EXTERNAL_IP,
+        }
+    }
 }
 
 /// A Service's request for a frontend.
@@ -40,56 +68,54 @@ pub(super) struct PortRequest {
     pub frontend: Frontend,
     /// The position of the port in the Service.
     pub index: usize,
-    is_node_port: bool,
+    pub kind: RequestKind,
     /// Whether the address is a virtual IP, which this node may own temporarily.
     is_virtual_ip: bool,
     since_ms: i64,
 }
 
 impl PortRequest {
-    /// The requests of a Service that has a cluster IP.
-    pub fn all(service: &ServiceRoute) -> Vec<PortRequest> {
+    /// The requests of a Service that has a cluster IP, on a node with these labels.
+    pub fn all(service: &ServiceRoute, labels: &Labels) -> Vec<PortRequest> {
+        let published = PublishedPorts::of(service, labels);
         let since = |times: &[i64], index: usize| times.get(index).copied().unwrap_or(0);
         let limited = service.limited_balancer.as_ref();
         let moving_address = limited.map_or(&service.moving_address, |balancer| &balancer.moving_address).parse().ok();
         let mut all = Vec::new();
         for (index, port) in service.ports.iter().enumerate() {
-            if let Some(frontend) = Frontend::new(None, &port.protocol, port.node_port) {
-                all.push(PortRequest { frontend, index, is_node_port: true, is_virtual_ip: false, since_ms: 0 });
+            let node_port = published.node_ports.get(index).copied().unwrap_or(0);
+            if let Some(frontend) = Frontend::new(published.address, &port.protocol, node_port) {
+                let kind = RequestKind::NodePort;
+                all.push(PortRequest { frontend, index, kind, is_virtual_ip: false, since_ms: 0 });
             }
 
             let Some(frontend) = Frontend::new(None, &port.protocol, port.port) else { continue };
-            let request = |address: Option<Ipv4Addr>, since_ms: i64| PortRequest {
+            let request = |kind, address: Option<Ipv4Addr>, since_ms: i64| PortRequest {
                 frontend: frontend.at(address),
                 index,
-                is_node_port: false,
+                kind,
                 is_virtual_ip: address.is_some() && address == moving_address,
                 since_ms: since_ms.max(since(&service.ports_since_ms, index)),
             };
-            if service.is_load_balancer || limited.is_some_and(|balancer| balancer.is_on_nodes) {
-                all.push(request(None, service.load_balancer_since_ms));
+            if published.is_balancer {
+                all.push(request(RequestKind::LoadBalancer, published.address, service.load_balancer_since_ms));
             }
             for ip in limited.iter().flat_map(|balancer| &balancer.addresses).filter_map(|ip| ip.parse().ok()) {
-                all.push(request(Some(ip), service.load_balancer_since_ms));
+                all.push(request(RequestKind::ExternalIp, Some(ip), service.load_balancer_since_ms));
             }
 
             for (position, ip) in service.external_ips.iter().enumerate() {
                 if let Ok(ip) = ip.parse() {
-                    all.push(request(Some(ip), since(&service.external_ips_since_ms, position)));
+                    all.push(request(
+                        RequestKind::ExternalIp,
+                        Some(ip),
+                        since(&service.external_ips_since_ms, position),
+                    ));
                 }
             }
         }
 
         all
-    }
-
-    /// The value of `RefusedPort.request`.
-    pub fn request_type(&self) -> &'static str {
-        match self.frontend.address {
-            Some(_) => refused_ports::EXTERNAL_IP,
-            None if self.is_node_port => refused_ports::NODE_PORT,
-            None => refused_ports::LOAD_BALANCER,
-        }
     }
 }
 
@@ -143,7 +169,7 @@ pub(super) struct PortGrants {
 #[derive(Clone, Copy)]
 struct Owner<'a> {
     key: &'a str,
-    is_node_port: bool,
+    kind: RequestKind,
 }
 
 struct PortAllocator<'a> {
@@ -160,10 +186,11 @@ impl PortGrants {
     ) -> PortGrants {
         let mut in_order: Vec<(&str, PortRequest)> =
             requests.iter().flat_map(|(key, all)| all.iter().map(move |request| (key.as_str(), *request))).collect();
-        in_order.sort_by_key(|&(key, request)| (!request.is_node_port, request.since_ms, key));
+        in_order.sort_by_key(|&(key, request)| (request.kind != RequestKind::NodePort, request.since_ms, key));
         let mut allocator = PortAllocator { machine, owners: BTreeMap::new(), grants: PortGrants::default() };
         for (key, request) in in_order {
             match request.frontend.address {
+                Some(ip) if request.kind != RequestKind::ExternalIp => allocator.own_address(key, request, ip),
                 Some(ip) if is_cluster_ip(ip) => allocator.refuse(key, request, Some(ip), RefusalCause::ServiceAddress),
                 Some(ip) => allocator.one_address(key, request, ip),
                 None => allocator.all_addresses(key, request),
@@ -175,6 +202,31 @@ impl PortGrants {
 }
 
 impl<'a> PortAllocator<'a> {
+    /// Handles a Service that is published at one address, which only the node that has it serves.
+    fn own_address(&mut self, key: &'a str, request: PortRequest, ip: Ipv4Addr) {
+        let is_of_pods = self.machine.pods.iter().any(|range| range.contains(ip));
+        if !ip.is_loopback() && (is_of_pods || !self.machine.addresses.contains(&ip)) {
+            return;
+        }
+
+        let frontend = request.frontend;
+        if let Some(cause) = self.taken(key, frontend) {
+            self.refuse(key, request, Some(ip), cause);
+        } else if let Some(owner) = self.owners.get(&frontend).copied() {
+            self.lose_to(owner, key, request);
+        } else {
+            self.grants.excluded.insert(frontend);
+            self.grant(key, request);
+        }
+    }
+
+    /// Reports the loss of a frontend to another Service, unless the Service controller detects that itself.
+    fn lose_to(&mut self, owner: Owner<'a>, key: &str, request: PortRequest) {
+        if owner.kind != request.kind && owner.key != key {
+            self.refuse(key, request, request.frontend.address, RefusalCause::Service(owner.key.to_owned()));
+        }
+    }
+
     fn one_address(&mut self, key: &'a str, request: PortRequest, ip: Ipv4Addr) {
         let frontend = request.frontend;
         let is_own = self.machine.addresses.contains(&ip);
@@ -185,8 +237,11 @@ impl<'a> PortAllocator<'a> {
 
         // Packets to another node are left untouched, because only that node knows which of its ports are in use.
         let is_of_other_node = !is_own && self.machine.reserved.of_nodes.contains(&ip);
-        if is_of_other_node || self.owners.contains_key(&frontend) {
+        if is_of_other_node {
             return;
+        }
+        if let Some(owner) = self.owners.get(&frontend).copied() {
+            return self.lose_to(owner, key, request);
         }
         if is_own || request.is_virtual_ip {
             // Otherwise a LoadBalancer would get the port while this Service has no endpoint.
@@ -218,7 +273,7 @@ impl<'a> PortAllocator<'a> {
         let holders = self.machine.holders(frontend.protocol, frontend.port);
         match holders.iter().find(|held| held.address.is_none() || held.address == frontend.address) {
             Some(held) => Some(RefusalCause::Held(held.holder)),
-            None if self.owners.contains_key(&frontend) => None,
+            None if self.owners.contains_key(&frontend) || frontend.is_loopback() => None,
             None => self.other_owner(key, frontend.at(None)),
         }
     }
@@ -237,13 +292,10 @@ impl<'a> PortAllocator<'a> {
         }
 
         if let Some(owner) = self.owners.get(&frontend).copied() {
-            if owner.is_node_port && !request.is_node_port && owner.key != key {
-                self.refuse(key, request, None, RefusalCause::Service(owner.key.to_owned()));
-            }
-            return;
+            return self.lose_to(owner, key, request);
         }
 
-        for held in holders {
+        for held in holders.iter().filter(|held| !frontend.at(held.address).is_loopback()) {
             self.grants.excluded.insert(frontend.at(held.address));
             self.refuse(key, request, held.address, RefusalCause::Held(held.holder));
         }
@@ -257,7 +309,7 @@ impl<'a> PortAllocator<'a> {
     }
 
     fn grant(&mut self, key: &'a str, request: PortRequest) {
-        self.owners.insert(request.frontend, Owner { key, is_node_port: request.is_node_port });
+        self.owners.insert(request.frontend, Owner { key, kind: request.kind });
         self.grants.granted.entry(key.to_owned()).or_default().push(request);
     }
 
@@ -316,7 +368,7 @@ mod tests {
             ("a 30001 balancer 30001", "", "a gets tcp/*:30001"),
         ] {
             let routes = services.split(", ").zip(1..).map(|(words, since_ms)| service(words, since_ms));
-            let requests = routes.map(|route| (route.key.clone(), PortRequest::all(&route))).collect();
+            let requests = routes.map(|route| (route.key.clone(), PortRequest::all(&route, &Labels::new()))).collect();
             let grants = PortGrants::decide(&requests, &machine(programs), |ip| ip == Ipv4Addr::new(172, 30, 0, 1));
             let mut found = Vec::new();
             for (key, granted) in &grants.granted {
@@ -338,7 +390,8 @@ mod tests {
     #[test]
     fn an_old_service_that_asks_for_a_port_later_does_not_get_it() {
         let old = ServiceRoute { ports_since_ms: vec![3], ..service("a 80 balancer", 1) };
-        let requests = [old, service("b 80 balancer", 2)].map(|route| (route.key.clone(), PortRequest::all(&route)));
+        let requests = [old, service("b 80 balancer", 2)]
+            .map(|route| (route.key.clone(), PortRequest::all(&route, &Labels::new())));
         let grants = PortGrants::decide(&requests.into(), &machine(""), |_| false);
         assert_eq!(grants.granted.keys().collect::<Vec<_>>(), ["b"]);
     }

@@ -26,7 +26,7 @@ pub(super) struct Listener {
     pub port: u16,
 }
 
-/// All listeners, without those that only the machine itself or only IPv6 clients reach.
+/// All listeners, without those that only IPv6 clients reach, or that have a loopback address other than 127.0.0.1.
 pub(super) fn all() -> BTreeSet<Listener> {
     // A file is missing if the kernel lacks its protocol.
     let read = |file: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
@@ -51,7 +51,7 @@ pub(super) fn all() -> BTreeSet<Listener> {
 fn listener(address: IpAddr, protocol: Protocol, port: u16) -> Option<Listener> {
     match address.to_canonical() {
         any if any.is_unspecified() => Some(Listener { address: None, protocol, port }),
-        IpAddr::V4(ip) if !ip.is_loopback() && !ip.is_multicast() => {
+        IpAddr::V4(ip) if ip == Ipv4Addr::LOCALHOST || !(ip.is_loopback() || ip.is_multicast()) => {
             Some(Listener { address: Some(ip), protocol, port })
         }
         _ => None,
@@ -131,7 +131,7 @@ mod tests {
             client.connect("192.0.2.1:7").expect("connected");
             std::fs::write("/proc/sys/net/ipv6/bindv6only", "1").expect("written");
             let _only_ipv6 = (TcpListener::bind("[::]:10").expect("bound"), UdpSocket::bind("[::]:11").expect("bound"));
-            assert_eq!(shown(all()), "tcp/*:1 tcp/*:4 udp/*:7 tcp/192.0.2.1:5 tcp/192.0.2.1:6");
+            assert_eq!(shown(all()), "tcp/*:1 tcp/*:4 udp/*:7 tcp/127.0.0.1:2 tcp/192.0.2.1:5 tcp/192.0.2.1:6");
         };
         std::thread::spawn(test).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     }

@@ -8,6 +8,9 @@ use crate::netlink::Netlink;
 use crate::requests::netlink_error;
 use crate::{Cidr, NetError, Network, Protocol, links};
 
+/// The default port at which an API server serves the root user of its machine, without TLS.
+const LOCAL_API_PORT: u16 = 7650;
+
 /// The addresses of the cluster that no Service may take.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceExclusions {
@@ -71,8 +74,13 @@ impl Machine {
             // Clients may use a host address other than the one that the server advertises.
             if machine.addresses.contains(server.ip()) {
                 machine.hold(Protocol::Tcp, server.port(), None, PortHolder::Server);
+            } else if server.ip().is_loopback() {
+                machine.hold(Protocol::Tcp, server.port(), Some(*server.ip()), PortHolder::Server);
             }
         }
+
+        // Root's commands trust whatever answers there, even on a machine without an API server.
+        machine.hold(Protocol::Tcp, LOCAL_API_PORT, Some(Ipv4Addr::LOCALHOST), PortHolder::Server);
 
         let (tunnel_ports, forwards) = network.own_ports();
         for port in tunnel_ports {
@@ -90,10 +98,8 @@ impl Machine {
     }
 
     pub fn hold(&mut self, protocol: Protocol, port: u16, address: Option<Ipv4Addr>, holder: PortHolder) {
-        if !address.is_some_and(|ip| ip.is_loopback()) {
-            let address = address.filter(|ip| !ip.is_unspecified());
-            self.ports.entry((protocol, port)).or_default().push(HeldPort { address, holder });
-        }
+        let address = address.filter(|ip| !ip.is_unspecified());
+        self.ports.entry((protocol, port)).or_default().push(HeldPort { address, holder });
     }
 
     pub fn holders(&self, protocol: Protocol, port: u16) -> &[HeldPort] {

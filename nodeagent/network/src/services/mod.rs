@@ -6,11 +6,13 @@
 //! | `listeners.rs` | finds the ports on which host processes listen |
 //! | `socket_tables.rs` | parses the kernel's socket tables |
 //! | `machine.rs` | the addresses and ports that are unavailable to Services |
+//! | `published.rs` | decides which LoadBalancer ports and node ports this node opens |
 //! | `grants.rs` | assigns node ports, LoadBalancer ports and external IP ports to Services |
 //! | `targets.rs` | decides which endpoints of a Service this node uses, and which clients it accepts |
 //! | `frontends.rs` | maps Service addresses and ports (frontends) to endpoints (backends) |
 //! | `table.rs` | generates the nft commands that create or update the table |
 //! | `affinity.rs` | generates the session affinity rules |
+//! | `loopback.rs` | generates the rules for Services at 127.0.0.1 |
 //! | `removal.rs` | empties the table, but preserves the session affinity state |
 //! | `sessions.rs` | decides which UDP and SCTP flows must move to another endpoint |
 
@@ -18,7 +20,9 @@ mod affinity;
 mod frontends;
 mod grants;
 mod listeners;
+mod loopback;
 mod machine;
+mod published;
 mod removal;
 mod sessions;
 mod socket_tables;
@@ -36,6 +40,7 @@ use frontends::{Frontend, Routing};
 pub use frontends::{ServiceChanges, WaitingPort, WaitingPorts};
 use machine::Machine;
 pub use machine::ServiceExclusions;
+use minipod_proto::publishing::Labels;
 use minipod_proto::v1::RefusedPort;
 use table::Table;
 pub use targets::ServiceHealth;
@@ -93,7 +98,18 @@ impl ServiceRules {
 
     /// Sets the node's zone, which may be empty. The next [`ServiceRules::apply`] acts on it.
     pub fn set_zone(&mut self, zone: &str) {
-        let newer = std::mem::replace(&mut self.pending, self.routing.set_zone(zone));
+        let stale = self.routing.set_zone(zone);
+        self.reapply(stale);
+    }
+
+    /// Sets the labels by which Services select this node. The next [`ServiceRules::apply`] acts on them.
+    pub fn set_labels(&mut self, labels: &Labels) {
+        let stale = self.routing.set_labels(labels);
+        self.reapply(stale);
+    }
+
+    fn reapply(&mut self, stale: ServiceChanges) {
+        let newer = std::mem::replace(&mut self.pending, stale);
         self.pending.extend(newer);
     }
 

@@ -4,7 +4,7 @@
 //! The first packet of a connection costs two lookups, however many Services there are. The map `*_chains` leads from
 //! its frontend to the chain for the frontend's number of backends. That chain picks a random index, and a map
 //! `*_backends_*` leads from the frontend and this index to the backend. So a Service update changes only map elements.
-//! A frontend that accepts only some clients has a [`SourceFilter`] between the two lookups. With session affinity, an
+//! A frontend that accepts only some clients has a [`Gate`] between the two lookups. With session affinity, an
 //! [`AffinityChain`] comes before the second lookup, and usually picks the backend instead.
 //!
 //! The key of the second map contains the random index. nft 1.0.2 refuses such a key.
@@ -18,14 +18,14 @@ use std::sync::Arc;
 use super::affinity::{AffinityChain, AffinityParts, digest_name};
 use super::frontends::{Delta, Frontend, Frontends};
 use super::targets::Target;
-use super::{NetworkLayout, removal};
+use super::{NetworkLayout, loopback, removal};
 use crate::encryption::boundary::{OUTSIDER_MARK, OUTSIDER_PRIORITY};
 use crate::sleep::queue_rule::CHAIN;
 use crate::{Cidr, firewall};
 
 /// The packet mark bit for "goes to a backend", set from backend selection until the packet leaves. kube-proxy uses the
 /// same bit, so other software avoids it.
-const MARK: u32 = 0x4000;
+pub(super) const MARK: u32 = 0x4000;
 /// The number of chains in a [`Group`].
 const GROUP_CHAINS: usize = 16;
 
@@ -82,28 +82,46 @@ impl Group {
     }
 }
 
-/// A chain that drops packets from outside the allowed source ranges, and passes the others to the next chain. The
-/// frontend lookup jumps to it. So no packet reaches a backend unfiltered during an update, and no blocked client wakes
-/// a workload that is scaled to zero.
+/// A chain that a frontend's packets pass before the one that chooses a backend. The frontend lookup jumps to it. So no
+/// packet reaches a backend unfiltered during an update, and no blocked client wakes a workload that is scaled to zero.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct SourceFilter {
-    clients: Arc<[Cidr]>,
+struct Gate {
+    action: GateAction,
     next: String,
 }
 
-impl SourceFilter {
-    fn of(frontend: &Frontend, target: &Target) -> Option<SourceFilter> {
-        Some(SourceFilter { clients: target.clients.clone()?, next: choosing_chain(frontend, target) })
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum GateAction {
+    /// Drops the packets from outside these source ranges.
+    Admit(Arc<[Cidr]>),
+    /// Prepares a connection to 127.0.0.1 for leaving the machine, see [`loopback`].
+    LeaveLoopback,
+}
+
+impl Gate {
+    fn of(frontend: &Frontend, target: &Target) -> Option<Gate> {
+        let action =
+            if frontend.is_loopback() { GateAction::LeaveLoopback } else { GateAction::Admit(target.clients.clone()?) };
+        Some(Gate { action, next: choosing_chain(frontend, target) })
     }
 
-    fn rules(&self) -> String {
-        let Some(ranges) = firewall::set_of(self.clients.iter()) else { return "drop".to_owned() };
-        format!("ip saddr {ranges} goto {}; drop", self.next)
+    fn rules(&self, layout: &NetworkLayout) -> String {
+        match &self.action {
+            GateAction::Admit(clients) => match firewall::set_of(clients.iter()) {
+                Some(ranges) => format!("ip saddr {ranges} goto {}; drop", self.next),
+                None => "drop".to_owned(),
+            },
+            GateAction::LeaveLoopback => loopback::first_packet(layout.pods.gateway(), &self.next),
+        }
     }
 
-    /// The name is a digest, so a source filter never changes, and frontends with equal source filters share one.
+    /// The name is a digest, so a gate never changes, and frontends with equal gates share one.
     fn chain(&self) -> String {
-        digest_name("gate", &(self.rules() + &self.next))
+        let action = match &self.action {
+            GateAction::Admit(clients) => firewall::set_of(clients.iter()).unwrap_or_default(),
+            GateAction::LeaveLoopback => "loopback".to_owned(),
+        };
+        digest_name("gate", &(action + &self.next))
     }
 }
 
@@ -133,9 +151,11 @@ pub(super) struct Table {
     /// A node without Services has no table.
     pub exists: bool,
     groups: BTreeSet<Group>,
-    /// Each source filter with the number of its frontends.
-    source_filters: BTreeMap<SourceFilter, usize>,
+    /// Each gate with the number of its frontends.
+    gates: BTreeMap<Gate, usize>,
     affinity: AffinityParts,
+    /// Whether the table has the [`loopback`] chains. They stay for the connections that outlast their frontend.
+    has_loopback: bool,
     /// The backends that are pods of this node, each with its reference count.
     own_backends: BTreeMap<Ipv4Addr, usize>,
     /// Whether the last commands replace the kernel's table instead of updating it.
@@ -196,8 +216,7 @@ fn elements_of(frontend: &Frontend, target: Option<&Target>) -> BTreeSet<Element
         value: format!("{} . {}", backend.ip(), backend.port()),
     });
 
-    let first = SourceFilter::of(frontend, target)
-        .map_or_else(|| choosing_chain(frontend, target), |source_filter| source_filter.chain());
+    let first = Gate::of(frontend, target).map_or_else(|| choosing_chain(frontend, target), |gate| gate.chain());
     let chain = Element {
         map: format!("{}_chains", family(group.has_address)),
         key: key.clone(),
@@ -230,8 +249,9 @@ impl Table {
             layout: layout.clone(),
             exists,
             groups: BTreeSet::new(),
-            source_filters: BTreeMap::new(),
+            gates: BTreeMap::new(),
             affinity: AffinityParts::default(),
+            has_loopback: false,
             own_backends: BTreeMap::new(),
             is_replaced: true,
             has_queue: false,
@@ -283,6 +303,9 @@ impl Table {
             if !target.backends.is_empty() && self.groups.insert(group) {
                 commands += &group.commands(&name);
             }
+            if frontend.is_loopback() && !std::mem::replace(&mut self.has_loopback, true) {
+                commands += &loopback::commands(&self.layout);
+            }
             if old.targets.get(frontend) != Some(target) {
                 edits.change_target(frontend, old.targets.get(frontend), Some(target));
             }
@@ -292,49 +315,45 @@ impl Table {
         edits.change_set("left_alone", &old.excluded, &new.excluded, key_of);
         self.count_own_backends(old, new, &mut edits);
         commands.extend(affinity_chains(new).map(|chain| self.affinity.add(&name, chain)));
-        commands += &self.add_source_filters(new);
+        commands += &self.add_gates(new);
         for ((is_added, set), elements) in edits.0 {
             let verb = if is_added { "add" } else { "delete" };
             let _ = writeln!(commands, "{verb} element ip {name} {set} {{ {} }}", elements.join(", "));
         }
 
-        commands += &self.remove_source_filters(old);
+        commands += &self.remove_gates(old);
         commands.extend(affinity_chains(old).map(|chain| self.affinity.remove(&name, chain)));
         commands
     }
 
-    /// Adds references to the source filters of these frontends. Returns the commands that add the new ones.
-    fn add_source_filters(&mut self, frontends: &Frontends) -> String {
+    /// Adds references to the gates of these frontends. Returns the commands that add the new ones.
+    fn add_gates(&mut self, frontends: &Frontends) -> String {
         let name = self.layout.table();
         let mut commands = String::new();
-        for source_filter in
-            frontends.targets.iter().filter_map(|(frontend, target)| SourceFilter::of(frontend, target))
-        {
-            if !self.source_filters.contains_key(&source_filter) {
+        for gate in frontends.targets.iter().filter_map(|(frontend, target)| Gate::of(frontend, target)) {
+            if !self.gates.contains_key(&gate) {
                 let _ = writeln!(
                     commands,
                     "table ip {name} {{ chain {} {{ {}; }}; }}",
-                    source_filter.chain(),
-                    source_filter.rules()
+                    gate.chain(),
+                    gate.rules(&self.layout)
                 );
             }
-            *self.source_filters.entry(source_filter).or_default() += 1;
+            *self.gates.entry(gate).or_default() += 1;
         }
         commands
     }
 
-    /// Drops references to the source filters of these frontends. Returns the commands that delete the unused ones.
-    fn remove_source_filters(&mut self, frontends: &Frontends) -> String {
+    /// Drops references to the gates of these frontends. Returns the commands that delete the unused ones.
+    fn remove_gates(&mut self, frontends: &Frontends) -> String {
         let name = self.layout.table();
         let mut commands = String::new();
-        for source_filter in
-            frontends.targets.iter().filter_map(|(frontend, target)| SourceFilter::of(frontend, target))
-        {
-            let Some(uses) = self.source_filters.get_mut(&source_filter) else { continue };
+        for gate in frontends.targets.iter().filter_map(|(frontend, target)| Gate::of(frontend, target)) {
+            let Some(uses) = self.gates.get_mut(&gate) else { continue };
             *uses -= 1;
             if *uses == 0 {
-                self.source_filters.remove(&source_filter);
-                let _ = writeln!(commands, "delete chain ip {name} {}", source_filter.chain());
+                self.gates.remove(&gate);
+                let _ = writeln!(commands, "delete chain ip {name} {}", gate.chain());
             }
         }
 
@@ -376,6 +395,8 @@ impl Table {
 /// a pod that reaches itself, the node masquerades the client. A packet that no rule has redirected has its mark from
 /// another process.
 ///
+/// Chain `prerouting`: NAT comes before the kernel's own check for packets from other machines to 127.0.0.1.
+///
 /// Chain `outsiders`: blocks access to cluster IPs for packets that an encrypted node has marked as coming from outside
 /// the cluster.
 ///
@@ -410,7 +431,7 @@ fn rules(layout: &NetworkLayout) -> String {
     }}
     chain prerouting {{
         type nat hook prerouting priority -99; policy accept;
-        jump frontends
+        ip daddr != 127.0.0.0/8 jump frontends
     }}
     chain output {{
         type nat hook output priority -99; policy accept;
@@ -421,6 +442,7 @@ fn rules(layout: &NetworkLayout) -> String {
         meta mark & {MARK} == 0 return
         ct status & dnat == 0 return
         meta mark set meta mark ^ {MARK}
+        ct original ip daddr 127.0.0.1 snat to {gateway}
         ip saddr . ip daddr @to_itself snat to {gateway}
         oifname "{bridge}" snat to ip saddr
         ip saddr {pods} return

@@ -4,19 +4,23 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
+use minipod_proto::publishing::Labels;
 use minipod_proto::v1::ServiceRoute;
 use minipod_proto::v1::service_route::Endpoint;
 
 use super::grants::Frontend;
 use super::machine::Machine;
+use super::published::is_balancer_on_nodes;
 use crate::Cidr;
 
-/// This node's name and zone.
+/// This node's name, zone and labels.
 #[derive(Debug, Default)]
 pub(super) struct NodeLocation {
     pub node: String,
     /// Empty: the node has no zone.
     pub zone: String,
+    /// The labels by which Services select the node.
+    pub labels: Labels,
 }
 
 /// Where new connections to a frontend (a Service address and port) go.
@@ -111,9 +115,9 @@ fn addresses<'a>(endpoints: impl Iterator<Item = &'a Endpoint>, port: usize) -> 
 pub(super) fn clients(service: &ServiceRoute, frontend: Frontend, machine: &Machine) -> Option<Arc<[Cidr]>> {
     let balancer = service.limited_balancer.as_ref()?;
     let is_at_balancer = match frontend.address {
-        Some(ip) if balancer.is_on_nodes && machine.is_address_of_node(ip) => true,
+        Some(ip) if is_balancer_on_nodes(service) && machine.is_address_of_node(ip) => true,
         Some(ip) => balancer.addresses.iter().any(|address| address.parse() == Ok(ip)),
-        None => balancer.is_on_nodes,
+        None => is_balancer_on_nodes(service),
     };
     let mut own_ports = service.ports.iter().map(|port| Frontend::new(frontend.address, &port.protocol, port.port));
     (is_at_balancer && own_ports.any(|own| own == Some(frontend))).then(|| widest(&balancer.source_ranges))

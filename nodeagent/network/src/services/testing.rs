@@ -1,10 +1,11 @@
 //! Test fixtures for the Service rules: Services, and hosts with occupied ports.
 
+use std::mem::take;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use minipod_proto::v1::ServiceRoute;
-use minipod_proto::v1::service_route::{Endpoint, LimitedBalancer, Port};
+use minipod_proto::v1::service_route::{Endpoint, LimitedBalancer, Port, RestrictedPorts};
 
 use super::frontends::{Frontend, ServiceChanges};
 use super::machine::{Machine, PortHolder, ServiceExclusions};
@@ -38,6 +39,19 @@ pub fn limited(route: ServiceRoute, moving_address: &str, ranges: &str) -> Servi
         moving_address: moving_address.to_owned(),
     };
     ServiceRoute { limited_balancer: Some(balancer), is_load_balancer: false, ..route }
+}
+
+/// The Service with these values of its annotations `publish-on` and `publish-at`. Either may be empty.
+pub fn restricted(mut route: ServiceRoute, nodes: &str, address: &str) -> ServiceRoute {
+    let is_limited_balancer = route.limited_balancer.as_mut().is_some_and(|limited| take(&mut limited.is_on_nodes));
+    route.restricted_ports = Some(RestrictedPorts {
+        nodes: nodes.to_owned(),
+        address: address.to_owned(),
+        is_load_balancer: take(&mut route.is_load_balancer) || is_limited_balancer,
+        node_ports: route.ports.iter_mut().map(|port| take(&mut port.node_port)).collect(),
+        health_check_node_port: take(&mut route.health_check_node_port),
+    });
+    route
 }
 
 /// An endpoint on port 8.
@@ -100,6 +114,9 @@ pub fn random_changes(rng: &mut fastrand::Rng) -> ServiceChanges {
         route.endpoints = (0..count).map(|last| endpoint(&format!("10.42.{}.{last}", rng.u8(..2)), "a")).collect();
         if let Some(ranges) = ["", "9.0.0.0/8", "9.0.0.0/8 9.1.0.0/16 8.8.8.8/32", "1.1.1.1/0"].get(rng.usize(..8)) {
             route = limited(route, ["", "203.0.113.2"][rng.usize(..2)], ranges);
+        }
+        if let Some(address) = ["", "127.0.0.1", "192.0.2.1"].get(rng.usize(..9)) {
+            route = restricted(route, "", address);
         }
         all.insert(key, (rng.u8(..5) > 0).then(|| Arc::new(route)));
     }

@@ -1,0 +1,192 @@
+//! Admission for the annotations and node labels that say where a Service is [published](minipod_proto::publishing).
+//!
+//! An older API server or agent would not obey a restriction, so a new one is refused until all have been upgraded.
+
+use std::net::Ipv4Addr;
+
+use minipod_api_types::{ServiceSpec, ServiceType};
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_http::notes;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_tunnels::servers::without_publishing;
+use minipod_decisions::exposure::Exposure;
+use minipod_proto::{
+    Kind, Resource,
+    features::RESTRICTED_PUBLISHING,
+    problem::{Problem, near},
+    publishing::{self, ADDRESS_ANNOTATION, NODES_ANNOTATION, POLICY_LABEL, Publication},
+    v1::{Node, ObjectMeta},
+};
+
+use super::pod_security::enforced_level;
+use crate::{pod_security::Level, registry::Registry};
+
+const ANNOTATIONS: [&str; 2] = [NODES_ANNOTATION, ADDRESS_ANNOTATION];
+/// Maximum number of API servers and agents that an error names.
+const MAX_NAMED: usize = 5;
+
+/// Checks what a write changes in a Service's annotations.
+///
+/// # Errors
+/// When an annotation is invalid, not allowed in the namespace, or unknown to a part of the cluster.
+pub(super) async fn check_service(
+    registry: &Registry,
+    old: Option<&ObjectMeta>,
+    new: &ObjectMeta,
+    spec: &ServiceSpec,
+) -> Result<(), ApiError> {
+    notes::add(|notes| notes.warnings.extend(warnings(new, spec)));
+    let is_unchanged = |key: &&str| old.and_then(|old| old.annotations.get(*key)) == new.annotations.get(*key);
+    if ANNOTATIONS.iter().all(is_unchanged) || !Publication::is_chosen_by(new) {
+        return Ok(());
+    }
+
+    let publication = Publication::of(new).map_err(ApiError::invalid)?;
+    if publication.is_loopback() && !is_unchanged(&ADDRESS_ANNOTATION) {
+        check_loopback(enforced_level(registry, &new.namespace).await?)?;
+    }
+    if old.is_some_and(Publication::is_chosen_by) {
+        return Ok(());
+    }
+
+    let entries = registry.cache.all(Kind::Node);
+    let nodes = entries.iter().filter_map(|entry| entry.object.as_node());
+    let key = if publication.nodes.is_some() { NODES_ANNOTATION } else { ADDRESS_ANNOTATION };
+    refuse_if_outdated(format!("metadata.annotations[{key}]"), &without_publishing(&registry.cache), nodes)
+}
+
+/// The machine's programs trust what answers at 127.0.0.1, so such a Service needs the same trust as a `hostPort`.
+fn check_loopback(level: Level) -> Result<(), ApiError> {
+    if level == Level::Privileged {
+        return Ok(());
+    }
+
+    Err(ApiError::invalid([Problem::found_unquoted(
+        format!("metadata.annotations[{ADDRESS_ANNOTATION}]"),
+        Ipv4Addr::LOCALHOST,
+        "the namespace's Pod Security Standard forbids host ports: want another address, or a namespace with the label \
+         pod-security.kubernetes.io/enforce=privileged",
+    )]))
+}
+
+/// Checks what a write changes in a node's labels.
+///
+/// # Errors
+/// When a label is invalid, or restricts the node although its agent or an API server would ignore that.
+pub(crate) fn check_node(cache: &Cache, old: Option<&ObjectMeta>, new: &Node) -> Result<(), ApiError> {
+    let mut changed = new.meta().labels.clone();
+    changed.retain(|key, value| old.and_then(|old| old.labels.get(key)) != Some(&*value));
+    ApiError::unless_valid(publishing::label_problems(&changed))?;
+
+    // A new agent that registers with the label obeys it with any API server.
+    if old.is_some() && publishing::publishes_only_requested(&changed) {
+        return refuse_if_outdated(format!("metadata.labels[{POLICY_LABEL}]"), &without_publishing(cache), [new]);
+    }
+    Ok(())
+}
+
+fn refuse_if_outdated<'a>(
+    field: String,
+    old_servers: &[String],
+    nodes: impl IntoIterator<Item = &'a Node>,
+) -> Result<(), ApiError> {
+    let has_old_agent = |node: &&Node| node.status().node_info.is_some() && !node.declares(RESTRICTED_PUBLISHING);
+    let servers = old_servers.iter().map(|server| format!("the API server at {server}"));
+    let agents = nodes.into_iter().filter(has_old_agent).map(|node| format!("the agent of node {}", node.name()));
+    let outdated: Vec<String> = servers.chain(agents).collect();
+    if outdated.is_empty() {
+        return Ok(());
+    }
+
+    let mut named = outdated[..outdated.len().min(MAX_NAMED)].join(", ");
+    if outdated.len() > MAX_NAMED {
+        named = format!("{named} and {} more", outdated.len() - MAX_NAMED);
+    }
+    let rule = format!("a part of the cluster is too old for this restriction: upgrade or remove {named}");
+    Err(ApiError::invalid([Problem::forbidden(field, rule)]))
+}
+
+/// Whether a write publishes a Service on a node or at an address where it was not published before.
+pub(super) fn reaches_further(cache: &Cache, old: &Exposure, new: &Exposure) -> bool {
+    if old.publication == new.publication {
+        return false;
+    }
+
+    let keeps_address = match old.published_address() {
+        None => !new.published_address().is_some_and(|address| address.is_loopback()),
+        address => address == new.published_address(),
+    };
+    let entries = cache.all(Kind::Node);
+    let mut nodes = entries.iter().filter_map(|entry| entry.object.as_node());
+    !keeps_address || nodes.any(|node| new.is_on(node) && !old.is_on(node))
+}
+
+/// The ways in which a Service is more public, or less, than its author probably thinks.
+fn warnings(service: &ObjectMeta, spec: &ServiceSpec) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for key in service.annotations.keys().filter(|key| !ANNOTATIONS.contains(&key.as_str())) {
+        if let Some(meant) = near(key, ANNOTATIONS.into_iter()).filter(|_| key.contains("publish")) {
+            warnings.push(format!("metadata.annotations[{key}] has no effect: did you mean {meant}?"));
+        }
+    }
+    for key in ANNOTATIONS.into_iter().filter(|key| service.labels.contains_key(*key)) {
+        warnings.push(format!("metadata.labels[{key}] has no effect: make it an annotation"));
+    }
+
+    let Some(key) = ANNOTATIONS.into_iter().find(|key| service.annotations.contains_key(*key)) else { return warnings };
+    if !matches!(spec.r#type, ServiceType::LoadBalancer | ServiceType::NodePort) {
+        warnings.push(format!("metadata.annotations[{key}] has no effect: want the type LoadBalancer or NodePort"));
+    }
+    if !spec.external_ips.is_empty() {
+        warnings.push(format!("metadata.annotations[{key}] does not restrict spec.externalIPs"));
+    }
+    if !spec.load_balancer_ip.is_empty() {
+        warnings.push(format!("metadata.annotations[{key}] keeps the Service from getting its spec.loadBalancerIP"));
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_api_types::Service;
+    use minipod_proto::{manifest, v1::Object};
+
+    use super::*;
+
+    fn node(name: &str, has_agent: bool, is_upgraded: bool) -> Node {
+        let mut node = Node::default();
+        name.clone_into(&mut node.meta_mut().name);
+        node.status_mut().node_info = has_agent.then(Default::default);
+        node.status_mut().declared_features.extend(is_upgraded.then(|| RESTRICTED_PUBLISHING.to_owned()));
+        node
+    }
+
+    #[test]
+    fn a_restriction_waits_for_all_api_servers_and_agents() {
+        let upgraded = [node("new", true, true), node("placeholder", false, false)];
+        assert!(refuse_if_outdated(String::new(), &[], &upgraded).is_ok());
+
+        let refusal = |servers: &[String], nodes: &[Node]| {
+            refuse_if_outdated(String::new(), servers, nodes).expect_err("a refusal").to_string()
+        };
+        assert!(refusal(&["192.0.2.1:6443".into()], &upgraded).contains("remove the API server at 192.0.2.1:6443"));
+        assert!(refusal(&[], &[node("old", true, false)]).contains("remove the agent of node old"));
+        assert!(refusal(&[], &vec![node("old", true, false); 8]).contains("node old and 3 more"));
+    }
+
+    #[test]
+    fn a_restriction_without_effect_is_pointed_out() {
+        for (meta, spec, want) in [
+            ("annotations: {minipod.dev/publish-on: a}", "type: NodePort", ""),
+            ("annotations: {minipod.dev/publish_on: a}", "type: NodePort", "did you mean minipod.dev/publish-on?"),
+            ("labels: {minipod.dev/publish-at: 127.0.0.1}", "type: NodePort", "make it an annotation"),
+            ("annotations: {minipod.dev/publish-at: 127.0.0.1}", "", "want the type LoadBalancer or NodePort"),
+            ("annotations: {minipod.dev/publish-on: a}", "type: NodePort, externalIPs: [192.0.2.1]", "externalIPs"),
+        ] {
+            let json = manifest::parse_value(&format!("{{metadata: {{name: a, {meta}}}, spec: {{{spec}}}}}"));
+            let service = Object::from_json(Kind::Service, json.expect("YAML")).expect("a Service");
+            let found = warnings(service.meta(), &Service::of(&service).spec).join("\n");
+            assert!(found.ends_with(want) && found.is_empty() == want.is_empty(), "{meta} {spec}: {found}");
+        }
+    }
+}
