@@ -7,6 +7,7 @@
 use std::fs;
 use std::net::Ipv4Addr;
 
+use minipod_proto::publishing;
 use minipod_proto::sleep::Depth;
 use minipod_tests::cluster::{bin_dir, image};
 use minipod_tests::netns::Netns;
@@ -34,6 +35,7 @@ fn machines_on_different_networks_form_one_encrypted_cluster() {
         world.part("pods to machines", pods_reach_all_machines);
         world.part("Services", services_answer_everywhere);
         world.part("node ports and the gateway", visitors_get_in);
+        world.part("ports at loopback and on private nodes", restricted_ports_stay_private);
         world.part("calls of the API", pods_call_the_api);
         world.part("a NetworkPolicy", a_policy_knows_relayed_senders);
         world.part("sleep", relayed_clients_wake_apps);
@@ -160,6 +162,38 @@ fn visitors_get_in(world: &mut WanCluster) {
         }
         until("a page by IPv6", || fetch(world, &internet.backbone(), &at("[2001:db8:5::10]"), PAGE_FILE, 10));
     }
+}
+
+/// The backend is behind NAT, so some connections to 127.0.0.1 pass a relay.
+fn restricted_ports_stay_private(world: &mut WanCluster) {
+    let restrictions =
+        [("local", 8183, "publish-at: 127.0.0.1"), ("inner", 8184, "publish-on: minipod.dev/public=false")];
+    for (name, port, annotation) in restrictions {
+        world.create(&format!(
+            "{{apiVersion: v1, kind: Service, metadata: {{name: {name}, annotations: {{minipod.dev/{annotation}}}}},
+              spec: {{type: LoadBalancer, selector: {{name: {}}}, ports: [{{port: {port}, targetPort: 8080}}]}}}}",
+            pod_of(Site::Mobile)
+        ));
+    }
+
+    let internet = world.internet();
+    for &site in &world.members {
+        until("a page at loopback", || fetch(world, &internet.machine(site), "http://127.0.0.1:8183", PAGE_FILE, 10));
+    }
+    let at_home = format!("http://{}:8184", Site::Home.private_address());
+    until("a page at home", || fetch(world, &internet.router(Site::Home), &at_home, PAGE_FILE, 10));
+
+    for site in [Site::Hub, Site::Rented] {
+        for (_, port, _) in restrictions {
+            let public = format!("http://{}:{port}", site.public_address());
+            let outcome = fetch(world, &internet.backbone(), &public, PAGE_FILE, 10);
+            assert!(outcome.as_ref().is_err_and(|error| error.contains("refused")), "{public}: {outcome:?}");
+        }
+    }
+
+    let site_of = |site| publishing::site(&world.node(site).expect("a node")).map(str::to_owned);
+    assert_ne!(site_of(Site::Home).expect("a site"), site_of(Site::Mobile).expect("a site"));
+    world.minictl("delete service local inner");
 }
 
 fn pods_call_the_api(world: &mut WanCluster) {
