@@ -20,7 +20,7 @@ use minipod_identity::kubeconfig::{Kubeconfig, KubeconfigError};
 use minipod_identity::tls::{TlsError, Trust};
 use minipod_identity::{Certificate, KeyAndCertificate};
 use minipod_proto::v1::identities_client::IdentitiesClient;
-use minipod_proto::v1::{JoinRequest, JoinResponse, JoiningMachine, RenewRequest, SharedFilesResponse};
+use minipod_proto::v1::{JoinPreview, JoinRequest, JoinResponse, JoiningMachine, RenewRequest, SharedFilesResponse};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -284,6 +284,17 @@ pub async fn check_names(login: &Path, token: &JoinToken, joining: JoiningMachin
     let request = JoinRequest { machine, joining: Some(joining), ..JoinRequest::default() };
 
     dry_run(token, request).await.map(drop)
+}
+
+/// The ports that this machine would open as a node. Changes nothing, and does not consume the token. `None` if the token
+/// is not for a node, or if the API server is older than version 0.1.3.
+///
+/// # Errors
+/// As [`examine`].
+pub async fn preview(token: &JoinToken, joining: JoiningMachine) -> Result<Option<JoinPreview>, JoinError> {
+    let request = JoinRequest { joining: Some(joining), ..JoinRequest::default() };
+
+    Ok(dry_run(token, request).await?.preview)
 }
 
 /// Describes this machine by the addresses of its interfaces.

@@ -41,6 +41,7 @@ mod http;
 mod identities;
 mod image_usage;
 mod inspections;
+mod open_ports;
 mod options;
 mod problems;
 pub mod queue;

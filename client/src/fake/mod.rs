@@ -9,6 +9,7 @@ mod alerts;
 mod backups;
 mod cluster_images;
 mod objects;
+mod open_ports;
 mod problems;
 mod retained_logs;
 
@@ -29,10 +30,13 @@ use minipod_proto::v1::image_tags_server::ImageTagsServer;
 use minipod_proto::v1::images_server::ImagesServer;
 use minipod_proto::v1::kept_logs_server::KeptLogsServer;
 use minipod_proto::v1::objects_server::ObjectsServer;
+use minipod_proto::v1::open_ports_server::OpenPortsServer;
 use minipod_proto::v1::pod_access_server::PodAccessServer;
 use minipod_proto::v1::problems_server::ProblemsServer;
 use minipod_proto::v1::scheduling_server::SchedulingServer;
-use minipod_proto::v1::{GonePodList, ImageLoadStart, LogsRequest, Object, ProblemList, Time, copy_frame, watch_event};
+use minipod_proto::v1::{
+    GonePodList, ImageLoadStart, LogsRequest, Object, OpenPortList, ProblemList, Time, copy_frame, watch_event,
+};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -98,6 +102,7 @@ struct State {
     kept_images: cluster_images::ClusterImageState,
     backups: backups::Repositories,
     problems: Option<ProblemList>,
+    open_ports: Option<OpenPortList>,
     alarm_tests: alerts::AlarmTests,
     copy_out: Vec<copy_frame::Frame>,
     copied_in: Vec<Vec<copy_frame::Frame>>,
@@ -140,6 +145,7 @@ impl Fake {
             .add_service(ImageRecoveryServer::new(cluster_images::FakeClusterImages(shared.clone())))
             .add_service(AlarmsServer::new(shared.clone()))
             .add_service(ProblemsServer::new(problems::FakeProblems(shared.clone())))
+            .add_service(OpenPortsServer::new(open_ports::FakeOpenPorts(shared.clone())))
             .add_service(ImagesServer::new(shared.clone()));
 
         // If the server fails, the test's next call shows it.
