@@ -72,6 +72,7 @@ mod why_nodes;
 mod why_placement;
 mod why_pods;
 mod why_problems;
+mod why_publishing;
 mod why_rollout;
 mod why_route;
 mod why_sleep;

@@ -20,8 +20,8 @@ use crate::view::why_cron_job::CronJobRuns;
 use crate::view::why_problems::subject_of;
 use crate::view::why_report::{WhyReport, joined};
 use crate::view::{
-    admission_denials, claim_data, eviction_forecast, explanation, image_updates, sidecar, text, why, why_blocked,
-    why_other, why_workload,
+    admission_denials, claim_data, eviction_forecast, explanation, image_updates, publication, sidecar, text, why,
+    why_blocked, why_other, why_workload,
 };
 use crate::{fields, loaded_images, objects, resources, sites, targets};
 
@@ -225,7 +225,8 @@ async fn node_details(connection: &Connection, node: &Node) -> String {
         cordon.push(format!("node {name} is cordoned, and gets no new pods until you run: minictl uncordon {name}"));
     }
 
-    ready + &problems + &joined(&cordon) + &unusual_paths(connection, node, Severity::Note).await + &joined(&affected)
+    let paths = unusual_paths(connection, node, Severity::Note).await;
+    ready + &problems + &joined(&cordon) + &paths + &joined(&affected) + &joined(&[publication::node_line(node)])
 }
 
 /// Whether an object is a terminating namespace that still contains pods.
@@ -279,6 +280,7 @@ async fn workload_report(connection: &Connection, kind: Kind, object: &Object) -
         lines.splice(1..1, refused.iter().map(|line| format!("  {line}")));
     }
 
+    lines.splice(1..1, super::why_publishing::lines(connection, kind, object).await);
     why_blocked::add_to(&mut lines, object, &pods, &events);
     super::why_rollout::add_to(&mut lines, connection, object, &pods).await;
     lines.extend(why_workload::hint(kind, object, &pods, &diagnoses));

@@ -19,6 +19,7 @@ pub mod json;
 pub mod network;
 pub mod problems;
 pub mod progress;
+pub mod publication;
 pub mod sidecar;
 pub mod table;
 pub mod text;

@@ -11,6 +11,7 @@ use minipod_proto::v1::{Event, Object, Pod};
 use minipod_proto::{Kind, Resource};
 
 use super::progress::{self, UpdateProgress};
+use super::publication::NOT_PUBLISHED;
 use super::{columns, why};
 use crate::fields;
 
@@ -96,7 +97,9 @@ pub fn api_service(object: &Object) -> String {
 
 fn is_problem(condition: &StatusCondition) -> bool {
     match condition.r#type.as_str() {
-        "PortConflict" | "ReplicaFailure" | "ScalingLimited" | "TemplateChanged" => condition.status == "True",
+        "PortConflict" | NOT_PUBLISHED | "ReplicaFailure" | "ScalingLimited" | "TemplateChanged" => {
+            condition.status == "True"
+        }
         "AbleToScale" | "ScalingActive" => condition.status == "False",
         _ => false,
     }
@@ -178,7 +181,8 @@ fn unknown_target_port<'a>(spec: &'a ServiceSpec, pods: &[Pod]) -> Option<&'a St
 /// Why a LoadBalancer has no address.
 fn lack_of_address(Service { spec, status, .. }: Service) -> Option<String> {
     let lacks_address = spec.r#type == ServiceType::LoadBalancer && status.load_balancer.ingress.is_empty();
-    lacks_address.then(|| match spec.load_balancer_class {
+    let is_explained = status.conditions.iter().any(|condition| condition.r#type == NOT_PUBLISHED);
+    (lacks_address && !is_explained).then(|| match spec.load_balancer_class {
         Some(class) => format!("the controller of the class {class} has given none"),
         None => "no ready node answers for it, and no other controller does".to_owned(),
     })
@@ -221,6 +225,11 @@ mod tests {
             (Kind::CronJob, cron, "at \"@daily\", the last for 2030-01-01T00:00:00Z; 0 are running"),
             (Kind::HorizontalPodAutoscaler, &scaler, "within 2 to 4|  Max: full"),
             (Kind::Service, "spec: {selector: {app: c}}", "has the labels app=c"),
+            (
+                Kind::Service,
+                "spec: {type: LoadBalancer}, status: {conditions: [{type: NotPublished, status: 'True', reason: R, message: m}]}",
+                "EndpointSlices|  R: m",
+            ),
             (Kind::Service, "spec: {type: LoadBalancer}", "EndpointSlices|  it has no external address"),
         ] {
             let text = format!("{{kind: {kind}, metadata: {{namespace: a, name: b}}, {fields}}}");

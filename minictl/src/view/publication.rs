@@ -1,0 +1,261 @@
+//! Describes where Services are [published](minipod_proto::publishing), and where a node is.
+
+use std::net::Ipv4Addr;
+
+use minipod_api_types::{Service, ServiceType, service_traffic};
+use minipod_proto::Resource;
+use minipod_proto::features::RESTRICTED_PUBLISHING;
+use minipod_proto::publishing::{self, NODES_ANNOTATION, PUBLIC_LABEL, Publication, SITE_LABEL, is_public_address};
+use minipod_proto::v1::{Node, Object};
+use minipod_routing::pool::Pool;
+
+/// The condition of a Service that no node publishes.
+pub const NOT_PUBLISHED: &str = "NotPublished";
+/// Maximum number of items in one of the lists of a message.
+const MAX_NAMED: usize = 5;
+
+/// An address at which a node publishes a Service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PublishedAddress<'a> {
+    pub node: &'a Node,
+    pub address: Ipv4Addr,
+    /// Whether the internet reaches it.
+    pub is_public: bool,
+}
+
+impl std::fmt::Display for PublishedAddress<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} (node {})", self.address, self.node.name())
+    }
+}
+
+/// The known addresses at which these nodes publish a Service.
+pub fn addresses<'a>(publication: &Publication, nodes: &'a [Node]) -> Vec<PublishedAddress<'a>> {
+    let mut all = Vec::new();
+    for node in nodes.iter().filter(|node| is_on(publication, node)) {
+        let own = publishing::ipv4_addresses(node);
+        // On a node that is only labelled as public, a router may forward the internet to any address.
+        let is_forwarded = !own.iter().any(|address| is_public_address((*address).into()));
+        let is_public_node = publishing::is_public(node);
+
+        for address in publication.address.map_or(own, |only| vec![only]) {
+            let is_exposed = is_public_address(address.into()) || (is_forwarded && !address.is_loopback());
+            all.push(PublishedAddress { node, address, is_public: is_public_node && is_exposed });
+        }
+    }
+    all
+}
+
+/// An older agent publishes every Service that is not restricted, and no other.
+fn is_on(publication: &Publication, node: &Node) -> bool {
+    if node.declares(RESTRICTED_PUBLISHING) { publication.is_on(node) } else { *publication == Publication::default() }
+}
+
+/// The first few items, separated by commas, and the number of the others.
+pub fn short_list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    match items.split_at_checked(MAX_NAMED) {
+        Some((named, rest)) if !rest.is_empty() => format!("{} and {} more", named.join(", "), rest.len()),
+        _ => items.join(", "),
+    }
+}
+
+/// The message of a Service's condition [`NOT_PUBLISHED`].
+pub fn not_published(service: &Service) -> Option<&str> {
+    let condition = service.status.conditions.iter().find(|condition| condition.r#type == NOT_PUBLISHED)?;
+    Some(&condition.message)
+}
+
+/// The addresses in the status of a LoadBalancer.
+pub fn listed_addresses(service: &Service) -> impl Iterator<Item = &str> {
+    let entries = service.status.load_balancer.ingress.iter();
+    entries.map(|entry| if entry.ip.is_empty() { entry.hostname.as_str() } else { entry.ip.as_str() })
+}
+
+/// The lines of `minictl why` that say where a Service answers outside the cluster. `nodes` is `None` if the user may
+/// not read them.
+pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Vec<String> {
+    let service = Service::of(object);
+    let is_exposed = matches!(service.spec.r#type, ServiceType::LoadBalancer | ServiceType::NodePort);
+    let Ok(publication) = Publication::of(object.meta()) else { return Vec::new() };
+    if !is_exposed || not_published(&service).is_some() || service_traffic::other_proxy(object.meta()).is_some() {
+        return Vec::new();
+    }
+
+    let Some(nodes) = nodes else { return lines_without_nodes(&service) };
+    let mut lines = Vec::new();
+    if let Some(address) = pool.address_of(&object.key()) {
+        lines.push(virtual_ip_line(address));
+    }
+
+    let on_nodes = addresses(&publication, nodes);
+    let is_of_node = |listed: &str| on_nodes.iter().any(|published| published.address.to_string() == listed);
+    let is_balancer_on_nodes = service.spec.load_balancer_class.is_none() && listed_addresses(&service).any(is_of_node);
+    let mut ports = Vec::new();
+    for port in &service.spec.ports {
+        ports.extend(is_balancer_on_nodes.then(|| format!("{}/{}", port.protocol, port.port)));
+        ports.extend((port.node_port != 0).then(|| format!("{}/{}", port.protocol, port.node_port)));
+    }
+    if ports.is_empty() || on_nodes.is_empty() {
+        return lines;
+    }
+
+    let ports = short_list(ports);
+    lines.push(format!("  it publishes {ports} at {}", short_list(&on_nodes)));
+
+    let public: Vec<&PublishedAddress> = on_nodes.iter().filter(|published| published.is_public).collect();
+    if !public.is_empty() {
+        lines.push(format!("  public: {ports} at {}. The host firewall does not apply there", short_list(public)));
+        if !service.spec.load_balancer_source_ranges.is_empty() {
+            lines.push(
+                "  its loadBalancerSourceRanges limit the clients of its own ports, not of node ports".to_owned(),
+            );
+        }
+        if publication == Publication::default() {
+            let meta = object.meta();
+            lines.push(format!(
+                "  to keep it private: minictl annotate service/{} -n {} {NODES_ANNOTATION}={PUBLIC_LABEL}=false",
+                meta.name, meta.namespace
+            ));
+        }
+    }
+    lines
+}
+
+fn virtual_ip_line(address: Ipv4Addr) -> String {
+    let public =
+        if is_public_address(address.into()) { ", which is public and bypasses the host firewall" } else { "" };
+    format!(
+        "  it has the virtual IP {address}{public}. Its own ports are closed at the nodes' addresses; the annotation \
+         {NODES_ANNOTATION} moves it there"
+    )
+}
+
+/// What the status alone says.
+fn lines_without_nodes(service: &Service) -> Vec<String> {
+    let listed: Vec<&str> = listed_addresses(service).collect();
+    if listed.is_empty() {
+        return Vec::new();
+    }
+
+    let ports = short_list(service.spec.ports.iter().map(|port| format!("{}/{}", port.protocol, port.port)));
+    let mut lines = vec![format!("  it publishes {ports} at {}", short_list(&listed))];
+    let public: Vec<&str> = listed.into_iter().filter(|listed| listed.parse().is_ok_and(is_public_address)).collect();
+    if !public.is_empty() && service.spec.load_balancer_class.is_none() {
+        lines.push(format!("  public: {ports} at {}. The host firewall does not apply there", short_list(public)));
+    }
+    lines
+}
+
+/// A node's site, whether it is public, and which Services it publishes.
+pub fn node_line(node: &Node) -> String {
+    let labels = &node.meta().labels;
+    let origin = |key: &str| if labels.contains_key(key) { "label" } else { "detected" };
+
+    let site = match publishing::site(node) {
+        Some(site) => format!("site {site} ({})", origin(SITE_LABEL)),
+        None => "site unknown".to_owned(),
+    };
+    let reach = if publishing::is_public(node) { "public" } else { "not public" };
+    let services = if is_on(&Publication::default(), node) {
+        "all Services that do not choose other nodes"
+    } else {
+        "only the Services that ask for it"
+    };
+    format!("node {}: {site}, {reach} ({}), publishes {services}", node.name(), origin(PUBLIC_LABEL))
+}
+
+#[cfg(test)]
+pub mod tests {
+    use minipod_proto::v1::{NodeAddress, NodeNetwork};
+    use minipod_proto::{Kind, manifest};
+
+    use super::*;
+
+    /// An upgraded node. `addresses` begins with the InternalIP, and `labels` are `KEY=VALUE` words.
+    pub fn node(name: &str, addresses: &str, labels: &str) -> Node {
+        let addresses: Vec<String> = addresses.split(' ').map(str::to_owned).collect();
+        let mut node = Node::default();
+        name.clone_into(&mut node.meta_mut().name);
+        node.status_mut().declared_features.push(RESTRICTED_PUBLISHING.to_owned());
+        node.status_mut().addresses = vec![NodeAddress { r#type: "InternalIP".into(), address: addresses[0].clone() }];
+        node.status_mut().network = Some(Box::new(NodeNetwork { machine_addresses: addresses, ..Default::default() }));
+
+        for (key, value) in labels.split_whitespace().filter_map(|label| label.split_once('=')) {
+            node.meta_mut().labels.insert(key.to_owned(), value.to_owned());
+        }
+        node
+    }
+
+    #[test]
+    fn an_address_is_public_by_its_range_or_by_the_label_of_its_node() {
+        for (own, labels, only, want) in [
+            ("10.0.0.5 203.0.113.5", "", None, "203.0.113.5"),
+            ("10.0.0.5 203.0.113.5", "", Some("10.0.0.5"), ""),
+            ("203.0.113.5", "minipod.dev/public=false", None, ""),
+            ("203.0.113.5", "minipod.dev/publish=requested", None, ""),
+            ("10.0.0.5", "minipod.dev/public=true", None, "10.0.0.5"),
+            ("10.0.0.5", "minipod.dev/public=true", Some("127.0.0.1"), ""),
+        ] {
+            let nodes = [node("a", own, labels)];
+            let found = addresses(&Publication::parse(None, only).expect("valid"), &nodes);
+            let public = found.iter().filter(|published| published.is_public).map(|published| published.address);
+            assert_eq!(short_list(public), want, "{own} {labels} {only:?}");
+        }
+    }
+
+    fn service(annotations: &str, spec: &str, listed: &str) -> Object {
+        let text = format!(
+            "{{metadata: {{name: db, namespace: shop, annotations: {{{annotations}}}}}, spec: {{{spec}}}, \
+             status: {{loadBalancer: {{ingress: [{listed}]}}}}}}"
+        );
+        Object::from_json(Kind::Service, manifest::parse_value(&text).expect("YAML")).expect("a Service")
+    }
+
+    #[test]
+    fn why_names_the_public_ports_of_a_service() {
+        const BALANCER: &str = "type: LoadBalancer, ports: [{port: 5432, protocol: TCP}]";
+        const NODE_PORT: &str = "type: NodePort, ports: [{port: 53, protocol: UDP, nodePort: 30053}]";
+        const HOME: &str = "{ip: 192.168.1.5}";
+        const PRIVATE: &str = "minipod.dev/publish-on: minipod.dev/public=false";
+        let nodes = [node("home", "192.168.1.5", ""), node("cloud", "203.0.113.5", "")];
+
+        for (annotations, spec, listed, want) in [
+            (
+                "",
+                BALANCER,
+                HOME,
+                &["at 192.168.1.5 (node home), 203", "public: TCP/5432 at 203.0.113.5", "private"][..],
+            ),
+            (
+                "",
+                NODE_PORT,
+                "",
+                &["publishes UDP/30053 at", "public: UDP/30053 at 203.0.113.5 (node cloud)", "private"],
+            ),
+            (PRIVATE, BALANCER, HOME, &["it publishes TCP/5432 at 192.168.1.5 (node home)"]),
+            ("minipod.dev/publish-at: 127.0.0.1", BALANCER, "{ip: 127.0.0.1}", &["127.0.0.1 (node cloud)"]),
+            ("", BALANCER, "{ip: 198.51.100.1}", &[]),
+            ("", "ports: [{port: 80}]", "", &[]),
+        ] {
+            let lines = service_lines(&service(annotations, spec, listed), Some(&nodes), &Pool::default());
+            let is_right = lines.len() == want.len() && lines.iter().zip(want).all(|(line, part)| line.contains(part));
+            assert!(is_right, "{annotations} {spec}: {lines:#?}");
+        }
+
+        let pool = Pool { given: [("shop/db".to_owned(), [192, 168, 1, 200].into())].into(), ..Pool::default() };
+        let lines = service_lines(&service("", BALANCER, "{ip: 192.168.1.200}"), Some(&nodes), &pool);
+        assert!(matches!(&lines[..], [line] if line.contains("minipod.dev/publish-on moves it")), "{lines:?}");
+
+        let lines = service_lines(&service("", BALANCER, "{ip: 10.0.0.5}, {ip: 203.0.113.5}"), None, &Pool::default());
+        assert!(lines[1].starts_with("  public: TCP/5432 at 203.0.113.5."), "{lines:?}");
+    }
+
+    #[test]
+    fn a_node_shows_its_site_and_what_it_publishes() {
+        let labelled = node("a", "203.0.113.5", "minipod.dev/site=cloud minipod.dev/publish=requested");
+        let want = "node a: site cloud (label), public (detected), publishes only the Services that ask for it";
+        assert_eq!(node_line(&labelled), want);
+        assert!(node_line(&node("a", "10.0.0.5", "")).starts_with("node a: site unknown, not public (detected)"));
+    }
+}
