@@ -18,7 +18,7 @@
 //! | [`session`] | runs one agent's stream, and sends its pods |
 //! | [`sources`] | the ConfigMaps, Secrets and PVCs that those pods use |
 //! | `routes`, [`network`], [`policies`], [`gateway`] | node routes, Services, NetworkPolicies and ingress routes |
-//! | [`virtual_ips`], [`vip_owners`] | virtual IPs and their owners |
+//! | [`virtual_ips`], [`vip_owners`], [`vip_site`] | virtual IPs, their owners and their site |
 //! | `image_table`, `origins` | images from `minictl image load`, and metadata for log retention |
 //! | [`image_queries`] | requests to resolve and pull images before a rollout |
 //! | `pod_compat` | converts pods for older agents |
@@ -67,6 +67,7 @@ pub mod session;
 mod shutdown;
 pub mod sources;
 pub mod vip_owners;
+pub mod vip_site;
 pub mod virtual_ips;
 pub mod volumes;
 mod wakes;

@@ -71,7 +71,7 @@ use crate::{
     routes::AgentRoutes,
     shutdown,
     sources::Sources,
-    virtual_ips::{self, VirtualIpLists},
+    virtual_ips::{AgentVirtualIps, VirtualIpLists},
     wakes,
 };
 
@@ -509,10 +509,7 @@ impl Session<'_> {
         mut rules: Option<AgentRules>,
         mut gateway: Option<AgentGateway>,
     ) -> Option<Status> {
-        let mut addresses = gateway.is_some().then(|| self.shared.addresses.clone());
-        if let Some(addresses) = &mut addresses {
-            addresses.mark_changed();
-        }
+        let mut addresses = gateway.is_some().then(|| AgentVirtualIps::new(self.node, self.shared.addresses.clone()));
 
         let mut servers = self.shared.sessions.servers.subscribe();
         // The agent got the list of API servers when it registered. More servers may have started since then, so the
@@ -541,7 +538,7 @@ impl Session<'_> {
                     self.send_all(messages).await?;
                     continue;
                 }
-                Some(message) = OptionFuture::from(addresses.as_mut().map(virtual_ips::next)) => message,
+                Some(message) = OptionFuture::from(addresses.as_mut().map(AgentVirtualIps::next)) => message,
                 Ok(()) = servers.changed() => {
                     let message = server_message::Message::ApiServers(self.shared.api_servers());
                     EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))

@@ -131,7 +131,7 @@ pub struct RunningServer {
 /// validation, `registry` commits them, and `tunnels` sends requests to node agents.
 struct Components {
     /// The current list of virtual IPs.
-    addresses: watch::Sender<Option<minipod_proto::v1::MovingAddresses>>,
+    addresses: watch::Sender<Option<minipod_apiserver_nodes::virtual_ips::VirtualIpList>>,
     /// The current routing table of the gateway (the built-in ingress proxy).
     gateway: watch::Sender<Option<Arc<GatewayTable>>>,
     /// The current health of the datastore, the API servers and the certificates.
@@ -196,7 +196,7 @@ async fn start_server(config: Config, shutdown: Shutdown) -> Result<RunningServe
     let plaintext = ports.plaintext_address;
     let secure = ports.secure_address;
     components.start_leading(&config, &shutdown);
-    components.start_controllers(secure, new_sessions, &shutdown);
+    components.start_controllers(&config, secure, new_sessions, &shutdown);
     let services = grpc::services(&components, &config, session_context, reporter)?;
     components.start_pki(&config, &shutdown);
 
@@ -375,7 +375,13 @@ impl Components {
     }
 
     /// Starts the controllers that every server runs. `secure` is the address of the secure port.
-    fn start_controllers(&self, secure: Option<SocketAddr>, new_sessions: mpsc::Receiver<String>, shutdown: &Shutdown) {
+    fn start_controllers(
+        &self,
+        config: &Config,
+        secure: Option<SocketAddr>,
+        new_sessions: mpsc::Receiver<String>,
+        shutdown: &Shutdown,
+    ) {
         let chain = || Arc::clone(&self.chain);
         let pki = || self.pki.clone();
         let registry = || Arc::clone(&self.registry);
@@ -406,8 +412,7 @@ impl Components {
 
         let api_port = secure.map_or(0, |address| address.port());
         let lists = self.addresses.clone();
-        let reported = Mutex::default();
-        self.start_controller(VirtualIpController { chain: chain(), pki: pki(), api_port, lists, reported }, shutdown);
+        self.start_controller(VirtualIpController::new(chain(), pki(), api_port, lists, config.node_grace), shutdown);
 
         if secure.is_some() {
             let sessions = Arc::clone(&self.sessions);

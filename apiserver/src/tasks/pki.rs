@@ -33,7 +33,7 @@ pub async fn run(
 ) {
     let newest = moving.clone();
     let hosts = || {
-        let of_api = newest.borrow().as_ref().map(|list| list.of_api.clone()).filter(|address| !address.is_empty());
+        let of_api = newest.borrow().as_ref().map(|list| list.all.of_api.clone()).filter(|ip| !ip.is_empty());
         Vec::from_iter(own_hosts().into_iter().chain(of_api).collect::<BTreeSet<String>>())
     };
 

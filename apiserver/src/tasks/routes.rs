@@ -58,7 +58,7 @@ pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watc
 
         let moving = match &*lists.borrow_and_update() {
             _ if stage.stage == EncryptionStage::Off => BTreeMap::new(),
-            Some(list) => holders.of(list),
+            Some(list) => holders.of(&list.all),
             // A server without the cluster's keys never gets a virtual IP list.
             None if exposure::stored_pool(&**cache).is_none() => BTreeMap::new(),
             // A table without the virtual IPs would tell the nodes that there are none.

@@ -10,16 +10,23 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
+use minipod_apiserver_nodes::{
+    vip_site::{self, SiteConflict},
+    virtual_ips::VirtualIpList,
+};
 use minipod_apiserver_pki::{Pki, SharedPki};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, registry::UpdateDecision};
 use minipod_component_base::lock;
 use minipod_controllers::address_pool;
 use minipod_decisions::{exposure, service_ranges::additional_cluster_ips};
-use minipod_proto::{Kind, Resource, v1::MovingAddresses};
+use minipod_proto::{
+    Kind, Resource, publishing,
+    v1::{MovingAddresses, Node},
+};
 use minipod_routing::pool::{self, Pool};
 use ring::hmac;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use super::writes::write_unless_changed;
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
@@ -29,15 +36,25 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Kubernetes' label for a node that should get no connections from outside.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
+/// A failed owner keeps its virtual IPs in its status until it counts as unreachable, which takes longer than the node
+/// grace period if its API server has failed with it. So two owners are a conflict only after this many such periods.
+const CONFLICT_GRACE_PERIODS: u32 = 3;
+/// The old and the new owner report a handover up to a few seconds apart.
+const MIN_CONFLICT_DURATION: Duration = Duration::from_secs(5);
+
 /// Reconciles the whole pool in a single task.
 pub(crate) struct VirtualIpController {
-    pub chain: Arc<WriteChain>,
-    pub pki: SharedPki,
+    chain: Arc<WriteChain>,
+    pki: SharedPki,
     /// This server's secure port.
-    pub api_port: u16,
-    pub lists: watch::Sender<Option<MovingAddresses>>,
+    api_port: u16,
+    lists: watch::Sender<Option<VirtualIpList>>,
     /// The pool's configuration errors for which an event was already recorded.
-    pub reported: Mutex<Vec<String>>,
+    reported: Mutex<Vec<String>>,
+    /// How long two sites must hold one address before one of them is chosen.
+    conflict_duration: Duration,
+    /// The current conflict, and when this server first saw it.
+    conflict: Mutex<Option<(SiteConflict, Instant)>>,
 }
 
 impl Controller for VirtualIpController {
@@ -60,11 +77,10 @@ impl Controller for VirtualIpController {
 
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<()>) {
         let mut states = change.before.into_iter().chain(change.after);
-        let spares = |state: Option<&Arc<CachedObject>>| state.is_some_and(|node| is_last_resort(node));
         let is_concerned = match change.kind {
             Kind::ConfigMap => change.last.key == exposure::pool_key(),
             Kind::Service => states.any(|service| service.typed().is_some_and(exposure::may_be_exposed)),
-            Kind::Node => spares(change.before) != spares(change.after),
+            Kind::Node => change.before.zip(change.after).is_none_or(|(old, new)| affects_election(old, new)),
             _ => change.last.key == exposure::SWITCH_NAMESPACE,
         };
         if is_concerned {
@@ -81,7 +97,7 @@ impl Controller for VirtualIpController {
 
         let cache = &*registry.cache;
         let Some(stored) = exposure::stored_pool(cache) else {
-            self.send(MovingAddresses::default());
+            self.send(VirtualIpList::default());
             return Ok(TaskOutcome::DONE);
         };
 
@@ -92,27 +108,75 @@ impl Controller for VirtualIpController {
         let is_usable =
             |ip: Ipv4Addr| !taken.contains(&ip) && !settings.pods.contains(ip) && !settings.services.contains(ip);
         let pool = exposure::pool_in(&stored, cache);
-        let problems = problems(&pool, is_usable);
+        let typed_nodes: Vec<&Node> = nodes.iter().filter_map(|node| node.object.as_node()).collect();
+        let mut problems = problems(&pool, is_usable);
+        problems.extend(vip_site::problem(stored.meta(), &typed_nodes));
         let reported = std::mem::replace(&mut *lock(&self.reported), problems.clone());
         for problem in problems.into_iter().filter(|problem| !reported.contains(problem)) {
             self.chain.recorder.of_controlled(Kind::ConfigMap, stored.meta(), ("Warning", "BadAddress", problem));
         }
 
         let spared_nodes = nodes.iter().filter(|node| is_last_resort(node)).map(|node| node.key.clone()).collect();
-        self.send(MovingAddresses { spared_nodes, ..list_of(&pool, is_usable, &pki, self.api_port) });
-        let next = address_pool::next(&stored, cache, is_usable, registry.now());
+        let all = MovingAddresses { spared_nodes, ..list_of(&pool, is_usable, &pki, self.api_port) };
+        self.send(VirtualIpList { all, site: vip_site::limit(stored.meta(), &typed_nodes) });
+
+        let conflict = vip_site::conflict(stored.meta(), &typed_nodes);
+        let wait = self.time_until_lasting(conflict.as_ref());
+        let lasting = if wait.is_none() { conflict } else { None };
+        let mut next = address_pool::next(&stored, cache, is_usable, registry.now());
+        vip_site::update(next.meta_mut(), &typed_nodes, lasting.as_ref());
+
         if next != stored && settings.has_controllers {
-            write_unless_changed(registry, next.into(), UpdateDecision::put).await?;
+            let site = vip_site::chosen(next.meta()).unwrap_or_default().to_owned();
+            let is_written = write_unless_changed(registry, next.into(), UpdateDecision::put).await?;
+            if is_written && let Some(SiteConflict { address, .. }) = lasting {
+                let message = format!("nodes of several sites held {address}, so the virtual IPs now stay in {site}");
+                self.chain.recorder.of_controlled(Kind::ConfigMap, stored.meta(), ("Warning", "SiteChosen", message));
+            }
         }
 
-        Ok(TaskOutcome::Waiting)
+        Ok(wait.map_or(TaskOutcome::Waiting, TaskOutcome::again_after))
     }
 }
 
 impl VirtualIpController {
-    fn send(&self, list: MovingAddresses) {
+    pub fn new(
+        chain: Arc<WriteChain>,
+        pki: SharedPki,
+        api_port: u16,
+        lists: watch::Sender<Option<VirtualIpList>>,
+        node_grace: Duration,
+    ) -> Self {
+        let conflict_duration = (node_grace * CONFLICT_GRACE_PERIODS).max(MIN_CONFLICT_DURATION);
+        Self { chain, pki, api_port, lists, reported: Mutex::default(), conflict_duration, conflict: Mutex::default() }
+    }
+
+    fn send(&self, list: VirtualIpList) {
         self.lists.send_if_modified(|known| known.replace(list.clone()) != Some(list));
     }
+
+    /// Notes the current conflict. `None` if there is none, or if it has lasted long enough.
+    fn time_until_lasting(&self, conflict: Option<&SiteConflict>) -> Option<Duration> {
+        let mut known = lock(&self.conflict);
+        if known.as_ref().map(|(conflict, _)| conflict) != conflict {
+            *known = conflict.map(|conflict| (conflict.clone(), Instant::now()));
+        }
+
+        let (_, since) = known.as_ref()?;
+        self.conflict_duration.checked_sub(since.elapsed())
+    }
+}
+
+/// Whether a change of a node concerns its rank, its site, or the addresses that it holds.
+fn affects_election(old: &CachedObject, new: &CachedObject) -> bool {
+    let (Some(old_node), Some(new_node)) = (old.object.as_node(), new.object.as_node()) else { return false };
+    let site_label = |node: &Node| node.meta().labels.contains_key(publishing::SITE_LABEL);
+
+    is_last_resort(old) != is_last_resort(new)
+        || publishing::site(old_node) != publishing::site(new_node)
+        || site_label(old_node) != site_label(new_node)
+        || old_node.is_ready() != new_node.is_ready()
+        || old_node.status().moving_addresses != new_node.status().moving_addresses
 }
 
 /// Whether this node should own a VIP only if no other node can.

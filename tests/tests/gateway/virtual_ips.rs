@@ -4,7 +4,8 @@
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Weak};
 
-use minipod_tests::cluster::Cluster;
+use minictl::local::{NodeOptions, Options};
+use minipod_tests::cluster::{Cluster, bin_dir};
 use minipod_tests::web::{free_address, holders, until_vip_owner};
 use minipod_tests::{kernel, wait};
 
@@ -96,6 +97,38 @@ async fn virtual_ips_survive_the_loss_of_their_machines() {
     let is_clean =
         || (0..3).all(|index| voters(&cluster, index).is_empty()) && holders(&cluster, of_gateway).is_empty();
     wait::until_true("no process and no address", is_clean).await;
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn virtual_ips_stay_within_one_site() {
+    let nodes = NODES[..2].iter().map(|(name, memory)| NodeOptions::with_memory(name, memory)).collect();
+    let options = Options { apiserver_flags: vec!["--node-grace=3s".into()], ..Options::new(bin_dir(), nodes) };
+    let cluster = Cluster::start_with(options).await;
+    let shell = Shell::new(&cluster);
+    let address = free_address(&cluster, 200);
+
+    // Like two homes with one subnet, the nodes do not hear each other's heartbeats.
+    for (index, site) in ["home", "cabin"].into_iter().enumerate() {
+        shell.output_of(&format!(
+            "PATH=$PATH:/usr/sbin; minictl label node node-{index} minipod.dev/site={site} && ip netns exec {} nft \
+             'add table ip apart; add chain ip apart in {{ type filter hook input priority 0; }}; \
+             add rule ip apart in udp dport 7658 drop'",
+            cluster.local.names().netns(index)
+        ));
+    }
+
+    let printed = shell.output_of(&format!("minictl address set --pool {address} 2>&1"));
+    assert!(printed.contains("several sites are in the network of these addresses: cabin, home"), "{printed}");
+    cluster.create_all(&balancer("first", "")).await;
+    cluster.until_output_has(&["address", "list"], "these nodes are in different sites (cabin, home)").await;
+
+    // The API server chooses a site by itself, and the administrator chooses the other one.
+    let first = until_vip_owner(&cluster, address, &[]);
+    let [chosen, other] = if first == 0 { ["home", "cabin"] } else { ["cabin", "home"] };
+    assert!(shell.output_of("minictl address list 2>&1").contains(&format!("stay in site {chosen}")));
+    shell.output_of(&format!("minictl address set --site {other}"));
+    until_vip_owner(&cluster, address, &[first]);
     cluster.local.stop().expect("taken down");
 }
 

@@ -12,6 +12,8 @@ use serde::Serialize;
 #[serde(rename_all = "camelCase")]
 pub struct Report<'a> {
     items: Vec<Address<'a>>,
+    /// The site whose nodes may own the addresses. `None`: every site.
+    site: Option<&'a str>,
     pool_size: usize,
     pool_free: usize,
     /// The namespaces that may share each address.
@@ -38,7 +40,7 @@ enum Purpose {
     Service,
 }
 
-pub fn report<'a>(pool: &'a Pool, nodes: &'a [Node]) -> Report<'a> {
+pub fn report<'a>(pool: &'a Pool, site: Option<&'a str>, nodes: &'a [Node]) -> Report<'a> {
     let mut owners: BTreeMap<Ipv4Addr, Vec<&str>> = BTreeMap::new();
     let mut node_errors = BTreeMap::new();
     for node in nodes.iter().filter(|node| node.is_ready()) {
@@ -61,5 +63,12 @@ pub fn report<'a>(pool: &'a Pool, nodes: &'a [Node]) -> Report<'a> {
     for (address, purpose, service) in uses {
         items.push(Address { address, purpose, service, owners: owners.get(&address).cloned().unwrap_or_default() });
     }
-    Report { items, pool_size: pool.addresses.len(), pool_free: pool.count_free(), shared: &pool.grants, node_errors }
+    Report {
+        items,
+        site,
+        pool_size: pool.addresses.len(),
+        pool_free: pool.count_free(),
+        shared: &pool.grants,
+        node_errors,
+    }
 }
