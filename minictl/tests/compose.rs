@@ -148,6 +148,22 @@ async fn up_changes_nothing_if_a_check_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_api_server_that_would_ignore_a_restriction_gets_no_such_service() {
+    let fake = fake().await;
+    for keys in ["ports: ['192.168.1.5:81:80']", "ports: ['81:80'], x-minipod: {node: nas}"] {
+        let dir = project(&format!("name: shop\nservices: {{db: {{image: db, {keys}}}}}"));
+        fails_with(&compose(&fake, &dir, "up").await, "the API server is too old");
+        assert!(!has(&fake, Kind::Deployment, "db"));
+    }
+
+    let dir = project("name: shop\nservices: {db: {image: db, ports: ['127.0.0.1:81:80']}}");
+    let (started, ()) = tokio::join!(compose(&fake, &dir, "up"), make_ready(&fake, "db", 1));
+    assert_eq!(ok(&started).lines().last(), Some("db: minictl port-forward deployment/db 81:80 -n shop"));
+    assert!(started.stderr.contains("is not published: the API server is too old"), "{}", started.stderr);
+    assert!(!has(&fake, Kind::Service, "db-published-127-0-0-1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_rollout_shows_its_last_log_lines_and_is_retried() {
     let fake = fake().await;
     let dir = project(SHOP);

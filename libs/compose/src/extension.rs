@@ -7,6 +7,7 @@ use minipod_proto::{
     data_kinds::{MAX_KEEP, PlanSpec},
     names::{dns_subdomain, label_value},
     problem::near,
+    publishing::Publication,
     quantity::Quantity,
     sleep::{self, Depth},
 };
@@ -24,6 +25,8 @@ pub(crate) struct ServiceExtension {
     pub one_off: Option<bool>,
     pub rollback: Option<bool>,
     pub node: Option<Located<String>>,
+    /// The selector for the nodes that publish its ports.
+    pub publish_on: Option<Located<String>>,
 }
 
 /// `x-minipod` of a volume.
@@ -38,6 +41,8 @@ pub(crate) struct ProjectExtension {
     pub backup: Option<(FileLocation, PlanSpec)>,
     /// The defaults for all PersistentVolumeClaims.
     pub volumes: VolumeExtension,
+    /// The selector for the nodes that publish the ports without an address, unless their service has its own.
+    pub publish_on: Option<String>,
 }
 
 type UntypedEntry = Located<UntypedValue>;
@@ -111,6 +116,11 @@ impl<'a> SectionReader<'a> {
         self.text(name, &format!("a number from 1 to {MAX_KEEP}"), is_valid)?.value.parse().ok()
     }
 
+    fn node_selector(&mut self, name: &str) -> Option<Located<String>> {
+        let wanted = "a node selector such as minipod.dev/public=false, or '*' for all nodes";
+        self.text(name, wanted, |text| Publication::parse(Some(text), None).is_ok())
+    }
+
     /// Rejects each of `names` that appears without the key `needed`.
     fn only_beside(&mut self, needed: &str, names: &[&str]) {
         for name in names {
@@ -145,7 +155,7 @@ fn is_schedule(text: &str) -> bool {
 
 impl ServiceExtension {
     pub fn read(section: Option<&UntypedEntry>, key: String, diagnostics: &mut Diagnostics) -> Self {
-        let known = ["host", "port", "path", "sleep", "sleep_depth", "one_off", "rollback", "node"];
+        let known = ["host", "port", "path", "sleep", "sleep_depth", "one_off", "rollback", "node", "publish_on"];
         let mut reader = SectionReader::open(section, key, &known, diagnostics);
         reader.only_beside("host", &["port", "path"]);
         reader.only_beside("sleep", &["sleep_depth"]);
@@ -166,6 +176,7 @@ impl ServiceExtension {
             one_off: reader.parsed("one_off", "true or false"),
             rollback: reader.parsed("rollback", "true or false"),
             node: reader.text("node", "the name of a node", |text| !text.is_empty() && label_value(text).is_ok()),
+            publish_on: reader.node_selector("publish_on"),
         }
     }
 }
@@ -184,12 +195,15 @@ impl VolumeExtension {
 
 impl ProjectExtension {
     pub fn read(section: Option<&UntypedEntry>, diagnostics: &mut Diagnostics) -> Self {
-        let reader = SectionReader::open(section, "x-minipod".to_owned(), &["backup", "volumes"], diagnostics);
+        let known = ["backup", "volumes", "publish_on"];
+        let mut reader = SectionReader::open(section, "x-minipod".to_owned(), &known, diagnostics);
+        let publish_on = reader.node_selector("publish_on").map(|selector| selector.value);
         let backup = reader.entry("backup").cloned();
         let volumes = reader.entry("volumes").cloned();
         Self {
             backup: backup.map(|backup| (backup.location.clone(), backup_plan(&backup, diagnostics))),
             volumes: VolumeExtension::read(volumes.as_ref(), "x-minipod.volumes".to_owned(), diagnostics),
+            publish_on,
         }
     }
 }

@@ -10,7 +10,7 @@
 //! | `process`, `health`, `security`, `resources` | container settings |
 //! | `mounts`, `claims`, `files` | volumes, PersistentVolumeClaims (PVCs), ConfigMaps and Secrets |
 //! | `declared`, `overlaps` | the origin of each PVC, and warnings about nested bind mounts |
-//! | `service_names`, `networks`, `access_points` | Services, NetworkPolicies and Ingresses |
+//! | `service_names`, `networks`, `access_points`, `ports` | Services, NetworkPolicies and Ingresses |
 //! | `extension`, `unsupported_keys` | `x-minipod`, and the keys that are rejected or ignored |
 //! | `draft`, `diagnostics`, `object_set` | intermediate state |
 #![forbid(unsafe_code)]
@@ -32,6 +32,7 @@ mod object_set;
 mod overlaps;
 mod plan;
 mod pod;
+mod ports;
 mod process;
 mod resources;
 mod security;
@@ -47,4 +48,5 @@ pub use local::{LocalEntry, LocalFiles, PinnedImages};
 pub use mounts::NODE_CLAIM;
 pub use names::object_name;
 pub use plan::*;
-pub use translation::translate;
+pub use ports::ClusterPublishing;
+pub use translation::{translate, translate_for};

@@ -136,8 +136,8 @@ pub enum AccessPoint {
         /// The protocol.
         protocol: PortProtocol,
     },
-    /// A port that the file binds to a loopback address. Only `minictl port-forward` reaches it.
-    Loopback {
+    /// A port on a loopback address that the nodes cannot publish. Only `minictl port-forward` reaches it.
+    Forwarded {
         /// The port on the user's machine.
         port: u16,
         /// The container's port.

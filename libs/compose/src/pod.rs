@@ -13,7 +13,7 @@ use crate::{
     groups::ServiceGroup,
     local::PinnedImages,
     mounts::{MountTranslator, SharedVolumes},
-    networks, process, resources, security, unsupported_keys,
+    networks, ports, process, resources, security, unsupported_keys,
 };
 
 /// The parts of a project that its pods refer to.
@@ -34,8 +34,10 @@ pub(crate) fn of_group<'a>(
     let mut pod = PodDraft::default();
     let leader = group.leader();
     let names = group.names();
-    let mut open_rules = Vec::from_iter(pod_context.access_points.publish(draft, leader));
+    let mut open_rules = pod_context.access_points.publish(draft, leader);
     for member in &group.members {
+        ports::check_selector(draft, member);
+
         let service = member.service;
         let diagnostics = &mut draft.diagnostics;
         pod.annotations.extend(service.annotations.iter().map(|(name, value)| (name.clone(), value.value.clone())));

@@ -24,6 +24,7 @@ use crate::{
     overlaps,
     plan::{AwaitedService, ComposePlan, PlannedService},
     pod::{self, PodContext},
+    ports::{ClusterPublishing, ProjectPorts},
     process, service_names, unsupported_keys, workload,
 };
 
@@ -39,7 +40,7 @@ struct EarlierService {
     is_hidden: bool,
 }
 
-/// Translates a project. The result is deterministic.
+/// Translates a project without knowledge of a cluster. The result is deterministic.
 ///
 /// # Errors
 /// All keys that minipod rejects.
@@ -47,6 +48,19 @@ pub fn translate(
     project: &ComposeProject,
     files: &dyn LocalFiles,
     images: &PinnedImages,
+) -> Result<ComposePlan, ComposeProblems> {
+    translate_for(project, files, images, &ClusterPublishing::default())
+}
+
+/// Like [`translate`], for one cluster. Only the Services of `ports` and the NetworkPolicies depend on `cluster`.
+///
+/// # Errors
+/// All keys that minipod or this cluster rejects.
+pub fn translate_for(
+    project: &ComposeProject,
+    files: &dyn LocalFiles,
+    images: &PinnedImages,
+    cluster: &ClusterPublishing,
 ) -> Result<ComposePlan, ComposeProblems> {
     let mut diagnostics = Diagnostics::default();
     let extension = ProjectExtension::read(project.minipod.as_ref(), &mut diagnostics);
@@ -65,7 +79,7 @@ pub fn translate(
         images,
         volumes: SharedVolumes::of(&mut draft),
         contents: files::content_objects(&mut draft),
-        access_points: ProjectAccessPoints { has_gateway, ..ProjectAccessPoints::default() },
+        access_points: ProjectAccessPoints::new(ProjectPorts::new(cluster, extension.publish_on, has_gateway)),
         has_peers: groups.len() + project.inactive_services.len() > 1,
     };
     let mut pods: Vec<PodDraft> =

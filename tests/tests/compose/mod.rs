@@ -2,4 +2,5 @@
 
 mod first_hour;
 mod lifecycle;
+mod ports;
 mod pull;

@@ -1,6 +1,7 @@
 //! Test helpers that load Compose projects from strings and print their plans.
 
 mod keys;
+mod ports;
 mod stability;
 mod tables;
 

@@ -23,6 +23,7 @@ use minipod_proto::v1::Object;
 use minipod_proto::{Kind, helpers, validate};
 use serde_json::Value;
 
+pub use self::last_applied::LAST_APPLIED;
 use crate::args::{Format, SimpleFormat, dry_run, dry_run_note};
 use crate::connection::Connection;
 use crate::console::{self, print, print_warning};

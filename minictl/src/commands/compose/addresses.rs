@@ -1,21 +1,24 @@
 //! The last step of `minictl compose up`: checks that the project really got its published ports, and prints each
-//! service's address, including the URLs of its Ingress hosts ("sites").
+//! service's addresses, including the URLs of its Ingress hosts ("sites").
 
 use std::time::Duration;
 
 use minipod_api_types::Service;
 use minipod_compose::{AccessPoint, ComposePlan};
 use minipod_proto::Kind;
+use minipod_proto::publishing::Publication;
 use minipod_proto::v1::Object;
 use tokio::time::sleep;
 
 use super::changes::{ServiceSelection, find_by_kind_and_name};
+use super::publishing::ClusterAddresses;
 use super::stages::WatchedProject;
 use crate::connection::Connection;
 use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::local::SitePorts;
-use crate::view::{access_points, text};
+use crate::view::access_points::{self, KnownNodes};
+use crate::view::{publication, text};
 use crate::{sites, waiting};
 
 /// How long to wait for the ports. A node needs up to 5 s to notice that another process has released a port.
@@ -23,30 +26,37 @@ const ADDRESS_WAIT: Duration = Duration::from_secs(10);
 /// How long nodes may take to reject a port added to a Service. Until then, its status describes its previous ports.
 const PORT_REJECTION_WINDOW: Duration = Duration::from_secs(2);
 
-/// The address of a published port and a warning, or the reason why the port is unreachable.
-pub fn checked_address(
+/// The addresses of a published port and a warning, or the reason why the port is unreachable.
+pub fn checked_addresses(
     access_point: &AccessPoint,
-    service: &Object,
-    node: &str,
-) -> Result<(String, Option<String>), String> {
-    let service = Service::of(service);
-    match (access_points::published(access_point, &service, node), access_points::port_conflict(&service)) {
-        (Some(address), None) => Ok((address, None)),
-        (Some(address), Some((why, true))) => Ok((address, Some(why.to_owned()))),
-        (_, Some((why, _))) => Err(why.to_owned()),
-        (None, None) => Err("no node and no load balancer answers at its ports".to_owned()),
+    object: &Object,
+    nodes: &KnownNodes,
+) -> Result<(Vec<String>, Option<String>), String> {
+    let service = Service::of(object);
+    if let Some(why) = publication::not_published(&service) {
+        return Err(why.to_owned());
+    }
+
+    let addresses = access_points::published(access_point, object, nodes);
+    match access_points::port_conflict(&service) {
+        None if addresses.is_empty() => Err("no node and no load balancer answers at its ports".to_owned()),
+        None => Ok((addresses, None)),
+        Some((why, true)) if !addresses.is_empty() => Ok((addresses, Some(why.to_owned()))),
+        Some((why, _)) => Err(why.to_owned()),
     }
 }
 
-/// Whether the planned object adds a port to an existing LoadBalancer Service.
-pub fn gains_port(stored: &[Object], planned: &Object) -> bool {
+/// Whether the planned object adds a port to an existing LoadBalancer Service, or changes its nodes.
+pub fn outdates_status(stored: &[Object], planned: &Object) -> bool {
     let Some(old) = find_by_kind_and_name(stored, planned).filter(|old| old.kind_of() == Some(Kind::Service)) else {
         return false;
     };
+    let moves = Publication::of(old.meta()).ok() != Publication::of(planned.meta()).ok();
+
     let old = Service::of(old);
     let new = Service::of(planned);
-    !old.status.load_balancer.ingress.is_empty()
-        && new.spec.ports.iter().any(|port| old.spec.ports.iter().all(|known| known.name != port.name))
+    let gains_port = new.spec.ports.iter().any(|port| old.spec.ports.iter().all(|known| known.name != port.name));
+    !old.status.load_balancer.ingress.is_empty() && (gains_port || moves)
 }
 
 /// Prints the addresses that work, and fails if a published port has none. `stored` are the objects from before `up`.
@@ -55,12 +65,13 @@ pub async fn print_all(
     (plan, choice): (&ComposePlan, &ServiceSelection),
     stored: &[Object],
     watched: &WatchedProject,
+    cluster: &ClusterAddresses,
 ) -> Result<(), CliError> {
     let namespace = &plan.namespace;
     let site_ports = SitePorts::of_cluster(&connection.client.servers());
-    let mut nodes = watched.pods.by_name.values().filter_map(|pod| Some(pod.as_pod()?.status().host_ip.as_str()));
-    let node = nodes.find(|address| !address.is_empty()).unwrap_or("NODE");
-    if choice.objects(plan).any(|planned| gains_port(stored, planned)) {
+    let mut hosts = watched.pods.by_name.values().filter_map(|pod| Some(pod.as_pod()?.status().host_ip.as_str()));
+    let nodes = KnownNodes { all: cluster.nodes.as_deref(), of_any_pod: hosts.find(|address| !address.is_empty()) };
+    if choice.objects(plan).any(|planned| outdates_status(stored, planned)) {
         sleep(PORT_REJECTION_WINDOW).await;
     }
 
@@ -71,27 +82,30 @@ pub async fn print_all(
     for service in choice.services(plan) {
         let about = |why: &str| text::line(&format!("service {}: {why}", service.name)).into_owned();
         for access_point in &service.access_points {
-            let way = match access_point {
-                AccessPoint::Host { host, path } => sites::url(host, path, site_ports),
-                AccessPoint::Loopback { port, target } => {
-                    format!("minictl port-forward deployment/{} {port}:{target} -n {namespace}", service.workload)
+            let ways = match access_point {
+                AccessPoint::Host { host, path } => vec![sites::url(host, path, site_ports)],
+                AccessPoint::Forwarded { port, target } => {
+                    let workload = &service.workload;
+                    vec![format!("minictl port-forward deployment/{workload} {port}:{target} -n {namespace}")]
                 }
                 AccessPoint::Published { service_object: name, .. } => {
                     let mut lack = "its Service cannot be read".to_owned();
                     let found = waiting::within(connection, Kind::Service, (namespace, name), deadline, |object| {
-                        checked_address(access_point, object?, node).map_err(|why| lack = why).ok()
+                        checked_addresses(access_point, object?, &nodes).map_err(|why| lack = why).ok()
                     })
                     .await?;
-                    let Some((address, warning)) = found else {
+                    let Some((addresses, warning)) = found else {
                         failures.push(about(&lack));
                         first_failed.get_or_insert(name);
                         continue;
                     };
                     warnings.extend(warning.as_deref().map(about));
-                    address
+                    addresses
                 }
             };
-            print(&format!("{}: {}\n", text::line(&service.name), text::line(&way)))?;
+            for way in ways {
+                print(&format!("{}: {}\n", text::line(&service.name), text::line(&way)))?;
+            }
         }
     }
 
@@ -103,7 +117,8 @@ pub async fn print_all(
     }
 
     let Some(name) = first_failed else { return Ok(()) };
-    let hint =
-        format!("free the port or choose another, and run `up` again; see: minictl why service/{name} -n {namespace}");
+    let hint = format!(
+        "free the port or choose another port or address, and run `up` again; see: minictl why service/{name} -n {namespace}"
+    );
     Err(CliError::failed(failures.join("\n"), hint))
 }

@@ -2,6 +2,7 @@
 //! change, so that no failing service can leave them open. No I/O.
 
 use minipod_api_types::{Ingress, IngressRule, JsonField, NetworkPolicy, Service, ServicePort, ServiceType};
+use minipod_proto::publishing::{ALL_NODES, NODES_ANNOTATION};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
 use serde_json::{Value, json};
@@ -40,22 +41,40 @@ impl<'a> PortClosing<'a> {
         opens_ports.then(|| PortClosing { stored, patch: Some(json!({"spec": {"ingress": null}})) })
     }
 
-    /// For an object that stays, and may lose some of its ports or routes.
+    /// For an object that stays, and may lose some of its ports, nodes or routes.
     pub fn of_changed(stored: &'a Object, planned: &Object) -> Option<Self> {
         if !accepts_external_traffic(planned) {
             return None;
         }
 
-        let spec = if planned.kind_of() == Some(Kind::Ingress) {
+        if planned.kind_of() == Some(Kind::Ingress) {
             let wanted = Ingress::of(planned).spec;
             let rules = narrowed(&Ingress::of(stored).spec.rules, &wanted.rules, is_same_route)?;
-            json!({"rules": rules.write(), "tls": (!wanted.tls.is_empty()).then(|| wanted.tls.write())})
-        } else {
-            let ports = narrowed(&Service::of(stored).spec.ports, &Service::of(planned).spec.ports, is_same_port)?;
-            json!({"ports": ports.write()})
-        };
-        Some(PortClosing { stored, patch: Some(json!({"spec": spec})) })
+            let spec = json!({"rules": rules.write(), "tls": (!wanted.tls.is_empty()).then(|| wanted.tls.write())});
+            return Some(PortClosing { stored, patch: Some(json!({"spec": spec})) });
+        }
+
+        let mut patch = Value::Null;
+        if let Some(ports) = narrowed(&Service::of(stored).spec.ports, &Service::of(planned).spec.ports, is_same_port) {
+            patch["spec"]["ports"] = ports.write();
+        }
+        if let Some(selector) = new_node_selector(stored, planned) {
+            patch["metadata"]["annotations"][NODES_ANNOTATION] = selector.into();
+        }
+        (!patch.is_null()).then_some(PortClosing { stored, patch: Some(patch) })
     }
+
+    /// Whether it does more than change the nodes that publish a Service.
+    pub fn removes_ports(&self) -> bool {
+        self.patch.as_ref().is_none_or(|patch| patch.get("spec").is_some())
+    }
+}
+
+/// The planned selector of a Service's nodes, if it may exclude a node that publishes the Service now.
+fn new_node_selector<'a>(stored: &Object, planned: &'a Object) -> Option<&'a str> {
+    let selector = planned.meta().annotations.get(NODES_ANNOTATION)?;
+    let is_new = stored.meta().annotations.get(NODES_ANNOTATION) != Some(selector);
+    (is_new && selector.trim() != ALL_NODES).then_some(selector)
 }
 
 /// The open entries that are still wanted, or `None` if all are. New entries are added when their service is applied,

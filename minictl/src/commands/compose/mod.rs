@@ -4,6 +4,7 @@
 //! [`changes`] decides what `up` applies and removes, and [`stages`] what each service waits for. [`up`] and [`follow`]
 //! carry out these decisions. [`removal`] decides what [`down`] removes. Both commands use [`scope`] to determine which
 //! objects belong to the given files. [`pins`] decides the versions of registry images, and [`pull`] renews them.
+//! [`publishing`] finds out where the project's ports will be open.
 
 mod addresses;
 mod build_order;
@@ -19,6 +20,7 @@ mod images;
 mod origin;
 mod pins;
 mod project;
+mod publishing;
 mod pull;
 mod removal;
 mod saved_pins;

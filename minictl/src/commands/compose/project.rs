@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use minipod_compose::{ComposePlan, LocalEntry, LocalFiles, PinnedImages, object_name};
+use minipod_compose::{ClusterPublishing, ComposePlan, LocalEntry, LocalFiles, PinnedImages, object_name};
 use minipod_compose_file::{ComposeInputs, ComposeOptions, ComposeProblems, ComposeProject, MAX_FILE_BYTES};
 
 use crate::connection::ConnectionArgs;
@@ -120,7 +120,7 @@ impl LocalFiles for ThisMachine {
 pub fn read(options: &ComposeOptions) -> Result<(ComposeProject, ComposePlan), CliError> {
     let project = minipod_compose_file::load_project(options, &ThisMachine).map_err(invalid_project_error)?;
     project.warnings.iter().for_each(|warning| print_warning!("{warning}"));
-    let plan = translate(&project, &PinnedImages::new())?;
+    let plan = translate(&project, &PinnedImages::new(), &ClusterPublishing::default())?;
     plan.notes.iter().for_each(|note| print_note!("{note}"));
     for warning in &plan.warnings {
         print_warning!("{warning}");
@@ -128,8 +128,12 @@ pub fn read(options: &ComposeOptions) -> Result<(ComposeProject, ComposePlan), C
     Ok((project, plan))
 }
 
-pub fn translate(project: &ComposeProject, images: &PinnedImages) -> Result<ComposePlan, CliError> {
-    minipod_compose::translate(project, &ThisMachine, images).map_err(invalid_project_error)
+pub fn translate(
+    project: &ComposeProject,
+    images: &PinnedImages,
+    cluster: &ClusterPublishing,
+) -> Result<ComposePlan, CliError> {
+    minipod_compose::translate_for(project, &ThisMachine, images, cluster).map_err(invalid_project_error)
 }
 
 /// Reads a project whose files may be invalid or missing.

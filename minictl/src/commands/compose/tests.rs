@@ -53,7 +53,7 @@ fn project(services: &[&str]) -> ComposeProject {
     load_project(&options, &inputs).unwrap_or_else(|problems| panic!("{problems}"))
 }
 
-fn plan(services: &[&str]) -> ComposePlan {
+pub(super) fn plan(services: &[&str]) -> ComposePlan {
     let plan = minipod_compose::translate(&project(services), &NoFiles, &PinnedImages::new());
     plan.unwrap_or_else(|problems| panic!("{problems}"))
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use futures_util::stream::{self, StreamExt};
 use minipod_api_types::HorizontalPodAutoscaler;
 use minipod_client::{ClientError, Query};
-use minipod_compose::ComposePlan;
+use minipod_compose::{ClusterPublishing, ComposePlan, PinnedImages};
 use minipod_compose_file::{ComposeOptions, ComposeProblems, ComposeProject};
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupDestination, BackupPlan};
@@ -18,6 +18,7 @@ use super::closing::PortClosing;
 use super::follow::ProjectWriter;
 use super::images::{self, ImageArgs, PreparedImages};
 use super::pins::{PullPolicy, SavedPins};
+use super::publishing::{self, ClusterAddresses, publishes_ports};
 use super::scope::{OrphanPolicy, ProjectScope};
 use super::stages::{GroupStage, WatchedProject};
 use super::{addresses, data_warnings, project, pull, saved_pins, stored};
@@ -78,15 +79,22 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let mut writer =
         ProjectWriter { connection, namespace, stored: &stored, autoscaled, pins: BTreeMap::new(), is_forced, timeout };
 
-    // Closing ports does not depend on the images, so it happens before an image upload can fail.
-    let closings = ProjectChanges::decide(&unpinned, &choice, &scope, is_forced).closings;
     let prepared = Box::pin(prepare(&writer, &project, &unpinned, &choice, &scope, &options.images)).await;
-    let images = prepared.inspect_err(|_| warn_still_open(&closings))?;
+    let PreparedProject { images, cluster, publishing, adapted } = prepared.inspect_err(|_| {
+        // Without knowledge of the cluster, a Service may seem to need a restriction that it would not get.
+        let mut closings = ProjectChanges::decide(&unpinned, &choice, &scope, is_forced).closings;
+        closings.retain(PortClosing::removes_ports);
+        warn_still_open(&closings);
+    })?;
+    cluster.warn_about_new_ports(&Vec::from_iter(choice.objects(&adapted).filter(publishes_ports)), &stored);
+
+    // Closing ports does not depend on the images, so it happens before an image upload can fail.
+    let closings = ProjectChanges::decide(&adapted, &choice, &scope, is_forced).closings;
     for (position, closing) in closings.iter().enumerate() {
         writer.close(closing).await.inspect_err(|_| warn_still_open(&closings[position..]))?;
     }
 
-    let mut plan = project::translate(&project, &images.load(connection).await?)?;
+    let mut plan = project::translate(&project, &images.load(connection).await?, &publishing)?;
     scope.record_origins(&mut plan);
 
     let known = saved_pins::read(connection, namespace, &stored).await?;
@@ -122,7 +130,16 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     if let Some(schedule) = changes.kept_schedule {
         stored::report_kept(schedule, "the backup schedule may come from other files");
     }
-    addresses::print_all(connection, (&plan, &choice), &stored, &watched).await
+    addresses::print_all(connection, (&plan, &choice), &stored, &watched, &cluster).await
+}
+
+/// A project that has passed the checks.
+struct PreparedProject {
+    images: PreparedImages,
+    cluster: ClusterAddresses,
+    publishing: ClusterPublishing,
+    /// The plan for this cluster, still without pinned images.
+    adapted: ComposePlan,
 }
 
 /// Builds the images, checks the plan, and prints the warnings about data. Creates at most the namespace.
@@ -133,7 +150,7 @@ async fn prepare(
     choice: &ServiceSelection,
     scope: &ProjectScope<'_>,
     options: &ImageArgs,
-) -> Result<PreparedImages, CliError> {
+) -> Result<PreparedProject, CliError> {
     let connection = writer.connection;
     scope.check_orphans_unharmed(plan, choice)?;
     check_names(connection, plan, choice, scope.stored).await?;
@@ -147,9 +164,23 @@ async fn prepare(
     }
 
     stored::create_namespace(connection, plan).await?;
+    let has_ports = choice.objects(plan).any(|object| publishes_ports(&object));
+    let cluster = if has_ports { ClusterAddresses::read(connection).await? } else { ClusterAddresses::default() };
+    let mut publishing = cluster.for_translation(scope.stored);
+
     // Dry-run warnings would mention objects that `up` is about to create. The real writes return the relevant ones.
-    Box::pin(WITHOUT_WARNINGS.scope((), dry_run(writer, choice.objects(plan)))).await?;
-    Ok(images)
+    let wanted = project::translate(project, &PinnedImages::new(), &publishing)?;
+    let services: Vec<&Object> = choice.objects(&wanted).filter(publishes_ports).collect();
+    let refusals = publishing::refusals(connection, &services, scope.stored);
+    publishing.refusals = Box::pin(WITHOUT_WARNINGS.scope((), refusals)).await?;
+
+    let adapted = project::translate(project, &PinnedImages::new(), &publishing)?;
+    for note in adapted.notes.iter().filter(|note| !plan.notes.contains(note)) {
+        print_note!("{note}");
+    }
+
+    Box::pin(WITHOUT_WARNINGS.scope((), dry_run(writer, choice.objects(&adapted)))).await?;
+    Ok(PreparedProject { images, cluster, publishing, adapted })
 }
 
 /// Clears the saved versions of the workloads that `up` has written. The others keep theirs for the next attempt.

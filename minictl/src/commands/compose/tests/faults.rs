@@ -8,11 +8,12 @@ use minipod_proto::v1::Object;
 use serde_json::json;
 
 use super::{DB, MIGRATE, WEB, first_up, in_rollout, named, names, patched, plan, pod, stored_by, variant, watched};
-use crate::commands::compose::addresses::{checked_address, gains_port};
+use crate::commands::compose::addresses::{checked_addresses, outdates_status};
 use crate::commands::compose::build_order;
 use crate::commands::compose::changes::{ProjectChanges, ServiceSelection};
 use crate::commands::compose::stages::{AppliedGroup, after_apply};
 use crate::commands::compose::up::backup_blocker;
+use crate::view::access_points::KnownNodes;
 
 #[test]
 fn each_service_gets_a_shared_content_in_its_own_turn() {
@@ -35,26 +36,31 @@ fn only_a_port_that_answers_has_an_address() {
     const ONE_PORT: &str = "web: {image: app, ports: ['8080:80']}";
     let plan = plan(&[ONE_PORT]);
     let service = named(&stored_by(&[ONE_PORT]), "service/web-published");
-    let listed = json!([{"ip": "192.0.2.1"}]);
+    let listed = json!([{"ip": "10.0.0.1"}]);
     let none = json!([]);
     let conflict = |reason| json!([{"type": "PortConflict", "status": "True", "reason": reason, "message": "busy"}]);
-    let url = |warning: Option<&str>| Ok(("http://192.0.2.1:8080/".to_owned(), warning.map(str::to_owned)));
+    let url = |warning: Option<&str>| Ok((vec!["http://10.0.0.1:8080/".to_owned()], warning.map(str::to_owned)));
 
     for (ingress, conditions, expected) in [
         (&listed, none.clone(), url(None)),
         (&listed, conflict("PortTakenOnSomeNodes"), url(Some("busy"))),
         (&listed, conflict("PortTaken"), Err("busy".to_owned())),
         (&none, conflict("PortTaken"), Err("busy".to_owned())),
+        (&listed, json!([{"type": "NotPublished", "status": "True", "message": "no node"}]), Err("no node".to_owned())),
         (&none, none.clone(), Err("no node and no load balancer answers at its ports".to_owned())),
     ] {
         let status = json!({"status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}});
-        assert_eq!(checked_address(&plan.services[0].access_points[0], &patched(&service, &status), "n"), expected);
+        let nodes = KnownNodes { all: None, of_any_pod: None };
+        assert_eq!(
+            checked_addresses(&plan.services[0].access_points[0], &patched(&service, &status), &nodes),
+            expected
+        );
     }
 
     let stored = [patched(&service, &json!({"status": {"loadBalancer": {"ingress": listed}}}))];
     for (ports, expected) in [("8080:81", false), ("8081:80", true), ("8080:80/udp", true)] {
         let planned = named(&stored_by(&[&ONE_PORT.replace("8080:80", ports)]), "service/web-published");
-        assert_eq!(gains_port(&stored, &planned), expected, "{ports}");
+        assert_eq!(outdates_status(&stored, &planned), expected, "{ports}");
     }
 }
 

@@ -345,6 +345,27 @@ fn ports_and_routes_close_first() {
 }
 
 #[test]
+fn a_narrower_choice_of_nodes_applies_first() {
+    let file =
+        |keys: &str| main_file(&format!("services: {{web: {{image: a, ports: ['81:80'], x-minipod: {{{keys}}}}}}}"));
+    for (before, now, expected) in [
+        ("", "publish_on: a=b", Some("a=b")),
+        ("node: old", "node: new", Some("kubernetes.io/hostname=new")),
+        ("publish_on: a=b", "publish_on: a=b", None),
+        ("publish_on: a=b", "publish_on: '*'", None),
+        ("publish_on: a=b", "", None),
+    ] {
+        let stored = Namespace::after(&file(before));
+        let (plan, choice) = translated(&file(now));
+
+        let closings = ProjectChanges::decide(&plan, &choice, &stored.scope(&file(now)), false).closings;
+        let patches: Vec<_> = closings.into_iter().map(|closing| closing.patch).collect();
+        let patch = expected.map(|nodes| Some(json!({"metadata": {"annotations": {"minipod.dev/publish-on": nodes}}})));
+        assert_eq!(patches, Vec::from_iter(patch), "{before} to {now}");
+    }
+}
+
+#[test]
 fn a_removed_service_closes_first_and_an_orphan_stays_open() {
     let old = main_file("services: {admin: {image: a, ports: ['81:80']}, dns: {image: a, network_mode: host}}");
     let stored = Namespace::after(&old);
