@@ -30,6 +30,17 @@ pub fn own_address() -> Option<IpAddr> {
     std::fs::read_to_string(OWN_ADDRESS_FILE).ok()?.trim().parse().ok()
 }
 
+/// The file with the DNS name of this machine's API server, if `minictl init` or `minictl join` was given one.
+pub const OWN_NAME_FILE: &str = "/etc/minipod/dns-name";
+
+/// Whether `host` is the name in [`OWN_NAME_FILE`]. This machine reaches that server at loopback, so it depends neither
+/// on DNS nor on its router.
+#[must_use]
+pub fn is_own_name(host: &str) -> bool {
+    let is_name = !host.is_empty() && host.parse::<IpAddr>().is_err();
+    is_name && std::fs::read_to_string(OWN_NAME_FILE).is_ok_and(|own| own.trim().eq_ignore_ascii_case(host))
+}
+
 /// Creates a channel to an `https://` address. The channel connects lazily, on the first call. `set_up` sets the
 /// endpoint's timeouts and HTTP/2 window sizes. `server_name` is the name in the server's certificate, if that name
 /// differs from the host in `address`.
@@ -127,7 +138,8 @@ impl Service<Uri> for Connector {
 /// Behind 1:1 NAT, this machine's advertised address (`own`) belongs to a router that may not support hairpinning, so a
 /// local server is reached over loopback. Other ports of the router may forward to other machines.
 async fn connect(host: &str, port: u16, own: Option<IpAddr>) -> io::Result<TcpStream> {
-    if own.is_some_and(|own| host.parse() == Ok(own) && UdpSocket::bind((own, 0)).is_err())
+    let is_of_router = own.is_some_and(|own| host.parse() == Ok(own) && UdpSocket::bind((own, 0)).is_err());
+    if (is_of_router || is_own_name(host))
         && let Ok(stream) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await
     {
         return Ok(stream);
