@@ -236,7 +236,7 @@ impl Paths {
         ]);
 
         // The images' layers, and the files of the pod network and of the node's credentials.
-        all.extend(["layers", "ipam", "ports"].map(|name| self.data.join(name)));
+        all.extend(["layers", "ipam", "ports", "ipv6-pods.json"].map(|name| self.data.join(name)));
         all.extend(self.credential_files());
         all.extend([NodeKey::FILE, VIEW_FILE].map(|name| self.data.join(name)));
         all

@@ -5,7 +5,9 @@ use minipod_kube_schema::RuleError;
 use minipod_proto::{
     Resource,
     cluster_ip_sources::{self, AllowedSources},
-    defaults, names,
+    defaults,
+    ipv6_egress::{self, Ipv6Egress},
+    names,
     problem::Problem,
     v1::Namespace,
 };
@@ -84,6 +86,9 @@ impl Strategy for NamespaceStrategy {
         if old.and_then(source_ranges) != source_ranges(new) {
             problems.extend(AllowedSources::of(new.meta()).problems);
         }
+        if old.and_then(ipv6_setting) != ipv6_setting(new) {
+            problems.extend(Ipv6Egress::of(new.meta()).err());
+        }
         problems
     }
 
@@ -107,6 +112,10 @@ fn finalizers(namespace: &Namespace) -> &[String] {
 
 fn source_ranges(namespace: &Namespace) -> Option<&String> {
     namespace.meta().annotations.get(cluster_ip_sources::ANNOTATION)
+}
+
+fn ipv6_setting(namespace: &Namespace) -> Option<&String> {
+    namespace.meta().annotations.get(ipv6_egress::ANNOTATION)
 }
 
 fn phase(namespace: &Namespace) -> &str {
@@ -136,7 +145,11 @@ mod tests {
     }
 
     fn with_source_ranges(name: &str, value: &str) -> Object {
-        let json = json!({"metadata": {"name": name, "annotations": {"minipod.dev/cluster-ip-source-ranges": value}}});
+        annotated(name, "minipod.dev/cluster-ip-source-ranges", value)
+    }
+
+    fn annotated(name: &str, key: &str, value: &str) -> Object {
+        let json = json!({"metadata": {"name": name, "annotations": {key: value}}});
         let mut object = manifest::from_request(Kind::Namespace, json).expect("a namespace");
         set_defaults(&mut object, &WriteContext::default());
         object
@@ -160,6 +173,24 @@ mod tests {
             let error = validate(Some(&old), &new, Subresource::None).err();
             let found = error.map(|error| error.to_string()).unwrap_or_default();
             assert!(found.contains(want) && found.is_empty() == want.is_empty(), "{name} {sent}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_changed_ipv6_setting_must_be_valid() {
+        for (name, stored, sent, is_valid) in [
+            ("kube-system", "auto", "on", true),
+            ("kube-system", "yes", "off", true),
+            ("kube-system", "yes", "yes", true),
+            ("other", "auto", "yes", true),
+            ("kube-system", "auto", "true", false),
+            ("kube-system", "auto", "", false),
+        ] {
+            let [old, new] = [stored, sent].map(|value| annotated(name, "minipod.dev/ipv6-egress", value));
+
+            let error = validate(Some(&old), &new, Subresource::None).err().map(|error| error.to_string());
+            assert_eq!(error.is_none(), is_valid, "{name} {sent}: {error:?}");
+            assert!(error.is_none_or(|error| error.contains("want auto, on or off")));
         }
     }
 

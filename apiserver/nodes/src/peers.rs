@@ -85,7 +85,11 @@ fn problems(network: &NodeNetwork) -> Vec<Problem> {
         refuse("paths", name, "want the name of a node");
     }
 
-    for (field, text) in [("problem", &network.problem), ("implementation", &network.implementation)] {
+    for (field, text) in [
+        ("problem", &network.problem),
+        ("implementation", &network.implementation),
+        ("ipv6Problem", &network.ipv6_problem),
+    ] {
         if text.len() > MAX_TEXT_BYTES {
             refuse(field, text, &format!("want at most {MAX_TEXT_BYTES} bytes"));
         }

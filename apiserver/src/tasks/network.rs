@@ -18,6 +18,7 @@ use minipod_decisions::exposure;
 use minipod_proto::{
     Kind,
     cluster_ip_sources::{self, AllowedSources},
+    ipv6_egress::{self, Ipv6Egress},
     publishing,
     v1::{ClusterIpSources, Node, ReservedAddresses, ServiceRoute},
 };
@@ -65,6 +66,7 @@ pub async fn run(
         let mut reserved = ReservedAddresses {
             service_cidr: range.to_string(),
             cluster_ip_sources: Some(allowed_sources(cache)),
+            ipv6_egress: ipv6_setting(cache).name().to_owned(),
             ..Default::default()
         };
         if !services.exposed.is_empty() {
@@ -90,6 +92,12 @@ fn allowed_sources(cache: &Cache) -> ClusterIpSources {
 
     let allowed = AllowedSources::of(namespace.object.peek().meta());
     ClusterIpSources { ranges: allowed.ranges.iter().map(ToString::to_string).collect() }
+}
+
+/// An invalid value, which an earlier release may have stored, counts as the default.
+fn ipv6_setting(cache: &Cache) -> Ipv6Egress {
+    let namespace = cache.get(Kind::Namespace, ipv6_egress::NAMESPACE);
+    namespace.and_then(|namespace| Ipv6Egress::of(namespace.object.peek().meta()).ok()).unwrap_or_default()
 }
 
 /// The table's rows, and the indexes for updating them incrementally.

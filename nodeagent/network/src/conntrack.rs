@@ -11,11 +11,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 
-use crate::nfnetlink::{self, attribute, message, receive};
+use crate::nfnetlink::{self, attribute, message, message_for_family, receive};
 
 /// `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_DELETE` of `NFNL_SUBSYS_CTNETLINK`.
 const GET: u16 = 1 << 8 | 1;
@@ -25,6 +25,7 @@ const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_IP_V4_SRC: u16 = 1;
 const CTA_IP_V4_DST: u16 = 2;
+const CTA_IP_V6_SRC: u16 = 3;
 const CTA_TUPLE_PROTO: u16 = 2;
 const CTA_PROTO_NUM: u16 = 1;
 const CTA_PROTO_SRC_PORT: u16 = 2;
@@ -80,6 +81,18 @@ pub(super) fn delete_entries_of(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()
     })
 }
 
+/// Deletes the entries of all connections that this address has opened.
+///
+/// # Errors
+/// An error from netlink.
+pub(super) fn delete_ipv6_entries_of(address: Ipv6Addr) -> io::Result<()> {
+    delete_in_family(nfnetlink::AF_INET6, |entry| {
+        let (tuple, with_header) = attribute(entry, CTA_TUPLE_ORIG)?;
+        let (sender, _) = attribute(attribute(tuple, CTA_TUPLE_IP)?.0, CTA_IP_V6_SRC)?;
+        (*sender == address.octets()).then_some(with_header)
+    })
+}
+
 /// Calls `visit` for each open TCP connection. It gets the client before the address translation, the receiver after
 /// it, and the connection's mark.
 ///
@@ -100,14 +113,18 @@ pub(super) fn for_open_connections(mut visit: impl FnMut(SocketAddrV4, SocketAdd
     receive(&socket, |entry| ends(entry).into_iter().for_each(|(from, to, mark)| visit(from, to, mark)))
 }
 
-/// Deletes each entry for which `stale_tuple` returns the attribute that identifies it.
+/// Deletes each IPv4 entry for which `stale_tuple` returns the attribute that identifies it.
 fn delete_where(stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
+    delete_in_family(nfnetlink::AF_INET, stale_tuple)
+}
+
+fn delete_in_family(family: u8, stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
     let socket = nfnetlink::open()?;
     let mut stale = Vec::new();
-    socket.send(&message(GET, NLM_F_DUMP, &[]), 0)?;
+    socket.send(&message_for_family(family, GET, NLM_F_DUMP, &[]), 0)?;
     receive(&socket, |body| stale.extend(stale_tuple(body).map(<[u8]>::to_vec)))?;
     for tuple in stale {
-        socket.send(&message(DELETE, NLM_F_ACK, &tuple), 0)?;
+        socket.send(&message_for_family(family, DELETE, NLM_F_ACK, &tuple), 0)?;
         // The entry may have expired in the meantime.
         minipod_fs::ignore_absence(receive(&socket, |_| {}))?;
     }

@@ -2,7 +2,7 @@
 //! and writes the pod's.
 
 use std::fmt::Write as _;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
 pub use minipod_proto::v1::HostAlias;
 
@@ -163,6 +163,8 @@ pub struct DnsInput<'a> {
     pub policy: DnsPolicy,
     /// Whether the pod is on the host network.
     pub host_network: bool,
+    /// Whether the pod can open IPv6 connections from a network of its own.
+    pub has_ipv6: bool,
     /// The content of the node's resolv.conf.
     pub node_file: &'a str,
     /// The content of the resolv.conf with the upstream nameservers of the node's local resolver, such as
@@ -212,7 +214,7 @@ pub fn resolv_conf(input: &DnsInput<'_>) -> ResolvConf {
             DnsSettings { nameservers, searches, options: vec![("ndots".to_owned(), Some("5".to_owned()))] }
         }
         _ => {
-            if !input.host_network && node.is_out_of_reach() && input.nameservers.is_empty() {
+            if !input.host_network && node.is_out_of_reach(input.has_ipv6) && input.nameservers.is_empty() {
                 let servers = node.nameservers.join(" ");
                 warning = Some(format!(
                     "the node's resolv.conf names {servers}, which answers nobody in the pod's network: start the node's agent \
@@ -236,8 +238,19 @@ pub fn resolv_conf(input: &DnsInput<'_>) -> ResolvConf {
 
 /// The nameservers in a resolv.conf.
 #[must_use]
-pub fn nameservers(file: &str) -> Vec<IpAddr> {
-    DnsSettings::of(file).nameservers.iter().filter_map(|server| server.parse().ok()).collect()
+pub fn nameservers(file: &str) -> Vec<SocketAddr> {
+    DnsSettings::of(file).nameservers.iter().filter_map(|server| nameserver_address(server)).collect()
+}
+
+/// Parses an address, or a link-local one with the name or index of its link, as home routers announce: `fe80::1%eth0`.
+fn nameserver_address(server: &str) -> Option<SocketAddr> {
+    const PORT: u16 = 53;
+    let Some((address, link)) = server.split_once('%') else {
+        return Some(SocketAddr::new(server.parse().ok()?, PORT));
+    };
+
+    let index = link.parse().or_else(|_| nix::net::if_::if_nametoindex(link)).ok()?;
+    Some(SocketAddrV6::new(address.parse::<Ipv6Addr>().ok()?, PORT, 0, index).into())
 }
 
 /// The settings in a resolv.conf that the agent keeps. It ignores all other lines.
@@ -253,19 +266,22 @@ impl DnsSettings {
     /// such as systemd-resolved or dnsmasq. Such a pod gets the nameservers that this resolver uses.
     fn of_node(input: &DnsInput<'_>) -> Self {
         let node = Self::of(input.node_file);
-        if input.host_network || !node.is_out_of_reach() {
+        if input.host_network || !node.is_out_of_reach(input.has_ipv6) {
             return node;
         }
         let upstream = Self::of(input.upstream_file);
-        if upstream.nameservers.is_empty() || upstream.is_out_of_reach() { node } else { upstream }
+        if upstream.nameservers.is_empty() || upstream.is_out_of_reach(input.has_ipv6) { node } else { upstream }
     }
 
     /// Whether there are nameservers, but a pod with a network of its own can reach none of them. A loopback address
-    /// leads to the pod itself, and the pod network has no IPv6.
-    fn is_out_of_reach(&self) -> bool {
-        let is_loopback = |server: &str| server.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        let mut servers = self.nameservers.iter();
-        !self.nameservers.is_empty() && servers.all(|server| server.contains(':') || is_loopback(server))
+    /// leads to the pod itself, and a link-local one is on another link.
+    fn is_out_of_reach(&self, has_ipv6: bool) -> bool {
+        !self.nameservers.is_empty()
+            && self.nameservers.iter().all(|server| match server.parse::<IpAddr>() {
+                Ok(IpAddr::V4(ip)) => ip.is_loopback(),
+                Ok(IpAddr::V6(ip)) => !has_ipv6 || ip.is_loopback() || ip.is_unicast_link_local(),
+                Err(_) => server.contains(':'),
+            })
     }
 
     fn of(file: &str) -> Self {
@@ -498,5 +514,33 @@ mod tests {
             let servers: Vec<&str> = out.text.lines().filter_map(|line| line.strip_prefix("nameserver ")).collect();
             assert_eq!((servers.join(" ").as_str(), out.warnings.len()), (want, usize::from(is_warned)), "{node}");
         }
+    }
+
+    #[test]
+    fn a_pod_with_ipv6_uses_ipv6_nameservers_beyond_the_link() {
+        for (node, upstream, want, is_warned) in [
+            ("2001:db8::53", "192.0.2.2", "2001:db8::53", false),
+            ("127.0.0.53", "2001:db8::53", "2001:db8::53", false),
+            ("::1", "fe80::1%eth0", "::1", true),
+            ("fe80::1", "fe80::1", "fe80::1", true),
+        ] {
+            let out = resolv_conf(&DnsInput {
+                policy: DnsPolicy::Default,
+                has_ipv6: true,
+                node_file: &format!("nameserver {node}"),
+                upstream_file: &format!("nameserver {upstream}"),
+                ..DnsInput::default()
+            });
+            assert_eq!((out.text, !out.warnings.is_empty()), (format!("nameserver {want}\n"), is_warned), "{node}");
+        }
+    }
+
+    #[test]
+    fn a_link_local_nameserver_keeps_its_link() {
+        let servers = ["192.0.2.1", "2001:db8::53", "fe80::1%lo", "fe80::2%7", "fe80::3%missing", "name"];
+        let file = servers.map(|server| format!("nameserver {server}\n")).concat();
+
+        let found: Vec<String> = nameservers(&file).iter().map(ToString::to_string).collect();
+        assert_eq!(found, ["192.0.2.1:53", "[2001:db8::53]:53", "[fe80::1%1]:53", "[fe80::2%7]:53"]);
     }
 }

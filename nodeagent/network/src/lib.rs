@@ -24,6 +24,7 @@
 //! | `location` | the machine's addresses, and the router that identifies its site |
 //! | `reachability`, `echo`, `path_mtu`, `unencrypted_mtu` | ICMP probes and path MTU discovery |
 //! | `firewall`, `host_firewall`, `conntrack`, `sysctls` | nftables, iptables and kernel settings |
+//! | `ipv6` | the pods' outgoing IPv6 connections |
 //! | `netlink`, `nfnetlink`, `links`, `requests` | netlink sockets and messages |
 //! | `cidr`, `error`, `programs` | address ranges, errors, and running external commands |
 //!
@@ -50,6 +51,7 @@ mod firewall;
 mod host_firewall;
 mod inspect;
 mod ipam;
+mod ipv6;
 mod links;
 mod location;
 mod netlink;
@@ -77,6 +79,7 @@ pub use cidr::{Cidr, mac_of};
 pub use error::NetError;
 pub use firewall::{ApiForward, DNS_PORT, NAMESERVER};
 pub use inspect::Attachment;
+pub use ipv6::Ipv6Report;
 pub use location::{machine_addresses, router_hardware_address};
 pub use netns::Netns;
 pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, is_veth_name, remove_from_machine, veth_names};

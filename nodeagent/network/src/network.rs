@@ -1,6 +1,7 @@
 //! Creates the node's bridge, connects pods to it, and maintains the firewall rules of the pod network.
-//! `network/others.rs` has the methods that concern the other nodes.
+//! `network/others.rs` has the methods that concern the other nodes, and `network/ipv6.rs` those for IPv6.
 
+mod ipv6;
 mod others;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -22,6 +23,8 @@ use tokio::sync::Notify;
 use super::cidr::mac_of;
 use super::encryption::{self, Stage};
 use super::ipam::{Ipam, check_uid};
+use super::ipv6::rules::BlockedNodes;
+use super::ipv6::{PodIpv6, forwarding};
 use super::links::{self, Link, VethPair};
 use super::netlink::Netlink;
 use super::nodes::{NodeRules, OtherNodes};
@@ -117,7 +120,7 @@ impl NetConfig {
 /// The network settings of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodNetwork {
-    /// The pod's only address.
+    /// The address at which other pods reach the pod.
     pub ip: Ipv4Addr,
     /// The veth's other end, on the node.
     pub host_ifname: String,
@@ -145,8 +148,9 @@ pub struct Network {
 struct Shared {
     config: NetConfig,
     bridge_index: u32,
-    /// `None` after [`Network::close`]. A thread that needs both locks takes this one first.
+    /// `None` after [`Network::close`]. A thread that needs several locks takes them in the order of the fields.
     others: Mutex<Option<OtherNodes>>,
+    ipv6: Mutex<PodIpv6>,
     state: Mutex<State>,
     /// Notified when `State::detached` or `State::closed` changes.
     changed: Condvar,
@@ -186,7 +190,10 @@ impl Network {
         let bridge_index = ensure_bridge(&mut netlink, &config)?;
         let ipam = Ipam::open(&config.data_dir, config.pod_cidr)?;
         let ports = PortForwards::open(&config.data_dir)?;
-        let others = Mutex::new(Some(OtherNodes::open(&config)?));
+        forwarding::ignore_advertisements(&config.bridge);
+        let others = OtherNodes::open(&config)?;
+        let ipv6 = Mutex::new(PodIpv6::open(&config, BlockedNodes::of(&others.view)));
+        let others = Mutex::new(Some(others));
         let state = Mutex::new(State {
             netlink,
             ipam,
@@ -200,7 +207,7 @@ impl Network {
             rules_outcome: Ok(()),
             closed: false,
         });
-        let shared = Arc::new(Shared { config, bridge_index, others, state, changed: Condvar::new() });
+        let shared = Arc::new(Shared { config, bridge_index, others, ipv6, state, changed: Condvar::new() });
         let applied = match shared.update_others(|_| {}) {
             // The next update reports the unreachable nodes.
             Ok(()) | Err(NetError::Unreachable { .. }) => Ok(()),
@@ -431,6 +438,7 @@ impl Network {
         let prepared = self.shared.prepare_machine();
         let were_gone = self.has_lost_rules();
         let repaired = self.shared.update_others(OtherNodes::invalidate_rules);
+        self.shared.ipv6().repair();
         let mut state = self.shared.lock();
         state.rules_outcome = match (&prepared, &repaired) {
             (Err(error), _) | (_, Err(NetError::Rules(error))) => Err(error.to_string()),
@@ -458,6 +466,10 @@ pub fn remove_from_machine(bridge: &str) -> Result<(), NetError> {
     check_bridge_name(bridge)?;
     firewall::disable(bridge);
     bridge_filter::remove(bridge);
+    if let Err(error) = crate::ipv6::remove_from_machine(bridge) {
+        tracing::warn!(%error, "the machine keeps its settings for the pods' IPv6");
+    }
+
     let netlink = &mut Netlink::open().map_err(|error| netlink_error("open", "netlink", error))?;
     route_table::remove(netlink, RouteKey::is_of_pods)?;
     encryption::setup::remove_from_kernel(netlink, bridge)?;

@@ -11,7 +11,9 @@ use crate::netlink::{RECEIVE_BUFFER_BYTES, connect_to_kernel};
 
 /// Bytes of `nlmsghdr` and `nfgenmsg`.
 const HEADERS: usize = 16 + 4;
-const AF_INET: u8 = 2;
+pub(crate) const AF_INET: u8 = 2;
+pub(crate) const AF_BRIDGE: u8 = 7;
+pub(crate) const AF_INET6: u8 = 10;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
 /// The upper byte of nftables message types.
@@ -29,8 +31,17 @@ pub(crate) fn message(kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
     message_about(0, kind, flags, attributes)
 }
 
+/// Builds a request for any family.
+pub(crate) fn message_for_family(family: u8, kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
+    build_message(family, 0, kind, flags, attributes)
+}
+
 /// Builds a request with a resource id, such as a queue number.
 pub(crate) fn message_about(resource: u16, kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
+    build_message(AF_INET, resource, kind, flags, attributes)
+}
+
+fn build_message(family: u8, resource: u16, kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADERS + attributes.len());
     let length = u32::try_from(HEADERS + attributes.len()).unwrap_or(u32::MAX);
     bytes.extend(length.to_ne_bytes());
@@ -39,7 +50,7 @@ pub(crate) fn message_about(resource: u16, kind: u16, flags: u16, attributes: &[
 
     // Sequence number and port, both 0: the agent sends one request at a time.
     bytes.extend([0; 8]);
-    bytes.extend([AF_INET, 0]);
+    bytes.extend([family, 0]);
     bytes.extend(resource.to_be_bytes());
     bytes.extend(attributes);
     bytes

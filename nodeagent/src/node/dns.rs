@@ -87,10 +87,7 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     // The server works without its process name, so ignore an error.
     let _ = nix::sys::prctl::set_name(c"minipod-dns");
     let resolv_conf = resolv_conf.clone();
-    let upstream = move || {
-        let servers = files::nameservers(&fs::read_to_string(&resolv_conf).unwrap_or_default());
-        servers.into_iter().map(|server| SocketAddr::new(server, 53)).collect()
-    };
+    let upstream = move || files::nameservers(&fs::read_to_string(&resolv_conf).unwrap_or_default());
     let settings = Settings { services: services.into(), upstream: Box::new(upstream) };
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;

@@ -13,7 +13,7 @@ use minipod_proto::v1::{self, EncryptionStage};
 use crate::net::encryption::{EncryptionReport, NodeKey, PublicKey, Stage};
 
 /// Maximum length of the error message in the node's status, in characters.
-const MAX_PROBLEM_CHARS: usize = 1_000;
+pub(super) const MAX_PROBLEM_CHARS: usize = 1_000;
 
 /// What other nodes need to reach this node with WireGuard.
 #[derive(Debug, Clone, Default)]

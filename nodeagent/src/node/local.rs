@@ -9,14 +9,14 @@ use std::sync::{Arc, Mutex};
 use minipod_client::Servers;
 use minipod_component_base::ip::default_addresses;
 use minipod_proto::conditions::of_other_cluster;
-use minipod_proto::features::NETWORK_BOUNDARY;
+use minipod_proto::features::{IPV6_EGRESS, NETWORK_BOUNDARY};
 use minipod_proto::v1::{
     DaemonEndpoint, EventReport, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, NodeWarnings,
     RefusedPort, Taint,
 };
 
 use super::address::{addresses_towards, is_outdated, is_usable_by_peers, own_addresses};
-use super::encryption::LocalPeer;
+use super::encryption::{LocalPeer, MAX_PROBLEM_CHARS};
 use super::location::Location;
 use super::lock;
 use super::machine::Machine;
@@ -316,7 +316,16 @@ impl LocalNode {
         peer.load_key(&self.settings.data_dir);
         let network_status = status.network.insert(Box::new(peer.status(&encryption)));
         lock(&self.location).report(network_status, boot_ms());
+        report_ipv6(&mut status, network.ipv6());
         *last = Some((boot_ms(), status.clone()));
         status
     }
+}
+
+fn report_ipv6(status: &mut NodeStatus, report: crate::net::Ipv6Report) {
+    status.declared_features.push(IPV6_EGRESS.to_owned());
+
+    let network = status.network.get_or_insert_default();
+    network.has_ipv6_egress = report.has_egress;
+    network.ipv6_problem = report.problem.unwrap_or_default().chars().take(MAX_PROBLEM_CHARS).collect();
 }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use minipod_nodeagent_dns::{RulesReader, RulesWriter};
+use minipod_proto::ipv6_egress::Ipv6Egress;
 use minipod_proto::v1::{NetworkRules, PublishingLabels, RefusedPort, ReservedAddresses, ServiceRoute};
 use tokio::sync::Notify;
 
@@ -84,8 +85,11 @@ impl ServiceCache {
 
         // A version 0.1.1 API server sends no reserved addresses. Those from a newer server then remain valid.
         if let Some(mut reserved) = message.reserved_addresses {
-            // The same applies to the allowed sources, which version 0.1.2 does not send.
+            // The same applies to the allowed sources and the IPv6 setting, which version 0.1.2 does not send.
             reserved.cluster_ip_sources = reserved.cluster_ip_sources.or(self.reserved.cluster_ip_sources.take());
+            if reserved.ipv6_egress.is_empty() {
+                reserved.ipv6_egress = std::mem::take(&mut self.reserved.ipv6_egress);
+            }
             self.reserved = reserved;
         }
 
@@ -340,6 +344,9 @@ impl NodeServices {
         if let Some(sources) = &reserved.cluster_ip_sources {
             let ranges: Vec<Cidr> = sources.ranges.iter().filter_map(|range| range.parse().ok()).collect();
             network.set_cluster_ip_sources(&ranges);
+        }
+        if let Some(setting) = Ipv6Egress::parse(&reserved.ipv6_egress) {
+            self.network.record_ipv6(network.set_ipv6_egress(setting));
         }
 
         let mut checked = Ok(());

@@ -68,8 +68,10 @@ fn own_ports(rule: &Rule, pods: &[&Pod]) -> BTreeSet<u64> {
 /// One permit (allow entry) for each IP block and port of a rule. `remaining` is the number of addresses that the
 /// policy may still have.
 fn permits(set: &PolicySet, rule: &Rule, named_ports: &BTreeSet<u64>, remaining: &mut usize) -> Vec<Permit> {
+    // These agents have no IPv6.
+    let blocks = rule.blocks.iter().filter(|block| !block.cidr.contains(':'));
     let mut peers: Vec<(Vec<String>, &[String])> =
-        rule.blocks.iter().map(|block| (vec![block.cidr.clone()], block.except.as_slice())).collect();
+        blocks.map(|block| (vec![block.cidr.clone()], block.except.as_slice())).collect();
     let members = set.members(rule.peer_group);
     if !members.is_empty() {
         peers.push((members.iter().map(|member| Member::unpack(*member).address.to_string()).collect(), &[]));

@@ -52,6 +52,11 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
     for (index, given) in spec.egress.iter().enumerate().filter(|_| message.isolates_egress) {
         let location = RuleLocation { policy, namespace, path: format!("spec.egress[{index}]"), peers_field: "to" };
         let Some((mut rule, peers)) = location.rule(&given.to, &given.ports) else { continue };
+        if given.to.is_empty() {
+            // IPv6 is only for outgoing connections. Agents without it ignore the range.
+            rule.blocks.push(Block { cidr: "::/0".to_owned(), except: Vec::new() });
+        }
+
         if rule.ports.iter().any(|port| !port.name.is_empty()) {
             // An `ipBlock` may contain any pod.
             let receivers = if rule.blocks.is_empty() { peers.clone() } else { vec![Peer::all()] };

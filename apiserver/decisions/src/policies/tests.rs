@@ -185,6 +185,18 @@ fn exceptions_are_not_repeated_for_each_port() {
 }
 
 #[test]
+fn only_an_egress_rule_without_peers_allows_both_ip_versions() {
+    for (rule, want) in [
+        (json!({"ports": [{"port": 443}]}), &["0.0.0.0/0", "::/0"][..]),
+        (json!({"to": [{"ipBlock": {"cidr": "0.0.0.0/0"}}]}), &["0.0.0.0/0"][..]),
+    ] {
+        let changes = two_teams().egress("a/p", &rule);
+        let ranges: Vec<&str> = changes.policies[0].egress[0].blocks.iter().map(|block| block.cidr.as_str()).collect();
+        assert_eq!(ranges, want, "{rule}");
+    }
+}
+
+#[test]
 fn an_old_agent_gets_the_policies_of_its_pods_with_addresses() {
     let mut cluster = two_teams();
     let ports = json!([{"port": "http", "protocol": "TCP"}, {"port": 53, "endPort": 54, "protocol": "UDP"}]);

@@ -17,6 +17,7 @@ use clap::{Args, Subcommand};
 use minipod_client::{Client, ClientError, Query};
 use minipod_proto::Resource;
 use minipod_proto::cluster_ip_sources::{self, AllowedSources};
+use minipod_proto::ipv6_egress::Ipv6Egress;
 use minipod_proto::v1::{EncryptionStage, Namespace, Node};
 
 pub use self::own_node::report_paths;
@@ -88,21 +89,24 @@ async fn status(client: &Client, output: JsonArgs) -> Result<(), CliError> {
         stage => stage?,
     };
     let nodes = client.list::<Node>(&Query::all()).await?.items;
+    let settings = settings_namespace(client).await?;
+    let allowed = settings.as_ref().map(|namespace| AllowedSources::of(namespace.meta()));
+    let ipv6_setting = settings.as_ref().map(|namespace| Ipv6Egress::of(namespace.meta()));
     if output.is_json() {
-        let allowed = allowed_sources(client).await?;
-        return print_json(&network::status_json::report(stage, &nodes, allowed.as_ref()));
+        return print_json(&network::status_json::report(stage, &nodes, allowed.as_ref(), ipv6_setting.as_ref()));
     }
 
     print(&network::status::page(stage, &nodes))?;
-    let Some(allowed) = allowed_sources(client).await? else { return Ok(()) };
+    print(&network::ipv6::lines(ipv6_setting.as_ref(), &nodes))?;
+    let Some(allowed) = allowed else { return Ok(()) };
     print(&network::allowed_sources::lines(stage, &allowed, &nodes))
 }
 
-/// `None` if the user may not read them.
-async fn allowed_sources(client: &Client) -> Result<Option<AllowedSources>, ClientError> {
+/// The namespace whose annotations are the network's settings. `None` if the user may not read it.
+async fn settings_namespace(client: &Client) -> Result<Option<Namespace>, ClientError> {
     match client.get::<Namespace>("", cluster_ip_sources::NAMESPACE).await {
-        Ok(namespace) => Ok(Some(AllowedSources::of(namespace.meta()))),
-        Err(ClientError::NotFound { .. }) => Ok(Some(AllowedSources::default())),
+        Ok(namespace) => Ok(Some(namespace)),
+        Err(ClientError::NotFound { .. }) => Ok(Some(Namespace::default())),
         Err(ClientError::Denied { .. }) => Ok(None),
         Err(error) => Err(error),
     }

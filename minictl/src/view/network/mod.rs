@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! allowed_sources  who may connect to cluster IPs
+//! ipv6             the pods' outgoing IPv6 connections
 //! paths            relayed and broken paths between nodes
 //! status           the output of `network status`, and the line in `describe node`
 //! ```
@@ -10,6 +11,7 @@
 pub mod allowed_sources;
 #[cfg(test)]
 pub mod fixture;
+pub mod ipv6;
 mod paths;
 pub mod status;
 pub mod status_json;

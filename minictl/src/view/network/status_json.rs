@@ -7,6 +7,7 @@ use minipod_proto::v1::{EncryptionStage, Node};
 use serde::Serialize;
 
 use super::allowed_sources::{has_boundary, routing_fault};
+use super::ipv6;
 use super::paths::PathAnomaly;
 use super::{NetworkReports, Severity, is_behind_nat};
 
@@ -19,6 +20,8 @@ pub struct Report<'a> {
     findings: Vec<Finding>,
     /// `None` if the user may not read them.
     cluster_ip_source_ranges: Option<Vec<String>>,
+    /// `None` if the user may not read the setting.
+    ipv6_egress: Option<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -32,6 +35,8 @@ struct NodeReport<'a> {
     behind_nat: bool,
     relay: bool,
     can_restrict_cluster_ips: bool,
+    has_ipv6_egress: bool,
+    ipv6_problem: Option<&'a str>,
     /// Only the paths that are not direct and healthy.
     paths: Vec<Path<'a>>,
     omitted_path_count: i64,
@@ -52,7 +57,12 @@ struct Finding {
     message: String,
 }
 
-pub fn report<'a>(stage: EncryptionStage, nodes: &'a [Node], allowed: Option<&AllowedSources>) -> Report<'a> {
+pub fn report<'a>(
+    stage: EncryptionStage,
+    nodes: &'a [Node],
+    allowed: Option<&AllowedSources>,
+    ipv6_setting: Option<&ipv6::Setting>,
+) -> Report<'a> {
     let reports = NetworkReports::new(nodes);
     let mut findings = Vec::new();
     for finding in reports.findings() {
@@ -65,12 +75,16 @@ pub fn report<'a>(stage: EncryptionStage, nodes: &'a [Node], allowed: Option<&Al
     for problem in allowed.into_iter().flat_map(|allowed| &allowed.problems) {
         findings.push(Finding { severity: Severity::Risk, message: format!("a source range is ignored: {problem}") });
     }
+    for message in ipv6::warnings(ipv6_setting, nodes) {
+        findings.push(Finding { severity: Severity::Risk, message });
+    }
 
     Report {
         encryption: (stage != EncryptionStage::Unspecified).then(|| stage.name()),
         nodes: nodes.iter().map(|node| node_report(&reports, node)).collect(),
         findings,
         cluster_ip_source_ranges: allowed.map(|allowed| allowed.ranges.iter().map(ToString::to_string).collect()),
+        ipv6_egress: ipv6_setting.map(|setting| setting.as_ref().copied().unwrap_or_default().name()),
     }
 }
 
@@ -93,6 +107,8 @@ fn node_report<'a>(reports: &NetworkReports<'_>, node: &'a Node) -> NodeReport<'
         behind_nat: is_behind_nat(node),
         relay: is_relay(node),
         can_restrict_cluster_ips: has_boundary(node),
+        has_ipv6_egress: ipv6::has_egress(node),
+        ipv6_problem: ipv6::problem(node),
         paths: paths.collect(),
         omitted_path_count: network.map_or(0, |network| network.more_paths.into()),
     }

@@ -9,6 +9,7 @@ use minipod_component_base::report::chain;
 
 use super::{Network, ProbeOutcome, Shared};
 use crate::encryption::{EncryptionReport, Peer, Stage};
+use crate::ipv6::rules::BlockedNodes;
 use crate::nodes::{NodeRules, OtherNode, OtherNodes};
 use crate::{Cidr, NetError, NodeRoute, PortMapping, Protocol, Reachability, echo, firewall};
 
@@ -154,6 +155,7 @@ impl Shared {
     pub(super) fn update_others(&self, change: impl FnOnce(&mut OtherNodes)) -> Result<(), NetError> {
         let updated = self.with_others(|others| {
             change(others);
+            self.ipv6().set_blocked_nodes(BlockedNodes::of(&others.view));
             let cluster_cidr = self.lock().cluster;
             let updated = others.update(&self.config, cluster_cidr, |rules| self.load_rules(rules));
             if others.view.stage != Stage::Off {

@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
 use super::table_name;
+use crate::ipv6::rules::SENDER_MARK;
 use crate::{Cidr, firewall, mac_of};
 
 /// The highest byte of all groups: the ASCII code of "m".
@@ -62,7 +63,8 @@ pub(super) fn changes(name: &str, old: Option<&BridgeFilter>, new: Option<&Bridg
 }
 
 /// Chain `from_pod`: a pod sends only with its own addresses. An IPv4 packet for a neighbour's MAC address goes to the
-/// node instead, which routes it. Pods created by minipod 0.1.0 send such packets.
+/// node instead, which routes it. Pods created by minipod 0.1.0 send such packets. An IPv6 packet with the
+/// [`SENDER_MARK`] passes, because the node's IPv6 table applies the policies to it.
 ///
 /// Chain `between_pods`: an isolated pod exchanges only ARP and unicast IPv4 with its neighbours. The bridge forwards
 /// the latter only with `br_netfilter`, after a Service's DNAT, and the connection rules then see it.
@@ -91,6 +93,7 @@ fn rules(name: &str, range: Cidr) -> String {
         ether type ip accept
         ether type arp iifgroup . arp saddr ip @senders accept
         ether type ip6 iifgroup != @no_egress accept
+        ether type ip6 meta mark & {SENDER_MARK} != 0 accept
         drop
     }}
     chain from_links {{

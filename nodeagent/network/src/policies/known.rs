@@ -9,6 +9,7 @@ use minipod_proto::v1::{NetworkRules, Pod, PodPolicy};
 
 use super::PolicyPlan;
 use super::bridge_filter::BridgeFilter;
+use super::ipv6::Ipv6Policies;
 use super::table::{Direction, Selected, Table};
 use crate::Cidr;
 
@@ -195,6 +196,7 @@ impl KnownPolicies {
     /// The rules for a node with this pod CIDR.
     pub fn plan(&mut self, range: Cidr) -> PolicyPlan {
         let mut table = Table::default();
+        let mut ipv6 = Ipv6Policies::default();
         let mut by_namespace: BTreeMap<&str, Vec<(&LocalPod, Ipv4Addr)>> = BTreeMap::new();
         for pod in self.pods.values() {
             let Some(address) = pod.address else { continue };
@@ -209,6 +211,7 @@ impl KnownPolicies {
                     own.map(|(pod, address)| Selected { address: *address, ports: &pod.ports }).collect();
                 table.allow(Direction::Ingress, &policy.message, &own, &self.selecting);
                 table.allow(Direction::Egress, &policy.message, &own, &self.selecting);
+                ipv6.allow(&policy.message, &own);
             }
         }
 
@@ -223,7 +226,8 @@ impl KnownPolicies {
             no_ingress: table.isolated(Direction::Ingress).clone(),
             no_egress: table.isolated(Direction::Egress).clone(),
         });
-        PolicyPlan { table, bridge_filter, freed: mem::take(&mut self.freed) }
+        ipv6.isolated.clone_from(table.isolated(Direction::Egress));
+        PolicyPlan { table, bridge_filter, freed: mem::take(&mut self.freed), ipv6 }
     }
 }
 

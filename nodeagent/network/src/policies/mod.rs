@@ -6,8 +6,10 @@
 //! | `matches.rs` | formats addresses and ports as nftables matches |
 //! | `table.rs` | generates the table that filters connections, and the commands that update it |
 //! | `bridge_filter.rs` | generates the bridge table, which stops pods from bypassing the first one |
+//! | `ipv6.rs` | extracts the rules for outgoing IPv6 connections |
 
 pub(crate) mod bridge_filter;
+mod ipv6;
 mod known;
 mod matches;
 mod table;
@@ -19,6 +21,7 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use bridge_filter::BridgeFilter;
+pub(crate) use ipv6::Ipv6Policies;
 pub use known::{Isolation, KnownPolicies};
 use table::Table;
 
@@ -32,6 +35,13 @@ pub struct PolicyPlan {
     bridge_filter: Option<BridgeFilter>,
     /// The addresses of policy peers (pods) that have terminated since the last plan.
     freed: BTreeSet<Ipv4Addr>,
+    ipv6: Ipv6Policies,
+}
+
+impl PolicyPlan {
+    pub(crate) fn ipv6(&self) -> &Ipv6Policies {
+        &self.ipv6
+    }
 }
 
 /// The rules that this agent has loaded into the kernel. The kernel keeps them when the agent exits.

@@ -22,7 +22,7 @@ use super::encryption::{DebouncedReport, translated_address};
 use super::lock;
 use super::problems::{ReadinessProblems, Subsystem};
 use crate::net::encryption::{Peer, Stage};
-use crate::net::{ApiForward, Cidr, NetConfig, NetError, Network, OtherNode, Reachability};
+use crate::net::{ApiForward, Cidr, Ipv6Report, NetConfig, NetError, Network, OtherNode, Reachability};
 use crate::report::chain;
 
 /// How long a new pod waits until the agent knows the node's pod CIDR. The API server sends it at the first
@@ -106,6 +106,7 @@ pub struct NodeNetwork {
     /// This node's source address as seen by the API server, if it is not a local address.
     seen_address: Mutex<Option<IpAddr>>,
     encryption: Mutex<DebouncedReport>,
+    ipv6: Mutex<Ipv6Report>,
     /// Whether the node is in the Sending or On stage.
     is_encrypted: watch::Sender<bool>,
     /// Held from reading the network's state until it is recorded, so that an older state cannot replace a newer one.
@@ -141,6 +142,7 @@ impl NodeNetwork {
             stage: Mutex::default(),
             seen_address: Mutex::default(),
             encryption: Mutex::default(),
+            ipv6: Mutex::default(),
             is_encrypted: watch::Sender::new(false),
             observing: tokio::sync::Mutex::default(),
             paths_waiting: Notify::new(),
@@ -310,6 +312,21 @@ impl NodeNetwork {
         let Some(network) = self.now() else { return };
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || network.set_api(api)).await {
             tracing::warn!(error = chain(&error), "pods may not reach the API");
+        }
+    }
+
+    /// Whether new pods can open IPv6 connections.
+    #[must_use]
+    pub fn ipv6(&self) -> Ipv6Report {
+        lock(&self.ipv6).clone()
+    }
+
+    /// Records the result of [`Network::set_ipv6_egress`] for the node's status.
+    pub fn record_ipv6(&self, report: Ipv6Report) {
+        let mut recorded = lock(&self.ipv6);
+        if *recorded != report {
+            *recorded = report;
+            self.changed.notify_one();
         }
     }
 

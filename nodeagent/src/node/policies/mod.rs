@@ -241,6 +241,7 @@ impl NodePolicies {
             return Ok(());
         };
 
+        network.set_ipv6_policies(&plan);
         let outcome = rules.apply(plan).map_err(|error| error.to_string());
         self.network.problems.record(Subsystem::Policies, outcome.clone());
         outcome

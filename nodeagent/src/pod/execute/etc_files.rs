@@ -64,6 +64,7 @@ fn resolv_conf(context: &StepContext) -> String {
     let resolv = files::resolv_conf(&files::DnsInput {
         policy,
         host_network: spec.host_network,
+        has_ipv6: context.host.network.ipv6().has_egress,
         node_file: &node_file.unwrap_or_default(),
         upstream_file: &std::fs::read_to_string(UPSTREAM_RESOLV_CONF).unwrap_or_default(),
         cluster_dns: context.host.services.nameserver().map(IpAddr::V4).as_slice(),

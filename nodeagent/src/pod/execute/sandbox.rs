@@ -130,7 +130,9 @@ async fn attach_network_to(context: &StepContext, netns: Arc<Netns>) -> Result<P
     let attach = move || {
         let address = network.reserve(&uid, &policies.listed_addresses(&network)).map_err(StepError::Network)?;
         policies.admit(&network, &pod, address).map_err(StepError::NodeNetwork)?;
-        network.attach(&uid, &netns, &mappings).map_err(StepError::Network)
+        let attached = network.attach(&uid, &netns, &mappings).map_err(StepError::Network)?;
+        network.add_ipv6(&uid, &netns).map_err(StepError::Network)?;
+        Ok(attached)
     };
     threads::run(attach).await
 }

@@ -1,0 +1,313 @@
+//! Gives pods outgoing IPv6 connections: a private address each, a default route, and masquerading on the node.
+//!
+//! The cluster's setting decides only about new pods. A pod keeps its address until it is deleted, and the node undoes
+//! its changes to the machine when the last such pod is gone.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `addresses.rs` | decides whether new pods get an address, and from which range |
+//! | `rules.rs` | generates the nftables rules, including those for NetworkPolicies and the encryption boundary |
+//! | `routing.rs` | maintains routes, routing rules and neighbour entries |
+//! | `forwarding.rs` | turns on forwarding, and keeps router advertisements working |
+//! | `ip6tables.rs` | opens the machine's own `FORWARD` chain |
+
+pub(crate) mod addresses;
+pub(crate) mod forwarding;
+mod ip6tables;
+mod routing;
+pub(crate) mod rules;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use minipod_component_base::ip;
+use minipod_component_base::report::chain;
+use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_proto::ipv6_egress::Ipv6Egress;
+use netlink_packet_core::NLM_F_ACK;
+use nix::errno::Errno;
+
+use self::addresses::{PodRange, Uplinks, embedded_ipv4};
+use self::routing::Firewall;
+use self::rules::{BlockedNodes, RuleInputs};
+use crate::links::Link;
+use crate::netlink::Netlink;
+use crate::nfnetlink::{self, NFNL_SUBSYS_NFTABLES};
+use crate::policies::Ipv6Policies;
+use crate::requests::{all_links, find_link, netlink_error};
+use crate::{Cidr, NetConfig, NetError, Netns, conntrack, firewall};
+
+/// The file in the agent's data directory that lists the pods with an IPv6 address.
+const PODS_FILE: &str = "ipv6-pods.json";
+/// A machine counts as IPv6-only when it has had no IPv4 default route for this long. A new DHCP lease takes less.
+const IPV4_OUTAGE: Duration = Duration::from_secs(60);
+/// The smallest MTU of a link with IPv6, in bytes (RFC 8200).
+const MIN_MTU: u32 = 1280;
+/// From linux/netfilter/nf_tables.h.
+const NFT_MSG_GETTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 1;
+const NFTA_TABLE_NAME: u16 = 1;
+
+/// The state of outgoing IPv6 connections, for the node's status.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Ipv6Report {
+    /// Whether new pods can open IPv6 connections.
+    pub has_egress: bool,
+    /// Why they cannot, although the cluster's setting asks for it.
+    pub problem: Option<String>,
+}
+
+/// The IPv6 side of a node's pod network.
+#[derive(Debug)]
+pub(crate) struct PodIpv6 {
+    bridge: String,
+    pod_cidr: Cidr,
+    pod_mtu: u32,
+    file: PathBuf,
+    /// `None` while new pods get no address.
+    range: Option<PodRange>,
+    /// When the machine last had an IPv4 default route.
+    had_ipv4: Option<Instant>,
+    /// By uid.
+    pods: BTreeMap<String, Ipv6Addr>,
+    nodes: BlockedNodes,
+    /// `None` until they are known.
+    policies: Option<Ipv6Policies>,
+    /// The nft commands whose result the kernel has. Empty if that is unknown.
+    loaded: String,
+    /// Whether the machine is known to have nothing that [`remove_from_machine`] would remove.
+    is_clean: bool,
+    problem: Option<String>,
+}
+
+impl PodIpv6 {
+    /// Reads which pods have an address. What an earlier run has set up keeps working until the next change.
+    pub(crate) fn open(config: &NetConfig, nodes: BlockedNodes) -> Self {
+        let file = config.data_dir.join(PODS_FILE);
+        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        Self {
+            bridge: config.bridge.clone(),
+            pod_cidr: config.pod_cidr,
+            pod_mtu: config.pod_mtu(),
+            file,
+            range: None,
+            had_ipv4: None,
+            pods: saved.unwrap_or_default(),
+            nodes,
+            policies: None,
+            loaded: String::new(),
+            is_clean: false,
+            problem: None,
+        }
+    }
+
+    /// Applies the cluster's setting to the machine's current routes, and restores what other software has changed.
+    pub(crate) fn follow(&mut self, setting: Ipv6Egress) -> Ipv6Report {
+        let defaults = ip::default_addresses();
+        if defaults.iter().any(IpAddr::is_ipv4) {
+            self.had_ipv4 = Some(Instant::now());
+        }
+        let uplinks = Uplinks {
+            has_ipv4: self.had_ipv4.is_some_and(|time| time.elapsed() < IPV4_OUTAGE),
+            has_ipv6: defaults.iter().any(IpAddr::is_ipv6),
+        };
+
+        self.range = addresses::range_for_new_pods(setting, uplinks);
+        if self.range.is_some() && self.pod_mtu < MIN_MTU {
+            self.range = None;
+            let problem = format!("the pods' MTU is {} bytes, and IPv6 needs at least {MIN_MTU}", self.pod_mtu);
+            return Ipv6Report { has_egress: false, problem: Some(problem) };
+        }
+
+        if self.is_needed() {
+            self.reconcile();
+        } else if !self.is_clean {
+            self.clean_up();
+        }
+
+        match self.range {
+            Some(_) => Ipv6Report { has_egress: self.problem.is_none(), problem: self.problem.clone() },
+            None => Ipv6Report::default(),
+        }
+    }
+
+    pub(crate) fn set_blocked_nodes(&mut self, nodes: BlockedNodes) {
+        if self.nodes != nodes {
+            self.nodes = nodes;
+            self.reconcile();
+        }
+    }
+
+    pub(crate) fn set_policies(&mut self, policies: &Ipv6Policies) {
+        if self.policies.as_ref() != Some(policies) {
+            self.policies = Some(policies.clone());
+            self.reconcile();
+        }
+    }
+
+    /// Loads all rules again, because other software may have changed them.
+    pub(crate) fn repair(&mut self) {
+        self.loaded.clear();
+        self.reconcile();
+    }
+
+    /// Forgets the pods that have released their IPv4 address. The next change removes their rules.
+    pub(crate) fn retain_pods(&mut self, address_of: impl Fn(&str) -> Option<Ipv4Addr>) {
+        let count = self.pods.len();
+        self.pods.retain(|uid, address| address_of(uid) == Some(embedded_ipv4(*address)));
+        if self.pods.len() != count {
+            self.save();
+        }
+    }
+
+    /// Whether any pod has an address, or a new one would get one.
+    pub(crate) fn is_needed(&self) -> bool {
+        self.range.is_some() || !self.pods.is_empty()
+    }
+
+    /// Gives a pod its address, if it had one before or new pods get one. `interface` is the pod's end of its veth.
+    pub(crate) fn add_pod(
+        &mut self,
+        uid: &str,
+        ipv4: Ipv4Addr,
+        netns: &Netns,
+        interface: &str,
+    ) -> Result<Option<Ipv6Addr>, NetError> {
+        let address = match (self.pods.get(uid).copied(), self.range) {
+            (Some(address), _) => address,
+            (None, Some(range)) if self.problem.is_none() => self.register(uid, range.address_of(ipv4)),
+            (None, _) => return Ok(None),
+        };
+        self.reconcile();
+
+        let failed = |error| netlink_error("add the IPv6 address of pod", uid, error);
+        let bridge = existing_link(&mut Netlink::open().map_err(failed)?, &self.bridge)?;
+        let mut inside = Netlink::open_in(netns).map_err(failed)?;
+        let interface = existing_link(&mut inside, interface)?;
+        routing::configure_pod(&mut inside, interface.index, address, &bridge).map_err(failed)?;
+        Ok(Some(address))
+    }
+
+    fn register(&mut self, uid: &str, address: Ipv6Addr) -> Ipv6Addr {
+        if let Err(error) = conntrack::delete_ipv6_entries_of(address) {
+            tracing::warn!(%error, "a new pod may inherit IPv6 connections of the former pod with its address");
+        }
+
+        self.pods.insert(uid.to_owned(), address);
+        self.save();
+        address
+    }
+
+    fn save(&self) {
+        let draft = self.file.with_extension("draft");
+        let saved = serde_json::to_vec(&self.pods)
+            .map_err(io::Error::from)
+            .and_then(|bytes| replace(&self.file, &draft, &bytes, ReadableBy::Umask, Fsync::Nothing));
+        if let Err(error) = saved {
+            tracing::warn!(file = %self.file.display(), %error, "pods may lose IPv6 when the agent restarts");
+        }
+    }
+
+    fn clean_up(&mut self) {
+        self.loaded.clear();
+        self.problem = None;
+        match remove_from_machine(&self.bridge) {
+            Ok(()) => self.is_clean = true,
+            Err(error) => tracing::warn!(error = chain(&error), "the machine keeps its settings for the pods' IPv6"),
+        }
+    }
+
+    /// Makes the kernel match the state, and records the outcome.
+    fn reconcile(&mut self) {
+        if !self.is_needed() {
+            return;
+        }
+
+        self.is_clean = false;
+        let problem = self.apply().err().map(|error| chain(&error));
+        if let Some(error) = &problem
+            && problem != self.problem
+        {
+            tracing::warn!(error, "pods cannot open IPv6 connections");
+        }
+        self.problem = problem;
+    }
+
+    /// Forwarding comes last, so that it is never on without the rules that restrict it.
+    fn apply(&mut self) -> Result<(), NetError> {
+        let name = self.bridge.clone();
+        let netlink = &mut Netlink::open().map_err(|error| netlink_error("open a netlink socket for", &name, error))?;
+        let bridge = existing_link(netlink, &name)?;
+        let bridges: Vec<u32> =
+            all_links(netlink)?.iter().filter(|link| link.is_bridge).map(|link| link.index).collect();
+        let pods: BTreeSet<Ipv6Addr> = self.pods.values().copied().collect();
+
+        let commands = rules::commands(&RuleInputs {
+            bridge: &name,
+            pod_cidr: self.pod_cidr,
+            pods: &pods,
+            nodes: &self.nodes,
+            policies: self.policies.as_ref(),
+            owns_forwarding: forwarding::is_only_for_pods(&bridge),
+            bridges: &bridges,
+        });
+        let needs_full_setup = self.loaded.is_empty() || self.problem.is_some() || !has_tables(&name);
+        let loaded = if needs_full_setup || commands != self.loaded { self.load(commands) } else { Ok(()) };
+
+        let prepared = forwarding::prepare_bridge(&name);
+        let firewall = if loaded.is_ok() { Firewall::Current } else { Firewall::Stale };
+        let routed = routing::apply(netlink, &bridge, &pods, firewall);
+        loaded.map_err(NetError::Rules)?;
+        prepared.map_err(|error| netlink_error("enable IPv6 on", &name, error))?;
+        routed?;
+
+        forwarding::enable(netlink, &bridge)?;
+        if needs_full_setup {
+            ip6tables::open(&name).map_err(|error| netlink_error("add ip6tables rules for", &name, error))?;
+        }
+        Ok(())
+    }
+
+    fn load(&mut self, commands: String) -> io::Result<()> {
+        self.loaded.clear();
+
+        // A chain of another minipod version may have a different hook, which only a new table can change.
+        firewall::nft(&commands).or_else(|_| firewall::nft(&(rules::removal(&self.bridge) + &commands)))?;
+        self.loaded = commands;
+        Ok(())
+    }
+}
+
+/// Undoes all changes to the machine. Without any, it costs a few netlink requests and runs no program.
+pub(crate) fn remove_from_machine(bridge: &str) -> Result<(), NetError> {
+    let netlink = &mut Netlink::open().map_err(|error| netlink_error("open a netlink socket for", bridge, error))?;
+    let link = find_link(netlink, bridge)?;
+    if let Some(link) = &link {
+        forwarding::restore(netlink, link)?;
+    }
+
+    let has_routing = routing::has_rules(netlink, bridge);
+    if has_routing || has_tables(bridge) {
+        ip6tables::close(bridge).map_err(|error| netlink_error("remove the ip6tables rules for", bridge, error))?;
+        firewall::nft(&rules::removal(bridge)).map_err(NetError::Rules)?;
+    }
+    if has_routing {
+        routing::remove(netlink, bridge, link.as_ref())?;
+    }
+    Ok(())
+}
+
+fn has_tables(bridge: &str) -> bool {
+    let name = nfnetlink::text(NFTA_TABLE_NAME, &rules::table_name(bridge));
+    [nfnetlink::AF_INET6, nfnetlink::AF_BRIDGE].into_iter().all(|family| {
+        nfnetlink::request(&nfnetlink::message_for_family(family, NFT_MSG_GETTABLE, NLM_F_ACK, &name)).is_ok()
+    })
+}
+
+fn existing_link(netlink: &mut Netlink, name: &str) -> Result<Link, NetError> {
+    find_link(netlink, name)?.ok_or_else(|| netlink_error("find link", name, Errno::ENODEV.into()))
+}
