@@ -338,6 +338,10 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "Inspections/Members" | "Inspections/Node" => {
                 Permissions(|_| Ok(vec![of_minipod_group("get", "inspections")]))
             }
+            // The service omits the names of pods unless the caller may list them.
+            "OpenPorts/List" => {
+                Permissions(|_| Ok(vec![Permission::new("list", "", "nodes"), Permission::new("list", "", "services")]))
+            }
             "Encryption/GetStage" => Permissions(|_| Ok(vec![of_minipod_group("get", "networks")])),
             "Encryption/SetStage" => Permissions(|_| Ok(vec![of_minipod_group("update", "networks")])),
             "Stores/Status" => Permissions(|_| Ok(vec![of_minipod_group("get", "stores")])),

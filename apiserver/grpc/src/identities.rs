@@ -41,7 +41,7 @@ use minipod_proto::{
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use crate::{daemon_certificates::SigningRequest, machine_names::NameCheck};
+use crate::{daemon_certificates::SigningRequest, machine_names::NameCheck, open_ports::join_preview};
 
 /// Default lifetime of a join token, in seconds.
 const DAY_S: i64 = 86_400;
@@ -119,8 +119,15 @@ impl IdentitiesApi {
             self.name_check(request, seen).preflight().await?;
         }
 
+        let mut preview = None;
+        if matches!(daemon, Daemon::Node | Daemon::Machine) {
+            let joining = request.joining.clone().unwrap_or_default();
+            preview = Some(join_preview(&self.chain.registry, joining, daemon.is_api_server()).await?);
+        }
+
         Ok(JoinResponse {
             daemon: daemon.name().to_owned(),
+            preview,
             no_member_reason: self.members.member_admission().err().unwrap_or_default().to_owned(),
             seen_address: seen.map(|address| address.ip().to_string()).unwrap_or_default(),
             ..JoinResponse::default()

@@ -13,6 +13,7 @@
 //! | `identities`, `daemon_certificates`, `machine_names` | tokens, certificates and joining machines |
 //! | `stores`, `cluster_keys`, `encryption` | datastore administration, key rotation and network encryption |
 //! | `gateway`, `inspections`, `timelines`, `usage`, `versions` | diagnostics |
+//! | `open_ports` | the ports that other machines can reach |
 //! | `containers` | restarts one container of a pod |
 //! | `workloads` | wakes scaled-to-zero workloads |
 //! | `encoded`, `frames` | sends pre-encoded responses |
@@ -39,6 +40,7 @@ pub mod node_pages;
 pub mod node_volumes;
 pub mod nodes;
 pub mod objects;
+pub mod open_ports;
 pub mod pod_access;
 pub mod retained_logs;
 pub mod routing;

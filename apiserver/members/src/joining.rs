@@ -225,6 +225,14 @@ impl MemberAdmission {
         tokio::spawn(save_peer_urls(self.replica.clone(), self.settings.dir.clone()));
     }
 
+    /// The URLs of the members' peer ports. Empty while this member is alone and has not opened its port.
+    pub fn open_peer_urls(&self) -> Vec<String> {
+        if !self.is_serving.initialized() {
+            return Vec::new();
+        }
+        self.named_members().into_iter().flat_map(|member| member.urls).collect()
+    }
+
     /// Each member's name and URLs. A sole member is listed with those that it will have once another one joins.
     pub fn named_members(&self) -> Vec<NamedMember> {
         let own_id = self.replica.identity().member_id;

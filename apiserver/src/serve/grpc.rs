@@ -25,6 +25,7 @@ use minipod_apiserver_grpc::{
     node_volumes::NodeVolumesApi,
     nodes::{NodeAccessApi, NodesApi},
     objects::ObjectsApi,
+    open_ports::OpenPortsApi,
     pod_access::PodAccessApi,
     retained_logs::RetainedLogsApi,
     routing::RoutingApi,
@@ -50,11 +51,11 @@ use minipod_proto::{
         image_usage_server::ImageUsageServer, images_server::ImagesServer, inspections_server::InspectionsServer,
         kept_logs_server::KeptLogsServer, key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer,
         node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
-        node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer, problems_server::ProblemsServer,
-        relays_server::RelaysServer, routing_peers_server::RoutingPeersServer, routing_server::RoutingServer,
-        scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer, stores_server::StoresServer,
-        timelines_server::TimelinesServer, traffic_server::TrafficServer, usage_server::UsageServer,
-        versions_server::VersionsServer, workloads_server::WorkloadsServer,
+        node_volumes_server::NodeVolumesServer, open_ports_server::OpenPortsServer, pod_access_server::PodAccessServer,
+        problems_server::ProblemsServer, relays_server::RelaysServer, routing_peers_server::RoutingPeersServer,
+        routing_server::RoutingServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
+        stores_server::StoresServer, timelines_server::TimelinesServer, traffic_server::TrafficServer,
+        usage_server::UsageServer, versions_server::VersionsServer, workloads_server::WorkloadsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -185,6 +186,8 @@ pub fn services(
     services.add_service(InspectionsServer::new(inspections));
     services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&components.key_manager))));
     let own = components.sessions.identity().clone();
+    let open_ports = OpenPortsApi { chain: chain(), own: own.clone(), members: components.members.clone() };
+    services.add_service(OpenPortsServer::new(open_ports));
     let identities = Arc::new(IdentitiesApi {
         chain: chain(),
         pki: components.pki.clone(),

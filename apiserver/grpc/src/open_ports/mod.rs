@@ -1,0 +1,164 @@
+//! The `OpenPorts` gRPC service: lists the ports that the cluster opens on its machines. The list is computed from the
+//! objects and the nodes' reports; no node is contacted.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `opening` | a requested port |
+//! | `services`, `pods`, `daemons` | who requests which ports |
+//! | `list` | matches them with the nodes' addresses |
+//! | `preview` | the ports of a machine that has not joined yet |
+//!
+//! All of these modules are pure.
+
+mod daemons;
+mod list;
+mod opening;
+mod pods;
+mod preview;
+mod services;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use minipod_api_types::ClusterView;
+use minipod_apiserver_auth::{Caller, permissions::Permission};
+use minipod_apiserver_cache::{Cache, ObservedReplica};
+use minipod_apiserver_members::{Members, joining::MemberAdmission};
+use minipod_apiserver_nodes::encryption_stage;
+use minipod_apiserver_tunnels::{
+    servers::{others_running, without_publishing},
+    sessions::Identity,
+};
+use minipod_apiserver_write::{chain::WriteChain, registry::Registry};
+use minipod_component_base::grpc_service;
+use minipod_proto::{
+    Kind, Resource,
+    v1::{JoinPreview, JoiningMachine, ListOpenPortsRequest, OpenPortList, Pod, open_ports_server::OpenPorts},
+};
+use tonic::{Request, Response, Status};
+
+use self::{
+    daemons::ServerAddresses, list::ClusterPorts, opening::Opening, preview::NewMachine, services::ServicePorts,
+};
+
+/// The label that carries a joining node's name.
+const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+
+/// The `OpenPorts` gRPC service.
+pub struct OpenPortsApi {
+    /// The cluster's objects and roles.
+    pub chain: Arc<WriteChain>,
+    /// The identity of this API server.
+    pub own: Identity,
+    /// The datastore's members.
+    pub members: Members,
+}
+
+grpc_service! {
+    impl OpenPorts for OpenPortsApi {
+        fn list(ListOpenPortsRequest) -> OpenPortList;
+    }
+}
+
+impl OpenPortsApi {
+    async fn list(&self, request: Request<ListOpenPortsRequest>) -> Result<Response<OpenPortList>, Status> {
+        let user = Caller::of(&request).user;
+        let shows_pod_names = self.chain.access.check(&user, &[Permission::new("list", "", "pods")]).is_ok();
+
+        let request = request.into_inner();
+        let cache = Arc::clone(&self.chain.registry.cache);
+        if !request.node.is_empty() && !cache.has(Kind::Node, &request.node) {
+            return Err(Status::not_found(format!("there is no node {:?}; see: minictl get nodes", request.node)));
+        }
+
+        let peer_urls = self.members.member_admission().map(MemberAdmission::open_peer_urls).unwrap_or_default();
+        let servers = daemons::of_servers(&self.servers(), &peer_urls);
+        let list = run_blocking(move || {
+            let view: &dyn ClusterView = &*cache;
+            let nodes = view.list(Kind::Node, "");
+            let cluster = ClusterPorts {
+                nodes: nodes.iter().filter_map(|node| node.as_node()).collect(),
+                services: ServicePorts::read(view),
+                pods: read_pods(&cache, &request.node, shows_pod_names),
+                servers,
+            };
+            cluster.list(&request)
+        });
+        list.await.map(Response::new)
+    }
+
+    fn servers(&self) -> Vec<ServerAddresses> {
+        let Identity { address, secure, second, relay, .. } = self.own.clone();
+        let mut servers = vec![ServerAddresses { address, secure, second, relay }];
+
+        for other in others_running(&self.own, &self.chain.registry.cache) {
+            let ObservedReplica { address, secure, second, relay, .. } = other;
+            servers.push(ServerAddresses { address, secure, second, relay });
+        }
+        servers
+    }
+}
+
+/// The ports of the pods on one node, or on all if `node` is empty. Decodes one pod at a time, and keeps none.
+fn read_pods(cache: &Cache, node: &str, shows_names: bool) -> BTreeMap<String, Vec<Opening>> {
+    let entries = if node.is_empty() { cache.all(Kind::Pod) } else { cache.pods_of(node) };
+    let mut by_node = BTreeMap::new();
+    for entry in entries {
+        if let Some(pod) = entry.object.peek().as_pod() {
+            add_pod(&mut by_node, pod, shows_names);
+        }
+    }
+    by_node
+}
+
+fn add_pod(by_node: &mut BTreeMap<String, Vec<Opening>>, pod: &Pod, shows_name: bool) {
+    let Some(node) = pod.node_name() else { return };
+    if pod.is_terminal() {
+        return;
+    }
+
+    let owner = if shows_name { format!("{}/{}", pod.namespace(), pod.name()) } else { String::new() };
+    let openings = pods::openings(pod.spec(), Kind::Pod.name(), &owner);
+    if !openings.is_empty() {
+        by_node.entry(node.to_owned()).or_default().extend(openings);
+    }
+}
+
+/// What a machine would open as a node. The caller has checked its join token.
+pub(crate) async fn join_preview(
+    registry: &Registry,
+    joining: JoiningMachine,
+    has_api_server: bool,
+) -> Result<JoinPreview, Status> {
+    let cache = Arc::clone(&registry.cache);
+    let mut labels = joining.node_labels;
+    let name = labels.get(HOSTNAME_LABEL).cloned().unwrap_or_default();
+
+    // A node that joins again keeps the labels that an administrator has given it.
+    let is_same_machine =
+        !joining.node_machine.is_empty() && cache.node_identity(&name).machine == joining.node_machine;
+    if is_same_machine && let Some(stored) = cache.get(Kind::Node, &name) {
+        labels.extend(stored.object.meta().labels.clone());
+    }
+
+    let no_restriction_reason = match without_publishing(&cache).first() {
+        Some(old) => format!("the API server at {old} is too old for that"),
+        None => String::new(),
+    };
+
+    let machine = NewMachine {
+        name,
+        labels,
+        addresses: joining.hosts.iter().filter_map(|host| host.parse().ok()).collect(),
+        has_api_server,
+        stage: encryption_stage::read(&registry.storage).await?.stage,
+    };
+    let ports = run_blocking(move || preview::ports(&machine, &*cache)).await?;
+    Ok(JoinPreview { ports, no_restriction_reason })
+}
+
+/// The work grows with the cluster, so it must not hold up other requests.
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(format!("list open ports: {error}")))
+}
