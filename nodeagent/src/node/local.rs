@@ -27,6 +27,7 @@ use crate::api::cluster::Membership;
 use crate::api::outbox::Outbox;
 use crate::clock::{boot_ms, wall_ms};
 use crate::image::ImageStore;
+use crate::net::Ipv6Report;
 use crate::net::encryption::{Stage, saved_stage};
 
 /// Shortest time between two regular measurements of the node.
@@ -322,7 +323,7 @@ impl LocalNode {
     }
 }
 
-fn report_ipv6(status: &mut NodeStatus, report: crate::net::Ipv6Report) {
+fn report_ipv6(status: &mut NodeStatus, report: Ipv6Report) {
     status.declared_features.push(IPV6_EGRESS.to_owned());
 
     let network = status.network.get_or_insert_default();

@@ -431,6 +431,16 @@ mod tests {
     }
 
     #[test]
+    fn an_older_api_server_does_not_change_the_ipv6_setting() {
+        let mut known = ServiceCache::default();
+        for (sent, want) in [("", ""), ("on", "on"), ("", "on"), ("auto", "auto")] {
+            let reserved = ReservedAddresses { ipv6_egress: sent.into(), ..Default::default() };
+            known.update(NetworkRules { reserved_addresses: Some(reserved), ..Default::default() });
+            assert_eq!(known.reserved.ipv6_egress, want);
+        }
+    }
+
+    #[test]
     fn an_endpoint_is_released_only_after_the_firewall_rules_have_changed() {
         let mut known = ServiceCache::default();
         // Whether the address is an endpoint before and after the rules are loaded.

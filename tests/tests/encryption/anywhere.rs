@@ -38,6 +38,7 @@ fn machines_on_different_networks_form_one_encrypted_cluster() {
         world.part("ports at loopback and on private nodes", restricted_ports_stay_private);
         world.part("calls of the API", pods_call_the_api);
         world.part("a NetworkPolicy", a_policy_knows_relayed_senders);
+        world.part("outgoing IPv6", super::ipv6::pods_of_an_ipv6_only_node_reach_the_outside);
         world.part("sleep", relayed_clients_wake_apps);
         world.part("a volume's move", a_volume_moves_between_homes);
         world.part("the truth about relayed and narrow paths", commands_name_relayed_paths);

@@ -3,6 +3,7 @@
 
 mod anywhere;
 mod boundary;
+mod ipv6;
 mod markers;
 mod switch;
 

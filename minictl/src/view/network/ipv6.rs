@@ -16,7 +16,7 @@ pub type Setting = Result<Ipv6Egress, Problem>;
 /// Empty for a cluster that does not use IPv6.
 pub fn lines(setting: Option<&Setting>, nodes: &[Node]) -> String {
     let with_ipv6: Vec<&str> = nodes.iter().filter(|node| has_egress(node)).map(Resource::name).collect();
-    let who = if with_ipv6.is_empty() { "no node".to_owned() } else { listed(&with_ipv6) };
+    let who = listed(&with_ipv6);
 
     let mut lines = Vec::new();
     match setting {

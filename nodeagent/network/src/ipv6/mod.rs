@@ -39,7 +39,7 @@ use crate::links::Link;
 use crate::netlink::Netlink;
 use crate::nfnetlink::{self, NFNL_SUBSYS_NFTABLES};
 use crate::policies::Ipv6Policies;
-use crate::requests::{all_links, find_link, netlink_error};
+use crate::requests::{all_links, find_link, is_errno, netlink_error};
 use crate::{Cidr, NetConfig, NetError, Netns, conntrack, firewall};
 
 /// The file in the agent's data directory that lists the pods with an IPv6 address.
@@ -188,8 +188,12 @@ impl PodIpv6 {
         let bridge = existing_link(&mut Netlink::open().map_err(failed)?, &self.bridge)?;
         let mut inside = Netlink::open_in(netns).map_err(failed)?;
         let interface = existing_link(&mut inside, interface)?;
-        routing::configure_pod(&mut inside, interface.index, address, &bridge).map_err(failed)?;
-        Ok(Some(address))
+        match routing::configure_pod(&mut inside, interface.index, address, &bridge) {
+            Ok(()) => Ok(Some(address)),
+            // The pod's namespace has the sysctl `disable_ipv6`.
+            Err(error) if is_errno(&error, Errno::EACCES) => Ok(None),
+            Err(error) => Err(failed(error)),
+        }
     }
 
     fn register(&mut self, uid: &str, address: Ipv6Addr) -> Ipv6Addr {

@@ -402,6 +402,14 @@ fn the_setting_concerns_new_pods_and_leaves_nothing_behind() {
     assert!(world.reaches_server(&pod, SERVER, 0));
     assert_eq!(preferred_address(&world, &pod), "198.18.2.10");
 
+    let unwilling = netns();
+    shell(&unwilling, "echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6");
+    world.node.run(|| {
+        world.network.attach("unwilling", &unwilling, &[]).expect("attached");
+        assert_eq!(world.network.add_ipv6("unwilling", &unwilling).expect("the pod starts"), None);
+        world.network.detach("unwilling").expect("detached");
+    });
+
     // The agent restarts.
     world.network = world.node.run(|| open(world.node.dir()));
     assert!(world.reaches_server(&pod, SERVER, 0));
