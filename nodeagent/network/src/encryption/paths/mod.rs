@@ -239,6 +239,7 @@ impl Paths {
         for pair in self.pairs.values_mut() {
             if let Some(state) = states.get(&pair.peer.key) {
                 pair.observe(now, state);
+                pair.reset_if_silent(state, step);
                 // Only a fresh poll proves that no packet has come from the current endpoint.
                 if is_turn(pair) {
                     let endpoint = pair.endpoints.turn(now, &pair.peer, &step.context.networks);

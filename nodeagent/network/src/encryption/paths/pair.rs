@@ -45,6 +45,8 @@ const KEEPALIVE_TO_RELAY_S: u16 = 10;
 const KEEPALIVE_S: u16 = 25;
 /// The size of a keep-alive in the device's counters.
 const KEEPALIVE_BYTES: u64 = 32;
+/// A peer without a direct path is reset when nothing has come from it for this long. It exceeds [`KEEPALIVE_S`].
+const RESET_AFTER: Duration = Duration::from_secs(30);
 
 /// A path that replied to a ping, with the follower's ticket: a number that is valid for one path switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +92,8 @@ pub(super) struct Pair {
     ticket: u32,
     /// The received and the sent bytes at the last poll of the device.
     counters: (u64, u64),
+    /// The earliest time for [`Pair::reset_if_silent`]. `None` from a reset until the next packet of the peer.
+    reset_at: Option<Duration>,
 }
 
 impl Pair {
@@ -114,6 +118,7 @@ impl Pair {
             ignore_path_requests_until: now,
             ticket,
             counters: (0, 0),
+            reset_at: Some(now + RESET_AFTER),
         }
     }
 
@@ -185,9 +190,33 @@ impl Pair {
             self.health.record_traffic(now, sent > KEEPALIVE_BYTES, has_received);
         }
         if has_received {
+            self.reset_at = Some(now + RESET_AFTER);
             self.endpoints.record_received(now, &self.peer);
             self.shorten_backoff();
         }
+    }
+
+    /// Removes the peer from the device and adds it again, if its direct path has been silent for some time. `state`
+    /// must come from a fresh poll.
+    ///
+    /// WireGuard ignores a handshake whose timestamp is older than the peer's last one, and forgets that timestamp only
+    /// with the peer. So a node whose clock went back could not connect. One reset per outage is enough, because only
+    /// a packet from the peer sets a new timestamp.
+    pub(super) fn reset_if_silent(&mut self, state: &PeerState, step: &mut Step<'_>) {
+        let lacks_direct_path = self.via != Via::Direct || self.health.state == PathState::Broken;
+        if !lacks_direct_path || self.reset_at.is_none_or(|at| step.now < at) {
+            return;
+        }
+
+        self.reset_at = None;
+        self.counters = (0, 0);
+
+        // A relay also has the ranges of the nodes behind it.
+        let allow = state.allowed.iter().copied().collect();
+        step.actions.changes.extend([
+            PeerChange::Remove(state.key),
+            PeerChange::Set { key: state.key, endpoint: state.endpoint, keepalive_s: Some(state.keepalive_s), allow },
+        ]);
     }
 
     /// The time at which [`Pair::tick`] has work.

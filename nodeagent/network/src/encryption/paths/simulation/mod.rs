@@ -29,6 +29,8 @@ pub(super) struct Node {
     /// The machine sends and receives nothing.
     pub(super) is_down: bool,
     pub(super) is_removed: bool,
+    /// The difference between the machine's wall clock and the simulation's time.
+    pub(super) clock_offset: Duration,
     pub(super) forwards: bool,
     pub(super) answers_echoes: bool,
     /// The largest inner packet that the node's uplink carries.
@@ -118,6 +120,8 @@ struct InFlightPacket {
     source: SocketAddr,
     target: SocketAddr,
     packet: Outer,
+    /// The sender's wall clock.
+    timestamp: Duration,
 }
 
 pub(super) struct Cluster {
@@ -267,7 +271,9 @@ impl Cluster {
                 let Some(source) = node.source_for(now, target, self.random.u16(10_000..)) else { continue };
                 if !node.is_down && packet.bytes() <= node.mtu + 32 && self.random.f64() >= self.loss {
                     let arrival = now + Duration::from_millis(self.random.u64(..=self.max_delay_ms));
-                    let flight = InFlightPacket { sender, keys: (node.peer.key, key), source, target, packet };
+                    let timestamp = now + node.clock_offset;
+                    let flight =
+                        InFlightPacket { sender, keys: (node.peer.key, key), source, target, packet, timestamp };
                     self.flights.entry(arrival).or_default().push(flight);
                 }
             }
@@ -286,7 +292,7 @@ impl Cluster {
     }
 
     fn arrive(&mut self, flight: InFlightPacket) {
-        let InFlightPacket { sender, keys: (from, to), source, target, packet } = flight;
+        let InFlightPacket { sender, keys: (from, to), source, target, packet, timestamp } = flight;
         let Some(number) = self.nodes.iter().position(|node| node.public_addresses.contains(&target.ip())) else {
             return;
         };
@@ -296,7 +302,7 @@ impl Cluster {
         if !is_lost
             && node.lets_in(self.now, source, target.port())
             && node.peer.key == to
-            && let Some(inner) = node.device.receive(self.now, from, source, packet)
+            && let Some(inner) = node.device.receive(self.now, from, source, packet, timestamp)
         {
             node.deliver(self.now, inner);
         }
@@ -329,6 +335,7 @@ fn node(number: u16, uplink: Uplink, is_relay: bool) -> Node {
         agent: None,
         is_down: false,
         is_removed: false,
+        clock_offset: Duration::from_secs(1_800_000_000),
         forwards: true,
         answers_echoes: true,
         mtu: DEVICE_MTU,

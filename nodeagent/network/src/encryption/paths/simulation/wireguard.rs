@@ -61,6 +61,8 @@ struct Session {
     /// The initiation that waits for its response.
     pending: Option<Duration>,
     last_initiation: Option<Duration>,
+    /// The timestamp of the newest initiation from the peer.
+    newest_timestamp: Duration,
     staged: Vec<Option<Inner>>,
     /// When to retry the initiation, and when to give up.
     retry: Option<(Duration, Duration)>,
@@ -85,6 +87,7 @@ impl Session {
             accepted: Vec::new(),
             pending: None,
             last_initiation: None,
+            newest_timestamp: Duration::ZERO,
             staged: Vec::new(),
             retry: None,
             passive_keepalive: None,
@@ -140,8 +143,11 @@ impl Session {
         }
     }
 
-    fn receive(&mut self, now: Duration, source: SocketAddr, packet: Outer) -> Option<Inner> {
+    fn receive(&mut self, now: Duration, source: SocketAddr, packet: Outer, timestamp: Duration) -> Option<Inner> {
         match packet {
+            // The protection against replays, section 5.1.
+            Outer::Initiation(_) if timestamp <= self.newest_timestamp => return None,
+            Outer::Initiation(_) => self.newest_timestamp = timestamp,
             Outer::Response(session) if self.pending != Some(session) => return None,
             Outer::Data(session, _) if !self.accepted.contains(&session) => return None,
             _ => {}
@@ -199,6 +205,8 @@ pub(in crate::encryption::paths) struct SimulatedDevice {
     peers: BTreeMap<PublicKey, Session>,
     /// As with wireguard-go, the link counts no handshakes and no keep-alives.
     pub(super) link_packets: u64,
+    /// How often a peer was removed.
+    pub(in crate::encryption::paths) removals: usize,
 }
 
 impl SimulatedDevice {
@@ -229,7 +237,7 @@ impl SimulatedDevice {
                         peer.send(now, None);
                     }
                 }
-                PeerChange::Remove(key) => drop(self.peers.remove(key)),
+                PeerChange::Remove(key) => self.removals += usize::from(self.peers.remove(key).is_some()),
                 PeerChange::Disallow(_) => {}
             }
         }
@@ -242,14 +250,16 @@ impl SimulatedDevice {
         }
     }
 
+    /// `timestamp` is the sender's wall clock when it sent the packet.
     pub(super) fn receive(
         &mut self,
         now: Duration,
         from: PublicKey,
         source: SocketAddr,
         packet: Outer,
+        timestamp: Duration,
     ) -> Option<Inner> {
-        let inner = self.peers.get_mut(&from)?.receive(now, source, packet)?;
+        let inner = self.peers.get_mut(&from)?.receive(now, source, packet, timestamp)?;
         self.link_packets += 1;
         Some(inner)
     }

@@ -2,6 +2,8 @@
 //! probe paths with ICMP echoes, and negotiate them with UDP messages called *hellos*. Each loop over seeds varies the
 //! timing and order of the same events.
 
+use std::time::Duration;
+
 use crate::encryption::paths::PathState;
 use crate::encryption::paths::simulation::Cluster;
 use crate::encryption::paths::tests::{DEVICE_MTU, peer};
@@ -141,6 +143,44 @@ fn a_node_behind_nat_reconnects_with_a_new_address_after_a_long_outage() {
     cluster.renumber(2);
     cluster.nodes[2].is_down = false;
     cluster.expect_within(30, "traffic", |_| true);
+}
+
+/// No other node can call the home, so only the home's own handshakes help.
+#[test]
+fn a_node_behind_nat_reconnects_after_its_clock_went_back() {
+    for (seed, off_s) in (0..4).flat_map(|seed| [(seed, 0), (seed, 300)]) {
+        let mut cluster = settled(seed, &[Public, Public, NatWithRandomPorts, NatThatKeepsPorts], &[0]);
+        cluster.nodes[2].is_down = true;
+        cluster.run(off_s);
+
+        cluster.nodes[2].clock_offset -= Duration::from_secs(1_200);
+        cluster.renumber(2);
+        cluster.reboot(2);
+
+        cluster.expect_within(50, &format!("traffic, seed {seed}, off for {off_s} s"), |_| true);
+        cluster.expect_within(45, &format!("the best paths, seed {seed}, off for {off_s} s"), is_best);
+    }
+}
+
+#[test]
+fn a_peer_is_reset_once_per_outage_and_keeps_its_settings() {
+    let mut cluster = settled(1, &RELAYED, &[0]);
+    cluster.run(300);
+    assert_eq!(cluster.nodes[1].device.removals, 0, "all its paths are direct");
+
+    let ranges =
+        |cluster: &Cluster| Vec::from_iter(cluster.nodes[2].device.peers().into_iter().map(|peer| peer.allowed));
+    let ranges_before = ranges(&cluster);
+    for outages in 1..=2 {
+        cluster.nodes[0].is_down = true;
+        cluster.run(600);
+        assert_eq!(cluster.nodes[1].device.removals, outages);
+        assert_eq!(ranges(&cluster), ranges_before);
+        assert_eq!(cluster.nodes[2].device.peers()[0].keepalive_s, 10);
+
+        cluster.nodes[0].is_down = false;
+        cluster.expect_within(30, "the relay's return", is_best);
+    }
 }
 
 #[test]
