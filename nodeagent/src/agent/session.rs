@@ -60,6 +60,7 @@ impl SessionHandler for Agent {
 
         let ranges = PodCidrs::parse(&response.pod_cidr, &response.cluster_cidr).map_err(|error| error.to_string())?;
         self.host.network.use_ranges(ranges).await?;
+        self.host.network.set_duplicate(false).await;
 
         // A new node only learns here that the pod network is encrypted. It must stop using a VPN address as its node
         // IP before it gets pods.
@@ -167,6 +168,10 @@ impl SessionHandler for Agent {
         self.gateway.update(minipod_proto::v1::GatewayChanges { is_complete: true, ..Default::default() });
         self.addresses.update(Default::default());
         self.apply_snapshot(Vec::new()).await;
+    }
+
+    async fn rejected_as_duplicate(&self) {
+        self.host.network.set_duplicate(true).await;
     }
 
     fn heartbeat(&self) {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use minipod_client::Servers;
 use minipod_identity::NODE_REMOVED;
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::nodes_client::NodesClient;
 use minipod_proto::v1::{
@@ -85,6 +86,12 @@ impl SessionError {
     fn is_node_removed(&self) -> bool {
         matches!(self, SessionError::Call { status, .. } if status.metadata().contains_key(NODE_REMOVED))
     }
+
+    /// Whether the API server is certain that another machine runs with this node's name or WireGuard key.
+    fn is_duplicate(&self) -> bool {
+        let SessionError::Call { status, .. } = self else { return false };
+        matches!(ErrorReason::of(status), Some(ErrorReason::DuplicateNode | ErrorReason::DuplicateKey))
+    }
 }
 
 fn call(operation: &'static str) -> impl FnOnce(tonic::Status) -> SessionError {
@@ -120,6 +127,10 @@ pub trait SessionHandler {
     /// Terminates all pods, because the Node object was deleted. The API server has removed the pods too, and does not
     /// accept the node's certificate any more.
     fn node_removed(&self) -> impl Future<Output = ()>;
+
+    /// Called when the API server rejects this machine as the copy of a node. That lasts until
+    /// [`SessionHandler::use_registration`].
+    fn rejected_as_duplicate(&self) -> impl Future<Output = ()>;
 }
 
 /// The agent components that sessions use.
@@ -169,6 +180,9 @@ impl Sessions {
 
             if error.is_node_removed() {
                 handler.node_removed().await;
+            }
+            if error.is_duplicate() {
+                handler.rejected_as_duplicate().await;
             }
 
             let text = format!("{server}: {}", crate::report::chain(&error));

@@ -29,6 +29,10 @@ pub(crate) struct ClusterView {
     /// The address that other nodes use for this node.
     pub(crate) address: Option<IpAddr>,
     pub(crate) is_behind_nat: bool,
+    /// Whether another machine uses this node's key, because one is a copy of the other. This machine then has no
+    /// device, which would take the other's packets.
+    #[serde(default)]
+    pub(crate) is_duplicate: bool,
     /// The range of the cluster IPs.
     pub(crate) service_cidr: Option<Cidr>,
     /// The machines outside the cluster that may use cluster IPs.
@@ -112,8 +116,8 @@ impl ViewFile {
 
     /// Writes the file, if its content changes or somebody has deleted it. `None` removes the file.
     ///
-    /// Only a stage change is synced to disk, because syncing delays the agent's heartbeats, and the file changes
-    /// whenever a node joins. A file that a power failure leaves empty counts as corrupt.
+    /// Only a change of `stage` or `is_duplicate` is synced to disk, because syncing delays the agent's heartbeats, and
+    /// the file changes whenever a node joins. A file that a power failure leaves empty counts as corrupt.
     pub(super) fn write(&mut self, view: Option<&ClusterView>) -> Result<(), FileError> {
         if view == self.content() && (view.is_none() || self.path.exists()) {
             return Ok(());
@@ -121,8 +125,9 @@ impl ViewFile {
 
         let written = match view {
             Some(view) => serde_json::to_vec(view).map_err(io::Error::from).and_then(|bytes| {
-                let is_same_stage = self.content().is_some_and(|old| old.stage == view.stage);
-                let fsync = if is_same_stage { Fsync::Nothing } else { Fsync::ContentAndName };
+                let is_minor =
+                    self.content().is_some_and(|old| old.stage == view.stage && old.is_duplicate == view.is_duplicate);
+                let fsync = if is_minor { Fsync::Nothing } else { Fsync::ContentAndName };
                 replace(&self.path, &self.path.with_extension("draft"), &bytes, ReadableBy::Umask, fsync)
             }),
             None => ignore_absence(std::fs::remove_file(&self.path)),

@@ -33,6 +33,10 @@ const FROZEN_IDLE_TIME: Duration = Duration::from_secs(600);
 /// may continue as an API server, so the time is short.
 const DEPARTED_TIME: Duration = Duration::from_secs(120);
 
+/// The problem of a machine whose view has `is_duplicate`.
+const DUPLICATE_PROBLEM: &str = "another machine uses this node's WireGuard key, so the device stays down until an API \
+    server accepts this one; if it is a clone, run: minictl join TOKEN --name NEW-NAME";
+
 /// The device with this node's key.
 #[derive(Debug)]
 struct OpenDevice {
@@ -95,7 +99,7 @@ impl Encryption {
         self.problem = None;
         self.diversion = None;
         view.has_sent |= view.stage >= Stage::Sending;
-        if view.stage == Stage::Off && !(view.has_sent && self.keep_frozen(netlink, config)) {
+        if view.stage == Stage::Off && !(view.has_sent && !view.is_duplicate && self.keep_frozen(netlink, config)) {
             (self.device, view.has_sent, view.peers) = (None, false, Vec::new());
             view.vip_owners.clear();
             return false;
@@ -112,7 +116,14 @@ impl Encryption {
             }
         }
 
-        if view.stage != Stage::Off
+        if view.is_duplicate {
+            // Without a device, the plan drops all packets for other nodes.
+            self.device = None;
+            if let Err(error) = device::remove(&config.bridge) {
+                self.record_problem(format!("remove the WireGuard device of this copy of a node: {error}"));
+            }
+            self.record_problem(DUPLICATE_PROBLEM.to_owned());
+        } else if view.stage != Stage::Off
             && let Err(problem) = self.ensure_device(netlink, config)
         {
             self.record_problem(problem);

@@ -25,6 +25,21 @@ impl Network {
         self.shared.with_others(|others| others.view.is_behind_nat = is_behind_nat);
     }
 
+    /// Sets whether another machine uses this node's key. While it does, this one has no WireGuard device, also after a
+    /// restart, and drops the packets that it would encrypt.
+    ///
+    /// # Errors
+    /// As [`Network::set_nodes`].
+    pub fn set_duplicate(&self, is_duplicate: bool) -> Result<(), NetError> {
+        self.shared.update_others(|others| others.view.is_duplicate = is_duplicate)
+    }
+
+    /// The value of the last [`Network::set_duplicate`], also of an earlier agent.
+    #[must_use]
+    pub fn is_duplicate(&self) -> bool {
+        self.shared.with_others(|others| others.view.is_duplicate).unwrap_or_default()
+    }
+
     /// Sets the owner of each virtual IP; an empty string means none. Pod traffic to these addresses is encrypted like
     /// traffic to the owner's node address. Takes effect at the next route update.
     pub fn set_virtual_ips(&self, holders: BTreeMap<Ipv4Addr, String>) {

@@ -48,6 +48,15 @@ impl NodeNetwork {
         self.observe(network).await;
     }
 
+    /// Takes the WireGuard device down while the API server rejects this machine as the copy of a node, or brings it
+    /// back.
+    pub async fn set_duplicate(&self, is_duplicate: bool) {
+        let Some(network) = self.now() else { return };
+        if check_blocking(&network, Network::is_duplicate).await != is_duplicate {
+            self.perform(network, move |network| network.set_duplicate(is_duplicate)).await;
+        }
+    }
+
     /// Records whether other nodes can be reached, and the encryption state.
     pub(super) async fn observe(&self, network: Arc<Network>) {
         let _in_order = self.observing.lock().await;
@@ -141,7 +150,27 @@ impl NodeNetwork {
     /// together with their link, so the agent restores routes immediately. The agent checks everything else at regular
     /// intervals.
     pub async fn run_repairs(&self) {
-        tokio::join!(self.run_repairs_every(REPAIR_EVERY), self.run_rule_checks());
+        tokio::join!(self.run_repairs_every(REPAIR_EVERY), self.run_rule_checks(), self.run_range_changes());
+    }
+
+    /// Switches to a new pod CIDR as soon as the pods of the old one are gone. Until then, other nodes do not reach
+    /// this one, so it may never get the new pod that would cause the switch.
+    async fn run_range_changes(&self) {
+        loop {
+            self.next_waiting.notified().await;
+            sleep(CHECK_EVERY).await;
+
+            let mut next = self.next.lock().await;
+            let Some(ranges) = *next else { continue };
+            if let Some(network) = self.now()
+                && !check_blocking(&network, Network::is_unused).await
+            {
+                self.next_waiting.notify_one();
+            } else if let Err(error) = self.change(&mut next, ranges).await {
+                tracing::warn!(error, "the node does not use its new pod CIDR yet");
+                self.next_waiting.notify_one();
+            }
+        }
     }
 
     /// Waits until the next check for deleted firewall rules is due. That never happens while encryption is off.

@@ -95,6 +95,8 @@ pub struct NodeNetwork {
     /// more. The lock is held while the ranges change, so that two networks are never open at the same time: each would
     /// know only the addresses and ports of its own pods.
     next: tokio::sync::Mutex<Option<PodCidrs>>,
+    /// Notified when `next` is set.
+    next_waiting: Notify,
     /// The address that other nodes use for this node.
     node_ip: Mutex<Option<IpAddr>>,
     /// The rule that forwards the API calls of pods to one API server.
@@ -138,6 +140,7 @@ impl NodeNetwork {
             file,
             now: watch::Sender::new(None),
             next: tokio::sync::Mutex::default(),
+            next_waiting: Notify::new(),
             nodes: Mutex::default(),
             stage: Mutex::default(),
             seen_address: Mutex::default(),
@@ -249,6 +252,7 @@ impl NodeNetwork {
             Some((node, network)) if !network.is_unused() => {
                 tracing::warn!(%node, next = %ranges.node, "the cluster gives this node other addresses; pods of the old ones end first");
                 *next = Some(ranges);
+                self.next_waiting.notify_one();
                 return Ok(());
             }
             _ => true,
