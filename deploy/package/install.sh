@@ -4,7 +4,7 @@ set -eu
 
 usage() {
     cat <<'END'
-usage: install.sh [--from SOURCE] [--archive] [--init [--no-encryption] | TOKEN] [--address IP]
+usage: install.sh [--from SOURCE] [--archive] [--init [--no-encryption] | TOKEN] [--address IP] [--publish all|requested]
 
   --from SOURCE  a folder or a URL with the files of a release, or one of its .deb and .tar.gz files
                  [default: the folder of this script]
@@ -12,7 +12,7 @@ usage: install.sh [--from SOURCE] [--archive] [--init [--no-encryption] | TOKEN]
   --init         begin a cluster on this machine, as `minictl init` does
   TOKEN          join a cluster, as `minictl join TOKEN` does
 
-`minictl init --help` explains --no-encryption and --address.
+`minictl init --help` explains --no-encryption, --address and --publish.
 END
 }
 
@@ -79,7 +79,7 @@ install_archive() {
 }
 
 main() {
-    from=$(dirname -- "$0") kind='' file='' action='' token='' address='' plain=''
+    from=$(dirname -- "$0") kind='' file='' action='' token='' address='' plain='' publish=''
     while [ $# -gt 0 ]; do
         case $1 in
         --from=*) from=${1#--from=} ;;
@@ -94,6 +94,14 @@ main() {
             address=--address=$2
             shift
             ;;
+        --publish=all | --publish=requested) publish=$1 ;;
+        --publish)
+            case ${2:-} in
+            all | requested) publish=--publish=$2 ;;
+            *) fail "--publish needs all or requested" ;;
+            esac
+            shift
+            ;;
         --no-encryption) plain=$1 ;;
         --archive) kind=tar.gz ;;
         -h | --help) usage && exit ;;
@@ -106,6 +114,7 @@ main() {
         shift
     done
     [ -z "$address" ] || [ -n "$action" ] || fail "--address needs --init or a token"
+    [ -z "$publish" ] || [ -n "$action" ] || fail "--publish needs --init or a token"
     [ -z "$plain" ] || [ "$action" = init ] || fail "--no-encryption needs --init"
     [ "$(id -u)" = 0 ] || fail "this needs root; run it with sudo"
     case $from in
@@ -129,8 +138,8 @@ main() {
 
     "$minictl" version --client
     case $action in
-    init) "$minictl" init ${address:+"$address"} ${plain:+"$plain"} ;;
-    join) "$minictl" join "$token" ${address:+"$address"} ;;
+    init) "$minictl" init ${address:+"$address"} ${plain:+"$plain"} ${publish:+"$publish"} ;;
+    join) "$minictl" join "$token" ${address:+"$address"} ${publish:+"$publish"} ;;
     *)
         if [ -n "$had_minipod" ]; then
             echo "minipod is upgraded, and its running services are restarted; next: \`minictl check\`"

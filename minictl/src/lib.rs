@@ -13,6 +13,7 @@
 //!   args              shared option values, such as durations and output formats
 //!   manifests         reads objects from files
 //!   targets           resolves arguments such as `pod/web` to objects
+//!   public_ports      the note about ports at public addresses
 //!   pod_choice        picks a pod for arguments such as `deploy/web`
 //!   sites             Ingress host names and their URLs
 //!
@@ -71,6 +72,7 @@ mod objects;
 mod operations;
 mod output_file;
 mod pod_choice;
+mod public_ports;
 pub mod reports;
 mod resources;
 mod rollouts;

@@ -4,7 +4,9 @@
 use minipod_client::fake::Fake;
 use minipod_proto::Resource;
 use minipod_proto::v1::node_path::State;
-use minipod_proto::v1::{EncryptionStage, Node, NodeAddress, NodeNetwork, NodePath, Time};
+use minipod_proto::v1::open_port::Scope;
+use minipod_proto::v1::{EncryptionStage, Node, NodeAddress, NodeNetwork, NodePath, OpenPort, OpenPortList, Time};
+use serde_json::{Value, json};
 
 use crate::support::*;
 
@@ -55,5 +57,58 @@ async fn a_lost_node_is_explained_with_its_workloads() {
         put_node(&fake, "node-a", ready, "node-b");
         let ran = minictl(&fake, &["why", "node/node-a"]).await;
         assert_eq!(ok(&ran).contains("this affects:\n  pod default/web\n"), is_named, "{}", ran.stdout);
+    }
+}
+
+#[tokio::test]
+async fn open_ports_are_listed_with_their_owner_and_the_firewall() {
+    let fake = fake().await;
+    let old = minictl(&fake, &["network", "ports"]).await;
+    assert!(old.code == Some(1) && old.stderr.contains("too old to list the open ports"), "{}", old.stderr);
+
+    let database = OpenPort {
+        node: "node-a".into(),
+        address: "203.0.113.5".into(),
+        protocol: "TCP".into(),
+        port: 5432,
+        via: "LoadBalancer".into(),
+        owner_kind: "Service".into(),
+        owner: "shop/db".into(),
+        scope: Scope::Public.into(),
+        host_firewall: "ufw".into(),
+        ..OpenPort::default()
+    };
+    let at_home = OpenPort {
+        node: "node-b".into(),
+        address: "10.0.0.2".into(),
+        scope: Scope::Private.into(),
+        host_firewall: "\x1b[2J".into(),
+        ..database.clone()
+    };
+    fake.put_open_ports(OpenPortList { ports: vec![database, at_home], omitted: 3, warnings: vec!["stale".into()] });
+
+    let all = minictl(&fake, &["network", "ports"]).await;
+    let row = ok(&all).lines().nth(1).unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert_eq!(row, "node-a 203.0.113.5 public 5432/TCP LoadBalancer service shop/db ufw bypassed all");
+    assert!(all.stdout.contains("node-b") && !all.stdout.contains('\x1b'), "{}", all.stdout);
+    for text in ["lacks 3 ports", "warning: stale", "annotate service db -n shop", "label node node-a"] {
+        assert!(all.stderr.contains(text), "{text}: {}", all.stderr);
+    }
+
+    let private = minictl(&fake, &["network", "ports", "--node", "node-b"]).await;
+    assert!(!ok(&private).contains("node-a") && !private.stderr.contains("annotate"), "{}", private.stderr);
+
+    let public = minictl(&fake, &["network", "ports", "--public", "-o", "json"]).await;
+    let item = json!({
+        "node": "node-a", "site": null, "address": "203.0.113.5", "scope": "public", "protocol": "TCP", "port": 5432,
+        "via": "LoadBalancer", "ownerKind": "Service", "owner": "shop/db", "hostFirewallApplies": false,
+        "hostFirewall": "ufw", "sourceRanges": null,
+    });
+    let report: Value = serde_json::from_str(ok(&public)).expect("JSON");
+    assert_eq!(report, json!({"items": [item], "omittedCount": 3, "warnings": ["stale"]}));
+
+    for words in [&["network", "status"][..], &["network", "status", "-o", "json"]] {
+        let status = minictl(&fake, words).await;
+        assert!(ok(&status).contains("1 Service port is open at public addresses"), "{}", status.stdout);
     }
 }

@@ -9,7 +9,7 @@ use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use minipod_client::fake::Fake;
-use minipod_proto::v1::{GoneContainer, GonePod, GonePodList, Problem, ProblemList};
+use minipod_proto::v1::{GoneContainer, GonePod, GonePodList, OpenPort, OpenPortList, Problem, ProblemList};
 use minipod_proto::{Kind, Resource, manifest};
 
 use crate::support::{Running, WAIT_TIMEOUT, command, fake, minictl, running};
@@ -200,11 +200,13 @@ async fn the_views_are_read_only_and_escape_text() {
     let gone = GonePod { namespace, name, uid, workloads, containers, default_container, ..GonePod::default() };
     fake.gone_pods(GonePodList { pods: vec![gone], ..GonePodList::default() });
     fake.log("default/u0/main", &format!("last said {MARKUP}\n"));
+    let port = OpenPort { protocol: "TCP".into(), port: 5432, host_firewall: MARKUP.into(), ..OpenPort::default() };
+    fake.put_open_ports(OpenPortList { ports: vec![port], ..OpenPortList::default() });
 
     let page = RunningDashboard::start(&fake, &[]);
     let token = page.token();
     for (view, parts) in [
-        ("/", &["node-a", "web-1", "https://shop.example/", ESCAPED][..]),
+        ("/", &["node-a", "web-1", "https://shop.example/", "5432/TCP", ESCAPED][..]),
         (APP, &["0 of 1 replicas are ready", "web-1", "web-0", "https://shop.example/", "Image of main", ESCAPED]),
         // The fake reports no resource usage, which affects only one section.
         (POD, &["pod default/web-1: Pending", "accepted", "said &lt;img", "could not read the use of CPU"]),
@@ -224,7 +226,8 @@ async fn the_views_are_read_only_and_escape_text() {
     assert!(!page.until_shown(&token, "/", &["successor"]).contains("newcomer"));
 
     let reading = "Objects/Get Objects/List Objects/Watch Identities/WhoAmI Problems/List Usage/Nodes Usage/Pods \
-                   Timelines/Get Gateway/Explain PodAccess/Logs KeptLogs/Find KeptLogs/Logs Traffic/History";
+                   Timelines/Get Gateway/Explain PodAccess/Logs KeptLogs/Find KeptLogs/Logs Traffic/History \
+                   OpenPorts/List";
     let mut others = fake.called_paths();
     others.retain(|path| reading.split(' ').all(|call| *path != format!("/minipod.v1.{call}")));
     assert_eq!(Vec::from_iter(others), ["/apis/gateway.networking.k8s.io/v1/namespaces/default/httproutes/"]);

@@ -9,6 +9,7 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use minipod_client::Servers;
 use minipod_identity::join::JoinToken;
+use minipod_proto::publishing::{POLICY_ALL, POLICY_LABEL, POLICY_REQUESTED};
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::Taint;
 use minipod_proto::{duration, encryption};
@@ -95,6 +96,10 @@ pub struct Config {
     /// node-restriction.kubernetes.io/, and the label minipod.dev/relay.
     #[arg(long = "label", value_parser = parse_label)]
     pub labels: Vec<(String, String)>,
+    /// Which Services the node publishes on its addresses: all, or only those that ask for it. The node's label
+    /// minipod.dev/publish takes precedence once it is set.
+    #[arg(long, env = "MINIPOD_PUBLISH", value_name = "SERVICES", default_value = POLICY_ALL, value_parser = [POLICY_ALL, POLICY_REQUESTED])]
+    pub publish: String,
     /// A taint that the node has when it first registers, KEY[=VALUE]:EFFECT. May be given several times.
     #[arg(long = "taint", value_parser = parse_taint)]
     pub taints: Vec<Taint>,
@@ -266,6 +271,16 @@ impl Config {
     #[must_use]
     pub fn node_name(&self, hostname: &str) -> String {
         self.name.clone().unwrap_or_else(|| hostname.to_lowercase())
+    }
+
+    /// The labels with which the node registers.
+    #[must_use]
+    pub fn node_labels(&self) -> Vec<(String, String)> {
+        let mut labels = self.labels.clone();
+        if self.publish == POLICY_REQUESTED {
+            labels.push((POLICY_LABEL.to_owned(), POLICY_REQUESTED.to_owned()));
+        }
+        labels
     }
 
     /// Which kubelet directories to use. Only one agent on a machine can have the default run directory, so by default
@@ -465,6 +480,7 @@ mod tests {
             &["--taint", "a=b"],
             &["--taint", ":NoSchedule"],
             &["--label", "a"],
+            &["--publish", "none"],
             &["--wireguard-port", "0"],
             &["--path-mtu", "1279"],
             &["--path-mtu", "65536"],

@@ -41,6 +41,7 @@ get pods | 0 | /items | []
 image ls | 0 | /items/0/sizeBytes | number
 image ls --copies | 0 | /items | []
 logs --list | 0 | /items | []
+network ports | 0 | /omittedCount | number
 network status | 0 | /nodes/0/name | "node-a"
 node list | 0 | /items/0/metadata/name | "node-a"
 problems | 0 | /problems | []

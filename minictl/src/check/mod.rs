@@ -29,6 +29,7 @@ use minipod_client::{Client, ClientError};
 use self::cluster_state::ClusterState;
 pub use self::report::Report;
 use self::suspects::FindingTracker;
+use crate::public_ports;
 
 /// Checks the cluster. A healthy, idle cluster needs one pass. With suspects the check takes about 15 s more, and at
 /// most about 45 s more.
@@ -42,8 +43,9 @@ pub async fn run(client: &Client) -> Result<Report, ClientError> {
     gather::refresh(client, &mut cluster_state, None).await?;
     let begun = Instant::now();
     loop {
-        let evaluation = rules::evaluate(&cluster_state);
+        let mut evaluation = rules::evaluate(&cluster_state);
         let Some(next) = suspects.note(&evaluation, begun.elapsed()) else {
+            evaluation.notes.extend(public_ports::note(client).await);
             return Ok(Report::new(&cluster_state, suspects.into_confirmed_violations(), &evaluation));
         };
         tokio::time::sleep(next.delay).await;

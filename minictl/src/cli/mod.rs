@@ -149,7 +149,7 @@ enum Command {
     /// PersistentVolumeClaims move with them. Other pods are recreated only by a controller. DaemonSet pods keep
     /// running.
     Drain(drain::DrainArgs),
-    /// Manage pod network encryption and show the connectivity between nodes.
+    /// Manage pod network encryption, and show open ports and the connectivity between nodes.
     #[command(subcommand)]
     Network(network::NetworkCommand),
     /// Manage virtual IPs (VIPs) for LoadBalancer Services, the gateway and the API server.

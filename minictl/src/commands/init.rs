@@ -10,6 +10,7 @@ use minipod_proto::Resource;
 use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
 use super::join::{MachineArgs, join_as_node, node_kubeconfig, node_name, own_server, saved_node_name};
+use super::join_publishing;
 use super::network::{self, EncryptOutcome};
 use super::store;
 use crate::console::{print, print_stderr, print_warning};
@@ -37,7 +38,7 @@ pub struct InitArgs {
     #[command(flatten)]
     machine: MachineArgs,
     /// Start only the control plane (API server and scheduler), and run no pods on this machine.
-    #[arg(long, conflicts_with = "kubelet_port")]
+    #[arg(long, conflicts_with_all = ["kubelet_port", "publish"])]
     no_node: bool,
     /// Don't encrypt traffic between the nodes of a new cluster. `minictl network encrypt` enables it later.
     #[arg(long, conflicts_with = "restore")]
@@ -165,6 +166,7 @@ pub async fn join_own_node(client: &Client, machine: &MachineArgs) -> Result<Str
     let request = CreateJoinTokenRequest { valid_seconds: TOKEN_SECONDS, ..CreateJoinTokenRequest::default() };
     let token = client.create_join_token(&request).await?.token;
     let token: JoinToken = token.parse().map_err(|error: TokenError| JoinError::Refused(error.to_string()))?;
+    join_publishing::require_support(&token, machine).await?;
     let name = join_as_node(&token, machine).await?;
     client.delete_join_token(&token.bootstrap.id).await?;
     Ok(name)

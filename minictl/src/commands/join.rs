@@ -13,6 +13,7 @@ use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::{JoiningMachine, Node};
 use minipod_store::members::host_and_port;
 
+use super::join_publishing::{self, PublishPolicy};
 use super::join_server::{join_as_machine, join_as_server};
 use super::network;
 use crate::connection::{self, ConnectionArgs};
@@ -48,6 +49,10 @@ pub struct MachineArgs {
     /// Serve kubelet metrics on port 10250, for monitoring systems that scrape nodes directly.
     #[arg(long)]
     pub kubelet_port: bool,
+    /// Which Services this node publishes on its addresses. These ports bypass the host firewall. It is remembered for
+    /// later runs [default: all; on a terminal, `join` asks if the machine has a public address].
+    #[arg(long, value_enum, value_name = "SERVICES")]
+    pub publish: Option<PublishPolicy>,
 }
 
 /// Parses the name of a node.
@@ -61,8 +66,18 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     clock::require_set()?;
     let examined = daemon::examine(token).await?;
     match (examined.daemon.as_str(), data_dir) {
-        ("node", None) if Service::Agent.is_installed() => report_paths(&join_as_node(token, machine).await?).await,
-        ("machine", None) => report_paths(&join_as_machine(token, machine, &examined).await?).await,
+        ("node", None) if Service::Agent.is_installed() => {
+            let machine = join_publishing::choose(token, machine).await?;
+            report_paths(&join_as_node(token, &machine).await?).await
+        }
+        ("machine", None) => {
+            let machine = join_publishing::choose(token, machine).await?;
+            report_paths(&join_as_machine(token, &machine, &examined).await?).await
+        }
+        _ if machine.publish == Some(PublishPolicy::Requested) => Err(CliError::usage(
+            "--publish: this command starts no service of a node",
+            "leave it out; an agent has the flag --publish=requested",
+        )),
         _ if machine.kubelet_port => Err(CliError::usage(
             "--kubelet-port: this command starts no service of a node",
             format!("leave it out; an agent opens the port with --kubelet-listen=0.0.0.0:{KUBELET_PORT}"),
@@ -74,6 +89,10 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
         )),
         ("node", dir) => {
             let name = valid_name_or_host(machine.name.clone())?;
+            if machine.publish.is_none() {
+                join_publishing::warn(token, &name).await?;
+            }
+
             let kubeconfig_path = dir.as_deref().unwrap_or(Path::new(DATA_DIR)).join("node.conf");
             DaemonLogin::join(&kubeconfig_path, token, &name).await?;
             print(&format!(
@@ -198,6 +217,9 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     if machine.kubelet_port {
         options.set("MINIPOD_KUBELET_LISTEN", &format!("0.0.0.0:{KUBELET_PORT}"));
     }
+    if let Some(policy) = machine.publish {
+        policy.save(&mut options);
+    }
 
     options.save()?;
     Service::Agent.start()?;
@@ -209,6 +231,9 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     };
     Service::Agent.wait(is_ready).await?;
     print(&format!("node {name} is ready\n"))?;
+    if let Some(policy) = machine.publish {
+        join_publishing::warn_if_overridden(&client_at(&kubeconfig_path, &[])?, &name, policy).await;
+    }
     Ok(name)
 }
 

@@ -36,6 +36,7 @@ pub mod get;
 pub mod image;
 pub mod init;
 pub mod join;
+mod join_publishing;
 mod join_server;
 pub mod kubeconfig;
 pub mod label;

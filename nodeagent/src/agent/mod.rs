@@ -169,7 +169,7 @@ impl Agent {
         let network = Arc::new(NodeNetwork::new(net_config(config, &settings, &known), paths.pod_cidr()));
         let mut rules = ServiceRules::new(&config.bridge, &name);
         // An older API server sends no labels, and a label may keep this node from publishing Services.
-        rules.set_labels(&config.labels.iter().cloned().collect());
+        rules.set_labels(&config.node_labels().into_iter().collect());
         let dns = DnsProcess::new(paths.clone(), config.resolv_conf.clone());
         let freezer = recover_claims(&paths, config);
         let sleep = Arc::new(NodeSleep::new(&config.bridge, freezer.clone()));
@@ -558,7 +558,7 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     );
     features.extend((config.kept_logs_time_ms > 0).then(|| KEPT_LOGS.to_owned()));
     NodeSettings {
-        labels: config.labels.clone(),
+        labels: config.node_labels(),
         taints: config.taints.clone(),
         bridge: config.bridge.clone(),
         features,

@@ -1,8 +1,9 @@
 //! The dashboard's overview of the cluster, a namespace or a node. It shows problems, sites (Ingresses and routes), the
-//! node map (a box of pod tiles for each node), apps (top-level workloads) and volumes.
+//! node map (a box of pod tiles for each node), apps (top-level workloads), volumes and open ports.
 
 mod apps;
 mod node_map;
+mod ports;
 mod search;
 mod tiles;
 mod volumes;
@@ -14,8 +15,8 @@ use maud::{Markup, html};
 use crate::text::{self, counted, shell_safe_name, truncate_message};
 use crate::widgets::{MAX_ITEMS, command, health_counts, more, part, section, state};
 use crate::{
-    AppName, AppRow, ClusterView, Health, PageFrame, PageRoute, PodTile, ProblemReport, ProblemRow, SiteRow, ViewPart,
-    VolumeRow, frame, problems, sites,
+    AppName, AppRow, ClusterView, Health, PageFrame, PageRoute, PodTile, PortRow, ProblemReport, ProblemRow, SiteRow,
+    ViewPart, VolumeRow, frame, problems, sites,
 };
 
 /// With more namespaces than this, the filter becomes a menu.
@@ -33,6 +34,7 @@ struct FilteredCluster<'a> {
     apps: Vec<&'a AppRow>,
     sites: Vec<&'a SiteRow>,
     volumes: Vec<&'a VolumeRow>,
+    ports: Vec<&'a PortRow>,
 }
 
 impl<'a> FilteredCluster<'a> {
@@ -52,15 +54,18 @@ impl<'a> FilteredCluster<'a> {
         sites.retain(|site| namespace.is_none_or(|wanted| site.namespace == wanted));
         let mut volumes: Vec<&VolumeRow> = view.volumes.iter().collect();
         volumes.retain(|volume| namespace.is_none_or(|wanted| volume.namespace == wanted));
+        let mut ports: Vec<&PortRow> = view.ports.shown().into_iter().flat_map(|list| &list.rows).collect();
+        ports.retain(|port| namespace.is_none_or(|wanted| port.namespace == wanted));
 
         if let Some(node) = node {
             let on_node: BTreeSet<&AppName> = pods.iter().filter_map(|pod| pod.app.as_ref()).collect();
             apps.retain(|app| on_node.contains(&app.name));
             sites.retain(|site| site.apps.iter().any(|app| on_node.contains(app)));
             volumes.retain(|volume| volume.node == node);
+            ports.retain(|port| port.node == node);
         }
 
-        FilteredCluster { view, namespace, node, is_search: false, pods, apps, sites, volumes }
+        FilteredCluster { view, namespace, node, is_search: false, pods, apps, sites, volumes, ports }
     }
 
     fn is_filtered(&self) -> bool {
@@ -150,6 +155,7 @@ pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) ->
         (node_map::nodes(&filtered))
         @if !is_empty { (apps::table(&filtered)) }
         (volumes::list(&filtered))
+        (ports::table(&filtered))
     };
     frame::framed(frame, title, &[], content)
 }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::{FilteredCluster, apps, volumes};
+use super::{FilteredCluster, apps, ports, volumes};
 use crate::text::{counted, natural_order};
 use crate::widgets::{MAX_ITEMS, more, node_link, part, section, state_of};
 use crate::{ClusterView, NodeBox, PageFrame, ProblemRow, ViewPart, app, frame, problems};
@@ -31,8 +31,8 @@ pub(super) fn results(frame: &PageFrame, view: &ClusterView, query: &str) -> Str
     let found = filter(view, &terms);
     let nodes = terms.select(view.nodes.shown(), |node| format!("node {} {}", node.name, node.state.text));
     let problems = terms.select(view.problems.shown().map(|report| &report.rows), problem_text);
-    let count =
-        problems.len() + found.sites.len() + found.apps.len() + found.pods.len() + nodes.len() + found.volumes.len();
+    let objects = found.sites.len() + found.apps.len() + found.pods.len() + nodes.len() + found.volumes.len();
+    let count = problems.len() + objects + found.ports.len();
 
     let pods_command = format!("minictl get pods -o wide {}", found.namespace_flag());
     let content = html! {
@@ -50,6 +50,7 @@ pub(super) fn results(frame: &PageFrame, view: &ClusterView, query: &str) -> Str
             (section("pods", "Pods", &pods_command, app::pod_table(found.pods.clone(), true)))
         }
         (volumes::list(&found))
+        @if !found.ports.is_empty() { (ports::table(&found)) }
         (unsearched(&view.problems, "the problems"))
         (unsearched(&view.apps, "the apps"))
         (unsearched(&view.pods, "the pods"))
@@ -75,6 +76,9 @@ fn filter<'a>(view: &'a ClusterView, terms: &SearchTerms) -> FilteredCluster<'a>
         }),
         volumes: terms.select(Some(&view.volumes), |volume| {
             format!("pvc {} {} {} {}", volume.namespace, volume.name, volume.node, volume.state.text)
+        }),
+        ports: terms.select(view.ports.shown().map(|list| &list.rows), |port| {
+            format!("port {} {} {} {} {} {}", port.port, port.address, port.scope, port.node, port.via, port.owner)
         }),
     }
 }

@@ -1,7 +1,7 @@
 //! The data of the dashboard's cluster view: problems, apps (top-level workloads), and the node map, which draws each
 //! node as a box with a tile for each pod.
 
-use super::{AppName, Health, SiteList, StateText, ViewPart};
+use super::{AppName, Health, PortList, SiteList, StateText, ViewPart};
 use crate::PageRoute;
 
 /// Everything that the user may read. The namespace and node views filter it.
@@ -19,6 +19,8 @@ pub struct ClusterView {
     pub sites: SiteList,
     /// All PersistentVolumeClaims.
     pub volumes: Vec<VolumeRow>,
+    /// The ports that the cluster opens on its machines.
+    pub ports: ViewPart<PortList>,
     /// The namespaces that were read, if the user may not read all. Empty for the whole cluster.
     pub only_namespaces: Vec<String>,
 }

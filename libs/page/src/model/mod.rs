@@ -6,11 +6,13 @@
 mod app;
 mod cluster;
 mod pod;
+mod port;
 mod site;
 
 pub use app::{AppAddress, AppClaim, AppView, DeletedPod};
 pub use cluster::{AppRow, ClusterView, NodeBox, NodeGauge, PodTile, ProblemReport, ProblemRow, VolumeRow};
 pub use pod::{ContainerCard, LogExcerpt, PodView, StageProgress, StartStage, StartTimeline, UsageSample};
+pub use port::{PortList, PortRow};
 pub use site::{SiteList, SiteMinute, SiteRow};
 
 /// A section of a view that loads, and can fail, independently.

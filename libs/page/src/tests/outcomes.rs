@@ -106,3 +106,21 @@ fn the_title_counts_problems_unless_they_are_unknown() {
         assert_eq!(values(&app_view(&frame, &PLAIN.app()), "data-count"), ["(?)"]);
     }
 }
+
+#[test]
+fn open_ports_follow_the_filter_with_the_unprotected_ones_first() {
+    let view = PLAIN.healthy();
+    let all = words(&overview(&view));
+    assert!(all.find("25565/TCP").expect("the Service") < all.find("443/TCP").expect("the gateway"), "{all}");
+
+    for (route, want) in [
+        (PageRoute::Namespace("play".to_owned()), [true, false]),
+        (PageRoute::Node("cloud-1".to_owned()), [true, true]),
+        (PageRoute::Node("other".to_owned()), [false, false]),
+        (PageRoute::Search("port gateway".to_owned()), [false, true]),
+    ] {
+        let html = cluster_view(&PLAIN.frame(), &view, &route);
+        assert_eq!(["25565/TCP", "443/TCP"].map(|port| html.contains(port)), want, "{route:?}");
+    }
+    assert!(!overview(&ClusterView { ports: ViewPart::NotAllowed, ..view }).contains("Open ports"));
+}

@@ -139,6 +139,27 @@ impl Samples {
         view
     }
 
+    fn ports(&self) -> PortList {
+        let row = |port: &str, via: &str, owner: &str, firewall: &str| PortRow {
+            node: self.text("cloud-1"),
+            address: self.text("203.0.113.5"),
+            scope: self.text("public"),
+            port: self.text(port),
+            via: self.text(via),
+            owner: self.text(owner),
+            firewall: self.text(firewall),
+            clients: self.text("all"),
+            ..PortRow::default()
+        };
+
+        let game = row("25565/TCP", "LoadBalancer", "service play/game", "ufw bypassed");
+        let rows = vec![
+            row("443/TCP", "Gateway", "minipod-gateway", "ufw applies"),
+            PortRow { namespace: self.text("play"), is_unprotected: true, ..game },
+        ];
+        PortList { rows, ..PortList::default() }
+    }
+
     pub fn healthy(&self) -> ClusterView {
         let running = (Good, "Running");
         let mut pods = Vec::new();
@@ -195,6 +216,7 @@ impl Samples {
             apps: Shown(apps),
             sites,
             volumes,
+            ports: Shown(self.ports()),
             only_namespaces: vec![],
         }
     }
@@ -258,7 +280,9 @@ impl Samples {
 
         let problems = Shown(ProblemReport { rows, left_out: 3, ..ProblemReport::default() });
         let pods = Shown(tiles.collect());
-        ClusterView { problems, nodes: Shown(boxes), pods, apps: Shown(apps), sites, volumes, only_namespaces: vec![] }
+        let ports = Shown(self.ports());
+        let nodes = Shown(boxes);
+        ClusterView { problems, nodes, pods, apps: Shown(apps), sites, volumes, ports, only_namespaces: vec![] }
     }
 
     pub fn app(&self) -> AppView {

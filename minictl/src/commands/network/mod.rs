@@ -5,9 +5,11 @@
 //! steps       decides the next step from one stage to another; pure
 //! transition  performs these steps
 //! own_node    reports a new node's connectivity after `join`
+//! ports       lists the open ports
 //! ```
 
 mod own_node;
+mod ports;
 mod steps;
 mod transition;
 
@@ -27,6 +29,7 @@ use crate::args::{JsonArgs, duration_or_unlimited};
 use crate::connection::Connection;
 use crate::console::{print, print_json, print_note, print_warning};
 use crate::error::CliError;
+use crate::public_ports;
 use crate::view::network::{self, NetworkFinding, Severity};
 
 #[derive(Debug, Subcommand)]
@@ -49,6 +52,11 @@ pub enum NetworkCommand {
     /// In an encrypted cluster, only pods and nodes can reach cluster IPs. To allow other machines, run `minictl
     /// annotate namespace kube-system --overwrite minipod.dev/cluster-ip-source-ranges=192.168.1.0/24`.
     Status(JsonArgs),
+    /// List the ports that the cluster opens on its machines, and whether the host firewall applies to them.
+    ///
+    /// A node forwards the ports of Services and hostPorts before its firewall sees an incoming connection, so ufw and
+    /// firewalld cannot close them. Ports at public addresses come first.
+    Ports(ports::PortsArgs),
 }
 
 #[derive(Debug, Args)]
@@ -68,6 +76,7 @@ pub async fn run(connection: &Connection, command: &NetworkCommand) -> Result<()
         NetworkCommand::Encrypt(change) => (EncryptionStage::On, change, false),
         NetworkCommand::Decrypt { change, force } => (EncryptionStage::Off, change, *force),
         NetworkCommand::Status(output) => return status(client, *output).await,
+        NetworkCommand::Ports(options) => return ports::run(client, options).await,
     };
     let request = EncryptionRequest { goal, ignores_absent_nodes: change.ignore_absent_nodes, is_forced };
     tokio::select! {
@@ -92,11 +101,17 @@ async fn status(client: &Client, output: JsonArgs) -> Result<(), CliError> {
     let settings = settings_namespace(client).await?;
     let allowed = settings.as_ref().map(|namespace| AllowedSources::of(namespace.meta()));
     let ipv6_setting = settings.as_ref().map(|namespace| Ipv6Egress::of(namespace.meta()));
+    let ports_note = public_ports::note(client).await;
     if output.is_json() {
-        return print_json(&network::status_json::report(stage, &nodes, allowed.as_ref(), ipv6_setting.as_ref()));
+        let mut report = network::status_json::report(stage, &nodes, allowed.as_ref(), ipv6_setting.as_ref());
+        if let Some(note) = ports_note {
+            report.add_note(note);
+        }
+        return print_json(&report);
     }
 
     print(&network::status::page(stage, &nodes))?;
+    print(&ports_note.map(|note| format!("note: {note}\n")).unwrap_or_default())?;
     print(&network::ipv6::lines(ipv6_setting.as_ref(), &nodes))?;
     let Some(allowed) = allowed else { return Ok(()) };
     print(&network::allowed_sources::lines(stage, &allowed, &nodes))

@@ -20,7 +20,7 @@ use super::pods::{NodeAmounts, NodeSummary, PodSummary};
 use super::problems::ProblemIndex;
 use super::sources::{ViewContext, items_of, map_part, merged};
 use super::workloads::{AppIndex, AppSummary};
-use super::{sites, volumes};
+use super::{ports, sites, volumes};
 use crate::error::CliError;
 use crate::view::age;
 
@@ -60,11 +60,12 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
         PageRoute::Namespace(namespace) => claim.namespace() == namespace.as_str(),
         _ => true,
     });
-    let (node_usage, pod_usage, claim_usage, traffic) = tokio::join!(
+    let (node_usage, pod_usage, claim_usage, traffic, ports) = tokio::join!(
         measure(context, Kind::Node, items_of(&nodes).len()),
         measure(context, Kind::Pod, if has_all_pods { items_of(&pods).len() } else { 0 }),
         volumes::measure(context, visible_claims.collect()),
         sites::traffic(context, ""),
+        ports::list(context, route),
     );
 
     let workloads = merged(workloads.into_iter().map(|(_, part)| part));
@@ -96,6 +97,7 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
         pods: map_part(&pods, |pods| tiles(pods, &apps, &pod_usage, &problems, context.now)),
         sites: sites::list(&traffic, &addresses, &links, &problems),
         volumes,
+        ports,
         problems: map_part(&context.problems, |list| problem_report(list, &problems, only_namespaces.is_empty())),
         only_namespaces,
     })

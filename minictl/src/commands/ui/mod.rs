@@ -9,7 +9,7 @@
 //! cluster, app, pod               collect the data of one view; `minipod_page` renders its HTML
 //! sources    everything that the views read from the API server
 //! cache      runs API calls in the background, and caches their responses
-//! pods, workloads, rollout, addresses, sites, volumes, problems   convert API objects into view data
+//! pods, workloads, rollout, addresses, sites, volumes, ports, problems   convert API objects into view data
 //! links      finds the apps that an object belongs to
 //! ```
 //!
@@ -24,6 +24,7 @@ mod keys;
 mod links;
 mod pod;
 mod pods;
+mod ports;
 mod problems;
 mod rollout;
 mod route;

@@ -10,8 +10,8 @@ use minipod_component_base::clock::boot_ms;
 use minipod_page::{DataOutage, PageFrame, PageNotice, PageRoute, ProblemCount, StateText, ViewPart};
 use minipod_proto::v1::measured_claims::Claim as MeasuredClaim;
 use minipod_proto::v1::{
-    FindGonePodsRequest, GonePodList, Object, PersistentVolumeClaim, Pod, ProblemList, Time, Timeline, TrafficReport,
-    UsageReport,
+    FindGonePodsRequest, GonePodList, Object, OpenPortList, PersistentVolumeClaim, Pod, ProblemList, Time, Timeline,
+    TrafficReport, UsageReport,
 };
 use minipod_proto::{Kind, templates};
 
@@ -50,6 +50,7 @@ pub struct DashboardCaches {
     pub namespace_exists: ResponseCache<bool>,
     pub usage: ResponseCache<UsageReport>,
     pub traffic: ResponseCache<TrafficReport>,
+    pub open_ports: ResponseCache<OpenPortList>,
     pub http_routes: ResponseCache<Vec<HostRoutes>>,
     pub certificates: ResponseCache<StateText>,
     pub claim_sizes: ResponseCache<Option<MeasuredClaim>>,

@@ -5,6 +5,7 @@
 //! allowed_sources  who may connect to cluster IPs
 //! ipv6             the pods' outgoing IPv6 connections
 //! paths            relayed and broken paths between nodes
+//! ports            the ports that are open on the machines
 //! status           the output of `network status`, and the line in `describe node`
 //! ```
 
@@ -13,6 +14,7 @@ pub mod allowed_sources;
 pub mod fixture;
 pub mod ipv6;
 mod paths;
+pub mod ports;
 pub mod status;
 pub mod status_json;
 #[cfg(test)]

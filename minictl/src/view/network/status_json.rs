@@ -57,6 +57,12 @@ struct Finding {
     message: String,
 }
 
+impl Report<'_> {
+    pub fn add_note(&mut self, message: String) {
+        self.findings.push(Finding { severity: Severity::Note, message });
+    }
+}
+
 pub fn report<'a>(
     stage: EncryptionStage,
     nodes: &'a [Node],
