@@ -169,7 +169,8 @@ mod tests {
             ("g", "", false, &[0, 1, 2]),
             ("g", "east", true, &[]),
         ] {
-            let found = backends(&route, 0, &NodeLocation { node: node.into(), zone: zone.into() }, is_local);
+            let location = NodeLocation { node: node.into(), zone: zone.into(), ..NodeLocation::default() };
+            let found = backends(&route, 0, &location, is_local);
             let found: Vec<u8> = found.iter().map(|backend| backend.ip().octets()[3]).collect();
             assert_eq!(found, want, "{node} {zone} {is_local}");
         }
