@@ -15,6 +15,7 @@ mod kubernetes;
 mod metrics;
 mod mutating_policies;
 mod oidc;
+mod open_ports;
 mod pods;
 mod policies;
 mod problems;

@@ -68,8 +68,11 @@ pub async fn choose(token: &JoinToken, machine: &MachineArgs) -> Result<MachineA
 
     let obstacle = restriction_obstacle(preview.as_ref());
     if !(stdin().is_terminal() && stderr().is_terminal()) {
-        let choice = if obstacle.is_none() { "--publish=requested to restrict that, or " } else { "" };
-        print_stderr!("This node also publishes later Services. Join with {choice}--publish=all to omit this warning.");
+        print_stderr!("The node will publish future Services too. With --publish=all, join omits this warning.");
+        if obstacle.is_none() {
+            print_stderr!("To publish only the Services that ask for it, join with --publish=requested, or run:");
+            print_stderr!("  minictl label node {name} --overwrite {POLICY_LABEL}={POLICY_REQUESTED}");
+        }
         return Ok(machine.clone());
     }
 

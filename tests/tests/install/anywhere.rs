@@ -22,6 +22,11 @@ table ip cloud {
 }
 END";
 
+/// A script that runs the command on a terminal, and types the answer.
+fn on_terminal(command: &str, answer: &str) -> String {
+    format!("script --quiet --return --command \"{command}\" /dev/null <<<{answer}")
+}
+
 #[test]
 fn two_machines_behind_nat_become_one_encrypted_cluster() {
     let downloads = unpacked::downloads();
@@ -49,10 +54,32 @@ fn two_machines_behind_nat_become_one_encrypted_cluster() {
     let mistaken = two.run(&format!("{join} --address 192.0.2.9 >said 2>&1 & echo $!"));
     one.until("minictl store member list | grep 192.0.2.9");
     two.run(&format!("kill {mistaken}"));
-    for command in [format!("{join} --address 192.0.2.2"), join] {
+
+    // The address is public. So a script gets a warning, and a user at a terminal decides.
+    one.run("minictl create deployment db --image=none --replicas=0");
+    one.run("minictl expose deployment/db --port=5432 --type=LoadBalancer");
+    let aborted = two.try_run(&on_terminal(&format!("{join} --address 192.0.2.2"), "abort")).expect_err("aborted");
+    assert!(aborted.contains("service default/db") && aborted.contains("has not joined"), "{aborted}");
+    assert!(!two.path("/var/lib/minipod/node.conf").exists());
+    for command in [format!("{join} --address 192.0.2.2 2>&1"), on_terminal(&join, "requested")] {
         let output = two.run(&command);
-        assert!(output.contains("its datastore has 2 members") && output.contains("node two is ready"), "{output}");
+        for text in ["public address 192.0.2.2", "5432/TCP", "its datastore has 2 members", "node two is ready"] {
+            assert!(output.contains(text), "{text}: {output}");
+        }
     }
+    one.until("minictl get nodes -l minipod.dev/publish=requested -o name | grep -x node/two");
+    let open = one.run("minictl network ports --public | tr -s ' '");
+    for (row, is_open) in [
+        ("one 192.0.2.1 public 5432/TCP LoadBalancer service default/db", true),
+        ("two 192.0.2.2 public 5432/TCP", false),
+        ("two 192.0.2.2 public 6443/TCP API", true),
+        ("two 192.0.2.2 public 7657/UDP WireGuard", true),
+        ("two 192.0.2.2 public 7660/TCP Datastore", true),
+    ] {
+        assert_eq!(open.contains(row), is_open, "{row}: {open}");
+    }
+    one.until("(minictl check || true) | grep '^note: 2 Service ports are open at public addresses'");
+
     one.until("minictl store member list | grep ' two  *yes  *https://192.0.2.2:7660'");
     one.run("minictl get nodes -o wide | grep -c '^one .* 192.0.2.1 \\|^two .* 192.0.2.2 ' | grep -x 2");
     two.run("minictl wait node/one node/two --for=condition=NetworkUnavailable=False --timeout=1m");
