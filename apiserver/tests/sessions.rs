@@ -1082,6 +1082,8 @@ async fn two_machines_of_one_name_do_not_take_the_node_from_each_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_of_a_machine_do_not_take_the_node_from_each_other() {
+    use minipod_proto::error_reason::ErrorReason;
+
     let cluster = Cluster::with(|config| config.node_grace = Duration::from_secs(600)).await;
     let server = &cluster.server;
     let agent = |id: &str, former: &[&str], address: &str| {
@@ -1104,6 +1106,7 @@ async fn copies_of_a_machine_do_not_take_the_node_from_each_other() {
     for text in [refused.message(), &event_message] {
         assert!(text.contains("192.0.2.1") && text.contains("192.0.2.2") && text.contains("--name"), "{text}");
     }
+    assert_eq!(ErrorReason::of(&refused), None, "the first one may be gone");
     nodes.register(agent("a2", &["a1", "old"], "192.0.2.1")).await.expect("the first one starts again");
 
     // A machine that is cloned from the disk of a running one knows the ids of the connected agent. The server must
@@ -1118,6 +1121,29 @@ async fn copies_of_a_machine_do_not_take_the_node_from_each_other() {
         async move { nodes.register(request).await.map(drop).map_err(|refused| refused.to_string()) }
     })
     .await;
+
+    // Other hardware at another address is certainly a copy. The node reports it, also after its agent's restart.
+    let mut clone = agent("c1", &["a3"], "192.0.2.3");
+    let info = NodeSystemInfo { machine_id: "other".into(), ..NodeSystemInfo::default() };
+    clone.node.as_mut().expect("a node").status_mut().node_info = Some(info);
+    let refused = nodes.register(clone).await.expect_err("a copy");
+    assert_eq!(ErrorReason::of(&refused), Some(ErrorReason::DuplicateNode));
+    eventually("the node to report its copy", || {
+        let mut nodes = nodes.clone();
+        let request = agent("a4", &["a3"], "192.0.2.1");
+        async move {
+            let stored = nodes.register(request).await.expect("the node's agent").into_inner().node.expect("a node");
+            match stored.status().duplicate_machine.as_deref() {
+                Some(copy) if copy.address == "192.0.2.3" => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        }
+    })
+    .await;
+
+    // A known copy does not get the node while its agent is away, although it would pass for a restart.
+    let refused = nodes.register(agent("c2", &["a4"], "192.0.2.3")).await.expect_err("a known copy");
+    assert_eq!(ErrorReason::of(&refused), Some(ErrorReason::DuplicateNode));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,8 @@
 //! Refuses a second machine that registers with the name of an existing node. Otherwise both machines would run the
 //! node's pods. This happens with a cloned machine, which has the same host name, and often the same ids.
 
+use std::time::Duration;
+
 use minipod_proto::{
     Resource,
     v1::{Node, RegisterRequest},
@@ -8,6 +10,10 @@ use minipod_proto::{
 
 /// The Node annotation with the id of the agent that last registered it. An agent gets a new id each time it starts.
 pub const AGENT: &str = "minipod.dev/agent";
+
+/// A known copy of a node may take the node over only when its agent has been silent for this long. So the copy, whose
+/// volumes are out of date, does not replace a node that merely reboots.
+pub(crate) const TAKEOVER_AFTER: Duration = Duration::from_secs(300);
 
 /// What this API server knows about the node's current agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +24,32 @@ pub struct AgentContact {
     /// Whether the agent has an open session (control stream) on this server. The session closes at once when the agent
     /// exits, but not when its machine loses power.
     pub has_session: bool,
+    /// Whether another API server has such a session, as far as this one knows.
+    pub has_session_elsewhere: bool,
+}
+
+/// The reason why a known copy of the node `stored` may not register.
+pub(crate) fn known_copy_reason(stored: &Node) -> String {
+    format!(
+        "node {} is another machine, at {}, and this one is a copy of it: run `minictl join TOKEN --name NEW-NAME` here. \
+         To replace that machine instead, turn it off and wait {} minutes",
+        stored.name(),
+        stored.address("InternalIP").unwrap_or("an unknown address"),
+        TAKEOVER_AFTER.as_secs() / 60
+    )
+}
+
+/// Whether the request comes from other hardware at another address. The node's own agent never changes both without a
+/// reboot, after which it has no pods to lose.
+pub(crate) fn is_other_machine(stored: &Node, request: &RegisterRequest) -> bool {
+    request
+        .node
+        .as_ref()
+        .is_some_and(|submitted| have_different_ids(stored, submitted) && have_different_addresses(stored, submitted))
+}
+
+fn have_different_addresses(stored: &Node, submitted: &Node) -> bool {
+    stored.address("InternalIP") != submitted.address("InternalIP")
 }
 
 /// The reason why the agent that sends `request` may not register as this node now; `None` if it may. `stored` is the
@@ -66,7 +98,9 @@ fn is_other_agent(stored: &Node, request: &RegisterRequest, contact: AgentContac
     }
     // A restarted agent lists its earlier ids in `former_agents`. That list alone is not proof, because a clone of the
     // machine has it too. So if the registered agent still has a session, the request counts as another agent's.
-    contact.has_session || !request.former_agents.contains(holder)
+    // Another server's record of a session may be out of date, so it must not delay a restart at the same address.
+    let has_moved = request.node.as_ref().is_some_and(|submitted| have_different_addresses(stored, submitted));
+    contact.has_session || (contact.has_session_elsewhere && has_moved) || !request.former_agents.contains(holder)
 }
 
 #[cfg(test)]
@@ -89,9 +123,10 @@ mod tests {
     /// registers; the last contact; and a substring of the expected error.
     #[test]
     fn only_one_machine_can_register_as_a_node() {
-        let is_recent = AgentContact { is_recent: true, has_session: false };
-        let connected = AgentContact { is_recent: true, has_session: true };
-        let unresponsive = AgentContact { is_recent: false, has_session: true };
+        let is_recent = AgentContact { is_recent: true, has_session: false, has_session_elsewhere: false };
+        let connected = AgentContact { has_session: true, ..is_recent };
+        let elsewhere = AgentContact { has_session_elsewhere: true, ..is_recent };
+        let unresponsive = AgentContact { is_recent: false, ..connected };
         let here = "10.0.0.3";
         let there = "10.0.0.5";
 
@@ -102,6 +137,8 @@ mod tests {
             ("a1", "b1", &["a0"], "m", there, is_recent, Some("as a copy has it")),
             ("a1", "b1", &[], "m", there, is_recent, Some("as a copy has it")),
             ("a1", "b1", &["a1"], "m", there, connected, Some("as a copy has it")),
+            ("a1", "b1", &["a1"], "m", there, elsewhere, Some("as a copy has it")),
+            ("a1", "a2", &["a1"], "m", here, elsewhere, None),
             ("a1", "b1", &["a1"], "m", there, unresponsive, None),
             ("a1", "a2", &["a1"], "m", here, connected, Some("some seconds")),
             ("a1", "b1", &[], "other", there, is_recent, Some("has the same name: start")),

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`register`], [`cidr`], `ranges` | create and update Node objects, and allocate pod CIDRs |
 //! | [`labels`], [`duplicates`] | reject reserved labels, and a second machine with the same node name |
+//! | [`copies`] | recognizes such a machine as a running copy of the node, and reports it |
 //! | [`other_cluster`] | detects a node whose pods belong to another cluster |
 //! | [`control_plane`] | labels the nodes that run API servers |
 //! | [`peers`], [`encryption_stage`] | WireGuard peers, and the rollout of encryption between nodes |
@@ -40,6 +41,7 @@
 pub mod cidr;
 pub mod confirmation;
 pub mod control_plane;
+pub mod copies;
 pub mod deleted_pods;
 pub mod duplicates;
 pub mod encryption_stage;

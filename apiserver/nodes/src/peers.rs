@@ -34,14 +34,22 @@ pub(crate) fn check(
     table: Option<&RouteTable>,
 ) -> Result<(), ApiError> {
     ApiError::unless_valid(problems(claimed))?;
+    let Some(owner) = owner_of_key(name, claimed, stored, table) else { return Ok(()) };
+
+    let message = format!("status.network.publicKey: node {owner} has this key already: {SHARED_KEY_REMEDY}");
+    Err(ApiError::Precondition(message))
+}
+
+/// The other node that has the key which node `name` reports. The parameters are those of [`check`].
+pub(crate) fn owner_of_key<'a>(
+    name: &str,
+    claimed: &NodeNetwork,
+    stored: Option<&NodeNetwork>,
+    table: Option<&'a RouteTable>,
+) -> Option<&'a str> {
     // A node must not lose its own key because another node has copied that key.
     let is_new = stored.is_none_or(|stored| stored.public_key != claimed.public_key);
-    match table.filter(|_| is_new).and_then(|table| table.other_owner(&claimed.public_key, name)) {
-        Some(owner) => Err(ApiError::Precondition(format!(
-            "status.network.publicKey: node {owner} has this key already: {SHARED_KEY_REMEDY}"
-        ))),
-        None => Ok(()),
-    }
+    if is_new { table?.other_owner(&claimed.public_key, name) } else { None }
 }
 
 fn problems(network: &NodeNetwork) -> Vec<Problem> {

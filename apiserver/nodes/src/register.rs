@@ -20,6 +20,7 @@ use minipod_apiserver_write::{
 use minipod_proto::{
     Kind, Resource,
     conditions::{OTHER_CLUSTER, OUTSIDE_OF_RANGE, of_other_cluster},
+    error_reason::ErrorReason,
     v1::{EncryptionStage, Node, NodeStatus, Object, RegisterRequest, RegisterResponse, Time},
 };
 
@@ -27,6 +28,7 @@ use crate::{
     RouteTables,
     cidr::RangeChoice,
     control_plane,
+    copies::{Applicant, CopyTracker, Evidence},
     duplicates::{self, AgentContact},
     encryption_stage,
     other_cluster::is_of_other_cluster,
@@ -44,6 +46,7 @@ pub struct Registrar {
     chain: Arc<WriteChain>,
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
+    copies: Arc<CopyTracker>,
     routes: RouteTables,
     heartbeat_interval_ms: i64,
     ranges: Ranges,
@@ -56,6 +59,7 @@ impl Registrar {
     pub fn new(
         chain: Arc<WriteChain>,
         sessions: Arc<Sessions>,
+        copies: Arc<CopyTracker>,
         routes: RouteTables,
         heartbeat_interval_ms: i64,
     ) -> Registrar {
@@ -63,6 +67,7 @@ impl Registrar {
             registry: Arc::clone(&chain.registry),
             chain,
             sessions,
+            copies,
             routes,
             heartbeat_interval_ms,
             ranges: Ranges::default(),
@@ -135,19 +140,13 @@ impl Registrar {
         for _ in 0..ATTEMPTS {
             let existing = self.registry.read(Kind::Node, name).await?;
             let stored = existing.as_ref().and_then(|entry| entry.object.as_node());
-            if let Some(stored) = stored
-                && let Some(refusal) = duplicates::rejection_reason(stored, request, self.agent_contact(name))
-            {
-                self.chain.recorder.of_node(stored.meta(), ("Warning", "NameTaken", refusal.clone()));
-                return Err(ApiError::Precondition(refusal));
+            if let Some(stored) = stored {
+                self.check_machine(stored, request)?;
             }
-
-            if let Some(claimed) = request.node.as_ref().and_then(Node::network) {
-                let table = self.routes.borrow().clone();
-                peers::check(name, claimed, stored.and_then(Node::network), table.as_deref())?;
-            }
+            self.check_network(name, stored, request)?;
 
             self.sessions.record_contact(name);
+            self.copies.record_acceptance(name, &Applicant::of(request));
             let is_other = is_of_other_cluster(cluster, stored, request);
             let mut submitted = node_from_request(request, is_other, self.registry.now());
             peers::record_registration(&mut submitted, stored, source, &self.sessions.running_servers());
@@ -171,13 +170,62 @@ impl Registrar {
         Err(ApiError::Unavailable("too many nodes register at the same time; try again".into()))
     }
 
-    /// The last contact with the node's current agent. A connected agent sends a heartbeat in each interval.
-    fn agent_contact(&self, name: &str) -> AgentContact {
-        let interval = Duration::from_millis(u64::try_from(self.heartbeat_interval_ms).unwrap_or(0));
-        AgentContact {
-            is_recent: self.sessions.silence(name, Instant::now()) < interval * 2,
-            has_session: self.sessions.locate(name) == SessionLocation::Here,
+    /// Rejects the request if another machine is the node `stored`.
+    fn check_machine(&self, stored: &Node, request: &RegisterRequest) -> Result<(), ApiError> {
+        let name = stored.name();
+        let now = Instant::now();
+        let silence = self.sessions.silence(name, now);
+        let location = self.sessions.locate(name);
+        let contact = AgentContact {
+            is_recent: silence < self.heartbeat_interval() * 2,
+            has_session: location == SessionLocation::Here,
+            has_session_elsewhere: matches!(location, SessionLocation::There(_)),
+        };
+
+        let applicant = Applicant::of(request);
+        let is_known_copy = silence < duplicates::TAKEOVER_AFTER
+            && stored.meta().annotations.get(duplicates::AGENT) != Some(&request.agent_id)
+            && self.copies.is_known_copy(stored, &applicant);
+        let refusal = match duplicates::rejection_reason(stored, request, contact) {
+            Some(refusal) => refusal,
+            None if is_known_copy => duplicates::known_copy_reason(stored),
+            None => return Ok(()),
+        };
+        self.chain.recorder.of_node(stored.meta(), ("Warning", "NameTaken", refusal.clone()));
+
+        // Other API servers report a session even if it is silent. A heartbeat may have been under way for some time.
+        let alive = now.checked_sub(silence + self.heartbeat_interval() / 2);
+        let evidence = match alive {
+            _ if is_known_copy || duplicates::is_other_machine(stored, request) => Evidence::OtherMachine,
+            Some(alive) if contact.has_session => Evidence::AliveAt(alive),
+            _ => Evidence::None,
+        };
+
+        let error = ApiError::Precondition(refusal);
+        let is_copy = self.copies.record_rejection(name, &applicant, evidence);
+        Err(if is_copy { error.with_reason(&ErrorReason::DuplicateNode) } else { error })
+    }
+
+    /// Rejects the request if its `status.network` is invalid, or has the WireGuard key of another node.
+    fn check_network(&self, name: &str, stored: Option<&Node>, request: &RegisterRequest) -> Result<(), ApiError> {
+        let Some(claimed) = request.node.as_ref().and_then(Node::network) else { return Ok(()) };
+        let stored = stored.and_then(Node::network);
+        let table = self.routes.borrow().clone();
+        let Err(error) = peers::check(name, claimed, stored, table.as_deref()) else { return Ok(()) };
+        let Some(owner) = peers::owner_of_key(name, claimed, stored, table.as_deref()) else { return Err(error) };
+
+        // An owner without a session may be this machine under its former name.
+        if self.sessions.locate(owner) == SessionLocation::Nowhere {
+            return Err(error);
         }
+
+        self.copies.record_rejection(owner, &Applicant::of(request), Evidence::OtherMachine);
+        Err(error.with_reason(&ErrorReason::DuplicateKey))
+    }
+
+    /// A connected agent sends a heartbeat in each such interval.
+    fn heartbeat_interval(&self) -> Duration {
+        Duration::from_millis(u64::try_from(self.heartbeat_interval_ms).unwrap_or(0))
     }
 
     /// Creates the Node object. The transaction guard `claim` makes the write fail if another node has taken over the
@@ -357,6 +405,7 @@ fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> No
 /// The status to store after an agent has sent `reported`. If the agent reports no Ready condition, the node is ready.
 pub(super) fn connected_status(mut reported: NodeStatus, before: Option<&NodeStatus>, now: Time) -> NodeStatus {
     reported.agent_rejection = None;
+    reported.duplicate_machine = before.and_then(|status| status.duplicate_machine.clone());
 
     if !reported.conditions.iter().any(|condition| condition.r#type == "Ready") {
         // Keeps the transition time of the stored condition.

@@ -226,6 +226,7 @@ fn nodes(components: &Components, shared: session::SessionContext) -> NodesApi {
     let registrar = Registrar::new(
         Arc::clone(&components.chain),
         Arc::clone(&components.sessions),
+        Arc::clone(&components.copies),
         shared.routes.clone(),
         heartbeat_ms,
     );

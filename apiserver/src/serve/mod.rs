@@ -137,6 +137,8 @@ struct Components {
     /// The current health of the datastore, the API servers and the certificates.
     data_facts: watch::Sender<Arc<minipod_apiserver_problems::data::DataFacts>>,
     own_failures: Arc<LocalFailures>,
+    /// The machines that were rejected as copies of nodes.
+    copies: Arc<minipod_apiserver_nodes::copies::CopyTracker>,
     scheduler_link: watch::Sender<SchedulerLink>,
     problems: Arc<ProblemFinder>,
     /// Carries the name of each node whose agent opens a session (its long-lived stream to this server).
@@ -295,6 +297,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         problems,
         data_facts,
         own_failures: Arc::default(),
+        copies: Arc::default(),
         addresses: watch::Sender::new(None),
         gateway,
         begun_sessions,
@@ -514,6 +517,7 @@ impl Components {
         tasks::spawn(self.data_facts_task(config).run(grace), shutdown);
         tasks::spawn(tasks::namespaces::prepare(chain()), shutdown);
         tasks::spawn(tasks::refused_nodes::run(registry(), Arc::clone(&self.chain.access)), shutdown);
+        tasks::spawn(Arc::clone(&self.copies).run(registry()), shutdown);
         tasks::spawn(registry().keep_storage_index(), shutdown);
 
         // The tables that the sessions push to the node agents.
