@@ -68,6 +68,7 @@ mod requests;
 mod route_table;
 mod routes;
 mod services;
+mod shadowed;
 pub mod sleep;
 mod sysctls;
 mod unencrypted_mtu;

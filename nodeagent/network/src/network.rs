@@ -166,6 +166,8 @@ struct State {
     cluster: Option<Cidr>,
     api: Option<ApiForward>,
     node_rules: NodeRules,
+    /// A copy of [`OtherNodes::shadowed`], so that Services need not wait for the other lock.
+    shadowed: crate::shadowed::ShadowedNodes,
     /// The range of the cluster IPs, from the last [`Network::set_service_cidr`].
     service_cidr: Option<Cidr>,
     /// The value of the last [`Network::set_cluster_ip_sources`].
@@ -201,6 +203,7 @@ impl Network {
             cluster: config.cluster_cidr,
             api: config.api,
             node_rules: NodeRules::default(),
+            shadowed: BTreeMap::new(),
             service_cidr: None,
             cluster_ip_sources: None,
             detached: BTreeMap::new(),

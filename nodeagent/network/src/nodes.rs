@@ -19,6 +19,7 @@ use crate::reachability::{PROBES_AT_A_TIME, ProbeResult, ProbedNodes};
 use crate::requests::{netlink_error, packet_counts};
 use crate::route_table::{self, RouteKey};
 use crate::routes::{self, LocalNode, RoutePlan};
+use crate::shadowed::{self, ShadowedNodes};
 use crate::unencrypted_mtu::UnencryptedMtus;
 use crate::{Cidr, NetConfig, NetError, NodeRoute, ProbeOutcome, Reachability};
 
@@ -72,6 +73,8 @@ pub(crate) struct OtherNodes {
     answering: BTreeSet<Cidr>,
     /// The nodes that are not peers of the WireGuard device.
     without_peer: Vec<String>,
+    /// The nodes whose address leads to a different machine, as of the last update.
+    pub(crate) shadowed: ShadowedNodes,
 }
 
 impl OtherNodes {
@@ -99,6 +102,7 @@ impl OtherNodes {
             mtus: UnencryptedMtus::default(),
             answering: BTreeSet::new(),
             without_peer: Vec::new(),
+            shadowed: ShadowedNodes::new(),
         })
     }
 
@@ -131,6 +135,7 @@ impl OtherNodes {
         if is_active || !plain.is_empty() {
             local.read(&mut self.netlink, self.view.address)?;
         }
+        self.shadowed = shadowed::find(&self.view, |ip| local.addresses.contains_key(&ip));
 
         let encrypted = self.encryption.plan(&mut self.netlink, config, cluster_cidr, &self.view, &local)?;
         self.without_peer = encrypted.iter().flat_map(|plan| plan.unreachable.keys().cloned()).collect();

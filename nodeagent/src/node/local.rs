@@ -14,6 +14,7 @@ use minipod_proto::v1::{
     DaemonEndpoint, EventReport, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, NodeWarnings,
     RefusedPort, Taint,
 };
+use tokio::sync::watch;
 
 use super::address::{addresses_towards, is_outdated, is_usable_by_peers, own_addresses};
 use super::encryption::{LocalPeer, MAX_PROBLEM_CHARS};
@@ -133,7 +134,7 @@ pub struct LocalNode {
     pub machine: Machine,
     settings: NodeSettings,
     inputs: StatusInputs,
-    ip: Mutex<IpAddr>,
+    ip: watch::Sender<IpAddr>,
     /// Whether a full-tunnel VPN was ignored when `ip` was last determined.
     ignores_vpn: AtomicBool,
     peer: Mutex<LocalPeer>,
@@ -147,7 +148,7 @@ impl LocalNode {
     /// Determines the node's address, and reads or generates its WireGuard key. Measures nothing yet.
     #[must_use]
     pub fn new(name: String, machine: Machine, settings: NodeSettings, inputs: StatusInputs) -> Self {
-        let ip = Mutex::new(settings.find_ip().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+        let ip = watch::Sender::new(settings.find_ip().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
         let mut peer = settings.peer.clone();
         peer.load_key(&settings.data_dir);
         let peer = Mutex::new(peer);
@@ -169,7 +170,13 @@ impl LocalNode {
     /// This node's IP address.
     #[must_use]
     pub fn ip(&self) -> IpAddr {
-        *lock(&self.ip)
+        *self.ip.borrow()
+    }
+
+    /// Signals each change of [`LocalNode::ip`].
+    #[must_use]
+    pub fn watch_ip(&self) -> watch::Receiver<IpAddr> {
+        self.ip.subscribe()
     }
 
     /// Determines this node's IP addresses again. They may have changed, or the agent may have started before the
@@ -180,9 +187,9 @@ impl LocalNode {
         let Some((ip, sources)) = found.or_else(|| addresses_towards(server?, ignores_vpn).ok()) else { return };
         self.ignores_vpn.store(ignores_vpn, Ordering::Relaxed);
 
-        let before = std::mem::replace(&mut *lock(&self.ip), ip);
+        let has_changed = self.ip.send_if_modified(|own| std::mem::replace(own, ip) != ip);
         self.inputs.network.set_node_ip(ip);
-        if server.is_some() || before != ip {
+        if server.is_some() || has_changed {
             let addresses = own_addresses(ip, server, sources);
             lock(&self.peer).addresses = addresses;
         }

@@ -78,6 +78,11 @@ impl Network {
         self.shared.update_others(|others| others.view.stage = stage)
     }
 
+    /// The nodes whose address leads to a different machine.
+    pub(crate) fn shadowed_nodes(&self) -> crate::shadowed::ShadowedNodes {
+        self.shared.lock().shadowed.clone()
+    }
+
     /// Sets the range of the cluster IPs, if it is known.
     pub(crate) fn set_service_cidr(&self, service_cidr: Option<Cidr>) {
         let is_new = service_cidr.is_some()
@@ -173,6 +178,7 @@ impl Shared {
             self.ipv6().set_blocked_nodes(BlockedNodes::of(&others.view));
             let cluster_cidr = self.lock().cluster;
             let updated = others.update(&self.config, cluster_cidr, |rules| self.load_rules(rules));
+            self.lock().shadowed.clone_from(&others.shadowed);
             if others.view.stage != Stage::Off {
                 let failure = updated.as_ref().err().filter(|error| !matches!(error, NetError::Unreachable { .. }));
                 if let Some(problem) = failure.map(|error| chain(error)).or_else(|| self.taken_port()) {

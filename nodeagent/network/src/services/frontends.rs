@@ -14,6 +14,7 @@ use super::machine::{Machine, PortHolder};
 use super::published::{self, PublishedPorts};
 use super::targets::{self, Affinity, NodeLocation, ServiceHealth, Target};
 use crate::Protocol;
+use crate::shadowed::ShadowedNodes;
 
 /// The API server's Service. The agent forwards it to the API server that it uses itself, see [`crate::ApiForward`].
 const API_SERVICE: &str = "default/kubernetes";
@@ -141,7 +142,19 @@ impl Routing {
         self.services_where(published::depends_on_labels)
     }
 
-    fn services_where(&self, is_wanted: fn(&ServiceRoute) -> bool) -> ServiceChanges {
+    /// Sets the nodes whose address leads to a different machine. Returns the Services that the next
+    /// [`Routing::change`] must get because of that.
+    pub fn set_shadowed_nodes(&mut self, nodes: ShadowedNodes) -> ServiceChanges {
+        if self.here.shadowed == nodes {
+            return ServiceChanges::new();
+        }
+
+        let before = std::mem::replace(&mut self.here.shadowed, nodes);
+        let has_changed = |node: &String| before.get(node) != self.here.shadowed.get(node);
+        self.services_where(|route| route.endpoints.iter().any(|endpoint| has_changed(&endpoint.node)))
+    }
+
+    fn services_where(&self, is_wanted: impl Fn(&ServiceRoute) -> bool) -> ServiceChanges {
         let wanted = self.services.iter().filter(|(_, service)| is_wanted(&service.route));
         wanted.map(|(key, service)| (key.clone(), Some(Arc::clone(&service.route)))).collect()
     }
@@ -390,6 +403,21 @@ mod tests {
                 format!("{}>{}", shown(*from), to.backends[0])
             });
             assert_eq!(found.collect::<Vec<_>>().join(" "), want);
+        }
+    }
+
+    #[test]
+    fn an_endpoint_at_the_address_of_a_shadowed_node_gets_no_connections() {
+        let endpoints = vec![endpoint("2.0.0.1", "b"), endpoint("192.168.1.10", "b")];
+        let mut routing = Routing::new("a");
+        routing.change(changes([ServiceRoute { endpoints, ..service("s 80", 1) }]), Some(machine("")));
+
+        for (node, want) in [("b", "2.0.0.1:8"), ("c", "2.0.0.1:8 192.168.1.10:8")] {
+            let stale = routing.set_shadowed_nodes([(node.to_owned(), Ipv4Addr::new(192, 168, 1, 10))].into());
+            routing.change(stale, None);
+
+            let backends = routing.frontends().targets.values().flat_map(|target| &target.backends);
+            assert_eq!(Vec::from_iter(backends.map(ToString::to_string)).join(" "), want, "{node}");
         }
     }
 

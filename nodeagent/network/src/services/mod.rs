@@ -126,6 +126,8 @@ impl ServiceRules {
         network.set_service_cidr(reserved.services);
         let (pods, cluster) = network.ranges();
         let layout = NetworkLayout { bridge: self.bridge.clone(), pods, cluster: cluster.unwrap_or(pods) };
+        let stale = self.routing.set_shadowed_nodes(network.shadowed_nodes());
+        self.reapply(stale);
         self.pending.extend(changes);
         let is_fresh =
             self.last_scan.as_ref().is_some_and(|(at, then)| at.elapsed() < MACHINE_SCAN_INTERVAL && then == reserved);

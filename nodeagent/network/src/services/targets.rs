@@ -12,6 +12,7 @@ use super::grants::Frontend;
 use super::machine::Machine;
 use super::published::is_balancer_on_nodes;
 use crate::Cidr;
+use crate::shadowed::ShadowedNodes;
 
 /// This node's name, zone and labels.
 #[derive(Debug, Default)]
@@ -21,6 +22,15 @@ pub(super) struct NodeLocation {
     pub zone: String,
     /// The labels by which Services select the node.
     pub labels: Labels,
+    /// The nodes whose address leads from here to a different machine.
+    pub shadowed: ShadowedNodes,
+}
+
+impl NodeLocation {
+    /// Whether packets for the endpoint's address arrive on the endpoint's machine.
+    fn reaches(&self, endpoint: &Endpoint) -> bool {
+        self.shadowed.get(&endpoint.node).is_none_or(|address| endpoint.ip.parse() != Ok(*address))
+    }
 }
 
 /// Where new connections to a frontend (a Service address and port) go.
@@ -92,18 +102,18 @@ pub(super) fn backends(service: &ServiceRoute, port: usize, here: &NodeLocation,
     let preferred = preferences.into_iter().filter(|_| !is_local).map(|(preferences, name)| {
         let own = preferences.iter().filter(|preference| preference.name == *name);
         let positions = own.flat_map(|preference| &preference.endpoints);
-        addresses(positions.filter_map(|position| service.endpoints.get(*position as usize)), port)
+        addresses(positions.filter_map(|position| service.endpoints.get(*position as usize)), port, here)
     });
 
     let others = [false, true].into_iter().map(|is_ending| {
         let usable = service.endpoints.iter().filter(|endpoint| !is_local || endpoint.node == here.node);
-        addresses(usable.filter(|endpoint| endpoint.is_ending == is_ending), port)
+        addresses(usable.filter(|endpoint| endpoint.is_ending == is_ending), port, here)
     });
     preferred.chain(others).find(|backends| !backends.is_empty()).unwrap_or_default()
 }
 
-fn addresses<'a>(endpoints: impl Iterator<Item = &'a Endpoint>, port: usize) -> Vec<SocketAddrV4> {
-    let all = endpoints.filter_map(|endpoint| {
+fn addresses<'a>(endpoints: impl Iterator<Item = &'a Endpoint>, port: usize, here: &NodeLocation) -> Vec<SocketAddrV4> {
+    let all = endpoints.filter(|endpoint| here.reaches(endpoint)).filter_map(|endpoint| {
         Some(SocketAddrV4::new(endpoint.ip.parse().ok()?, u16::try_from(*endpoint.ports.get(port)?).ok()?))
     });
     let usable: BTreeSet<_> = all.filter(|backend| backend.port() > 0 && !backend.ip().is_loopback()).collect();

@@ -103,6 +103,8 @@ struct Worker {
     retry_inputs: BTreeMap<String, Box<RetryInputs>>,
     /// Signals that images were loaded or that ConfigMaps or Secrets have changed.
     start_inputs: watch::Receiver<()>,
+    /// Signals a new address of the node, which is part of the pod's status.
+    node_ip: watch::Receiver<std::net::IpAddr>,
     probes: RunningProbes,
     sleep: SleepTracker,
     /// Old versions of injected sidecars that keep running until Services stop routing to their ports.
@@ -166,6 +168,7 @@ impl Worker {
             failures: Failures::default(),
             retry_inputs: BTreeMap::new(),
             start_inputs: host.start_inputs.subscribe(),
+            node_ip: host.node.watch_ip(),
             probes: RunningProbes::default(),
             sleep: SleepTracker::default(),
             drains: Vec::new(),
@@ -417,6 +420,7 @@ impl Worker {
             event = self.supervisor.next_event() => Event::Shim(event),
             Some(request) = self.requests.recv() => Event::Request(request),
             Ok(()) = self.start_inputs.changed(), if waits_for_inputs => Event::PlanAgain,
+            Ok(()) = self.node_ip.changed(), if self.observed.terminal.is_none() => Event::PlanAgain,
             Some(()) = self.lease.renewed() => Event::PlanAgain,
             Some(()) = self.sleep.changed() => Event::PlanAgain,
             () = sleep => Event::PlanAgain,

@@ -58,6 +58,31 @@ fn open_connections_survive_enabling_and_disabling_encryption() {
 }
 
 #[test]
+fn a_copy_of_a_node_has_no_device_and_leaks_nothing_until_it_is_accepted() {
+    let mut internet = Internet::new();
+    let [mut copy, other] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
+    push_nodes_to_all(Stage::On, &[&copy, &other]);
+    let capture = Capture::start(&internet);
+    copy.machine.run(|| copy.network.set_duplicate(true)).expect("no error");
+
+    for when in ["after the rejection", "after a restart"] {
+        copy.machine.run(|| copy.network.repair()).expect("a repair");
+        assert!(!ip(&copy.machine.netns, "link").contains("mpw"), "{when}");
+        assert!(copy.network.encryption().problem.is_some_and(|problem| problem.contains("--name")), "{when}");
+
+        for target in [other.pod_ip, other.address()] {
+            send(&copy.pod, Ipv4Addr::UNSPECIFIED, target, MARKER);
+        }
+        capture.assert_clean(&copy, when);
+        copy.reopen();
+    }
+
+    copy.machine.run(|| copy.network.set_duplicate(false)).expect("no error");
+    assert_eq!(copy.network.encryption().problem, None);
+    Connection::open(&copy.pod, other.pod_ip, &other.pod).round_trip(MARKER, "after the acceptance");
+}
+
+#[test]
 fn a_node_that_has_never_sent_leaves_nothing_in_the_stage_off() {
     let mut internet = Internet::new();
     let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
