@@ -188,6 +188,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.warnings.run() => {}
         // Never returns.
         () = agent.warnings.watch_backends(config.problem_haste) => {}
+        // Returns only when the runtime shuts down.
+        () = agent.warnings.watch_pod_network(config.problem_haste) => {}
         () = until_end => {}
     }
 

@@ -90,6 +90,10 @@ fn a_diagnosis_gives_the_first_reason_and_a_remedy_for_each_node() {
         let key = "node.kubernetes.io/disk-pressure".into();
         node.spec_mut().taints.push(Taint { key, effect: "NoSchedule".into(), ..Taint::default() });
     }));
+    planner.observe(node("f-cut-off", "4", &[], |node| {
+        let key = "node.kubernetes.io/network-unavailable".into();
+        node.spec_mut().taints.push(Taint { key, effect: "NoSchedule".into(), ..Taint::default() });
+    }));
     for (name, cpu, priority) in [("low", "500m", 1), ("mid", "500m", 5), ("high", "1", 50)] {
         planner.observe(bound(&pod(name, cpu, ""), "a-full", priority));
     }
@@ -109,6 +113,7 @@ fn a_diagnosis_gives_the_first_reason_and_a_remedy_for_each_node() {
             "c-cordoned: marked unschedulable | minictl uncordon c-cordoned | ",
             "d-tainted: taint gpu=yes:NoSchedule is not tolerated | a toleration of gpu=yes:NoSchedule | ",
             "e-pressed: taint node.kubernetes.io/disk-pressure:NoSchedule is not tolerated | free disk space on the node: the taint goes when the node has room again | ",
+            "f-cut-off: taint node.kubernetes.io/network-unavailable:NoSchedule is not tolerated | a working pod network on the node: see minictl why node/f-cut-off | ",
         ]
     );
 }

@@ -76,6 +76,8 @@ kinds! {
     NodeNotReady Critical 180;
     /// Pods on some nodes cannot reach each other.
     PodNetworkBroken Critical 180;
+    /// Something on a node, usually a firewall, blocks the traffic of its pods.
+    PodTrafficBlocked Critical 30;
     /// A node is short of disk space.
     NodeDiskLow Warning 120;
     /// A node is short of memory.

@@ -20,6 +20,7 @@
 //! | `schedules.rs` | the rule for CronJobs that fall behind their schedule |
 //! | `dependencies` | the rules for autoscalers, admission webhooks, unbound PVCs and load balancers |
 //! | `nodes.rs` | the rules for nodes, the pod network and the scheduler |
+//! | `pod_network.rs` | the rules for what probes from the nodes' pod networks find |
 //! | `node_services.rs` | the rule for a node's DNS server, gateway and other daemons |
 //! | `silences` | marks the problems that must not alert |
 //! | `notices.rs` | the successful image updates that alert targets are told about |
@@ -42,6 +43,7 @@ mod kinds;
 mod node_services;
 mod nodes;
 mod notices;
+mod pod_network;
 mod pods;
 mod problem;
 mod routes;

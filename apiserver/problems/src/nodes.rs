@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::{ClusterView, SharedObject};
+use minipod_diagnosis::network::{NetworkDiagnosis, NetworkFault, failure_of, is_unusable, reports_failure};
 use minipod_proto::{
     Kind, Resource,
     encryption::{NETWORK_UNAVAILABLE, is_absent},
@@ -15,6 +16,7 @@ use crate::{
     Problem, ProblemId, ProblemKind, ProblemObject, Severity, compat,
     evaluation::Evaluation,
     findings::PodCounts,
+    pod_network,
     problem::{counted, minictl},
 };
 
@@ -92,7 +94,17 @@ fn is_out_of_service(node: &Node) -> bool {
 
 /// Whether these rules need to look at a node.
 pub(crate) fn is_suspect(node: &Node) -> bool {
-    is_out_of_service(node) || condition_if_true(node, NETWORK_UNAVAILABLE).is_some()
+    is_out_of_service(node) || has_network_failure(node)
+}
+
+fn has_network_failure(node: &Node) -> bool {
+    condition_if_true(node, NETWORK_UNAVAILABLE).is_some() || reports_failure(node)
+}
+
+/// A ready node's `NetworkUnavailable` condition, unless [`ProblemKind::PodTrafficBlocked`] covers it.
+fn network_condition(node: &Node) -> Option<&NodeCondition> {
+    let is_blocked = failure_of(node).is_some_and(is_unusable) && node.status().unreachable_peers.is_none();
+    if node.is_ready() && !is_blocked { condition_if_true(node, NETWORK_UNAVAILABLE) } else { None }
 }
 
 fn is_out_of_contact(node: &Node) -> bool {
@@ -198,43 +210,66 @@ impl<'a> SuspectNodes<'a> {
         tolerated
     }
 
-    /// One node behind a firewall makes every node report a failure, so they are combined into one network problem.
+    fn suspects(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values().filter_map(|(stored, _)| stored.as_node())
+    }
+
     fn report_network(&self, evaluation: &mut Evaluation) {
-        let nodes = || self.nodes.values().filter_map(|(stored, _)| stored.as_node());
-        let ready = nodes().filter(|node| node.is_ready());
-        let mut cut: Vec<_> =
-            ready.filter_map(|node| Some((node, condition_if_true(node, NETWORK_UNAVAILABLE)?))).collect();
-        if cut.is_empty() {
+        if !self.suspects().any(has_network_failure) {
             return;
         }
 
-        let all = self.view.list(Kind::Node, "");
-        let away: Vec<&Node> =
-            all.iter().filter_map(|stored| stored.as_node()).filter(|node| is_unavailable(node, evaluation)).collect();
+        let stored = self.view.list(Kind::Node, "");
+        let (away, settled): (Vec<&Node>, Vec<&Node>) =
+            stored.iter().filter_map(|stored| stored.as_node()).partition(|node| is_unavailable(node, evaluation));
+        let diagnosis = NetworkDiagnosis::new(settled);
+        pod_network::report_blocked_nodes(&diagnosis, &away, evaluation);
+        self.report_broken_paths(diagnosis.broken_paths(), &away, stored.len(), evaluation);
+    }
+
+    /// One node behind a firewall makes every node report a failure, so they are combined into one network problem.
+    /// `paths` are those that both ends report as broken.
+    fn report_broken_paths(
+        &self,
+        paths: Option<NetworkFault>,
+        away: &[&Node],
+        node_count: usize,
+        evaluation: &mut Evaluation,
+    ) {
+        let mut cut: Vec<_> = self.suspects().filter_map(|node| Some((node, network_condition(node)?))).collect();
+        let has_conditions = !cut.is_empty();
         let away: BTreeSet<&str> =
             away.iter().flat_map(|node| [Some(node.name()), node.address("InternalIP")]).flatten().collect();
 
         // A node whose peers are all lost cannot distinguish that from a closed firewall.
-        let lost = nodes().filter(|node| is_out_of_contact(node)).count();
-        let is_alone = lost > 0 && lost + 1 == all.len();
+        let lost = self.suspects().filter(|node| is_out_of_contact(node)).count();
+        let is_alone = lost > 0 && lost + 1 == node_count;
         cut.retain(|(node, condition)| !is_alone && !misses_only(node, condition, &away));
-        let object = ProblemObject::of_cluster("Network", "");
 
         // Among agents that report no count, the one with the most unreachable peers has the longest message.
         let count = |node: &Node| node.status().unreachable_peers.as_ref().map(|peers| peers.count);
-        let Some((worst, condition)) =
-            cut.iter().max_by_key(|(node, condition)| (count(node), condition.message.len()))
-        else {
-            return evaluation.hide(ProblemId { object, kind: ProblemKind::PodNetworkBroken });
+        let worst = cut.iter().max_by_key(|(node, condition)| (count(node), condition.message.len()));
+        let Some((worst, condition)) = worst else {
+            if let Some(paths) = paths {
+                let problem = pod_network::network_problem(&paths.cause(), &paths.nodes);
+                pod_network::report_paths(&paths, None, problem, evaluation);
+            } else if has_conditions {
+                evaluation.hide(pod_network::network_problem("", &[]).id);
+            }
+            return;
         };
 
-        let cause = format!("the node {} does not reach the pods of all nodes: {}", worst.name(), condition.message);
-        let mut problem =
-            Problem::new(ProblemKind::PodNetworkBroken, object, &cause, minictl(&["network", "status"], ""));
-        problem.count = cut.len() as u32;
-        problem.relate(cut.iter().map(|(node, _)| ProblemObject::of(Kind::Node, node.meta())));
-        evaluation
-            .report(cut.iter().filter_map(|(_, cut)| cut.last_transition_time).min_by_key(Time::unix_ms), problem);
+        let effect = format!("the node {} does not reach the pods of all nodes: {}", worst.name(), condition.message);
+        let nodes: Vec<&Node> = cut.iter().map(|(node, _)| *node).collect();
+        let since = cut.iter().filter_map(|(_, cut)| cut.last_transition_time).min_by_key(Time::unix_ms);
+        match paths {
+            Some(paths) => {
+                let paths = NetworkFault { effect, ..paths };
+                let problem = pod_network::network_problem(&paths.cause(), &nodes);
+                pod_network::report_paths(&paths, since, problem, evaluation);
+            }
+            None => evaluation.report(since, pod_network::network_problem(&effect, &nodes)),
+        }
     }
 }
 

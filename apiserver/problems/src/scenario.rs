@@ -88,6 +88,23 @@ fn add_daemon_status(object: &mut Object) {
     });
 }
 
+/// JSON has no fields for a node's probes either. The annotation `lacks` lists what they miss: `dns`, or other nodes.
+/// The annotation `lacksSince` is the start, and `suspect` is the firewall that the node has found.
+fn add_probe_status(object: &mut Object) {
+    use minipod_proto::v1::{PodPathFailure, object};
+
+    let annotations = object.meta().annotations.clone();
+    let (Some(targets), Some(object::Kind::Node(node))) = (annotations.get("lacks"), &mut object.kind) else { return };
+    let suspect = annotations.get("suspect");
+    node.status_mut().warnings.get_or_insert_default().pod_path = Some(PodPathFailure {
+        lacks_dns: targets == "dns",
+        lacked_nodes: targets.split(' ').filter(|target| *target != "dns").map(str::to_owned).collect(),
+        cause: suspect.cloned().unwrap_or_default(),
+        since: annotations.get("lacksSince").and_then(|time| serde_json::from_value(json!(time)).ok()),
+        ..PodPathFailure::default()
+    });
+}
+
 fn kind_of(word: &str) -> Kind {
     Kind::parse(word).unwrap_or_else(|| panic!("{word} is no kind"))
 }
@@ -334,6 +351,7 @@ impl Scenario {
         }
 
         add_daemon_status(&mut object);
+        add_probe_status(&mut object);
         self.tracker.note(kind, &key.1, Some(&object));
         self.objects.0.insert(key, object.into());
     }

@@ -98,6 +98,7 @@ use crate::{
         data_facts::{DataFactsTask, LocalFailures},
         images::ImageController,
         namespaces::NamespaceController,
+        network_taints::NetworkTaintController,
         node_monitor::NodeMonitor,
         roles::RoleController,
         service_ranges::ServiceRangeController,
@@ -397,6 +398,7 @@ impl Components {
         self.start_controller(NamespaceController::new(chain()), shutdown);
         self.start_controller(ServiceRangeController { registry: registry() }, shutdown);
         self.start_controller(TaintController { chain: chain() }, shutdown);
+        self.start_controller(NetworkTaintController { registry: registry() }, shutdown);
         self.start_controller(VolumeBindingController::new(chain()), shutdown);
         self.start_controller(AttachmentController::new(chain()), shutdown);
         self.start_controller(EphemeralClaimController::new(chain()), shutdown);

@@ -13,6 +13,7 @@
 //! | [`api_services`] | checks whether the servers of APIServices are available |
 //! | [`claim_directories`] | marks PVCs as `Lost` while their node is gone or lacks their directory |
 //! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |
+//! | [`network_taints`] | keeps new pods off the nodes whose pod network is cut off |
 //! | [`virtual_ips`] | assigns pool addresses to LoadBalancers, and lists the virtual IPs for the nodes |
 //! | [`service_ranges`] | writes the status of additional ServiceCIDRs, and removes deleted ones |
 //! | [`images`] | keeps two replicas of each image from `minictl image load`; only the leader runs it |
@@ -66,6 +67,7 @@ pub mod lost_nodes;
 pub mod memory;
 pub mod namespaces;
 pub mod network;
+pub mod network_taints;
 pub mod node_monitor;
 pub mod pki;
 pub mod policies;

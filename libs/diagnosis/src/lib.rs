@@ -1,5 +1,6 @@
 //! Explains the state of a pod: what it waits for or what has failed, since when, why, and what to change. Everything
 //! that judges a pod starts from [`diagnose`], and adds only its policy: how long it waits, and what it does then.
+//! [`network`] does the same for the pod network, from the nodes' reports.
 //!
 //! The crate does no I/O and reads no clock. A diagnosis never contains container or probe output, because it reaches
 //! alert receivers and users who may not read logs. See `docs/design/diagnosis.md`.
@@ -12,6 +13,7 @@ mod context;
 mod diagnosis;
 mod exit;
 mod messages;
+pub mod network;
 mod pod;
 mod probe;
 mod references;

@@ -47,6 +47,9 @@ pub enum NetError {
     /// The agent cannot probe whether the other nodes are reachable.
     #[error("ask other nodes for an answer (ICMP)")]
     Probe(#[source] io::Error),
+    /// The agent cannot send or receive probes in its namespace on the bridge.
+    #[error("probe from the pod network")]
+    PodProbe(#[source] io::Error),
     /// The pods of some nodes cannot be reached.
     #[error("no way to the pods of {nodes} other nodes: {which}")]
     Unreachable {

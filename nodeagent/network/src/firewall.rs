@@ -70,20 +70,19 @@ pub(super) struct RuleInputs {
 ///
 /// # Errors
 /// The first missing prerequisite. The remaining steps still run.
-pub(super) fn prepare_machine(config: &NetConfig, has_encryption: bool) -> io::Result<()> {
+pub(super) fn prepare_machine(config: &NetConfig, has_encryption: bool, api: Option<ApiForward>) -> io::Result<()> {
     if let Err(error) = sysctls::tune_conntrack() {
         tracing::warn!(%error, "connections through Services may break under load");
     }
 
     let forwarding = sysctls::enable_forwarding();
     let mut rules = host_firewall::for_pods(&config.bridge, DNS_PORT);
+    rules.extend(api.map(|api| host_firewall::for_api(&config.bridge, api.service)));
     if has_encryption {
-        for ((_, rules), (_, more)) in rules.iter_mut().zip(host_firewall::for_encryption()) {
-            rules.extend(more);
-        }
+        rules.extend(host_firewall::for_encryption());
     }
 
-    let accepted = host_firewall::add(rules);
+    let accepted = host_firewall::add(&rules);
     let usable = check_nft(run_nft(&["--version"], ""), try_sample);
     usable.and(forwarding).and(accepted)
 }
@@ -165,7 +164,8 @@ pub(super) fn disable(bridge: &str) {
     let name = table_name(bridge);
     let tables = ["", SERVICES, POLICIES, SLEEP].map(|end| delete_table(&format!("{name}{end}")));
     let removed = nft(&(tables.concat() + &delete_ipv6_table(&name, Path::new(IPV6).exists())));
-    if let Err(error) = removed.and(host_firewall::remove(host_firewall::for_pods(bridge, DNS_PORT))) {
+    let removed_from_host = host_firewall::remove(&host_firewall::for_pods(bridge, DNS_PORT));
+    if let Err(error) = removed.and(removed_from_host).and(host_firewall::remove_for_api(bridge)) {
         tracing::debug!(%error, "firewall rules are not removed");
     }
 }

@@ -9,6 +9,7 @@
 //! - [`ServiceRules`] programs the nftables rules for Services.
 //! - [`PolicyRules`] programs those for NetworkPolicies, from [`KnownPolicies`].
 //! - [`sleep`] tracks the network activity of pods, and holds packets while an idle workload wakes up.
+//! - [`PodProber`] probes DNS, the API and other nodes the way a pod reaches them.
 //! - [`NetworkChanges`] reports changes to the node's links, addresses and routes.
 //! - [`virtual_ip`] elects the node that owns each virtual IP.
 //! - [`files`] generates a pod's `hosts`, `hostname` and `resolv.conf`.
@@ -31,8 +32,9 @@
 //! # Threads
 //!
 //! Each [`Network`] has one thread, `veth-reaper`. It removes the veth pairs of terminated pods that the kernel has not
-//! removed. On a node with WireGuard, a second thread monitors the encrypted paths. Everything else runs only when the
-//! agent calls it, including the periodic repairs and the probes of unencrypted paths.
+//! removed. On a node with WireGuard, a second thread monitors the encrypted paths. A [`PodProber`] has a thread that
+//! responds to other nodes. Everything else runs only when the agent calls it, including the periodic repairs and the
+//! probes of unencrypted paths.
 //!
 //! # Namespaces
 //!
@@ -60,6 +62,7 @@ mod network;
 mod nfnetlink;
 mod nodes;
 mod path_mtu;
+mod pod_probes;
 mod policies;
 mod ports;
 mod programs;
@@ -85,6 +88,7 @@ pub use location::{machine_addresses, router_hardware_address};
 pub use netns::Netns;
 pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, is_veth_name, remove_from_machine, veth_names};
 pub use nodes::OtherNode;
+pub use pod_probes::{PodProbeReport, PodProber};
 pub use policies::{Isolation, KnownPolicies, PolicyPlan, PolicyRules};
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;

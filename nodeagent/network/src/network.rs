@@ -35,7 +35,7 @@ use super::requests::{
 };
 use super::route_table::{self, RouteKey};
 use super::routes::{self, Tunnel};
-use super::{ApiForward, Attachment, Cidr, NetError, Netns, conntrack, firewall, inspect};
+use super::{ApiForward, Attachment, Cidr, NetError, Netns, conntrack, firewall, host_firewall, inspect};
 
 /// The name of the interface inside every pod.
 const POD_IFNAME: &str = "eth0";
@@ -412,10 +412,19 @@ impl Network {
     /// An error from nft. [`Network::repair`] tries again.
     pub fn set_api(&self, api: Option<ApiForward>) -> Result<(), NetError> {
         let mut state = self.shared.lock();
-        if std::mem::replace(&mut state.api, api) == api {
+        let before = std::mem::replace(&mut state.api, api);
+        if before == api {
             return Ok(());
         }
-        firewall::apply(&self.shared.config, &state.rules()).map_err(NetError::Rules)
+
+        firewall::apply(&self.shared.config, &state.rules()).map_err(NetError::Rules)?;
+        // iptables waits while another process changes the rules, so it runs without the lock.
+        drop(state);
+        if let Some(api) = api.filter(|api| before.is_none_or(|before| before.service != api.service)) {
+            let rule = host_firewall::for_api(&self.shared.config.bridge, api.service);
+            host_firewall::add(&[rule]).map_err(NetError::Rules)?;
+        }
+        Ok(())
     }
 
     /// Whether [`Network::open`] or the last [`Network::repair`] has set up forwarding and the firewall rules.
@@ -530,7 +539,8 @@ impl Shared {
 
     fn prepare_machine(&self) -> io::Result<()> {
         let has_encryption = self.lock().node_rules.encryption.is_some();
-        firewall::prepare_machine(&self.config, has_encryption)
+        let api = self.lock().api;
+        firewall::prepare_machine(&self.config, has_encryption, api)
     }
 
     /// Connects the pod to the bridge with a veth pair. Returns the name of the node's end, and the interface index of

@@ -187,7 +187,8 @@ impl OtherNodes {
     /// The sizes of the MTU probes to send after these replies, and the number of packets that this node's pods have
     /// sent.
     pub(crate) fn next_sizes(&mut self, bridge: &str, results: &[(NodeRoute, ProbeResult)]) -> (EchoSizes, u64) {
-        let pod_packets = packet_counts(&mut self.netlink, bridge).map_or(0, |counts| counts.received);
+        let mut received = |link: &str| packet_counts(&mut self.netlink, link).map_or(0, |counts| counts.received);
+        let pod_packets = received(bridge).wrapping_sub(received(&crate::pod_probes::veth_name(bridge)));
         (self.mtus.next_round(nodes_with_result(results, ProbeResult::PodNetwork), pod_packets), pod_packets)
     }
 

@@ -25,7 +25,7 @@ use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
     CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, CONFIRMATIONS, CONTAINER_RESTART, ENCRYPTION, FILL_VOLUMES, GATEWAY,
     GATEWAY_SERVICE, HELPERS, IMAGE_PINS, INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS, PERSISTENT_VOLUMES,
-    POD_LEVEL_RESIZE, RESTRICTED_PUBLISHING, STANDBY_CHECKS,
+    POD_LEVEL_RESIZE, POD_PATH_PROBES, RESTRICTED_PUBLISHING, STANDBY_CHECKS,
 };
 use tokio::sync::watch;
 
@@ -544,7 +544,7 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     features.extend(
         always
             .into_iter()
-            .chain([CONFIRMATIONS, CONTAINER_RESTART, RESTRICTED_PUBLISHING])
+            .chain([CONFIRMATIONS, CONTAINER_RESTART, POD_PATH_PROBES, RESTRICTED_PUBLISHING])
             .chain([
                 POD_LEVEL_RESIZE,
                 INIT_CONTAINER_RESIZE,

@@ -120,6 +120,8 @@ pub struct NodeObservations {
     pub moving_addresses: Option<NodeMovingAddresses>,
     /// `None` on a healthy node.
     pub warnings: Option<NodeWarnings>,
+    /// The firewall that filters the machine's incoming packets; empty if none is known.
+    pub host_firewall: &'static str,
     /// The devices from device plugins, by resource name.
     pub devices: BTreeMap<String, DeviceCount>,
     is_shutting_down: bool,
@@ -285,14 +287,23 @@ impl LocalNode {
 
     fn measure(&self) -> NodeStatus {
         let StatusInputs { network, cluster, images, .. } = &self.inputs;
-        let reachability = network.reachability();
+        let warnings = lock(&self.observations).warnings.clone();
+        let reachability = network.reachability_with(warnings.as_ref());
         let is_other_cluster = cluster.is_connected_to_other_cluster();
         let other_cluster = if is_other_cluster { of_other_cluster(&self.name) } else { String::new() };
         let measured =
             NodeMeasurements::now(&self.settings.data_dir, (network.is_set_up(), &reachability), self.conditions());
         let mut last = lock(&self.last_status);
-        let NodeObservations { refused_ports, gateway, moving_addresses, warnings, devices, is_shutting_down, .. } =
-            lock(&self.observations).clone();
+        let NodeObservations {
+            refused_ports,
+            gateway,
+            moving_addresses,
+            warnings,
+            devices,
+            is_shutting_down,
+            host_firewall,
+            ..
+        } = lock(&self.observations).clone();
         let not_ready_reason = network.problems.not_ready_reason();
         let measured = NodeMeasurements {
             other_cluster: &other_cluster,
@@ -323,6 +334,7 @@ impl LocalNode {
         let mut peer = lock(&self.peer);
         peer.load_key(&self.settings.data_dir);
         let network_status = status.network.insert(Box::new(peer.status(&encryption)));
+        host_firewall.clone_into(&mut network_status.host_firewall);
         lock(&self.location).report(network_status, boot_ms());
         report_ipv6(&mut status, network.ipv6());
         *last = Some((boot_ms(), status.clone()));

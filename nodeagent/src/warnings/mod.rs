@@ -21,6 +21,7 @@ use prost::Message;
 
 use self::clock::ClockComparison;
 use self::space::{FreeSpaceLimits, WatchedFileSystem};
+use crate::net::PodProbeReport;
 use crate::node::gateway;
 use crate::node::pressure::thresholds::Threshold;
 use crate::pod::host::PodHost;
@@ -113,6 +114,22 @@ impl WarningMonitor {
                     backends::failing_backends(&streaks, &warnings.failing_backends, now, haste);
             });
         }
+    }
+
+    /// Keeps the results of the probes from the pod network up to date. `haste` divides their interval. Returns only
+    /// when the runtime shuts down.
+    pub async fn watch_pod_network(&self, haste: u32) {
+        let reported = lock(&self.reported).pod_path.clone();
+        let report = |results: PodProbeReport| {
+            self.host.node.update_observations(|node| node.host_firewall = results.host_firewall);
+            self.change(|warnings| {
+                if warnings.pod_path != results.failure {
+                    tracing::info!(failure = ?results.failure, "the results of probes from the pod network have changed");
+                }
+                warnings.pod_path = results.failure;
+            });
+        };
+        self.host.network.run_pod_probes(reported, haste, report).await;
     }
 
     /// Periodically checks the disks, the volumes and the client certificate. Never returns.

@@ -346,6 +346,7 @@ impl Node {
         let own = format!(" alias minipod:{uid}");
         let ours = |line: &&str| !line.contains(any) || line.ends_with(&own);
         let veths = links.lines().filter(|line| line.contains("master mptest0")).filter(ours);
+        let veths = veths.filter(|line| !line.ends_with(" alias minipod-probes"));
         found.extend(veths.map(|line| format!("link {line}")));
 
         let groups = self.cgroups().into_iter().filter(|group| group.to_string_lossy().contains(uid));

@@ -7,6 +7,7 @@
 //! [`Core`] is the scheduler's in-memory model of the cluster, and a `class` holds the requirements that identical pods
 //! share. The *gateway* is each node's built-in ingress proxy.
 
+use minipod_proto::encryption::NETWORK_UNAVAILABLE_TAINT;
 use minipod_proto::resources::{Shortfall, amount_text};
 use minipod_proto::scheduling;
 use minipod_proto::v1::NodeSelectorRequirement;
@@ -225,6 +226,9 @@ fn static_advice(reason: &StaticReason, placement: &Placement, node: &NodeInfo) 
     match reason {
         StaticReason::NotReady => format!("see minictl describe node {}", node.name),
         StaticReason::Unschedulable => format!("minictl uncordon {}", node.name),
+        StaticReason::Taint(taint) if taint.starts_with(NETWORK_UNAVAILABLE_TAINT) => {
+            format!("a working pod network on the node: see minictl why node/{}", node.name)
+        }
         StaticReason::Taint(taint) => match missing_resource(taint) {
             Some(what) => format!("{what}: the taint goes when the node has room again"),
             None => format!("a toleration of {taint}"),

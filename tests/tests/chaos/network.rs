@@ -84,10 +84,11 @@ pub fn forget_connections(slot: &ClusterSlot, machine: usize) {
     }
 }
 
-/// The number of interfaces on a node's pod bridge.
+/// The number of interfaces on a node's pod bridge, without that of the agent's probes.
 pub fn pod_links(slot: &ClusterSlot, node: usize) -> usize {
     let links = output(&mut inside(&slot.netns(node), "ip -oneline link show type veth"));
-    links.lines().filter(|line| line.contains(&format!("master {} ", slot.node_bridge(node)))).count()
+    let of_pods = links.lines().filter(|line| !line.ends_with(" alias minipod-probes"));
+    of_pods.filter(|line| line.contains(&format!("master {} ", slot.node_bridge(node)))).count()
 }
 
 /// A machine's link that delays each packet by 200 to 300 ms. So a round trip takes about 500 ms, and packets overtake

@@ -7,9 +7,8 @@ use minipod_proto::Kind;
 /// `None` for an unknown name, which a newer API server may know.
 pub(super) fn objects_with(problem_kind: &str) -> Option<&'static [Kind]> {
     let kinds: &[Kind] = match problem_kind {
-        "NodeLost" | "NodeNotReady" | "NodeDiskLow" | "NodeMemoryLow" | "NodeProcessesLow" | "NodeServiceDown" => {
-            &[Kind::Node]
-        }
+        "NodeLost" | "NodeNotReady" | "NodeDiskLow" | "NodeMemoryLow" | "NodeProcessesLow" | "NodeServiceDown"
+        | "PodTrafficBlocked" => &[Kind::Node],
         "PodNetworkBroken" | "NoScheduler" | "StoreDown" | "StoreMemberDown" | "StoreNearlyFull" | "SnapshotFailed"
         | "ClockOff" => &[],
         "APIServiceDown" => &[Kind::APIService],

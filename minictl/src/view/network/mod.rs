@@ -6,6 +6,7 @@
 //! ipv6             the pods' outgoing IPv6 connections
 //! paths            relayed and broken paths between nodes
 //! ports            the ports that are open on the machines
+//! pod_traffic      firewalls that block pods
 //! status           the output of `network status`, and the line in `describe node`
 //! ```
 
@@ -14,6 +15,7 @@ pub mod allowed_sources;
 pub mod fixture;
 pub mod ipv6;
 mod paths;
+mod pod_traffic;
 pub mod ports;
 pub mod status;
 pub mod status_json;
@@ -95,6 +97,7 @@ impl<'a> NetworkReports<'a> {
         let mut findings = self.problems();
         findings.extend(self.stage());
         findings.extend(self.needs_of_encryption(&self.names(needs_encryption)));
+        findings.extend(self.pod_traffic(None));
         findings.extend(self.unusual_paths());
         findings.sort_by_key(|finding| finding.severity);
         findings
@@ -111,6 +114,7 @@ impl<'a> NetworkReports<'a> {
             findings.extend(self.needs_of_encryption(&[node.name()]));
         }
 
+        findings.extend(self.pod_traffic(Some(node)));
         findings.extend(self.paths_of(node));
         findings.sort_by_key(|finding| finding.severity);
         findings

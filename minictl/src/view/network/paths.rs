@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use minipod_diagnosis::network::{device_fix, filters_device};
 use minipod_proto::Resource;
 use minipod_proto::encryption::{RELAY_LABEL, is_relay};
 use minipod_proto::v1::node_path::State;
@@ -181,12 +182,30 @@ impl NetworkReports<'_> {
 
         let relays = self.present.values().copied().filter(|relay| is_relay(relay) && !is_behind_nat(relay));
         let relays = relays.filter(|relay| relay.name() != node.name() && !others.contains(&relay.name()));
+        if let Some(relay) = relays.clone().find(|relay| self.all_reach(relay, node, others)) {
+            let fix = if filters_device(relay) {
+                device_fix(relay)
+            } else {
+                "let its firewall forward all packets from the interface mpw+".to_owned()
+            };
+            return format!("{reason}, and the relay {} does not pass on their probes; {fix}", relay.name());
+        }
+
         let ports = ports(relays);
         let open = if ports.is_empty() { ports } else { format!("open {ports}, or ") };
         format!(
             "{reason}, and there is no relay that both reach; {open}allow a node that both reach: minictl label node \
              NAME {RELAY_LABEL}=true"
         )
+    }
+
+    /// Whether `node` and `others` all have a working path to the relay. Its UDP port is open then.
+    fn all_reach(&self, relay: &Node, node: &Node, others: &[&str]) -> bool {
+        let fails = |from: &Node, to: &str| {
+            self.shapes(from).iter().any(|(peer, shape)| *peer == to && *shape <= PathAnomaly::Undecided)
+        };
+        let mut ends = others.iter().filter_map(|other| self.present.get(*other).copied()).chain([node]);
+        has_device(relay) && ends.all(|end| !fails(end, relay.name()) && !fails(relay, end.name()))
     }
 
     fn cause(&self, node: &Node, other: Option<&Node>) -> Cause {

@@ -153,7 +153,7 @@ impl Encryption {
             let monitor = start_monitor(&open.device, config).map_err(|error| format!("probe the paths: {error}"))?;
             (open.monitor, open.idle) = (Some(monitor), None);
             // A repair reports this failure, and tries again.
-            let _ = host_firewall::add(host_firewall::for_encryption());
+            let _ = host_firewall::add(&host_firewall::for_encryption());
         }
 
         // The routing rules direct the reverse path lookup to the device, even for packets that stay unencrypted.
@@ -360,7 +360,7 @@ pub(crate) fn remove_from_kernel(netlink: &mut Netlink, bridge: &str) -> Result<
     let tables = RoutingTables::of(bridge);
     ip_rules::set(netlink, tables, &[])?;
     device::remove(bridge).map_err(|e| netlink_error("remove the WireGuard device for", bridge, e))?;
-    if let Err(error) = host_firewall::remove(host_firewall::for_encryption()) {
+    if let Err(error) = host_firewall::remove(&host_firewall::for_encryption()) {
         tracing::debug!(%error, "the machine's rules for WireGuard are not removed");
     }
     route_table::remove(netlink, |key| tables.owns(key))

@@ -11,6 +11,7 @@ use super::{Network, ProbeOutcome, Shared};
 use crate::encryption::{EncryptionReport, Peer, Stage};
 use crate::ipv6::rules::BlockedNodes;
 use crate::nodes::{NodeRules, OtherNode, OtherNodes};
+use crate::pod_probes::{ProbeInputs, neighbours};
 use crate::{Cidr, NetError, NodeRoute, PortMapping, Protocol, Reachability, echo, firewall};
 
 impl Network {
@@ -144,6 +145,26 @@ impl Network {
         let answered = echo::answered_sizes(gateway, &round.0).map_err(NetError::Probe)?;
         let outcome = shared.with_others(|others| others.record(&shared.config, &results, &round, &answered));
         Ok(outcome.unwrap_or(ProbeOutcome { has_new_paths: false, is_undecided: false }))
+    }
+
+    /// What a round of probes from the pod network needs to know.
+    pub(crate) fn probe_inputs(&self) -> ProbeInputs<'_> {
+        let config = &self.shared.config;
+        let peers = self.shared.with_others(|others| Some(neighbours(config.pod_cidr, others.view.nodes.as_ref()?)));
+        let state = self.shared.lock();
+        ProbeInputs { config, cluster: state.cluster, api: state.api, peers: peers.flatten() }
+    }
+
+    /// The UDP port that carries pod traffic between nodes, if not even the machines reach each other through it.
+    pub(crate) fn failing_port(&self) -> Option<u16> {
+        let config = &self.shared.config;
+        let port = self.shared.with_others(|others| {
+            let is_broken =
+                matches!(others.reachability(config), Reachability::Broken { peers, .. } if !peers.is_empty());
+            let port = if others.view.stage >= Stage::Sending { config.wireguard_port } else { config.tunnel_port };
+            is_broken.then_some(port)
+        });
+        port.flatten()
     }
 
     /// Whether the pods of other nodes can be reached, according to the probes so far.

@@ -1,8 +1,10 @@
 //! Manages this node's pod network. It sets up ("opens") the network with the pod CIDR that the API server assigns. It
 //! also applies the list of other nodes and the encryption *stage*, the step of the cluster's WireGuard rollout: Off,
-//! Prepared, Sending or On. `maintenance.rs` repairs and probes the network.
+//! Prepared, Sending or On. `maintenance.rs` repairs and probes the network, and `pod_probes.rs` probes it the way
+//! pods use it.
 
 mod maintenance;
+mod pod_probes;
 #[cfg(test)]
 pub(super) mod tests;
 
