@@ -164,7 +164,12 @@ impl NetworkReports<'_> {
                 let ends = suspects.iter().filter_map(|other| self.present.get(*other).copied());
                 let ports = ports(ends.chain([node]).filter(|end| !is_behind_nat(end)));
                 let router = if is_behind_nat(node) { ", and let UDP out through the NAT router" } else { "" };
-                return format!("{off}a firewall probably drops the packets; open {ports}{router}");
+                let mut all_ends = others.iter().filter_map(|other| self.present.get(*other).copied()).chain([node]);
+                let device = match all_ends.find(|end| is_broken && filters_device(end)) {
+                    Some(end) => format!("; if that is done, {}", device_fix(end)),
+                    None => String::new(),
+                };
+                return format!("{off}a firewall probably drops the packets; open {ports}{router}{device}");
             }
             Cause::SharedKey => {
                 return "one end has the key of another node; remove one of these two, and join it anew".to_owned();

@@ -89,6 +89,7 @@ mod tests {
         for (cluster, firewall, want) in [
             ("a On nat !b; b On nat; r On relay", "firewalld", "--zone=trusted --add-interface=mpw+"),
             ("a On nat !b; b On nat; r On relay", "", "let its firewall forward"),
+            ("a On !r; b On; r On", "firewalld", "7657 on nodes a and r; if that is done, on node r, run"),
             ("a On nat !b; b On nat !r; r On relay", "firewalld", "open UDP port 7657 on node r"),
         ] {
             let mut nodes = nodes(cluster);

@@ -66,10 +66,9 @@ fn each_network_failure_has_a_cause_and_a_remedy() {
         ),
         (
             "a On !b; b On ipv6; hub On relay",
-            format!(
-                "Fault: node a has no working path to node b: one end has only IPv4, and the other only IPv6, \
-                 {no_relay} open UDP port 7657 on node hub, or {label}"
-            ),
+            "Fault: node a has no working path to node b: one end has only IPv4, and the other only IPv6, and the \
+             relay hub does not pass on their probes; let its firewall forward all packets from the interface mpw+"
+                .to_owned(),
         ),
         (
             "a On b@hub; b On a@hub; hub On relay",
