@@ -6,6 +6,9 @@ use std::path::Path;
 use std::process::Command;
 
 const SUITE: &str = "bookworm";
+/// The packages of [`build_with_firewalls`]. systemd-networkd is part of systemd.
+const FIREWALL_PACKAGES: &[&str] =
+    &["ufw", "firewalld", "nftables", "iptables", "wireguard-tools", "wireguard-go", "dbus", "iproute2", "procps"];
 
 /// Creates `target/images/debian`, unless it exists. It has Debian's required packages and systemd.
 ///
@@ -29,6 +32,36 @@ pub fn build() -> Result<(), String> {
     apt(&draft, &["clean"])?;
     apt(&draft, &["update"])?;
     apt(&draft, &["satisfy", "--yes", "--download-only", "--no-install-recommends", &dependencies()?])?;
+    fs::rename(&draft, &root).map_err(|e| format!("move {}: {e}", draft.display()))
+}
+
+/// Creates `target/images/debian-firewalls`, unless it exists: the clean Debian with firewalls and a VPN installed.
+///
+/// # Errors
+/// When this machine's package archive cannot be reached.
+pub fn build_with_firewalls() -> Result<(), String> {
+    let root = images::dir().join("debian-firewalls");
+    let draft = images::dir().join("debian-firewalls.new");
+    if root.is_dir() {
+        return Ok(());
+    }
+
+    build()?;
+    run::step("install firewalls into a copy of the clean Debian");
+    let _ = fs::remove_dir_all(&draft);
+    run::output(Command::new("cp").arg("--archive").arg(images::dir().join("debian")).arg(&draft))?;
+
+    let install = [&["install", "--yes", "--no-install-recommends"], FIREWALL_PACKAGES].concat();
+    apt(&draft, &["update"])?;
+    apt(&draft, &[&install[..], &["--download-only"]].concat())?;
+
+    // The packages' scripts may start daemons and load rules. Their namespaces end with the installation.
+    let mut isolated = Command::new("unshare");
+    isolated.args(["--mount", "--net", "--pid", "--fork", "--mount-proc", "--root"]).arg(&draft);
+    isolated.args(["apt-get", "-o", "Dpkg::Options::=--force-unsafe-io"]).args(install);
+    run::output(isolated.env("DEBIAN_FRONTEND", "noninteractive"))?;
+
+    apt(&draft, &["clean"])?;
     fs::rename(&draft, &root).map_err(|e| format!("move {}: {e}", draft.display()))
 }
 

@@ -42,7 +42,7 @@ usage: cargo xtask COMMAND
                           (--selection: smoke tests; --clock: the clock jump chaos test; --quick: both;
                           --power: power failures; --nfs: two nodes with an NFS share;
                           --features: freezing, backups, devices, injected sidecars, metrics and node shutdown;
-                          --wireguard: encryption with in-kernel WireGuard)
+                          --wireguard [FILTER...]: encryption with in-kernel WireGuard)
   arm-test [--release DIR]   install the arm64 release in a VM, and run pods there
   chaos [NAME] [--seed S] [--minutes N]   inject the faults matching NAME, or a random mix, into clusters under load
   chaos --all             run every fault with all its seeds; resumes an interrupted run

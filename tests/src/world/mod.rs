@@ -193,10 +193,21 @@ impl WanCluster {
     /// # Panics
     /// When that fails.
     pub fn reboot(&mut self, site: Site) {
+        self.reboot_with(site, |_| ());
+    }
+
+    /// As [`WanCluster::reboot`], but calls `prepare` with the machine's new namespace before the agent starts.
+    ///
+    /// # Panics
+    /// When the machine does not boot.
+    pub fn reboot_with<T>(&mut self, site: Site, prepare: impl FnOnce(&Netns) -> T) -> T {
         self.internet().machine(site).run("ip link delete wan");
         self.cluster.local.power_off(site.name()).expect("switched off");
         self.internet().connect_machine(site);
+
+        let prepared = prepare(&self.internet().machine(site));
         self.restart(site.name());
+        prepared
     }
 
     fn launch(&mut self, daemon: &str) -> &mut DaemonCommand {

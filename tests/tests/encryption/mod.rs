@@ -4,6 +4,7 @@
 mod anywhere;
 mod boundary;
 mod ipv6;
+mod firewalls;
 mod markers;
 mod switch;
 

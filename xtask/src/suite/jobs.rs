@@ -62,6 +62,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "clocks::every_jump"),
     ("tests", "compose::first_hour::"),
     ("tests", "compose::pull::"),
+    ("tests", "encryption::firewalls::"),
     ("tests", "gateway::browser::"),
     ("tests", "gateway::hung_daemons::"),
     ("tests", "page::"),

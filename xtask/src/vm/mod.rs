@@ -14,9 +14,10 @@ use crate::{
     platform::Platform,
     programs::{self, Built, TestBinary},
     run, setup,
-    workspace::{INTEGRATION, LIBRARY},
+    workspace::{self, INTEGRATION, LIBRARY},
 };
 use machine::Time;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -117,7 +118,7 @@ const WIREGUARD: Suite =
 
 /// Runs the suites. With filters, only tests whose names contain one of them run. `--quick` runs `--selection` and the
 /// chaos test `--clock`. `--power` runs the test of power cuts, and `--nfs` that of NFS. `--features` runs the tests of
-/// features that use cgroups, and `--wireguard` those of encryption.
+/// features that use cgroups, and `--wireguard` those of encryption, which can be filtered too.
 ///
 /// # Errors
 /// When something is missing, a test fails in the machine, or the machine does not finish in time.
@@ -130,6 +131,7 @@ pub fn test(filters: &[&str]) -> Result<(), String> {
         ["--nfs"] => return suites(&[NFS], &[], FULL),
         ["--features"] => return suites(FEATURES, &[], FULL),
         ["--wireguard"] => return suites(&[WIREGUARD], &[], FULL),
+        ["--wireguard", names @ ..] => return suites(&[WIREGUARD], &[&["--include-ignored"], names].concat(), FULL),
         [] => return suites(ALL, &[], FULL),
         _ => {}
     }
@@ -172,7 +174,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     let Boot { time_limit, has_power_cuts, chaos_seed, time } = boot;
     setup::install(setup::BASE)?;
     setup::install(setup::MACHINE)?;
-    let built = programs::build_everything()?;
+    let built = build(suites)?;
     images::build_base()?;
 
     // Binaries without a matching test are left out. If no test matches at all, the run must fail: a success would be
@@ -236,6 +238,21 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
         time_limit,
         time,
     })
+}
+
+/// Builds the test binaries of the suites, and the binaries that they start.
+fn build(suites: &[Suite]) -> Result<Built, String> {
+    let targets = Vec::from_iter(workspace::crates()?.into_iter().flat_map(|member| member.targets));
+    let mut chosen = BTreeMap::new();
+    for suite in suites {
+        let named = |name: &str| targets.iter().find(|target| target.dir == suite.dir && target.name == name);
+        if let Some(target) = named(suite.program).or_else(|| named(INTEGRATION)) {
+            chosen.insert(target.clone(), Vec::new());
+        }
+    }
+
+    programs::build_binaries(&BINARIES)?;
+    programs::build(&chosen)
 }
 
 /// A suite's test binary, and the name prefix of its tests.

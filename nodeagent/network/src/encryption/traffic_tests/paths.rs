@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use minipod_proto::v1::node_path::State;
 
-use super::{Node, inside, push_nodes_to_all};
+use super::{Capture, MARKER, Node, inside, push_nodes_to_all};
 use crate::echo::answered_sizes;
 use crate::encryption::device::Device;
 use crate::encryption::testing::{Internet, Uplink, ip, nft, round_trip};
@@ -115,6 +115,36 @@ fn each_pair_gets_its_best_path_and_carries_data() {
     }
     internet.cut_off(&hub.machine);
     exchange(&first_home, &second_home);
+}
+
+/// The other tests also run on such a kernel, but would pass if the nodes fell back to wireguard-go.
+#[test]
+#[ignore = "needs a kernel with WireGuard: cargo xtask vm-test --wireguard"]
+fn two_nodes_and_their_relay_use_the_kernels_wireguard() {
+    let mut internet = Internet::new();
+    let hub = relay(&mut internet, 1);
+    let [first_home, second_home] = [2, 3].map(|number| home(&mut internet, number, Uplink::NatWithRandomPorts));
+    let all = [&hub, &first_home, &second_home];
+    let capture = Capture::start(&internet);
+    push_nodes_to_all(Stage::On, &all);
+    wait_for_path(&first_home, &second_home, "n1", 0);
+
+    let device_of = |node: &Node| node.machine.run(|| Device::find(BRIDGE)).expect("the links").expect("a device");
+    for node in all {
+        assert_eq!(device_of(node).implementation().as_str(), "kernel", "{}", node.peer.name);
+    }
+
+    let data = MARKER.repeat(5_000);
+    for (from, to) in [(&first_home, &second_home), (&second_home, &first_home)] {
+        assert_eq!(round_trip(&from.pod, &to.pod, to.pod_ip, &data), from.pod_ip);
+    }
+    capture.assert_clean(&hub, "between the homes");
+
+    let homes = device_of(&hub).peers().expect("the peers");
+    assert_eq!(homes.len(), 2);
+    for peer in homes {
+        assert!(peer.rx_bytes.min(peer.tx_bytes) > data.len() as u64, "the data has bypassed the relay: {peer:?}");
+    }
 }
 
 #[test]
