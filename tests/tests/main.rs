@@ -7,6 +7,7 @@ mod support;
 // Tests.
 mod access;
 mod bad_input;
+mod blocked_pods;
 mod broken_links;
 mod check;
 mod claim_data;
