@@ -1,10 +1,11 @@
 //! The `network` benchmark: TCP throughput and round-trip time between pods on two nodes. It alternates between direct
-//! routes, VXLAN, built-in encryption and manually configured WireGuard.
+//! routes, VXLAN, built-in encryption and manually configured WireGuard. Then it compares a Service that is published
+//! at 127.0.0.1 with one at the node's address.
 
 use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -22,6 +23,7 @@ const NODES: [&str; 2] = ["node-a", "node-b"];
 const ROUNDS: usize = 8;
 const SENDING: Duration = Duration::from_secs(2);
 const ROUND_TRIPS: usize = 1000;
+const PUBLISHED_PORT: u16 = 8080;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -35,10 +37,7 @@ pub async fn run() -> Outcome<()> {
     let plain = two_nodes("never").await;
     let tunnel = two_nodes("always").await;
     let encrypted = two_nodes("needed").await;
-    let switched = encrypted.minictl(&["network", "encrypt"]);
-    if !switched.status.success() {
-        return Err(format!("minictl network encrypt: {}", text(&switched.stderr)).into());
-    }
+    minictl(&encrypted, "network encrypt")?;
 
     let mut traffic_paths = Vec::new();
     for (key, cluster) in [("plain", &plain), ("tunnel", &tunnel), ("encrypted", &encrypted), ("by_hand", &plain)] {
@@ -66,11 +65,52 @@ pub async fn run() -> Outcome<()> {
     let is_kernel = !on_node(&encrypted, 0, "ip link show type wireguard")?.is_empty();
     print_measurement("kernel_wireguard", f64::from(u8::from(is_kernel)));
     drop(by_hand);
+    measure_published_ports(&plain, &traffic_paths[0].1[1])?;
     for cluster in [plain, tunnel, encrypted] {
         cluster.local.stop()?;
     }
 
     Ok(())
+}
+
+/// The first node's machine calls the pod `plain-1` on the second node, through a LoadBalancer.
+fn measure_published_ports(cluster: &Cluster, backend: &PodEnd) -> Outcome<()> {
+    let names = cluster.local.names();
+    let node = PodEnd { address: names.node_ip(0).to_string(), netns: File::open(names.netns_path(0))? };
+    let listener = in_pod(backend, || TcpListener::bind((backend.address.as_str(), PUBLISHED_PORT)))?;
+    let connect = |address: &str| {
+        let target = SocketAddr::new(address.parse().map_err(io::Error::other)?, PUBLISHED_PORT);
+        accept(in_pod(&node, || TcpStream::connect_timeout(&target, wait::WAIT_TIMEOUT))?, &listener)
+    };
+
+    let places = [("published", node.address.clone()), ("loopback", Ipv4Addr::LOCALHOST.to_string())];
+    minictl(cluster, "label pod plain-1 app=published")?;
+    for (key, address) in &places {
+        minictl(cluster, &format!("expose pod/plain-1 --name={key} --type=LoadBalancer --port={PUBLISHED_PORT}"))?;
+        minictl(cluster, &format!("annotate service {key} minipod.dev/publish-at={address}"))?;
+        wait::blocking("a published port", || connect(address).map_err(|error| error.to_string()));
+    }
+
+    let mut samples = [(); 2].map(|()| (Vec::new(), Vec::new()));
+    for _ in 0..ROUNDS {
+        for ((_, address), (round_trips_us, throughputs_mb_s)) in places.iter().zip(&mut samples) {
+            let (client, server) = connect(address)?;
+            round_trips_us.push(round_trip_us(&client, &server)?);
+            throughputs_mb_s.push(throughput_mb_s(&client, &server)?);
+        }
+    }
+
+    for ((key, _), (round_trips_us, throughputs_mb_s)) in places.iter().zip(&mut samples) {
+        print_measurement(&format!("{key}_mb_s"), percentile(&mut throughputs_mb_s[1..], 50));
+        print_measurement(&format!("{key}_round_trip_us"), percentile(&mut round_trips_us[1..], 50));
+    }
+    Ok(())
+}
+
+/// Runs a command whose arguments are separated by spaces.
+fn minictl(cluster: &Cluster, line: &str) -> Outcome<()> {
+    let output = cluster.minictl(&line.split(' ').collect::<Vec<_>>());
+    if output.status.success() { Ok(()) } else { Err(format!("minictl {line}: {}", text(&output.stderr)).into()) }
 }
 
 async fn two_nodes(tunnel: &str) -> Cluster {
@@ -171,7 +211,11 @@ fn in_pod<T: Send>(pod: &PodEnd, open: impl FnOnce() -> io::Result<T> + Send) ->
 fn connect([from, to]: &[PodEnd; 2]) -> io::Result<(TcpStream, TcpStream)> {
     let listener = in_pod(to, || TcpListener::bind((to.address.as_str(), 0)))?;
     let target = listener.local_addr()?;
-    let client = in_pod(from, || TcpStream::connect_timeout(&target, wait::WAIT_TIMEOUT))?;
+    accept(in_pod(from, || TcpStream::connect_timeout(&target, wait::WAIT_TIMEOUT))?, &listener)
+}
+
+/// Both ends of a client's new connection.
+fn accept(client: TcpStream, listener: &TcpListener) -> io::Result<(TcpStream, TcpStream)> {
     let (server, _) = listener.accept()?;
     for stream in [&client, &server] {
         stream.set_nodelay(true)?;

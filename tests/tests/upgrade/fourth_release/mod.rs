@@ -5,6 +5,7 @@ mod clients;
 mod compose;
 mod encryption;
 mod pins;
+mod publishing;
 mod rollouts;
 mod snapshots;
 
@@ -33,12 +34,16 @@ fn a_rolling_upgrade_keeps_projects_rollouts_alerts_and_encryption() {
 
     let scheduler = daemons.scheduler();
     for name in SERVERS.into_iter().chain([scheduler.as_str()]).chain(NODES) {
+        if NODES.contains(&name) {
+            publishing::assert_refused(&user, name);
+        }
         user.upgrade(&mut daemons, name);
         alerts.await_heartbeat();
         clients.assert_served(name);
         assert_same(&before, &state(&user, &daemons, &project, &pulled), name);
     }
     user.current("check");
+    publishing::await_accepted(&user);
     snapshots::await_first(&user, &daemons);
 
     pulled.await_pins();
