@@ -2,8 +2,7 @@
 
 use crate::old_user::OldUser;
 
-const RESTRICT: [&str; 5] =
-    ["annotate", "service", "good", "minipod.dev/publish-on=minipod.dev/public=false", "--dry-run=server"];
+const RESTRICT: [&str; 4] = ["annotate", "service", "good", "minipod.dev/publish-on=minipod.dev/public=false"];
 
 /// Call this once all API servers are upgraded, while the agent of `old_node` is not.
 pub fn assert_refused(user: &OldUser, old_node: &str) {
