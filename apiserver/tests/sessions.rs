@@ -1123,16 +1123,20 @@ async fn copies_of_a_machine_do_not_take_the_node_from_each_other() {
     .await;
 
     // Other hardware at another address is certainly a copy. The node reports it, also after its agent's restart.
+    let mut session = Agent::connect(server, "n1").await;
+    session.snapshot().await;
     let mut clone = agent("c1", &["a3"], "192.0.2.3");
     let info = NodeSystemInfo { machine_id: "other".into(), ..NodeSystemInfo::default() };
     clone.node.as_mut().expect("a node").status_mut().node_info = Some(info);
     let refused = nodes.register(clone).await.expect_err("a copy");
     assert_eq!(ErrorReason::of(&refused), Some(ErrorReason::DuplicateNode));
+    drop(session);
     eventually("the node to report its copy", || {
         let mut nodes = nodes.clone();
         let request = agent("a4", &["a3"], "192.0.2.1");
         async move {
-            let stored = nodes.register(request).await.expect("the node's agent").into_inner().node.expect("a node");
+            let response = nodes.register(request).await.map_err(|refused| refused.to_string())?;
+            let stored = response.into_inner().node.expect("a node");
             match stored.status().duplicate_machine.as_deref() {
                 Some(copy) if copy.address == "192.0.2.3" => Ok(()),
                 other => Err(format!("{other:?}")),

@@ -196,9 +196,10 @@ impl Registrar {
         // Other API servers report a session even if it is silent. A heartbeat may have been under way for some time.
         let alive = now.checked_sub(silence + self.heartbeat_interval() / 2);
         let evidence = match alive {
-            _ if is_known_copy || duplicates::is_other_machine(stored, request) => Evidence::OtherMachine,
-            Some(alive) if contact.has_session => Evidence::AliveAt(alive),
-            _ => Evidence::None,
+            _ if is_known_copy => Evidence::OtherMachine,
+            _ if !contact.has_session => Evidence::None,
+            _ if duplicates::is_other_machine(stored, request) => Evidence::OtherMachine,
+            alive => alive.map_or(Evidence::None, Evidence::AliveAt),
         };
 
         let error = ApiError::Precondition(refusal);
