@@ -33,6 +33,11 @@ pub(crate) fn names_this_machine(node: &Node, servers: &[String]) -> bool {
     names_a_server(node, servers) || addresses(node).filter_map(|own| own.parse().ok()).any(ip::routes_to_this_host)
 }
 
+/// Whether a server's `HOST:PORT` has a DNS name.
+pub(crate) fn is_name(server: &str) -> bool {
+    server.parse::<std::net::SocketAddr>().is_err()
+}
+
 fn hosts(servers: &[String]) -> impl Iterator<Item = &str> {
     servers.iter().filter_map(|server| Some(server.rsplit_once(':')?.0.trim_matches(['[', ']'])))
 }
@@ -58,7 +63,10 @@ fn with_api_server_flag(node: &Node, servers: &[String]) -> Option<Node> {
 }
 
 fn with_label(node: &Node, servers: &[String]) -> Option<Node> {
-    if node.meta().labels.contains_key(LABEL) || !names_a_server(node, servers) {
+    // A node does not report the DNS name of its machine's API server.
+    let has_named_server =
+        node.network().is_some_and(|network| network.has_api_server) && servers.iter().any(|server| is_name(server));
+    if node.meta().labels.contains_key(LABEL) || !(has_named_server || names_a_server(node, servers)) {
         return None;
     }
     let mut node = node.clone();

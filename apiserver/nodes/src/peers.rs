@@ -126,7 +126,14 @@ pub(crate) fn record_registration(
         || (is_local && control_plane::names_this_machine(submitted, servers));
     let registered_from = source.map(|source| source.to_string()).unwrap_or_default();
     // A connection from this machine may have come through a proxy, so its address says nothing about the node.
-    let seen_address = if is_local { String::new() } else { registered_from.clone() };
+    let seen_address = match stored.and_then(Node::network) {
+        _ if !is_local => registered_from.clone(),
+        // The API server keeps the address of its DNS name there.
+        Some(network) if has_api_server && servers.first().is_some_and(|own| control_plane::is_name(own)) => {
+            network.seen_address.clone()
+        }
+        _ => String::new(),
+    };
     let detected_site = stored.and_then(Node::network).map(|network| network.detected_site.clone()).unwrap_or_default();
     let server_fields =
         NodeNetwork { seen_address, registered_from, has_api_server, detected_site, ..NodeNetwork::default() };

@@ -520,6 +520,8 @@ impl Components {
         tasks::spawn(tasks::namespaces::prepare(chain()), shutdown);
         tasks::spawn(tasks::refused_nodes::run(registry(), Arc::clone(&self.chain.access)), shutdown);
         tasks::spawn(Arc::clone(&self.copies).run(registry()), shutdown);
+        let endpoints = tasks::api_endpoints::ApiEndpointController { chain: chain(), sessions: sessions() };
+        tasks::spawn(tasks::own_name::run(endpoints), shutdown);
         tasks::spawn(registry().keep_storage_index(), shutdown);
 
         // The tables that the sessions push to the node agents.

@@ -43,6 +43,7 @@
 //! | [`pki`] | gets the cluster's CA and Secret encryption keys, and renews certificates |
 //! | [`admin_kubeconfig`] | keeps the list of all API servers in `admin.conf` |
 //! | [`refused_nodes`] | writes into an unreachable node's status why its agent was refused |
+//! | `own_name` | follows the address of this server's DNS name |
 //! | [`memory`] | returns unused memory to the operating system |
 //!
 //! Every API server runs all of these tasks. So each step must be harmless if another server performs it too. The task
@@ -69,6 +70,7 @@ pub mod namespaces;
 pub mod network;
 pub mod network_taints;
 pub mod node_monitor;
+pub(crate) mod own_name;
 pub mod pki;
 pub mod policies;
 pub mod refused_nodes;

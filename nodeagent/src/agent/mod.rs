@@ -8,6 +8,7 @@
 
 mod devices;
 mod routing;
+mod server_names;
 mod session;
 mod shutdown;
 mod sleep;
@@ -125,6 +126,8 @@ pub struct Agent {
     streams: Arc<Streams>,
     /// Maintains a session with an API server.
     sessions: Sessions,
+    /// Locked while the servers are applied, so that an older list cannot replace a newer one.
+    latest_servers: server_names::LatestServers,
     /// The random ids of the current and previous agent starts.
     starts: StartIds,
     housekeeping: HousekeepingSettings,
@@ -245,6 +248,7 @@ impl Agent {
             host,
             streams,
             sessions,
+            latest_servers: tokio::sync::Mutex::default(),
             starts: StartIds::begin(&paths.starts()),
             housekeeping,
             is_connected: AtomicBool::new(false),
@@ -305,7 +309,7 @@ impl Agent {
 
     /// Maintains a session with one of the API servers, and renews the pods' service account tokens. Never returns.
     pub async fn run_sessions(&self) {
-        tokio::join!(self.sessions.run(self), self.run_token_renewal());
+        tokio::join!(self.sessions.run(self), self.run_token_renewal(), self.follow_server_name());
     }
 
     /// Writes the gateway's access log. Never returns.

@@ -280,6 +280,13 @@ impl Agent {
     /// Remembers the running API servers, and forwards the API calls of pods to `server`, the API server of the current
     /// session.
     async fn use_servers(&self, server: &str, servers: &ApiServers) {
+        let mut latest = self.latest_servers.lock().await;
+        *latest = Some((server.to_owned(), servers.clone()));
+        self.apply_servers(server, servers).await;
+    }
+
+    /// The caller holds the lock of `latest_servers`.
+    pub(super) async fn apply_servers(&self, server: &str, servers: &ApiServers) {
         self.sessions.known.learn(server, servers, self.host.node.ip()).await;
         self.sessions.known.update_from_routes(&self.sessions.routes);
         self.reserve_servers();

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use minipod_component_base::ip;
+use minipod_identity::connect::is_own_name;
 use minipod_proto::v1::ApiServers;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
@@ -28,6 +29,10 @@ pub(super) enum ApiPath {
 /// preferred, because it is known to work. `node_ip` is this node's address.
 pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) -> ApiPath {
     let advertised = running.addresses.first();
+    if let Some(local) = own_server(advertised).await {
+        return ApiPath::Direct { server: local, is_used_by_agent: false };
+    }
+
     let second = advertised.and_then(|first| running.second_addresses.get(first));
     let names =
         server.strip_prefix("https://").into_iter().chain(advertised.into_iter().chain(second).map(String::as_str));
@@ -60,6 +65,14 @@ pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) ->
             ApiPath::ThroughNode(addresses)
         }
     }
+}
+
+/// The loopback address of the server `HOST:PORT`, if it has this machine's DNS name and listens there. The name may
+/// lead to a router that does not send packets back to this machine.
+async fn own_server(advertised: Option<&String>) -> Option<SocketAddrV4> {
+    let (_, port) = advertised?.rsplit_once(':').filter(|(host, _)| is_own_name(host))?;
+    let local = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port.parse().ok()?);
+    timeout(LOOKUP_TIMEOUT, TcpStream::connect(local)).await.ok()?.ok().map(|_| local)
 }
 
 fn has_route(address: IpAddr) -> bool {

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use minipod_component_base::ip;
+use minipod_identity::connect::is_own_name;
 use minipod_proto::encryption::MAX_ADDRESSES;
 
 use crate::net::{Cidr, source_without_vpn};
@@ -27,7 +28,7 @@ pub fn address_towards(server: &str) -> io::Result<IpAddr> {
 /// With `ignores_vpn`, the node's address is not that of a full-tunnel VPN. Only a node that encrypts its traffic with
 /// WireGuard can afford this: unencrypted packets from other nodes may have no route to it but the VPN.
 pub(super) fn addresses_towards(server: &str, ignores_vpn: bool) -> io::Result<(IpAddr, Vec<IpAddr>)> {
-    let targets: Vec<IpAddr> = host_and_port(server).to_socket_addrs()?.map(|target| target.ip()).collect();
+    let targets = resolve(host_and_port(server))?;
     let sources: Vec<IpAddr> = targets.iter().copied().filter_map(ip::address_towards).collect();
     let mut node_ip = choose(&sources, &ip::default_addresses()).ok_or(io::ErrorKind::NetworkUnreachable)?;
 
@@ -38,6 +39,14 @@ pub(super) fn addresses_towards(server: &str, ignores_vpn: bool) -> io::Result<(
         }
     }
     Ok((node_ip, sources))
+}
+
+/// The addresses at which the agent connects to `HOST:PORT`. This machine's own API server needs no DNS.
+fn resolve(server: &str) -> io::Result<Vec<IpAddr>> {
+    if server.rsplit_once(':').is_some_and(|(host, _)| is_own_name(host)) {
+        return Ok(vec![Ipv4Addr::LOCALHOST.into()]);
+    }
+    Ok(server.to_socket_addrs()?.map(|target| target.ip()).collect())
 }
 
 /// A tunnel with a public address exists to make the machine reachable there, so the node keeps such an address.
