@@ -90,7 +90,7 @@ main() {
             ;;
         --address=?*) address=$1 ;;
         --address)
-            [ $# -gt 1 ] || fail "--address needs an IP address"
+            [ $# -gt 1 ] || fail "--address needs an IP address or a DNS name"
             address=--address=$2
             shift
             ;;

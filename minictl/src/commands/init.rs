@@ -15,9 +15,10 @@ use super::network::{self, EncryptOutcome};
 use super::store;
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
+use crate::services::address::Address;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
-use crate::services::{Service, address, clock, new_cluster};
+use crate::services::{Service, address, clock, dns_name, new_cluster};
 
 /// Lifetime of the join token with which this machine's own node joins, in seconds.
 const TOKEN_SECONDS: i64 = 600;
@@ -108,7 +109,13 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
         network::warn_if_unencrypted(&client).await;
     }
 
-    if options.restore.is_some() || address_before.is_some_and(|before| before != client.servers()) {
+    let has_moved = address_before.is_some_and(|before| before != client.servers());
+    let is_named = options.machine.address.as_ref().and_then(Address::name).is_some();
+    if has_moved && is_named && options.restore.is_none() {
+        print_stderr!("nodes that reach the former address learn the name by themselves; all others must join again");
+        return Ok(());
+    }
+    if options.restore.is_some() || has_moved {
         print_stderr!("machines that do not know this address must join again, and so must all other API servers:");
         return print(STEPS_AFTER_A_MOVE);
     }
@@ -145,8 +152,10 @@ pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArg
         server_options.set("MINIPOD_NAME", name);
     }
 
-    address::save(machine.address)?;
-    if let Some(address) = address::chosen(machine.address) {
+    address::save(machine.address.as_ref())?;
+    if let Some(name) = machine.address.as_ref().and_then(Address::name) {
+        dns_name::advertise(server_options, name);
+    } else if let Some(address) = address::chosen(machine.address.as_ref()) {
         address::advertise(server_options, address);
     }
 

@@ -1,7 +1,6 @@
 //! `join`: adds this machine to a cluster. The token determines its role: a node, an API server, both, or a scheduler.
 //! [`super::join_server`] has the steps for an API server.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -15,10 +14,11 @@ use minipod_store::members::host_and_port;
 
 use super::join_publishing::{self, PublishPolicy};
 use super::join_server::{join_as_machine, join_as_server};
-use super::network;
+use super::{join_renamed, network};
 use crate::connection::{self, ConnectionArgs};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
+use crate::services::address::Address;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
 use crate::services::{DATA_DIR, Service, address, clock};
@@ -42,10 +42,11 @@ pub struct MachineArgs {
     /// Name of the node or datastore member [default: the hostname].
     #[arg(long, value_name = "NAME", value_parser = machine_name)]
     pub name: Option<String>,
-    /// IPv4 or IPv6 address to advertise to other machines. Behind cloud NAT, use the public address. It is remembered
-    /// for later runs [default: an address of this machine].
-    #[arg(long, value_name = "IP", value_parser = address::parse)]
-    pub address: Option<IpAddr>,
+    /// IPv4 or IPv6 address to advertise to other machines. Behind cloud NAT, use the public address. An API server
+    /// whose address changes can have a DNS name instead. It is remembered for later runs [default: an address of this
+    /// machine].
+    #[arg(long, value_name = "IP|NAME", value_parser = address::parse)]
+    pub address: Option<Address>,
     /// Serve kubelet metrics on port 10250, for monitoring systems that scrape nodes directly.
     #[arg(long)]
     pub kubelet_port: bool,
@@ -66,6 +67,12 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     clock::require_set()?;
     let examined = daemon::examine(token).await?;
     match (examined.daemon.as_str(), data_dir) {
+        ("node", _) if machine.address.as_ref().is_some_and(|address| address.name().is_some()) => {
+            Err(CliError::usage(
+                "--address: only an API server can have a DNS name, and the token is for a node",
+                "leave it out; a node follows a change of its address by itself",
+            ))
+        }
         ("node", None) if Service::Agent.is_installed() => {
             let machine = join_publishing::choose(token, machine).await?;
             report_paths(&join_as_node(token, &machine).await?).await
@@ -93,8 +100,9 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
                 join_publishing::warn(token, &name).await?;
             }
 
-            let kubeconfig_path = dir.as_deref().unwrap_or(Path::new(DATA_DIR)).join("node.conf");
-            DaemonLogin::join(&kubeconfig_path, token, &name).await?;
+            let dir = dir.as_deref().unwrap_or(Path::new(DATA_DIR));
+            let kubeconfig_path = dir.join("node.conf");
+            join_renamed::join(&kubeconfig_path, dir, token, &name, daemon::this_machine()).await?;
             print(&format!(
                 "node {name:?} has its credentials in {}; now start its agent: minipod-nodeagent\n",
                 kubeconfig_path.display()
@@ -142,7 +150,7 @@ pub fn saved_node_name(options: &OptionsFile) -> Option<String> {
 /// The name that this machine's node has or will get. Fails if `machine` contradicts the agent's flags.
 pub fn node_name(machine: &MachineArgs) -> Result<String, CliError> {
     let options = OptionsFile::read(Service::Agent)?;
-    if let Some((flag, wanted)) = options.flag("--node-ip").zip(machine.address)
+    if let Some((flag, wanted)) = options.flag("--node-ip").zip(machine.address.as_ref().and_then(Address::ip))
         && flag.parse() != Ok(wanted)
     {
         let message = format!("--address {wanted}: MINIPOD_FLAGS in /etc/minipod/nodeagent.env has --node-ip={flag}");
@@ -189,7 +197,8 @@ pub fn describe_machine(machine: &MachineArgs) -> Result<JoiningMachine, CliErro
     let mut joining = daemon::this_machine();
 
     // Behind NAT, no interface has these addresses.
-    joining.hosts.extend(address::chosen(machine.address).map(|address| address.to_string()));
+    joining.hosts.extend(address::chosen(machine.address.as_ref()).map(|address| address.to_string()));
+    joining.hosts.extend(machine.address.as_ref().and_then(Address::name).map(str::to_owned));
     if let Some(advertised) = server.get(address::ADVERTISE) {
         joining.hosts.extend(host_and_port(&format!("https://{advertised}")).map(|(host, _)| host.to_owned()));
     }
@@ -206,12 +215,12 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     let mut options = OptionsFile::read(Service::Agent)?;
     let name = node_name(machine)?;
     let kubeconfig_path = node_kubeconfig(&options);
-    DaemonLogin::join_as(&kubeconfig_path, token, &name, describe_machine(machine)?).await?;
+    join_renamed::join(&kubeconfig_path, &options.agent_data_dir(), token, &name, describe_machine(machine)?).await?;
 
     // The node's certificate contains the name. So the name is saved, and stays the same when the host name changes.
     options.set("MINIPOD_NODE_NAME", &name);
-    address::save(machine.address)?;
-    if let Some(address) = address::chosen(machine.address) {
+    address::save(machine.address.as_ref())?;
+    if let Some(address) = address::chosen(machine.address.as_ref()) {
         options.set("MINIPOD_NODE_IP", &address.to_string());
     }
     if machine.kubelet_port {

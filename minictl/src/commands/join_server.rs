@@ -19,10 +19,10 @@ use super::join::{
 use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::members;
-use crate::services::address::{self, ADVERTISE};
+use crate::services::address::{self, ADVERTISE, Address};
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::{MemberRecord, StoreDir};
-use crate::services::{Service, new_cluster};
+use crate::services::{Service, dns_name, new_cluster};
 
 /// If one of these environment variables is set, the administrator has chosen the API server's address.
 const ADDRESS_VARIABLES: [&str; 4] = [ADVERTISE, "MINIPOD_SECURE_LISTEN", "MINIPOD_PEER_LISTEN", "MINIPOD_PEERS"];
@@ -80,6 +80,9 @@ pub async fn join_as_server(
         return Err(CliError::usage(message, hint));
     }
     let name = name_or_host(machine.name.clone().or_else(|| options.get("MINIPOD_NAME")))?;
+    if let Some(host) = machine.address.as_ref().and_then(Address::name) {
+        dns_name::advertise(&mut options, host);
+    }
     if let Some(address) = server_address(token, machine, examined, &options)? {
         address::advertise(&mut options, address);
     }
@@ -103,7 +106,7 @@ pub async fn join_as_server(
         give_up_join_at_other_address(token, &dir, &advertised).await?;
     }
     new_cluster::clear_encryption_pending()?;
-    address::save(machine.address)?;
+    address::save(machine.address.as_ref())?;
     options.set("MINIPOD_APISERVER_JOIN", &token.to_string());
     options.set("MINIPOD_NAME", &name);
     options.save()?;
@@ -158,7 +161,7 @@ fn server_address(
         ));
     }
 
-    let chosen = address::chosen(machine.address);
+    let chosen = address::chosen(machine.address.as_ref());
     if chosen.is_some() || ADDRESS_VARIABLES.iter().any(|name| options.get(name).is_some()) {
         return Ok(chosen);
     }

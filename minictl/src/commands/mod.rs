@@ -37,6 +37,7 @@ pub mod image;
 pub mod init;
 pub mod join;
 mod join_publishing;
+mod join_renamed;
 mod join_server;
 pub mod kubeconfig;
 pub mod label;

@@ -1,5 +1,6 @@
 //! The `--address` flag of `minictl init` and `join`: the IP address at which others reach this machine. Behind 1:1 NAT
-//! the machine does not have that address, so the services only advertise it, and listen on all addresses.
+//! the machine does not have that address, so the services only advertise it, and listen on all addresses. An API server
+//! can have a DNS name instead, see [`super::dns_name`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -8,6 +9,7 @@ use minipod_component_base::ip;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_identity::connect::{OWN_ADDRESS_FILE, own_address};
 
+use super::dns_name;
 use super::options::{DIR, OptionsFile};
 use super::store_dir::StoreDir;
 use crate::console::print_note;
@@ -21,13 +23,35 @@ const IPV6: &str = "MINIPOD_IPV6";
 /// The first byte of 240.0.0.0/4, which no network routes.
 const RESERVED: u8 = 240;
 
-/// Parses the value of `--address`. A host name is rejected, because routes and firewall rules need an IP address.
-pub fn parse(text: &str) -> Result<IpAddr, String> {
+/// The value of `--address`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Address {
+    /// The address of the node and of the API server.
+    Ip(IpAddr),
+    /// The DNS name of the API server. A node cannot have one, because routes and firewall rules need an IP address.
+    Name(String),
+}
+
+impl Address {
+    pub fn ip(&self) -> Option<IpAddr> {
+        if let Address::Ip(ip) = self { Some(*ip) } else { None }
+    }
+
+    pub fn name(&self) -> Option<&str> {
+        if let Address::Name(name) = self { Some(name) } else { None }
+    }
+}
+
+/// Parses the value of `--address`.
+pub fn parse(text: &str) -> Result<Address, String> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-    let address = bare.parse::<IpAddr>().map(|address| address.to_canonical()).map_err(|_| {
-        "want an IP address without a port, such as 192.0.2.1 or 2001:db8::1; for a host name of an API server, set \
-         MINIPOD_TLS_SAN in /etc/minipod/apiserver.env"
-    })?;
+    let Ok(address) = bare.parse::<IpAddr>().map(|address| address.to_canonical()) else {
+        return dns_name::parse(text).map(Address::Name).ok_or_else(|| {
+            "want an IP address or a DNS name without a port, such as 192.0.2.1, 2001:db8::1 or home.example.org"
+                .to_owned()
+        });
+    };
+
     let is_special = match address {
         IpAddr::V4(address) => address.is_link_local() || !(1..RESERVED).contains(&address.octets()[0]),
         IpAddr::V6(address) => address.is_unicast_link_local() || address.is_unspecified(),
@@ -36,23 +60,32 @@ pub fn parse(text: &str) -> Result<IpAddr, String> {
         return Err("other machines cannot use this address; want one of this machine, or of its router".to_owned());
     }
 
-    Ok(address)
+    Ok(Address::Ip(address))
 }
 
-/// The address given on the command line, or else the one saved by an earlier run.
-pub fn chosen(given: Option<IpAddr>) -> Option<IpAddr> {
-    given.or_else(own_address)
+/// The IP address given on the command line, or else the one saved by an earlier run. A new name replaces that one.
+pub fn chosen(given: Option<&Address>) -> Option<IpAddr> {
+    given.map_or_else(own_address, Address::ip)
 }
 
 /// Saves the given address for later runs, and for clients that connect to this machine's API server.
-pub fn save(given: Option<IpAddr>) -> Result<(), CliError> {
-    let Some(address) = given.filter(|_| given != own_address()) else { return Ok(()) };
+pub fn save(given: Option<&Address>) -> Result<(), CliError> {
+    let address = match given {
+        Some(Address::Name(name)) => return dns_name::save(name),
+        Some(Address::Ip(address)) if Some(*address) != own_address() => *address,
+        _ => return Ok(()),
+    };
     if !ip::is_own(address) {
         print_note!("this machine does not have the address {address}, so a router must pass its packets on");
     }
+    write_line(OWN_ADDRESS_FILE, &address.to_string())
+}
+
+/// Replaces a file in [`DIR`] that every user may read.
+pub(super) fn write_line(file: &str, line: &str) -> Result<(), CliError> {
     std::fs::create_dir_all(DIR).map_err(CliError::file("make directory", DIR))?;
-    let path = Path::new(OWN_ADDRESS_FILE);
-    let text = format!("{address}\n");
+    let path = Path::new(file);
+    let text = format!("{line}\n");
     replace(path, &path.with_extension("part"), text.as_bytes(), ReadableBy::Umask, Fsync::Content)
         .map_err(CliError::file("write", path))
 }
@@ -99,10 +132,17 @@ mod tests {
             ("2001:DB8:0::1", "2001:db8::1"),
             ("[fd00::1]", "fd00::1"),
         ] {
-            assert_eq!(parse(text).expect(text).to_string(), address);
+            assert_eq!(parse(text).expect(text).ip(), address.parse().ok());
         }
 
-        for text in ["", "m1.example", "192.0.2.1:6443", "[2001:db8::1]:6443", "192.0.2.0/24", "fe80::1%eth0"] {
+        assert_eq!(parse("Home.Example.org."), Ok(Address::Name("home.example.org".into())));
+        for text in
+            ["192.0.2", "192.0.2.256", "localhost", "a.localhost", "a b", "m1.example:6443", "https://m1.example"]
+        {
+            assert!(parse(text).expect_err(text).contains("DNS name"), "{text}");
+        }
+
+        for text in ["", "192.0.2.1:6443", "[2001:db8::1]:6443", "192.0.2.0/24", "fe80::1%eth0"] {
             assert!(parse(text).expect_err(text).contains("without a port"), "{text}");
         }
 

@@ -3,6 +3,7 @@
 
 pub mod address;
 pub mod clock;
+pub mod dns_name;
 pub mod new_cluster;
 pub mod options;
 pub mod store_dir;

@@ -28,6 +28,11 @@ impl OptionsFile {
         }
     }
 
+    #[cfg(test)]
+    pub fn of_text(text: &str) -> OptionsFile {
+        OptionsFile { path: PathBuf::new(), text: text.to_owned() }
+    }
+
     /// The value of a variable. If several lines set the variable, the last one wins. `None` if the variable is missing
     /// or empty.
     pub fn get(&self, name: &str) -> Option<String> {
@@ -86,10 +91,6 @@ fn value_in<'a>(line: &'a str, name: &str) -> Option<&'a str> {
 mod tests {
     use super::*;
 
-    fn file(text: &str) -> OptionsFile {
-        OptionsFile { path: PathBuf::new(), text: text.to_owned() }
-    }
-
     #[test]
     fn flags_are_found_as_people_write_them() {
         for (text, name) in [
@@ -100,7 +101,7 @@ mod tests {
             ("# MINIPOD_FLAGS=--name=a\n", None),
             ("MINIPOD_FLAGS=--names=a --name", None),
         ] {
-            assert_eq!(file(text).flag("--name").as_deref(), name, "{text:?}");
+            assert_eq!(OptionsFile::of_text(text).flag("--name").as_deref(), name, "{text:?}");
         }
     }
 
@@ -110,11 +111,11 @@ mod tests {
         for seed in 0..2_000 {
             let mut random = fastrand::Rng::with_seed(seed);
             let text: String = (0..random.usize(..20)).map(|_| PIECES[random.usize(..PIECES.len())]).collect();
-            let mut changed = file(&text);
+            let mut changed = OptionsFile::of_text(&text);
             changed.set("A", "new");
             assert_eq!(
                 (changed.get("A").as_deref(), changed.get("B")),
-                (Some("new"), file(&text).get("B")),
+                (Some("new"), OptionsFile::of_text(&text).get("B")),
                 "{text:?}"
             );
         }

@@ -37,7 +37,7 @@ fn two_machines_behind_nat_become_one_encrypted_cluster() {
         std::fs::copy("/usr/bin/wireguard-go", machine.path("/usr/bin/wireguard-go")).expect("run `cargo xtask setup`");
         machine.run("mkdir /dev/net; mknod /dev/net/tun c 10 200");
     }
-    let refusal = one.try_run("minictl init --address one.example").expect_err("a name");
+    let refusal = one.try_run("minictl init --address one.example:6443").expect_err("a port");
     assert!(refusal.contains("want an IP address") && !one.path("/var/lib/minipod").exists(), "{refusal}");
 
     // The first run fails after the API server is up. The second must remember the address and the encryption setting.
