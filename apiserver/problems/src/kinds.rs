@@ -87,6 +87,8 @@ kinds! {
     /// A node's DNS server, gateway or another of its daemons does not work, although the agent has tried to replace
     /// it.
     NodeServiceDown Critical 120;
+    /// A second machine runs with the name or the WireGuard key of a node.
+    NodeDuplicated Warning 60;
     /// No scheduler assigns nodes to new pods.
     NoScheduler Critical 180;
     /// An APIService does not respond.

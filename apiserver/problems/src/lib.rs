@@ -21,6 +21,7 @@
 //! | `dependencies` | the rules for autoscalers, admission webhooks, unbound PVCs and load balancers |
 //! | `nodes.rs` | the rules for nodes, the pod network and the scheduler |
 //! | `pod_network.rs` | the rules for what probes from the nodes' pod networks find |
+//! | `node_copies.rs` | the rule for a second machine that runs as a node |
 //! | `node_services.rs` | the rule for a node's DNS server, gateway and other daemons |
 //! | `silences` | marks the problems that must not alert |
 //! | `notices.rs` | the successful image updates that alert targets are told about |
@@ -40,6 +41,7 @@ mod evaluation;
 mod fault_starts;
 mod findings;
 mod kinds;
+mod node_copies;
 mod node_services;
 mod nodes;
 mod notices;

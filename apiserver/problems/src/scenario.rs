@@ -105,6 +105,16 @@ fn add_probe_status(object: &mut Object) {
     });
 }
 
+/// The annotation `copy` stands for `status.duplicateMachine`. It has the copy's address, or is `gone`.
+fn add_copy_status(object: &mut Object) {
+    use minipod_proto::v1::{DuplicateMachine, object};
+
+    let address = object.meta().annotations.get("copy").filter(|address| *address != "gone").cloned();
+    if let (Some(address), Some(object::Kind::Node(node))) = (address, &mut object.kind) {
+        node.status_mut().duplicate_machine = Some(Box::new(DuplicateMachine { address, ..Default::default() }));
+    }
+}
+
 fn kind_of(word: &str) -> Kind {
     Kind::parse(word).unwrap_or_else(|| panic!("{word} is no kind"))
 }
@@ -351,6 +361,7 @@ impl Scenario {
         }
 
         add_daemon_status(&mut object);
+        add_copy_status(&mut object);
         add_probe_status(&mut object);
         self.tracker.note(kind, &key.1, Some(&object));
         self.objects.0.insert(key, object.into());

@@ -69,6 +69,7 @@ pub(crate) fn find(evaluation: &mut Evaluation) {
     certificates::find(evaluation, &nodes);
     space::find(evaluation, &nodes);
     crate::node_services::find(evaluation, &nodes);
+    crate::node_copies::find(evaluation, &nodes);
     images::find(evaluation, &nodes);
     plans::find(evaluation, &plans, &destinations);
     destinations::find(evaluation, &destinations, &plans, &claims);

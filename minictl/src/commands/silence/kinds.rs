@@ -8,7 +8,7 @@ use minipod_proto::Kind;
 pub(super) fn objects_with(problem_kind: &str) -> Option<&'static [Kind]> {
     let kinds: &[Kind] = match problem_kind {
         "NodeLost" | "NodeNotReady" | "NodeDiskLow" | "NodeMemoryLow" | "NodeProcessesLow" | "NodeServiceDown"
-        | "PodTrafficBlocked" => &[Kind::Node],
+        | "NodeDuplicated" | "PodTrafficBlocked" => &[Kind::Node],
         "PodNetworkBroken" | "NoScheduler" | "StoreDown" | "StoreMemberDown" | "StoreNearlyFull" | "SnapshotFailed"
         | "ClockOff" => &[],
         "APIServiceDown" => &[Kind::APIService],

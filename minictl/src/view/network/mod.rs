@@ -7,6 +7,7 @@
 //! paths            relayed and broken paths between nodes
 //! ports            the ports that are open on the machines
 //! pod_traffic      firewalls that block pods
+//! shared_addresses nodes that have the same address
 //! status           the output of `network status`, and the line in `describe node`
 //! ```
 
@@ -17,6 +18,7 @@ pub mod ipv6;
 mod paths;
 mod pod_traffic;
 pub mod ports;
+mod shared_addresses;
 pub mod status;
 pub mod status_json;
 #[cfg(test)]
@@ -99,6 +101,7 @@ impl<'a> NetworkReports<'a> {
         findings.extend(self.needs_of_encryption(&self.names(needs_encryption)));
         findings.extend(self.pod_traffic(None));
         findings.extend(self.unusual_paths());
+        findings.extend(self.shared_addresses(None));
         findings.sort_by_key(|finding| finding.severity);
         findings
     }
@@ -116,6 +119,7 @@ impl<'a> NetworkReports<'a> {
 
         findings.extend(self.pod_traffic(Some(node)));
         findings.extend(self.paths_of(node));
+        findings.extend(self.shared_addresses(Some(node)));
         findings.sort_by_key(|finding| finding.severity);
         findings
     }
