@@ -15,7 +15,7 @@ pub const NOT_PUBLISHED: &str = "NotPublished";
 const MAX_NAMED: usize = 5;
 
 /// An address at which a node publishes a Service.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct PublishedAddress<'a> {
     pub node: &'a Node,
     pub address: Ipv4Addr,

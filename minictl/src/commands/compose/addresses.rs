@@ -1,6 +1,7 @@
 //! The last step of `minictl compose up`: checks that the project really got its published ports, and prints each
 //! service's addresses, including the URLs of its Ingress hosts ("sites").
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use minipod_api_types::Service;
@@ -70,7 +71,9 @@ pub async fn print_all(
     let namespace = &plan.namespace;
     let site_ports = SitePorts::of_cluster(&connection.client.servers());
     let mut hosts = watched.pods.by_name.values().filter_map(|pod| Some(pod.as_pod()?.status().host_ip.as_str()));
-    let nodes = KnownNodes { all: cluster.nodes.as_deref(), of_any_pod: hosts.find(|address| !address.is_empty()) };
+    // Services have only IPv4.
+    let of_any_pod = hosts.find(|address| address.parse::<Ipv4Addr>().is_ok());
+    let nodes = KnownNodes { all: cluster.nodes.as_deref(), of_any_pod };
     if choice.objects(plan).any(|planned| outdates_status(stored, planned)) {
         sleep(PORT_REJECTION_WINDOW).await;
     }
