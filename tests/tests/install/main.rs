@@ -3,6 +3,7 @@
 
 mod alone;
 mod anywhere;
+mod changes;
 mod cluster;
 mod machine;
 mod page;

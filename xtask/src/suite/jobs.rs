@@ -71,6 +71,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "releases::long::"),
     ("tests", "releases::undo_and_restore::"),
     ("tests chaos", "alarms::long::"),
+    ("tests install", "changes::"),
     ("tests install", "troubles::three_api_servers"),
 ];
 
