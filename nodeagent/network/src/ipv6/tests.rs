@@ -139,8 +139,19 @@ fn connect(from: &Netns, to: &Netns, address: &str, port: u16) -> Result<TcpStre
     client.map(|_client| listener.accept().expect("accepted").0).map_err(|error| error.kind())
 }
 
-/// Checks whether a datagram arrives. The kernel delivers packets synchronously, so a short wait is enough for one that
-/// must not.
+/// The path by which other processes open a namespace.
+fn path_of(netns: &Netns) -> String {
+    format!("/proc/{}/fd/{}", std::process::id(), netns.as_fd().as_raw_fd())
+}
+
+/// The kernel delivers packets synchronously, so a short wait is enough for one that must not arrive.
+#[track_caller]
+fn expect_packet(receiver: &UdpSocket, arrives: bool, what: &str) {
+    receiver.set_read_timeout(Some(if arrives { TIMEOUT } else { Duration::from_millis(50) })).expect("a timeout");
+    assert_eq!(receiver.recv(&mut [0; 8]).is_ok(), arrives, "{what}");
+}
+
+/// Sends a datagram, and checks whether it arrives.
 #[track_caller]
 fn expect_datagram(from: &Netns, source: &str, to: &Netns, destination: &str, arrives: bool) {
     let bind = |netns: &Netns, address: &str| netns.run(|| UdpSocket::bind((address, 0))).expect("entered");
@@ -155,9 +166,7 @@ fn expect_datagram(from: &Netns, source: &str, to: &Netns, destination: &str, ar
         sender.is_some()
     });
     sender.expect("a sender").send_to(b"x", target).expect("sent");
-
-    receiver.set_read_timeout(Some(if arrives { TIMEOUT } else { Duration::from_millis(50) })).expect("a timeout");
-    assert_eq!(receiver.recv(&mut [0; 8]).is_ok(), arrives, "from {source} to {destination}");
+    expect_packet(&receiver, arrives, &format!("from {source} to {destination}"));
 }
 
 /// Announces a default router to all nodes on a link (RFC 4861, section 4.2). Returns whether the link could send.
@@ -177,6 +186,13 @@ fn advertise(router: &Netns, link: &str, lifetime_s: u16) -> bool {
 
 fn advertised_routes(netns: &Netns) -> String {
     shell(netns, "ip -6 route show default proto ra")
+}
+
+/// Repeats an advertisement until the node has this many default routes from advertisements.
+fn until_advertised(world: &World, router: &Netns, link: &str, lifetime_s: u16, count: usize) {
+    wait_until(&format!("{count} advertised routes"), || {
+        advertise(router, link, lifetime_s) && advertised_routes(&world.node.netns).lines().count() == count
+    });
 }
 
 /// The address that the C library lists first for a name with both IP versions.
@@ -201,6 +217,9 @@ fn pods_connect_to_the_outside_and_nothing_else_passes() {
         let node = &world.node.netns;
         let server = &world.server.netns;
 
+        // firewalld filters IPv6 by reverse path in this way.
+        let reverse_path = "type filter hook prerouting priority 10; fib saddr . mark . iif oif missing drop;";
+        nft(node, &format!("table ip6 host {{ chain prerouting {{ {reverse_path} }}; }}"));
         ip(node, "link set eth0 mtu 1400");
         let accepted = connect(&a.netns, server, SERVER, 0).expect("a connection");
         assert_eq!(accepted.peer_addr().expect("a peer").ip().to_string(), NODE);
@@ -234,6 +253,50 @@ fn pods_connect_to_the_outside_and_nothing_else_passes() {
         ip(&world.internet.netns, &format!("route add {} via {NODE}", b.address()));
         expect_datagram(server, SERVER, &b.netns, &b.address(), false);
     }
+}
+
+#[test]
+fn the_next_pod_with_an_address_inherits_no_connection() {
+    let mut world = World::new(Uplink::Ipv6Only);
+    world.set(Ipv6Egress::Auto);
+    let bind = |netns: &Netns| netns.run(|| UdpSocket::bind("[::]:5000")).expect("entered").expect("bound");
+    let server = bind(&world.server.netns);
+
+    let old = world.start("old");
+    let client = bind(&old.netns);
+    client.send_to(b"x", (SERVER, 5000)).expect("sent");
+    expect_packet(&server, true, "the request");
+    server.send_to(b"x", (NODE, 5000)).expect("sent");
+    expect_packet(&client, true, "the response");
+
+    let range = world.network.ranges().0;
+    let others = (1..range.pod_addresses()).map(|number| range.pod_address(number)).collect();
+    world.node.run(|| world.network.detach("old")).expect("detached");
+    world.network.reserve("new", &others).expect("the same address");
+    let new = world.start("new");
+    assert_eq!(new.address, old.address);
+
+    let client = bind(&new.netns);
+    expect_datagram(&new.netns, &new.address(), &world.server.netns, SERVER, true);
+    server.send_to(b"x", (NODE, 5000)).expect("sent");
+    expect_packet(&client, false, "a late response");
+}
+
+#[test]
+fn other_bridges_of_the_machine_keep_working() {
+    let world = World::new(Uplink::Ipv6Only);
+    let node = &world.node.netns;
+    shell(node, "echo 1 >/proc/sys/net/bridge/bridge-nf-call-ip6tables || true; ip link add vms up type bridge");
+
+    let [a, b] = ["a", "b"].map(|name| {
+        let machine = netns();
+        ip(node, &format!("link add vm-{name} up master vms type veth peer name eth0 netns {}", path_of(&machine)));
+        ip(&machine, &format!("link set eth0 up\naddress add fd00::{name}/64 dev eth0 nodad"));
+        machine
+    });
+
+    assert!(world.set(Ipv6Egress::Auto).has_egress);
+    expect_datagram(&a, "fd00::a", &b, "fd00::b", true);
 }
 
 #[test]
@@ -351,13 +414,8 @@ fn an_encrypting_node_blocks_the_addresses_of_other_nodes() {
 fn the_machine_keeps_its_advertisements_and_routes_only_for_pods() {
     let mut world = World::new(Uplink::Ipv6Only);
     let lan = netns();
-    let lan_path = format!("/proc/{}/fd/{}", std::process::id(), lan.as_fd().as_raw_fd());
+    let lan_path = path_of(&lan);
     ip(&world.node.netns, "route delete ::/0");
-    let until_advertised = |world: &World, router: &Netns, link: &str, lifetime_s: u16, count: usize| {
-        wait_until(&format!("{count} advertised routes"), || {
-            advertise(router, link, lifetime_s) && advertised_routes(&world.node.netns).lines().count() == count
-        });
-    };
     until_advertised(&world, &world.internet.netns, "site1", 600, 1);
 
     assert!(world.set(Ipv6Egress::Auto).has_egress);
