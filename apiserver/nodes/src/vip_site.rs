@@ -31,6 +31,7 @@ pub struct SiteLimit {
 /// An address that ready nodes of different sites report as theirs. That is normal during a failover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SiteConflict {
+    /// The virtual IP.
     pub address: String,
     /// The site of each owner, by node name.
     owners: BTreeMap<String, String>,

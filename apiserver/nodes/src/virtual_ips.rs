@@ -12,6 +12,7 @@ pub type VirtualIpLists = watch::Receiver<Option<VirtualIpList>>;
 /// The cluster's virtual IPs, and who may own them. Has no `Debug`, because it contains a secret key.
 #[derive(Clone, Default, PartialEq)]
 pub struct VirtualIpList {
+    /// The list for the nodes of the site.
     pub all: MovingAddresses,
     /// `None`: every node.
     pub site: Option<SiteLimit>,
