@@ -57,6 +57,7 @@ const HEAVY: &[(&str, &str)] = &[
 /// The tests of the step `long`, in the same form.
 const LONG: &[(&str, &str)] = &[
     ("apiserver/alarms", "alertmanager::"),
+    ("tests", "blocked_pods::"),
     ("tests", "broken_links::long::"),
     ("tests", "claim_data::idle_standby::a_long_idle"),
     ("tests", "clocks::every_jump"),
