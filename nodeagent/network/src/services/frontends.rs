@@ -181,6 +181,11 @@ impl Routing {
         self.machine.addresses.contains(&ip)
     }
 
+    /// The ports at 127.0.0.1 that Services request.
+    pub fn loopback_requests(&self) -> impl Iterator<Item = Frontend> {
+        self.requests.values().flatten().map(|request| request.frontend).filter(|frontend| frontend.is_loopback())
+    }
+
     pub fn has_requests(&self) -> bool {
         !self.requests.is_empty()
     }

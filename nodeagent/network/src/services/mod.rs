@@ -6,6 +6,7 @@
 //! | `listeners.rs` | finds the ports on which host processes listen |
 //! | `socket_tables.rs` | parses the kernel's socket tables |
 //! | `machine.rs` | the addresses and ports that are unavailable to Services |
+//! | `restarts.rs` | keeps the loopback ports of host processes that are restarting |
 //! | `published.rs` | decides which LoadBalancer ports and node ports this node opens |
 //! | `grants.rs` | assigns node ports, LoadBalancer ports and external IP ports to Services |
 //! | `targets.rs` | decides which endpoints of a Service this node uses, and which clients it accepts |
@@ -24,6 +25,7 @@ mod loopback;
 mod machine;
 mod published;
 mod removal;
+mod restarts;
 mod sessions;
 mod socket_tables;
 mod table;
@@ -42,6 +44,7 @@ use machine::Machine;
 pub use machine::ServiceExclusions;
 use minipod_proto::publishing::Labels;
 use minipod_proto::v1::RefusedPort;
+use restarts::RecentListeners;
 use table::Table;
 pub use targets::ServiceHealth;
 
@@ -62,6 +65,7 @@ pub struct ServiceRules {
     pending: ServiceChanges,
     /// The time of the last scan of the machine, and the addresses that were reserved then.
     last_scan: Option<(Instant, ServiceExclusions)>,
+    recent_listeners: RecentListeners,
     /// `None`: the kernel's table is not known, and has to be replaced.
     table: Option<Table>,
     /// The frontends whose conntrack entries may need deleting, as soon as the kernel has the new rules.
@@ -91,6 +95,7 @@ impl ServiceRules {
             routing: Routing::new(node),
             pending: ServiceChanges::new(),
             last_scan: None,
+            recent_listeners: RecentListeners::default(),
             table: None,
             pending_cleanup: BTreeSet::new(),
         }
@@ -133,7 +138,8 @@ impl ServiceRules {
             self.last_scan.as_ref().is_some_and(|(at, then)| at.elapsed() < MACHINE_SCAN_INTERVAL && then == reserved);
         let mut machine = None;
         if self.routing.changes_requests(&self.pending) || (self.routing.has_requests() && !is_fresh) {
-            machine = Some(Machine::read(network, reserved)?);
+            let scanned = machine.insert(Machine::read(network, reserved)?);
+            self.recent_listeners.complete(scanned, self.routing.loopback_requests(), Instant::now());
             self.last_scan = Some((Instant::now(), reserved.clone()));
         }
 
