@@ -236,7 +236,7 @@ impl Paths {
         ]);
 
         // The images' layers, and the files of the pod network and of the node's credentials.
-        all.extend(["layers", "ipam", "ports", "ipv6-pods.json"].map(|name| self.data.join(name)));
+        all.extend(["layers", "ipam", "ports", "ipv6.json"].map(|name| self.data.join(name)));
         all.extend(self.credential_files());
         // An interrupted `minictl join` under a new name leaves this directory.
         all.push(self.data.join("renaming"));

@@ -9,19 +9,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::NetError;
-use crate::links::{self, Link};
-use crate::netlink::Netlink;
-use crate::requests::netlink_error;
-
 /// It shows the links of the reader's network namespace.
 const CONF: &str = "/proc/sys/net/ipv6/conf";
-/// The bridge's alias while forwarding is on because of the agent. Like the sysctl, it lasts until the next boot.
-const OWNER_ALIAS: &str = "minipod has turned on IPv6 forwarding";
 
-/// Whether forwarding is off, or on only for pods. Other software that turns it on later shows in `default`.
-pub(super) fn is_only_for_pods(bridge: &Link) -> bool {
-    !is_on("all") || (bridge.alias == OWNER_ALIAS && !is_on("default"))
+/// Whether forwarding is off, or on only for pods. `is_claimed` is whether the agent has turned it on. Other software
+/// that turns it on later shows in `default`.
+pub(super) fn is_only_for_pods(is_claimed: bool) -> bool {
+    !is_on("all") || (is_claimed && !is_on("default"))
 }
 
 /// Makes the node ignore router advertisements from pods.
@@ -36,30 +30,17 @@ pub(super) fn prepare_bridge(bridge: &str) -> io::Result<()> {
     set(&file(bridge, "disable_ipv6"), "0")
 }
 
+/// Turns off forwarding, unless it is off already.
+pub(super) fn disable() -> io::Result<()> {
+    if is_on("all") { set(&file("all", "forwarding"), "0") } else { Ok(()) }
+}
+
 /// Turns on forwarding, unless it is on already.
-pub(super) fn enable(netlink: &mut Netlink, bridge: &Link) -> Result<(), NetError> {
+pub(super) fn enable() -> io::Result<()> {
     if is_on("all") {
         return Ok(());
     }
 
-    let enabled = netlink.call(links::set_alias(&bridge.name, OWNER_ALIAS), 0).and_then(|()| turn_on());
-    enabled.map_err(|error| netlink_error("turn on IPv6 forwarding for", &bridge.name, error))
-}
-
-/// Turns off forwarding, if the agent has turned it on and no other software has asked for it since.
-pub(super) fn restore(netlink: &mut Netlink, bridge: &Link) -> Result<(), NetError> {
-    if bridge.alias != OWNER_ALIAS {
-        return Ok(());
-    }
-
-    let failed = |error| netlink_error("turn off IPv6 forwarding for", &bridge.name, error);
-    if is_only_for_pods(bridge) {
-        set(&file("all", "forwarding"), "0").map_err(failed)?;
-    }
-    netlink.call(links::set_alias(&bridge.name, ""), 0).map_err(failed)
-}
-
-fn turn_on() -> io::Result<()> {
     // A link that appears meanwhile inherits from `default`, and still accepts advertisements.
     let default = Path::new(CONF).join("default");
     let raised = raise_accept_ra(&default)?;

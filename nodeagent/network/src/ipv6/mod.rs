@@ -31,9 +31,10 @@ use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_proto::ipv6_egress::Ipv6Egress;
 use netlink_packet_core::NLM_F_ACK;
 use nix::errno::Errno;
+use serde::{Deserialize, Serialize};
 
 use self::addresses::{PodRange, Uplinks, embedded_ipv4};
-use self::routing::Firewall;
+use self::routing::RoutingMode;
 use self::rules::{BlockedNodes, RuleInputs};
 use crate::links::Link;
 use crate::netlink::Netlink;
@@ -42,8 +43,8 @@ use crate::policies::Ipv6Policies;
 use crate::requests::{all_links, find_link, is_errno, netlink_error};
 use crate::{Cidr, NetConfig, NetError, Netns, conntrack, firewall};
 
-/// The file in the agent's data directory that lists the pods with an IPv6 address.
-const PODS_FILE: &str = "ipv6-pods.json";
+/// The file in the agent's data directory with the [`SavedState`].
+const STATE_FILE: &str = "ipv6.json";
 /// A machine counts as IPv6-only when it has had no IPv4 default route for this long. A new DHCP lease takes less.
 const IPV4_OUTAGE: Duration = Duration::from_secs(60);
 /// The smallest MTU of a link with IPv6, in bytes (RFC 8200).
@@ -61,6 +62,15 @@ pub struct Ipv6Report {
     pub problem: Option<String>,
 }
 
+/// What must survive a restart of the agent, and a boot.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct SavedState {
+    /// After a boot, a router advertisement often arrives before the DHCP lease.
+    has_ipv4: bool,
+    pods: BTreeMap<String, Ipv6Addr>,
+}
+
 /// The IPv6 side of a node's pod network.
 #[derive(Debug)]
 pub(crate) struct PodIpv6 {
@@ -70,7 +80,8 @@ pub(crate) struct PodIpv6 {
     file: PathBuf,
     /// `None` while new pods get no address.
     range: Option<PodRange>,
-    /// When the machine last had an IPv4 default route.
+    /// When the machine last had an IPv4 default route. `None` after [`IPV4_OUTAGE`]. The time without an agent does not
+    /// count.
     had_ipv4: Option<Instant>,
     /// By uid.
     pods: BTreeMap<String, Ipv6Addr>,
@@ -87,16 +98,18 @@ pub(crate) struct PodIpv6 {
 impl PodIpv6 {
     /// Reads which pods have an address. What an earlier run has set up keeps working until the next change.
     pub(crate) fn open(config: &NetConfig, nodes: BlockedNodes) -> Self {
-        let file = config.data_dir.join(PODS_FILE);
+        let file = config.data_dir.join(STATE_FILE);
         let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let saved: SavedState = saved.unwrap_or_default();
+
         Self {
             bridge: config.bridge.clone(),
             pod_cidr: config.pod_cidr,
             pod_mtu: config.pod_mtu(),
             file,
             range: None,
-            had_ipv4: None,
-            pods: saved.unwrap_or_default(),
+            had_ipv4: saved.has_ipv4.then(Instant::now),
+            pods: saved.pods,
             nodes,
             policies: None,
             loaded: String::new(),
@@ -108,13 +121,8 @@ impl PodIpv6 {
     /// Applies the cluster's setting to the machine's current routes, and restores what other software has changed.
     pub(crate) fn follow(&mut self, setting: Ipv6Egress) -> Ipv6Report {
         let defaults = ip::default_addresses();
-        if defaults.iter().any(IpAddr::is_ipv4) {
-            self.had_ipv4 = Some(Instant::now());
-        }
-        let uplinks = Uplinks {
-            has_ipv4: self.had_ipv4.is_some_and(|time| time.elapsed() < IPV4_OUTAGE),
-            has_ipv6: defaults.iter().any(IpAddr::is_ipv6),
-        };
+        self.record_ipv4(defaults.iter().any(IpAddr::is_ipv4), Instant::now());
+        let uplinks = Uplinks { has_ipv4: self.had_ipv4.is_some(), has_ipv6: defaults.iter().any(IpAddr::is_ipv6) };
 
         self.range = addresses::range_for_new_pods(setting, uplinks);
         if self.range.is_some() && self.pod_mtu < MIN_MTU {
@@ -132,6 +140,14 @@ impl PodIpv6 {
         match self.range {
             Some(_) => Ipv6Report { has_egress: self.problem.is_none(), problem: self.problem.clone() },
             None => Ipv6Report::default(),
+        }
+    }
+
+    fn record_ipv4(&mut self, has_route: bool, now: Instant) {
+        let before = self.had_ipv4;
+        self.had_ipv4 = if has_route { Some(now) } else { before.filter(|time| now - *time < IPV4_OUTAGE) };
+        if self.had_ipv4.is_some() != before.is_some() {
+            self.save();
         }
     }
 
@@ -208,11 +224,12 @@ impl PodIpv6 {
 
     fn save(&self) {
         let draft = self.file.with_extension("draft");
-        let saved = serde_json::to_vec(&self.pods)
+        let state = SavedState { has_ipv4: self.had_ipv4.is_some(), pods: self.pods.clone() };
+        let saved = serde_json::to_vec(&state)
             .map_err(io::Error::from)
             .and_then(|bytes| replace(&self.file, &draft, &bytes, ReadableBy::Umask, Fsync::Nothing));
         if let Err(error) = saved {
-            tracing::warn!(file = %self.file.display(), %error, "pods may lose IPv6 when the agent restarts");
+            tracing::warn!(file = %self.file.display(), %error, "the state of the pods' IPv6 is not kept for the next start");
         }
     }
 
@@ -249,6 +266,7 @@ impl PodIpv6 {
         let bridges: Vec<u32> =
             all_links(netlink)?.iter().filter(|link| link.is_bridge).map(|link| link.index).collect();
         let pods: BTreeSet<Ipv6Addr> = self.pods.values().copied().collect();
+        let owns_forwarding = forwarding::is_only_for_pods(routing::claims_forwarding(netlink, &name));
 
         let commands = rules::commands(&RuleInputs {
             bridge: &name,
@@ -256,20 +274,20 @@ impl PodIpv6 {
             pods: &pods,
             nodes: &self.nodes,
             policies: self.policies.as_ref(),
-            owns_forwarding: forwarding::is_only_for_pods(&bridge),
+            owns_forwarding,
             bridges: &bridges,
         });
         let needs_full_setup = self.loaded.is_empty() || self.problem.is_some() || !has_tables(&name);
         let loaded = if needs_full_setup || commands != self.loaded { self.load(commands) } else { Ok(()) };
 
         let prepared = forwarding::prepare_bridge(&name);
-        let firewall = if loaded.is_ok() { Firewall::Current } else { Firewall::Stale };
-        let routed = routing::apply(netlink, &bridge, &pods, firewall);
+        let mode = RoutingMode { is_firewall_stale: loaded.is_err(), owns_forwarding };
+        let routed = routing::apply(netlink, &bridge, &pods, mode);
         loaded.map_err(NetError::Rules)?;
         prepared.map_err(|error| netlink_error("enable IPv6 on", &name, error))?;
         routed?;
 
-        forwarding::enable(netlink, &bridge)?;
+        forwarding::enable().map_err(|error| netlink_error("turn on IPv6 forwarding for", &name, error))?;
         if needs_full_setup {
             ip6tables::open(&name).map_err(|error| netlink_error("add ip6tables rules for", &name, error))?;
         }
@@ -289,9 +307,8 @@ impl PodIpv6 {
 /// Undoes all changes to the machine. Without any, it costs a few netlink requests and runs no program.
 pub(crate) fn remove_from_machine(bridge: &str) -> Result<(), NetError> {
     let netlink = &mut Netlink::open().map_err(|error| netlink_error("open a netlink socket for", bridge, error))?;
-    let link = find_link(netlink, bridge)?;
-    if let Some(link) = &link {
-        forwarding::restore(netlink, link)?;
+    if forwarding::is_only_for_pods(routing::claims_forwarding(netlink, bridge)) {
+        forwarding::disable().map_err(|error| netlink_error("turn off IPv6 forwarding for", bridge, error))?;
     }
 
     let has_routing = routing::has_rules(netlink, bridge);
@@ -300,6 +317,7 @@ pub(crate) fn remove_from_machine(bridge: &str) -> Result<(), NetError> {
         firewall::nft(&rules::removal(bridge)).map_err(NetError::Rules)?;
     }
     if has_routing {
+        let link = find_link(netlink, bridge)?;
         routing::remove(netlink, bridge, link.as_ref())?;
     }
     Ok(())

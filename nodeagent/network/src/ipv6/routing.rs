@@ -38,11 +38,14 @@ const CREATE_OR_REPLACE: u16 = NLM_F_CREATE | NLM_F_REPLACE;
 /// How long a new pod waits at most for a kernel thread to make its address usable.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whether the firewall rules are up to date. If not, their marks must not let pods out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Firewall {
-    Current,
-    Stale,
+/// The state that the routing rules reflect.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RoutingMode {
+    /// Whether the firewall rules are outdated, so that their marks must not let pods out.
+    pub(super) is_firewall_stale: bool,
+    /// Whether forwarding is on only for pods. A rule without effect records this: like the sysctl, it belongs to the
+    /// network namespace and lasts until the next boot, whatever happens to the bridge and the firewall.
+    pub(super) owns_forwarding: bool,
 }
 
 /// A routing rule (ip-rule(8)). Rules without a lookup name the agent's table too, which marks them as its own.
@@ -105,7 +108,7 @@ fn table_of(bridge: &str) -> u32 {
 }
 
 /// The agent's rules, ahead of the competing ones among `existing`.
-fn wanted_rules(bridge: &str, existing: &[Rule], firewall: Firewall) -> Vec<Rule> {
+fn wanted_rules(bridge: &str, existing: &[Rule], mode: RoutingMode) -> Vec<Rule> {
     let competing = existing.iter().filter(|rule| rule.is_competing());
     let earliest = competing.map(|rule| rule.priority).min().unwrap_or(u32::MAX);
     let first = (earliest - earliest % PRIORITY_STEP).saturating_sub(PRIORITY_STEP).clamp(1, DEFAULT_PRIORITY);
@@ -117,8 +120,11 @@ fn wanted_rules(bridge: &str, existing: &[Rule], firewall: Firewall) -> Vec<Rule
         Rule { priority: first + 1, mark: ROUTING_MARK, mark_mask: ROUTING_MARK, ..lookup },
         Rule { priority: first + 2, mark: 0, mark_mask: ROUTING_MARK, ..discard.clone() },
     ];
-    if firewall == Firewall::Stale {
+    if mode.is_firewall_stale {
         rules.push(Rule { priority: first + 3, ..discard });
+    }
+    if mode.owns_forwarding {
+        rules.push(Rule { priority: first + 4, action: RuleAction::Nop, table: table_of(bridge), ..Rule::default() });
     }
     rules
 }
@@ -140,14 +146,20 @@ pub(super) fn has_rules(netlink: &mut Netlink, bridge: &str) -> bool {
     read_rules(netlink).is_ok_and(|rules| rules.iter().any(|rule| rule.table == table_of(bridge)))
 }
 
+/// Whether the rules record that the agent has turned on forwarding.
+pub(super) fn claims_forwarding(netlink: &mut Netlink, bridge: &str) -> bool {
+    let is_claim = |rule: &Rule| rule.table == table_of(bridge) && rule.action == RuleAction::Nop;
+    read_rules(netlink).is_ok_and(|rules| rules.iter().any(is_claim))
+}
+
 /// Gives the node the routing rules, and routes to exactly these pods.
 pub(super) fn apply(
     netlink: &mut Netlink,
     bridge: &Link,
     pods: &BTreeSet<Ipv6Addr>,
-    firewall: Firewall,
+    mode: RoutingMode,
 ) -> Result<(), NetError> {
-    let rules = set_rules(netlink, &bridge.name, |existing| wanted_rules(&bridge.name, existing, firewall));
+    let rules = set_rules(netlink, &bridge.name, |existing| wanted_rules(&bridge.name, existing, mode));
     rules.map_err(|error| netlink_error("set the IPv6 routing rules for", &bridge.name, error))?;
     set_routes(netlink, bridge, pods).map_err(|error| netlink_error("set the IPv6 routes of", &bridge.name, error))
 }

@@ -5,18 +5,19 @@ use std::io::{ErrorKind, Write as _};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use minipod_proto::ipv6_egress::Ipv6Egress;
 use minipod_proto::v1::selecting_policy::{Block, Port, Rule};
 use minipod_proto::v1::{LabelSelector, NetworkRules, ObjectMeta, Pod, PolicyChanges, SelectingPolicy};
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, getsockopt, setsockopt, socket, sockopt};
 
-use super::Ipv6Report;
+use super::rules::BlockedNodes;
+use super::{IPV4_OUTAGE, Ipv6Report, PodIpv6};
 use crate::encryption::testing::{Internet, Machine, Uplink, ip, nft};
 use crate::encryption::{Peer, PublicKey, Stage};
 use crate::tests::{BRIDGE, netns, open, wait_until};
-use crate::{KnownPolicies, Netns, Network, OtherNode, PolicyRules};
+use crate::{KnownPolicies, NetConfig, Netns, Network, OtherNode, PolicyRules};
 
 const NODE: &str = "2001:db8:1::a";
 const SERVER: &str = "2001:db8:2::a";
@@ -283,6 +284,22 @@ fn the_next_pod_with_an_address_inherits_no_connection() {
 }
 
 #[test]
+fn a_machine_that_boots_before_its_dhcp_lease_is_not_ipv6_only() {
+    let mut world = World::new(Uplink::Public);
+    assert!(!world.set(Ipv6Egress::Auto).has_egress);
+
+    ip(&world.node.netns, "address flush dev eth0 to 198.18.0.0/15");
+    world.network = world.node.run(|| open(world.node.dir()));
+    assert!(!world.set(Ipv6Egress::Auto).has_egress);
+
+    // The lease never comes. The next agent does not wait for it again.
+    let config = NetConfig::of_test(BRIDGE, world.node.dir(), "10.99.0.0/24");
+    PodIpv6::open(&config, BlockedNodes::default()).record_ipv4(false, Instant::now() + IPV4_OUTAGE * 2);
+    world.network = world.node.run(|| open(world.node.dir()));
+    assert!(world.set(Ipv6Egress::Auto).has_egress);
+}
+
+#[test]
 fn other_bridges_of_the_machine_keep_working() {
     let world = World::new(Uplink::Ipv6Only);
     let node = &world.node.netns;
@@ -437,6 +454,12 @@ fn the_machine_keeps_its_advertisements_and_routes_only_for_pods() {
     expect_datagram(&lan, "fd00::2", node, NODE, true);
     expect_datagram(&lan, "fd00::2", &world.server.netns, SERVER, false);
 
+    // Somebody deletes the bridge, and the agent restarts.
+    ip(node, &format!("link delete {BRIDGE}"));
+    world.network = world.node.run(|| open(world.node.dir()));
+    assert!(world.set(Ipv6Egress::Auto).has_egress);
+    expect_datagram(&lan, "fd00::2", &world.server.netns, SERVER, false);
+
     // An administrator makes the machine a router, which it stays without minipod.
     shell(node, "cd /proc/sys/net/ipv6/conf; echo 2 >eth0/accept_ra; echo 1 >all/forwarding");
     world.set(Ipv6Egress::Auto);
@@ -486,6 +509,7 @@ fn the_setting_concerns_new_pods_and_leaves_nothing_behind() {
 
     world.set(Ipv6Egress::On);
     assert_ne!(shell(&world.node.netns, SHOW_SETTINGS), before);
+    ip(&world.node.netns, &format!("link delete {BRIDGE}"));
     world.node.run(|| crate::remove_from_machine(BRIDGE)).expect("removed");
     assert_eq!(shell(&world.node.netns, SHOW_SETTINGS), before);
 }
