@@ -1,14 +1,14 @@
 //! Keeps new pods off the nodes whose pod network is cut off, with a `NoSchedule` taint. [`NetworkDiagnosis`] decides
 //! which nodes these are.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_diagnosis::network::{NetworkDiagnosis, TAINT_VALUE, is_cut_off_taint, reports_failure};
 use minipod_proto::{
-    Kind, Resource,
+    Kind,
     encryption::NETWORK_UNAVAILABLE_TAINT,
     v1::{Node, Taint, Time},
 };
@@ -74,15 +74,19 @@ fn changed_nodes(nodes: &[&Node], now: Time) -> Vec<Node> {
         // A time in the future comes from a wrong clock.
         !ready_since.is_some_and(|since| (0..SETTLE_MS).contains(&(now.unix_ms() - since.unix_ms())))
     };
-    let cut_off = NetworkDiagnosis::new(nodes.iter().copied().filter(is_settled)).cut_off_nodes();
+    // A new taint needs settled reports, and a node that takes the pods instead. An existing one stays while that node
+    // is drained or restarts, because its pods would move to the broken node.
+    let settled = NetworkDiagnosis::new(nodes.iter().copied().filter(is_settled));
+    let to_keep = NetworkDiagnosis::new(nodes.iter().copied()).cut_off_nodes();
+    let to_add = if settled.has_open_node() { settled.cut_off_nodes() } else { BTreeSet::new() };
 
     let mut recovered = Vec::new();
     let mut tainted = Vec::new();
     for &node in nodes {
         // A node cannot have two taints with the same key and effect, and a user's has the same result.
         let is_equivalent = |taint: &Taint| taint.key == NETWORK_UNAVAILABLE_TAINT && taint.effect == "NoSchedule";
-        let is_cut_off = cut_off.contains(node.name());
-        if is_cut_off && !node.spec().taints.iter().any(is_equivalent) {
+        let is_cut_off = to_keep.contains(node.name());
+        if is_cut_off && to_add.contains(node.name()) && !node.spec().taints.iter().any(is_equivalent) {
             let mut node = node.clone();
             node.spec_mut().taints.push(Taint {
                 key: NETWORK_UNAVAILABLE_TAINT.to_owned(),
@@ -104,7 +108,7 @@ fn changed_nodes(nodes: &[&Node], now: Time) -> Vec<Node> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::PodPathFailure;
+    use minipod_proto::{Resource, v1::PodPathFailure};
 
     use super::*;
 
@@ -122,6 +126,7 @@ mod tests {
                     let failure = PodPathFailure { lacks_own_pods: true, ..PodPathFailure::default() };
                     node.status_mut().warnings.get_or_insert_default().pod_path = Some(failure);
                 }
+                "cordoned" => node.spec_mut().unschedulable = true,
                 "new" => ready_since_s = NOW_S - 1,
                 "ahead" => ready_since_s = NOW_S + 1_000,
                 value => node.spec_mut().taints.push(Taint {
@@ -144,6 +149,10 @@ mod tests {
             ("a broken ahead; b", "a:cut-off"),
             ("a broken new; b", ""),
             ("a broken cut-off; b", ""),
+            ("a broken; b cordoned", ""),
+            ("a broken cut-off; b cordoned", ""),
+            ("a broken cut-off new; b new", ""),
+            ("a broken cut-off", "a:"),
             ("a cut-off; b", "a:"),
             ("a broken; b cut-off", "b: a:cut-off"),
             ("a broken cut-off; b broken", "a:"),

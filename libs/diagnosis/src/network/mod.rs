@@ -77,7 +77,7 @@ impl<'a> NetworkDiagnosis<'a> {
         let mut isolated = BTreeSet::new();
         for (&name, others) in &broken {
             let witnesses = others.iter().filter(|other| !reaches_nobody(other)).count();
-            if reaches_nobody(name) && witnesses >= MIN_WITNESSES {
+            if reaches_nobody(name) && witnesses >= MIN_WITNESSES && confirms_probes(nodes[name], others, &nodes) {
                 isolated.insert(name);
             }
         }
@@ -169,15 +169,24 @@ impl<'a> NetworkDiagnosis<'a> {
         relays.find(|relay| ends.iter().all(|end| is_reached(relay, end)))
     }
 
-    /// The nodes that must get no new pods. There are none unless a working node can take the pods instead.
+    /// The nodes that should get no new pods. There are none unless some other node works.
     #[must_use]
     pub fn cut_off_nodes(&self) -> BTreeSet<&'a str> {
-        let is_cut_off = |node: &Node| self.isolated.contains(node.name()) || failure_of(node).is_some_and(is_unusable);
-        if !self.nodes.values().any(|node| !is_cut_off(node) && takes_pods(node)) {
+        if self.nodes.values().all(|node| self.is_cut_off(node)) {
             return BTreeSet::new();
         }
 
-        self.nodes.iter().filter(|(_, node)| is_cut_off(node)).map(|(name, _)| *name).collect()
+        self.nodes.iter().filter(|(_, node)| self.is_cut_off(node)).map(|(name, _)| *name).collect()
+    }
+
+    /// Whether a working node takes new pods now.
+    #[must_use]
+    pub fn has_open_node(&self) -> bool {
+        self.nodes.values().any(|node| !self.is_cut_off(node) && takes_pods(node))
+    }
+
+    fn is_cut_off(&self, node: &Node) -> bool {
+        self.isolated.contains(node.name()) || failure_of(node).is_some_and(is_unusable)
     }
 }
 
@@ -256,6 +265,15 @@ fn lacked_nodes<'a>(nodes: &BTreeMap<&'a str, &'a Node>) -> BTreeMap<&'a str, BT
         lacked.insert(name, others.filter(|other| *other != name).collect());
     }
     lacked
+}
+
+/// Whether a node's failed probes show broken paths, rather than peers that are down or too old to respond. `broken`
+/// has the other ends of its broken paths, and `ready` has all ready nodes.
+fn confirms_probes(node: &Node, broken: &BTreeSet<&str>, ready: &BTreeMap<&str, &Node>) -> bool {
+    let Some(failure) = failure_of(node) else { return true };
+    let probed: Vec<&str> =
+        failure.lacked_nodes.iter().map(String::as_str).filter(|name| ready.contains_key(name)).collect();
+    !probed.is_empty() && probed.iter().all(|name| broken.contains(name))
 }
 
 /// The time from which the probes of both nodes have missed each other.

@@ -5,13 +5,13 @@ use minipod_proto::v1::{EncryptionStage, NodeNetwork, NodePath, UnreachablePeers
 use super::*;
 
 /// Each node is its name, followed by words: `-b` (probes miss node b), `!b` (the WireGuard path to b is broken), or a
-/// property. A node reaches all the others that it does not miss.
+/// property. A node reaches all the others that it does not miss, unless `ring` says that it probes no more.
 fn nodes(cluster: &str) -> Vec<Node> {
     let other_nodes = cluster.split(';').count() - 1;
     cluster.split(';').map(|notation| node(notation, other_nodes)).collect()
 }
 
-fn node(notation: &str, other_nodes: usize) -> Node {
+fn node(notation: &str, mut probed_nodes: usize) -> Node {
     let mut words = notation.split_whitespace();
     let mut node = Node::default();
     node.meta_mut().name = words.next().expect("a name").to_owned();
@@ -37,14 +37,14 @@ fn node(notation: &str, other_nodes: usize) -> Node {
             ("relay", _) => network.has_api_server = true,
             ("firewalld", _) => network.host_firewall = word.to_owned(),
             ("old", _) => node.status_mut().declared_features.clear(),
-            ("cordoned", _) => node.spec_mut().unschedulable = true,
+            ("ring", _) => probed_nodes = failure.lacked_nodes.len(),
             ("down", _) => node.status_mut().conditions.clear(),
             _ => panic!("unknown word {word}"),
         }
     }
 
     if failure != PodPathFailure::default() {
-        failure.reached_nodes = i32::try_from(other_nodes - failure.lacked_nodes.len()).expect("a small number");
+        failure.reached_nodes = i32::try_from(probed_nodes - failure.lacked_nodes.len()).expect("a small number");
         failure.since = Some(Time::from_unix(i64::from(node.name().as_bytes()[0]), 0));
         node.status_mut().warnings.get_or_insert_default().pod_path = Some(failure);
     }
@@ -82,6 +82,10 @@ fn only_the_nodes_at_fault_are_blamed() {
         ("a -b; b -a; c", "", "ab", ""),
         ("a !b; b !a; c", "", "ab", ""),
         ("a -b -c; b -a -c; c down", "", "ab", ""),
+        // The silence of old and dead neighbours says nothing about a node's other paths.
+        ("a -b -c -d; b -a; c -a; d old", "", "abc", ""),
+        ("a -d !b !c ring; b !a; c !a; d down", "", "abc", ""),
+        ("a -b -c -d; b -a; c -a; d down", "", "abc", "a"),
         // Only the path probes fail, and pods work.
         ("a !c; b !c; c !a !b", "", "cab", ""),
         // The only relay is lost, so the homes lose each other too.
@@ -93,7 +97,7 @@ fn only_the_nodes_at_fault_are_blamed() {
         // Some node always takes pods.
         ("a dns", "a", "", ""),
         ("a own; b dns", "ab", "", ""),
-        ("a dns; b cordoned; c down", "a", "", ""),
+        ("a dns; b down", "a", "", ""),
         ("a -b -c; b -a -c; c -a -b", "", "abc", ""),
     ] {
         let diagnosis = diagnose(cluster);

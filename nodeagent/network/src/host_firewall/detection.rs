@@ -6,6 +6,7 @@ use crate::{Cidr, DNS_PORT};
 
 /// A diagnosis names at most this many firewalls.
 const MAX_SUSPECTS: usize = 3;
+const PUBLISHED_PORTS_WARNING: &str = " (this also opens the node's published ports: see minictl network ports)";
 
 /// The packets that a chain filters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,7 +112,11 @@ impl HostFirewalls {
         let commands: Vec<String> = suspects.iter().flat_map(|firewall| firewall.commands(opening)).collect();
         let is_permanent = suspects.iter().all(|it| matches!(it.program, Program::Firewalld | Program::Ufw));
         let saving = if is_permanent { "" } else { ", and add these rules to the firewall's configuration" };
-        Suspicion { cause: names.join(" or "), fix: format!("run `{}`{saving}", commands.join(" && ")) }
+        // firewalld admits published ports anyway.
+        let opens_published_ports =
+            matches!(opening, Opening::Pods { .. }) && suspects.iter().any(|it| it.program != Program::Firewalld);
+        let warning = if opens_published_ports { PUBLISHED_PORTS_WARNING } else { "" };
+        Suspicion { cause: names.join(" or "), fix: format!("run `{}`{saving}{warning}", commands.join(" && ")) }
     }
 }
 

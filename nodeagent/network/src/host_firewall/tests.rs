@@ -62,6 +62,7 @@ fn the_firewall_that_blocks_by_default_is_the_suspect() {
         let cluster = "10.42.0.0/16".parse().expect("a range");
         let found = firewalls.suspect(&[Hook::Forward], Opening::Pods { bridge: "b", cluster, api_port: None });
         assert_eq!((firewalls.name(), found.cause.as_str()), (name, suspect), "{iptables} {nft}");
+        assert_eq!(found.fix.contains("opens the node's published ports"), !["", "firewalld"].contains(&suspect));
     }
 }
 
