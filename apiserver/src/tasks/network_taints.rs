@@ -8,7 +8,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_diagnosis::network::{NetworkDiagnosis, TAINT_VALUE, is_cut_off_taint, reports_failure};
 use minipod_proto::{
-    Kind,
+    Kind, Resource,
     encryption::NETWORK_UNAVAILABLE_TAINT,
     v1::{Node, Taint, Time},
 };
@@ -108,7 +108,7 @@ fn changed_nodes(nodes: &[&Node], now: Time) -> Vec<Node> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::{Resource, v1::PodPathFailure};
+    use minipod_proto::v1::PodPathFailure;
 
     use super::*;
 
