@@ -238,8 +238,8 @@ impl Paths {
         // The images' layers, and the files of the pod network and of the node's credentials.
         all.extend(["layers", "ipam", "ports", "ipv6.json"].map(|name| self.data.join(name)));
         all.extend(self.credential_files());
-        // An interrupted `minictl join` under a new name leaves this directory.
-        all.push(self.data.join("renaming"));
+        // `minictl join` under a new name creates these.
+        all.extend(["renaming", "former-names"].map(|name| self.data.join(name)));
         all.extend([NodeKey::FILE, VIEW_FILE].map(|name| self.data.join(name)));
         all
     }

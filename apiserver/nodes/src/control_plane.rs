@@ -33,9 +33,11 @@ pub(crate) fn names_this_machine(node: &Node, servers: &[String]) -> bool {
     names_a_server(node, servers) || addresses(node).filter_map(|own| own.parse().ok()).any(ip::routes_to_this_host)
 }
 
-/// Whether a server's `HOST:PORT` has a DNS name.
-pub(crate) fn is_name(server: &str) -> bool {
-    server.parse::<std::net::SocketAddr>().is_err()
+/// Whether a server's `HOST:PORT` has the DNS name that `minictl` has given to this machine. Any other name may belong
+/// to a load balancer.
+#[must_use]
+pub fn has_own_name(server: &str) -> bool {
+    server.rsplit_once(':').is_some_and(|(host, _)| minipod_identity::connect::is_own_name(host))
 }
 
 fn hosts(servers: &[String]) -> impl Iterator<Item = &str> {
@@ -64,8 +66,8 @@ fn with_api_server_flag(node: &Node, servers: &[String]) -> Option<Node> {
 
 fn with_label(node: &Node, servers: &[String]) -> Option<Node> {
     // A node does not report the DNS name of its machine's API server.
-    let has_named_server =
-        node.network().is_some_and(|network| network.has_api_server) && servers.iter().any(|server| is_name(server));
+    let has_named_server = node.network().is_some_and(|network| network.has_api_server)
+        && servers.first().is_some_and(|own| has_own_name(own));
     if node.meta().labels.contains_key(LABEL) || !(has_named_server || names_a_server(node, servers)) {
         return None;
     }

@@ -31,8 +31,8 @@ pub struct AgentContact {
 /// The reason why a known copy of the node `stored` may not register.
 pub(crate) fn known_copy_reason(stored: &Node) -> String {
     format!(
-        "node {} is another machine, at {}, and this one is a copy of it: run `minictl join TOKEN --name NEW-NAME` here. \
-         To replace that machine instead, turn it off and wait {} minutes",
+        "node {} is another machine, at {}, and one of the two is a copy. If this is the original, turn that machine \
+         off, and this one is accepted {} minutes later. Otherwise run `minictl join TOKEN --name NEW-NAME` here",
         stored.name(),
         stored.address("InternalIP").unwrap_or("an unknown address"),
         TAKEOVER_AFTER.as_secs() / 60
@@ -76,7 +76,7 @@ pub fn rejection_reason(stored: &Node, request: &RegisterRequest, contact: Agent
     let copies = if other_ids { "" } else { " with the same machine id, as a copy has it" };
     Some(format!(
         "node {name} is another machine, at {theirs}, whose agent is connected. This machine, at {ours}, has the same name{copies}: start its \
-         agent with a --name of its own"
+         agent with a --name of its own, or, if this machine has the node's data, turn the other one off"
     ))
 }
 

@@ -129,7 +129,7 @@ pub(crate) fn record_registration(
     let seen_address = match stored.and_then(Node::network) {
         _ if !is_local => registered_from.clone(),
         // The API server keeps the address of its DNS name there.
-        Some(network) if has_api_server && servers.first().is_some_and(|own| control_plane::is_name(own)) => {
+        Some(network) if has_api_server && servers.first().is_some_and(|own| control_plane::has_own_name(own)) => {
             network.seen_address.clone()
         }
         _ => String::new(),

@@ -5,7 +5,8 @@ use minipod_proto::{Kind, Resource, v1::Node};
 
 use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation};
 
-const REMEDY: &str = "turn the copy off, or make it a node of its own there: minictl join TOKEN --name NEW-NAME";
+const REMEDY: &str = "turn off whichever machine is the copy, or make the copy a node of its own: minictl join TOKEN \
+    --name NEW-NAME";
 
 pub(crate) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
     for node in nodes {

@@ -3,12 +3,9 @@
 //! The node on this machine registers at loopback, so nothing else reveals its public address. Nodes that are behind
 //! NAT themselves need that address to reach its WireGuard port.
 
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, SocketAddr},
-    time::Duration,
-};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
+use minipod_apiserver_nodes::control_plane;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::sessions::SessionLocation;
 use minipod_apiserver_write::registry::UpdateDecision;
@@ -26,10 +23,10 @@ use crate::controller_manager::Controller;
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(15);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs forever if the server has a name, and otherwise returns at once.
+/// Runs forever if the name is that of this machine, and otherwise returns at once.
 pub(crate) async fn run(endpoints: ApiEndpointController) {
     let own = endpoints.sessions.identity().secure.clone();
-    if own.is_empty() || own.parse::<SocketAddr>().is_ok() {
+    if !control_plane::has_own_name(&own) {
         return;
     }
 

@@ -21,6 +21,9 @@ use crate::error::CliError;
 const WIREGUARD_KEY: &str = "wireguard.key";
 /// The directory for the new credentials until the cluster has issued them, in the agent's data directory.
 const STAGING_DIR: &str = "renaming";
+/// The directory with the machine id that this machine had under each former name, in the agent's data directory. The
+/// cluster returns a node's name only to the holder of that id.
+const FORMER_NAMES_DIR: &str = "former-names";
 /// The extensions of the files beside a kubeconfig: the machine id, and the id of the used token.
 const COMPANIONS: [&str; 2] = ["machine", "joined"];
 
@@ -42,10 +45,15 @@ pub async fn join(
     // An interrupted run leaves its new machine id here, so the next one needs no further use of the token.
     let staging = data_dir.join(STAGING_DIR);
     let staged = staging.join("node.conf");
+    restore_machine_id(data_dir, name, &staged)?;
     let joined = DaemonLogin::join_as(&staged, token, name, joining).await;
     if joined.is_ok() {
+        keep_machine_id(data_dir, &former_name, kubeconfig)?;
         adopt(&staged, kubeconfig, data_dir)?;
-        print_note!("this machine was node {former_name}; as node {name} it gets new keys");
+        print_note!(
+            "this machine was node {former_name}, which keeps its pods and volumes; as node {name} it gets new keys. \
+             To undo this, join again with --name {former_name}"
+        );
     }
     ignore_absence(fs::remove_dir_all(&staging)).map_err(CliError::file("remove", &staging))?;
     joined?;
@@ -63,6 +71,20 @@ fn certified_name(kubeconfig: &Path) -> Option<String> {
     certificate.user.node_name().map(str::to_owned)
 }
 
+/// Saves the id with which this machine has been the node `name`.
+fn keep_machine_id(data_dir: &Path, name: &str, kubeconfig: &Path) -> Result<(), CliError> {
+    let id = kubeconfig.with_extension("machine");
+    let kept = data_dir.join(FORMER_NAMES_DIR).join(name);
+    // After an interrupted run, `id` may be the new one already.
+    if id.exists() && !kept.exists() { copy(&id, &kept) } else { Ok(()) }
+}
+
+/// Prepares a join with the id that this machine had as the node `name`, if it ever was that node.
+fn restore_machine_id(data_dir: &Path, name: &str, staged: &Path) -> Result<(), CliError> {
+    let kept = data_dir.join(FORMER_NAMES_DIR).join(name);
+    if kept.exists() { copy(&kept, &staged.with_extension("machine")) } else { Ok(()) }
+}
+
 /// Replaces the machine's identity. The kubeconfig comes last, so that a run after an interruption repeats all steps.
 fn adopt(staged: &Path, kubeconfig: &Path, data_dir: &Path) -> Result<(), CliError> {
     let key = data_dir.join(WIREGUARD_KEY);
@@ -76,6 +98,45 @@ fn adopt(staged: &Path, kubeconfig: &Path, data_dir: &Path) -> Result<(), CliErr
 
 fn copy(from: &Path, to: &Path) -> Result<(), CliError> {
     let content = fs::read(from).map_err(CliError::file("read", from))?;
-    replace(to, &to.with_extension("new"), &content, ReadableBy::Owner, Fsync::ContentAndName)
+    let dir = to.parent().unwrap_or(Path::new("."));
+    fs::create_dir_all(dir).map_err(CliError::file("make directory", dir))?;
+
+    // No node name begins with a dot.
+    replace(to, &dir.join(".new"), &content, ReadableBy::Owner, Fsync::ContentAndName)
         .map_err(CliError::file("write", to))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renamed_machine_gets_its_former_id_back_only_for_its_former_name() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path();
+        let kubeconfig = data.join("node.conf");
+        let staged = data.join(STAGING_DIR).join("node.conf");
+        let id_of = |file: &Path| fs::read_to_string(file.with_extension("machine")).ok();
+
+        fs::create_dir(data.join(STAGING_DIR)).expect("a directory");
+        fs::write(data.join(WIREGUARD_KEY), "key").expect("written");
+        for extension in ["conf", "machine", "joined"] {
+            fs::write(kubeconfig.with_extension(extension), "old").expect("written");
+            fs::write(staged.with_extension(extension), "new").expect("written");
+        }
+
+        // The second round is the repetition of an interrupted run.
+        for _ in 0..2 {
+            keep_machine_id(data, "a.example", &kubeconfig).expect("kept");
+            adopt(&staged, &kubeconfig, data).expect("adopted");
+        }
+        assert_eq!(id_of(&kubeconfig).as_deref(), Some("new"));
+        assert!(!data.join(WIREGUARD_KEY).exists());
+
+        fs::remove_dir_all(data.join(STAGING_DIR)).expect("removed");
+        for (name, want) in [("a.other", None), ("a.example", Some("old"))] {
+            restore_machine_id(data, name, &staged).expect("restored");
+            assert_eq!(id_of(&staged).as_deref(), want, "{name}");
+        }
+    }
 }

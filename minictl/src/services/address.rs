@@ -63,9 +63,9 @@ pub fn parse(text: &str) -> Result<Address, String> {
     Ok(Address::Ip(address))
 }
 
-/// The IP address given on the command line, or else the one saved by an earlier run. A new name replaces that one.
+/// The IP address given on the command line, or else the one saved by an earlier run.
 pub fn chosen(given: Option<&Address>) -> Option<IpAddr> {
-    given.map_or_else(own_address, Address::ip)
+    given.and_then(Address::ip).or_else(own_address)
 }
 
 /// Saves the given address for later runs, and for clients that connect to this machine's API server.

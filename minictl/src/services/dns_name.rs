@@ -58,18 +58,33 @@ pub(super) fn save(name: &str) -> Result<(), CliError> {
     }
 
     let mut agent = OptionsFile::read(Service::Agent)?;
-    if let Some(address) = former_address {
-        print_note!("the name replaces the address {address}; the node advertises an address of this machine");
-        agent.remove(NODE_IP);
+    match former_address {
+        Some(address) if is_outdated(address, &resolved) => {
+            print_note!(
+                "{name} does not lead to {address} any more, so the node advertises an address of this machine"
+            );
+            agent.remove(NODE_IP);
+            ignore_absence(std::fs::remove_file(OWN_ADDRESS_FILE))
+                .map_err(CliError::file("remove", OWN_ADDRESS_FILE))?;
+        }
+        Some(address) => print_note!("the node keeps the address {address}; when that changes, run this command again"),
+        None => {}
     }
+
     // The node connects at loopback, so the API server cannot detect the NAT.
     if is_behind_nat(&resolved, ip::is_own) && agent.get(BEHIND_NAT).is_none() {
         agent.set(BEHIND_NAT, "true");
     }
     agent.save()?;
 
-    ignore_absence(std::fs::remove_file(OWN_ADDRESS_FILE)).map_err(CliError::file("remove", OWN_ADDRESS_FILE))?;
     write_line(OWN_NAME_FILE, name)
+}
+
+/// Whether the saved address is that of a router which now has another one. While the name leads there, it may be a
+/// cloud's fixed address, which the node needs.
+fn is_outdated(saved: IpAddr, resolved: &[IpAddr]) -> bool {
+    let has_successor = resolved.iter().any(|address| address.is_ipv4() == saved.is_ipv4() && !ip::is_own(*address));
+    has_successor && !resolved.contains(&saved) && !ip::is_own(saved)
 }
 
 /// Whether a machine may be behind NAT, given the addresses of its name. A machine can have a public IPv6 address while
@@ -97,6 +112,19 @@ mod tests {
 
             assert_eq!(options.get(ADVERTISE).as_deref(), Some(advertised), "{before}");
             assert_eq!(options.get(CERTIFIED_HOSTS).unwrap_or_default(), certified, "{before}");
+        }
+    }
+
+    #[test]
+    fn a_saved_address_stays_until_the_name_leads_to_another_router() {
+        // No machine has these addresses (RFC 5737).
+        let saved = IpAddr::from([192, 0, 2, 1]);
+        for (resolved, want) in
+            [("", false), ("192.0.2.1", false), ("127.0.0.1", false), ("2001:db8::1", false), ("192.0.2.9", true)]
+        {
+            let addresses = Vec::from_iter(resolved.split_whitespace().map(|text| text.parse().expect(text)));
+
+            assert_eq!(is_outdated(saved, &addresses), want, "{resolved}");
         }
     }
 

@@ -171,6 +171,8 @@ impl SessionHandler for Agent {
     }
 
     async fn rejected_as_duplicate(&self) {
+        // In the elections, this machine would pass for the original. The next session brings the list again.
+        self.addresses.update(minipod_proto::v1::MovingAddresses::default());
         self.host.network.set_duplicate(true).await;
     }
 

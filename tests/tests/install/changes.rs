@@ -107,6 +107,9 @@ fn the_cluster_follows_the_name(home: &Machine<'_>) {
 
     home.until(&format!("minictl describe node home | grep 'behind NAT, seen as {}'", PUBLIC[1]));
     home.until(&format!("minictl get endpoints kubernetes | grep {}:6443", PUBLIC[1]));
+
+    // The node still advertises the former public address, which it was given explicitly.
+    home.run("minictl init --address home.test; minictl get node home -o wide | grep 192.168.1.5");
 }
 
 fn the_pods_follow_their_node(home: &Machine<'_>, rented: &Machine<'_>) {

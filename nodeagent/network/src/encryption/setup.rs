@@ -35,7 +35,8 @@ const DEPARTED_TIME: Duration = Duration::from_secs(120);
 
 /// The problem of a machine whose view has `is_duplicate`.
 const DUPLICATE_PROBLEM: &str = "another machine uses this node's WireGuard key, so the device stays down until an API \
-    server accepts this one; if it is a clone, run: minictl join TOKEN --name NEW-NAME";
+    server accepts this one; if this is the original, turn the other off; if it is a clone, run: minictl join TOKEN \
+    --name NEW-NAME";
 
 /// The device with this node's key.
 #[derive(Debug)]
