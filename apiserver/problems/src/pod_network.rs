@@ -6,7 +6,11 @@ use minipod_proto::{
     v1::{Node, Time},
 };
 
-use crate::{Problem, ProblemId, ProblemKind, ProblemObject, evaluation::Evaluation, problem::minictl};
+use crate::{
+    Problem, ProblemId, ProblemKind, ProblemObject,
+    evaluation::Evaluation,
+    problem::{MAX_REMEDY_CHARS, minictl},
+};
 
 /// A path whose probes fail at both ends is a problem after this time. Both agents are running then, so there is no
 /// need to wait until one of the nodes turns out to be lost.
@@ -56,6 +60,32 @@ pub(crate) fn report_paths(paths: &NetworkFault, since: Option<Time>, problem: P
     }
 }
 
+/// A command must not be truncated.
 fn remedy(fault: &NetworkFault) -> String {
-    fault.remedy.replace(char::is_control, " ")
+    if fault.remedy.len() < MAX_REMEDY_CHARS {
+        fault.remedy.replace(char::is_control, " ")
+    } else {
+        "run the commands that minictl network status shows".to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_are_complete_or_absent() {
+        for (length, is_shown) in [(MAX_REMEDY_CHARS - 1, true), (MAX_REMEDY_CHARS, false)] {
+            let commands = "x".repeat(length);
+            let fault = NetworkFault {
+                nodes: Vec::new(),
+                effect: String::new(),
+                suspects: String::new(),
+                remedy: commands.clone(),
+                since: None,
+            };
+            let shown = Problem { remedy: remedy(&fault), ..network_problem("", &[]) }.to_message().remedy;
+            assert_eq!((shown == commands, shown.contains('x')), (is_shown, is_shown), "{shown}");
+        }
+    }
 }

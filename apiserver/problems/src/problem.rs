@@ -13,6 +13,8 @@ use crate::{ProblemKind, Severity};
 
 /// The maximum length of a cause, in characters. Several fit into a phone notification.
 const MAX_CAUSE_CHARS: usize = 400;
+/// The maximum length of a remedy, in characters. It may contain commands, and an alert has room for this many bytes.
+pub(crate) const MAX_REMEDY_CHARS: usize = 600;
 /// The maximum number of related objects in the API.
 const MAX_RELATED: usize = 20;
 
@@ -205,7 +207,7 @@ impl Problem {
             pod: self.pod.clone(),
             container: self.container.clone(),
             reason: self.reason.clone(),
-            remedy: one_line(&self.remedy),
+            remedy: line_of_at_most(&self.remedy, MAX_REMEDY_CHARS),
             related: self.related.iter().take(MAX_RELATED).map(ProblemObject::to_message).collect(),
             silence: self.silence.clone(),
         }
@@ -226,11 +228,15 @@ pub(crate) fn counted(count: usize, noun: &str) -> String {
 
 /// Causes quote status messages, which may span several lines and be of any length.
 pub(crate) fn one_line(text: &str) -> String {
+    line_of_at_most(text, MAX_CAUSE_CHARS)
+}
+
+fn line_of_at_most(text: &str, max_chars: usize) -> String {
     let text = crate::compat::without_repetition(text);
     let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control());
     let mut letters =
         words.filter(|word| !word.is_empty()).flat_map(|word| [' '].into_iter().chain(word.chars())).skip(1);
-    let mut line: String = letters.by_ref().take(MAX_CAUSE_CHARS - 1).collect();
+    let mut line: String = letters.by_ref().take(max_chars - 1).collect();
     line.extend(letters.next().map(|_| '…'));
     line.truncate(line.trim_end_matches(['.', ':', ' ']).len());
     line

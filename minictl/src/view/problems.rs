@@ -10,6 +10,8 @@ use super::{age, text};
 
 const WIDTH: usize = 80;
 const INDENT: &str = "  ";
+/// The remedies of these kinds contain commands, which stay on one line so that the user can copy them.
+const KINDS_WITH_SHELL_FIX: [&str; 2] = ["PodTrafficBlocked", "PodNetworkBroken"];
 
 /// The last log line of each problem's container, by problem ID. The lines are not escaped.
 pub type LogLines = BTreeMap<String, String>;
@@ -73,7 +75,9 @@ fn marked_block(problem: &Problem, mark: &str, log_lines: &LogLines, now: Time) 
         // Wrapping would let a container print a line that looks like a suggested command.
         details += &format!("{INDENT}last log line: {}\n", text::line(line));
     }
-    if !problem.remedy.is_empty() {
+    if KINDS_WITH_SHELL_FIX.contains(&kind.as_str()) && !problem.remedy.is_empty() {
+        details += &format!("{INDENT}fix: {}\n", text::line(&problem.remedy));
+    } else if !problem.remedy.is_empty() {
         details += &wrap(&format!("fix: {}", problem.remedy), INDENT);
     }
     if let Some(silence) = &problem.silence {

@@ -121,7 +121,7 @@ pub struct NodeObservations {
     /// `None` on a healthy node.
     pub warnings: Option<NodeWarnings>,
     /// The firewall that filters the machine's incoming packets; empty if none is known.
-    pub host_firewall: &'static str,
+    pub host_firewall: String,
     /// The devices from device plugins, by resource name.
     pub devices: BTreeMap<String, DeviceCount>,
     is_shutting_down: bool,
@@ -334,7 +334,7 @@ impl LocalNode {
         let mut peer = lock(&self.peer);
         peer.load_key(&self.settings.data_dir);
         let network_status = status.network.insert(Box::new(peer.status(&encryption)));
-        host_firewall.clone_into(&mut network_status.host_firewall);
+        network_status.host_firewall = host_firewall;
         lock(&self.location).report(network_status, boot_ms());
         report_ipv6(&mut status, network.ipv6());
         *last = Some((boot_ms(), status.clone()));

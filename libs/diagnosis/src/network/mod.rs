@@ -242,7 +242,9 @@ pub fn device_fix(node: &Node) -> String {
 /// The name of the firewall that a node has found on its machine, or an empty string.
 #[must_use]
 pub fn host_firewall(node: &Node) -> &str {
-    node.network().map_or("", |network| &network.host_firewall)
+    // A suffix such as `+forward` says what else the firewall filters.
+    let reported = node.network().map_or("", |network| &network.host_firewall);
+    reported.split_once('+').map_or(reported, |(name, _)| name)
 }
 
 /// The name or the address of each node that `node` reports as unreachable.

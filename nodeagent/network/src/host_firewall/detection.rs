@@ -6,7 +6,9 @@ use crate::{Cidr, DNS_PORT};
 
 /// A diagnosis names at most this many firewalls.
 const MAX_SUSPECTS: usize = 3;
-const PUBLISHED_PORTS_WARNING: &str = " (this also opens the node's published ports: see minictl network ports)";
+const PUBLISHED_PORTS_WARNING: &str = " (this also opens the node's published ports)";
+/// Follows the firewall's name in the node's status if published ports do not bypass the firewall.
+const FORWARD_SUFFIX: &str = "+forward";
 
 /// The packets that a chain filters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +41,8 @@ struct FilterChain {
 struct Firewall {
     program: Program,
     chains: Vec<FilterChain>,
+    /// Whether it drops the connections to published ports, unless the administrator has allowed them.
+    stops_published_ports: bool,
 }
 
 /// What a firewall must let through.
@@ -65,36 +69,40 @@ pub(crate) struct HostFirewalls(Vec<Firewall>);
 
 impl HostFirewalls {
     /// Runs `iptables` and `nft`. Rules that cannot be read count as absent.
-    pub(crate) fn find() -> Self {
+    pub(crate) fn find(bridge: &str) -> Self {
         let iptables = Iptables::find().map(|iptables| iptables.filter_table()).unwrap_or_default();
         let program = find_program("nft");
         let nft = |command: &str| {
             let arguments: Vec<&str> = command.split(' ').collect();
             program.as_ref().and_then(|program| run(program, &arguments, "").ok()).unwrap_or_default()
         };
-        Self::read(&iptables, nft)
+        Self::read(&iptables, nft, bridge)
     }
 
     /// `nft` returns the output of nft with these arguments.
-    pub(super) fn read(iptables: &FilterTable, nft: impl Fn(&str) -> String) -> Self {
-        let mut firewalls = Vec::from_iter(of_iptables(iptables));
+    pub(super) fn read(iptables: &FilterTable, nft: impl Fn(&str) -> String, bridge: &str) -> Self {
+        let mut firewalls = Vec::from_iter(of_iptables(iptables, bridge));
         for table in foreign_tables(&nft("list chains")) {
             if table == "inet firewalld" {
-                firewalls.insert(0, Firewall { program: Program::Firewalld, chains: closed_chains() });
+                firewalls.insert(0, firewalld());
             } else {
-                let chains = dropping_chains(&nft(&format!("--terse list table {table}")));
-                firewalls.push(Firewall { program: Program::Nftables(table), chains });
+                let listing = nft(&format!("--terse list table {table}"));
+                firewalls.push(of_nftables(table, &listing, bridge));
             }
         }
 
         Self(firewalls)
     }
 
-    /// The name of the firewall that filters incoming packets, or an empty string.
-    pub(crate) fn name(&self) -> &'static str {
+    /// The name of the firewall that filters incoming packets, or an empty string. It has the [`FORWARD_SUFFIX`] if
+    /// some firewall filters the published ports too.
+    pub(crate) fn name(&self) -> String {
         let closed = self.0.iter().find(|firewall| firewall.chains_at(&[Hook::Input]).any(|chain| chain.is_closed));
         let found = closed.or_else(|| self.0.iter().find(|firewall| firewall.filters(&[Hook::Input])));
-        found.map_or("", |firewall| firewall.program.name())
+        match self.0.iter().find(|firewall| firewall.stops_published_ports) {
+            Some(stopping) => format!("{}{FORWARD_SUFFIX}", found.unwrap_or(stopping).program.name()),
+            None => found.map_or("", |firewall| firewall.program.name()).to_owned(),
+        }
     }
 
     /// The firewalls that most likely drop packets at one of these hooks.
@@ -111,7 +119,7 @@ impl HostFirewalls {
         let names: Vec<String> = suspects.iter().map(|firewall| firewall.describe(hooks)).collect();
         let commands: Vec<String> = suspects.iter().flat_map(|firewall| firewall.commands(opening)).collect();
         let is_permanent = suspects.iter().all(|it| matches!(it.program, Program::Firewalld | Program::Ufw));
-        let saving = if is_permanent { "" } else { ", and add these rules to the firewall's configuration" };
+        let saving = if is_permanent { "" } else { ", and save these rules" };
         // firewalld admits published ports anyway.
         let opens_published_ports =
             matches!(opening, Opening::Pods { .. }) && suspects.iter().any(|it| it.program != Program::Firewalld);
@@ -221,26 +229,54 @@ fn nftables_conditions(hook: Hook, opening: Opening<'_>) -> Vec<String> {
             vec![format!(r#"iifname "{bridge}""#), format!(r#"oifname "{bridge}""#), from_device, of_service]
         }
         (Hook::Input, Opening::Pods { bridge, api_port, .. }) => {
-            let dns = format!(r#"iifname "{bridge}" meta l4proto {{ tcp, udp }} th dport {DNS_PORT}"#);
-            let api = api_port.map(|port| format!(r#"iifname "{bridge}" tcp dport {port}"#));
-            [dns, path_monitoring].into_iter().chain(api).collect()
+            let ports = api_port.map_or_else(|| DNS_PORT.to_string(), |port| format!("{{ {DNS_PORT}, {port} }}"));
+            vec![format!(r#"iifname "{bridge}" meta l4proto {{ tcp, udp }} th dport {ports}"#), path_monitoring]
         }
         (Hook::Forward, Opening::Port(_)) => Vec::new(),
         (Hook::Input, Opening::Port(port)) => vec![format!("udp dport {port}"), path_monitoring],
     }
 }
 
-/// The chains of a firewall whose rules the agent does not read.
-fn closed_chains() -> Vec<FilterChain> {
-    [Hook::Input, Hook::Forward].map(|hook| FilterChain { name: String::new(), hook, is_closed: true }).into()
+/// The agent does not read firewalld's rules. They admit all connections whose destination was translated.
+fn firewalld() -> Firewall {
+    let chains = [Hook::Input, Hook::Forward].map(|hook| FilterChain { name: String::new(), hook, is_closed: true });
+    Firewall { program: Program::Firewalld, chains: chains.into(), stops_published_ports: false }
 }
 
-fn of_iptables(table: &FilterTable) -> Option<Firewall> {
+fn of_nftables(table: String, listing: &str, bridge: &str) -> Firewall {
+    let chains = dropping_chains(listing);
+    let to_bridge = format!(r#"oifname "{bridge}" accept"#);
+    let service_mark = format!("{SERVICE_MARK:#010x}");
+    let admits_published_ports = |rule: &str| {
+        rule == to_bridge || (rule.contains("accept") && (rule.contains("dnat") || rule.contains(&service_mark)))
+    };
+
+    let is_closed = chains.iter().any(|chain| chain.hook == Hook::Forward && chain.is_closed);
+    let stops_published_ports = is_closed && !listing.lines().map(str::trim).any(admits_published_ports);
+    Firewall { program: Program::Nftables(table), chains, stops_published_ports }
+}
+
+/// Whether `FORWARD` has a catch-all rule that published ports reach. Behind a DROP policy the agent admits them.
+fn iptables_stops_published_ports(table: &FilterTable, bridge: &str) -> bool {
+    let Some(end) = table.catch_all(FORWARD) else { return false };
+    let to_bridge = format!("-o {bridge} -j ACCEPT");
+    let service_mark = format!("--mark {SERVICE_MARK:#x}/");
+    let admits = |rule: &str| {
+        rule == to_bridge || (rule.ends_with("-j ACCEPT") && (rule.contains("DNAT") || rule.contains(&service_mark)))
+    };
+
+    // The other chains may be called before the catch-all rule.
+    let all_rules = table.0.lines().filter_map(|line| line.strip_prefix("-A ")?.split_once(' '));
+    let of_other_chains = all_rules.filter(|(chain, _)| ![INPUT, FORWARD].contains(chain)).map(|(_, rule)| rule);
+    !table.rules(FORWARD).take(end).chain(of_other_chains).any(admits)
+}
+
+fn of_iptables(table: &FilterTable, bridge: &str) -> Option<Firewall> {
     // A disabled ufw leaves other chains behind, but not this one.
     let program = if table.has_chain("ufw-user-input") {
         Program::Ufw
     } else if table.has_chain("INPUT_ZONES") {
-        return Some(Firewall { program: Program::Firewalld, chains: closed_chains() });
+        return Some(firewalld());
     } else {
         Program::Iptables
     };
@@ -255,7 +291,8 @@ fn of_iptables(table: &FilterTable) -> Option<Firewall> {
         }
     }
 
-    (!chains.is_empty()).then_some(Firewall { program, chains })
+    let stops_published_ports = iptables_stops_published_ports(table, bridge);
+    (!chains.is_empty()).then_some(Firewall { program, chains, stops_published_ports })
 }
 
 /// A chain in the output of nft.

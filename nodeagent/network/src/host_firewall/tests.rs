@@ -52,22 +52,27 @@ fn the_firewall_that_blocks_by_default_is_the_suspect() {
         ("", nft_table("inet own", "accept", "tcp dport 22 accept"), "", ""),
         (docker, String::new(), "", "iptables"),
         ("-A INPUT -p tcp -j REJECT", String::new(), "iptables", ""),
-        (&ufw, String::new(), "ufw", "ufw"),
-        (&ufw, nft_table("inet own", "drop", ""), "ufw", nftables),
+        (&ufw, String::new(), "ufw+forward", "ufw"),
+        (&format!("{ufw}; -A FORWARD -o b -j ACCEPT"), String::new(), "ufw+forward", "ufw"),
+        (&format!("{ufw}; -A ufw-before -o b -j ACCEPT"), String::new(), "ufw", "ufw"),
+        ("-P INPUT DROP; -P FORWARD DROP; -N ufw-user-input", String::new(), "ufw", "ufw"),
+        ("-A FORWARD -j DROP", String::new(), "iptables+forward", "iptables"),
+        ("", nft_table("inet own", "drop", "ct status dnat accept"), "nftables", nftables),
+        (&ufw, nft_table("inet own", "drop", ""), "ufw+forward", nftables),
         (docker, nft_table("inet firewalld", "accept", ""), "firewalld", "firewalld"),
-        (docker, nft_table("inet own", "accept", "counter packets 1 bytes 9 reject"), "nftables", nftables),
+        (docker, nft_table("inet own", "accept", "counter packets 1 bytes 9 reject"), "nftables+forward", nftables),
         (docker, nft_table("inet own", "accept", "udp dport 1 drop"), "nftables", &format!("iptables or {nftables}")),
     ] {
-        let firewalls = HostFirewalls::read(&table(iptables), |_| nft.clone());
+        let firewalls = HostFirewalls::read(&table(iptables), |_| nft.clone(), "b");
         let cluster = "10.42.0.0/16".parse().expect("a range");
         let found = firewalls.suspect(&[Hook::Forward], Opening::Pods { bridge: "b", cluster, api_port: None });
-        assert_eq!((firewalls.name(), found.cause.as_str()), (name, suspect), "{iptables} {nft}");
+        assert_eq!((firewalls.name().as_str(), found.cause.as_str()), (name, suspect), "{iptables} {nft}");
         assert_eq!(found.fix.contains("opens the node's published ports"), !["", "firewalld"].contains(&suspect));
     }
 }
 
 #[test]
 fn a_closed_port_has_its_own_fix() {
-    let firewalls = HostFirewalls::read(&table("-P INPUT DROP; -N ufw-user-input"), |_| String::new());
+    let firewalls = HostFirewalls::read(&table("-P INPUT DROP; -N ufw-user-input"), |_| String::new(), "b");
     assert_eq!(firewalls.suspect(&[Hook::Input], Opening::Port(7657)).fix, "run `ufw prepend allow 7657/udp`");
 }

@@ -49,8 +49,9 @@ pub(crate) struct ProbeInputs<'a> {
 pub struct PodProbeReport {
     /// What has failed for several rounds. It changes only when the failure does.
     pub failure: Option<PodPathFailure>,
-    /// The firewall that filters the machine's incoming packets, or an empty string.
-    pub host_firewall: &'static str,
+    /// The firewall that filters the machine's incoming packets, or an empty string. The name ends in `+forward` if
+    /// published ports do not bypass the firewall.
+    pub host_firewall: String,
     /// Whether probes have begun to fail. [`Network::repair`] may help before the failure is reported.
     pub needs_repair: bool,
 }
@@ -94,8 +95,9 @@ impl PodProber {
         let mut failure = self.tracker.failure();
         let before = self.reported.take().unwrap_or_default();
         let is_new = failure.as_ref().is_some_and(|failure| tracker::has_grown(failure, &before));
-        if is_new || self.rounds.is_multiple_of(ROUNDS_PER_FIREWALL_SCAN) {
-            self.firewalls = HostFirewalls::find();
+        let has_recovered = failure.is_none() && before != PodPathFailure::default();
+        if is_new || has_recovered || needs_repair || self.rounds.is_multiple_of(ROUNDS_PER_FIREWALL_SCAN) {
+            self.firewalls = HostFirewalls::find(&inputs.config.bridge);
         }
         if let Some(failure) = &mut failure {
             let Suspicion { cause, fix } = self.suspect(failure, &inputs, network);

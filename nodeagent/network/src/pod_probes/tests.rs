@@ -85,19 +85,24 @@ fn a_firewall_is_named_with_commands_that_fix_it() {
         let _neighbour = connect_neighbour();
         let network = open(dir, 1);
         let _api = serve();
-        assert_eq!(probe_once(&network), PodProbeReport { failure: None, host_firewall: "", needs_repair: false });
+        assert_eq!(
+            probe_once(&network),
+            PodProbeReport { failure: None, host_firewall: String::new(), needs_repair: false }
+        );
 
         shell(
             "nft 'table inet own { chain forward { type filter hook forward priority 0; policy drop; }
                 chain input { type filter hook input priority 0; iifname lo accept; counter reject; }; }'",
         );
         let report = probe_once(&network);
-        assert_eq!((lacked(&report), report.host_firewall), ([true; 3], "nftables"));
+        assert_eq!((lacked(&report), report.host_firewall.as_str()), ([true; 3], "nftables+forward"));
         let failure = report.failure.expect("a failure");
         assert_eq!(failure.cause, "nftables (table inet own, chain forward, chain input)");
 
         shell(failure.fix.split('`').nth(1).expect("commands"));
-        assert_eq!(probe_once(&network).failure, None);
+        let report = probe_once(&network);
+        assert_eq!((report.failure, report.host_firewall.as_str()), (None, "nftables"));
+        assert!(failure.fix.len() < 540, "an alert has room for 600 bytes, with the node's name: {}", failure.fix);
     });
 }
 
@@ -129,7 +134,7 @@ fn pods_pass_a_catch_all_rule_and_other_machines_do_not() {
         let before = shell("iptables -S");
         network.repair().expect("repair");
         let report = probe_once(&network);
-        assert_eq!((report.failure, report.host_firewall), (None, "iptables"));
+        assert_eq!((report.failure, report.host_firewall.as_str()), (None, "iptables+forward"));
         assert!(!is_open(8080) && !is_open(API_SERVER.port()));
 
         // The administrator's rules come first, and a repair adds nothing twice.
