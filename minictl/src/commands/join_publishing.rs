@@ -49,8 +49,8 @@ impl PublishPolicy {
 /// nothing, and does not use the token.
 pub async fn choose(token: &JoinToken, machine: &MachineArgs) -> Result<MachineArgs, CliError> {
     let options = OptionsFile::read(Service::Agent)?;
-    let has_saved_policy = options.get(POLICY_VARIABLE).or_else(|| options.flag("--publish")).is_some();
-    if machine.publish.is_some() || has_saved_policy {
+    let saved = options.flag("--publish").or_else(|| options.get(POLICY_VARIABLE));
+    if is_settled(machine.publish, saved.as_deref()) {
         require_support(token, machine).await?;
         return Ok(machine.clone());
     }
@@ -83,6 +83,12 @@ pub async fn choose(token: &JoinToken, machine: &MachineArgs) -> Result<MachineA
         print_remaining_ports(token, joining).await?;
     }
     Ok(MachineArgs { publish: Some(policy), ..machine.clone() })
+}
+
+/// Whether the user needs neither the list nor the question. An earlier `all` was about other Services, and possibly
+/// about another cluster.
+fn is_settled(given: Option<PublishPolicy>, saved: Option<&str>) -> bool {
+    given.is_some() || saved == Some(POLICY_REQUESTED)
 }
 
 /// Warns a user who will start the agent by hand on a public machine.
@@ -244,6 +250,18 @@ mod tests {
             ("requested\nall\n", Some("too old"), Some(PublishPolicy::All)),
         ] {
             assert_eq!(ask(&mut input.as_bytes(), obstacle), want, "{input:?}");
+        }
+    }
+
+    #[test]
+    fn an_earlier_consent_to_publish_everything_does_not_carry_over() {
+        for (given, saved, want) in [
+            (None, None, false),
+            (None, Some("all"), false),
+            (None, Some("requested"), true),
+            (Some(PublishPolicy::All), None, true),
+        ] {
+            assert_eq!(is_settled(given, saved), want, "{given:?} {saved:?}");
         }
     }
 

@@ -22,6 +22,8 @@ use super::{
 /// The maximum size of the public rows, and that of the other rows: about 10,000 each. Together they stay below the
 /// 4 MiB that gRPC clients accept by default.
 const MAX_GROUP_BYTES: usize = 1 << 20;
+/// An agent appends this to `NodeNetwork.hostFirewall` while that firewall also stops forwarded ports.
+const FILTERS_FORWARDED: &str = "+forward";
 /// Maximum number of node names in a warning.
 const MAX_NAMES: usize = 5;
 
@@ -168,19 +170,23 @@ fn scope_of(address: IpAddr) -> Scope {
     }
 }
 
-/// An administrator's label overrides what the address itself suggests.
+/// An administrator's label overrides what an IPv4 address suggests. It says nothing about IPv6.
 pub(super) fn scope_on(node: &Node, address: IpAddr) -> Scope {
-    if address.is_loopback() || !node.meta().labels.contains_key(PUBLIC_LABEL) {
+    if address.is_loopback() || address.is_ipv6() || !node.meta().labels.contains_key(PUBLIC_LABEL) {
         return scope_of(address);
     }
     if publishing::is_public(node) { Scope::Public } else { Scope::Private }
 }
 
 fn row_on(node: &Node, opening: &Opening, address: IpAddr) -> OpenPort {
+    let firewall = node.network().map_or("", |network| network.host_firewall.as_str());
+    let forwarding_firewall = firewall.strip_suffix(FILTERS_FORWARDED);
+
     OpenPort {
         node: node.name().to_owned(),
         address: address.to_string(),
-        host_firewall: node.network().map(|network| network.host_firewall.clone()).unwrap_or_default(),
+        host_firewall: forwarding_firewall.unwrap_or(firewall).to_owned(),
+        host_firewall_applies: forwarding_firewall.is_some() || !opening.via.is_forwarded(),
         site: publishing::site(node).unwrap_or_default().to_owned(),
         ..opening.row()
     }

@@ -315,6 +315,25 @@ fn a_label_or_a_router_makes_a_private_address_public() {
 }
 
 #[test]
+fn the_label_does_not_change_the_scope_of_an_ipv6_address() {
+    for (address, label, want) in [("2001:db8::1", "false", Scope::Public), ("fd00::1", "true", Scope::Private)] {
+        let node = labelled(node("h", address), "minipod.dev/public", label);
+        assert_eq!(list::scope_on(&node, address.parse().expect(address)), want, "{address}");
+    }
+}
+
+#[test]
+fn a_firewall_applies_to_forwarded_ports_only_if_the_node_reports_that() {
+    for (reported, want) in [("", ("", false)), ("ufw", ("ufw", false)), ("ufw+forward", ("ufw", true))] {
+        let mut nodes = [node("h", "10.0.0.1")];
+        network(&mut nodes[0]).host_firewall = reported.into();
+
+        let list = cluster(&nodes, &[service("a", 2020, "", BALANCER)]).list(&ListOpenPortsRequest::default());
+        assert_eq!((list.ports[0].host_firewall.as_str(), list.ports[0].host_firewall_applies), want);
+    }
+}
+
+#[test]
 fn a_long_list_is_cut_but_keeps_its_public_rows() {
     let private = (0..250).map(|number| node(&format!("home-{number}"), &format!("10.0.0.{number}")));
     let nodes: Vec<Node> = private.chain([node("server", "203.0.113.1")]).collect();
