@@ -43,7 +43,7 @@ fn nft_table(name: &str, policy: &str, rule: &str) -> String {
 
 #[test]
 fn the_firewall_that_blocks_by_default_is_the_suspect() {
-    let docker = "-P FORWARD DROP; -N DOCKER; -A FORWARD -j DOCKER; -A DOCKER -j DROP";
+    let docker = "-P FORWARD DROP; -N DOCKER; -A FORWARD -j DOCKER; -A DOCKER -o docker0 -j DROP";
     let ufw = format!("-P INPUT DROP; {UFW_REJECT}");
     let nftables = "nftables (table inet own, chain forward)";
     for (iptables, nft, name, suspect) in [
