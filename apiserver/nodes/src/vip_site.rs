@@ -6,16 +6,20 @@
 //! different routers may still share a network.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use minipod_proto::{
     Resource,
-    publishing::{SITE_LABEL, site},
+    publishing::{SITE_LABEL, ipv4_addresses, site},
     v1::{Node, ObjectMeta},
 };
 
 /// The annotation with the site's *members*, as `SITE=NODE,NODE`. A new router changes the name of a detected site on
 /// one node after another. Members keep the VIPs meanwhile.
 const MEMBERS: &str = "minipod.dev/site-nodes";
+/// The annotation with [`SiteLimit::unlimited`], as `SITE=ADDRESS,ADDRESS`. A member that restarts reports none of
+/// them at first, which must not take them from their owners.
+const UNLIMITED: &str = "minipod.dev/outside-site";
 /// Keeps the annotation small. One member is enough to follow a new name.
 const MAX_MEMBERS: usize = 100;
 
@@ -43,17 +47,37 @@ pub fn chosen(pool: &ObjectMeta) -> Option<&str> {
     pool.annotations.get(SITE_LABEL).map(String::as_str).filter(|name| !name.is_empty())
 }
 
+/// The entries of an annotation, unless it was written for another site.
+fn recorded<'a>(pool: &'a ObjectMeta, key: &str) -> BTreeSet<&'a str> {
+    match pool.annotations.get(key).and_then(|record| record.split_once('=')) {
+        Some((name, list)) if Some(name) == chosen(pool) => list.split(',').collect(),
+        _ => BTreeSet::new(),
+    }
+}
+
+/// The addresses that all ready members report as outside their networks, now or earlier.
+fn unlimited(pool: &ObjectMeta, members: &[&Node]) -> BTreeSet<String> {
+    let ready = members.iter().filter(|node| node.is_ready());
+    let reports = ready.filter_map(|node| node.status().moving_addresses.as_ref());
+    let outside = reports.map(|report| report.outside.iter().cloned().collect::<BTreeSet<String>>());
+    let mut unlimited = outside.reduce(|all, more| &all & &more).unwrap_or_default();
+
+    let is_still_outside = |address: &&str| !members.iter().any(|node| is_near(node, address));
+    unlimited.extend(recorded(pool, UNLIMITED).into_iter().filter(is_still_outside).map(str::to_owned));
+    unlimited
+}
+
+/// Whether a node holds a VIP, or has an address in the same /24.
+fn is_near(node: &Node, address: &str) -> bool {
+    let holds = node.status().moving_addresses.iter().flat_map(|report| &report.held).any(|held| held == address);
+    let has_neighbour = |vip: Ipv4Addr| ipv4_addresses(node).iter().any(|own| own.octets()[..3] == vip.octets()[..3]);
+    holds || address.parse().is_ok_and(has_neighbour)
+}
+
 /// The nodes that are in the chosen site, or were before its detected name changed.
 fn members<'a>(pool: &ObjectMeta, nodes: &[&'a Node]) -> Vec<&'a Node> {
     let Some(chosen) = chosen(pool) else { return Vec::new() };
-    let mut recorded = BTreeSet::new();
-    if !is_label(chosen, nodes)
-        && let Some((name, list)) = pool.annotations.get(MEMBERS).and_then(|record| record.split_once('='))
-        && name == chosen
-    {
-        recorded.extend(list.split(','));
-    }
-
+    let recorded = if is_label(chosen, nodes) { BTreeSet::new() } else { recorded(pool, MEMBERS) };
     nodes.iter().copied().filter(|node| site(node) == Some(chosen) || recorded.contains(node.name())).collect()
 }
 
@@ -67,10 +91,7 @@ fn is_label(name: &str, nodes: &[&Node]) -> bool {
 pub fn limit(pool: &ObjectMeta, nodes: &[&Node]) -> Option<SiteLimit> {
     chosen(pool)?;
     let members = members(pool, nodes);
-
-    let reports = members.iter().filter_map(|node| node.status().moving_addresses.as_ref());
-    let outside = reports.map(|report| report.outside.iter().cloned().collect::<BTreeSet<String>>());
-    let unlimited = outside.reduce(|all, more| &all & &more).unwrap_or_default();
+    let unlimited = unlimited(pool, &members);
 
     let of_unknown_site = nodes.iter().copied().filter(|node| site(node).is_none());
     let nodes = members.into_iter().chain(of_unknown_site).map(|node| node.name().to_owned()).collect();
@@ -108,9 +129,17 @@ pub fn conflict(pool: &ObjectMeta, nodes: &[&Node]) -> Option<SiteConflict> {
     Some(SiteConflict { address: address.clone(), owners })
 }
 
-/// Updates the site and its members in the pool's annotations. `lasting` is a conflict that no failover explains.
-pub fn update(pool: &mut ObjectMeta, nodes: &[&Node], lasting: Option<&SiteConflict>) {
+/// Updates the site and its records in the pool's annotations. `lasting` is a conflict that no failover explains.
+/// `is_in_pool` says whether an address is still a VIP.
+pub fn update(
+    pool: &mut ObjectMeta,
+    nodes: &[&Node],
+    lasting: Option<&SiteConflict>,
+    is_in_pool: impl Fn(Ipv4Addr) -> bool,
+) {
     let mut members = members(pool, nodes);
+    let mut unlimited = unlimited(pool, &members);
+    unlimited.retain(|address| address.parse().is_ok_and(&is_in_pool));
     let old = chosen(pool).map(str::to_owned);
 
     let name = match (old, lasting) {
@@ -124,12 +153,21 @@ pub fn update(pool: &mut ObjectMeta, nodes: &[&Node], lasting: Option<&SiteConfl
             members.clear();
             Some(old)
         }
-        (Some(old), None) if nodes.iter().any(|node| site(node) == Some(old.as_str())) => Some(old),
-        (Some(old), None) => site_of_oldest(members.iter().copied()).or(Some(old)),
+        (Some(old), None) => {
+            // A node that is switched off keeps the site's old name.
+            let ready = members.iter().copied().filter(|node| node.is_ready());
+            let is_current = ready.clone().any(|node| site(node) == Some(old.as_str()));
+            if is_current { Some(old) } else { site_of_oldest(ready).or(Some(old)) }
+        }
     };
 
     pool.annotations.remove(MEMBERS);
+    pool.annotations.remove(UNLIMITED);
     let Some(name) = name else { return };
+
+    if !unlimited.is_empty() {
+        pool.annotations.insert(UNLIMITED.to_owned(), format!("{name}={}", Vec::from_iter(unlimited).join(",")));
+    }
     if !is_label(&name, nodes) {
         members.extend(nodes.iter().copied().filter(|node| site(node) == Some(name.as_str())));
         let names: BTreeSet<&str> = members.iter().map(|node| node.name()).collect();
@@ -192,7 +230,7 @@ mod tests {
             let owned = nodes(words);
             let nodes: Vec<&Node> = owned.iter().collect();
             let lasting = conflict(&pool, &nodes);
-            update(&mut pool, &nodes, lasting.as_ref());
+            update(&mut pool, &nodes, lasting.as_ref(), |_| true);
 
             let allowed = match limit(&pool, &nodes) {
                 Some(limit) if limit.unlimited.is_empty() => Vec::from_iter(limit.nodes).join(" "),
@@ -202,7 +240,7 @@ mod tests {
             assert_eq!(problem(&pool, &nodes).is_some(), allowed.is_empty(), "{words}");
 
             let before = pool.clone();
-            update(&mut pool, &nodes, None);
+            update(&mut pool, &nodes, None, |_| true);
             assert_eq!(pool, before, "{words}: a second run changes nothing");
         }
     }
@@ -249,7 +287,20 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_is_switched_off_does_not_keep_the_old_name() {
+        check("x", &[("a:x c:x:holds", "x: a c"), ("a:x:lost c:new:holds d:new", "new: a c d")]);
+    }
+
+    #[test]
     fn an_address_of_another_network_is_not_limited() {
-        check("x", &[("a:x:outside b:x c:y", "x: a b"), ("a:x:outside b:x:outside c:y", "x: all")]);
+        check(
+            "x",
+            &[
+                ("a:x:outside b:x c:y", "x: a b"),
+                ("a:x:outside b:x:lost c:y", "x: all"),
+                ("a:x b:x c:y:holds", "x: all"),
+                ("a:x:holds b:x c:y:holds", "x: a b"),
+            ],
+        );
     }
 }

@@ -124,7 +124,7 @@ impl Controller for VirtualIpController {
         let wait = self.time_until_lasting(conflict.as_ref());
         let lasting = if wait.is_none() { conflict } else { None };
         let mut next = address_pool::next(&stored, cache, is_usable, registry.now());
-        vip_site::update(next.meta_mut(), &typed_nodes, lasting.as_ref());
+        vip_site::update(next.meta_mut(), &typed_nodes, lasting.as_ref(), |address| pool.contains(address));
 
         if next != stored && settings.has_controllers {
             let site = vip_site::chosen(next.meta()).unwrap_or_default().to_owned();

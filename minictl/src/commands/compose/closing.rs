@@ -8,6 +8,7 @@ use minipod_proto::{Kind, templates};
 use serde_json::{Value, json};
 
 use super::stored::service_of;
+use crate::commands::apply::LAST_APPLIED;
 
 /// One write that closes ports or routes.
 pub struct PortClosing<'a> {
@@ -60,6 +61,16 @@ impl<'a> PortClosing<'a> {
         }
         if let Some(selector) = new_node_selector(stored, planned) {
             patch["metadata"]["annotations"][NODES_ANNOTATION] = selector.into();
+
+            // If this `up` fails, the next one must still know that the selector is not the user's own.
+            let applied = stored.meta().annotations.get(LAST_APPLIED);
+            if let Some(mut applied) = applied.and_then(|text| serde_json::from_str::<Value>(text).ok())
+                && let Some(metadata) = applied.get_mut("metadata").and_then(Value::as_object_mut)
+                && let Some(annotations) = metadata.entry("annotations").or_insert(json!({})).as_object_mut()
+            {
+                annotations.insert(NODES_ANNOTATION.to_owned(), selector.into());
+                patch["metadata"]["annotations"][LAST_APPLIED] = format!("{applied}\n").into();
+            }
         }
         (!patch.is_null()).then_some(PortClosing { stored, patch: Some(patch) })
     }

@@ -257,7 +257,8 @@ fn opens_port_everywhere(planned: &Object, stored: &[Object]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::plan;
+    use super::super::closing::PortClosing;
+    use super::super::tests::{patched, plan};
     use super::*;
     use crate::view::publication::tests::node;
 
@@ -317,6 +318,16 @@ mod tests {
         assert_eq!(warning(&home_and_cloud(), &stored, "ports: ['81:80', '82:80']"), "");
         assert_eq!(home_and_cloud().for_translation(&stored).unrestricted.len(), 1);
         assert_eq!(home_and_cloud().for_translation(&services(PRIVATE)).unrestricted.len(), 0);
+    }
+
+    #[test]
+    fn a_selector_from_a_failed_up_counts_as_applied() {
+        let mut stored = services(OPEN).remove(0);
+        let applied = r#"{"metadata": {"name": "web-published"}}"#;
+        stored.meta_mut().expect("metadata").annotations.insert(LAST_APPLIED.to_owned(), applied.to_owned());
+
+        let closing = PortClosing::of_changed(&stored, &services(PRIVATE)[0]).expect("a closing");
+        assert!(has_applied(&patched(&stored, &closing.patch.expect("a patch")), NODES_ANNOTATION));
     }
 
     #[test]

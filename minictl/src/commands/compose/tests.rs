@@ -87,7 +87,7 @@ fn names(objects: &[&Object]) -> String {
     names.join(" ")
 }
 
-fn patched(object: &Object, patch: &Value) -> Object {
+pub(super) fn patched(object: &Object, patch: &Value) -> Object {
     let mut json = objects::json(object);
     json_patch::merge(&mut json, patch);
     Object::from_json(object.kind_of().expect("a kind"), json).expect("an object")
