@@ -109,7 +109,8 @@ fn the_cluster_follows_the_name(home: &Machine<'_>) {
     home.until(&format!("minictl get endpoints kubernetes | grep {}:6443", PUBLIC[1]));
 
     // The node still advertises the former public address, which it was given explicitly.
-    home.run("minictl init --address home.test; minictl get node home -o wide | grep 192.168.1.5");
+    home.run("minictl init --address home.test");
+    home.until("minictl get node home -o wide | grep 192.168.1.5");
 }
 
 fn the_pods_follow_their_node(home: &Machine<'_>, rented: &Machine<'_>) {
@@ -128,6 +129,7 @@ fn a_clone_stays_out_until_it_has_its_own_name(home: &Machine<'_>, rented: &Mach
     // The token has a use left, and the clone has the id of a machine that has used it.
     let token = home.run("minictl token create --uses=2").trim().to_owned();
     rented.run(&format!("minictl join '{token}'"));
+    until_reaches(home, "at-rented", "at-home");
     for path in ["/etc/machine-id", "/etc/minipod", "/var/lib/minipod"] {
         let copied = Command::new("cp").arg("-aT").arg(rented.path(path)).arg(clone.path(path)).status();
         assert!(copied.expect("cp").success(), "{path}");
