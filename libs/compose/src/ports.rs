@@ -27,8 +27,8 @@ const MAX_PORTS: usize = 2_000;
 /// Services yet and accepts them all.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterPublishing {
-    /// The names of the existing Services for which `up` has selected no nodes. `x-minipod.node` does not restrict them, because that
-    /// would close ports which are in use.
+    /// The names of the existing Services for which `up` has selected no nodes. `x-minipod.node` does not
+    /// restrict them, because that would close ports which are in use.
     pub unrestricted: BTreeSet<String>,
     /// Why the cluster cannot restrict a Service to some nodes or to an address, by the name of the Service.
     pub refusals: BTreeMap<String, String>,
@@ -231,7 +231,8 @@ impl<'a> ProjectPorts<'a> {
         }
 
         let message = format!(
-            "does not restrict the ports, because they are open already. To restrict them, add `publish_on: {selector}`"
+            "does not restrict the ports, because they are open already. To restrict them, add \
+             `publish_on: {selector}`"
         );
         draft.diagnostics.note(&node.location, member.key("x-minipod.node"), message);
         None

@@ -227,7 +227,8 @@ mod tests {
             (Kind::Service, "spec: {selector: {app: c}}", "has the labels app=c"),
             (
                 Kind::Service,
-                "spec: {type: LoadBalancer}, status: {conditions: [{type: NotPublished, status: 'True', reason: R, message: m}]}",
+                "spec: {type: LoadBalancer}, \
+                 status: {conditions: [{type: NotPublished, status: 'True', reason: R, message: m}]}",
                 "EndpointSlices|  R: m",
             ),
             (Kind::Service, "spec: {type: LoadBalancer}", "EndpointSlices|  it has no external address"),

@@ -121,7 +121,8 @@ pub async fn print_all(
 
     let Some(name) = first_failed else { return Ok(()) };
     let hint = format!(
-        "free the port or choose another port or address, and run `up` again; see: minictl why service/{name} -n {namespace}"
+        "free the port or choose another port or address, and run `up` again; \
+         see: minictl why service/{name} -n {namespace}"
     );
     Err(CliError::failed(failures.join("\n"), hint))
 }
