@@ -22,8 +22,8 @@ async fn a_cut_off_node_is_named_and_gets_no_pods_until_it_recovers() {
 
     machine.run("nft 'table inet own { chain forward { type filter hook forward priority 0; policy drop; }; }'");
     let cause = "nftables (table inet own, chain forward) on node node-a";
-    admin.until_says("problems", &["PodTrafficBlocked", cause]).await;
-    assert_has(&admin.ok("why node/node-a"), &[cause, "does not reach all other nodes' pods"]);
+    admin.until_says("problems -A -o json", &["PodTrafficBlocked", cause]).await;
+    admin.until_says("why node/node-a", &[cause, "does not reach all other nodes' pods"]).await;
     until_tainted(&admin, &["node-a"]);
     new_pods_avoid_the_first_node(&admin);
 
@@ -37,7 +37,7 @@ async fn a_cut_off_node_is_named_and_gets_no_pods_until_it_recovers() {
     machine
         .run("nft 'table ip router { chain out { type filter hook postrouting priority 0; udp dport 7657 drop; }; }'");
     until_tainted(&admin, &["node-a"]);
-    admin.until_says("problems", &["PodNetworkBroken", "node-a"]).await;
+    admin.until_says("problems -A -o json", &["PodNetworkBroken", "node-a"]).await;
 
     machine.run("nft delete table ip router");
     until_tainted(&admin, &[]);
