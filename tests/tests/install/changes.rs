@@ -135,7 +135,8 @@ fn a_clone_stays_out_until_it_has_its_own_name(home: &Machine<'_>, rented: &Mach
         assert!(copied.expect("cp").success(), "{path}");
     }
 
-    clone.run("systemctl start minipod-nodeagent");
+    // The journal's directory is named after the machine id.
+    clone.run("systemctl restart systemd-journald; systemctl start minipod-nodeagent");
     clone.until(HAS_DEVICE);
     clone.until(&format!("if {HAS_DEVICE}; then false; fi"));
     for command in ["why node/rented", "check"] {
