@@ -11,7 +11,7 @@ use minipod_apiserver_tunnels::sessions::SessionLocation;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_component_base::ip;
 use minipod_proto::{
-    Kind, Resource,
+    Kind,
     v1::{Node, Object},
 };
 use tokio::{net::lookup_host, time::timeout};
