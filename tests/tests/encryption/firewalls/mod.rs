@@ -1,5 +1,5 @@
-//! Runs a node beside the real ufw, firewalld, nftables, iptables, systemd-networkd and wg-quick. A *cell* of this matrix
-//! sets up one program before or after the node's agent starts, and later reloads it. After both steps:
+//! Runs a node beside the real ufw, firewalld, nftables, iptables, systemd-networkd and wg-quick. A *cell* of this
+//! matrix sets up one program before or after the node's agent starts, and later reloads it. After both steps:
 //!
 //! - The pods work, or `minictl problems` names the firewall within two minutes, and its fix makes them work.
 //! - The ports that answer from outside are exactly those of `minictl network ports`.

@@ -68,7 +68,8 @@ pub fn publish(world: &WanCluster) {
         world.create(&format!(
             "{{apiVersion: v1, kind: Service, metadata: {{name: port-{port}, annotations: {{{annotation}}}}}, spec: {{
               type: LoadBalancer, selector: {{name: {}}},
-              ports: [{{name: tcp, {ports}, targetPort: 8080}}, {{name: udp, protocol: UDP, {ports}, targetPort: 9000}}]}}}}",
+              ports: [{{name: tcp, {ports}, targetPort: 8080}},
+                {{name: udp, protocol: UDP, {ports}, targetPort: 9000}}]}}}}",
             pod_of(backend)
         ));
     }
