@@ -32,6 +32,8 @@ pub const POLICY_ALL: &str = "all";
 /// The node publishes only the Services that select it or name one of its addresses.
 pub const POLICY_REQUESTED: &str = "requested";
 
+/// The type of the condition of a Service that answers on no node.
+pub const NOT_PUBLISHED: &str = "NotPublished";
 /// Maximum number of entries in `NodeNetwork.machineAddresses`.
 pub const MAX_MACHINE_ADDRESSES: usize = 32;
 
@@ -156,12 +158,16 @@ pub fn site(node: &Node) -> Option<&str> {
 }
 
 /// Whether the internet reaches the node's published ports. [`PUBLIC_LABEL`] decides if it is set. Otherwise a node is
-/// public if it has a public IPv4 address. IPv6 does not count, because Services have only IPv4.
+/// public if it has a public IPv4 address, even as a virtual IP. IPv6 does not count, because Services have only IPv4.
 #[must_use]
 pub fn is_public(node: &Node) -> bool {
     match node.meta().labels.get(PUBLIC_LABEL) {
         Some(value) => value != "false",
-        None => ipv4_addresses(node).into_iter().any(|address| is_public_address(address.into())),
+        None => {
+            let held = node.status().moving_addresses.iter().flat_map(|virtual_ips| &virtual_ips.held);
+            let mut all = ipv4_addresses(node).into_iter().chain(held.filter_map(|address| address.parse().ok()));
+            all.any(|address| is_public_address(address.into()))
+        }
     }
 }
 
@@ -244,6 +250,13 @@ mod tests {
         ] {
             assert_eq!(is_public(&node(addresses, labels)), want, "{addresses} {labels}");
         }
+    }
+
+    #[test]
+    fn a_node_is_public_while_it_holds_a_public_virtual_ip() {
+        let mut node = node("10.0.0.5", "");
+        node.status_mut().moving_addresses.get_or_insert_default().held = vec!["203.0.113.9".into()];
+        assert!(is_public(&node));
     }
 
     #[test]

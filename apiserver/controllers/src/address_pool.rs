@@ -55,8 +55,12 @@ pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4A
         next.meta_mut().annotations.entry(GATEWAY_SWITCH.to_owned()).or_insert_with(|| "off".to_owned());
     }
 
-    let (requests, older): (Vec<_>, Vec<_>) =
-        all.iter().partition(|it| it.exposure.uses_pool(&pool) || it.shown.is_some());
+    // A restriction takes a Service out of the pool only while it lasts.
+    let (restricted, unrestricted): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.exposure.is_restricted());
+    let (requests, mut older): (Vec<_>, Vec<_>) =
+        unrestricted.into_iter().partition(|it| it.exposure.uses_pool(&pool) || it.shown.is_some());
+    let was_older = |it: &&Balancer| pool.older.as_ref().is_some_and(|keys| keys.contains(&it.exposure.key));
+    older.extend(restricted.into_iter().filter(was_older));
     if let Some(since_s) = pool.since_s.filter(|_| !pool.addresses.is_empty()) {
         next.data.insert(SINCE.to_owned(), since_s.to_string());
         next.meta_mut().annotations.insert(OLDER_SERVICES.to_owned(), keys_of(&older));
@@ -202,6 +206,24 @@ mod tests {
         }
 
         objects
+    }
+
+    #[test]
+    fn a_service_leaves_the_pool_only_while_it_is_restricted() {
+        let mut restricted = cluster("old a@1");
+        for service in restricted.0.values_mut() {
+            let mut object = Object::clone(service);
+            let annotations = &mut object.meta_mut().expect("metadata").annotations;
+            annotations.insert("minipod.dev/publish-at".to_owned(), "127.0.0.1".to_owned());
+            *service = object.into();
+        }
+
+        let mut stored = ConfigMap::default();
+        stored.data.insert("pool".to_owned(), "192.0.2.1-192.0.2.2".to_owned());
+        for (view, want) in [(cluster("old a"), vec!["n/a"]), (restricted, vec![]), (cluster("old a"), vec!["n/a"])] {
+            stored = next(&stored, &view, |_| true, Time::from_unix(55, 0));
+            assert_eq!(Vec::from_iter(Pool::read(&stored.data).given.into_keys()), want);
+        }
     }
 
     #[test]

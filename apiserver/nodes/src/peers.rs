@@ -1,7 +1,7 @@
 //! Validates what a node reports in `status.network`, adds the fields that only the API server knows, and describes the
 //! node as a WireGuard peer for the others.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_component_base::ip;
@@ -80,8 +80,8 @@ fn problems(network: &NodeNetwork) -> Vec<Problem> {
         refuse("addresses", address, "want an IP address that other machines can call");
     }
 
-    if let Some(address) = network.machine_addresses.iter().find(|address| address.parse::<Ipv4Addr>().is_err()) {
-        refuse("machineAddresses", address, "want an IPv4 address");
+    if let Some(address) = network.machine_addresses.iter().find(|address| address.parse::<IpAddr>().is_err()) {
+        refuse("machineAddresses", address, "want an IP address");
     }
     if names::label_value(&network.detected_site).is_err() {
         refuse("detectedSite", &network.detected_site, "want a label value");
@@ -197,7 +197,9 @@ pub fn peer(node: &Node) -> Option<WireGuardPeer> {
         }
     }
 
+    let ipv6_addresses = network.machine_addresses.iter().filter(|address| address.parse::<Ipv6Addr>().is_ok());
     Some(WireGuardPeer {
+        ipv6_addresses: ipv6_addresses.cloned().collect(),
         public_key: network.public_key.clone(),
         endpoints,
         is_relay: is_relay(node),

@@ -5,12 +5,12 @@ use std::net::Ipv4Addr;
 use minipod_api_types::{Service, ServiceType, service_traffic};
 use minipod_proto::Resource;
 use minipod_proto::features::RESTRICTED_PUBLISHING;
-use minipod_proto::publishing::{self, NODES_ANNOTATION, PUBLIC_LABEL, Publication, SITE_LABEL, is_public_address};
+use minipod_proto::publishing::{
+    self, NODES_ANNOTATION, NOT_PUBLISHED, PUBLIC_LABEL, Publication, SITE_LABEL, is_public_address,
+};
 use minipod_proto::v1::{Node, Object};
 use minipod_routing::pool::Pool;
 
-/// The condition of a Service that no node publishes.
-pub const NOT_PUBLISHED: &str = "NotPublished";
 /// Maximum number of items in one of the lists of a message.
 const MAX_NAMED: usize = 5;
 
@@ -21,6 +21,13 @@ pub struct PublishedAddress<'a> {
     pub address: Ipv4Addr,
     /// Whether the internet reaches it.
     pub is_public: bool,
+}
+
+impl PublishedAddress<'_> {
+    /// Whether the host firewall decides about connections to this address.
+    fn is_filtered(&self) -> bool {
+        !self.address.is_loopback() && self.node.network().is_some_and(|network| network.filters_forwarded_ports)
+    }
 }
 
 impl std::fmt::Display for PublishedAddress<'_> {
@@ -88,9 +95,21 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
         lines.push(virtual_ip_line(address));
     }
 
-    let on_nodes = addresses(&publication, nodes);
-    let is_of_node = |listed: &str| on_nodes.iter().any(|published| published.address.to_string() == listed);
-    let is_balancer_on_nodes = service.spec.load_balancer_class.is_none() && listed_addresses(&service).any(is_of_node);
+    let external_ips = service.spec.external_ips.iter().filter(|ip| ip.parse().is_ok_and(is_public_ipv4));
+    for address in external_ips.take(MAX_NAMED) {
+        lines.push(format!("  public: its own ports at the external IP {address}, which no annotation restricts"));
+    }
+
+    let mut on_nodes = addresses(&publication, nodes);
+    let listed: Vec<&str> = listed_addresses(&service).collect();
+    let is_listed = |published: &PublishedAddress| listed.contains(&published.address.to_string().as_str());
+    let serving: Vec<&str> = on_nodes.iter().filter(|it| is_listed(it)).map(|it| it.node.name()).collect();
+    let is_balancer_on_nodes = service.spec.load_balancer_class.is_none() && !serving.is_empty();
+    if is_balancer_on_nodes && service.status.conditions.iter().any(|condition| condition.r#type == "PortConflict") {
+        // The condition names the other nodes. A public one stays listed, because the node ports are open there.
+        on_nodes.retain(|published| published.is_public || serving.contains(&published.node.name()));
+    }
+
     let mut ports = Vec::new();
     for port in &service.spec.ports {
         ports.extend(is_balancer_on_nodes.then(|| format!("{}/{}", port.protocol, port.port)));
@@ -103,7 +122,13 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
     let ports = short_list(ports);
     lines.push(format!("  it publishes {ports} at {}", short_list(&on_nodes)));
 
-    let public: Vec<&PublishedAddress> = on_nodes.iter().filter(|published| published.is_public).collect();
+    let (filtered, unfiltered): (Vec<_>, Vec<_>) = on_nodes.iter().partition(|published| published.is_filtered());
+    if !filtered.is_empty() {
+        let filtered = short_list(filtered);
+        lines.push(format!("  the host firewall filters forwarded ports at {filtered}; it must allow them there"));
+    }
+
+    let public: Vec<&PublishedAddress> = unfiltered.into_iter().filter(|published| published.is_public).collect();
     if !public.is_empty() {
         lines.push(format!("  public: {ports} at {}. The host firewall does not apply there", short_list(public)));
         if !service.spec.load_balancer_source_ranges.is_empty() {
@@ -120,6 +145,10 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
         }
     }
     lines
+}
+
+fn is_public_ipv4(address: Ipv4Addr) -> bool {
+    is_public_address(address.into())
 }
 
 fn virtual_ip_line(address: Ipv4Addr) -> String {
@@ -249,6 +278,26 @@ pub mod tests {
 
         let lines = service_lines(&service("", BALANCER, "{ip: 10.0.0.5}, {ip: 203.0.113.5}"), None, &Pool::default());
         assert!(lines[1].starts_with("  public: TCP/5432 at 203.0.113.5."), "{lines:?}");
+    }
+
+    #[test]
+    fn why_names_external_ips_firewalls_and_lost_ports() {
+        const BALANCER: &str = "type: LoadBalancer, ports: [{port: 5432, protocol: TCP}]";
+        let mut nodes = [node("home", "192.168.1.5", ""), node("pi", "192.168.1.6", "")];
+        let text = |service: &Object, nodes: &[Node]| service_lines(service, Some(nodes), &Pool::default()).join("\n");
+
+        let external = service("", &format!("{BALANCER}, externalIPs: [203.0.113.5]"), "{ip: 192.168.1.5}");
+        assert!(text(&external, &nodes).starts_with("  public: its own ports at the external IP 203.0.113.5"));
+
+        let yaml = format!(
+            "{{metadata: {{name: db}}, spec: {{{BALANCER}}}, status: {{conditions: [{{type: PortConflict}}], \
+             loadBalancer: {{ingress: [{{ip: 192.168.1.5}}]}}}}}}"
+        );
+        let lost = Object::from_json(Kind::Service, manifest::parse_value(&yaml).expect("YAML")).expect("a Service");
+        assert_eq!(text(&lost, &nodes), "  it publishes TCP/5432 at 192.168.1.5 (node home)");
+
+        nodes[0].status_mut().network.get_or_insert_default().filters_forwarded_ports = true;
+        assert!(text(&lost, &nodes).contains("the host firewall filters forwarded ports at 192.168.1.5 (node home)"));
     }
 
     #[test]

@@ -6,12 +6,12 @@ use minipod_api_types::{
     ServiceSpec, ServiceType, StatusCondition, service_traffic,
 };
 use minipod_diagnosis::Diagnosis;
+use minipod_proto::publishing::NOT_PUBLISHED;
 use minipod_proto::sleep::{Sleeping, State};
 use minipod_proto::v1::{Event, Object, Pod};
 use minipod_proto::{Kind, Resource};
 
 use super::progress::{self, UpdateProgress};
-use super::publication::NOT_PUBLISHED;
 use super::{columns, why};
 use crate::fields;
 

@@ -82,6 +82,7 @@ pub use changes::NetworkChanges;
 pub use cidr::{Cidr, mac_of};
 pub use error::NetError;
 pub use firewall::{ApiForward, DNS_PORT, NAMESERVER};
+pub use host_firewall::detection::FirewallSummary;
 pub use inspect::Attachment;
 pub use ipv6::Ipv6Report;
 pub use location::{machine_addresses, router_hardware_address};

@@ -1,8 +1,8 @@
-//! Reads where the machine is: its IPv4 addresses, and the router of its local network.
+//! Reads where the machine is: its addresses, and the router of its local network.
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::AddressAttribute;
@@ -13,11 +13,26 @@ use crate::netlink::Netlink;
 /// The hardware address of a neighbour that has not responded.
 const UNKNOWN_MAC: &str = "00:00:00:00:00:00";
 
-/// The machine's IPv4 addresses, without loopback addresses, virtual IPs, and those of the pod network on `bridge`.
+/// The machine's addresses, without loopback and link-local IPv6 addresses, virtual IPs, and those of the pod network on
+/// `bridge`.
 ///
 /// # Errors
 /// An error from netlink.
-pub fn machine_addresses(bridge: &str) -> io::Result<BTreeSet<Ipv4Addr>> {
+pub fn machine_addresses(bridge: &str) -> io::Result<BTreeSet<IpAddr>> {
+    // The file is missing if the kernel lacks IPv6.
+    let ipv6 = std::fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
+    let ipv6 = ipv6.lines().filter_map(|line| global_ipv6_address(line, bridge));
+    Ok(ipv4_addresses(bridge)?.into_iter().map(IpAddr::V4).chain(ipv6.map(IpAddr::V6)).collect())
+}
+
+/// Parses a line of /proc/net/if_inet6, in which the scope 00 is global.
+fn global_ipv6_address(line: &str, bridge: &str) -> Option<Ipv6Addr> {
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    let [address, _, _, "00", _, link] = fields[..] else { return None };
+    if link == bridge { None } else { u128::from_str_radix(address, 16).ok().map(Ipv6Addr::from) }
+}
+
+fn ipv4_addresses(bridge: &str) -> io::Result<BTreeSet<Ipv4Addr>> {
     let mut own = BTreeSet::new();
     let mut of_pods = BTreeSet::new();
     for response in Netlink::open()?.dump(links::all_addresses())? {
@@ -100,10 +115,12 @@ mod tests {
                 "ip link set lo up; ip link add eth0 up type veth peer name mp0; ip link set mp0 up
                  ip address add 192.168.1.5/24 dev eth0; ip address add 203.0.113.5/32 dev eth0
                  ip address add 192.168.1.240/32 dev eth0 valid_lft 5 preferred_lft 5
-                 ip address add 10.42.0.1/24 dev mp0",
+                 ip address add 10.42.0.1/24 dev mp0; ip address add fd00::1/64 dev mp0
+                 ip address add 2001:db8::5/64 dev eth0; ip address add fe80::5/64 dev eth0",
             );
             let addresses = machine_addresses("mp0").expect("addresses");
-            assert_eq!(addresses, [Ipv4Addr::new(192, 168, 1, 5), Ipv4Addr::new(203, 0, 113, 5)].into());
+            let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
+            assert_eq!(addresses, ["192.168.1.5", "203.0.113.5", "2001:db8::5"]);
 
             shell("ip route add default via 192.168.1.1 metric 100; ip route add default via 192.168.1.2 metric 200");
             assert_eq!(router_hardware_address(), None);

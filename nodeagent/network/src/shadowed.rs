@@ -70,6 +70,7 @@ mod tests {
                 is_relay: name == "relay",
                 is_behind_nat: true,
                 virtual_ips: Vec::new(),
+                ipv6_addresses: Vec::new(),
             });
         }
 

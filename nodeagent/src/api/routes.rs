@@ -79,7 +79,18 @@ pub fn peer(route: &Route) -> Option<Peer> {
     let is_relay = peer.is_relay;
     let is_behind_nat = peer.is_behind_nat;
     let endpoints = peer.endpoints.iter().filter_map(|endpoint| endpoint.parse().ok()).collect();
-    Some(Peer { name, pod_cidr, address, key, endpoints, is_relay, is_behind_nat, virtual_ips: Vec::new() })
+    let ipv6_addresses = peer.ipv6_addresses.iter().filter_map(|address| address.parse().ok()).collect();
+    Some(Peer {
+        name,
+        pod_cidr,
+        address,
+        key,
+        endpoints,
+        ipv6_addresses,
+        is_relay,
+        is_behind_nat,
+        virtual_ips: Vec::new(),
+    })
 }
 
 #[cfg(test)]
@@ -93,7 +104,8 @@ mod tests {
         let route = |number: u8, via: &str, is_relay: bool| {
             let public_key = minipod_proto::base64::encode(&[number; 32]);
             let endpoints = vec!["192.0.2.1:7657".into()];
-            let peer = Some(WireGuardPeer { public_key, endpoints, is_relay, is_behind_nat: true });
+            let peer =
+                Some(WireGuardPeer { public_key, endpoints, is_relay, is_behind_nat: true, ..Default::default() });
             Route { node: format!("n{number}"), pod_cidr: format!("10.42.{number}.0/24"), via: via.into(), peer }
         };
 

@@ -28,8 +28,8 @@ use crate::api::cluster::Membership;
 use crate::api::outbox::Outbox;
 use crate::clock::{boot_ms, wall_ms};
 use crate::image::ImageStore;
-use crate::net::Ipv6Report;
 use crate::net::encryption::{Stage, saved_stage};
+use crate::net::{FirewallSummary, Ipv6Report};
 
 /// Shortest time between two regular measurements of the node.
 const MEASURE_EVERY_MS: u64 = 10_000;
@@ -121,7 +121,7 @@ pub struct NodeObservations {
     /// `None` on a healthy node.
     pub warnings: Option<NodeWarnings>,
     /// The firewall that filters the machine's incoming packets; empty if none is known.
-    pub host_firewall: String,
+    pub host_firewall: FirewallSummary,
     /// The devices from device plugins, by resource name.
     pub devices: BTreeMap<String, DeviceCount>,
     is_shutting_down: bool,
@@ -334,7 +334,8 @@ impl LocalNode {
         let mut peer = lock(&self.peer);
         peer.load_key(&self.settings.data_dir);
         let network_status = status.network.insert(Box::new(peer.status(&encryption)));
-        network_status.host_firewall = host_firewall;
+        host_firewall.name.clone_into(&mut network_status.host_firewall);
+        network_status.filters_forwarded_ports = host_firewall.filters_forwarded_ports;
         lock(&self.location).report(network_status, boot_ms());
         report_ipv6(&mut status, network.ipv6());
         *last = Some((boot_ms(), status.clone()));

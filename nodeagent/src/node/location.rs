@@ -1,7 +1,7 @@
 //! Reports where this node is, in the Node's `status.network`: its site, and all its addresses. From these the cluster
 //! decides whether the node is public, and which Services it [publishes](minipod_proto::publishing).
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use minipod_component_base::hash::fnv1a;
 use minipod_proto::publishing::{MAX_MACHINE_ADDRESSES, is_public_address};
@@ -16,7 +16,7 @@ const SITE_LIFETIME_MS: u64 = 60_000;
 #[derive(Debug)]
 pub struct Location {
     bridge: String,
-    addresses: Vec<Ipv4Addr>,
+    addresses: Vec<IpAddr>,
     site: String,
     /// When to look for the site again, on the boot clock.
     site_due_ms: u64,
@@ -43,14 +43,14 @@ impl Location {
             self.site_due_ms = now_ms + SITE_LIFETIME_MS;
         }
 
-        status.machine_addresses = self.addresses.iter().map(Ipv4Addr::to_string).collect();
+        status.machine_addresses = self.addresses.iter().map(IpAddr::to_string).collect();
         status.detected_site.clone_from(&self.site);
     }
 }
 
 /// The addresses that fit into the status. Public ones come first, so that a public node is always known as such.
-fn most_exposed(mut addresses: Vec<Ipv4Addr>) -> Vec<Ipv4Addr> {
-    addresses.sort_by_key(|address| !is_public_address((*address).into()));
+fn most_exposed(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+    addresses.sort_by_key(|address| !is_public_address(*address));
     addresses.truncate(MAX_MACHINE_ADDRESSES);
     addresses
 }
@@ -71,8 +71,8 @@ mod tests {
 
     #[test]
     fn many_private_addresses_do_not_hide_a_public_one() {
-        let public = Ipv4Addr::new(203, 0, 113, 5);
-        let all = (0..100).map(|number| Ipv4Addr::new(172, 17, number, 1)).chain([public]).collect();
+        let public = IpAddr::from([203, 0, 113, 5]);
+        let all = (0..100).map(|number| IpAddr::from([172, 17, number, 1])).chain([public]).collect();
         let reported = most_exposed(all);
         assert_eq!((reported.len(), reported[0]), (MAX_MACHINE_ADDRESSES, public));
     }

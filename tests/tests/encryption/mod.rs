@@ -3,8 +3,8 @@
 
 mod anywhere;
 mod boundary;
-mod ipv6;
 mod firewalls;
+mod ipv6;
 mod markers;
 mod switch;
 

@@ -64,6 +64,10 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
     let held: Vec<SharedObject> = if is_exposed { context.view.list(Kind::Node, "") } else { Vec::new() };
     let nodes: Vec<&Node> = held.iter().filter_map(|node| node.as_node()).collect();
     let mut outcome = evaluate_ports(&exposure, &exposure::competing_services(context.view, &exposure), &nodes);
+    let unpublished = unpublished::cause(service, &exposure, &nodes, context.view);
+    if unpublished.is_some() {
+        outcome.addresses.clear();
+    }
     match virtual_ip {
         Some(address) if is_outside(&address.to_string(), &nodes) => {
             outcome.lost.push(format!("an address: {address} of the pool lies in no network of the nodes"));
@@ -97,7 +101,7 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
     }
 
     let mut conditions = Conditions::of(service.status_json(), context.now, None);
-    unpublished::set_condition(&mut conditions, service.meta(), &exposure, &nodes, plan);
+    unpublished::set_condition(&mut conditions, unpublished, plan);
     set_conflict_condition(&mut conditions, &outcome, plan);
     status["conditions"] = conditions.into_json();
     if !is_same_but_for_zeros(service.status_json(), &status)

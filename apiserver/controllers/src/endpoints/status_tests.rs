@@ -147,6 +147,27 @@ fn a_restricted_service_lists_only_where_it_is_published() {
 }
 
 #[test]
+fn a_local_service_needs_a_pod_on_a_node_that_publishes_it() {
+    for (pod_node, address, want) in
+        [("n1", "", "192.0.2.1"), ("n2", "", "NoLocalEndpoints"), ("n2", "127.0.0.1", "127.0.0.1")]
+    {
+        let mut cluster = cluster();
+        let at = if address.is_empty() { String::new() } else { format!("minipod.dev/publish-at: {address}") };
+        let meta = format!("{{name: web, annotations: {{minipod.dev/publish-on: id=n1, {at}}}}}");
+        let spec = format!("{{{BALANCER}, externalTrafficPolicy: Local}}");
+
+        let slice = format!(
+            "{{metadata: {{name: own, labels: {{kubernetes.io/service-name: web}}}}, addressType: IPv4, \
+             endpoints: [{{addresses: [10.42.0.5], nodeName: {pod_node}}}]}}"
+        );
+        create(&mut cluster, Kind::EndpointSlice, &slice);
+        create(&mut cluster, Kind::Service, &format!("{{metadata: {meta}, spec: {spec}}}"));
+        cluster.pass(1);
+        assert_eq!(status(&cluster, "web").split(' ').next(), Some(want), "{pod_node} {address}");
+    }
+}
+
+#[test]
 fn services_share_a_port_only_where_both_are_published() {
     let lost = "the Service does not get TCP/80 at node n1: service default/shop has asked for it first";
     for (first, second, want) in [

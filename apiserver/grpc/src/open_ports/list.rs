@@ -22,8 +22,6 @@ use super::{
 /// The maximum size of the public rows, and that of the other rows: about 10,000 each. Together they stay below the
 /// 4 MiB that gRPC clients accept by default.
 const MAX_GROUP_BYTES: usize = 1 << 20;
-/// An agent appends this to `NodeNetwork.hostFirewall` while that firewall also stops forwarded ports.
-const FILTERS_FORWARDED: &str = "+forward";
 /// Maximum number of node names in a warning.
 const MAX_NAMES: usize = 5;
 
@@ -180,13 +178,13 @@ pub(super) fn scope_on(node: &Node, address: IpAddr) -> Scope {
 
 fn row_on(node: &Node, opening: &Opening, address: IpAddr) -> OpenPort {
     let firewall = node.network().map_or("", |network| network.host_firewall.as_str());
-    let forwarding_firewall = firewall.strip_suffix(FILTERS_FORWARDED);
+    let filters_forwarded = node.network().is_some_and(|network| network.filters_forwarded_ports);
 
     OpenPort {
         node: node.name().to_owned(),
         address: address.to_string(),
-        host_firewall: forwarding_firewall.unwrap_or(firewall).to_owned(),
-        host_firewall_applies: forwarding_firewall.is_some() || !opening.via.is_forwarded(),
+        host_firewall: firewall.to_owned(),
+        host_firewall_applies: filters_forwarded || !opening.via.is_forwarded(),
         site: publishing::site(node).unwrap_or_default().to_owned(),
         ..opening.row()
     }

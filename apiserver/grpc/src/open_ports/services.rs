@@ -119,6 +119,7 @@ impl RouteReader<'_> {
     }
 
     fn request(&self, kind: &'static str, via: Via, addresses: Addresses, protocol: &str, port: u32) -> ServiceRequest {
+        let is_loopback = addresses.fixed().is_some_and(|address| address.is_loopback());
         let opening = Opening {
             addresses,
             protocol: protocol.to_owned(),
@@ -126,7 +127,7 @@ impl RouteReader<'_> {
             via,
             owner_kind: Kind::Service.name(),
             owner: self.route.key.clone(),
-            source_ranges: self.source_ranges(via, protocol, port),
+            source_ranges: if is_loopback { None } else { self.source_ranges(via, protocol, port) },
         };
         ServiceRequest { opening, kind, since_ms: 0, service: self.service }
     }

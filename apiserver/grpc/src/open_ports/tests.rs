@@ -324,9 +324,10 @@ fn the_label_does_not_change_the_scope_of_an_ipv6_address() {
 
 #[test]
 fn a_firewall_applies_to_forwarded_ports_only_if_the_node_reports_that() {
-    for (reported, want) in [("", ("", false)), ("ufw", ("ufw", false)), ("ufw+forward", ("ufw", true))] {
+    for want @ (firewall, filters_forwarded_ports) in [("", false), ("ufw", false), ("ufw", true)] {
         let mut nodes = [node("h", "10.0.0.1")];
-        network(&mut nodes[0]).host_firewall = reported.into();
+        network(&mut nodes[0]).host_firewall = firewall.into();
+        network(&mut nodes[0]).filters_forwarded_ports = filters_forwarded_ports;
 
         let list = cluster(&nodes, &[service("a", 2020, "", BALANCER)]).list(&ListOpenPortsRequest::default());
         assert_eq!((list.ports[0].host_firewall.as_str(), list.ports[0].host_firewall_applies), want);

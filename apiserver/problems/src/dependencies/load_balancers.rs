@@ -1,6 +1,7 @@
 //! The problem rule for LoadBalancer Services that get no address.
 
 use minipod_api_types::{Service, ServiceType};
+use minipod_proto::publishing::NOT_PUBLISHED;
 use minipod_proto::{Kind, v1::Node};
 
 use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation};
@@ -35,11 +36,11 @@ fn lacks_address(service: &Service) -> bool {
 }
 
 fn describe(object: ProblemObject, service: &Service) -> Problem {
-    let mut conditions = service.status.conditions.iter();
-    let conflict = conditions.find(|condition| condition.r#type == PORT_CONFLICT && condition.status == "True");
-    let (reason, why) = match (&service.spec.load_balancer_class, conflict) {
+    let mut conditions = service.status.conditions.iter().filter(|condition| condition.status == "True");
+    let explanation = conditions.find(|condition| [PORT_CONFLICT, NOT_PUBLISHED].contains(&condition.r#type.as_str()));
+    let (reason, why) = match (&service.spec.load_balancer_class, explanation) {
         (Some(class), _) => ("NoController", format!("the controller of the class {class} has assigned none")),
-        (None, Some(conflict)) => (PORT_CONFLICT, conflict.message.clone()),
+        (None, Some(condition)) => (condition.r#type.as_str(), condition.message.clone()),
         (None, None) => ("NoController", "neither minipod nor another controller has assigned one".to_owned()),
     };
 

@@ -14,7 +14,7 @@ use minipod_proto::{
     Kind, Resource,
     features::RESTRICTED_PUBLISHING,
     problem::{Problem, near},
-    publishing::{self, ADDRESS_ANNOTATION, NODES_ANNOTATION, POLICY_LABEL, Publication},
+    publishing::{self, ADDRESS_ANNOTATION, NODES_ANNOTATION, POLICY_LABEL, PUBLIC_LABEL, Publication, SITE_LABEL},
     v1::{Node, ObjectMeta},
 };
 
@@ -74,6 +74,12 @@ fn check_loopback(level: Level) -> Result<(), ApiError> {
 /// # Errors
 /// When a label is invalid, or restricts the node although its agent or an API server would ignore that.
 pub(crate) fn check_node(cache: &Cache, old: Option<&ObjectMeta>, new: &Node) -> Result<(), ApiError> {
+    for key in
+        [POLICY_LABEL, PUBLIC_LABEL, SITE_LABEL].into_iter().filter(|key| new.meta().annotations.contains_key(*key))
+    {
+        notes::add(|notes| notes.warnings.push(format!("metadata.annotations[{key}] has no effect: make it a label")));
+    }
+
     let mut changed = new.meta().labels.clone();
     changed.retain(|key, value| old.and_then(|old| old.labels.get(key)) != Some(&*value));
     ApiError::unless_valid(publishing::label_problems(&changed))?;

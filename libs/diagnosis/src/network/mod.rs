@@ -242,9 +242,7 @@ pub fn device_fix(node: &Node) -> String {
 /// The name of the firewall that a node has found on its machine, or an empty string.
 #[must_use]
 pub fn host_firewall(node: &Node) -> &str {
-    // A suffix such as `+forward` says what else the firewall filters.
-    let reported = node.network().map_or("", |network| &network.host_firewall);
-    reported.split_once('+').map_or(reported, |(name, _)| name)
+    node.network().map_or("", |network| &network.host_firewall)
 }
 
 /// The name or the address of each node that `node` reports as unreachable.

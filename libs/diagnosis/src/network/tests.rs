@@ -35,7 +35,7 @@ fn node(notation: &str, mut probed_nodes: usize) -> Node {
             ("no-udp", _) => node.status_mut().unreachable_peers = Some(Box::new(UnreachablePeers::default())),
             ("nat", _) => network.is_behind_nat = true,
             ("relay", _) => network.has_api_server = true,
-            ("firewalld", _) => network.host_firewall = format!("{word}+forward"),
+            ("firewalld", _) => word.clone_into(&mut network.host_firewall),
             ("old", _) => node.status_mut().declared_features.clear(),
             ("ring", _) => probed_nodes = failure.lacked_nodes.len(),
             ("down", _) => node.status_mut().conditions.clear(),

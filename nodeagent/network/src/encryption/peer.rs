@@ -5,7 +5,7 @@
 //! pod CIDR and its node address. The range set is assigned to the allowed IPs of either the node or a relay.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,9 @@ pub struct Peer {
     pub key: PublicKey,
     /// The addresses at which the node's WireGuard may be reached, the most likely first.
     pub endpoints: Vec<SocketAddr>,
+    /// All IPv6 addresses of the node's machine.
+    #[serde(default)]
+    pub ipv6_addresses: Vec<Ipv6Addr>,
     /// Whether an administrator lets the node forward the packets of other nodes.
     pub is_relay: bool,
     /// Whether other nodes reach the node only while it keeps sending to them.

@@ -330,6 +330,7 @@ pub(super) mod tests {
             is_relay: false,
             is_behind_nat: false,
             virtual_ips: Vec::new(),
+            ipv6_addresses: Vec::new(),
         }
     }
 

@@ -7,8 +7,6 @@ use crate::{Cidr, DNS_PORT};
 /// A diagnosis names at most this many firewalls.
 const MAX_SUSPECTS: usize = 3;
 const PUBLISHED_PORTS_WARNING: &str = " (this also opens the node's published ports)";
-/// Follows the firewall's name in the node's status if published ports do not bypass the firewall.
-const FORWARD_SUFFIX: &str = "+forward";
 
 /// The packets that a chain filters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +61,15 @@ pub(crate) struct Suspicion {
     pub(crate) fix: String,
 }
 
+/// The host firewall, for the node's status.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct FirewallSummary {
+    /// The firewall that filters the machine's incoming packets. Empty if there is none.
+    pub name: &'static str,
+    /// Whether some firewall filters the published ports too.
+    pub filters_forwarded_ports: bool,
+}
+
 /// The firewalls of this machine, other than the agent's own rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HostFirewalls(Vec<Firewall>);
@@ -94,14 +101,14 @@ impl HostFirewalls {
         Self(firewalls)
     }
 
-    /// The name of the firewall that filters incoming packets, or an empty string. It has the [`FORWARD_SUFFIX`] if
-    /// some firewall filters the published ports too.
-    pub(crate) fn name(&self) -> String {
+    /// What the node's status says about them.
+    pub(crate) fn summary(&self) -> FirewallSummary {
         let closed = self.0.iter().find(|firewall| firewall.chains_at(&[Hook::Input]).any(|chain| chain.is_closed));
-        let found = closed.or_else(|| self.0.iter().find(|firewall| firewall.filters(&[Hook::Input])));
-        match self.0.iter().find(|firewall| firewall.stops_published_ports) {
-            Some(stopping) => format!("{}{FORWARD_SUFFIX}", found.unwrap_or(stopping).program.name()),
-            None => found.map_or("", |firewall| firewall.program.name()).to_owned(),
+        let filtering = self.0.iter().find(|firewall| firewall.filters(&[Hook::Input]));
+        let stopping = self.0.iter().find(|firewall| firewall.stops_published_ports);
+        FirewallSummary {
+            name: closed.or(filtering).or(stopping).map_or("", |firewall| firewall.program.name()),
+            filters_forwarded_ports: stopping.is_some(),
         }
     }
 

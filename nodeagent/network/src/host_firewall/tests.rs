@@ -66,7 +66,9 @@ fn the_firewall_that_blocks_by_default_is_the_suspect() {
         let firewalls = HostFirewalls::read(&table(iptables), |_| nft.clone(), "b");
         let cluster = "10.42.0.0/16".parse().expect("a range");
         let found = firewalls.suspect(&[Hook::Forward], Opening::Pods { bridge: "b", cluster, api_port: None });
-        assert_eq!((firewalls.name().as_str(), found.cause.as_str()), (name, suspect), "{iptables} {nft}");
+        let summary = firewalls.summary();
+        let shown = summary.name.to_owned() + if summary.filters_forwarded_ports { "+forward" } else { "" };
+        assert_eq!((shown.as_str(), found.cause.as_str()), (name, suspect), "{iptables} {nft}");
         assert_eq!(found.fix.contains("opens the node's published ports"), !["", "firewalld"].contains(&suspect));
     }
 }

@@ -12,11 +12,8 @@ use crate::encryption::Stage;
 use crate::encryption::saved::ClusterView;
 use crate::firewall::{self, set_of};
 use crate::policies::Ipv6Policies;
-use crate::policies::bridge_filter::group_of;
+use crate::policies::bridge_filter::{SENDER_MARK, group_of};
 
-/// A packet mark bit: a pod has sent the packet with its own address. Encryption uses this bit and the next one too,
-/// but only for IPv4.
-pub(crate) const SENDER_MARK: u32 = 0x0400_0000;
 /// A packet mark bit: the packet may be routed from or to a pod.
 pub(super) const ROUTING_MARK: u32 = 0x1000_0000;
 
@@ -38,6 +35,7 @@ impl BlockedNodes {
 
         let mut addresses: BTreeSet<IpAddr> = view.nodes().iter().filter_map(|node| node.address).collect();
         addresses.extend(view.peers.iter().flat_map(|peer| &peer.endpoints).map(|endpoint| endpoint.ip()));
+        addresses.extend(view.peers.iter().flat_map(|peer| &peer.ipv6_addresses).copied().map(IpAddr::V6));
         addresses.extend(view.vip_owners.keys().copied().map(IpAddr::V4));
         Self { addresses, is_unknown: view.nodes.is_none() }
     }

@@ -402,7 +402,7 @@ fn an_encrypting_node_blocks_the_addresses_of_other_nodes() {
     let pod = world.start("a");
 
     // The last two addresses stand for a NAT64 gateway's translations of 198.18.2.10 and 198.18.2.11.
-    let addresses = [SERVER, "2001:db8:2::b", "2001:db8:2::c612:20a", "2001:db8:2::c612:20b"];
+    let addresses = [SERVER, "2001:db8:2::b", "2001:db8:2::c", "2001:db8:2::c612:20a", "2001:db8:2::c612:20b"];
     for address in &addresses[1..] {
         ip(&world.server.netns, &format!("address add {address}/64 dev eth0 nodad"));
     }
@@ -416,15 +416,16 @@ fn an_encrypting_node_blocks_the_addresses_of_other_nodes() {
         is_relay: false,
         is_behind_nat: false,
         virtual_ips: Vec::new(),
+        ipv6_addresses: vec![addresses[2].parse().expect("an address")],
     };
     let other = OtherNode { name: peer.name.clone(), pod_cidr: peer.pod_cidr, address: peer.address };
     let reached = || addresses.map(|address| world.reaches_server(&pod, address, 0));
-    assert_eq!(reached(), [true; 4]);
+    assert_eq!(reached(), [true; 5]);
 
     world.node.run(|| world.network.set_stage(Stage::On)).expect("encrypted");
-    assert_eq!(reached(), [false; 4], "any address may be a node's");
+    assert_eq!(reached(), [false; 5], "any address may be a node's");
     world.node.run(|| world.network.set_nodes(Some(Stage::On), &[other], &[peer])).expect("the nodes");
-    assert_eq!(reached(), [false, true, false, true]);
+    assert_eq!(reached(), [false, true, false, false, true]);
 }
 
 #[test]

@@ -26,7 +26,7 @@ use self::exchange::{Responder, Target};
 pub(crate) use self::namespace::veth_name;
 pub(crate) use self::tracker::neighbours;
 use self::tracker::{FailureTracker, PeerResult, Round};
-use crate::host_firewall::detection::{Hook, HostFirewalls, Opening, Suspicion};
+use crate::host_firewall::detection::{FirewallSummary, Hook, HostFirewalls, Opening, Suspicion};
 use crate::{ApiForward, Cidr, DNS_PORT, NAMESERVER, NetConfig, NetError, Netns, Network, OtherNode};
 
 /// While the API responds, only one round in this many probes it. All nodes share the API servers.
@@ -49,9 +49,8 @@ pub(crate) struct ProbeInputs<'a> {
 pub struct PodProbeReport {
     /// What has failed for several rounds. It changes only when the failure does.
     pub failure: Option<PodPathFailure>,
-    /// The firewall that filters the machine's incoming packets, or an empty string. The name ends in `+forward` if
-    /// published ports do not bypass the firewall.
-    pub host_firewall: String,
+    /// The machine's own firewall.
+    pub host_firewall: FirewallSummary,
     /// Whether probes have begun to fail. [`Network::repair`] may help before the failure is reported.
     pub needs_repair: bool,
 }
@@ -108,7 +107,7 @@ impl PodProber {
 
         self.rounds += 1;
         self.reported.clone_from(&failure);
-        Ok(PodProbeReport { failure, host_firewall: self.firewalls.name(), needs_repair })
+        Ok(PodProbeReport { failure, host_firewall: self.firewalls.summary(), needs_repair })
     }
 
     /// Returns the namespace. Replaces it if the node's pod CIDR has changed, or if its veth was removed.

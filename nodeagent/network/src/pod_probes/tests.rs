@@ -74,6 +74,10 @@ fn probe_once(network: &Network) -> PodProbeReport {
     PodProber::new(Some(all)).probe(network, Time::default()).expect("a round")
 }
 
+fn firewall(name: &'static str, filters_forwarded_ports: bool) -> FirewallSummary {
+    FirewallSummary { name, filters_forwarded_ports }
+}
+
 fn lacked(report: &PodProbeReport) -> [bool; 3] {
     let failure = report.failure.clone().unwrap_or_default();
     [failure.lacks_dns, failure.lacks_api, failure.lacks_own_pods]
@@ -87,7 +91,7 @@ fn a_firewall_is_named_with_commands_that_fix_it() {
         let _api = serve();
         assert_eq!(
             probe_once(&network),
-            PodProbeReport { failure: None, host_firewall: String::new(), needs_repair: false }
+            PodProbeReport { failure: None, host_firewall: FirewallSummary::default(), needs_repair: false }
         );
 
         shell(
@@ -95,13 +99,13 @@ fn a_firewall_is_named_with_commands_that_fix_it() {
                 chain input { type filter hook input priority 0; iifname lo accept; counter reject; }; }'",
         );
         let report = probe_once(&network);
-        assert_eq!((lacked(&report), report.host_firewall.as_str()), ([true; 3], "nftables+forward"));
+        assert_eq!((lacked(&report), report.host_firewall), ([true; 3], firewall("nftables", true)));
         let failure = report.failure.expect("a failure");
         assert_eq!(failure.cause, "nftables (table inet own, chain forward, chain input)");
 
         shell(failure.fix.split('`').nth(1).expect("commands"));
         let report = probe_once(&network);
-        assert_eq!((report.failure, report.host_firewall.as_str()), (None, "nftables"));
+        assert_eq!((report.failure, report.host_firewall), (None, firewall("nftables", false)));
         assert!(failure.fix.len() < 540, "an alert has room for 600 bytes, with the node's name: {}", failure.fix);
     });
 }
@@ -134,7 +138,7 @@ fn pods_pass_a_catch_all_rule_and_other_machines_do_not() {
         let before = shell("iptables -S");
         network.repair().expect("repair");
         let report = probe_once(&network);
-        assert_eq!((report.failure, report.host_firewall.as_str()), (None, "iptables+forward"));
+        assert_eq!((report.failure, report.host_firewall), (None, firewall("iptables", true)));
         assert!(!is_open(8080) && !is_open(API_SERVER.port()));
 
         // The administrator's rules come first, and a repair adds nothing twice.

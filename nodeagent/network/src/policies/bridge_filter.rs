@@ -9,9 +9,11 @@ use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
 use super::table_name;
-use crate::ipv6::rules::SENDER_MARK;
 use crate::{Cidr, firewall, mac_of};
 
+/// A packet mark bit: a pod has sent the packet with its own address. Encryption uses this bit and the next one too,
+/// but only for IPv4.
+pub(crate) const SENDER_MARK: u32 = 0x0400_0000;
 /// The highest byte of all groups: the ASCII code of "m".
 const GROUP_MARK: u32 = 0x6d00_0000;
 const ADDRESS_BITS: u32 = 0x00ff_ffff;

@@ -309,7 +309,8 @@ impl Routing {
             Some((Frontend::new(Some(*cluster_ip), &port.protocol, port.port)?, index, route.is_internal_local))
         });
         let granted = self.grants.granted.get(&key).into_iter().flatten();
-        let external = granted.map(|request| (request.frontend, request.index, route.is_external_local));
+        let is_local = |frontend: Frontend| route.is_external_local && !frontend.is_loopback();
+        let external = granted.map(|request| (request.frontend, request.index, is_local(request.frontend)));
         let mut targets = BTreeMap::new();
 
         for (frontend, index, is_local) in internal.chain(external) {

@@ -79,6 +79,7 @@ impl Node {
             is_relay: false,
             is_behind_nat: false,
             virtual_ips: Vec::new(),
+            ipv6_addresses: Vec::new(),
         };
 
         let network = machine.run(|| Network::open(config.clone())).expect("a network");

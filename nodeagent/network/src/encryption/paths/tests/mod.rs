@@ -29,6 +29,7 @@ pub(super) fn peer(number: u16) -> Peer {
         is_relay: false,
         is_behind_nat: false,
         virtual_ips: Vec::new(),
+        ipv6_addresses: Vec::new(),
     }
 }
 
