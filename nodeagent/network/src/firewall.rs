@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::path::Path;
 
 use netlink_packet_core::NLM_F_ACK;
@@ -168,6 +168,11 @@ pub(super) fn disable(bridge: &str) {
     if let Err(error) = removed.and(removed_from_host).and(host_firewall::remove_for_api(bridge)) {
         tracing::debug!(%error, "firewall rules are not removed");
     }
+}
+
+/// Formats an address with all eight groups. nft cannot parse every short form that embeds an IPv4 address.
+pub(crate) fn nft_address(address: Ipv6Addr) -> String {
+    address.segments().map(|group| format!("{group:x}")).join(":")
 }
 
 /// The nft commands that remove a table. The first command creates the table if it is missing, so that the deletion

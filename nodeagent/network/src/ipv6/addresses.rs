@@ -48,11 +48,6 @@ pub(crate) fn embedded_ipv4(address: Ipv6Addr) -> Ipv4Addr {
     Ipv4Addr::new(a, b, c, d)
 }
 
-/// Formats an address with all eight groups. nft cannot parse every short form that embeds an IPv4 address.
-pub(crate) fn nft_address(address: Ipv6Addr) -> String {
-    address.segments().map(|group| format!("{group:x}")).join(":")
-}
-
 /// The IP versions for which the machine has a default route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Uplinks {

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::addresses::{PodRange, embedded_ipv4, nft_address};
+use super::addresses::{PodRange, embedded_ipv4};
 use crate::Cidr;
 use crate::encryption::Stage;
 use crate::encryption::saved::ClusterView;
-use crate::firewall::{self, set_of};
+use crate::firewall::{self, nft_address, set_of};
 use crate::policies::Ipv6Policies;
 use crate::policies::bridge_filter::{SENDER_MARK, group_of};
 

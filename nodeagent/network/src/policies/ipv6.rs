@@ -10,8 +10,7 @@ use minipod_proto::v1::selecting_policy::Rule;
 
 use super::matches;
 use super::table::Selected;
-use crate::firewall::set_of;
-use crate::ipv6::addresses::nft_address;
+use crate::firewall::{nft_address, set_of};
 
 /// The restrictions on the IPv6 connections of a node's pods. A pod is identified by its IPv4 address.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
