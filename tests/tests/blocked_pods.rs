@@ -55,8 +55,9 @@ fn until_tainted(admin: &User, want: &[&str]) {
     let is_own = |taint: &Value| taint["key"] == NETWORK_UNAVAILABLE_TAINT && taint["effect"] == "NoSchedule";
     wait::blocking(&format!("the taint on {want:?}"), || {
         let nodes = list(admin, "nodes");
-        let tainted =
-            nodes.iter().filter(|node| node["spec"]["taints"].as_array().is_some_and(|it| it.iter().any(is_own)));
+        let tainted = nodes
+            .iter()
+            .filter(|node| node["spec"]["taints"].as_array().is_some_and(|taints| taints.iter().any(is_own)));
         let names: Vec<&str> = tainted.filter_map(|node| node["metadata"]["name"].as_str()).collect();
         assert!(names.iter().all(|name| *name == NODES[0]), "a healthy node is tainted: {names:?}");
         if names == want { Ok(()) } else { Err(admin.ok("network status")) }

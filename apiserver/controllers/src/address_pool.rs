@@ -56,10 +56,12 @@ pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4A
     }
 
     // A restriction takes a Service out of the pool only while it lasts.
-    let (restricted, unrestricted): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.exposure.is_restricted());
+    let (restricted, unrestricted): (Vec<_>, Vec<_>) =
+        all.iter().partition(|balancer| balancer.exposure.is_restricted());
     let (requests, mut older): (Vec<_>, Vec<_>) =
-        unrestricted.into_iter().partition(|it| it.exposure.uses_pool(&pool) || it.shown.is_some());
-    let was_older = |it: &&Balancer| pool.older.as_ref().is_some_and(|keys| keys.contains(&it.exposure.key));
+        unrestricted.into_iter().partition(|balancer| balancer.exposure.uses_pool(&pool) || balancer.shown.is_some());
+    let was_older =
+        |balancer: &&Balancer| pool.older.as_ref().is_some_and(|keys| keys.contains(&balancer.exposure.key));
     older.extend(restricted.into_iter().filter(was_older));
     if let Some(since_s) = pool.since_s.filter(|_| !pool.addresses.is_empty()) {
         next.data.insert(SINCE.to_owned(), since_s.to_string());

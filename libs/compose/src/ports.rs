@@ -268,7 +268,9 @@ impl<'a> ProjectPorts<'a> {
 
         let range = mapping.published.clone().filter(|range| *range.start() > 0);
         let group = PortGroup { address, has_node_ports: range.is_none() };
-        if let Some(reason) = self.cluster.refusals.get(&group.service_name(member)).filter(|_| group.is_loopback()) {
+        if group.is_loopback()
+            && let Some(reason) = self.cluster.refusals.get(&group.service_name(member))
+        {
             draft.diagnostics.note(location, key, format!("a port on 127.0.0.1 is not published: {reason}"));
             return PortOutcome::Forwarded;
         }

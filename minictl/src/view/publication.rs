@@ -103,7 +103,8 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
     let mut on_nodes = addresses(&publication, nodes);
     let listed: Vec<&str> = listed_addresses(&service).collect();
     let is_listed = |published: &PublishedAddress| listed.contains(&published.address.to_string().as_str());
-    let serving: Vec<&str> = on_nodes.iter().filter(|it| is_listed(it)).map(|it| it.node.name()).collect();
+    let serving: Vec<&str> =
+        on_nodes.iter().filter(|published| is_listed(published)).map(|published| published.node.name()).collect();
     let is_balancer_on_nodes = service.spec.load_balancer_class.is_none() && !serving.is_empty();
     if is_balancer_on_nodes && service.status.conditions.iter().any(|condition| condition.r#type == "PortConflict") {
         // The condition names the other nodes. A public one stays listed, because the node ports are open there.

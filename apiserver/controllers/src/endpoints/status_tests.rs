@@ -46,7 +46,12 @@ fn add_restricted(cluster: &mut Cluster, name: &str, annotations: &str) {
 /// A changed copy of a node.
 fn edit_node(cluster: &mut Cluster, name: &str, edit: impl FnOnce(&mut Node)) -> Object {
     let nodes = cluster.context().view.list(Kind::Node, "");
-    let mut node = nodes.iter().find(|it| it.meta().name == name).and_then(|it| it.as_node()).expect("a node").clone();
+    let mut node = nodes
+        .iter()
+        .find(|object| object.meta().name == name)
+        .and_then(|object| object.as_node())
+        .expect("a node")
+        .clone();
     edit(&mut node);
     node.into()
 }
@@ -61,8 +66,6 @@ fn status(cluster: &Cluster, name: &str) -> String {
 }
 
 fn refuse(cluster: &mut Cluster, node: &str, request: &str, address: &str) {
-    let nodes = cluster.context().view.list(Kind::Node, "");
-    let mut node = nodes.iter().find(|it| it.meta().name == node).and_then(|it| it.as_node()).expect("a node").clone();
     let refused = RefusedPort {
         service: "default/web".into(),
         request: request.into(),
@@ -71,8 +74,9 @@ fn refuse(cluster: &mut Cluster, node: &str, request: &str, address: &str) {
         cause: "busy".into(),
         ..RefusedPort::default()
     };
-    node.status_mut().refused_ports = (!request.is_empty()).then_some(refused).into_iter().collect();
-    cluster.perform(ControllerPlan { writes: vec![PlannedWrite::Status(node.into())], ..ControllerPlan::default() });
+    let refused_ports = (!request.is_empty()).then_some(refused).into_iter().collect();
+    let node = edit_node(cluster, node, |node| node.status_mut().refused_ports = refused_ports);
+    cluster.perform(ControllerPlan { writes: vec![PlannedWrite::Status(node)], ..ControllerPlan::default() });
 }
 
 #[test]

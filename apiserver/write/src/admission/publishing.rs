@@ -131,7 +131,9 @@ pub(super) fn reaches_further(cache: &Cache, old: &Exposure, new: &Exposure) -> 
 fn warnings(service: &ObjectMeta, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Vec::new();
     for key in service.annotations.keys().filter(|key| !ANNOTATIONS.contains(&key.as_str())) {
-        if let Some(meant) = near(key, ANNOTATIONS.into_iter()).filter(|_| key.contains("publish")) {
+        if key.contains("publish")
+            && let Some(meant) = near(key, ANNOTATIONS.into_iter())
+        {
             warnings.push(format!("metadata.annotations[{key}] has no effect: did you mean {meant}?"));
         }
     }

@@ -69,7 +69,8 @@ impl<'a> NetworkDiagnosis<'a> {
 
         let reaches_nobody = |name: &str| {
             if nodes[name].declares(POD_PATH_PROBES) {
-                failure_of(nodes[name]).is_some_and(|it| it.reached_nodes == 0 && !it.lacked_nodes.is_empty())
+                failure_of(nodes[name])
+                    .is_some_and(|failure| failure.reached_nodes == 0 && !failure.lacked_nodes.is_empty())
             } else {
                 lacked[name].len() + 1 == nodes.len()
             }
@@ -163,7 +164,7 @@ impl<'a> NetworkDiagnosis<'a> {
         }
 
         let is_reached = |relay: &Node, end: &Node| {
-            relay.name() != end.name() && !self.broken.get(end.name()).is_some_and(|it| it.contains(relay.name()))
+            relay.name() != end.name() && !self.broken.get(end.name()).is_some_and(|peers| peers.contains(relay.name()))
         };
         let mut relays = self.nodes.values().copied().filter(|node| is_relay(node) && filters_device(node));
         relays.find(|relay| ends.iter().all(|end| is_reached(relay, end)))
@@ -249,7 +250,8 @@ pub fn host_firewall(node: &Node) -> &str {
 fn lacked_peers(node: &Node) -> impl Iterator<Item = &String> {
     let probed = failure_of(node).into_iter().flat_map(|failure| &failure.lacked_nodes);
     let unreachable = node.status().unreachable_peers.iter().flat_map(|peers| &peers.nodes);
-    let paths = node.network().filter(|_| node.encryption_stage().sends_encrypted()).map(|network| &network.paths);
+    let network = if node.encryption_stage().sends_encrypted() { node.network() } else { None };
+    let paths = network.map(|network| &network.paths);
     let broken = paths.into_iter().flatten().filter(|path| path.state() == node_path::State::Broken);
     probed.chain(unreachable).chain(broken.map(|path| &path.node))
 }

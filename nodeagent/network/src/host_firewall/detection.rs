@@ -125,11 +125,12 @@ impl HostFirewalls {
 
         let names: Vec<String> = suspects.iter().map(|firewall| firewall.describe(hooks)).collect();
         let commands: Vec<String> = suspects.iter().flat_map(|firewall| firewall.commands(opening)).collect();
-        let is_permanent = suspects.iter().all(|it| matches!(it.program, Program::Firewalld | Program::Ufw));
+        let is_permanent =
+            suspects.iter().all(|firewall| matches!(firewall.program, Program::Firewalld | Program::Ufw));
         let saving = if is_permanent { "" } else { ", and save these rules" };
         // firewalld admits published ports anyway.
-        let opens_published_ports =
-            matches!(opening, Opening::Pods { .. }) && suspects.iter().any(|it| it.program != Program::Firewalld);
+        let opens_published_ports = matches!(opening, Opening::Pods { .. })
+            && suspects.iter().any(|firewall| firewall.program != Program::Firewalld);
         let warning = if opens_published_ports { PUBLISHED_PORTS_WARNING } else { "" };
         Suspicion { cause: names.join(" or "), fix: format!("run `{}`{saving}{warning}", commands.join(" && ")) }
     }
@@ -178,7 +179,8 @@ impl Firewall {
                 let mut insertions = Vec::new();
                 for FilterChain { name, hook, .. } in &self.chains {
                     let conditions = nftables_conditions(*hook, opening).into_iter();
-                    insertions.extend(conditions.map(|it| format!("insert rule {table} {name} {it} accept")));
+                    insertions
+                        .extend(conditions.map(|condition| format!("insert rule {table} {name} {condition} accept")));
                 }
                 vec![format!("nft '{}'", insertions.join("; "))]
             }
@@ -370,8 +372,11 @@ fn dropping_chains(listing: &str) -> Vec<FilterChain> {
 
     let chains = listed_chains(listing);
     let has_any_drop = chains.iter().any(|chain| chain.has_word(DROPS));
-    let dropping = chains.iter().filter(|it| it.has_word(DROPS) || (has_any_drop && it.has_word(["jump", "goto"])));
+    let dropping =
+        chains.iter().filter(|chain| chain.has_word(DROPS) || (has_any_drop && chain.has_word(["jump", "goto"])));
     dropping
-        .filter_map(|it| Some(FilterChain { name: it.name.to_owned(), hook: it.hook()?, is_closed: it.is_closed() }))
+        .filter_map(|chain| {
+            Some(FilterChain { name: chain.name.to_owned(), hook: chain.hook()?, is_closed: chain.is_closed() })
+        })
         .collect()
 }

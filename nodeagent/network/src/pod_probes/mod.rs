@@ -113,7 +113,8 @@ impl PodProber {
     /// Returns the namespace. Replaces it if the node's pod CIDR has changed, or if its veth was removed.
     fn attach(&mut self, config: &NetConfig) -> Result<&ProbeNamespace, NetError> {
         let existing = self.namespace.take();
-        let usable = existing.filter(|it| it.pod_cidr == config.pod_cidr && namespace::is_attached(&config.bridge));
+        let usable =
+            existing.filter(|attached| attached.pod_cidr == config.pod_cidr && namespace::is_attached(&config.bridge));
         if let Some(usable) = usable {
             return Ok(self.namespace.insert(usable));
         }

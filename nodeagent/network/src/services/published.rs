@@ -34,7 +34,8 @@ impl PublishedPorts {
             };
         };
 
-        let [nodes, address] = [&restricted.nodes, &restricted.address].map(|it| (!it.is_empty()).then_some(&**it));
+        let nodes = unless_empty(&restricted.nodes);
+        let address = unless_empty(&restricted.address);
         // The API server always adds this label. Until then, a selector such as `!exposed` would match by mistake.
         let can_decide = nodes.is_none() || labels.contains_key(PUBLIC_LABEL);
         match Publication::parse(nodes, address) {
@@ -48,6 +49,10 @@ impl PublishedPorts {
             _ => PublishedPorts::default(),
         }
     }
+}
+
+fn unless_empty(text: &str) -> Option<&str> {
+    (!text.is_empty()).then_some(text)
 }
 
 /// Whether the Service is a LoadBalancer on the addresses of nodes, not necessarily of this one.
@@ -83,9 +88,13 @@ mod tests {
     /// The frontends outside the cluster IPs, the health check ports, and the refusals.
     fn open_ports(routing: &Routing) -> String {
         let is_cluster_ip = |ip: Ipv4Addr| routing.frontends().cluster_ips.contains(&ip);
-        let frontends = routing.frontends().targets.keys().filter(|it| !it.address.is_some_and(is_cluster_ip));
+        let frontends =
+            routing.frontends().targets.keys().filter(|frontend| !frontend.address.is_some_and(is_cluster_ip));
         let health = routing.health_ports().into_keys().map(|port| format!("health:{port}"));
-        let refused = routing.refused().into_iter().map(|it| format!("({} {}: {})", it.service, it.request, it.cause));
+        let refused = routing
+            .refused()
+            .into_iter()
+            .map(|refusal| format!("({} {}: {})", refusal.service, refusal.request, refusal.cause));
         frontends.map(|frontend| shown(*frontend)).chain(health).chain(refused).collect::<Vec<_>>().join(" ")
     }
 
