@@ -12,8 +12,10 @@ use minipod_apiserver_claim_data::decide::{
     agenda::{Action, agenda},
     author::author_of,
     backup_nodes::shared_node_warning,
+    content::BackupContent,
     fencing::{FencingProof, check_loss, fencing_proof, why_no_failover},
     group::ClaimGroup,
+    host_paths::{check_unshared, to_restore},
     images::wanted_by,
     record::{self, Commit},
     restore::{node_for_undo, replaced_together, saved_copy},
@@ -27,8 +29,10 @@ use minipod_proto::{
     Kind, Resource,
     claim_data::{Hold, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
     claim_work::{CopyName, InspectedClaim, Inspection},
-    data_kinds::AUTHOR,
-    features, manifest, node_loss,
+    data_kinds::{AUTHOR, Exclusion, PlanSpec},
+    features,
+    host_paths::HostPaths,
+    manifest, node_loss,
     selector::LabelSelector,
     v1::{ContainerImage, Node, Object, ObjectMeta, PersistentVolumeClaim as Claim, Taint, Time},
 };
@@ -661,4 +665,83 @@ fn an_idle_volume_is_only_checked_while_both_agents_can_confirm_it() {
 fn with_checks(mut node: Node) -> Node {
     node.status_mut().declared_features.push(features::STANDBY_CHECKS.into());
     node
+}
+
+fn paths(entries: &str) -> HostPaths {
+    HostPaths { root: "/srv".into(), entries: entries.split_whitespace().map(str::to_owned).collect() }
+}
+
+fn standing_for(name: &str, entries: &str) -> Claim {
+    let mut claim = claim(name, "a");
+    claim.change_data(|data| data.host_paths = Some(paths(entries)));
+    claim
+}
+
+#[test]
+fn a_backup_names_the_host_paths_that_it_leaves_out() {
+    let sources =
+        ["/srv/data/db", "/srv/data2", "/mnt/media", "/etc/localtime", "/var/run/docker.sock", "/run/media/d"];
+    let volumes = sources.map(|path| format!("{{name: v, hostPath: {{path: {path}}}}}")).join(", ");
+    let deployment = format!(
+        "{{apiVersion: apps/v1, kind: Deployment, metadata: {{namespace: n, name: web}}, spec: {{replicas: 0, \
+         template: {{spec: {{volumes: [{volumes}, {{name: pin, persistentVolumeClaim: {{claimName: paths}}}}]}}}}}}}}"
+    );
+    let mut world = World::default();
+    world.put(standing_for("paths", "data")).put(claim("other", "a")).put(parse(&deployment));
+
+    let excluding = vec![Exclusion { claim: "paths".into(), ..Exclusion::default() }];
+    for (spec, named) in [
+        (PlanSpec::default(), Some("/mnt/media, /run/media/d, /srv/data2")),
+        (
+            PlanSpec { exclude: excluding, ..PlanSpec::default() },
+            Some("/mnt/media, /run/media/d, /srv/data/db, /srv/data2"),
+        ),
+        (PlanSpec { claims: vec!["other".into()], ..PlanSpec::default() }, None),
+    ] {
+        let sentence = named.map(|paths| format!("host paths of namespace n are not saved: {paths}"));
+        assert_eq!(BackupContent::of(&world, &spec, "n").notes, Vec::from_iter(sentence));
+    }
+}
+
+#[test]
+fn a_restore_replaces_only_paths_that_both_the_claim_and_the_backup_have() {
+    let copy = |entries: &str| ClaimCopy {
+        name: "paths".into(),
+        host_root: "/srv".into(),
+        host_entries: paths(entries).entries,
+        ..ClaimCopy::default()
+    };
+
+    for (present, saved, replaced) in [
+        ("data config", "data", Some("data")),
+        ("data", "config data", Some("data")),
+        ("data", "data/db", Some("data/db")),
+        ("data/db", ".", Some("data/db")),
+        (".", "config data", Some("config data")),
+        ("data", "data2", None),
+    ] {
+        let found = to_restore(&standing_for("paths", present), &copy(saved), true);
+        assert_eq!(found.ok(), replaced.map(|entries| Some(paths(entries))), "{present} from {saved}");
+    }
+
+    assert_eq!(to_restore(&claim("plain", "a"), &copy("data"), false), Ok(None));
+    assert!(to_restore(&standing_for("paths", "data"), &copy("data"), false).is_err(), "another namespace");
+    assert!(to_restore(&standing_for("renamed", "data"), &copy("data"), true).is_err(), "another name");
+}
+
+#[test]
+fn host_paths_pin_their_group_and_are_not_restored_under_other_pods() {
+    let own = standing_for("paths", "data");
+    let mut world = World::default();
+    world.put(node("a")).put(node("b")).put(own.clone()).put(with_standby(claim("db", "a"), 0));
+    world.put(standing_for("shared", "data/photos")).pod("web", "paths db", "nodeName: a");
+
+    let group = ClaimGroup::moving(&world, &claim("db", "a"));
+    assert!(group.anchor().is_some_and(|anchor| !anchor.allows("b") && anchor.explanation().contains("/srv/data")));
+    assert!(group.host_path_blocker("b").is_some());
+    assert_eq!(check_unshared(&world, &group, &paths("data"), "a"), Ok(()));
+
+    world.pod("viewer", "shared", "nodeName: a");
+    assert!(check_unshared(&world, &group, &paths("data"), "a").is_err());
+    assert_eq!(check_unshared(&world, &group, &paths("data"), "b"), Ok(()));
 }

@@ -185,7 +185,7 @@ async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &Sha
                 Code::Ok,
             )
         }
-        ImageWork::Query(_) => (None, Code::Unimplemented),
+        ImageWork::Query(_) | ImageWork::Inspect(..) => (None, Code::Unimplemented),
         ImageWork::Provide { version, .. } => {
             node.unpacked.push(digit_of(&version.id));
             node.named = Some(digit_of(&version.id));

@@ -8,15 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use minipod_proto::image_declarations::InspectedImage;
 use minipod_proto::image_pins::ImagePin;
 use minipod_proto::v1::cluster_image_load_news::News;
 use minipod_proto::v1::cluster_image_load_request::Message;
 use minipod_proto::v1::cluster_images_client::ClusterImagesClient;
+use minipod_proto::v1::image_configs_client::ImageConfigsClient;
 use minipod_proto::v1::image_recovery_client::ImageRecoveryClient;
 use minipod_proto::v1::image_tags_client::ImageTagsClient;
 use minipod_proto::v1::{
     BackupName, ClusterImageLoadNews, ClusterImageLoadRequest, ClusterImageLoadStart, ClusterImageLoadSummary,
-    ResolveTagRequest, RestoredImage,
+    ImageConfigRequest, ResolveTagRequest, RestoredImage,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -74,6 +76,18 @@ impl Client {
 
         let resolved = response.map_err(ClientError::or_unknown_call)?;
         Ok(ImagePin { digest: resolved.digest, ids: resolved.ids })
+    }
+
+    /// Has a node read what an image declares.
+    ///
+    /// # Errors
+    /// `Refused` when no node can read the image's config, and the errors common to all calls.
+    pub async fn inspect_image(&self, request: &ImageConfigRequest) -> Result<InspectedImage, ClientError> {
+        let call = |channel| async move { ImageConfigsClient::new(channel).get(request.clone()).await };
+        let operation = Operation::new("inspect", format!("image {}", request.image));
+        let response = self.call_for(IMAGES_TIMEOUT, operation, Retry::Always, call).await;
+
+        Ok(response.map_err(ClientError::or_unknown_call)?.into())
     }
 
     /// Whether the API server is new enough to pin registry images, and to take requests for a Deployment's revision.

@@ -25,6 +25,7 @@ pub mod cache;
 mod calls;
 mod claim_data;
 mod client;
+mod cluster_features;
 mod cluster_images;
 mod cluster_keys;
 mod compat;
@@ -37,6 +38,7 @@ mod error;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
 mod gateway;
+mod host_paths;
 mod http;
 mod identities;
 mod image_usage;
@@ -53,6 +55,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod volume_transfer;
 mod watch;
 mod workloads;
 
@@ -74,4 +77,5 @@ pub use minipod_identity::proxy::Proxy;
 pub use options::{DEFAULT_SERVER, Options, SERVER_VARIABLE};
 pub use servers::Servers;
 pub use store::StoreSnapshot;
+pub use volume_transfer::VolumeTransfer;
 pub use watch::{Change, ChangeKind, ObjectChange, Watch};

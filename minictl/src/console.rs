@@ -26,8 +26,7 @@ macro_rules! print_stderr {
 /// closed.
 macro_rules! print_progress {
     ($($words:tt)*) => {{
-        use std::io::Write as _;
-        let _ = writeln!(std::io::stdout(), $($words)*);
+        $crate::console::write_progress(format_args!($($words)*));
     }};
 }
 
@@ -50,6 +49,17 @@ pub(crate) use {print_note, print_progress, print_stderr, print_warning};
 tokio::task_local! {
     /// The lines captured by [`collect_stderr`].
     static COLLECTED: RefCell<Vec<String>>;
+    /// In its scope, progress messages go to standard error, because standard output has data.
+    pub static PROGRESS_ON_STDERR: ();
+}
+
+/// The work of [`print_progress`].
+pub fn write_progress(line: fmt::Arguments<'_>) {
+    if PROGRESS_ON_STDERR.try_with(|()| ()).is_ok() {
+        write_stderr(line);
+    } else {
+        let _ = writeln!(std::io::stdout(), "{line}");
+    }
 }
 
 /// Writes a line to standard error. Ignores errors, because there is no other place to report them.

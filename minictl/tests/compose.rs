@@ -522,3 +522,78 @@ async fn no_pull_moves_a_tag_that_has_automatic_updates() {
     }
     assert_eq!(migration_image_after(&fake, &dir, "up --pull always").await, "db@sha256:16");
 }
+
+const IN_ORDER: &str = "name: shop
+services:
+  db: {image: db, volumes: ['data:/data']}
+  web: {image: web, depends_on: [db], stop_grace_period: 0s}
+volumes: {data: {}}
+";
+
+async fn start_in_order(fake: &Fake, dir: &TempDir) {
+    let (started, ()) = tokio::join!(compose(fake, dir, "up"), async {
+        for name in ["db", "web"] {
+            make_ready(fake, name, 1).await;
+        }
+    });
+    ok(&started);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dry_runs_write_nothing() {
+    let fake = fake().await;
+    let dir = project(IN_ORDER);
+    let revision = fake.revision();
+    let first: Value = serde_json::from_str(ok(&compose(&fake, &dir, "up --dry-run -o json").await)).expect("JSON");
+    let created = json!({"action": "create", "object": "deployment/db", "detail": ""});
+    assert!(first["steps"].as_array().is_some_and(|steps| steps.contains(&created)), "{first}");
+    assert_eq!(fake.revision(), revision);
+
+    start_in_order(&fake, &dir).await;
+    let revision = fake.revision();
+    assert_eq!(ok(&compose(&fake, &dir, "up --dry-run").await), "");
+
+    let down = compose(&fake, &dir, "down -v --dry-run").await;
+    let mut steps = Vec::from_iter(ok(&down).lines());
+    steps.retain(|step| step.contains("deployment/") || step.contains("persistentvolumeclaim/"));
+    let expected = ["deployment/web", "deployment/db", "persistentvolumeclaim/data: with its data"];
+    assert_eq!(steps, expected.map(|object| format!("delete  {object}")));
+    assert_eq!(fake.revision(), revision);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_pod_keeps_its_dependencies_running_even_in_a_second_down() {
+    let fake = fake().await;
+    let dir = project(IN_ORDER);
+    start_in_order(&fake, &dir).await;
+
+    let labels = "{compose.minipod.dev/project: shop, compose.minipod.dev/service: web}";
+    let owners = "[{apiVersion: apps/v1, kind: ReplicaSet, name: web-1, uid: set, controller: true}]";
+    let metadata = format!("{{name: slow, namespace: shop, labels: {labels}, ownerReferences: {owners}}}");
+    put(
+        &fake,
+        &format!("{{apiVersion: v1, kind: Pod, metadata: {metadata}, spec: {{containers: [{{name: c, image: a}}]}}}}"),
+    );
+
+    let empty = tempfile::tempdir().expect("a directory");
+    let elsewhere = format!("--project-directory={}", empty.path().display());
+    let down = ["compose", &elsewhere, "-p", "shop", "down"];
+    for _ in 0..2 {
+        fails_with(&minictl(&fake, &[&down[..], &["--wait-timeout=300ms"]].concat()).await, "has not ended");
+        assert!(!has(&fake, Kind::Deployment, "web") && has(&fake, Kind::Deployment, "db"));
+        assert!(has(&fake, Kind::Service, "web") && has(&fake, Kind::NetworkPolicy, "network-default"));
+    }
+
+    fake.remove(Kind::Pod, "shop/slow");
+    ok(&minictl(&fake, &down).await);
+    assert!(!has(&fake, Kind::Deployment, "db") && !has(&fake, Kind::ConfigMap, "minipod.compose-record"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_without_replicas_is_not_ready_and_has_no_address() {
+    let fake = fake().await;
+    let dir = project("name: shop\nservices: {web: {image: a, scale: 0, x-minipod: {host: a.example, port: 80}}}");
+
+    let started = compose(&fake, &dir, "up").await;
+    assert_eq!(ok(&started).lines().last(), Some("web: has no replicas"));
+}

@@ -158,6 +158,12 @@ impl Paths {
         self.run.join("dns.lock")
     }
 
+    /// The directory in which the DNS server finds the Compose pod that has an address.
+    #[must_use]
+    pub fn dns_clients(&self) -> PathBuf {
+        self.run.join("dns-clients")
+    }
+
     /// The directory of the gateway (ingress proxy), see [`crate::node::gateway`]. It contains private keys.
     #[must_use]
     pub fn gateway(&self) -> PathBuf {
@@ -209,7 +215,7 @@ impl Paths {
     /// Everything that the agent creates in its run directory.
     #[must_use]
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
-        let daemon_paths = [self.dns_lock(), self.gateway(), self.virtual_ips()];
+        let daemon_paths = [self.dns_lock(), self.dns_clients(), self.gateway(), self.virtual_ips()];
         let others = [self.pods_run(), self.sources(), self.kubelet_mount_marker(), self.run.join("agent.lock")];
         daemon_paths.into_iter().chain(others).chain([self.warnings()]).collect()
     }

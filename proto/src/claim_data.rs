@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Resource, claims,
+    host_paths::HostPaths,
     problem::Problem,
     quantity::Quantity,
     v1::{MicroTime, PersistentVolumeClaim, Time},
@@ -42,6 +43,9 @@ pub struct DataRecord {
     /// The StorageClass settings when the PVC was created; `None` if an earlier release created it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<Policy>,
+    /// The paths of its node that the PVC stands for, see [`crate::host_paths`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_paths: Option<HostPaths>,
     /// Whether the PVC waits for its initial content, see [`AWAIT_RESTORE`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_restore: bool,

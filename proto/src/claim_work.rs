@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::{
     Resource,
     claim_data::{Role, copy_id},
+    host_paths::HostPaths,
     v1::PersistentVolumeClaim,
 };
 
@@ -115,6 +116,32 @@ pub enum Work {
     CheckStandby { claim: CopyName, snapshot: u64, current_at_ms: Option<i64> },
     /// Reads the whole standby copy from the node's disk, verifies its checksums, and reports [`Report::Verified`].
     VerifyStandby { claim: CopyName },
+    /// Needs [`crate::features::HOST_PATHS`].
+    HostPaths(HostPathWork),
+}
+
+/// An operation on files and directories of the node, see [`crate::host_paths`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HostPathWork {
+    /// Reports in [`Report::Located`] whether the path leads to this inode.
+    Locate { path: String, device: u64, inode: u64 },
+    /// Checks that the paths can be saved, and measures them for at most `measure_ms`. Reports [`Report::Inspected`].
+    Inspect { claim: CopyName, paths: HostPaths, measure_ms: u64 },
+    /// As [`Work::Restore`], but stages the content beside the paths. They change only once the PVC refers to the
+    /// sealed epoch: with `Finish`, or before a pod uses that epoch. `needed_bytes` is 0 if the size is not known.
+    Restore {
+        claim: CopyName,
+        paths: HostPaths,
+        snapshot: String,
+        source: String,
+        password: Password,
+        needed_bytes: u64,
+    },
+    /// Makes `next_epoch` bring back what the restore of the PVC's present epoch has replaced. Without `next_epoch` it
+    /// only checks that this content exists.
+    Undo { claim: CopyName, next_epoch: Option<u64> },
+    /// Completes the restore or undo of the PVC's present epoch, if any. Reports [`Report::Replaced`].
+    Finish { claim: CopyName },
 }
 
 /// An image that a pod will need.
@@ -136,6 +163,9 @@ pub struct BackupSource {
     pub parent: Option<String>,
     /// Path patterns to exclude from the backup.
     pub exclude: Vec<String>,
+    /// The paths to save in place of the PVC's directory. Older agents ignore this: see [`SavedClaim::host_paths`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_paths: Option<HostPaths>,
 }
 
 /// A command from the API server during an operation.
@@ -183,6 +213,14 @@ pub enum Report {
     Standby(StandbyState),
     Verified {
         is_intact: bool,
+    },
+    Located {
+        is_same_file: bool,
+    },
+    /// Host paths have their restored content. The `kept_in` directories have what it has replaced.
+    Replaced {
+        paths: Vec<String>,
+        kept_in: Vec<String>,
     },
 }
 
@@ -233,6 +271,9 @@ pub struct SavedClaim {
     pub files: u64,
     /// The space that a restore needs, excluding sparse holes and counting hard links once. Older agents omit this.
     pub disk_bytes: Option<u64>,
+    /// Those of [`BackupSource::host_paths`] that existed, and are saved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_paths: Option<HostPaths>,
 }
 
 /// The image file size for a PVC with a standby copy. A snapshot can double the space used, and btrfs needs more for

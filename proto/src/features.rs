@@ -44,3 +44,21 @@ pub const RESTRICTED_PUBLISHING: &str = "RestrictedPublishing";
 pub const POD_PATH_PROBES: &str = "PodPathProbes";
 /// The agent can give pods outgoing IPv6 connections, see [`crate::ipv6_egress`].
 pub const IPV6_EGRESS: &str = "IPv6Egress";
+/// The agent locates, backs up and restores directories of its machine, see [`crate::host_paths`].
+pub const HOST_PATHS: &str = "HostPaths";
+/// The agent imports and exports directory trees, see [`crate::volume_transfer`].
+pub const VOLUME_TRANSFERS: &str = "VolumeTransfers";
+/// The agent reports the configuration of an image, such as its `VOLUME` and `HEALTHCHECK`.
+pub const IMAGE_CONFIGS: &str = "ImageConfigs";
+/// The agent lets containers of a running pod stay exited, see [`crate::container_exits`].
+pub const CONTAINER_EXITS: &str = "ContainerExits";
+/// The agent serves short names and Services that forward all ports, see [`crate::network_names`].
+pub const NETWORK_NAMES: &str = "NetworkNames";
+/// The agent obeys `ExecStart.custom` and the grace period of a container restart.
+pub const COMMAND_OPTIONS: &str = "CommandOptions";
+/// The agent applies devices, resource limits and further sysctls, see [`crate::runtime_settings`].
+pub const RUNTIME_SETTINGS: &str = "RuntimeSettings";
+
+/// The features that any user can query, through `ClusterFeatures.List`.
+pub const CLUSTER_WIDE: [&str; 7] =
+    [COMMAND_OPTIONS, CONTAINER_EXITS, HOST_PATHS, IMAGE_CONFIGS, NETWORK_NAMES, RUNTIME_SETTINGS, VOLUME_TRANSFERS];

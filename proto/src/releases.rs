@@ -26,7 +26,10 @@ pub const IGNORES: &str = "minipod.dev/release-ignores";
 pub const BACK_WITH_CLAIMS: &str = "minipod.dev/release-back-with-claims";
 /// The annotation with the minimum observation period for the ready pods of each step.
 pub const WATCH: &str = "minipod.dev/release-watch";
-/// All annotations that a user writes.
+/// The annotation that ends a rollout before its deadline: a JSON map from container names to seconds. A container that
+/// has run for that long without becoming ready, and whose probe keeps failing, fails the rollout.
+pub const UNHEALTHY_AFTER: &str = "minipod.dev/release-unhealthy-after";
+/// The annotations that enable and tune guarded rollouts.
 pub const SETTINGS: [&str; 4] = [RELEASE, IGNORES, BACK_WITH_CLAIMS, WATCH];
 
 /// The marker annotation that activates [`RELEASE`]. The API server adds it when a client writes the Deployment.

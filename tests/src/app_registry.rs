@@ -31,6 +31,14 @@ pub async fn start_with_registry(start_registry: fn(SocketAddr) -> Registry) -> 
 /// # Panics
 /// When tar, sha256sum or skopeo fails.
 pub fn push_version(registry: &Registry, name: &str, version: &str) -> String {
+    push_with_config(registry, name, version, &json!({}))
+}
+
+/// As [`push_version`]. `settings` has further fields for the image's config, such as `Volumes`.
+///
+/// # Panics
+/// When tar, sha256sum or skopeo fails.
+pub fn push_with_config(registry: &Registry, name: &str, version: &str, settings: &Json) -> String {
     let dir = tempfile::tempdir().expect("a directory");
     let layout = dir.path();
     run(Command::new("tar").arg("-xf").arg(image("busybox")).arg("-C").arg(layout));
@@ -38,6 +46,10 @@ pub fn push_version(registry: &Registry, name: &str, version: &str) -> String {
     let original = read_json(&layout.join("index.json"));
     let mut manifest = read_blob(layout, &original["manifests"][0]);
     let mut config = read_blob(layout, &manifest["config"]);
+    for (field, value) in settings.as_object().expect("a map") {
+        config["config"][field] = value.clone();
+    }
+
     let mut manifests = Vec::new();
     for (architecture, version) in [("s390x", "foreign"), (architecture(), version)] {
         config["architecture"] = json!(architecture);

@@ -21,6 +21,7 @@
 //! - [`kernel`] reads a pod's processes, namespaces, mounts and cgroups, so that tests need not trust minipod's
 //!   reports.
 //! - [`capture`] captures packets between nodes, and [`netns`] runs code in a network namespace.
+//! - [`docker`] provides Docker Compose v2, and loads the test images into Docker.
 //! - [`app_registry`] gives a cluster a registry whose tags a test can move.
 //! - [`wait`] retries a check, and reports the last failure on timeout.
 //! - [`port`] finds free ports, and `manual` adapts documented commands to a checkout.
@@ -36,6 +37,7 @@ pub mod app_registry;
 pub mod capture;
 pub mod cluster;
 pub mod databases;
+pub mod docker;
 pub mod e2e;
 pub mod faults;
 pub mod hollow;

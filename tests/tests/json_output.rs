@@ -12,7 +12,8 @@ use crate::manual::shell::Shell;
 /// The commands that only act. A parent command stands for all its subcommands.
 const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, annotate, apply, auth reconcile, \
     autoscale, backup create, backup delete, backup destination, backup fetch, backup prune, backup recover, backup \
-    restore, backup resume, backup suspend, compose down, compose pull, compose up, \
+    restore, backup resume, backup suspend, compose build, compose pull, compose restart, compose start, \
+    compose stop, \
     config delete-context, config set-context, \
     config use-context, cordon, cp, create, delete, demo, down, drain, edit, evict, expose, gateway give, gateway \
     release, gateway renew, gateway set, image load, image prune, image pull, image rm, image save, init, join, label, \
@@ -21,8 +22,8 @@ const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, anno
     remove, store member add, store member remove, store restore, store snapshot, taint, token create, token delete, \
     uncordon, uninstall, up, volume discard, volume move, volume promote, volume undo, wait, wake, restart";
 /// The commands that stream, or whose output is the content of a file with its own format.
-const STREAMS: &str =
-    "attach, backup password, completion, debug, exec, gateway ca, kubeconfig, port-forward, store dump, ui";
+const STREAMS: &str = "attach, backup password, completion, compose exec, compose logs, compose run, debug, exec, \
+    gateway ca, kubeconfig, port-forward, store dump, ui";
 
 /// Each line has a command, its exit code, a JSON pointer into its output, and the value or its type.
 const OF_NEW_CLUSTER: &str = r#"
@@ -33,6 +34,8 @@ auth can-i get pods | 0 | /allowed | true
 auth whoami | 0 | /user | string
 backup destinations | 0 | /items | []
 check | 0 | /revision | number
+compose ls | 0 | /items | []
+compose -p shop ps | 0 | /items | []
 describe pods | 0 | /items | []
 explain pods.spec.containers | 0 | /fields/0/name | "args"
 gateway hosts | 0 | /items | []
@@ -61,6 +64,9 @@ backup list | 0 | /items/0/createdAt | time
 backup verify | 0 | /items/0/restorable | true
 compose -p shop config | 0 | /kind | "List"
 compose -p shop config --services | 0 | /items | ["web"]
+compose -p shop data | 0 |  | object
+compose -p shop down --dry-run | 0 | /steps | []
+compose -p shop up --dry-run --engine none | 0 | /steps/0/action | "prepare"
 config current-context --config contexts.yaml | 0 | /name | "home"
 config get-contexts --config contexts.yaml | 0 | /items/0/current | true
 config view --config contexts.yaml | 0 | /currentContext | "home"

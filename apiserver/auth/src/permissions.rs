@@ -15,12 +15,13 @@ use minipod_proto::{
         BindBatchRequest, BlobLossReport, ClusterImageLoadRequest, CopyFrame, CreateJoinTokenRequest,
         CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest, DescribeVolumeRequest,
         DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest, ExplainRouteRequest,
-        FindGonePodsRequest, FitRequest, GetRequest, GonePodLogsRequest, ListRequest, LogsRequest,
+        FindGonePodsRequest, FitRequest, GetRequest, GonePodLogsRequest, ImageConfigRequest, ListRequest, LogsRequest,
         MeasureClaimsRequest, NamedImagesRequest, NodeVolumesReport, Object, PatchRequest, PodTokenRequest,
         PodUseRequest, PortFrame, PreemptRequest, ReadBlobRequest, RegisterRequest, ReportUnschedulableRequest,
         ResizeRequest, ResolveTagRequest, RestartContainerRequest, ReviewPageRequest, TimelineRequest, UpdateRequest,
-        UsageRequest, VerifyBackupsRequest, WakeWorkloadRequest, WatchRequest, agent_message,
-        cluster_image_load_request, copy_frame, exec_frame, port_frame,
+        UsageRequest, VerifyBackupsRequest, VolumeTransferFrame, VolumeTransferStart, WakeWorkloadRequest,
+        WatchRequest, agent_message, cluster_image_load_request, copy_frame, exec_frame, port_frame,
+        volume_transfer_frame,
     },
 };
 use minipod_routing::gateway_api;
@@ -89,7 +90,8 @@ pub const METRICS: &str = "metrics.k8s.io";
 /// Whether the call at this path can last as long as its caller likes.
 #[must_use]
 pub fn is_long_running(path: &str) -> bool {
-    const CALLS: [&str; 16] = [
+    const CALLS: [&str; 17] = [
+        "Transfer",
         "RestoreImages",
         "Read",
         "ReadBackup",
@@ -264,7 +266,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "Usage/Pods" => {
                 Permissions(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
             }
-            "Versions/Get" => Authentication,
+            "Versions/Get" | "ClusterFeatures/List" => Authentication,
             // The service checks the permission for each problem (a failure that the cluster has diagnosed), and
             // rejects a caller who may see none.
             "Problems/List" => Authentication,
@@ -278,6 +280,8 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 Ok([test].into_iter().chain(creation.into_iter().flatten()).collect())
             }),
 
+            // The service checks the permission to mount the path, and otherwise says only why it is missing.
+            "HostPathLocator/Locate" => Authentication,
             "ClaimData/Measure" => Permissions(|bytes| {
                 let MeasureClaimsRequest { namespace, claim } = MeasureClaimsRequest::decode(bytes)?;
                 let verb = if claim.is_empty() { "list" } else { "get" };
@@ -286,6 +290,16 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "ClaimData/Discard" => Permissions(|bytes| {
                 let DiscardCopiesRequest { namespace, claim } = DiscardCopiesRequest::decode(bytes)?;
                 Ok(vec![of_kind("delete", Kind::PersistentVolumeClaim.name(), "", namespace, claim)])
+            }),
+            // A pod could read and write the same data. The service checks the permission for a host path.
+            "VolumeTransfers/Transfer" => Permissions(|bytes| {
+                let start = match VolumeTransferFrame::decode(bytes)?.frame {
+                    Some(volume_transfer_frame::Frame::Start(start)) => start,
+                    _ => VolumeTransferStart::default(),
+                };
+                let verb = if start.is_export { "get" } else { "update" };
+                let pods = of_pod("create", "", start.namespace.clone(), String::new());
+                Ok(vec![of_kind(verb, Kind::PersistentVolumeClaim.name(), "", start.namespace, start.claim), pods])
             }),
             "ClaimData/ListBackups" => Permissions(|bytes| of_backup(bytes, "list", "backups")),
             "ClaimData/ReadBackup" => Permissions(|bytes| of_backup(bytes, "get", "backups")),
@@ -321,6 +335,10 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             // A new pod makes its node send the same request to the registry, with the same credentials.
             "ImageTags/Resolve" => Permissions(|bytes| {
                 Ok(vec![of_pod("create", "", ResolveTagRequest::decode(bytes)?.namespace, String::new())])
+            }),
+            "ImageConfigs/Get" => Permissions(|bytes| {
+                let request = ImageConfigRequest::decode(bytes)?;
+                Ok(vec![of_pod("create", "", request.namespace, String::new())])
             }),
             "Images/List" | "ImageUsage/ListUsers" => Permissions(|_| Ok(vec![of_minipod_group("list", "images")])),
             "Images/Save" => Permissions(|_| Ok(vec![of_minipod_group("get", "images")])),

@@ -11,7 +11,9 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`service`], `maintenance_service`, `image_recovery`, [`metrics`] | gRPC services and metrics |
+//! | [`service`], `maintenance_service`, `image_recovery`, `host_path_locator` | gRPC services |
+//! | [`metrics`] | metrics |
+//! | `transfer` | the gRPC service that imports and exports volumes |
 //! | [`runner`] | starts and cancels jobs |
 //! | `housekeeping` | deletes leftover copies, and creates the moves for drains and failovers |
 //! | `change` | performs a VolumeMove or VolumeRestore |
@@ -22,6 +24,7 @@
 //! | `cluster_destination`, `destination`, `lock` | open and lock the repositories of a BackupDestination |
 //! | `cluster`, `node_task`, `error` | access to the datastore and to nodes, and the error type |
 //! | [`slots`], [`named_locks`] | concurrency limits and mutual exclusion for jobs |
+//! | `host_paths` | checks the use of the host paths that a PVC stands for |
 //! | `future_pods` | predicts the pods that will use a PVC |
 //! | [`decide`] | decision logic, without I/O |
 #![forbid(unsafe_code)]
@@ -36,6 +39,8 @@ pub mod decide;
 mod destination;
 mod error;
 mod future_pods;
+mod host_path_locator;
+mod host_paths;
 mod housekeeping;
 mod idle;
 mod idle_check;
@@ -52,6 +57,7 @@ pub mod service;
 mod size;
 pub mod slots;
 mod standby;
+mod transfer;
 
 pub use cluster::Cluster;
 pub use housekeeping::remove_spares_of_deleted;

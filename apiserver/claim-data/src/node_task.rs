@@ -13,7 +13,7 @@ use bytes::Bytes;
 use minipod_apiserver_tunnels::{Tenant, Tunnel, Tunnels, frame};
 use minipod_component_base::blocking_pipe::{Reader, Writer};
 use minipod_proto::{
-    claim_work::{self, CopyName, FRAME_BYTES, Inspection, Order, Report, Work},
+    claim_work::{self, CopyName, FRAME_BYTES, HostPathWork, Inspection, Order, Report, Work},
     v1::{TunnelFrame, open_stream::Request, tunnel_frame::Frame},
 };
 use tokio::{sync::mpsc, task::JoinSet};
@@ -53,7 +53,7 @@ impl NodeTask {
         let progress = Arc::<AtomicU64>::default();
         let outbound = tunnel.outbound.clone();
         let mut tasks = JoinSet::new();
-        let has_one_pass = matches!(work, Work::Restore { .. });
+        let has_one_pass = matches!(work, Work::Restore { .. } | Work::HostPaths(HostPathWork::Restore { .. }));
         tasks.spawn(dispatch_frames(tunnel, data_sender, report_sender, Arc::clone(&progress), has_one_pass));
         Ok(NodeTask {
             node: node.to_owned(),
@@ -161,6 +161,7 @@ fn tenant_of(work: &Work) -> Tenant {
         | Work::Inspect { measure_ms: 0, .. }
         | Work::CheckStandby { current_at_ms: None, .. }
         | Work::ServeDirectory { .. }
+        | Work::HostPaths(HostPathWork::Locate { .. })
         | Work::ProvideImage(_) => None,
         Work::Inspect { claims, .. } | Work::Snapshot { claims, .. } => {
             claims.first().filter(|first| claims.iter().all(|claim| claim.namespace == first.namespace))
@@ -177,6 +178,12 @@ fn tenant_of(work: &Work) -> Tenant {
         | Work::Retire { claim }
         | Work::Remove { claim, .. }
         | Work::Grow { claim }
+        | Work::HostPaths(
+            HostPathWork::Inspect { claim, .. }
+            | HostPathWork::Restore { claim, .. }
+            | HostPathWork::Undo { claim, .. }
+            | HostPathWork::Finish { claim },
+        )
         | Work::Revive { claim, .. } => Some(claim),
     };
     claim.map_or(Tenant::SERVER, |claim| Tenant::claims(&claim.namespace))

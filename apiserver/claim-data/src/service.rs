@@ -12,7 +12,7 @@ use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind, Resource,
     claim_data::{DataRecord, Role},
-    claim_work::CopyName,
+    claim_work::{CopyName, InspectedClaim},
     data_kinds::{BackupPlan, OBJECTS_FILE, Phase},
     v1::{
         BackupList, BackupName, BackupObject, BackupPassword, DiscardCopiesRequest, DiscardedCopies,
@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     Cluster, backup::SavedObject, cluster::blocking, cluster_destination::ClusterDestination,
-    decide::plan::CLUSTER_PREFIX, destination::DestinationClient, node_task::NodeTask, protect,
+    decide::plan::CLUSTER_PREFIX, destination::DestinationClient, host_paths, node_task::NodeTask, protect,
 };
 
 /// A node's time budget for measuring all its PVCs in one request. Clients wait 15 s.
@@ -41,7 +41,7 @@ fn check_namespace(request: &BackupName) -> Result<(), Status> {
     Ok(())
 }
 
-/// The `ClaimData`, `BackupCare` (backup maintenance) and `ImageRecovery` gRPC services.
+/// The `ClaimData`, `BackupCare` (backup maintenance), `ImageRecovery` and `HostPathLocator` gRPC services.
 pub struct ClaimDataApi(pub Arc<Cluster>);
 
 impl ClaimDataApi {
@@ -74,17 +74,28 @@ impl ClaimDataApi {
         let found =
             tokio::time::timeout(NODE_TIMEOUT, NodeTask::inspect(&self.0.tunnels, &node, &copies, each_ms)).await;
         let Ok(Ok(found)) = found else { return Vec::new() };
-        let measured = copies.into_iter().zip(found.claims).filter(|(_, found)| found.exists).map(|(copy, found)| {
-            let CopyName { namespace, name, .. } = copy;
-            measured_claims::Claim {
-                namespace,
-                name,
-                bytes: found.bytes,
-                files: found.files,
-                is_complete: found.is_complete,
-            }
-        });
-        measured.collect()
+
+        let mut measured = Vec::new();
+        for (copy, found) in copies.into_iter().zip(found.claims).filter(|(_, found)| found.exists) {
+            let InspectedClaim { bytes, files, is_complete, .. } =
+                self.measure_host_paths(&copy, each_ms).await.unwrap_or(found);
+            measured.push(measured_claims::Claim {
+                namespace: copy.namespace,
+                name: copy.name,
+                bytes,
+                files,
+                is_complete,
+            });
+        }
+        measured
+    }
+
+    /// `None` for an ordinary PVC. Paths that cannot be measured have an incomplete result.
+    async fn measure_host_paths(&self, copy: &CopyName, measure_ms: u64) -> Option<InspectedClaim> {
+        let claim = self.0.claim(&copy.namespace, &copy.name).ok()?;
+        let inspection = host_paths::inspect(&self.0, &claim, claim.host_paths()?, measure_ms);
+
+        Some(tokio::time::timeout(NODE_TIMEOUT, inspection).await.ok().and_then(Result::ok).unwrap_or_default())
     }
 }
 

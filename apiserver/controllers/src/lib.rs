@@ -55,6 +55,7 @@ mod revisions;
 #[cfg(test)]
 mod rollout_model;
 mod selector_index;
+pub mod short_names;
 pub mod sidecar;
 mod sleep;
 mod sources;

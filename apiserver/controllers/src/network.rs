@@ -3,11 +3,13 @@
 use std::{collections::BTreeMap, mem::take};
 
 use minipod_api_types::{
-    AddressType, EndpointHints, EndpointSlice, IpMode, Service, ServicePort, ServiceType, SessionAffinity,
+    AddressType, Endpoint, EndpointHints, EndpointSlice, IpMode, Service, ServicePort, ServiceType, SessionAffinity,
     TrafficPolicy, service_traffic,
 };
 use minipod_proto::{
-    Kind, publishing,
+    Kind,
+    network_names::{ALL_PORTS, ALSO_AT_LOOPBACK, PROJECT_LABEL},
+    publishing,
     selector::LabelSelector,
     sleep,
     v1::{
@@ -20,10 +22,8 @@ use crate::{
     ClusterView, SharedObject,
     endpoints::SERVICE_NAME,
     exposure::{self, ExposedAt, Exposure},
+    short_names,
 };
-
-/// The label of a Compose project's objects.
-const COMPOSE_PROJECT: &str = "compose.minipod.dev/project";
 
 type HintedEndpoint = (service_route::Endpoint, EndpointHints);
 
@@ -59,12 +59,25 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
     // Compose publishes unready addresses only so that a starting pod finds its own name. Its last pod stays listed.
     let overrides_publishing = spec.is_headless()
         && spec.publish_not_ready_addresses
-        && service.meta().labels.contains_key(COMPOSE_PROJECT)
+        && service.meta().labels.contains_key(PROJECT_LABEL)
         && endpoint_count(slices) > 1;
 
     // If connections can be held until a scaled-to-zero workload starts a new pod, terminating pods are not needed as a
     // fallback.
-    let endpoints = endpoints(&spec.ports, used, wake_timeout_s.is_none(), overrides_publishing);
+    let mut endpoints = endpoints(&spec.ports, used.clone(), wake_timeout_s.is_none(), overrides_publishing);
+
+    // A workload that sleeps holds its connections until a pod is ready, and is never stopped by its user.
+    let has_docker_names = short_names::has_short_names(service.meta()) && wake_timeout_s.is_none();
+    let is_served = endpoints.iter().any(|(endpoint, _)| !(endpoint.is_ending && spec.is_headless()));
+    if has_docker_names && !is_served {
+        endpoints.extend(starting_endpoints(&spec.ports, used));
+        endpoints.sort_by(|(a, _), (b, _)| a.ip.cmp(&b.ip));
+    }
+
+    let is_enabled = |key: &str| service.meta().annotations.get(key).is_some_and(|value| value == "true");
+    let has_selector = service.parsed().pod_selector().is_some();
+    let forwards_all_ports = is_enabled(ALL_PORTS) && has_selector && !spec.is_headless();
+    let is_stopped = has_docker_names && endpoints.is_empty() && short_names::is_stopped(key, view);
     let mut route = ServiceRoute {
         key: key.to_owned(),
         cluster_ip: spec.cluster_ip.clone(),
@@ -80,9 +93,13 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
         wake_timeout_seconds: wake_timeout_s.unwrap_or(0),
         health_check_node_port: if is_enforced { number(spec.health_check_node_port) } else { 0 },
         withdraws_deleted_pods: spec.is_headless()
-            && service.parsed().pod_selector().is_some()
+            && has_selector
             && (overrides_publishing || !spec.publish_not_ready_addresses),
         is_of_other_proxy: service_traffic::other_proxy(service.meta()).is_some(),
+        forwards_all_ports,
+        is_stopped,
+        is_also_at_loopback: is_enabled(ALSO_AT_LOOPBACK),
+        short_names: short_names::of_service(service.meta(), view),
         ..ServiceRoute::default()
     };
 
@@ -144,20 +161,12 @@ fn endpoints<'a>(
             continue;
         }
 
-        let target = |port: &ServicePort| slice.ports.iter().find(|target| target.name == port.name);
-        let targets: Vec<u32> =
-            ports.iter().map(|port| target(port).map_or(0, |target| number(target.port()))).collect();
+        let targets = target_ports(ports, slice);
         for endpoint in &slice.endpoints {
             let is_last_resort = endpoint.conditions().serving() && endpoint.is_terminating();
             let is_ready = endpoint.is_ready() && !(overrides_publishing && endpoint.is_terminating());
             if is_ready || (is_last_resort && with_ending) {
-                let routed = service_route::Endpoint {
-                    ip: endpoint.address().to_owned(),
-                    is_ending: !is_ready,
-                    node: endpoint.node_name().to_owned(),
-                    hostname: endpoint.hostname().to_owned(),
-                    ports: targets.clone(),
-                };
+                let routed = service_route::Endpoint { is_ending: !is_ready, ..routed_endpoint(endpoint, &targets) };
                 endpoints.push((routed, endpoint.hints().clone()));
             }
         }
@@ -165,6 +174,40 @@ fn endpoints<'a>(
 
     endpoints.sort_by(|(a, _), (b, _)| a.ip.cmp(&b.ip));
     endpoints
+}
+
+/// The IPv4 endpoints that are not terminating, whether they are ready or not.
+fn starting_endpoints<'a>(
+    ports: &[ServicePort],
+    slices: impl Iterator<Item = &'a SharedObject>,
+) -> Vec<HintedEndpoint> {
+    let mut endpoints = Vec::new();
+    for slice in slices.filter_map(SharedObject::content::<EndpointSlice>) {
+        if slice.address_type != AddressType::IPv4 {
+            continue;
+        }
+
+        let targets = target_ports(ports, slice);
+        let starting = slice.endpoints.iter().filter(|endpoint| !endpoint.is_terminating());
+        endpoints.extend(starting.map(|endpoint| (routed_endpoint(endpoint, &targets), EndpointHints::default())));
+    }
+    endpoints
+}
+
+/// The port number of a slice's endpoints for each of the Service's ports; 0: they lack that port.
+fn target_ports(ports: &[ServicePort], slice: &EndpointSlice) -> Vec<u32> {
+    let target = |port: &ServicePort| slice.ports.iter().find(|target| target.name == port.name);
+    ports.iter().map(|port| target(port).map_or(0, |target| number(target.port()))).collect()
+}
+
+fn routed_endpoint(endpoint: &Endpoint, targets: &[u32]) -> service_route::Endpoint {
+    service_route::Endpoint {
+        ip: endpoint.address().to_owned(),
+        is_ending: false,
+        node: endpoint.node_name().to_owned(),
+        hostname: endpoint.hostname().to_owned(),
+        ports: targets.to_vec(),
+    }
 }
 
 /// The ready endpoints for each node, or for each zone. As in Kubernetes, the hints count only if every ready endpoint

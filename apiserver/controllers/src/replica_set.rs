@@ -8,7 +8,7 @@ use minipod_proto::{Kind, Resource, releases::READY_LIMIT, v1::Object};
 use crate::{
     Conditions, ControllerPlan, PlanContext, SharedObject,
     owner::{count, count_to_usize, creation_order},
-    pods::{self, BURST, is_active, is_available, is_ready},
+    pods::{self, BURST, counts_as_ready, is_active, is_available},
     sleep::{self, SleepEffect},
     sources::{CopiesOfSet, pin_existing_pods, reconcile_pins},
     workload::{ReconciledObject, with_conditions},
@@ -40,7 +40,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     let mut status = ReplicaSetStatus {
         replicas: present,
         fully_labeled_replicas: count(active.iter().filter(|(pod, _)| has_all_labels(pod))),
-        ready_replicas: count(active.iter().filter(|(_, pod)| is_ready(pod))),
+        ready_replicas: count(active.iter().filter(|(_, pod)| counts_as_ready(pod))),
         available_replicas: count(active.iter().filter(|(_, pod)| is_available(pod, min_ready_s, context, plan))),
         terminating_replicas: (set.kind == Kind::ReplicaSet).then(|| count(terminating)),
         observed_generation: set.meta().generation,

@@ -16,6 +16,7 @@
 //! | [`cluster_images`] | which nodes hold an image from `minictl image load`, and which versions it has |
 //! | [`volumes`] | which PersistentVolumes a PVC has or may get |
 //! | [`policies`] | the NetworkPolicies in the form that nodes need |
+//! | [`shared_networks`] | which pods are on a network that Compose projects share |
 //! | [`timetable`] | the run times of a cron schedule |
 //! | [`autoscaler`] | the scale of a workload, and the queries to metrics adapters |
 //! | [`pod_stage`], [`needed_config`], [`jobs`] | the progress of a pod or a Job, and why a pod does not start |
@@ -46,6 +47,7 @@ pub mod quota;
 pub mod rollout_analysis;
 pub mod route_fault;
 pub mod service_ranges;
+pub mod shared_networks;
 pub mod sidecar;
 pub mod sleep;
 mod sums;

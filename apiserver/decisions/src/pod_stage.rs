@@ -5,9 +5,12 @@ use minipod_diagnosis::{
     Cause, Context, Diagnosis, diagnose, last_crash,
     status::{has_begun, is_init, own_containers},
 };
-use minipod_proto::v1::Pod;
+use minipod_proto::{container_exits, v1::Pod};
 
 use crate::{ClusterView, needed_config, pods, rollout_analysis::ALLOWED_STARTUP_EXITS};
+
+/// With Docker's short restart delays, this many exits take as long as [`ALLOWED_STARTUP_EXITS`] do otherwise.
+const ALLOWED_QUICK_EXITS: i64 = 7;
 
 /// How far a pod's startup has progressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +26,8 @@ pub enum PodStage {
     /// A container has exited more often than allowed.
     Crashed,
     Ready,
+    /// Its containers have exited with 0, and Docker's restart policy leaves them so.
+    Completed,
     NoLongerReady,
     /// The whole pod has failed.
     Ended,
@@ -44,6 +49,7 @@ pub fn stage_of<'a>(pod: &'a Pod, allowed_exits: i64, view: &dyn ClusterView) ->
     let has_crashed = crash.is_some();
     let diagnosis = crash.unwrap_or_else(|| diagnose(pod, &context));
     let stage = match diagnosis.cause {
+        _ if !has_crashed && container_exits::has_completed(pod) => PodStage::Completed,
         Cause::Succeeded => return None,
         _ if pod.is_terminal() => PodStage::Ended,
         _ if has_crashed => PodStage::Crashed,
@@ -70,7 +76,7 @@ pub fn stage_of<'a>(pod: &'a Pod, allowed_exits: i64, view: &dyn ClusterView) ->
     Some((stage, container, description))
 }
 
-/// The last crash of a container that has exited more often than allowed, in a pod that has not ended.
+/// The last crash of a container that has exited more often than allowed or stays exited, in a pod that has not ended.
 fn excess_crash(pod: &Pod, allowed_exits: i64) -> Option<Diagnosis> {
     if pod.is_terminal() {
         return None;
@@ -78,8 +84,16 @@ fn excess_crash(pod: &Pod, allowed_exits: i64) -> Option<Diagnosis> {
 
     own_containers(pod).find_map(|(spec, status)| {
         // No client waits for an init container, and many of them fail until another service is up.
-        let allowed = if is_init(pod, spec) { allowed_exits.max(ALLOWED_STARTUP_EXITS) } else { allowed_exits };
+        let allowed = if is_init(pod, spec) {
+            allowed_exits.max(ALLOWED_STARTUP_EXITS)
+        } else if allowed_exits > 0 && container_exits::policy_of(pod, &spec.name).is_some() {
+            allowed_exits.max(ALLOWED_QUICK_EXITS)
+        } else {
+            allowed_exits
+        };
+
         let diagnosis = last_crash(pod, status, &Context::default())?;
-        matches!(&diagnosis.cause, Cause::Crashed(crash) if crash.exits > allowed).then_some(diagnosis)
+        let is_excess = matches!(&diagnosis.cause, Cause::Crashed(crash) if crash.exits > allowed);
+        (is_excess || diagnosis.stays_exited()).then_some(diagnosis)
     })
 }

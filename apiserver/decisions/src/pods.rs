@@ -6,6 +6,7 @@ use minipod_api_types::{EndpointPort, IntOrString, ServicePort};
 use minipod_kube_schema::defaults;
 use minipod_proto::{
     Kind, Phase, Resource,
+    container_exits::has_completed,
     v1::{Object, ObjectMeta, Pod, Time},
 };
 use serde_json::{Value as Json, json};
@@ -86,14 +87,19 @@ pub fn is_ready(pod: &Pod) -> bool {
     pod.condition_true("Ready")
 }
 
+/// Whether a pod counts among its workload's ready replicas: it serves, or its containers have done their work.
+pub fn counts_as_ready(pod: &Pod) -> bool {
+    is_ready(pod) || has_completed(pod)
+}
+
 fn ready_since(pod: &Pod) -> Option<Time> {
     pod.condition("Ready").filter(|_| is_ready(pod)).map(|ready| ready.last_transition_time.unwrap_or_default())
 }
 
-/// Whether a pod has been ready for `min_ready_s`. If the pod is ready but not yet for long enough, this requests a new
-/// plan for the time when it becomes available.
+/// Whether a pod has been ready for `min_ready_s`, or has completed. If the pod is ready but not yet for long enough,
+/// this requests a new plan for the time when it becomes available.
 pub fn is_available(pod: &Pod, min_ready_s: i64, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
-    let Some(ready) = ready_since(pod) else { return false };
+    let Some(ready) = ready_since(pod) else { return has_completed(pod) };
     // That time is from the node's clock. If it is far ahead, the pod's creation is the last time that is known.
     let since = [ready].into_iter().chain(pod.meta().creation_timestamp).find(|time| !context.is_ahead(*time));
     let due = since.unwrap_or(Time::from_unix_ms(context.steady_since_ms)).plus_seconds(min_ready_s);

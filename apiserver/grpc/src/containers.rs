@@ -10,7 +10,7 @@ use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
 use minipod_decisions::container_restart;
 use minipod_proto::{
-    Kind, Resource,
+    Kind, Resource, features,
     v1::{
         ContainerRestartStart, Pod, RestartContainerRequest, RestartContainerResponse, containers_server::Containers,
         open_stream,
@@ -41,7 +41,8 @@ impl ContainersApi {
         request: Request<RestartContainerRequest>,
     ) -> Result<Response<RestartContainerResponse>, Status> {
         let user = Caller::of(&request).user.name.clone();
-        let RestartContainerRequest { namespace, pod, container, container_id } = request.into_inner();
+        let RestartContainerRequest { namespace, pod, container, container_id, grace_period_seconds } =
+            request.into_inner();
         let key = keys::object_key(Kind::Pod, &namespace, &pod)?;
 
         self.registry.catch_up().await?;
@@ -52,13 +53,16 @@ impl ContainersApi {
 
         let node_name = &pod.spec().node_name;
         let node = self.registry.cache.get(Kind::Node, node_name);
-        if let Some(reason) =
-            container_restart::refusal(pod, &container, node.as_ref().and_then(|node| node.object.as_node()))
-        {
+        let node = node.as_ref().and_then(|node| node.object.as_node());
+        if let Some(reason) = container_restart::refusal(pod, &container, node) {
             return Err(Status::failed_precondition(reason));
         }
+        if grace_period_seconds.is_some() && !node.is_some_and(|node| node.declares(features::COMMAND_OPTIONS)) {
+            let message = format!("the agent of node {node_name} is too old for a restart with a timeout: upgrade it");
+            return Err(Status::failed_precondition(message));
+        }
 
-        let start = ContainerRestartStart { container, container_id, user };
+        let start = ContainerRestartStart { container, container_id, user, grace_period_seconds };
         let message = match tokio::time::timeout(NODE_TIMEOUT, self.forward(pod, start)).await {
             Ok(Ok(())) => return Ok(Response::new(RestartContainerResponse {})),
             Ok(Err(status)) if matches!(status.code(), Code::Unimplemented | Code::InvalidArgument) => {

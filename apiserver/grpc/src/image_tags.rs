@@ -1,5 +1,8 @@
-//! The `ImageTags` gRPC service: has a node find the digest behind a tag, for `minictl compose pull`.
+//! The `ImageTags` and `ImageConfigs` gRPC services, for `minictl compose`: they have a node find the digest behind a
+//! tag, or read what an image declares.
 
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use minipod_api_types::{ClusterView, ServiceAccount};
@@ -7,9 +10,12 @@ use minipod_apiserver_nodes::image_queries;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
-use minipod_decisions::node_queries::{NodeQueryErrorKind, NodeResponse, WantedImage};
+use minipod_decisions::node_queries::{NodeQueryError, NodeQueryErrorKind, NodeResponse, WantedImage};
 use minipod_proto::accounts::DEFAULT_ACCOUNT;
-use minipod_proto::v1::{Node, ResolveTagRequest, ResolvedTag, image_tags_server::ImageTags};
+use minipod_proto::image_pins::ImagePin;
+use minipod_proto::v1::image_configs_server::ImageConfigs;
+use minipod_proto::v1::image_tags_server::ImageTags;
+use minipod_proto::v1::{ImageConfigRequest, ImageConfigResponse, Node, ResolveTagRequest, ResolvedTag};
 use minipod_proto::{Kind, Resource, images, names};
 use tonic::{Request, Response, Status};
 
@@ -18,7 +24,7 @@ const MAX_FAILED_NODES: usize = 3;
 /// A repository's name has at most 255 bytes, and a tag 128.
 const MAX_IMAGE_BYTES: usize = 512;
 
-/// The `ImageTags` gRPC service.
+/// The `ImageTags` and `ImageConfigs` gRPC services.
 pub struct ImageTagsApi {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
@@ -32,65 +38,122 @@ grpc_service! {
     }
 }
 
+grpc_service! {
+    impl ImageConfigs for ImageTagsApi {
+        fn get(ImageConfigRequest) -> ImageConfigResponse;
+    }
+}
+
+/// The fields that both requests have.
+struct ImageQuestion {
+    namespace: String,
+    image: String,
+    pull_policy: String,
+    node_selector: BTreeMap<String, String>,
+}
+
 impl ImageTagsApi {
     async fn resolve(&self, request: Request<ResolveTagRequest>) -> Result<Response<ResolvedTag>, Status> {
-        let request = request.into_inner();
-        if let Some(problem) = problem_of(&request) {
-            return Err(Status::invalid_argument(problem));
-        }
+        let ResolveTagRequest { namespace, image, pull_policy, node_selector } = request.into_inner();
+        let question = ImageQuestion { namespace, image, pull_policy, node_selector };
+        let (nodes, wanted) = self.prepare(question, &["Always", "Never"]).await?;
 
-        self.registry.catch_up().await?;
-        let nodes = suitable_nodes(&*self.registry.cache, &request);
-        if nodes.is_empty() {
-            return Err(Status::failed_precondition("no node that could run the image is ready"));
-        }
-
-        let pull_secrets = pull_secrets(&*self.registry.cache, &request.namespace);
-        let wanted = WantedImage { reference: request.image, pull_policy: request.pull_policy, pull_secrets };
-        let mut failures = Vec::new();
+        let mut failures = NodeFailures::default();
         for node in &nodes {
             match image_queries::resolve(&self.registry, &self.tunnels, node, &wanted).await {
                 Ok(NodeResponse::Image(pin)) => {
                     return Ok(Response::new(ResolvedTag { digest: pin.digest, ids: pin.ids }));
                 }
-                Err(error) if error.kind != NodeQueryErrorKind::Unsupported => {
-                    failures.push(format!("node {node}: {}", error.message));
-                    let is_rate_limited = matches!(error.kind, NodeQueryErrorKind::RateLimited { .. });
-                    if is_rate_limited || failures.len() == MAX_FAILED_NODES {
-                        break;
-                    }
-                }
+                Err(error) if failures.add(node, &error).is_break() => break,
                 _ => {}
             }
         }
 
-        if failures.is_empty() {
-            return Err(Status::unimplemented("the nodes' agents are too old to resolve a tag"));
+        Err(failures.into_status("resolve a tag"))
+    }
+
+    async fn get(&self, request: Request<ImageConfigRequest>) -> Result<Response<ImageConfigResponse>, Status> {
+        let ImageConfigRequest { namespace, image, pull_policy, node_selector, pin } = request.into_inner();
+        let question = ImageQuestion { namespace, image, pull_policy, node_selector };
+        let (nodes, wanted) = self.prepare(question, &["Always", "IfNotPresent", "Never"]).await?;
+        let pin = pin.map(|pin| ImagePin { digest: pin.digest, ids: pin.ids });
+
+        let mut failures = NodeFailures::default();
+        for node in &nodes {
+            match image_queries::inspect(&self.registry, &self.tunnels, node, &wanted, pin.as_ref()).await {
+                Ok(inspected) => return Ok(Response::new(inspected.into())),
+                Err(error) if failures.add(node, &error).is_break() => break,
+                Err(_) => {}
+            }
         }
-        Err(Status::failed_precondition(failures.join("; ")))
+
+        Err(failures.into_status("inspect an image"))
+    }
+
+    /// Validates a question, and returns the nodes to ask, in order.
+    async fn prepare(&self, question: ImageQuestion, policies: &[&str]) -> Result<(Vec<String>, WantedImage), Status> {
+        if let Some(problem) = problem_of(&question, policies) {
+            return Err(Status::invalid_argument(problem));
+        }
+
+        self.registry.catch_up().await?;
+        let nodes = suitable_nodes(&*self.registry.cache, &question);
+        if nodes.is_empty() {
+            return Err(Status::failed_precondition("no node that could run the image is ready"));
+        }
+
+        let pull_secrets = pull_secrets(&*self.registry.cache, &question.namespace);
+        Ok((nodes, WantedImage { reference: question.image, pull_policy: question.pull_policy, pull_secrets }))
     }
 }
 
-fn problem_of(request: &ResolveTagRequest) -> Option<String> {
-    let ResolveTagRequest { namespace, image, pull_policy, .. } = request;
+/// The messages of the nodes that have failed. Agents that are too old do not count.
+#[derive(Default)]
+struct NodeFailures(Vec<String>);
+
+impl NodeFailures {
+    /// Breaks if no further node should be asked.
+    fn add(&mut self, node: &str, error: &NodeQueryError) -> ControlFlow<()> {
+        if error.kind != NodeQueryErrorKind::Unsupported {
+            self.0.push(format!("node {node}: {}", error.message));
+        }
+
+        let is_rate_limited = matches!(error.kind, NodeQueryErrorKind::RateLimited { .. });
+        if is_rate_limited || self.0.len() == MAX_FAILED_NODES {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+
+    fn into_status(self, action: &str) -> Status {
+        if self.0.is_empty() {
+            return Status::unimplemented(format!("the nodes' agents are too old to {action}"));
+        }
+        Status::failed_precondition(self.0.join("; "))
+    }
+}
+
+fn problem_of(question: &ImageQuestion, policies: &[&str]) -> Option<String> {
+    let ImageQuestion { namespace, image, pull_policy, .. } = question;
     if names::dns_label(namespace).is_err() {
         Some(format!("namespace: found {namespace:?}, want the name of a namespace"))
     } else if image.is_empty() || image.len() > MAX_IMAGE_BYTES {
         Some(format!("image: found {} bytes, want a name such as nginx:1.27", image.len()))
-    } else if !["Always", "Never"].contains(&pull_policy.as_str()) {
-        Some(format!("pullPolicy: found {pull_policy:?}, want Always or Never"))
+    } else if !policies.contains(&pull_policy.as_str()) {
+        Some(format!("pullPolicy: found {pull_policy:?}, want {}", policies.join(" or ")))
     } else {
         None
     }
 }
 
-/// The ready nodes that the request selects. Those that have the image come first, because they could pull it before.
-fn suitable_nodes(view: &dyn ClusterView, request: &ResolveTagRequest) -> Vec<String> {
+/// The ready nodes that the question selects. Those that have the image come first, because they could pull it before.
+fn suitable_nodes(view: &dyn ClusterView, question: &ImageQuestion) -> Vec<String> {
     let all = view.list(Kind::Node, "");
     let mut nodes: Vec<&Node> = all.iter().filter_map(|node| node.as_node()).filter(|node| node.is_ready()).collect();
-    nodes.retain(|node| request.node_selector.iter().all(|(key, value)| node.meta().labels.get(key) == Some(value)));
+    nodes.retain(|node| question.node_selector.iter().all(|(key, value)| node.meta().labels.get(key) == Some(value)));
 
-    nodes.sort_by_cached_key(|node| !images::is_on(node, &request.image));
+    nodes.sort_by_cached_key(|node| !images::is_on(node, &question.image));
     nodes.iter().map(|node| node.name().to_owned()).collect()
 }
 

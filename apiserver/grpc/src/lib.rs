@@ -14,11 +14,13 @@
 //! | `stores`, `cluster_keys`, `encryption` | datastore administration, key rotation and network encryption |
 //! | `gateway`, `inspections`, `timelines`, `usage`, `versions` | diagnostics |
 //! | `open_ports` | the ports that other machines can reach |
+//! | `cluster_features` | what all nodes and API servers support |
 //! | `containers` | restarts one container of a pod |
 //! | `workloads` | wakes scaled-to-zero workloads |
 //! | `encoded`, `frames` | sends pre-encoded responses |
 #![forbid(unsafe_code)]
 
+pub mod cluster_features;
 pub mod cluster_images;
 pub mod cluster_keys;
 pub mod containers;

@@ -60,7 +60,7 @@ impl ImageReplicas {
                 missing.retain(|blob| requested.contains(blob));
                 Ok(BlobInventory { node: node.to_owned(), missing, room_bytes })
             }
-            ImageWorkResponse::Described(_) | ImageWorkResponse::Queried(_) => {
+            ImageWorkResponse::Described(_) | ImageWorkResponse::Queried(_) | ImageWorkResponse::Inspected(_) => {
                 Err(Status::internal(format!("node {node} has given an unexpected response")))
             }
         }

@@ -1,4 +1,4 @@
-//! Asks a node to resolve or pull an image for a controller. The API server itself contacts no registry, because
+//! Asks a node to resolve, inspect or pull an image. The API server itself contacts no registry, because
 //! mirrors, certificates and node-wide credentials are the nodes' settings.
 //!
 //! Dropping a query's future closes its tunnel, which cancels the node's pull.
@@ -15,7 +15,7 @@ use minipod_decisions::{
     node_queries::{NodeQueryError, NodeQueryErrorKind, NodeQueryResult, NodeResponse, WantedImage},
     pull_secrets::credentials,
 };
-use minipod_proto::{Kind, claim_work, features};
+use minipod_proto::{Kind, claim_work, features, image_declarations::InspectedImage};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -46,6 +46,26 @@ pub async fn provide(
     ask(registry, tunnels, node, query).await
 }
 
+/// Reads what the image declares that a pod with this pin would get on the node.
+///
+/// # Errors
+/// See [`NodeQueryErrorKind`].
+pub async fn inspect(
+    registry: &Registry,
+    tunnels: &Tunnels,
+    node: &str,
+    image: &WantedImage,
+    pin: Option<&ImagePin>,
+) -> Result<InspectedImage, NodeQueryError> {
+    check_support(&*registry.cache, node, features::IMAGE_CONFIGS)?;
+
+    let work = ImageWork::Inspect(with_credentials(&*registry.cache, image), pin.cloned());
+    match send(tunnels, node, &work).await? {
+        ImageWorkResponse::Inspected(result) => result.map_err(query_error),
+        _ => Err(unreachable(format!("node {node} has given no response"))),
+    }
+}
+
 /// Skips a missing Secret, as pod startup does.
 fn with_credentials(view: &dyn ClusterView, image: &WantedImage) -> claim_work::WantedImage {
     claim_work::WantedImage {
@@ -56,10 +76,17 @@ fn with_credentials(view: &dyn ClusterView, image: &WantedImage) -> claim_work::
 }
 
 async fn ask(registry: &Registry, tunnels: &Tunnels, node: &str, query: ImageQuery) -> NodeQueryResult {
-    check_support(&*registry.cache, node)?;
+    check_support(&*registry.cache, node, features::IMAGE_PINS)?;
 
+    match send(tunnels, node, &ImageWork::Query(query)).await? {
+        ImageWorkResponse::Queried(result) => result.map(NodeResponse::Image).map_err(query_error),
+        _ => Err(unreachable(format!("node {node} has given no response"))),
+    }
+}
+
+async fn send(tunnels: &Tunnels, node: &str, work: &ImageWork) -> Result<ImageWorkResponse, NodeQueryError> {
     let silent = |_| unreachable(format!("node {node} has not responded for {} s", SILENCE_LIMIT.as_secs()));
-    let opening = tunnels.open_for(Tenant::rollouts(), node, ImageWork::Query(query).to_request(), "");
+    let opening = tunnels.open_for(Tenant::rollouts(), node, work.to_request(), "");
     let opened = timeout(SILENCE_LIMIT, opening).await.map_err(silent)?;
     let mut tunnel = opened.map_err(|error| tunnel_error(&error.into()))?;
 
@@ -69,15 +96,15 @@ async fn ask(registry: &Registry, tunnels: &Tunnels, node: &str, query: ImageQue
             return Err(unreachable(format!("node {node} has given no response")));
         };
 
-        if let Some(ImageWorkResponse::Queried(result)) = ImageWorkResponse::in_frame(frame) {
-            return result.map(NodeResponse::Image).map_err(query_error);
+        if let Some(response) = ImageWorkResponse::in_frame(frame) {
+            return Ok(response);
         }
     }
 }
 
-fn check_support(view: &dyn ClusterView, node: &str) -> Result<(), NodeQueryError> {
+fn check_support(view: &dyn ClusterView, node: &str, feature: &str) -> Result<(), NodeQueryError> {
     let stored = view.get(Kind::Node, node).ok_or_else(|| unreachable(format!("node {node} does not exist")))?;
-    if stored.as_node().is_some_and(|node| node.declares(features::IMAGE_PINS)) {
+    if stored.as_node().is_some_and(|node| node.declares(feature)) {
         return Ok(());
     }
 

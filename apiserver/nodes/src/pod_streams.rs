@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use minipod_apiserver_auth::permissions::Permission;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::{
@@ -20,8 +21,8 @@ use minipod_proto::{
     error_reason::ErrorReason,
     features, releases,
     v1::{
-        AttachStart, CopyFrame, CopyStart, ExecFrame, ExecStart, LogChunk, LogsRequest, Object, Pod, PortFrame,
-        PortStart, exec_frame, open_stream::Request as RequestKind, tunnel_frame::Frame,
+        AttachStart, CopyFrame, CopyStart, CustomCommand, ExecFrame, ExecStart, LogChunk, LogsRequest, Object, Pod,
+        PortFrame, PortStart, exec_frame, open_stream::Request as RequestKind, tunnel_frame::Frame,
     },
 };
 use serde_json::json;
@@ -76,12 +77,39 @@ impl PodStreams {
         outputs: Outputs,
         input: impl Input<ExecFrame>,
     ) -> Result<Output<ExecFrame>, ApiError> {
-        if start.command.is_empty() {
-            return Err(ApiError::invalid_field("start.command", "empty; say what to run"));
-        }
+        validate_exec(&start)?;
+
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
+        if let Some(custom) = &start.custom {
+            if !custom.user.is_empty() {
+                self.permit_other_user(user, &pod, &container)?;
+            }
+            if !self.node_declares(&node, features::COMMAND_OPTIONS).await? {
+                let message = format!("node {node} cannot run a command with options: upgrade its agent");
+                return Err(ApiError::Precondition(message));
+            }
+        }
+
         start.container = container;
         Ok(connect(self.enter(user, &pod, &node, RequestKind::Exec(start), outputs).await?, input))
+    }
+
+    /// Only a user who could create this pod with another user may choose the user of a command.
+    fn permit_other_user(&self, user: &User, pod: &Pod, container: &str) -> Result<(), ApiError> {
+        if pod.spec().helper(container).is_some() || pod.spec().container(container).is_none() {
+            let problem = "a command in an injected sidecar or an ephemeral container has the container's user";
+            return Err(ApiError::invalid_field("start.custom.user", problem));
+        }
+
+        let permission = Permission { namespace: pod.namespace().to_owned(), ..Permission::new("create", "", "pods") };
+        let allowed = self.chain.access.check(user, &[permission]);
+        allowed.map_err(|denial| ApiError::Forbidden(format!("choose the user of a command: {}", denial.message())))
+    }
+
+    async fn node_declares(&self, node: &str, feature: &str) -> Result<bool, ApiError> {
+        let stored = self.chain.registry.read(Kind::Node, node).await?;
+        let stored_node = stored.as_ref().and_then(|entry| Object::as_node(&entry.object));
+        Ok(stored_node.is_some_and(|node| node.declares(feature)))
     }
 
     /// Connects to the input and output of a container's main process.
@@ -154,9 +182,7 @@ impl PodStreams {
         };
 
         // An older agent would ignore the field, and copy into the container.
-        let stored = self.chain.registry.read(Kind::Node, &node).await?;
-        let stored_node = stored.as_ref().and_then(|entry| Object::as_node(&entry.object));
-        if !stored_node.is_some_and(|node| node.declares(features::FILL_VOLUMES)) {
+        if !self.node_declares(&node, features::FILL_VOLUMES).await? {
             return Err(ApiError::Precondition(format!("node {node} cannot fill volumes: upgrade its agent")));
         }
 
@@ -237,6 +263,30 @@ pub(crate) fn log_chunks(tunnel: Tunnel) -> Output<LogChunk> {
     ReceiverStream::new(receiver)
 }
 
+fn command_of(start: &ExecStart) -> &[String] {
+    start.custom.as_ref().map_or(&start.command, |custom| &custom.command)
+}
+
+fn validate_exec(start: &ExecStart) -> Result<(), ApiError> {
+    if command_of(start).is_empty() {
+        return Err(ApiError::invalid_field("start.command", "empty; say what to run"));
+    }
+    let Some(CustomCommand { env, working_dir, .. }) = &start.custom else { return Ok(()) };
+
+    // A node that runs an earlier release would run a command that the webhooks have not seen.
+    if !start.command.is_empty() {
+        return Err(ApiError::invalid_field("start.command", "want it empty, because start.custom has the command"));
+    }
+    if env.iter().any(|pair| pair.split_once('=').is_none_or(|(name, _)| name.is_empty())) {
+        return Err(ApiError::invalid_field("start.custom.env", "want NAME=VALUE"));
+    }
+    if !working_dir.is_empty() && !working_dir.starts_with('/') {
+        return Err(ApiError::invalid_field("start.custom.workingDir", "want an absolute path, such as /app"));
+    }
+
+    Ok(())
+}
+
 /// The subresource and the options that webhooks see for a request. A copy counts as exec, as it does with kubectl.
 fn for_webhooks(request: &RequestKind, outputs: Outputs) -> (&'static str, serde_json::Value) {
     let with_streams = |mut options: serde_json::Value, stdin: bool| {
@@ -254,7 +304,7 @@ fn for_webhooks(request: &RequestKind, outputs: Outputs) -> (&'static str, serde
     };
 
     match request {
-        RequestKind::Exec(start) => exec(&start.container, &start.command, start.stdin),
+        RequestKind::Exec(start) => exec(&start.container, command_of(start), start.stdin),
         RequestKind::Copy(start) => {
             exec(&start.container, &["tar".to_owned(), String::from_utf8_lossy(&start.path).into_owned()], start.upload)
         }
@@ -285,6 +335,24 @@ fn container_of(pod: &Pod, key: &str, wanted: &str) -> Result<String, ApiError> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_custom_command_is_the_only_command() {
+        let custom = CustomCommand { command: vec!["id".into()], ..CustomCommand::default() };
+        let start = |custom| ExecStart { custom: Some(custom), ..ExecStart::default() };
+        assert!(validate_exec(&start(custom.clone())).is_ok());
+        let (_, seen) = for_webhooks(&RequestKind::Exec(start(custom.clone())), Outputs::default());
+        assert_eq!(seen["command"], json!(["id"]));
+
+        for invalid in [
+            ExecStart { command: vec!["ls".into()], ..start(custom.clone()) },
+            start(CustomCommand::default()),
+            start(CustomCommand { env: vec!["A".into()], ..custom.clone() }),
+            start(CustomCommand { working_dir: "app".into(), ..custom }),
+        ] {
+            assert!(validate_exec(&invalid).is_err(), "{invalid:?}");
+        }
+    }
 
     #[test]
     fn webhooks_get_the_streams_that_a_client_asks_for() {

@@ -122,7 +122,7 @@ kinds! {
     PodNotReady Warning 600;
     /// A deleted pod does not terminate.
     PodNotEnding Warning 600;
-    /// A pod without a controller has failed, or a workload's pods fail one after another.
+    /// A pod or container has failed and nothing replaces it, or a workload's pods fail one after another.
     PodFailed Warning 60;
     /// The API server rejects a workload's pods.
     CannotCreatePods Warning 180;

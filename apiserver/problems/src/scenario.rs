@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_clock::Timers;
 use minipod_decisions::{
     fake::Objects,
+    pods::counts_as_ready,
     route_fault::{FaultEvidence, RouteFault},
 };
 use minipod_proto::{
@@ -434,7 +435,7 @@ impl Scenario {
             let pods = self.objects.0.values().filter_map(|object| object.as_pod().zip(object.meta().controller()));
             let own = pods.filter(|(pod, owner)| owner.name.trim_end_matches("-rs") == name && !pod.is_terminal());
             let ready: Vec<bool> =
-                own.filter(|(pod, _)| !pod.is_terminating()).map(|(pod, _)| pod.condition_true("Ready")).collect();
+                own.filter(|(pod, _)| !pod.is_terminating()).map(|(pod, _)| counts_as_ready(pod)).collect();
             let counts = (ready.len(), ready.iter().filter(|is_ready| **is_ready).count());
             let status = match kind {
                 Kind::DaemonSet => json!({"currentNumberScheduled": counts.0, "numberReady": counts.1}),

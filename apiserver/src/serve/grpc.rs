@@ -9,6 +9,7 @@ use minipod_apiserver_auth::{listener::Connection, middleware::AuthLayer};
 use minipod_apiserver_claim_data::service::ClaimDataApi;
 use minipod_apiserver_grpc::{
     REQUEST_LIMIT_BYTES,
+    cluster_features::ClusterFeaturesApi,
     cluster_images::ClusterImagesApi,
     cluster_keys::ClusterKeysApi,
     containers::ContainersApi,
@@ -44,9 +45,11 @@ use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
         alarms_server::AlarmsServer, backup_care_server::BackupCareServer, claim_data_server::ClaimDataServer,
-        cluster_images_server::ClusterImagesServer, cluster_keys_server::ClusterKeysServer,
-        containers_server::ContainersServer, encryption_server::EncryptionServer, explaining_server::ExplainingServer,
-        gateway_server::GatewayServer, identities_server::IdentitiesServer, image_blobs_server::ImageBlobsServer,
+        cluster_features_server::ClusterFeaturesServer, cluster_images_server::ClusterImagesServer,
+        cluster_keys_server::ClusterKeysServer, containers_server::ContainersServer,
+        encryption_server::EncryptionServer, explaining_server::ExplainingServer, gateway_server::GatewayServer,
+        host_path_locator_server::HostPathLocatorServer, identities_server::IdentitiesServer,
+        image_blobs_server::ImageBlobsServer, image_configs_server::ImageConfigsServer,
         image_recovery_server::ImageRecoveryServer, image_tags_server::ImageTagsServer,
         image_usage_server::ImageUsageServer, images_server::ImagesServer, inspections_server::InspectionsServer,
         kept_logs_server::KeptLogsServer, key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer,
@@ -55,7 +58,8 @@ use minipod_proto::{
         problems_server::ProblemsServer, relays_server::RelaysServer, routing_peers_server::RoutingPeersServer,
         routing_server::RoutingServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
         stores_server::StoresServer, timelines_server::TimelinesServer, traffic_server::TrafficServer,
-        usage_server::UsageServer, versions_server::VersionsServer, workloads_server::WorkloadsServer,
+        usage_server::UsageServer, versions_server::VersionsServer, volume_transfers_server::VolumeTransfersServer,
+        workloads_server::WorkloadsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -160,6 +164,7 @@ pub fn services(
     let cluster_images = ClusterImagesApi { replicas: components.image_replicas.clone(), chain: chain() };
     services.add_service(ClusterImagesServer::new(cluster_images.clone()));
     services.add_service(ImageBlobsServer::new(cluster_images));
+    services.add_service(ImageConfigsServer::new(ImageTagsApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(ImageTagsServer::new(ImageTagsApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
     services.add_service(TimelinesServer::new(TimelinesApi { registry: registry(), tunnels: tunnels() }));
@@ -171,6 +176,8 @@ pub fn services(
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&components.chain.access))));
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
     services.add_service(ImageRecoveryServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
+    services.add_service(HostPathLocatorServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
+    services.add_service(VolumeTransfersServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
     services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
     services.add_service(ContainersServer::new(ContainersApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(RoutingServer::new(RoutingApi(RoutingBarrier::new(tunnels()))));
@@ -181,6 +188,7 @@ pub fn services(
     services.add_service(ProblemsServer::new(problems));
     services.add_service(AlarmsServer::new(AlertsApi(registry())));
     services.add_service(VersionsServer::new(VersionsApi));
+    services.add_service(ClusterFeaturesServer::new(ClusterFeaturesApi(registry())));
     services.add_service(NodeAccessServer::new(NodeAccessApi { tunnels: tunnels() }));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
     services.add_service(InspectionsServer::new(inspections));

@@ -13,7 +13,7 @@ use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::network::{RuleTable, ServiceRows};
 use minipod_apiserver_tunnels::routing::TableRevisions;
 use minipod_apiserver_write::registry::Registry;
-use minipod_controllers::network;
+use minipod_controllers::{network, short_names};
 use minipod_decisions::exposure;
 use minipod_proto::{
     Kind,
@@ -41,8 +41,13 @@ pub async fn run(
     let cache = &*registry.cache;
     super::retry::caught_up(&registry).await;
     let mut range = registry.settings.until(|_| true).await.services;
-    let change_listener = cache.follow(|kind, _| {
-        matches!(kind, Kind::Service | Kind::EndpointSlice | Kind::Namespace | Kind::ConfigMap | Kind::Node)
+    let change_listener = cache.follow(|kind, has_policies| match kind {
+        Kind::Service | Kind::EndpointSlice | Kind::Namespace | Kind::ConfigMap | Kind::Node | Kind::NetworkPolicy => {
+            true
+        }
+        // Only the Deployments of Compose projects matter, and each project has a policy.
+        Kind::Deployment => has_policies,
+        _ => false,
     });
 
     let mut services = Services::default();
@@ -134,6 +139,17 @@ impl Services {
                 Kind::Service => drop(stale.insert(last.key.clone())),
                 Kind::EndpointSlice => {
                     stale.extend(before.iter().chain(after).filter_map(|slice| network::service_of(&slice.object)));
+                }
+                Kind::NetworkPolicy => {
+                    for policy in before.iter().chain(after) {
+                        stale.extend(short_names::concerned_by(policy.object.meta(), cache));
+                    }
+                }
+                Kind::Deployment => {
+                    let service = cache.get(Kind::Service, &last.key);
+                    if service.is_some_and(|service| short_names::has_short_names(service.object.meta())) {
+                        stale.insert(last.key.clone());
+                    }
                 }
                 Kind::ConfigMap => has_new_pool |= last.key == exposure::pool_key(),
                 _ => {}

@@ -93,6 +93,11 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
         "Explaining/Explain" => with!(ExplainRequest { namespace }).encode_to_vec(),
         "Explaining/Fit" => with!(FitRequest { pods: vec![with!(Pod { metadata })] }).encode_to_vec(),
         "Identities/CreateToken" => with!(CreateTokenRequest { namespace }).encode_to_vec(),
+        "VolumeTransfers/Transfer" => {
+            let start = volume_transfer_frame::Frame::Start(with!(VolumeTransferStart { namespace }));
+            VolumeTransferFrame { frame: Some(start) }.encode_to_vec()
+        }
+        "ImageConfigs/Get" => with!(ImageConfigRequest { namespace }).encode_to_vec(),
         "ImageTags/Resolve" => with!(ResolveTagRequest { namespace }).encode_to_vec(),
         "Routing/AwaitLoaded" => AwaitRoutingRequest { node }.encode_to_vec(),
         "NodeImages/Named" => with!(NamedImagesRequest { node }).encode_to_vec(),

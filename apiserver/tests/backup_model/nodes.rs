@@ -150,6 +150,7 @@ impl ModelEnvironment {
         }
 
         let tree = SourceVolume {
+            entries: None,
             root,
             claim: claim.name().to_owned(),
             backup: request.backup.to_owned(),
@@ -205,6 +206,10 @@ impl BackupEnvironment for ModelEnvironment {
 
     fn permit(&self, _: &str) -> JobResult<()> {
         Ok(())
+    }
+
+    fn check_host_paths<'a>(&'a self, _: &'a Claim) -> BoxFuture<'a, JobResult<()>> {
+        Box::pin(ready(Ok(())))
     }
 
     fn begin(&self, status: PlanStatus) -> BoxFuture<'_, JobResult<()>> {

@@ -51,6 +51,11 @@ impl Error {
         Error { cause: Cause::Volume, ..self }
     }
 
+    /// Prefixes the message, and keeps the cause.
+    pub(crate) fn within(self, subject: impl std::fmt::Display) -> Error {
+        Error { cause: self.cause, ..Error::new(format!("{subject}: {self}")) }
+    }
+
     pub(crate) fn wrong_password() -> Error {
         Error { cause: Cause::WrongPassword, ..Error::new("open the repository: the password is wrong") }
     }
@@ -106,10 +111,7 @@ pub(crate) trait Context<T> {
 
 impl<T, E: StdError + 'static> Context<T> for Result<T, E> {
     fn context(self, operation: impl std::fmt::Display) -> Result<T, Error> {
-        self.map_err(|error| {
-            let error = Error::of(&error);
-            Error { cause: error.cause, ..Error::new(format!("{operation}: {error}")) }
-        })
+        self.map_err(|error| Error::of(&error).within(operation))
     }
 }
 

@@ -44,6 +44,7 @@ pub use repository::{CLUSTER_REPOSITORY, Repository, namespace_repository};
 pub use save::{
     SavedVolume, SourceVolume,
     capture::{PreCopy, VolumeCapture},
+    selection::{open_without_links, path_of_handle},
 };
 pub use storage::{
     SharedStorage, Storage,

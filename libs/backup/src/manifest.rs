@@ -88,6 +88,12 @@ pub struct ClaimCopy {
     pub disk_bytes: Option<u64>,
     /// The glob patterns of excluded paths.
     pub excluded: Vec<String>,
+    /// If the PVC stood for host paths: their root, which is the snapshot's root.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub host_root: String,
+    /// The saved paths, relative to `host_root`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_entries: Vec<String>,
     /// Why the copy cannot be restored. Only `Repository::backups` sets it.
     #[serde(skip)]
     pub damage: Option<String>,

@@ -2,7 +2,9 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    path::Path,
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -21,6 +23,7 @@ use crate::{
     },
     reader::{BlobSource, ReloadingReader},
     repository::Repository,
+    save::selection::snapshot_path,
     task::Task,
 };
 
@@ -36,12 +39,26 @@ impl Repository {
         into: &Path,
         progress: Arc<AtomicU64>,
     ) -> Result<(), Error> {
+        self.restore_entries(snapshot, claim, &[".".to_owned()], into, progress)
+    }
+
+    /// As [`Repository::restore_tree`], for those of these relative paths that the snapshot has, and their parents.
+    pub fn restore_entries(
+        &self,
+        snapshot: &str,
+        claim: &str,
+        entries: &[String],
+        into: &Path,
+        progress: Arc<AtomicU64>,
+    ) -> Result<(), Error> {
         let restore = || {
             let top = find_top(&self.files, snapshot)?;
             let top = top.ok_or_else(|| Error::new(format!("the repository has no snapshot {snapshot:?}")))?;
             let blobs = Arc::new(ReloadingReader::new(&self.files));
             let root = blobs.volume(top, claim)?;
-            let mut items = RestoreQueue { blobs, levels: Vec::new(), chunks: VecDeque::new(), queue: VecDeque::new() };
+            let wanted = entries.iter().map(|entry| snapshot_path(entry).to_owned()).collect();
+            let mut items =
+                RestoreQueue { blobs, wanted, levels: Vec::new(), chunks: VecDeque::new(), queue: VecDeque::new() };
             items.enter(Vec::new(), root)?;
 
             let mut builder = Builder::new(into)?;
@@ -67,6 +84,8 @@ enum RestoreItem {
 /// The entries of a snapshot and their chunks, in depth-first order.
 struct RestoreQueue {
     blobs: Arc<ReloadingReader>,
+    /// Only these paths are restored, with their parents and their content.
+    wanted: Vec<PathBuf>,
     /// The open directories, with their paths. The builder checks each path, and limits their depth.
     levels: Vec<(Vec<u8>, Nodes)>,
     /// The chunks of the last queued entry that are not queued yet.
@@ -99,7 +118,10 @@ impl RestoreQueue {
                 continue;
             };
             let path = if directory.is_empty() { node.name() } else { [&directory[..], &node.name()].join(&b'/') };
-            self.enter(path, node)?;
+            let found = Path::new(OsStr::from_bytes(&path));
+            if self.wanted.iter().any(|wanted| found.starts_with(wanted) || wanted.starts_with(found)) {
+                self.enter(path, node)?;
+            }
         }
 
         Ok(())

@@ -59,6 +59,7 @@ impl Fixture {
         let sync = SyncPoint::make(&root).unwrap();
         let scratch = self.path("scratch");
         SourceVolume {
+            entries: None,
             root,
             claim: "data".into(),
             backup: backup.into(),

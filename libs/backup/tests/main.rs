@@ -10,5 +10,6 @@ mod memory;
 mod prune;
 mod restic;
 mod s3;
+mod selections;
 mod volumes;
 mod wire;

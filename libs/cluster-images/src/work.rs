@@ -3,6 +3,8 @@
 //! replicated across nodes. Each agent receives a *table* of them, which says which nodes hold the replicas.
 
 use bytes::Bytes;
+use minipod_proto::claim_work::WantedImage;
+use minipod_proto::image_declarations::InspectedImage;
 use minipod_proto::image_pins::ImagePin;
 use minipod_proto::v1::{open_stream::Request, tunnel_frame::Frame};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -48,6 +50,9 @@ pub enum ImageWork {
     },
     /// Resolves or pulls any image. The response is [`ImageWorkResponse::Queried`].
     Query(ImageQuery),
+    /// Reads the config of the image that a pod with this pin would get, without downloading layers. It needs the node
+    /// feature `ImageConfigs`. The response is [`ImageWorkResponse::Inspected`].
+    Inspect(WantedImage, Option<ImagePin>),
 }
 
 /// A file of an archive.
@@ -73,6 +78,8 @@ pub enum ImageWorkResponse {
     Described(Vec<DescribedImage>),
     /// The content of the image in an [`ImageWork::Query`].
     Queried(Result<ImagePin, ImageFailure>),
+    /// See [`ImageWork::Inspect`].
+    Inspected(Result<InspectedImage, ImageFailure>),
 }
 
 /// One image of an archive, for one architecture.

@@ -10,11 +10,13 @@
 //! | convert the tree to the model, and validate it | `read`, `model` |
 //!
 //! `syntax` parses short forms such as ports and durations. `load_context` collects errors and enforces size limits.
+//! `arguments` parses command-line flags that share a key's syntax.
 //!
 //! The crate accepts some files that Docker Compose rejects if their meaning is clear: a number instead of a string, a
 //! key without a value, or a duplicate list item. It does not validate the values of keys that the model has no field
 //! for (untyped keys).
 
+mod arguments;
 mod assemble;
 mod env_file;
 mod find;
@@ -34,6 +36,7 @@ mod yaml;
 
 use std::rc::Rc;
 
+pub use arguments::{parse_mount, split_command};
 pub use inputs::{ComposeInputs, ComposeOptions, InputsInMemory, MAX_FILE_BYTES};
 pub use model::*;
 pub use problem::{ComposeProblem, ComposeProblems, FileLocation};

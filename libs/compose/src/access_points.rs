@@ -88,7 +88,7 @@ impl<'a> ProjectAccessPoints<'a> {
         } else if leader.has_network_mode("host") {
             let message =
                 format!("an administrator must run `minictl gateway set host-network-backends={}`", draft.namespace);
-            draft.diagnostics.note(location, member.key(KEY), message);
+            draft.diagnostics.warn(location, member.key(KEY), message);
         }
 
         // The Ingress needs its own backend Service, because the main one may publish pods that are not ready.

@@ -1,13 +1,13 @@
 //! Lists the PersistentVolumeClaims (PVCs) that a Compose project declares, and where each comes from. This does not
 //! translate the project into objects, so it also works for files that `minictl compose up` would reject.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_compose_file::{ComposeProject, ComposeVolume, MountSource};
 
 use crate::{
-    mounts::NODE_CLAIM,
-    names::{directory_claim, label_of, mount_name, object_name, short_hash},
+    data_layout::{HOST_PATH_CLAIM_PREFIX, NODE_CLAIM, PROJECT_PATHS_CLAIM, TREE_CLAIM, anonymous_claim},
+    names::{directory_claim, label_of, object_name, short_hash},
 };
 
 /// The Compose declaration behind a PVC.
@@ -30,9 +30,10 @@ pub enum DeclaredClaim {
 }
 
 /// The PVCs of the active services, by name. If several declarations map to one name, the one that protects the data
-/// wins.
+/// wins. `existing` is as for [`volume_claims`].
 #[must_use]
-pub fn declared_claims(project: &ComposeProject) -> BTreeMap<String, DeclaredClaim> {
+pub fn declared_claims(project: &ComposeProject, existing: &ExistingClaims) -> BTreeMap<String, DeclaredClaim> {
+    let volume_claims = volume_claims(project, existing);
     let mut owned = BTreeMap::new();
     let mut protected = BTreeMap::new();
 
@@ -42,7 +43,7 @@ pub fn declared_claims(project: &ComposeProject) -> BTreeMap<String, DeclaredCla
             protected.insert(object_name(name), DeclaredClaim::External);
         } else {
             let identity = identity(project, key, volume);
-            owned.insert(label_of(&[key]), DeclaredClaim::Named { key: key.clone(), identity });
+            owned.insert(volume_claims[key].clone(), DeclaredClaim::Named { key: key.clone(), identity });
         }
     }
 
@@ -50,7 +51,7 @@ pub fn declared_claims(project: &ComposeProject) -> BTreeMap<String, DeclaredCla
         for mount in &service.mounts {
             match &mount.value.source {
                 MountSource::Volume { name: None, .. } => {
-                    owned.insert(mount_name(&object_name(name), &mount.value.target), DeclaredClaim::Anonymous);
+                    owned.insert(anonymous_claim(name, &mount.value.target), DeclaredClaim::Anonymous);
                 }
                 MountSource::Bind { path, is_relative: true, .. } => {
                     protected.insert(directory_claim(&project.directory, path), DeclaredClaim::Directory);
@@ -64,12 +65,59 @@ pub fn declared_claims(project: &ComposeProject) -> BTreeMap<String, DeclaredCla
     owned
 }
 
+/// The project's existing PVCs by name, each with the identity of its named volume, if that is recorded.
+type ExistingClaims = BTreeMap<String, Option<String>>;
+
+/// The PVCs of the project's own named volumes, by key. As in Docker, a volume's `name` identifies its data, so a new
+/// key with the same `name` gets the PVC of the old key.
+///
+/// `existing` has the project's PVCs by name, each with the identity of its named volume, if that is recorded.
+#[must_use]
+pub fn volume_claims(project: &ComposeProject, existing: &ExistingClaims) -> BTreeMap<String, String> {
+    let mut claims = BTreeMap::new();
+    let mut new_volumes = Vec::new();
+
+    for (key, volume) in project.volumes.iter().filter(|(_, volume)| !volume.external) {
+        let identity = identity(project, key, volume);
+        match existing_claim(key, &identity, existing) {
+            Some(claim) => _ = claims.insert(key.clone(), claim),
+            None => new_volumes.push((key, identity)),
+        }
+    }
+
+    let taken: BTreeSet<String> = claims.values().cloned().collect();
+    let mut by_identity = BTreeMap::new();
+    for (key, identity) in new_volumes {
+        let mut claim = label_of(&[key]);
+        if taken.contains(&claim) {
+            claim = label_of(&[key, &short_hash(&identity, 6)]);
+        }
+
+        claims.insert(key.clone(), by_identity.entry(identity).or_insert(claim).clone());
+    }
+
+    claims
+}
+
+fn existing_claim(key: &str, identity: &str, existing: &ExistingClaims) -> Option<String> {
+    let usual = label_of(&[key]);
+    let is_same_volume = |recorded: &Option<String>| recorded.as_deref() == Some(identity);
+
+    if existing.get(&usual).is_some_and(|recorded| recorded.is_none() || is_same_volume(recorded)) {
+        return Some(usual);
+    }
+    existing.iter().find(|(_, recorded)| is_same_volume(recorded)).map(|(claim, _)| claim.clone())
+}
+
 /// Omits the project name, which restoring a backup can change. An explicit `name` is hashed because it may come from a
 /// variable.
 fn identity(project: &ComposeProject, key: &str, volume: &ComposeVolume) -> String {
-    match &volume.name {
-        Some(name) if name.value != format!("{}_{key}", project.name) => format!("#{}", short_hash(&name.value, 16)),
-        _ => key.to_owned(),
+    let Some(name) = &volume.name else { return key.to_owned() };
+
+    // Docker calls a volume without a `name` PROJECT_KEY.
+    match name.value.strip_prefix(&format!("{}_", project.name)) {
+        Some(other_key) if other_key == key || !name.from_variable => other_key.to_owned(),
+        _ => format!("#{}", short_hash(&name.value, 16)),
     }
 }
 
@@ -77,5 +125,9 @@ fn identity(project: &ComposeProject, key: &str, volume: &ComposeVolume) -> Stri
 #[must_use]
 pub fn is_bind_mount_name(claim: &str) -> bool {
     let inner = claim.strip_prefix("outer-").unwrap_or(claim);
-    claim == NODE_CLAIM || inner == "dir" || inner.starts_with("dir-")
+
+    [NODE_CLAIM, PROJECT_PATHS_CLAIM].contains(&claim)
+        || inner == "dir"
+        || inner.starts_with("dir-")
+        || [TREE_CLAIM, HOST_PATH_CLAIM_PREFIX].iter().any(|prefix| claim.starts_with(prefix))
 }

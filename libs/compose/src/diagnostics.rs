@@ -1,4 +1,4 @@
-//! Collects the errors and notes produced while translating a Compose project.
+//! Collects the errors, warnings and notes produced while translating a Compose project.
 
 use minipod_compose_file::{ComposeProblem, ComposeProblems, FileLocation, Located};
 
@@ -8,6 +8,7 @@ const MAX_ERRORS: usize = 100;
 #[derive(Default)]
 pub(crate) struct Diagnostics {
     errors: Vec<ComposeProblem>,
+    warnings: Vec<ComposeProblem>,
     notes: Vec<ComposeProblem>,
 }
 
@@ -24,7 +25,12 @@ impl Diagnostics {
         self.refuse(&found.location, key, format!("found {shown}, want {wanted}"));
     }
 
-    /// Records a difference from Docker's behavior.
+    /// Records a difference from Docker that concerns the user's data, or who can reach a service. `up` always shows it.
+    pub fn warn(&mut self, location: &FileLocation, key: impl Into<String>, message: impl Into<String>) {
+        self.warnings.push(ComposeProblem::new(location, key, message));
+    }
+
+    /// Records a harmless difference from Docker. `up` folds the notes into one line.
     pub fn note(&mut self, location: &FileLocation, key: impl Into<String>, message: impl Into<String>) {
         self.notes.push(ComposeProblem::new(location, key, message));
     }
@@ -35,6 +41,14 @@ impl Diagnostics {
 
     pub fn has_errors(&self) -> bool {
         !self.errors.is_empty()
+    }
+
+    /// Removes and returns the warnings, in line order.
+    pub fn take_warnings(&mut self) -> Vec<ComposeProblem> {
+        let mut warnings = std::mem::take(&mut self.warnings);
+        warnings.sort();
+        warnings.dedup();
+        warnings
     }
 
     /// Returns the notes, or the errors if there are any.

@@ -15,6 +15,7 @@ use sha2::Sha256;
 use crate::{
     diagnostics::Diagnostics,
     extension::{ServiceExtension, VolumeExtension},
+    facts::ClusterFacts,
     local::LocalFiles,
     object_set::{ComposeObjectSet, DraftObject},
     plan::PlannedUpload,
@@ -25,6 +26,7 @@ pub(crate) struct ProjectDraft<'a> {
     pub project: &'a ComposeProject,
     pub namespace: String,
     pub files: &'a dyn LocalFiles,
+    pub facts: &'a ClusterFacts,
     pub volume_defaults: VolumeExtension,
     pub diagnostics: Diagnostics,
     pub objects: ComposeObjectSet,
@@ -59,6 +61,8 @@ pub(crate) struct PodMember<'a> {
     pub id: String,
     pub service: &'a ComposeService,
     pub extension: ServiceExtension,
+    /// Whether its workload is one of the [`ClusterFacts::legacy_workloads`].
+    pub is_legacy: bool,
 }
 
 impl PodMember<'_> {

@@ -36,8 +36,17 @@ pub(crate) struct VolumeExtension {
     pub class: Option<String>,
 }
 
+/// `x-minipod.data` of a project.
+pub(crate) struct DataExtension {
+    /// New mounts are uploaded even if the project directory is on a node.
+    pub upload: bool,
+    /// The host paths outside the project directory that backups include.
+    pub backup: Vec<Located<String>>,
+}
+
 /// `x-minipod` of a project.
 pub(crate) struct ProjectExtension {
+    pub data: DataExtension,
     pub backup: Option<(FileLocation, PlanSpec)>,
     /// The defaults for all PersistentVolumeClaims.
     pub volumes: VolumeExtension,
@@ -45,17 +54,22 @@ pub(crate) struct ProjectExtension {
     pub publish_on: Option<String>,
 }
 
-type UntypedEntry = Located<UntypedValue>;
+pub(crate) type UntypedEntry = Located<UntypedValue>;
 
 /// Reads a map with known keys. An invalid value is reported and then treated as absent.
-struct SectionReader<'a> {
+pub(crate) struct SectionReader<'a> {
     key: String,
     entries: &'a [(String, UntypedEntry)],
     diagnostics: &'a mut Diagnostics,
 }
 
 impl<'a> SectionReader<'a> {
-    fn open(section: Option<&'a UntypedEntry>, key: String, known: &[&str], diagnostics: &'a mut Diagnostics) -> Self {
+    pub fn open(
+        section: Option<&'a UntypedEntry>,
+        key: String,
+        known: &[&str],
+        diagnostics: &'a mut Diagnostics,
+    ) -> Self {
         let entries = match section {
             Some(Located { value: UntypedValue::Map(entries), .. }) => entries.as_slice(),
             None | Some(Located { value: UntypedValue::Null, .. }) => &[],
@@ -103,7 +117,7 @@ impl<'a> SectionReader<'a> {
         Some(text)
     }
 
-    fn text(&mut self, name: &str, wanted: &str, is_valid: fn(&str) -> bool) -> Option<Located<String>> {
+    pub fn text(&mut self, name: &str, wanted: &str, is_valid: fn(&str) -> bool) -> Option<Located<String>> {
         self.checked(name, self.entry(name)?, wanted, is_valid)
     }
 
@@ -135,7 +149,7 @@ impl<'a> SectionReader<'a> {
     }
 }
 
-fn is_subdomain(text: &str) -> bool {
+pub(crate) fn is_subdomain(text: &str) -> bool {
     dns_subdomain(text).is_ok()
 }
 
@@ -149,13 +163,14 @@ fn is_plain_path(text: &str) -> bool {
 }
 
 /// Checks only the general form. The API server validates the schedule's fields.
-fn is_schedule(text: &str) -> bool {
+pub(crate) fn is_schedule(text: &str) -> bool {
     text.starts_with('@') || text.split_whitespace().count() == 5
 }
 
 impl ServiceExtension {
     pub fn read(section: Option<&UntypedEntry>, key: String, diagnostics: &mut Diagnostics) -> Self {
-        let known = ["host", "port", "path", "sleep", "sleep_depth", "one_off", "rollback", "node", "publish_on"];
+        let known =
+            ["host", "port", "path", "sleep", "sleep_depth", "one_off", "rollback", "node", "publish_on", "update"];
         let mut reader = SectionReader::open(section, key, &known, diagnostics);
         reader.only_beside("host", &["port", "path"]);
         reader.only_beside("sleep", &["sleep_depth"]);
@@ -193,14 +208,33 @@ impl VolumeExtension {
     }
 }
 
+impl DataExtension {
+    fn read(section: Option<&UntypedEntry>, diagnostics: &mut Diagnostics) -> Self {
+        let mut reader = SectionReader::open(section, "x-minipod.data".to_owned(), &["upload", "backup"], diagnostics);
+        let paths = match reader.entry("backup") {
+            Some(Located { value: UntypedValue::List(paths), .. }) => paths.iter().collect(),
+            single => Vec::from_iter(single),
+        };
+
+        let wanted = "a mounted path such as /srv/media, ../shared or ~/photos";
+        let is_path = |text: &str| text.starts_with(['/', '.', '~']);
+        Self {
+            upload: reader.parsed("upload", "true or false").unwrap_or(false),
+            backup: paths.into_iter().filter_map(|path| reader.checked("backup", path, wanted, is_path)).collect(),
+        }
+    }
+}
+
 impl ProjectExtension {
     pub fn read(section: Option<&UntypedEntry>, diagnostics: &mut Diagnostics) -> Self {
-        let known = ["backup", "volumes", "publish_on"];
+        let known = ["backup", "data", "volumes", "publish_on", "update"];
         let mut reader = SectionReader::open(section, "x-minipod".to_owned(), &known, diagnostics);
         let publish_on = reader.node_selector("publish_on").map(|selector| selector.value);
         let backup = reader.entry("backup").cloned();
         let volumes = reader.entry("volumes").cloned();
+        let data = reader.entry("data").cloned();
         Self {
+            data: DataExtension::read(data.as_ref(), diagnostics),
             backup: backup.map(|backup| (backup.location.clone(), backup_plan(&backup, diagnostics))),
             volumes: VolumeExtension::read(volumes.as_ref(), "x-minipod.volumes".to_owned(), diagnostics),
             publish_on,

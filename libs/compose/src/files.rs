@@ -144,6 +144,35 @@ pub(crate) enum SmallContent {
     Directory(Vec<SmallFile>),
 }
 
+impl SmallContent {
+    /// The content of a file or directory. `None` if it is unreadable or does not fit into one object.
+    pub fn read(files: &dyn LocalFiles, path: &Path) -> Option<Self> {
+        match files.describe(path).ok()? {
+            LocalEntry::Directory => SmallFile::read_tree(files, path).ok()?.map(SmallContent::Directory),
+            _ => SmallFile::read(files, path).ok().map(SmallContent::File),
+        }
+    }
+
+    /// Whether a copy shows all that the path has. A copy lacks empty directories, and an empty path is usually waiting
+    /// for its content.
+    pub fn is_complete(&self, files: &dyn LocalFiles, path: &Path) -> bool {
+        match self {
+            SmallContent::File(file) => !file.bytes.is_empty(),
+            SmallContent::Directory(_) => !has_empty_directory(files, path),
+        }
+    }
+}
+
+/// Call it only for a tree that [`SmallFile::read_tree`] accepts, which limits its size.
+fn has_empty_directory(files: &dyn LocalFiles, path: &Path) -> bool {
+    if !matches!(files.describe(path), Ok(LocalEntry::Directory)) {
+        return false;
+    }
+
+    let entries = files.list(path).unwrap_or_default();
+    entries.is_empty() || entries.iter().any(|entry| has_empty_directory(files, entry))
+}
+
 pub(crate) fn mount_local(
     draft: &mut ProjectDraft,
     member: &PodMember,

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_compose_file::{ComposeProject, DependencyCondition, Located, RestartRule, ServiceDependency};
-use minipod_proto::names::dns_label;
+use minipod_proto::{features::CONTAINER_EXITS, names::dns_label};
 
-use crate::{diagnostics::Diagnostics, draft::PodMember, extension::ServiceExtension, names::object_name};
+use crate::{
+    diagnostics::Diagnostics, draft::PodMember, extension::ServiceExtension, facts::ClusterFacts, names::object_name,
+};
 
 /// The maximum number of services in a project. Publicly available Compose files have up to 30.
 const MAX_SERVICES: usize = 1_000;
@@ -40,7 +42,11 @@ impl<'a> ServiceGroup<'a> {
 }
 
 /// Returns the groups in dependency order.
-pub(crate) fn in_order<'a>(project: &'a ComposeProject, diagnostics: &mut Diagnostics) -> Vec<ServiceGroup<'a>> {
+pub(crate) fn in_order<'a>(
+    project: &'a ComposeProject,
+    facts: &ClusterFacts,
+    diagnostics: &mut Diagnostics,
+) -> Vec<ServiceGroup<'a>> {
     if let Some(service) = project.services.values().nth(MAX_SERVICES) {
         diagnostics.refuse(
             &service.location,
@@ -54,14 +60,15 @@ pub(crate) fn in_order<'a>(project: &'a ComposeProject, diagnostics: &mut Diagno
     for (name, service) in &project.services {
         let key = format!("services.{name}");
         let extension = ServiceExtension::read(service.minipod.as_ref(), format!("{key}.x-minipod"), diagnostics);
-        let member = PodMember { name, id: object_name(name), service, extension };
+        let leader = network_owner(project, name);
+        let is_legacy = facts.is_legacy(&object_name(leader));
+        let member = PodMember { name, id: object_name(name), service, extension, is_legacy };
         if name.contains('.') || dns_label(&member.id).is_err() {
             let wanted = "no other service could call this name: want at most 63 letters, digits, '-' and '_', \
                           beginning and ending with a letter or digit";
             diagnostics.refuse(&service.location, key, wanted);
         }
 
-        let leader = network_owner(project, name);
         let members = by_leader.entry(leader).or_default();
         members.insert(if leader == name { 0 } else { members.len() }, member);
     }
@@ -77,7 +84,7 @@ pub(crate) fn in_order<'a>(project: &'a ComposeProject, diagnostics: &mut Diagno
 
     let groups = by_leader.into_values().map(|members| {
         check_members(&members, &awaited, diagnostics);
-        ServiceGroup { is_one_off: members.len() == 1 && is_one_off(&members[0], &awaited), members }
+        ServiceGroup { is_one_off: members.len() == 1 && is_one_off(&members[0], &awaited, facts), members }
     });
     sorted(groups.collect(), diagnostics)
 }
@@ -97,20 +104,30 @@ fn network_owner<'a>(project: &'a ComposeProject, name: &'a str) -> &'a str {
     std::iter::successors(Some(name), next).take(MAX_SERVICES).last().unwrap_or(name)
 }
 
-/// Whether the service runs once, as a Job. Most files omit `restart` for servers too, so Docker's default `no` says
-/// nothing about that.
-fn is_one_off(member: &PodMember, awaited: &AwaitedNames) -> bool {
+/// Whether the service runs once, as a Job.
+fn is_one_off(member: &PodMember, awaited: &AwaitedNames, facts: &ClusterFacts) -> bool {
+    let is_declared = awaited.to_complete.contains(member.name)
+        || member.service.deploy.mode.as_ref().is_some_and(|mode| mode.value == "replicated-job");
+    let is_guessed = !follows_restart(member, facts) && seems_to_end(member, awaited);
+
+    member.extension.one_off.unwrap_or(is_declared || is_guessed)
+}
+
+/// Whether the node follows the service's `restart` when its process exits. Otherwise the kind of workload decides.
+pub(crate) fn follows_restart(member: &PodMember, facts: &ClusterFacts) -> bool {
+    !member.is_legacy && facts.supports(CONTAINER_EXITS)
+}
+
+/// The guess of minictl 0.1.2. Most files omit `restart` for servers too, so only an explicit `no` counts.
+fn seems_to_end(member: &PodMember, awaited: &AwaitedNames) -> bool {
     let service = member.service;
     let serves = !service.ports.is_empty()
         || !service.expose.is_empty()
         || !member.extension.hosts.is_empty()
         || service.healthcheck.is_some()
         || awaited.to_be_healthy.contains(member.name);
-    member.extension.one_off.unwrap_or_else(|| {
-        awaited.to_complete.contains(member.name)
-            || service.deploy.mode.as_ref().is_some_and(|mode| mode.value == "replicated-job")
-            || (!serves && service.restart.as_ref().is_some_and(|restart| restart.value == RestartRule::No))
-    })
+
+    !serves && service.restart.as_ref().is_some_and(|restart| restart.value == RestartRule::No)
 }
 
 fn check_members(members: &[PodMember], awaited: &AwaitedNames, diagnostics: &mut Diagnostics) {

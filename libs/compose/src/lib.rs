@@ -7,8 +7,11 @@
 //! | `plan` | the result types |
 //! | `groups` | which services share a pod or run once, and their start order |
 //! | `pod`, `workload` | a pod template, and its Deployment or Job |
-//! | `process`, `health`, `security`, `resources` | container settings |
+//! | `process`, `health`, `security`, `resources`, `devices`, `pre_start` | container settings |
 //! | `mounts`, `claims`, `files` | volumes, PersistentVolumeClaims (PVCs), ConfigMaps and Secrets |
+//! | `data_layout`, `data_decision` | where each bind mount is, and the rules that decide it |
+//! | `bind_mounts`, `path_claims`, `inherited` | bind mounts, the PVCs that stand for host paths, and `volumes_from` |
+//! | `colocation` | the node of each PVC |
 //! | `declared`, `overlaps` | the origin of each PVC, and warnings about nested bind mounts |
 //! | `service_names`, `networks`, `access_points`, `ports` | Services, NetworkPolicies and Ingresses |
 //! | `extension`, `unsupported_keys` | `x-minipod`, and the keys that are rejected or ignored |
@@ -16,36 +19,50 @@
 #![forbid(unsafe_code)]
 
 mod access_points;
+mod bind_mounts;
 mod claims;
+mod colocation;
+pub mod data_decision;
+pub mod data_layout;
 mod declared;
+mod devices;
 mod diagnostics;
 mod draft;
 mod extension;
+mod facts;
 mod files;
 mod groups;
 mod health;
+pub mod image_facts;
+mod inherited;
 mod local;
 mod mounts;
 mod names;
+pub mod network_facts;
 mod networks;
 mod object_set;
 mod overlaps;
+mod path_claims;
 mod plan;
 mod pod;
 mod ports;
+mod pre_start;
 mod process;
 mod resources;
+mod restart;
 mod security;
 mod service_names;
 #[cfg(test)]
 mod tests;
 mod translation;
 mod unsupported_keys;
+mod updates;
 mod workload;
 
-pub use declared::{DeclaredClaim, declared_claims, is_bind_mount_name};
+pub use declared::{DeclaredClaim, declared_claims, is_bind_mount_name, volume_claims};
+pub use facts::ClusterFacts;
 pub use local::{LocalEntry, LocalFiles, PinnedImages};
-pub use mounts::NODE_CLAIM;
+pub use data_layout::NODE_CLAIM;
 pub use names::object_name;
 pub use plan::*;
 pub use ports::ClusterPublishing;

@@ -1,45 +1,30 @@
-//! Translates the mounts of a Compose service: `volumes`, `volumes_from`, `tmpfs`, `shm_size` and `devices`.
+//! Translates the mounts of a Compose service: `volumes`, `volumes_from`, `tmpfs` and `shm_size`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::ErrorKind,
     path::Path,
 };
 
-use minipod_compose_file::{ComposeProject, Located, MountSource, ServiceMount};
+use minipod_compose_file::{Located, MountSource, ServiceMount};
 use minipod_proto::{
+    Kind,
     fill::FillSource,
     quantity::Quantity,
-    v1::{Container, EmptyDirVolumeSource, HostPathVolumeSource, ImageVolumeSource, Volume, VolumeMount},
+    v1::{Container, EmptyDirVolumeSource, ImageVolumeSource, Volume, VolumeMount},
 };
 
 use crate::{
+    bind_mounts::BindTranslator,
     claims,
+    data_layout::{IMAGE_VOLUME_OF, anonymous_claim},
+    devices,
     draft::{PodDraft, PodMember, ProjectDraft},
     extension::VolumeExtension,
-    files::{self, SmallContent, SmallFile},
-    local::LocalEntry,
-    names::{directory_claim, mount_name, object_name, short_hash},
-    plan::PlannedUpload,
-    resources::NODE_LABEL,
+    image_facts, inherited,
+    names::mount_name,
     unsupported_keys::NO_DOCKER,
 };
 
-/// An empty PersistentVolumeClaim (PVC) that pins services with host paths to one node. `minipod_volume_binding`
-/// recognizes it by this name and never moves it to another node.
-pub const NODE_CLAIM: &str = "node-paths";
-/// Paths that exist on every node and hold no application data.
-const SYSTEM_PATHS: [&str; 9] = [
-    "/dev",
-    "/etc/localtime",
-    "/etc/timezone",
-    "/lib/modules",
-    "/proc",
-    "/run",
-    "/sys",
-    "/usr/share/zoneinfo",
-    "/var/run",
-];
 const RUNTIME_SOCKETS: [&str; 3] = ["docker.sock", "podman.sock", "containerd.sock"];
 
 /// Volume information shared by all services of a project.
@@ -69,47 +54,10 @@ pub(crate) struct MountTranslator<'a, 'b> {
     pub pod: &'a mut PodDraft,
 }
 
-/// A service's mounts, including those inherited through `volumes_from`, keyed by target. Each comes with the name of
-/// the service that declares it.
-fn with_inherited<'a>(
-    project: &'a ComposeProject,
-    name: &'a str,
-) -> BTreeMap<&'a str, (&'a str, Located<ServiceMount>)> {
-    let mut mounts = BTreeMap::new();
-    let mut seen = BTreeSet::new();
-    let mut pending = vec![(name, false)];
-    while let Some((owner, is_read_only)) = pending.pop() {
-        let Some(service) = project.services.get(owner).filter(|_| seen.insert(owner)) else { continue };
-        for mount in &service.mounts {
-            if owner == name || !matches!(mount.value.source, MountSource::Tmpfs { .. }) {
-                let mut inherited = mount.clone();
-                inherited.value.read_only |= is_read_only;
-                mounts.entry(mount.value.target.as_str()).or_insert((owner, inherited));
-            }
-        }
-
-        for source in &service.volumes_from {
-            let (other, mode) = source.value.split_once(':').unwrap_or((&source.value, ""));
-            pending.push((other, is_read_only || mode == "ro"));
-        }
-    }
-
-    mounts
-}
-
 fn in_memory(name: String, size_bytes: Option<u64>) -> Volume {
     let size_limit = size_bytes.filter(|size| *size > 0).map(|size| Quantity::from_size(size).to_string());
     let source = EmptyDirVolumeSource { medium: "Memory".to_owned(), size_limit: size_limit.unwrap_or_default() };
     Volume { name, empty_dir: Some(source), ..Volume::default() }
-}
-
-/// A hostPath volume. It has no type, so the node creates a missing directory, as Docker does.
-fn of_node(name: String, path: &str) -> Volume {
-    Volume {
-        name,
-        host_path: Some(HostPathVolumeSource { path: path.to_owned(), ..Default::default() }),
-        ..Volume::default()
-    }
 }
 
 impl MountTranslator<'_, '_> {
@@ -120,9 +68,12 @@ impl MountTranslator<'_, '_> {
             self.draft.diagnostics.want(source, member.key("volumes_from"), "a service of this project");
         }
 
-        let mounts = with_inherited(self.draft.project, member.name);
+        let mounts = inherited::mounts(self.draft.project, member.name);
         for (owner, mount) in mounts.values() {
             self.mount(owner, mount);
+        }
+        if !member.is_legacy {
+            self.mount_image_volumes(mounts.keys().map(|target| (*target).to_owned()).collect());
         }
 
         if let Some(size) =
@@ -131,18 +82,26 @@ impl MountTranslator<'_, '_> {
             self.attach_at(in_memory(mount_name(&member.id, "/dev/shm"), Some(size.value)), "/dev/shm");
         }
 
-        let is_privileged = service.privileged.as_ref().is_some_and(|privileged| privileged.value);
-        for Located { value: device, location, .. } in &service.devices {
-            if !is_privileged || !device.source.starts_with('/') {
-                let message = "only a privileged container can open a device of the node: name a path and add \
-                               `privileged: true`, or use `gpus`";
-                self.draft.diagnostics.refuse(location, member.key("devices"), message);
-            } else if !mounts.contains_key(device.target.as_str()) {
-                // A privileged container already sees all host devices at their original paths.
-                if device.source != device.target {
-                    self.attach_at(of_node(mount_name(&member.id, &device.target), &device.source), &device.target);
+        devices::mount_all(self.draft, member, self.container, self.pod);
+    }
+
+    /// Gives each `VOLUME` of the image an anonymous volume, unless its path is one of `targets`.
+    fn mount_image_volumes(&mut self, mut targets: BTreeSet<String>) {
+        let project = self.draft.project;
+
+        for owner in inherited::owners(project, self.member.name) {
+            for target in image_facts::anonymous_volumes_of(self.draft, owner.name) {
+                if !targets.insert(target.clone()) {
+                    continue;
                 }
-                self.pod.is_exclusive = true;
+
+                let claim = anonymous_claim(owner.name, &target);
+                let source = MountSource::Volume { name: None, subpath: None, nocopy: false };
+                let value = ServiceMount { source, target, read_only: owner.is_read_only };
+                let location = project.services[owner.name].location.clone();
+
+                self.mount(owner.name, &Located { value, location, from_variable: false });
+                self.draft.objects.annotate(Kind::PersistentVolumeClaim, &claim, IMAGE_VOLUME_OF, owner.name);
             }
         }
     }
@@ -179,14 +138,14 @@ impl MountTranslator<'_, '_> {
                 }
                 self.attach(volume, &mount.value, subpath.as_ref());
             }
-            MountSource::Bind { path, is_relative, create_host_path } => {
+            MountSource::Bind { path, .. } => {
                 let is_socket = |path: &Path| RUNTIME_SOCKETS.iter().any(|socket| path.ends_with(socket));
                 if is_socket(path) || is_socket(Path::new(&mount.value.target)) {
                     self.refuse(mount, &format!("Docker's socket is not supported: {NO_DOCKER}"));
-                } else if *is_relative {
-                    self.local_path(mount, path, *create_host_path);
                 } else {
-                    self.node_path(mount, path);
+                    let Self { draft, shared, member, container, pod } = self;
+                    let has_writer = shared.writable.contains(path.as_path());
+                    BindTranslator { draft, member, container, pod, mount, path, has_writer }.translate();
                 }
             }
             MountSource::Tmpfs { size_bytes, mode, options } => {
@@ -209,9 +168,10 @@ impl MountTranslator<'_, '_> {
 
     /// Docker keeps an anonymous volume when it replaces the container, and gives each replica its own.
     fn anonymous(&mut self, owner: &str, mount: &Located<ServiceMount>) -> Volume {
-        let name = mount_name(&object_name(owner), &mount.value.target);
+        let name = anonymous_claim(owner, &mount.value.target);
         if self.member.service.replicas.as_ref().is_some_and(|replicas| replicas.value > 1) {
-            self.note(mount, "with several replicas, an anonymous volume ends with its pod. Use a named one for data");
+            let message = "with several replicas, an anonymous volume ends with its pod. Use a named one for data";
+            self.draft.diagnostics.warn(&mount.location, self.member.key("volumes"), message);
             return Volume { name, empty_dir: Some(EmptyDirVolumeSource::default()), ..Volume::default() };
         }
 
@@ -222,89 +182,5 @@ impl MountTranslator<'_, '_> {
             &VolumeExtension::default(),
         );
         claims::volume_of(&name)
-    }
-
-    fn node_path(&mut self, mount: &Located<ServiceMount>, path: &Path) {
-        self.attach(
-            of_node(mount_name(&self.member.id, &mount.value.target), &path.to_string_lossy()),
-            &mount.value,
-            None,
-        );
-        if SYSTEM_PATHS.iter().any(|system| path.starts_with(system)) {
-            return;
-        }
-
-        self.pod.is_exclusive |= !mount.value.read_only;
-        if !self.pod.spec.node_selector.contains_key(NODE_LABEL) {
-            let message = "this is a path of the service's node, which no backup has. The service stays on that node. \
-                           With several nodes, choose one by `x-minipod: {node: NAME}`";
-            self.note(mount, message);
-            claims::add(
-                self.draft,
-                NODE_CLAIM,
-                (&mount.location, "absolute paths".to_owned()),
-                &VolumeExtension::default(),
-            );
-            self.pod.add_volume(claims::volume_of(NODE_CLAIM));
-        }
-    }
-
-    fn local_path(&mut self, mount: &Located<ServiceMount>, path: &Path, may_be_missing: bool) {
-        let files = self.draft.files;
-        let content = match files.describe(path) {
-            Ok(LocalEntry::Directory) if self.shared.writable.contains(path) => Ok(None),
-            Ok(LocalEntry::Directory) => SmallFile::read_tree(files, path)
-                .map(|tree| tree.map(SmallContent::Directory))
-                .map_err(files::unreadable),
-            Err(error) if error.kind() == ErrorKind::NotFound && may_be_missing => {
-                self.note(mount, "the local path does not exist, so the volume begins as an empty directory");
-                return self.directory(mount, path, false);
-            }
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let relative = path.strip_prefix(&self.draft.project.directory).unwrap_or(path);
-                let shown = if mount.from_variable { "its path".into() } else { relative.to_string_lossy() };
-                Err(format!(
-                    "{shown} does not exist on this machine: create it, or write `bind: {{create_host_path: true}}` \
-                     for an empty directory"
-                ))
-            }
-            _ => SmallFile::read(files, path).map(|file| Some(SmallContent::File(file))),
-        };
-
-        match content {
-            Ok(Some(content)) => {
-                if !mount.value.read_only {
-                    self.note(
-                        mount,
-                        "the container can only read this file. If it must write, mount the file's directory",
-                    );
-                }
-                files::mount_local(self.draft, self.member, (mount, content), (self.container, self.pod));
-            }
-            Ok(None) => {
-                let advice = match self.shared.writable.contains(path) {
-                    true => "With :ro, each `up` sends a small directory again",
-                    false => "It is too large for a ConfigMap: put it into the image",
-                };
-                self.note(
-                    mount,
-                    &format!("the directory is copied once, at the first `up`, and nothing is copied back. {advice}"),
-                );
-                self.directory(mount, path, true);
-            }
-            Err(message) => self.refuse(mount, &message),
-        }
-    }
-
-    fn directory(&mut self, mount: &Located<ServiceMount>, path: &Path, has_content: bool) {
-        let claim = directory_claim(&self.draft.project.directory, path);
-        // The path distinguishes directories that map to the same PVC. It is hashed because it may contain a variable's
-        // value.
-        let key = format!("a directory ({})", short_hash(&path.to_string_lossy(), 6));
-        claims::add(self.draft, &claim, (&mount.location, key), &VolumeExtension::default());
-        if has_content && self.pod.fill.insert(claim.clone(), FillSource::Upload).is_none() {
-            self.pod.uploads.push(PlannedUpload { directory: path.to_owned(), volume: claim.clone() });
-        }
-        self.attach(claims::volume_of(&claim), &mount.value, None);
     }
 }

@@ -1,43 +1,35 @@
 //! Translates Compose networks into labels and NetworkPolicies, along with the DNS and host alias settings.
 
+pub(crate) mod aliases;
+pub(crate) mod extension;
+mod links;
+mod sharing;
+
 use std::net::IpAddr;
 
-use minipod_compose_file::{ComposeNetwork, UntypedKey, UntypedValue};
+use minipod_compose_file::{UntypedKey, UntypedValue};
 use minipod_proto::{
     Kind,
+    features::NETWORK_NAMES,
+    network_names::HOST_GATEWAY,
     v1::{HostAlias, PodDnsConfigOption},
 };
 use serde_json::{Value, json};
+pub(crate) use sharing::{grant_fields, is_shared, shared_name};
 
 use crate::{
     diagnostics::Diagnostics,
     draft::{PodDraft, PodMember, ProjectDraft},
     groups::ServiceGroup,
     names::label_of,
-    object_set::DraftObject,
     plan::SERVICE_LABEL,
     unsupported_keys,
 };
 
+/// The address in `extra_hosts` that stands for the machine on which the container runs.
+const GATEWAY_ADDRESS: &str = "host-gateway";
 /// Network options that do not affect connectivity.
 const HARMLESS_OPTIONS: [&str; 2] = ["com.docker.network.driver.mtu", "com.docker.network.bridge.name"];
-
-/// The label for a network's pods, and the NetworkPolicy peer that selects them.
-fn membership(name: &str, network: &ComposeNetwork) -> (String, Value) {
-    let label = match network.external {
-        true => format!(
-            "external.compose.minipod.dev/{}",
-            label_of(&[network.name.as_ref().map_or(name, |name| &name.value)])
-        ),
-        false => format!("network.compose.minipod.dev/{}", label_of(&[name])),
-    };
-    let mut peer = json!({"podSelector": {"matchLabels": {&label: "true"}}});
-    if network.external {
-        peer["namespaceSelector"] = json!({});
-    }
-
-    (label, peer)
-}
 
 fn is_harmless_option(untyped: &UntypedKey) -> bool {
     let UntypedValue::Map(options) = &untyped.value.value else { return false };
@@ -46,8 +38,9 @@ fn is_harmless_option(untyped: &UntypedKey) -> bool {
 
 /// Validates the keys of the project's `networks`.
 pub(crate) fn check_all(draft: &mut ProjectDraft) {
-    let diagnostics = &mut draft.diagnostics;
-    for (name, network) in &draft.project.networks {
+    let project = draft.project;
+    for (name, network) in &project.networks {
+        let diagnostics = &mut draft.diagnostics;
         let key = format!("networks.{name}");
         for untyped in &network.untyped {
             if is_harmless_option(untyped) {
@@ -69,13 +62,7 @@ pub(crate) fn check_all(draft: &mut ProjectDraft) {
             );
         }
 
-        if network.external {
-            let message = "the pods of every namespace can join this network. Other projects call SERVICE.PROJECT";
-            diagnostics.note(&network.location, key, message);
-        } else if let Some(own_name) = &network.name {
-            let reason = "to share a network, write `external: true` in all projects";
-            diagnostics.without_effect(&own_name.location, format!("{key}.name"), reason);
-        }
+        sharing::check(draft, name, network);
     }
 }
 
@@ -88,8 +75,9 @@ pub(crate) fn is_isolated(draft: &ProjectDraft, member: &PodMember) -> bool {
 
 /// Attaches a pod to its networks. `open_rules` are the NetworkPolicy ingress rules for its published ports and Ingress
 /// hosts.
-pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: Vec<Value>, pod: &mut PodDraft) {
+pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, mut open_rules: Vec<Value>, pod: &mut PodDraft) {
     let leader = group.leader();
+    host_gateway(draft, group, pod);
     if let Some(mode) = &leader.service.network_mode {
         match mode.value.as_str() {
             "host" => {
@@ -107,19 +95,12 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
 
     let mut peers = Vec::new();
     for name in leader.service.networks.keys() {
-        let network = draft.project.networks.get(name).cloned().unwrap_or_default();
-        let (label, peer) = membership(name, &network);
-        let spec =
-            json!({"podSelector": peer["podSelector"], "policyTypes": ["Ingress"], "ingress": [{"from": [peer]}]});
-        let key = format!("networks.{name}");
-        let location = network.location;
-        let name = label_of(&["network", name]);
-        let policy =
-            DraftObject { kind: Kind::NetworkPolicy, name, key, location, owner: None, fields: json!({"spec": spec}) };
-        draft.add(policy, &group.names());
-        pod.labels.insert(label, "true".to_owned());
-        peers.push(peer);
+        peers.push(sharing::add_policies(draft, name, &group.names()));
+        pod.labels.insert(sharing::pod_label(draft.project, name), "true".to_owned());
     }
+
+    links::label_pod(draft, group, pod);
+    open_rules.extend(links::ingress_rule(draft, group));
 
     let is_closed = is_isolated(draft, leader);
     if open_rules.is_empty() && !is_closed && !peers.is_empty() {
@@ -143,16 +124,36 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
     draft.add_service_object(leader, Kind::NetworkPolicy, &name, (&leader.service.location, ""), json!({"spec": spec}));
 }
 
-/// Translates `extra_hosts` and the `dns*` keys. `has_peers` says whether the service can reach other services by name.
+/// Translates the `extra_hosts` that lead to the pod's own node, whose address only its agent knows.
+fn host_gateway(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &mut PodDraft) {
+    let mut names = Vec::new();
+    for member in &group.members {
+        let key = member.key("extra_hosts");
+        for entry in member.service.extra_hosts.iter().filter(|entry| entry.value.address == GATEWAY_ADDRESS) {
+            if !draft.facts.supports(NETWORK_NAMES) {
+                let message = "host-gateway needs an upgrade of all nodes. Until then, write the machine's address";
+                draft.diagnostics.refuse(&entry.location, &key, message);
+            } else if !aliases::is_resolvable(&entry.value.host) {
+                draft.diagnostics.refuse(&entry.location, &key, "want a host name such as host.docker.internal");
+            }
+            names.push(entry.value.host.to_ascii_lowercase());
+        }
+    }
+
+    if !names.is_empty() {
+        pod.annotations.insert(HOST_GATEWAY.to_owned(), names.join(","));
+    }
+}
+
+/// Translates the other `extra_hosts` and the `dns*` keys. `has_peers` says whether the service can reach other services by name.
 pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
     let service = member.service;
     for entry in &service.extra_hosts {
         if entry.value.address.parse::<IpAddr>().is_ok() {
             let hostnames = vec![entry.value.host.to_ascii_lowercase()];
             pod.spec.host_aliases.push(HostAlias { ip: entry.value.address.clone(), hostnames });
-        } else {
-            let message = "want an IP address. Instead of host-gateway, write the address of the machine that you mean";
-            diagnostics.refuse(&entry.location, member.key("extra_hosts"), message);
+        } else if entry.value.address != GATEWAY_ADDRESS {
+            diagnostics.refuse(&entry.location, member.key("extra_hosts"), "want an IP address or host-gateway");
         }
     }
 

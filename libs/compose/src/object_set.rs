@@ -52,6 +52,13 @@ impl ComposeObjectSet {
         }
     }
 
+    /// Sets an annotation of an object that has been added. Does nothing for an external one.
+    pub fn annotate(&mut self, kind: Kind, name: &str, annotation: &str, value: &str) {
+        if let Some(position) = self.positions.get(&(kind.name(), name.to_owned())) {
+            self.drafts[*position].fields["metadata"]["annotations"][annotation] = value.into();
+        }
+    }
+
     /// Records an `external` object, which must already exist.
     pub fn add_external(&mut self, kind: Kind, name: &str, if_missing: ComposeProblem, users: &[&str]) {
         self.add_users(kind, name, users);

@@ -1,68 +1,72 @@
-//! Warns about Compose bind mounts that share files under Docker, but become separate volumes in the cluster.
+//! Warns about Compose bind mounts that share files under Docker, but have separate places in the cluster.
 
 use std::{collections::BTreeMap, path::Path};
 
-use minipod_compose_file::{ComposeProblem, ComposeProject, Located, MountSource, ServiceMount};
+use minipod_compose_file::{Located, MountSource, ServiceMount};
 
-use crate::local::{LocalEntry, LocalFiles};
+use crate::{data_layout::MountPlace, draft::ProjectDraft, local::LocalEntry, names::object_name};
 
 struct BindMount<'a> {
     service: &'a str,
     path: &'a Path,
     is_relative: bool,
     written: &'a Located<ServiceMount>,
+    /// `None` without a layout.
+    place: Option<&'a MountPlace>,
 }
 
-/// Returns at most one warning per mount, in line order.
-pub(crate) fn warnings(project: &ComposeProject, files: &dyn LocalFiles) -> Vec<ComposeProblem> {
+/// Gives at most one warning per mount.
+pub(crate) fn warn(draft: &mut ProjectDraft) {
+    let facts = draft.facts;
     let mut by_path: BTreeMap<&Path, Vec<BindMount>> = BTreeMap::new();
-    for (name, service) in &project.services {
+
+    for (name, service) in &draft.project.services {
         for written in &service.mounts {
-            if let MountSource::Bind { path, is_relative, .. } = &written.value.source {
-                let mount = BindMount { service: name, path, is_relative: *is_relative, written };
+            let MountSource::Bind { path, is_relative, .. } = &written.value.source else { continue };
+            let place = facts.data.mount_at(name, &written.value.target).map(|placed| &placed.place);
+
+            if place.is_some() || facts.is_legacy(&object_name(name)) {
+                let mount = BindMount { service: name, path, is_relative: *is_relative, written, place };
                 by_path.entry(path).or_default().push(mount);
             }
         }
     }
 
-    let mut warnings = Vec::new();
     for inner in by_path.values().flatten() {
         let mut enclosing = inner.path.ancestors().filter_map(|path| by_path.get(path)).flatten();
         let Some(outer) = enclosing.find(|outer| hides_writes(outer, inner)) else { continue };
-        if matches!(files.describe(inner.path), Ok(LocalEntry::File { .. })) {
+        let is_copy = inner.place.is_none_or(|place| *place == MountPlace::Copy);
+        if is_copy && matches!(draft.files.describe(inner.path), Ok(LocalEntry::File { .. })) {
             continue;
         }
 
         let message = format!(
             "this directory includes one that the service {} mounts at {}, but the two mounts do not share their \
-             files: neither sees what is written through the other. Mount the same path in both, or use one named \
-             volume with `subpath`",
+             files: neither sees what is written through the other. Mount the same path in both, or join them: \
+             minictl compose data --help",
             inner.service, inner.written.location
         );
-        warnings.push(ComposeProblem::new(
-            &outer.written.location,
-            format!("services.{}.volumes", outer.service),
-            message,
-        ));
+        draft.diagnostics.warn(&outer.written.location, format!("services.{}.volumes", outer.service), message);
     }
-
-    warnings.sort();
-    warnings.dedup();
-    warnings
 }
 
 /// Whether a write through one mount is invisible through the other. `inner`'s path is inside `outer`'s.
 fn hides_writes(outer: &BindMount, inner: &BindMount) -> bool {
-    let is_separate = if outer.path == inner.path {
-        inner.is_relative && !outer.is_relative
-    } else {
-        inner.is_relative || outer.is_relative
+    let Ok(rest) = inner.path.strip_prefix(outer.path) else { return false };
+    let is_separate = match outer.place.zip(inner.place) {
+        Some((outer_place, inner_place)) => !is_same_storage(&outer_place.join(rest), inner_place),
+        None if outer.path == inner.path => inner.is_relative && !outer.is_relative,
+        None => inner.is_relative || outer.is_relative,
     };
     let is_written = !outer.written.value.read_only || !inner.written.value.read_only;
 
     // A container that nests the two mounts as they are nested on disk sees one consistent tree.
     let nested_target = Path::new(&inner.written.value.target).strip_prefix(&outer.written.value.target);
-    let is_one_tree = outer.service == inner.service && nested_target == inner.path.strip_prefix(outer.path);
+    let is_one_tree = outer.service == inner.service && nested_target == Ok(rest);
 
     is_separate && is_written && !is_one_tree
+}
+
+fn is_same_storage(one: &MountPlace, other: &MountPlace) -> bool {
+    one == other || one.host_path().is_some_and(|path| other.host_path() == Some(path))
 }

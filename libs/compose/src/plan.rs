@@ -42,9 +42,9 @@ pub struct ComposePlan {
     pub inactive_services: Vec<String>,
     /// Objects that the file marks as `external`. They must already exist in the namespace.
     pub external_objects: Vec<ExternalObject>,
-    /// Ignored keys and differences from Docker, in line order.
+    /// Ignored keys and harmless differences from Docker, in line order.
     pub notes: Vec<ComposeProblem>,
-    /// Differences from Docker that put data at risk.
+    /// Differences from Docker that concern data, or who can reach a service.
     pub warnings: Vec<ComposeProblem>,
 }
 

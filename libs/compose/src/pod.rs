@@ -11,9 +11,10 @@ use crate::{
     draft::{PodDraft, PodMember, ProjectDraft},
     files::{self, ContentObject},
     groups::ServiceGroup,
+    image_facts,
     local::PinnedImages,
     mounts::{MountTranslator, SharedVolumes},
-    networks, ports, process, resources, security, unsupported_keys,
+    networks, ports, pre_start, process, resources, restart, security, unsupported_keys,
 };
 
 /// The parts of a project that its pods refer to.
@@ -41,7 +42,7 @@ pub(crate) fn of_group<'a>(
         let service = member.service;
         let diagnostics = &mut draft.diagnostics;
         pod.annotations.extend(service.annotations.iter().map(|(name, value)| (name.clone(), value.value.clone())));
-        unsupported_keys::of_service(member, &mut pod, diagnostics);
+        unsupported_keys::of_service(draft.project, member, &mut pod, diagnostics);
         resources::select_nodes(member, &mut pod, diagnostics);
         networks::resolver(member, pod_context.has_peers && !leader.service.networks.is_empty(), &mut pod, diagnostics);
 
@@ -52,6 +53,8 @@ pub(crate) fn of_group<'a>(
         MountTranslator { draft, shared: &pod_context.volumes, member, container: &mut container, pod: &mut pod }
             .mount_all();
         files::mount_contents(draft, member, &pod_context.contents, (&mut container, &mut pod));
+        image_facts::report_volumes(draft, member, &container);
+        pre_start::add_all(draft, member, pod_context.images, &container, &mut pod);
         open_rules.extend(pod_context.access_points.route(draft, member, leader));
 
         if let Some(probe) = container.readiness_probe.as_deref().filter(|_| is_awaited_in_pod(member, group)) {
@@ -65,6 +68,7 @@ pub(crate) fn of_group<'a>(
         }
     }
 
+    restart::apply(draft, group, &mut pod);
     networks::join(draft, group, open_rules, &mut pod);
     let stops_first = leader.service.deploy.update_order.as_ref().is_some_and(|order| order.value == "stop-first");
     pod.is_exclusive |= stops_first || !pod.claims.is_empty();

@@ -6,13 +6,17 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use minipod_compose_file::{FileLocation, Located, PortMapping, PortProtocol};
 use minipod_proto::Kind;
+use minipod_proto::features::NETWORK_NAMES;
+use minipod_proto::network_names::ALSO_AT_LOOPBACK;
 use minipod_proto::publishing::{ADDRESS_ANNOTATION, ALL_NODES, NODES_ANNOTATION, Publication};
 use minipod_routing::{HTTP_PORT, HTTPS_PORT};
 use serde_json::{Value, json};
 
 use crate::{
     access_points::{protocol_name, service_port},
+    diagnostics::Diagnostics,
     draft::{PodMember, ProjectDraft},
+    extension::ServiceExtension,
     names::label_of,
     networks,
     plan::{AccessPoint, SERVICE_LABEL},
@@ -208,6 +212,8 @@ impl<'a> ProjectPorts<'a> {
         }
         if let Some(address) = group.address {
             fields["metadata"]["annotations"][ADDRESS_ANNOTATION] = address.to_string().into();
+        } else if !member.is_legacy && draft.facts.supports(NETWORK_NAMES) {
+            fields["metadata"]["annotations"][ALSO_AT_LOOPBACK] = "true".into();
         }
         draft.add_service_object(member, Kind::Service, &name, (location, "ports"), fields);
     }
@@ -225,7 +231,11 @@ impl<'a> ProjectPorts<'a> {
         }
 
         let node = member.extension.node.as_ref()?;
-        let selector = format!("{NODE_LABEL}={}", node.value);
+        let selector = if group.is_loopback() && !member.is_legacy {
+            nodes_of_project(draft)?
+        } else {
+            format!("{NODE_LABEL}={}", node.value)
+        };
         if !self.cluster.unrestricted.contains(&group.service_name(member)) {
             return Some(selector);
         }
@@ -234,7 +244,7 @@ impl<'a> ProjectPorts<'a> {
             "does not restrict the ports, because they are open already. To restrict them, add \
              `publish_on: {selector}`"
         );
-        draft.diagnostics.note(&node.location, member.key("x-minipod.node"), message);
+        draft.diagnostics.warn(&node.location, member.key("x-minipod.node"), message);
         None
     }
 
@@ -255,7 +265,7 @@ impl<'a> ProjectPorts<'a> {
             Some(IpAddr::V4(address)) if Publication::parse(None, Some(&address.to_string())).is_ok() => Some(address),
             Some(address) if address.is_loopback() => {
                 let message = "is not published: of the loopback addresses, only 127.0.0.1 can have ports";
-                draft.diagnostics.note(location, key, message);
+                draft.diagnostics.warn(location, key, message);
                 return PortOutcome::Forwarded;
             }
             Some(address) => {
@@ -271,7 +281,7 @@ impl<'a> ProjectPorts<'a> {
         if group.is_loopback()
             && let Some(reason) = self.cluster.refusals.get(&group.service_name(member))
         {
-            draft.diagnostics.note(location, key, format!("a port on 127.0.0.1 is not published: {reason}"));
+            draft.diagnostics.warn(location, key, format!("a port on 127.0.0.1 is not published: {reason}"));
             return PortOutcome::Forwarded;
         }
 
@@ -314,6 +324,24 @@ impl<'a> ProjectPorts<'a> {
     }
 }
 
+/// The selector for the nodes on which a service of the project may run. `None`: on any node.
+fn nodes_of_project(draft: &ProjectDraft) -> Option<String> {
+    let mut nodes = BTreeSet::new();
+    for service in draft.project.services.values() {
+        // A service that uses the network of another one runs in its pod.
+        if service.network_mode.as_ref().is_none_or(|mode| !mode.value.starts_with("service:")) {
+            let extension =
+                ServiceExtension::read(service.minipod.as_ref(), String::new(), &mut Diagnostics::default());
+            nodes.insert(extension.node?.value);
+        }
+    }
+
+    Some(match &Vec::from_iter(nodes)[..] {
+        [only] => format!("{NODE_LABEL}={only}"),
+        several => format!("{NODE_LABEL} in ({})", several.join(",")),
+    })
+}
+
 fn policy_ports(ports: &BTreeSet<(u16, PortProtocol)>) -> Vec<Value> {
     ports.iter().map(|(port, protocol)| json!({"port": port, "protocol": protocol_name(*protocol)})).collect()
 }
@@ -327,7 +355,7 @@ fn yield_to_gateway(
 ) -> PortOutcome {
     let key = member.key("ports");
     if group.is_loopback() {
-        draft.diagnostics.note(location, key, "is not published: the gateway has this port, also on 127.0.0.1");
+        draft.diagnostics.warn(location, key, "is not published: the gateway has this port, also on 127.0.0.1");
         return PortOutcome::Forwarded;
     }
 
@@ -340,7 +368,7 @@ fn yield_to_gateway(
                        too, or another port";
         draft.diagnostics.refuse(location, key, message);
     } else {
-        draft.diagnostics.note(
+        draft.diagnostics.warn(
             location,
             key,
             "the gateway has this port, so the service answers there only for its hosts",
@@ -356,7 +384,7 @@ pub(crate) fn check_selector(draft: &mut ProjectDraft, member: &PodMember) {
     if member.service.ports.is_empty() || member.has_network_mode("host") {
         draft.diagnostics.without_effect(&selector.location, key, "it applies only to published `ports`");
     } else if !member.extension.hosts.is_empty() {
-        draft.diagnostics.note(
+        draft.diagnostics.warn(
             &selector.location,
             key,
             "applies only to `ports`, not to the gateway that serves `host`",

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use minipod_compose_file::{LifecycleHook, Located};
+use minipod_compose_file::{ComposeService, LifecycleHook, Located};
 use minipod_proto::{
     Kind, base64,
     names::{config_key, env_name},
@@ -43,14 +43,53 @@ pub(crate) fn container(
 ) -> Container {
     let service = member.service;
     let is_on = |flag: &Option<Located<bool>>| flag.as_ref().is_some_and(|flag| flag.value);
+    let mut hidden = BTreeMap::new();
     let mut container = Container {
         name: member.id.clone(),
-        working_dir: service.working_dir.clone().unwrap_or_default().value,
         tty: is_on(&service.tty),
         stdin: is_on(&service.stdin_open),
-        ..Container::default()
+        ..program(draft, member, service, images, &mut hidden)
     };
-    image(draft, member, images, &mut container);
+
+    health::probes(draft, member, &mut container, &mut hidden);
+    hooks(member, &mut container, &mut draft.diagnostics);
+    stop(member, &mut container, pod, &mut draft.diagnostics);
+    if is_on(&service.init) {
+        // The pause container is then PID 1 and reaps orphaned processes.
+        pod.spec.share_process_namespace = Some(true);
+    }
+
+    add_secret_env(draft, member, &hidden, &mut container, pod);
+    container
+}
+
+/// The container of a `pre_start` step. `service` has the step's settings.
+pub(crate) fn step_container(
+    draft: &mut ProjectDraft,
+    member: &PodMember,
+    service: &ComposeService,
+    name: String,
+    images: &PinnedImages,
+    pod: &mut PodDraft,
+) -> Container {
+    let mut hidden = BTreeMap::new();
+    let mut container = Container { name, ..program(draft, member, service, images, &mut hidden) };
+
+    add_secret_env(draft, member, &hidden, &mut container, pod);
+    container
+}
+
+/// A container with only its image, command, environment and working directory.
+fn program(
+    draft: &mut ProjectDraft,
+    member: &PodMember,
+    service: &ComposeService,
+    images: &PinnedImages,
+    hidden: &mut BTreeMap<String, String>,
+) -> Container {
+    let working_dir = service.working_dir.clone().unwrap_or_default().value;
+    let mut container = Container { working_dir, ..Container::default() };
+    image(draft, member, service, images, &mut container);
 
     let diagnostics = &mut draft.diagnostics;
     if let Some(directory) = service.working_dir.as_ref().filter(|directory| directory.from_variable) {
@@ -58,7 +97,6 @@ pub(crate) fn container(
         diagnostics.note(&directory.location, member.key("working_dir"), message);
     }
 
-    let mut hidden = BTreeMap::new();
     for (name, value) in &service.environment {
         if env_name(name).is_err() {
             // A malformed `env_file` line can leave part of a secret in the name.
@@ -74,22 +112,18 @@ pub(crate) fn container(
         }
     }
 
-    command(member, &mut container, &mut hidden, diagnostics);
-    health::probes(member, &mut container, &mut hidden, diagnostics);
-    hooks(member, &mut container, diagnostics);
-    stop(member, &mut container, pod, diagnostics);
-    if is_on(&service.init) {
-        // The pause container is then PID 1 and reaps orphaned processes.
-        pod.spec.share_process_namespace = Some(true);
-    }
-
-    add_secret_env(draft, member, &hidden, &mut container, pod);
+    command(member, service, &mut container, hidden, diagnostics);
     container
 }
 
-fn image(draft: &mut ProjectDraft, member: &PodMember, images: &PinnedImages, container: &mut Container) {
-    let service = member.service;
-    let name = image_name(&draft.namespace, member);
+fn image(
+    draft: &mut ProjectDraft,
+    member: &PodMember,
+    service: &ComposeService,
+    images: &PinnedImages,
+    container: &mut Container,
+) {
+    let name = service.image.as_ref().map_or_else(|| image_name(&draft.namespace, member), |image| image.value.clone());
     let is_reference = |text: &str| {
         text.starts_with(|first: char| first.is_ascii_alphanumeric())
             && !text.ends_with([':', '/', '@'])
@@ -143,11 +177,11 @@ fn is_assignment(word: &str) -> bool {
 
 fn command(
     member: &PodMember,
+    service: &ComposeService,
     container: &mut Container,
     hidden: &mut BTreeMap<String, String>,
     diagnostics: &mut Diagnostics,
 ) {
-    let service = member.service;
     let entrypoint = service.entrypoint.as_ref().filter(|list| !list.value.iter().all(String::is_empty));
     let (key, first) =
         if entrypoint.is_some() { ("entrypoint", entrypoint) } else { ("command", service.command.as_ref()) };
@@ -232,7 +266,7 @@ fn add_secret_env(
         return;
     }
 
-    let secret = label_of(&[&member.id, "env"]);
+    let secret = label_of(&[&container.name, "env"]);
     let mut data = BTreeMap::new();
     for (name, value) in hidden {
         let key = if config_key(name).is_ok() { name.clone() } else { short_hash(name, 16) };

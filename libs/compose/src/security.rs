@@ -1,10 +1,14 @@
-//! Translates a Compose service's security settings: user, capabilities, profiles, namespaces and sysctls.
+//! Translates a Compose service's security settings: user, capabilities, profiles, namespaces, sysctls and ulimits.
+
+use std::collections::BTreeMap;
 
 use minipod_compose_file::Located;
 use minipod_proto::{
     runtime::USER_ANNOTATION_PREFIX,
+    runtime_settings::{SAFE_SYSCTLS, ULIMITS, ULIMITS_ANNOTATION_PREFIX, is_interface_sysctl},
     v1::{AppArmorProfile, Capabilities, SeccompProfile, SecurityContext, Sysctl},
 };
+use serde_json::json;
 
 use crate::{
     diagnostics::Diagnostics,
@@ -45,17 +49,47 @@ pub(crate) fn context(
     for option in &service.security_opt {
         security_option(member, option, &mut context, diagnostics);
     }
-    for (name, value) in &service.sysctls {
-        let sysctls = &mut pod.spec.security_context.get_or_insert_default().sysctls;
-        sysctls.push(Sysctl { name: name.clone(), value: value.value.clone() });
-    }
-    if let Some(first) = service.sysctls.values().next() {
-        let message = "a node sets only Kubernetes' safe sysctls, and those of its agent's --allowed-unsafe-sysctls";
-        diagnostics.note(&first.location, member.key("sysctls"), message);
-    }
 
+    sysctls(member, &context, pod, diagnostics);
+    ulimits(member, pod, diagnostics);
     namespaces(member, pod_members, pod, diagnostics);
     context
+}
+
+fn sysctls(member: &PodMember, context: &SecurityContext, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
+    let mut added = context.capabilities.iter().flat_map(|lists| &lists.add);
+    let has_net_admin = context.privileged.is_some() || added.any(|name| name == "NET_ADMIN" || name == "ALL");
+
+    for (name, value) in &member.service.sysctls {
+        let sysctls = &mut pod.spec.security_context.get_or_insert_default().sysctls;
+        sysctls.push(Sysctl { name: name.clone(), value: value.value.clone() });
+
+        let is_allowed = SAFE_SYSCTLS.contains(&name.as_str()) || (has_net_admin && is_interface_sysctl(name));
+        if !is_allowed {
+            let message = format!("{name} needs a node whose agent has it in --allowed-unsafe-sysctls");
+            diagnostics.note(&value.location, member.key("sysctls"), message);
+        }
+    }
+}
+
+/// An older node agent ignores the annotation.
+fn ulimits(member: &PodMember, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
+    let mut limits = BTreeMap::new();
+    for (name, limit) in &member.service.ulimits {
+        let key = member.key("ulimits");
+        if member.is_legacy {
+            let reason = "they apply from the service's next change, or `up --force-recreate`";
+            return diagnostics.without_effect(&limit.location, key, reason);
+        } else if ULIMITS.contains(&name.as_str()) {
+            limits.insert(name, [limit.value.soft, limit.value.hard]);
+        } else {
+            diagnostics.note(&limit.location, key, format!("{name} stays at the limit of the node's agent"));
+        }
+    }
+
+    if !limits.is_empty() {
+        pod.annotations.insert(format!("{ULIMITS_ANNOTATION_PREFIX}{}", member.id), json!(limits).to_string());
+    }
 }
 
 fn capabilities(list: &[Located<String>], key: String, diagnostics: &mut Diagnostics) -> Vec<String> {
@@ -82,7 +116,21 @@ fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, d
         }
     }
 
-    let Some(written) = member.service.user.as_ref().filter(|user| !user.value.is_empty()) else { return };
+    set_user(member.service.user.as_ref(), &member.id, context, pod);
+}
+
+/// Replaces the user in the context of the container `name`.
+pub(crate) fn set_user(
+    written: Option<&Located<String>>,
+    name: &str,
+    context: &mut SecurityContext,
+    pod: &mut PodDraft,
+) {
+    context.run_as_user = None;
+    context.run_as_group = None;
+    context.run_as_non_root = None;
+
+    let Some(written) = written.filter(|user| !user.value.is_empty()) else { return };
     let (user, group) = written.value.split_once(':').unwrap_or((&written.value, ""));
     let user = if user.is_empty() { Some(0) } else { number_of(user) };
     if user.is_some() && (group.is_empty() || number_of(group).is_some()) {
@@ -90,7 +138,7 @@ fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, d
         return;
     }
 
-    pod.annotations.insert(format!("{USER_ANNOTATION_PREFIX}{}", member.id), written.value.clone());
+    pod.annotations.insert(format!("{USER_ANNOTATION_PREFIX}{name}"), written.value.clone());
     // An older node agent ignores the annotation, and must not run the process as root instead.
     context.run_as_non_root = (user != Some(0)).then_some(true);
 }

@@ -9,10 +9,11 @@ use serde_json::{Value, json};
 
 use crate::{
     access_points::ProjectAccessPoints,
-    claims,
+    colocation,
     diagnostics::Diagnostics,
     draft::{PodDraft, ProjectDraft},
     extension::ProjectExtension,
+    facts::ClusterFacts,
     files,
     groups::{self, ServiceGroup},
     health,
@@ -24,7 +25,7 @@ use crate::{
     overlaps,
     plan::{AwaitedService, ComposePlan, PlannedService},
     pod::{self, PodContext},
-    ports::{ClusterPublishing, ProjectPorts},
+    ports::ProjectPorts,
     process, service_names, unsupported_keys, workload,
 };
 
@@ -49,10 +50,10 @@ pub fn translate(
     files: &dyn LocalFiles,
     images: &PinnedImages,
 ) -> Result<ComposePlan, ComposeProblems> {
-    translate_for(project, files, images, &ClusterPublishing::default())
+    translate_for(project, files, images, &ClusterFacts::default())
 }
 
-/// Like [`translate`], for one cluster. Only the Services of `ports` and the NetworkPolicies depend on `cluster`.
+/// Like [`translate`], for one cluster.
 ///
 /// # Errors
 /// All keys that minipod or this cluster rejects.
@@ -60,15 +61,15 @@ pub fn translate_for(
     project: &ComposeProject,
     files: &dyn LocalFiles,
     images: &PinnedImages,
-    cluster: &ClusterPublishing,
+    facts: &ClusterFacts,
 ) -> Result<ComposePlan, ComposeProblems> {
     let mut diagnostics = Diagnostics::default();
     let extension = ProjectExtension::read(project.minipod.as_ref(), &mut diagnostics);
-    let groups = groups::in_order(project, &mut diagnostics);
+    let groups = groups::in_order(project, facts, &mut diagnostics);
     let namespace = object_name(&project.name);
     let objects = ComposeObjectSet::default();
     let mut draft =
-        ProjectDraft { project, namespace, files, volume_defaults: extension.volumes, diagnostics, objects };
+        ProjectDraft { project, namespace, files, facts, volume_defaults: extension.volumes, diagnostics, objects };
     add_namespace(&mut draft);
     for untyped in &project.untyped {
         unsupported_keys::report_key(unsupported_keys::PROJECT_KEYS, "", untyped, &mut draft.diagnostics);
@@ -79,12 +80,17 @@ pub fn translate_for(
         images,
         volumes: SharedVolumes::of(&mut draft),
         contents: files::content_objects(&mut draft),
-        access_points: ProjectAccessPoints::new(ProjectPorts::new(cluster, extension.publish_on, has_gateway)),
+        access_points: ProjectAccessPoints::new(ProjectPorts::new(
+            &facts.publishing,
+            extension.publish_on,
+            has_gateway,
+        )),
         has_peers: groups.len() + project.inactive_services.len() > 1,
     };
     let mut pods: Vec<PodDraft> =
         groups.iter().map(|group| pod::of_group(&mut draft, &mut pod_context, group)).collect();
-    claims::colocate_pods_sharing_claims(&mut draft, &groups, &mut pods);
+    overlaps::warn(&mut draft);
+    colocation::colocate_pods_sharing_claims(&mut draft, &groups, &mut pods);
     let hidden = service_names::add_all(&mut draft, &groups, &mut pods);
     let mut services = Vec::new();
     let mut earlier = BTreeMap::new();
@@ -106,8 +112,8 @@ pub fn translate_for(
         if diagnostics.has_errors() { Default::default() } else { objects.finish(&namespace, &mut diagnostics) };
     let inactive_services = project.inactive_services.iter().map(|name| object_name(name)).collect();
 
+    let warnings = diagnostics.take_warnings();
     let notes = diagnostics.into_notes()?;
-    let warnings = overlaps::warnings(project, files);
     Ok(ComposePlan { namespace, objects, services, inactive_services, external_objects, notes, warnings })
 }
 
@@ -164,7 +170,7 @@ fn add_workload<'a>(
     let fingerprint = workload::add(draft, group, pod, is_loaded);
     for member in &group.members {
         let fingerprint = fingerprint.clone();
-        let has_check = health::explicit_check(member.service).is_some();
+        let has_check = health::effective_check(draft, member).is_some();
         earlier.insert(member.name, EarlierService { fingerprint, is_one_off: group.is_one_off, has_check, is_hidden });
     }
 
@@ -184,8 +190,9 @@ fn awaited(
             DependencyCondition::Started if other.is_hidden => DependencyCondition::Healthy,
             DependencyCondition::Healthy if other.is_one_off => DependencyCondition::CompletedSuccessfully,
             DependencyCondition::Healthy if !other.has_check => {
-                let message = format!("{name} has no healthcheck in the file, so it counts as healthy when it runs");
-                draft.diagnostics.note(&dependency.location, member.key("depends_on"), message);
+                if let Some(message) = health::missing_check_warning(draft, name) {
+                    draft.diagnostics.warn(&dependency.location, member.key("depends_on"), message);
+                }
                 DependencyCondition::Healthy
             }
             condition => condition,

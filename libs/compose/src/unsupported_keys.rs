@@ -2,7 +2,7 @@
 //!
 //! In the messages, a "guarded release" is a rollout that rolls back automatically if a new pod fails.
 
-use minipod_compose_file::{FileLocation, UntypedKey, UntypedValue};
+use minipod_compose_file::{ComposeProject, FileLocation, UntypedKey, UntypedValue};
 
 use self::KeySupport::{Refused, WithoutEffect};
 use crate::{
@@ -31,7 +31,6 @@ pub(crate) const SERVICE_KEYS: &[(&str, KeySupport)] = &[
     ("cpu_rt_period cpu_rt_runtime", Refused("pods get no real-time scheduling, so remove it")),
     ("cpu_shares", WithoutEffect("use deploy.resources.reservations.cpus")),
     ("credential_spec isolation", WithoutEffect("it is for Windows")),
-    ("deploy.endpoint_mode", WithoutEffect("a service's name leads to its pods")),
     ("deploy.labels volumes.volume.labels", WithoutEffect(LABELS)),
     (
         "deploy.placement.max_replicas_per_node deploy.placement.preferences",
@@ -45,7 +44,7 @@ pub(crate) const SERVICE_KEYS: &[(&str, KeySupport)] = &[
         WithoutEffect(GUARDED),
     ),
     ("develop", WithoutEffect("run `minictl compose up` after a change")),
-    ("device_cgroup_rules", Refused("use `devices` with `privileged: true`, or a device plugin")),
+    ("device_cgroup_rules", Refused("name the devices in `devices`, or use a device plugin")),
     ("external_links", Refused("give both projects an external network, and call SERVICE.PROJECT")),
     ("logging", WithoutEffect("the node keeps and rotates the output, for `minictl logs`")),
     ("mac_address networks.mac_address", WithoutEffect("the node chooses the address")),
@@ -110,31 +109,43 @@ pub(crate) fn report_key(
     }
 }
 
-pub(crate) fn of_service(member: &PodMember, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
+/// Whether no other service of the project can call this one, at a fixed address or otherwise.
+fn is_alone_on_its_networks(project: &ComposeProject, member: &PodMember) -> bool {
+    member.service.networks.keys().all(|name| {
+        let users = project.services.values().filter(|service| service.networks.contains_key(name));
+        users.count() == 1 && project.networks.get(name).is_some_and(|network| !network.external)
+    })
+}
+
+pub(crate) fn of_service(
+    project: &ComposeProject,
+    member: &PodMember,
+    pod: &mut PodDraft,
+    diagnostics: &mut Diagnostics,
+) {
     let service = member.service;
     for untyped in &service.untyped {
         let text = if let UntypedValue::Text(text) = &untyped.value.value { text.as_str() } else { "" };
         match (untyped.key.as_str(), text) {
             ("runtime", "runc" | "crun") | ("userns_mode", "host") | ("cgroup", "private") => {}
             ("runtime", "nvidia") => pod.spec.runtime_class_name = text.to_owned(),
+            ("networks.ipv4_address" | "networks.ipv6_address", _) if is_alone_on_its_networks(project, member) => {
+                let message = "the service gets another address, so reach it through its `ports`";
+                diagnostics.warn(&untyped.value.location, member.key(&untyped.key), message);
+            }
             _ => report_key(SERVICE_KEYS, &format!("{}.", member.key("")), untyped, diagnostics),
         }
     }
 
     let other_action = service.deploy.update_failure_action.as_ref().filter(|action| action.value != "rollback");
     let with_platforms = service.build.as_ref().filter(|build| !build.value.platforms.is_empty());
-    let typed: [(&str, Option<&FileLocation>, &str); 5] = [
+    let typed: [(&str, Option<&FileLocation>, &str); 4] = [
         (
             "build.platforms",
             with_platforms.map(|build| &build.location),
             "`up` builds for `platform`, or else for the nodes",
         ),
         ("labels", service.labels.values().next().map(|label| &label.location), LABELS),
-        (
-            "ulimits",
-            service.ulimits.values().next().map(|limit| &limit.location),
-            "a container has the limits of its node's agent",
-        ),
         (
             "pids_limit",
             service.pids_limit.as_ref().map(|limit| &limit.location),

@@ -20,6 +20,7 @@ use crate::{
     groups::ServiceGroup,
     health,
     plan::{FINGERPRINT_ANNOTATION, PROJECT_LABEL, SERVICE_LABEL},
+    updates,
 };
 
 /// The time that a rollout allows for pulling an image and starting a pod, in addition to the healthcheck time.
@@ -68,6 +69,10 @@ pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDr
         true => job(draft, leader, &fingerprint),
         false => deployment(draft, group, &pod, is_loaded),
     };
+    for (annotation, value) in updates::annotations(draft, group) {
+        fields["metadata"]["annotations"][annotation] = value.into();
+    }
+
     fields["spec"]["template"] = template;
     draft.add_service_object(leader, kind_of(group), &leader.id, (&leader.service.location, ""), fields);
     draft.objects.add_users(kind_of(group), &leader.id, &group.names());
@@ -113,16 +118,9 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
     let leader = group.leader();
     let service = leader.service;
     let deploy = &leader.service.deploy;
-    for member in &group.members {
-        let may_end = |rule: RestartRule| matches!(rule, RestartRule::No | RestartRule::OnFailure { .. });
-        if let Some(restart) = member.service.restart.as_ref().filter(|restart| may_end(restart.value)) {
-            let message =
-                "the service starts again whenever it ends. If it is meant to end, add `x-minipod: {one_off: true}`";
-            draft.diagnostics.note(&restart.location, member.key("restart"), message);
-        }
-    }
 
     let mut annotations = BTreeMap::from([(RELEASE, GUARDED.to_owned())]);
+    annotations.extend(health::unhealthy_after(draft, group));
     let asks_for_rollback = deploy.update_failure_action.as_ref().is_some_and(|action| action.value == "rollback");
     if leader.extension.rollback.unwrap_or(asks_for_rollback) {
         annotations.insert(BACK_WITH_CLAIMS, "true".to_owned());
@@ -158,7 +156,7 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
     }
 
     let time_until_unhealthy =
-        group.members.iter().map(|member| health::time_until_unhealthy(member.service)).max().unwrap_or_default();
+        group.members.iter().map(|member| health::time_until_unhealthy(draft, member)).max().unwrap_or_default();
     if !time_until_unhealthy.is_zero() || !watch.is_zero() {
         let deadline = time_until_unhealthy.saturating_add(watch + if is_loaded { START_TIME } else { PULL_TIME });
         // `i32::MAX` would mean no deadline.

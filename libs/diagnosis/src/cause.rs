@@ -71,8 +71,11 @@ pub struct Crash {
     pub restarts: i32,
     /// How often the container has exited since its last planned restart.
     pub exits: i64,
-    /// Whether the node is delaying the next start.
+    /// Whether the node is delaying the next start. Docker's first, short delays do not count.
     pub is_backing_off: bool,
+    /// Whether the container stays exited, because of Docker's restart policy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stays_exited: bool,
 }
 
 /// How a run has failed.

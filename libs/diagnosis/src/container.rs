@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use minipod_proto::{
-    Phase,
+    Phase, container_exits,
     container_reasons::WaitingReason,
     v1::{Container, ContainerStateWaiting, ContainerStatus, Pod, Time},
 };
@@ -146,7 +146,8 @@ impl<'a> Subject<'a> {
             reason if reason.is_restart_back_off() => self.exited().unwrap_or_else(|| {
                 let restarts = self.status.restart_count;
                 let exits = i64::from(restarts) + 1;
-                self.with(Cause::Crashed(Crash { exit: Exit::Unknown, restarts, exits, is_backing_off: true }))
+                let crash = Crash { exit: Exit::Unknown, restarts, exits, is_backing_off: true, stays_exited: false };
+                self.with(Cause::Crashed(crash))
             }),
             _ => {
                 let creating = self.with(Cause::Creating { reason: waiting.reason.clone(), message });
@@ -157,6 +158,11 @@ impl<'a> Subject<'a> {
 
     /// `None` if the status has no termination.
     fn exited(&self) -> Option<Diagnosis> {
+        if let Some(end) = container_exits::final_exit(self.pod, self.status) {
+            let diagnosis = self.last_crash().unwrap_or_else(|| self.with(Cause::Succeeded));
+            return Some(Diagnosis { since: end.finished_at.or(diagnosis.since), ..diagnosis });
+        }
+
         let run = FinishedRun::of(terminations(self.status).next()?);
         let restarts = must_keep_running(self.pod, &self.spec) && !self.pod.is_terminal();
         // Most processes exit with an error on the termination signal.

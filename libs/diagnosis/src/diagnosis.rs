@@ -136,6 +136,12 @@ impl Diagnosis {
         matches!(&self.cause, Cause::Crashed(crash) if crash.is_backing_off) || self.missing_image().is_some()
     }
 
+    /// Whether a container has failed, and Docker's restart policy leaves it exited.
+    #[must_use]
+    pub fn stays_exited(&self) -> bool {
+        matches!(&self.cause, Cause::Crashed(crash) if crash.stays_exited)
+    }
+
     /// Whether the pod cannot start until somebody fixes its spec, or provides an object.
     #[must_use]
     pub fn is_blocked(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Decides whether the end of a run (one execution of a container) is a crash.
 
 use minipod_proto::{
+    container_exits::{self, RestartCondition},
     container_reasons::{TerminationReason, WaitingReason},
     resize,
     resources::MEMORY,
@@ -19,6 +20,8 @@ pub(crate) const KILL_EXIT_CODES: [i32; 2] = [137, 143];
 const LONG_RUN_S: i64 = 120;
 /// The limit for scaling [`LONG_RUN_S`]. With timestamps in seconds, an immediate exit can seem to take one.
 const MIN_LONG_RUN_MS: i64 = 2_000;
+/// Docker's restart delays count as a back-off once they reach the first delay of Kubernetes.
+const MIN_BACK_OFF_S: i32 = 10;
 
 /// What the node knows about the end of a run. It is the typed form of [`TerminationDetails`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,9 +131,16 @@ pub fn crash_of<'a>(
     status: &'a ContainerStatus,
     context: &Context,
 ) -> Option<(Crash, &'a ContainerStateTerminated)> {
+    let policy = container_exits::policy_of(pod, &status.name);
+    let may_complete = policy.is_some_and(|policy| policy.restart != RestartCondition::Always && !policy.server);
+    let stays_exited = container_exits::final_exit(pod, status).is_some();
+    let is_short_delay = policy.is_some() && (1..MIN_BACK_OFF_S).contains(&status.back_off_seconds);
+
     for (age, end) in terminations(status).enumerate() {
         let run = FinishedRun::of(end);
         match run.outcome(Some(spec), context) {
+            RunOutcome::Finished | RunOutcome::Planned if may_complete => return None,
+            _ if stays_exited => {}
             RunOutcome::Planned => return None,
             RunOutcome::Interrupted => continue,
             RunOutcome::Finished if !must_keep_running(pod, spec) => continue,
@@ -143,7 +153,8 @@ pub fn crash_of<'a>(
             exit: exit_of(pod, spec, end),
             restarts: status.restart_count,
             exits: (i64::from(status.restart_count) + i64::from(is_down) - i64::from(settled_runs)).max(1),
-            is_backing_off: status.waiting_reason().is_some_and(WaitingReason::is_restart_back_off),
+            is_backing_off: status.waiting_reason().is_some_and(WaitingReason::is_restart_back_off) && !is_short_delay,
+            stays_exited,
         };
         return Some((crash, end));
     }

@@ -50,6 +50,12 @@ pub(crate) fn cause(diagnosis: &Diagnosis) -> String {
         (Cause::CannotStart, Some(root)) => format!("the pod cannot start: {root}"),
         (Cause::CannotStart, None) => "the pod cannot start".to_owned(),
         (Cause::Crashed(_), Some(probe)) => format!("{subject} was killed after failing its {probe}"),
+        (Cause::Crashed(Crash { exit: Exit::Premature, stays_exited: true, .. }), None) => {
+            format!("{subject} has exited with code 0 although it is a server, and is not restarted")
+        }
+        (Cause::Crashed(crash), None) if crash.stays_exited => {
+            format!("{subject} {}, and is not restarted", exit_predicate(&crash.exit))
+        }
         (Cause::Crashed(crash), None) => format!("{subject} {}", exit_predicate(&crash.exit)),
         (Cause::PlannedRestart { run_seconds }, _) => {
             format!("{subject} has exited with code 0 after {run_seconds} s, and waits for its restart")
@@ -143,9 +149,25 @@ pub(crate) fn remedy(diagnosis: &Diagnosis) -> Option<String> {
             Cause::Unschedulable { node_selector, has_cordoned_node, .. } => {
                 scheduling_remedy(node_selector, *has_cordoned_node)
             }
+            Cause::Crashed(crash) if crash.stays_exited => Some(final_exit_remedy(diagnosis, &crash.exit)),
             other => cause_remedy(other).map(str::to_owned),
         },
     }
+}
+
+/// Only Compose projects have Docker's restart policies, unless a user writes the annotation by hand.
+fn final_exit_remedy(diagnosis: &Diagnosis, exit: &Exit) -> String {
+    let service = diagnosis.container.as_deref().unwrap_or("SERVICE");
+    let first = match exit {
+        Exit::OutOfMemory { .. } => "give it more memory",
+        Exit::StartError { .. } => "check its command",
+        _ => "check its log",
+    };
+
+    format!(
+        "{first}, and start it again with minictl compose start {service}; with `restart: unless-stopped` in the \
+         Compose file, it restarts by itself"
+    )
 }
 
 fn scheduling_remedy(node_selector: &[String], has_cordoned_node: bool) -> Option<String> {

@@ -1,9 +1,9 @@
 //! Diagnoses a whole pod: finds its stage of life, and the container that holds it up.
 
-use minipod_proto::{Phase, Resource, RestartPolicy, defaults, node_loss, sleep, v1::Pod};
+use minipod_proto::{Phase, Resource, RestartPolicy, container_exits, defaults, node_loss, sleep, v1::Pod};
 
 use crate::{
-    Cause, Context, Diagnosis, RootCause, compat, diagnose_containers, missing_config,
+    Cause, Context, Diagnosis, RootCause, compat, diagnose_container, diagnose_containers, missing_config,
     references::missing_claim,
     status::{all_containers, changed_at, last_transition, terminations},
 };
@@ -24,15 +24,25 @@ pub fn diagnose(pod: &Pod, context: &Context) -> Diagnosis {
         _ if pod.is_terminating() => terminating(pod, context),
         Phase::Succeeded => with(Cause::Succeeded),
         Phase::Failed => failed(pod, context),
+        _ if container_exits::has_completed(pod) => with(Cause::Succeeded),
         _ if shuts_down => with(Cause::NodeShutdown { node: node() }),
         _ if node_loss::has_stale_status(pod) => with(Cause::NodeNotReady { node: node() }),
         _ if pod.condition_true(sleep::POD_CONDITION) => {
             Diagnosis::new(pod, Cause::Asleep, changed_at(pod, sleep::POD_CONDITION))
         }
-        _ if pod.condition_true("Ready") => with(Cause::Ready),
+        _ if pod.condition_true("Ready") => final_crash(pod, context).unwrap_or_else(|| with(Cause::Ready)),
         _ if pod.node_name().is_none() && !has_node_report => unscheduled(pod, context),
         _ => unready(pod, context),
     }
+}
+
+/// A container that has failed and stays exited. The pod's other containers may still serve.
+fn final_crash(pod: &Pod, context: &Context) -> Option<Diagnosis> {
+    let statuses = pod.status().container_statuses.iter();
+    statuses
+        .filter(|status| container_exits::final_exit(pod, status).is_some())
+        .map(|status| diagnose_container(pod, status, context))
+        .find(Diagnosis::stays_exited)
 }
 
 fn terminating(pod: &Pod, context: &Context) -> Diagnosis {
@@ -124,7 +134,7 @@ fn unready(pod: &Pod, context: &Context) -> Diagnosis {
 /// Lower for the cause that explains more. A container often fails its probes because another one is down.
 fn rank(diagnosis: &Diagnosis) -> u8 {
     match diagnosis.cause {
-        _ if diagnosis.keeps_failing() => 0,
+        _ if diagnosis.keeps_failing() || diagnosis.stays_exited() => 0,
         Cause::NoLongerReady => 2,
         _ if diagnosis.is_fault() => 1,
         Cause::AwaitingUpload { .. } => 3,

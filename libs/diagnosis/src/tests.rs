@@ -1,7 +1,7 @@
 //! Diagnoses pods that are written as YAML.
 
 use minipod_proto::{
-    Kind, manifest,
+    Kind, container_exits, manifest,
     v1::{ContainerStatus, Event, Pod, ProbeFailure, Time},
 };
 
@@ -243,5 +243,29 @@ fn an_image_without_a_registry_must_not_always_be_pulled() {
         waiting.spec_mut().containers[0].image = image.into();
 
         assert_eq!(alone(&waiting).remedy().unwrap().contains("IfNotPresent"), is_advised, "{image} {policy}");
+    }
+}
+
+#[test]
+fn a_container_that_stays_exited_is_done_only_after_0_and_if_it_is_no_server() {
+    for (policy, code, is_pod_ready, state, message) in [
+        (r#""restart": "Never""#, 0, false, State::Done, "the pod has completed"),
+        (r#""restart": "OnFailure""#, 0, false, State::Done, "the pod has completed"),
+        (r#""restart": "Never""#, 3, false, State::Fault, "has exited with code 3, and is not restarted"),
+        (r#""restart": "Never""#, 3, true, State::Fault, "has exited with code 3, and is not restarted"),
+        (r#""restart": "Never", "server": true"#, 0, false, State::Fault, "with code 0 although it is a server"),
+        (r#""restart": "Always""#, 0, false, State::Progress, "waits for its restart"),
+    ] {
+        let mut pod = exited("", code, 3_600, Some(ExitDetails::default()));
+        app(&mut pod).state = app(&mut pod).last_state.replace(parse("terminated: {exitCode: 1, reason: Error}"));
+        pod.set_condition("Ready", if is_pod_ready { "True" } else { "False" }, "", "", Time::default());
+
+        let annotations = &mut pod.metadata.as_mut().unwrap().annotations;
+        annotations.insert(container_exits::ANNOTATION.to_owned(), format!(r#"{{"app": {{{policy}}}}}"#));
+
+        let found = alone(&pod);
+        assert_eq!(found.state(), state, "{policy} {code}");
+        assert!(found.message().contains(message), "{policy} {code}: {found}");
+        assert_eq!(found.remedy().unwrap_or_default().contains("minictl compose start app"), state == State::Fault);
     }
 }

@@ -4,6 +4,7 @@ use crate::attributes;
 use crate::content::{self, BLOCK_BYTES, ExistingContent, ZEROS};
 use crate::entry::{Entry, FileKind};
 use crate::error::{Context, Error, invalid};
+use crate::filter::{Verdict, remove_privileges};
 use crate::frame::{Frame, unexpected_frame};
 use crate::item::{Item, Kind};
 use crate::target::Target;
@@ -20,11 +21,12 @@ pub(crate) struct Applier {
     target: Target,
     /// The file that receives the next `Block` frames.
     file: Option<OpenFile>,
+    is_privileged: bool,
 }
 
 impl Applier {
-    pub(crate) fn new(root: &OwnedFd) -> Result<Applier, Error> {
-        Ok(Applier { target: Target::new(root)?, file: None })
+    pub(crate) fn new(root: &OwnedFd, is_privileged: bool) -> Result<Applier, Error> {
+        Ok(Applier { target: Target::new(root)?, file: None, is_privileged })
     }
 
     pub(crate) fn apply(&mut self, frame: Frame) -> Result<(), Error> {
@@ -47,7 +49,12 @@ impl Applier {
         }
 
         let is_update = item.is_update;
-        let entry = item.into_entry().during("read from the sender")?;
+        let mut entry = item.into_entry().during("read from the sender")?;
+        if !self.is_privileged && remove_privileges(&mut entry) != Verdict::Kept {
+            let reason = "the sender may not create devices, setuid files or privileged extended attributes";
+            return Err(invalid(reason)).at("accept", &entry.path);
+        }
+
         let (file, existing_content) = if is_update && entry.kind == FileKind::File {
             (Some(self.target.open(&entry.path)?), ExistingContent::OldData)
         } else {

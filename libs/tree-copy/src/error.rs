@@ -21,12 +21,17 @@ impl Error {
         self.source.kind() == io::ErrorKind::InvalidData
     }
 
+    /// Whether the process lacks the permission for a file.
+    pub fn is_denied(&self) -> bool {
+        self.source.kind() == io::ErrorKind::PermissionDenied
+    }
+
     pub(crate) fn new(operation: &str, source: impl Into<io::Error>) -> Error {
         Error { operation: operation.to_owned(), source: source.into() }
     }
 
     /// The operation and its cause in one line.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         format!("{}: {}", self.operation, self.source)
     }
 }

@@ -6,6 +6,7 @@
 //! 1. The receiver sends `Hello`, its index as `Item` and `Hash`, and a response.
 //! 2. In each pass, the sender sends `Item`, `Block` and `Remove` in walk order, then `EndLive` or `EndLast`. It also
 //!    sends `Check` periodically. The receiver responds to `Check` and to the end of the pass.
+//! 3. After a live pass, the sender may send `Pause` to end the stream and leave the copy incomplete.
 //!
 //! A response is `Done` or `Failure`. An `Item` is a directory entry. The tree may change during a *live* pass, but not
 //! during the *last* one.
@@ -50,6 +51,7 @@ pub(crate) enum Frame<'a> {
     Check,
     EndLive,
     EndLast(Digest),
+    Pause,
     Done,
     Failure {
         is_disk_full: bool,
@@ -77,6 +79,7 @@ impl Frame<'_> {
             Frame::EndLast(digest) => put(8, digest, &[]),
             Frame::Done => put(9, &[], &[]),
             Frame::Failure { is_disk_full, text } => put(10, &[u8::from(*is_disk_full)], text.as_bytes()),
+            Frame::Pause => put(11, &[], &[]),
         }
     }
 
@@ -109,6 +112,7 @@ impl Frame<'_> {
                 let is_disk_full = array(input)? == [1];
                 Frame::Failure { is_disk_full, text: String::from_utf8_lossy(&bytes(input, length - 1)?).into_owned() }
             }
+            (11, 0) => Frame::Pause,
             _ => return Err(invalid(format!("no message has the tag {tag} and {length} bytes"))),
         })
     }

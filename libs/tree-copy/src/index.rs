@@ -3,12 +3,12 @@
 //! It is an anonymous temporary file, so memory does not grow with the tree and a crash leaves nothing behind.
 
 use crate::error::{Context, Error};
-use crate::frame::{BlockHash, Digest, Frame};
+use crate::frame::{BlockHash, Digest, Frame, unexpected_frame};
 use crate::item::Item;
 use rustix::fs::{self, Mode, OFlags};
 use std::borrow::Cow;
 use std::fs::File;
-use std::io::{BufReader, BufWriter, Seek, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -57,6 +57,29 @@ pub(crate) struct Index {
 }
 
 impl Index {
+    pub(crate) fn empty(scratch: &Path) -> Result<Index, Error> {
+        IndexWriter::new(scratch)?.finish()
+    }
+
+    /// Reads what [`Index::save`] has written.
+    pub(crate) fn load(saved: impl Read, scratch: &Path) -> Result<Index, Error> {
+        let mut saved = BufReader::new(saved);
+        let mut index = IndexWriter::new(scratch)?;
+        loop {
+            match Frame::read(&mut saved).during(READ)? {
+                Frame::Item(item) => index.add_item(item.into_owned())?,
+                Frame::Hash { number, hash } => index.add_hash(number, hash)?,
+                Frame::Done => return index.finish(),
+                _ => return Err(unexpected_frame()).during(READ),
+            }
+        }
+    }
+
+    pub(crate) fn save(mut self, output: &mut File) -> io::Result<()> {
+        self.file.rewind()?;
+        io::copy(&mut self.file, output).map(drop)
+    }
+
     /// Consumes the next item (directory entry) if it is `wanted`. Skips the previous item's remaining hashes.
     pub(crate) fn item_if(&mut self, wanted: impl FnOnce(&Item) -> bool) -> Result<Option<Item>, Error> {
         while self.hash_if(|_| true)?.is_some() {}

@@ -2,9 +2,10 @@
 
 use crate::apply::Applier;
 use crate::error::{Context, Error, invalid};
-use crate::frame::{Digest, Frame, VERSION};
+use crate::filter::Filter;
+use crate::frame::{Digest, Frame, VERSION, unexpected_frame};
 use crate::handle;
-use crate::index::{Index, IndexWriter};
+use crate::index::Index;
 use crate::scan::{DiscardChanges, scan};
 use crate::sync_point::{GRANULARITY, SyncPoint};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -28,29 +29,66 @@ pub fn receive(
     output: impl Write,
     complete: impl FnOnce() -> io::Result<()>,
 ) -> Result<(), Error> {
-    let mut stream = Stream { input: BufReader::new(input), output: BufWriter::new(output) };
-    Frame::Hello { version: VERSION }.write(&mut stream.output).during(SEND)?;
-    let started = handle::open_root(root).and_then(|root| {
-        let mut index = rescan(&root, scratch, IndexWriter::new(scratch)?.finish()?)?;
-        index.send(&mut stream.output)?;
-        Ok((root, index))
-    });
-    let (root, mut index) = stream.respond(started)?;
+    let receiver = Receiver { root, scratch, known: None, is_privileged: true };
+    if receiver.run(input, output, complete)?.is_complete {
+        return Ok(());
+    }
+    Err(unexpected_frame()).during("read from the sender")
+}
 
-    loop {
-        let end = stream.apply_pass(&root)?;
-        let settled = sync_and_rescan(&root, scratch, index, &end);
-        if let PassEnd::Last(digest) = end {
-            let equal = settled.and_then(|index| compare(&index.digest, &digest));
-            return stream.respond(equal.and_then(|()| complete().during("complete the copy")));
+pub(crate) struct Receiver<'a> {
+    pub root: &'a Path,
+    pub scratch: &'a Path,
+    /// An earlier index of the tree. The files that have not changed since are not read.
+    pub known: Option<Index>,
+    pub is_privileged: bool,
+}
+
+pub(crate) struct Received {
+    pub index: Index,
+    /// False if the sender has paused.
+    pub is_complete: bool,
+}
+
+impl Receiver<'_> {
+    pub(crate) fn run(
+        self,
+        input: impl Read,
+        output: impl Write,
+        complete: impl FnOnce() -> io::Result<()>,
+    ) -> Result<Received, Error> {
+        let Receiver { root, scratch, known, is_privileged } = self;
+        let mut stream = Stream { input: BufReader::new(input), output: BufWriter::new(output) };
+        Frame::Hello { version: VERSION }.write(&mut stream.output).during(SEND)?;
+        let started = handle::open_root(root).and_then(|root| {
+            let mut index = rescan(&root, scratch, known.map_or_else(|| Index::empty(scratch), Ok)?)?;
+            index.send(&mut stream.output)?;
+            Ok((root, index))
+        });
+        let (root, mut index) = stream.respond(started)?;
+
+        loop {
+            let end = stream.apply_pass(&root, is_privileged)?;
+            match end {
+                PassEnd::Pause => return Ok(Received { index, is_complete: false }),
+                PassEnd::Live => index = stream.respond(sync_and_rescan(&root, scratch, index, &end))?,
+                PassEnd::Last(digest) => {
+                    let completed = sync_and_rescan(&root, scratch, index, &end).and_then(|index| {
+                        compare(&index.digest, &digest)?;
+                        complete().during("complete the copy")?;
+                        Ok(Received { index, is_complete: true })
+                    });
+                    return stream.respond(completed);
+                }
+            }
         }
-        index = stream.respond(settled)?;
     }
 }
 
 enum PassEnd {
     Live,
     Last(Digest),
+    Pause,
 }
 
 struct Stream<R, W: Write> {
@@ -61,8 +99,8 @@ struct Stream<R, W: Write> {
 impl<R: Read, W: Write> Stream<R, W> {
     /// Applies frames until the pass finishes. The sender reads only after a request, so after a failure the frames up
     /// to the next request are dropped.
-    fn apply_pass(&mut self, root: &OwnedFd) -> Result<PassEnd, Error> {
-        let mut applier = Applier::new(root);
+    fn apply_pass(&mut self, root: &OwnedFd, is_privileged: bool) -> Result<PassEnd, Error> {
+        let mut applier = Applier::new(root, is_privileged);
         let end = loop {
             match Frame::read(&mut self.input).during("read from the sender") {
                 // An earlier failure is more informative than the closed stream.
@@ -70,6 +108,7 @@ impl<R: Read, W: Write> Stream<R, W> {
                 Ok(Frame::Check) => applier = Ok(self.respond(applier)?),
                 Ok(Frame::EndLive) => break PassEnd::Live,
                 Ok(Frame::EndLast(digest)) => break PassEnd::Last(digest),
+                Ok(Frame::Pause) => break PassEnd::Pause,
                 Ok(frame) => applier = applier.and_then(|mut applier| applier.apply(frame).map(|()| applier)),
             }
         };
@@ -105,9 +144,9 @@ fn sync_and_rescan(root: &OwnedFd, scratch: &Path, previous: Index, end: &PassEn
     })
 }
 
-fn rescan(root: &OwnedFd, scratch: &Path, previous: Index) -> Result<Index, Error> {
+pub(crate) fn rescan(root: &OwnedFd, scratch: &Path, previous: Index) -> Result<Index, Error> {
     // The only writer of this tree uses no mmap, so ctimes are reliable without a sync.
-    scan(root, scratch, previous, SyncPoint::now(), &mut DiscardChanges).map(|(index, _)| index)
+    scan(root, scratch, previous, SyncPoint::now(), &Filter::default(), &mut DiscardChanges).map(|(index, _)| index)
 }
 
 fn compare(ours: &Digest, theirs: &Digest) -> Result<(), Error> {

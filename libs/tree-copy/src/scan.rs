@@ -6,6 +6,7 @@
 use crate::content::{self, BLOCK_BYTES};
 use crate::entry::{Entry, FileKind, LinkGroups, compare_paths, is_below};
 use crate::error::{Context, Error};
+use crate::filter::{Filter, Verdict};
 use crate::frame::{BlockHash, Frame};
 use crate::index::{Index, IndexWriter};
 use crate::item::{Item, Kind, StatFingerprint};
@@ -27,6 +28,8 @@ pub struct Totals {
     pub read_bytes: u64,
     /// The data that was sent, because it differs. Names and attributes do not count.
     pub sent_bytes: u64,
+    /// The devices that a [`Filter`] has left out, and the entries from which it has removed a privilege.
+    pub reduced_files: u64,
 }
 
 /// Receives the changes that a scan finds.
@@ -51,6 +54,7 @@ pub(crate) fn scan(
     scratch: &Path,
     previous: Index,
     sync: SyncPoint,
+    filter: &Filter,
     changes: &mut dyn ChangeSink,
 ) -> Result<(Index, Totals), Error> {
     let mut scan = Scan {
@@ -64,8 +68,17 @@ pub(crate) fn scan(
         totals: Totals::default(),
         block: vec![0; BLOCK_BYTES as usize],
     };
-    while let Some(entry) = scan.walker.next().transpose()? {
-        scan.visit(&entry)?;
+    while scan.walker.advance() {
+        if !filter.selects(scan.walker.path()) {
+            continue;
+        }
+
+        let Some(mut entry) = scan.walker.entry()? else { continue };
+        let verdict = filter.apply(&mut entry);
+        scan.totals.reduced_files += u64::from(verdict != Verdict::Kept);
+        if verdict != Verdict::LeftOut {
+            scan.visit(&entry)?;
+        }
         scan.changes.progress(&scan.totals);
     }
 

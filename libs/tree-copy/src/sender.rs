@@ -1,6 +1,7 @@
 //! The sending side of a tree copy between machines. `frame` describes the protocol.
 
 use crate::error::{Context, Error, invalid};
+use crate::filter::Filter;
 use crate::frame::{BUFFER_BYTES, Frame, VERSION, unexpected_frame};
 use crate::handle;
 use crate::index::{Index, IndexWriter};
@@ -45,8 +46,7 @@ impl<R: Read, W: Write> Sender<R, W> {
     /// Indexes are anonymous files in the directory `scratch`. `input` and `output` need not be buffered.
     pub fn start(root: &Path, scratch: &Path, input: R, output: W) -> Result<Self, Error> {
         let root = handle::open_root(root)?;
-        let output = BufWriter::with_capacity(BUFFER_BYTES, output);
-        let mut stream = Stream { input: BufReader::new(input), output };
+        let mut stream = Stream::new(input, output);
         let index = Some(stream.read_index(scratch)?);
         Ok(Sender { root, scratch: scratch.to_owned(), stream, index })
     }
@@ -61,8 +61,8 @@ impl<R: Read, W: Write> Sender<R, W> {
             Pass::Last => SyncPoint::TRUST_NO_CTIME,
         };
 
-        let mut changes = Outgoing { stream: &mut self.stream, progress, unchecked_bytes: 0 };
-        let (index, totals) = scan(&self.root, &self.scratch, previous, sync, &mut changes)?;
+        let mut changes = self.stream.changes(progress);
+        let (index, totals) = scan(&self.root, &self.scratch, previous, sync, &Filter::default(), &mut changes)?;
         match kind {
             Pass::Live => {
                 self.stream.send_request(&Frame::EndLive)?;
@@ -75,13 +75,26 @@ impl<R: Read, W: Write> Sender<R, W> {
     }
 }
 
-struct Stream<R, W: Write> {
+pub(crate) struct Stream<R, W: Write> {
     input: BufReader<R>,
     output: BufWriter<W>,
 }
 
 impl<R: Read, W: Write> Stream<R, W> {
-    fn read_index(&mut self, scratch: &Path) -> Result<Index, Error> {
+    pub(crate) fn new(input: R, output: W) -> Self {
+        Stream { input: BufReader::new(input), output: BufWriter::with_capacity(BUFFER_BYTES, output) }
+    }
+
+    /// Sends the changes that a scan finds.
+    pub(crate) fn changes<'a>(&'a mut self, progress: &'a mut dyn FnMut(&Totals)) -> ChangeWriter<'a, R, W> {
+        ChangeWriter { stream: self, progress, unchecked_bytes: 0 }
+    }
+
+    pub(crate) fn pause(&mut self) -> Result<(), Error> {
+        Frame::Pause.write(&mut self.output).and_then(|()| self.output.flush()).during(SEND)
+    }
+
+    pub(crate) fn read_index(&mut self, scratch: &Path) -> Result<Index, Error> {
         match Frame::read(&mut self.input).during(RECEIVE)? {
             Frame::Hello { version: VERSION } => {}
             Frame::Hello { version } => {
@@ -102,7 +115,7 @@ impl<R: Read, W: Write> Stream<R, W> {
         }
     }
 
-    fn send_request(&mut self, request: &Frame) -> Result<(), Error> {
+    pub(crate) fn send_request(&mut self, request: &Frame) -> Result<(), Error> {
         request.write(&mut self.output).and_then(|()| self.output.flush()).during(SEND)?;
         accept(Frame::read(&mut self.input).during(RECEIVE)?)
     }
@@ -120,13 +133,13 @@ fn accept(response: Frame) -> Result<(), Error> {
     }
 }
 
-struct Outgoing<'a, R, W: Write> {
+pub(crate) struct ChangeWriter<'a, R, W: Write> {
     stream: &'a mut Stream<R, W>,
     progress: &'a mut dyn FnMut(&Totals),
     unchecked_bytes: usize,
 }
 
-impl<R: Read, W: Write> ChangeSink for Outgoing<'_, R, W> {
+impl<R: Read, W: Write> ChangeSink for ChangeWriter<'_, R, W> {
     fn change(&mut self, frame: &Frame) -> Result<(), Error> {
         frame.write(&mut self.stream.output).during(SEND)?;
         self.unchecked_bytes += match frame {

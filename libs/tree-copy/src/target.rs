@@ -160,7 +160,7 @@ impl Target {
 }
 
 /// Validates a path and splits it into one or more components.
-fn split(path: &[u8]) -> io::Result<Vec<&[u8]>> {
+pub(crate) fn split(path: &[u8]) -> io::Result<Vec<&[u8]>> {
     let names: Vec<&[u8]> = path.split(|byte| *byte == b'/').take(MAX_DEPTH + 1).collect();
     if names.len() > MAX_DEPTH {
         return Err(invalid(format!("it is too deep; the limit is {MAX_DEPTH} levels")));
@@ -171,11 +171,11 @@ fn split(path: &[u8]) -> io::Result<Vec<&[u8]>> {
     Ok(names)
 }
 
-fn existing(directory: &OwnedFd, name: &[u8]) -> io::Result<OwnedFd> {
+pub(crate) fn existing(directory: &OwnedFd, name: &[u8]) -> io::Result<OwnedFd> {
     handle::open_child(directory, name)?.ok_or_else(|| Errno::NOENT.into())
 }
 
-fn remove_all(parent: &OwnedFd, name: &[u8], depth: usize) -> io::Result<()> {
+pub(crate) fn remove_all(parent: &OwnedFd, name: &[u8], depth: usize) -> io::Result<()> {
     match fs::unlinkat(parent, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => return Ok(()),
         Err(Errno::ISDIR) if depth <= MAX_DEPTH => {}

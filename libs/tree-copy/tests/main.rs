@@ -4,4 +4,5 @@ mod building;
 mod copying;
 mod failures;
 mod random_tree;
+mod repeating;
 mod support;

@@ -1,5 +1,6 @@
-//! Recognizes the *anchor* of a Docker Compose project: the empty PVC that pins its services with host paths to one
-//! node. Moving it would start those services on empty directories.
+//! Recognizes an *anchor*: an empty PVC that pins pods with host paths to one node. Moving it would start those pods on
+//! empty directories. It is the PVC `node-paths` of a Docker Compose project, or one that stands for the paths (see
+//! [`minipod_proto::host_paths`]).
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};
@@ -23,6 +24,12 @@ impl<'a> HostPathAnchor<'a> {
     /// Finds the anchor among PVCs that move together. A PVC that one of `pods` mounts is an ordinary volume.
     #[must_use]
     pub fn among(claims: impl IntoIterator<Item = &'a PersistentVolumeClaim>, pods: &[Pod]) -> Option<Self> {
+        let claims: Vec<&PersistentVolumeClaim> = claims.into_iter().collect();
+        let mut with_paths = claims.iter().copied().filter(|claim| claim.host_paths().is_some());
+        if let Some(anchor) = with_paths.find_map(|claim| Some(HostPathAnchor { claim, node: claim.node()? })) {
+            return Some(anchor);
+        }
+
         let claim =
             claims.into_iter().find(|claim| claim.name() == NAME && claim.meta().labels.contains_key(PROJECT_LABEL))?;
         if pods.iter().any(|pod| pod.namespace() == claim.namespace() && mounts_anchor_name(pod)) {
@@ -32,9 +39,19 @@ impl<'a> HostPathAnchor<'a> {
         Some(HostPathAnchor { claim, node: claim.node()? })
     }
 
+    /// Whether the PVC stands for the paths. Such an anchor never moves.
+    #[must_use]
+    pub fn stands_for_paths(&self) -> bool {
+        self.claim.host_paths().is_some()
+    }
+
     /// The other node that has the host paths too, according to [`COPIED_TO`].
     #[must_use]
     pub fn copied_to(&self) -> Option<&'a str> {
+        if self.stands_for_paths() {
+            return None;
+        }
+
         self.claim.meta().annotations.get(COPIED_TO).map(String::as_str).filter(|node| *node != self.node)
     }
 
@@ -47,6 +64,15 @@ impl<'a> HostPathAnchor<'a> {
     /// Explains why the PVCs cannot move, and how to allow it.
     #[must_use]
     pub fn explanation(&self) -> String {
+        if let Some(fact) = self.describe_paths() {
+            let remedy = if self.claim.meta().labels.contains_key(PROJECT_LABEL) {
+                ". To free the project, run `minictl compose down`, `compose data upload` and `compose up`"
+            } else {
+                ""
+            };
+            return format!("{fact}, and minipod does not move those{remedy}");
+        }
+
         let namespace = self.claim.namespace();
         format!(
             "the compose project {namespace} mounts host paths of node {}, and minipod does not copy those. After \
@@ -54,6 +80,18 @@ impl<'a> HostPathAnchor<'a> {
              {COPIED_TO}=NODE",
             self.node
         )
+    }
+
+    /// Explains why the pods of an anchor that [stands for its paths](Self::stands_for_paths) cannot fail over.
+    #[must_use]
+    pub fn explanation_for_lost_node(&self) -> String {
+        let fact = self.describe_paths().unwrap_or_default();
+        format!("{fact}, which have no standby copy. If that node is lost, remove it, and restore a backup")
+    }
+
+    fn describe_paths(&self) -> Option<String> {
+        let paths = self.claim.host_paths()?.absolute().join(", ");
+        Some(format!("claim {} stands for host paths of node {} ({paths})", self.claim.key(), self.node))
     }
 }
 

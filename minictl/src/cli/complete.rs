@@ -5,14 +5,14 @@ use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Command, FromArgMatches};
+use clap::{ArgMatches, Command, FromArgMatches};
 use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate};
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::PLAN_KINDS;
 use minipod_proto::v1::Pod;
 
 use crate::commands::completion::COMPLETE_ENV_VAR;
-use crate::commands::rollout;
+use crate::commands::{compose, rollout};
 use crate::connection::config_file::ConfigFile;
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::targets::SelectArgs;
@@ -35,6 +35,8 @@ enum CompletionSource {
     Destinations,
     BackupPlans,
     Containers,
+    /// The services of the Compose files.
+    ComposeServices,
     Contexts,
     LocalClusters,
 }
@@ -44,6 +46,8 @@ enum CompletionSource {
 fn values_of(command: &str, id: &str) -> Option<CompletionSource> {
     Some(match (command, id) {
         ("up", _) => return None,
+        ("compose", "services" | "service_and_command") => CompletionSource::ComposeServices,
+        ("compose", "project_name") => CompletionSource::Names(Kind::Namespace),
         (_, "targets" | "about") | ("label" | "annotate" | "taint", "words") => CompletionSource::Targets,
         (_, "pod" | "pods") => CompletionSource::Names(Kind::Pod),
         (_, "node" | "nodes") => CompletionSource::Names(Kind::Node),
@@ -125,6 +129,8 @@ struct PartialCommandLine {
     /// The kinds and names of a command like `get`.
     targets: Vec<String>,
     pod: Option<String>,
+    /// The arguments of `compose`, if that is the command.
+    compose: Option<ArgMatches>,
 }
 
 impl PartialCommandLine {
@@ -144,6 +150,7 @@ impl PartialCommandLine {
             connection: ConnectionArgs::from_arg_matches(&matches).unwrap_or_default(),
             targets: texts("targets").chain(texts("words")).chain(texts("object")).collect(),
             pod: texts("pod").next(),
+            compose: matches.subcommand_matches("compose").cloned(),
         }
     }
 
@@ -187,6 +194,7 @@ impl PartialCommandLine {
                 let added = pod.spec().ephemeral_containers.iter().map(|container| container.name.clone());
                 Some(pod.spec().all_containers().map(|container| container.name.clone()).chain(added).collect())
             }
+            CompletionSource::ComposeServices => compose::service_names(&self.connection, self.compose.as_ref()?),
             CompletionSource::Contexts => {
                 let file = ConfigFile::load(self.connection.config.as_deref()).ok()?;
                 Some(file.contexts.into_iter().map(|context| context.name).collect())

@@ -30,7 +30,51 @@ fn no_argument_has_the_name_of_a_global_one_above_it() {
 
     let mut found = Vec::new();
     find_shadowed(&Cli::command(), &[], &mut found);
-    assert_eq!(found, ["fit namespace"], "there it is meant to be so");
+    found.sort();
+    let intended = ["fit namespace", "logs compose_files", "logs namespace", "run project_name"];
+    assert_eq!(found, intended, "there it is meant to be so");
+}
+
+/// The values that a `compose` command line gives to the arguments with these ids, at the level that minictl reads.
+fn compose_values(line: &str, ids: &[&str]) -> Option<String> {
+    let root = Cli::command().try_get_matches_from(format!("minictl {line}").split(' ')).ok()?;
+    let (_, compose) = root.subcommand()?;
+    let (_, command) = compose.subcommand()?;
+
+    let mut values = Vec::new();
+    for id in ids {
+        let level = match *id {
+            "namespace" => &root,
+            "compose_files" | "project_name" => compose,
+            _ => command,
+        };
+        let raw = level.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy());
+        values.push(Vec::from_iter(raw).join(","));
+    }
+    Some(values.join("|"))
+}
+
+#[test]
+fn compose_has_the_short_flags_of_docker_and_of_earlier_releases() {
+    let of_project = ["compose_files", "namespace", "project_name"];
+    let of_logs = ["compose_files", "namespace", "follow", "tail", "services"];
+    let of_process = ["project_name", "user", "service_and_command"];
+
+    for (line, ids, expected) in [
+        ("compose up -f a -f b -n shop", &of_project[..], Some("a,b|shop|")),
+        ("-n shop compose down -p shop -f a", &of_project, Some("a|shop|shop")),
+        ("compose pull -f a -q", &of_project, Some("a||")),
+        ("compose ps -f a -n shop", &of_project, Some("a|shop|")),
+        ("compose -f a -n shop logs -f -n 5 web", &of_logs, Some("a|shop|true|5|web")),
+        ("compose logs --file a --namespace shop -tf", &of_logs, Some("a|shop|true|all|")),
+        ("compose logs -n shop", &of_logs, None),
+        ("compose exec -it -u 0 web ls -p -u -f", &of_process, Some("|0|web,ls,-p,-u,-f")),
+        ("compose exec web", &of_process, None),
+        ("compose -p shop run --rm web -p x", &of_process, Some("shop||web,-p,x")),
+        ("compose run -p 80:80 web", &of_process, Some("||web")),
+    ] {
+        assert_eq!(compose_values(line, ids).as_deref(), expected, "{line}");
+    }
 }
 
 #[test]
@@ -92,7 +136,7 @@ fn dry_run_accepts_a_mode() {
 
 #[test]
 fn a_command_of_another_tool_gets_a_tip() {
-    for (line, has_tip) in [("ps", true), ("compose ps", true), ("ls", true), ("list", true), ("config ls", false)] {
+    for (line, has_tip) in [("ps", true), ("node ps", true), ("ls", true), ("list", true), ("config ls", false)] {
         let words: Vec<OsString> = format!("minictl {line}").split(' ').map(OsString::from).collect();
         let mut error = Cli::try_parse_from(&words).expect_err("no command of minictl");
         super::tips::add(&mut error, &words);

@@ -71,6 +71,7 @@ pub async fn run(connection: &Connection, options: &ExecArgs) -> Result<(), CliE
         stdin: options.stdin,
         tty,
         size: tty.then(terminal::size),
+        custom: None,
     };
     streams::connect(connection.client.exec(start).await?).await
 }

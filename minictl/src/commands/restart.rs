@@ -50,17 +50,7 @@ pub async fn run(connection: &Connection, options: &RestartArgs) -> Result<(), C
         None => only_container(&pod)?,
     };
 
-    let mut before = status_of(&pod, name).cloned().unwrap_or_default();
-    name.clone_into(&mut before.name);
-
-    let request = RestartContainerRequest {
-        namespace: pod.namespace().to_owned(),
-        pod: pod.name().to_owned(),
-        container: name.to_owned(),
-        container_id: before.container_id.clone(),
-    };
-    connection.client.restart_container(request).await?;
-
+    let before = request(connection, &pod, name, None).await?;
     if options.wait {
         let grace = Duration::from_secs(pod.spec().grace_seconds().unsigned_abs());
         until_ready(connection, &pod, &before, options.timeout.unwrap_or(grace.saturating_add(START_TIMEOUT))).await?;
@@ -68,6 +58,28 @@ pub async fn run(connection: &Connection, options: &RestartArgs) -> Result<(), C
 
     let result = if options.wait { "restarted" } else { "is restarting" };
     print(&format!("pod/{} container {} {result}\n", text::line(pod.name()), text::line(name)))
+}
+
+/// Asks a container's node to restart it, and returns the container's status from before that.
+pub async fn request(
+    connection: &Connection,
+    pod: &Pod,
+    container: &str,
+    grace_period_seconds: Option<u32>,
+) -> Result<ContainerStatus, CliError> {
+    let mut before = status_of(pod, container).cloned().unwrap_or_default();
+    container.clone_into(&mut before.name);
+
+    let request = RestartContainerRequest {
+        namespace: pod.namespace().to_owned(),
+        pod: pod.name().to_owned(),
+        container: container.to_owned(),
+        container_id: before.container_id.clone(),
+        grace_period_seconds,
+    };
+    connection.client.restart_container(request).await?;
+
+    Ok(before)
 }
 
 fn pod_name(word: &str) -> Result<&str, CliError> {

@@ -134,9 +134,19 @@ async fn show_output(connection: &Connection, options: &RunArgs) -> Result<(), C
         }
     }
 
-    let namespace = connection.namespace.clone();
-    let pod = options.name.clone();
-    let request = LogsRequest { namespace, pod, container: options.name.clone(), follow: true, ..Default::default() };
+    follow_until_exit(connection, &options.name, &options.name).await
+}
+
+/// Prints a container's log from its start, and fails with its exit code unless that is 0.
+pub async fn follow_until_exit(connection: &Connection, pod: &str, container: &str) -> Result<(), CliError> {
+    let namespace_and_name = (connection.namespace.as_str(), pod);
+    let request = LogsRequest {
+        namespace: connection.namespace.clone(),
+        pod: pod.to_owned(),
+        container: container.to_owned(),
+        follow: true,
+        ..LogsRequest::default()
+    };
     let mut log = connection.client.logs(request.clone()).await?;
     while let Some(chunk) = log.next().await? {
         print_bytes(&chunk)?;

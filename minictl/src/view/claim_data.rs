@@ -145,6 +145,7 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
         facts.push(("Nearly full", format!("writes beyond {size} fail; raise spec.resources.requests.storage")));
     }
 
+    facts.extend(data.host_paths.as_ref().map(|paths| ("Host paths", paths.absolute().join(", "))));
     facts.extend(claim.resize_problem().map(|why| ("Size problem", why.to_owned())));
     facts.extend(data.why_held(claim.name()).map(|why| ("Held", why)));
     let standby = match (&data.standby, data.standby_policy()) {

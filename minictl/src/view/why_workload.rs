@@ -6,6 +6,7 @@ use minipod_api_types::{
     ServiceSpec, ServiceType, StatusCondition, service_traffic,
 };
 use minipod_diagnosis::Diagnosis;
+use minipod_proto::container_exits::has_completed;
 use minipod_proto::publishing::NOT_PUBLISHED;
 use minipod_proto::sleep::{Sleeping, State};
 use minipod_proto::v1::{Event, Object, Pod};
@@ -125,7 +126,11 @@ fn state(kind: Kind, object: &Object, pods: &[Pod]) -> String {
         }
         _ => {
             let wanted = DecodedObject::from(object.clone()).workload().map_or(0, |workload| workload.replicas);
-            format!("{ready} of {wanted} replicas are ready")
+            match pods.iter().filter(|pod| has_completed(pod)).count() {
+                0 => format!("{ready} of {wanted} replicas are ready"),
+                completed if ready == 0 => format!("{completed} of {wanted} replicas have exited with code 0"),
+                completed => format!("{ready} of {wanted} replicas are ready, and {completed} have exited with code 0"),
+            }
         }
     }
 }

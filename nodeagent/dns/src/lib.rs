@@ -9,6 +9,8 @@
 //! | `server` | receives queries over UDP and TCP |
 //! | `resolver` | resolves a query in the cluster zone or upstream |
 //! | `zone` | the records for Services and pods |
+//! | `short_names` | the Services that a Compose pod means by a short name |
+//! | `clients` | the files that say which Compose pod has an address |
 //! | `source` | keeps the zone in sync with the Services file |
 //! | `rules_file` | reads and writes that file |
 //! | `forward` | forwards queries upstream, and caches the responses |
@@ -16,17 +18,20 @@
 //! | `probe` | lets the agent check that the server responds |
 #![forbid(unsafe_code)]
 
+mod clients;
 mod forward;
 mod probe;
 mod resolver;
 mod rules_file;
 mod server;
+mod short_names;
 mod source;
 mod upstream;
 mod zone;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use clients::{ClientDirectory, is_compose_pod};
 pub use probe::probe;
 pub use rules_file::{RulesReader, RulesWriter};
 pub use server::{Server, Settings, Sockets};

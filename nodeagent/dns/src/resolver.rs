@@ -3,7 +3,7 @@
 
 use std::{
     hash::{BuildHasher, RandomState},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::Mutex,
 };
 
@@ -14,10 +14,11 @@ use hickory_proto::{
 };
 
 use crate::{
+    clients::{Client, ClientDirectory},
     forward::{DATAGRAM_BYTES, Forwarder},
     lock,
     source::ZoneSource,
-    zone::{self, TTL_S},
+    zone::{self, ShortLookup, TTL_S},
 };
 
 /// The maximum length of a CNAME chain. ExternalName Services can point to each other in a cycle.
@@ -31,6 +32,7 @@ pub(crate) type Nameservers = Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>;
 /// Answers queries.
 pub(crate) struct Resolver {
     source: Mutex<ZoneSource>,
+    clients: ClientDirectory,
     forwarder: Forwarder,
     nameservers: Nameservers,
 }
@@ -39,7 +41,7 @@ pub(crate) struct Resolver {
 enum ZoneLookup {
     /// The name exists, and has these records of all types.
     Records(Vec<RData>),
-    /// The name is in the cluster's domain, and does not exist.
+    /// The name is in the cluster's domain or a short name, and does not exist.
     Missing,
     /// The name is in the cluster's domain, and the Services are not loaded yet.
     NotLoaded,
@@ -49,26 +51,27 @@ enum ZoneLookup {
 
 impl Resolver {
     /// Loads the Services, so that the first query does not wait for that.
-    pub fn new(mut source: ZoneSource, nameservers: Nameservers) -> Self {
+    pub fn new(mut source: ZoneSource, clients: ClientDirectory, nameservers: Nameservers) -> Self {
         source.zone();
-        Self { source: Mutex::new(source), forwarder: Forwarder::new(), nameservers }
+        Self { source: Mutex::new(source), clients, forwarder: Forwarder::new(), nameservers }
     }
 
     /// The response to a message; `None` if the message is not a query, or if the response cannot be encoded.
-    pub async fn answer(&self, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
+    pub async fn answer(&self, bytes: &[u8], sender: IpAddr, is_tcp: bool) -> Option<Vec<u8>> {
         let request = Message::from_vec(bytes).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
         let limit_bytes = if is_tcp { u16::MAX } else { request.max_payload().min(PAYLOAD_BYTES) };
+        let client = self.clients.find(sender);
         let mut answer = empty_response(&request);
         answer.metadata.response_code = match &request.queries[..] {
             _ if request.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
             _ if request.version() > 0 => ResponseCode::BADVERS,
-            [query] => match self.find(&query.name) {
+            [query] => match self.find(&query.name, client.as_ref()) {
                 ZoneLookup::External => match self.forwarder.forward(bytes, is_tcp, &self.nameservers).await {
                     Some(whole) if whole.len() <= limit_bytes.into() => return Some(whole),
                     Some(whole) => return encode(&Message::from_vec(&whole).ok()?, limit_bytes),
                     None => ResponseCode::ServFail,
                 },
-                found => self.resolve(query, found, &mut answer).await,
+                found => self.resolve(query, client.as_ref(), found, &mut answer).await,
             },
             _ => ResponseCode::FormErr,
         };
@@ -80,9 +83,17 @@ impl Resolver {
         encode(&answer, limit_bytes)
     }
 
-    fn find(&self, name: &Name) -> ZoneLookup {
+    fn find(&self, name: &Name, client: Option<&Client>) -> ZoneLookup {
         let name = normalized_name(name);
-        match lock(&self.source).zone().map(|zone| zone.find(&name)) {
+        let mut source = lock(&self.source);
+        let zone = source.zone();
+        match zone.zip(client).map(|(zone, client)| zone.find_short(client, &name)) {
+            Some(ShortLookup::Records(records)) => return ZoneLookup::Records(records),
+            Some(ShortLookup::Missing) => return ZoneLookup::Missing,
+            Some(ShortLookup::Unknown) | None => {}
+        }
+
+        match zone.map(|zone| zone.find(&name)) {
             Some(Some(records)) => ZoneLookup::Records(records),
             _ if !zone::is_cluster_name(&name) => ZoneLookup::External,
             Some(None) => ZoneLookup::Missing,
@@ -92,7 +103,13 @@ impl Resolver {
 
     /// Adds the records for a cluster name to `answer`. Follows each CNAME (an ExternalName Service), because clients
     /// do not. The response code refers to the last name in the chain (RFC 6604).
-    async fn resolve(&self, query: &Query, mut found: ZoneLookup, answer: &mut Message) -> ResponseCode {
+    async fn resolve(
+        &self,
+        query: &Query,
+        client: Option<&Client>,
+        mut found: ZoneLookup,
+        answer: &mut Message,
+    ) -> ResponseCode {
         let mut name = query.name.clone();
         answer.metadata.authoritative = true;
         for _ in 0..=MAX_ALIASES {
@@ -116,7 +133,7 @@ impl Resolver {
             {
                 answer.answers.push(Record::from_rdata(name, TTL_S, alias.clone()));
                 name = target.0.clone();
-                found = self.find(&name);
+                found = self.find(&name, client);
                 continue;
             }
 
@@ -162,10 +179,10 @@ fn empty_response(request: &Message) -> Message {
     answer
 }
 
-/// The SOA record that goes with a negative answer about this name.
+/// The SOA record that goes with a negative answer about this name. A short name is in no zone.
 fn authority(name: &Name) -> Option<Record> {
     let (zone, data) = zone::authority(&normalized_name(name))?;
-    Some(Record::from_rdata(zone, TTL_S, data))
+    zone.zone_of(name).then(|| Record::from_rdata(zone, TTL_S, data))
 }
 
 /// Shuffles the records for each response, because many clients use the first record and truncation drops the last

@@ -10,6 +10,7 @@ use tokio::{
 };
 
 use crate::{
+    clients::ClientDirectory,
     forward::{self, DATAGRAM_BYTES},
     resolver::Resolver,
     source::ZoneSource,
@@ -26,6 +27,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Settings {
     /// The file in which the agent stores the Services, see [`crate::RulesWriter`].
     pub services: PathBuf,
+    /// Where the agent records the addresses of Compose pods.
+    pub clients: ClientDirectory,
     /// Returns the upstream nameservers, which get the queries for names outside the cluster.
     pub upstream: Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>,
 }
@@ -68,7 +71,7 @@ impl Server {
         Ok(Arc::new(Server {
             udp: UdpSocket::from_std(sockets.udp)?,
             tcp: TcpListener::from_std(sockets.tcp)?,
-            resolver: Resolver::new(ZoneSource::new(settings.services), settings.upstream),
+            resolver: Resolver::new(ZoneSource::new(settings.services), settings.clients, settings.upstream),
         }))
     }
 
@@ -90,14 +93,14 @@ impl Server {
                     tasks.spawn(server.reply(buffer[..length].to_vec(), client));
                 }
                 accepted = self.tcp.accept() => {
-                    let Ok((stream, _)) = accepted else {
+                    let Ok((stream, client)) = accepted else {
                         // An error such as "too many open files" would recur immediately.
                         tokio::time::sleep(Duration::from_millis(10)).await;
                         continue;
                     };
                     let Ok(permit) = Arc::clone(&connections).try_acquire_owned() else { continue };
                     tasks.spawn(async move {
-                        server.serve_connection(stream).await;
+                        server.serve_connection(stream, client).await;
                         drop(permit);
                     });
                 }
@@ -110,16 +113,16 @@ impl Server {
     }
 
     async fn reply(self: Arc<Self>, question: Vec<u8>, client: SocketAddr) {
-        if let Some(answer) = self.resolver.answer(&question, false).await {
+        if let Some(answer) = self.resolver.answer(&question, client.ip(), false).await {
             // A client that gets no response retries.
             let _ = self.udp.send_to(&answer, client).await;
         }
     }
 
-    async fn serve_connection(&self, mut stream: TcpStream) -> Option<()> {
+    async fn serve_connection(&self, mut stream: TcpStream, client: SocketAddr) -> Option<()> {
         loop {
             let question = timeout(IDLE_TIMEOUT, forward::receive(&mut stream)).await.ok()?.ok()?;
-            let answer = self.resolver.answer(&question, true).await?;
+            let answer = self.resolver.answer(&question, client.ip(), true).await?;
             timeout(IDLE_TIMEOUT, forward::send(&mut stream, &answer)).await.ok()?.ok()?;
         }
     }

@@ -7,8 +7,8 @@ use hickory_proto::{
     rr::{Name, RData, Record, RecordType},
 };
 use minipod_proto::v1::{
-    NetworkRules, ServiceRoute,
-    service_route::{Endpoint, Port},
+    NetworkRules, ObjectMeta, ServiceRoute,
+    service_route::{Endpoint, Port, ShortNames},
 };
 use prost::Message as _;
 use tokio::{
@@ -16,7 +16,7 @@ use tokio::{
     sync::oneshot,
 };
 
-use crate::{Server, Settings, Sockets, forward, zone};
+use crate::{ClientDirectory, Server, Settings, Sockets, forward, zone};
 
 /// The kernel picks a free TCP port, but another process may be using the same UDP port.
 fn sockets() -> Sockets {
@@ -26,7 +26,8 @@ fn sockets() -> Sockets {
 fn start(file: &Path, upstream: Vec<SocketAddr>, end: impl Future<Output = ()> + Send + 'static) -> SocketAddr {
     let sockets = sockets();
     let address = sockets.udp.local_addr().expect("an address");
-    let settings = Settings { services: file.to_owned(), upstream: Box::new(move || upstream.clone()) };
+    let clients = ClientDirectory::new(file.with_extension("clients"));
+    let settings = Settings { services: file.to_owned(), clients, upstream: Box::new(move || upstream.clone()) };
     tokio::spawn(Server::new(settings, sockets).expect("a server").run(end));
     address
 }
@@ -364,4 +365,30 @@ async fn a_probe_needs_a_running_server_and_no_upstream() {
 
     let error = crate::probe(silent, Duration::from_millis(10)).expect_err("no response");
     assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[tokio::test]
+async fn only_a_compose_pod_gets_short_names() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("rules");
+    let names =
+        ShortNames { names: vec!["missing.test".into()], pod_label: "net=true".into(), ..ShortNames::default() };
+    let route = ServiceRoute { key: "shop/web".into(), cluster_ip: "10.43.0.1".into(), ..ServiceRoute::default() };
+    let services = vec![ServiceRoute { short_names: vec![names], ..route }];
+    let rules = NetworkRules { services, is_complete: true, ..NetworkRules::default() };
+    std::fs::write(&file, rules.encode_to_vec()).expect("written");
+    let server = start(&file, vec![start_upstream()], std::future::pending());
+
+    let clients = ClientDirectory::new(file.with_extension("clients"));
+    for (label, kind, transport, want) in [
+        ("compose.minipod.dev/project", RecordType::A, Transport::Udp, "NoError 10.43.0.1"),
+        ("compose.minipod.dev/project", RecordType::A, Transport::Tcp, "NoError 10.43.0.1"),
+        ("compose.minipod.dev/project", RecordType::AAAA, Transport::Udp, "NoError"),
+        ("app", RecordType::A, Transport::Udp, "NXDomain SOA of test."),
+    ] {
+        let labels = [label, "net"].map(|key| (key.to_owned(), "true".to_owned())).into();
+        let pod = ObjectMeta { namespace: "shop".into(), labels, ..ObjectMeta::default() };
+        clients.assign([127, 0, 0, 1].into(), &pod).expect("recorded");
+        assert_eq!(ask(server, "Missing.Test.", kind, transport).await, want, "{label}");
+    }
 }

@@ -7,7 +7,8 @@
 //! | `_PORT._tcp.SERVICE.NAMESPACE.svc` | SRV |
 //! | `10-42-0-5.NAMESPACE.pod` | that address |
 //!
-//! Cluster IPs and the endpoints of headless Services also have PTR records for reverse lookups.
+//! Cluster IPs, and the endpoints of Services that are headless or forward all ports, also have PTR records for reverse
+//! lookups. The pods of Compose projects resolve short names first.
 //!
 //! The parents of these names exist too, without records. If the server answered `NXDomain` for a parent, a resolver
 //! could conclude that no name below it exists (RFC 8020).
@@ -23,7 +24,7 @@ use hickory_proto::rr::{
 };
 use minipod_proto::v1::ServiceRoute;
 
-use crate::CLUSTER_DOMAIN;
+use crate::{CLUSTER_DOMAIN, clients::Client, short_names::ShortNameIndex};
 
 /// How long a client may cache a record, or a negative response, in seconds.
 pub const TTL_S: u32 = 5;
@@ -35,17 +36,33 @@ pub(crate) struct Zone {
     namespaces: HashMap<String, HashMap<String, ServiceNames>>,
     /// The hosts of each reverse name. Several headless Services may have the same endpoint.
     hosts: HashMap<String, Vec<Name>>,
+    short_names: ShortNameIndex,
+}
+
+/// What a name means for the pod of a Compose project.
+pub(crate) enum ShortLookup {
+    /// It is a short name with these records.
+    Records(Vec<RData>),
+    /// It is the name of a service that is stopped or on another network.
+    Missing,
+    /// It means the same as for any other client.
+    Unknown,
 }
 
 /// The names of one Service.
 #[derive(Default)]
 struct ServiceNames {
     records: HashMap<String, Vec<RData>>,
+    has_cluster_ip: bool,
     /// Each reverse name with its host.
     pointers: Vec<(String, Name)>,
     /// The ready endpoints behind a cluster IP, each with its hostname. Few clients look up their names, so they get no
     /// records, which would take ten times the memory.
     endpoints: Vec<(Ipv4Addr, Box<str>)>,
+}
+
+fn ipv4_address(record: &RData) -> Option<Ipv4Addr> {
+    if let RData::A(address) = record { Some(address.0) } else { None }
 }
 
 fn fully_qualified(name: &str) -> Option<Name> {
@@ -70,9 +87,10 @@ impl Zone {
     /// Adds a Service, or replaces the one with its key. The cost depends on the size of this Service alone.
     pub fn set(&mut self, service: &ServiceRoute) {
         self.remove(&service.key);
+        self.short_names.add(service);
         let Some((namespace, name)) = service.key.split_once('/') else { return };
         let names = ServiceNames::of(service, &format!("{name}.{namespace}.svc.{CLUSTER_DOMAIN}"));
-        if names.records.is_empty() {
+        if names.records.is_empty() || service.is_stopped {
             return;
         }
         for (reverse, host) in &names.pointers {
@@ -84,6 +102,7 @@ impl Zone {
 
     /// Removes the Service with the key `NAMESPACE/NAME`, if the zone has it.
     pub fn remove(&mut self, key: &str) {
+        self.short_names.remove(key);
         let Some((namespace, name)) = key.split_once('/') else { return };
         let Some(services) = self.namespaces.get_mut(namespace) else { return };
         let Some(names) = services.remove(name) else { return };
@@ -98,6 +117,59 @@ impl Zone {
                 self.hosts.remove(&reverse);
             }
         }
+    }
+
+    /// Looks up a name, with or without the client's search domain, among the short names. The client's own namespace
+    /// comes first, even if its service is stopped: another project's `db` must never take the place of its own.
+    pub fn find_short(&self, client: &Client, name: &str) -> ShortLookup {
+        let domain = format!(".{}.svc.{CLUSTER_DOMAIN}", client.namespace);
+        let short = match name.strip_suffix(&domain) {
+            Some(short) => short,
+            None if is_cluster_name(name) => return ShortLookup::Unknown,
+            None => name,
+        };
+
+        if let Some(services) = self.short_names.own(client, short) {
+            // An alias on another network must not hide a public name.
+            if services.is_empty() && short == name {
+                return ShortLookup::Unknown;
+            }
+            return self.addresses_for(client, &client.namespace, &services);
+        }
+
+        // A Service from an earlier release, or from a manifest, has only its own name.
+        if !short.contains('.')
+            && let Some(records) = self.find(&format!("{short}{domain}"))
+        {
+            return ShortLookup::Records(records);
+        }
+
+        match self.short_names.foreign(client, short) {
+            Some((namespace, services)) => self.addresses_for(client, namespace, &services),
+            None => ShortLookup::Unknown,
+        }
+    }
+
+    /// A pod finds itself under its own names even before it is ready, and does not go through its cluster IP.
+    fn addresses_for(&self, client: &Client, namespace: &str, services: &BTreeSet<&str>) -> ShortLookup {
+        let mut addresses = BTreeSet::new();
+        for service in services {
+            let is_own = namespace == client.namespace && client.belongs_to(service);
+            if is_own {
+                addresses.insert(client.address);
+            }
+
+            let Some(names) = self.namespaces.get(namespace).and_then(|all| all.get(*service)) else { continue };
+            if !(is_own && names.has_cluster_ip) {
+                let records = names.records.get(&format!("{service}.{namespace}.svc.{CLUSTER_DOMAIN}"));
+                addresses.extend(records.into_iter().flatten().filter_map(ipv4_address));
+            }
+        }
+
+        if addresses.is_empty() {
+            return ShortLookup::Missing;
+        }
+        ShortLookup::Records(addresses.into_iter().map(|address| RData::A(address.into())).collect())
     }
 
     /// All records of a name; `None` if the zone has no such name.
@@ -130,10 +202,16 @@ impl ServiceNames {
     fn of(service: &ServiceRoute, own: &str) -> Self {
         let mut names = Self::default();
         if let Ok(ip) = service.cluster_ip.parse() {
+            names.has_cluster_ip = true;
             names.add_host(own, ip);
             names.add_ports(service, own, own, service.ports.iter().map(|port| port.port));
             let ready = service.endpoints.iter().filter(|endpoint| !endpoint.is_ending);
             names.endpoints = ready.filter_map(|it| Some((it.ip.parse().ok()?, it.hostname.as_str().into()))).collect();
+            if service.forwards_all_ports {
+                for (pod, _) in names.endpoints.clone() {
+                    names.add_host(&format!("{}.{own}", pod.to_string().replace('.', "-")), pod);
+                }
+            }
         } else if service.cluster_ip.is_empty() {
             // An IP address cannot be resolved as a name, so it becomes an address record, as in CoreDNS.
             if let Ok(ip) = service.external_name.parse::<Ipv4Addr>() {

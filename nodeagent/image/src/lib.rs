@@ -94,4 +94,4 @@ pub use recent_set::RecentSet;
 pub use record::{Digest, ImageConfig, ImageRecord};
 pub use reference::Reference;
 pub use store::{ImageStore, Limits, LoadKind, LoadOptions, ReusedLayers, StoreOptions};
-pub use user::ResolvedUser;
+pub use user::{ResolvedUser, resolve as resolve_user};

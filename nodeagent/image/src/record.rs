@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_cluster_images::ImageVersion;
 pub(super) use minipod_component_base::version::architecture;
+use minipod_proto::image_declarations::{ImageDeclarations, ImageHealthcheck};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -85,6 +86,23 @@ pub struct ImageConfig {
     /// image is a hash of this JSON, and must not change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// `EXPOSE`, such as `80/tcp`. Left out of the JSON when empty, like `volumes`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exposed_ports: Vec<String>,
+    /// `HEALTHCHECK`. The node never runs it: `minictl compose up` turns it into probes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub healthcheck: Option<ImageHealthcheck>,
+}
+
+impl ImageConfig {
+    pub(super) fn declarations(&self) -> ImageDeclarations {
+        ImageDeclarations {
+            volumes: self.volumes.clone(),
+            exposed_ports: self.exposed_ports.clone(),
+            healthcheck: self.healthcheck.clone(),
+            is_partial: false,
+        }
+    }
 }
 
 /// How an image's name relates to the cluster image of the same name. Cluster images are uploaded with `minictl image
@@ -142,6 +160,9 @@ pub struct ImageRecord {
     pub was_pulled: bool,
     /// How to run the image's process.
     pub config: ImageConfig,
+    /// False if an agent of an earlier release wrote the record. It dropped the healthcheck and the exposed ports.
+    #[serde(default)]
+    pub(super) has_all_declarations: bool,
     /// The architecture in the image's config, if it is not the node's. Otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub foreign_architecture: String,
@@ -158,6 +179,12 @@ pub struct ImageRecord {
 }
 
 impl ImageRecord {
+    /// What the image declares, as far as the record has it.
+    #[must_use]
+    pub fn declarations(&self) -> ImageDeclarations {
+        ImageDeclarations { is_partial: !self.has_all_declarations, ..self.config.declarations() }
+    }
+
     /// The image as `repository@digest`, which Kubernetes reports as `imageID`. `reference` is the image's name in the
     /// pod. `None` if the image was not pulled under that name.
     #[must_use]

@@ -176,6 +176,11 @@ fn config_of(record: &ImageRecord, diff_ids: &[String]) -> Value {
 
     let volumes: BTreeMap<&String, Value> = config.volumes.iter().map(|path| (path, json!({}))).collect();
     add("Volumes", json!(volumes), volumes.is_empty());
+
+    let ports: BTreeMap<&String, Value> = config.exposed_ports.iter().map(|port| (port, json!({}))).collect();
+    add("ExposedPorts", json!(ports), ports.is_empty());
+    add("Healthcheck", json!(config.healthcheck), config.healthcheck.is_none());
+
     let foreign = record.foreign_architecture.as_str();
     json!({
         "architecture": if foreign.is_empty() { architecture() } else { foreign },

@@ -163,3 +163,39 @@ fn a_saved_image_has_the_requested_names() {
     let lacking = here.save(&["c.test/c:1", "d.test/d:1"], &mut Vec::new()).expect_err("one is not here");
     assert!(matches!(&lacking, ImageError::NotFound(name) if name == "d.test/d:1"), "{lacking}");
 }
+
+/// A docker-archive without layers.
+fn archive_with_config(settings: &str) -> Vec<u8> {
+    let config = format!(r#"{{"config": {settings}, "rootfs": {{"diff_ids": []}}}}"#);
+    let manifest = r#"[{"Config": "config.json", "RepoTags": ["a.test/a:1"], "Layers": []}]"#;
+    tarball(&[(FILE, "config.json", &config), (FILE, "manifest.json", manifest)])
+}
+
+#[test]
+fn the_declarations_of_an_image_survive_a_save_and_an_old_record_is_partial() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let here = store(&dir.path().join("here"));
+    let settings = r#"{"Volumes": {"/data": {}}, "ExposedPorts": {"80/tcp": {}},
+        "Healthcheck": {"Test": ["CMD", "true"], "Interval": 5000000000, "Retries": 2}}"#;
+
+    let loaded = load(&here, dir.path(), &archive_with_config(settings), "").expect("load").remove(0);
+    let declared = loaded.declarations();
+    assert_eq!(declared.exposed_ports, ["80/tcp"]);
+    assert_eq!(declared.healthcheck.as_ref().map(|check| check.interval_ns), Some(5_000_000_000));
+    assert!(!declared.is_partial);
+
+    let mut saved = Vec::new();
+    here.save(&["a.test/a:1"], &mut saved).expect("save");
+    let again = load(&store(&dir.path().join("there")), dir.path(), &saved, "").expect("load").remove(0);
+    assert_eq!(again.declarations(), declared);
+
+    let old = serde_json::json!({
+        "id": loaded.id, "names": [], "config": {"volumes": ["/data"]}, "layers": [], "sizeBytes": 0, "loadedWallMs": 0,
+    });
+    let old: ImageRecord = serde_json::from_value(old).expect("a record");
+    assert!(old.declarations().is_partial && old.declarations().volumes == ["/data"]);
+
+    let malformed = archive_with_config(r#"{"Healthcheck": {"Interval": "5s"}, "ExposedPorts": [80]}"#);
+    let tolerated = load(&here, dir.path(), &malformed, "").expect("load").remove(0);
+    assert_eq!(tolerated.config, ImageConfig::default());
+}

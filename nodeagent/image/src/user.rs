@@ -16,7 +16,10 @@ pub struct ResolvedUser {
 }
 
 /// Resolves `name|uid[:group|gid]`. An empty string means root.
-pub(super) fn resolve(text: &str, passwd: &str, group: &str) -> Result<ResolvedUser, ImageError> {
+///
+/// # Errors
+/// If a name is not in `passwd` or `group`, the contents of the two files.
+pub fn resolve(text: &str, passwd: &str, group: &str) -> Result<ResolvedUser, ImageError> {
     let wrong = |reason: String| ImageError::User { user: text.to_owned(), reason };
     let (user, own_group) = match text.split_once(':') {
         Some((user, group)) => (user, Some(group)),

@@ -13,6 +13,7 @@
 //! - [`NetworkChanges`] reports changes to the node's links, addresses and routes.
 //! - [`virtual_ip`] elects the node that owns each virtual IP.
 //! - [`files`] generates a pod's `hosts`, `hostname` and `resolv.conf`.
+//! - [`add_docker_nameserver`] makes 127.0.0.11 answer in a pod.
 //! - [`remove_from_machine`] removes the network of a stopped agent.
 //! - [`Netns`] runs code in another network namespace.
 //!
@@ -45,6 +46,7 @@
 mod changes;
 mod cidr;
 mod conntrack;
+mod docker_nameserver;
 mod echo;
 pub mod encryption;
 mod error;
@@ -80,6 +82,7 @@ pub mod virtual_ip;
 
 pub use changes::NetworkChanges;
 pub use cidr::{Cidr, mac_of};
+pub use docker_nameserver::add_docker_nameserver;
 pub use error::NetError;
 pub use firewall::{ApiForward, DNS_PORT, NAMESERVER};
 pub use host_firewall::detection::FirewallSummary;

@@ -32,6 +32,8 @@ pub struct Client {
     pub subscribed_after: Option<u64>,
     /// The exec or attach session of this connection. A connection with a session serves nothing else.
     pub exec: Option<ExecSession>,
+    /// The name of the container that waits for this connection to read its output.
+    pub reader_of: Option<String>,
     /// Whether the connection is unusable: the other side has closed it or has sent an invalid frame, or sending has
     /// failed.
     pub broken: bool,
@@ -68,6 +70,8 @@ pub struct ExecSession {
     pub cgroup: Option<CgroupHandle>,
     /// For attach: the container's name. `None` for exec.
     pub attached: Option<String>,
+    /// Whether the process keeps running when the connection closes.
+    pub is_detached: bool,
     /// Whether the streams are a terminal. `outputs[0]` reads from it, and `input` writes to it.
     pub terminal: bool,
     /// For each output, whether epoll watches it.
@@ -86,6 +90,7 @@ impl Client {
             sent: 0,
             subscribed_after: None,
             exec: None,
+            reader_of: None,
             broken: false,
             finishing: false,
             interest: EpollFlags::empty(),

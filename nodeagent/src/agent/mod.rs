@@ -24,9 +24,9 @@ use std::time::Duration;
 use minipod_podshim::program::Program;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
-    CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, CONFIRMATIONS, CONTAINER_RESTART, ENCRYPTION, FILL_VOLUMES, GATEWAY,
-    GATEWAY_SERVICE, HELPERS, IMAGE_PINS, INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS, PERSISTENT_VOLUMES,
-    POD_LEVEL_RESIZE, POD_PATH_PROBES, RESTRICTED_PUBLISHING, STANDBY_CHECKS,
+    CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, CLUSTER_WIDE, CONFIRMATIONS, CONTAINER_RESTART, ENCRYPTION,
+    FILL_VOLUMES, GATEWAY, GATEWAY_SERVICE, HELPERS, IMAGE_PINS, INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS,
+    PERSISTENT_VOLUMES, POD_LEVEL_RESIZE, POD_PATH_PROBES, RESTRICTED_PUBLISHING, STANDBY_CHECKS,
 };
 use tokio::sync::watch;
 
@@ -548,6 +548,7 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     features.extend(
         always
             .into_iter()
+            .chain(CLUSTER_WIDE)
             .chain([CONFIRMATIONS, CONTAINER_RESTART, POD_PATH_PROBES, RESTRICTED_PUBLISHING])
             .chain([
                 POD_LEVEL_RESIZE,
@@ -560,6 +561,7 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
             ])
             .map(str::to_owned),
     );
+    features.extend(config.allowed_unsafe_sysctls.iter().map(crate::security::sysctls::SysctlPattern::feature));
     features.extend((config.kept_logs_time_ms > 0).then(|| KEPT_LOGS.to_owned()));
     NodeSettings {
         labels: config.node_labels(),

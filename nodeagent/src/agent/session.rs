@@ -197,6 +197,9 @@ impl Agent {
         self.host.sources.settle();
         self.host.policies.save().await;
         self.host.policies.apply_pod_snapshot(&pods);
+        if let Some(network) = self.host.network.now() {
+            crate::node::dns::record_running_pods(&self.host.paths, &network, &pods);
+        }
         pods.iter_mut().for_each(use_versioned_names);
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;

@@ -3,7 +3,8 @@
 //!
 //! A plain directory is saved in two passes: first while its pods run, and then as of the moment when they are frozen.
 //! The freeze lasts only as long as a local copy of the files that changed in between. A volume in a btrfs image (a
-//! *disk*) needs only a snapshot.
+//! *disk*) needs only a snapshot. The host paths that a PVC stands for are saved like a directory, and the PVC's own
+//! directory then only shows which pods to freeze.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,16 +15,19 @@ use minipod_backup::{PreCopy, Repository, SavedVolume, SourceVolume};
 use minipod_component_base::blocking_pipe::Reader;
 use minipod_fs::file_error;
 use minipod_proto::claim_work::{BackupSource, CopyName, Password, Report, SavedClaim};
+use minipod_proto::host_paths::RESTORE_DIRECTORY;
 use minipod_proto::v1::Time;
 use minipod_tree_copy::SyncPoint;
 use tonic::Status;
 
 use super::channel::{OperationChannel, Output, failed, report};
 use super::copies::{ClaimCopies, rename_new};
+use super::host_paths::{ExistingPaths, HostRestore};
 use super::pause::ClaimPause;
 use crate::freezer::Freezer;
 use crate::volumes::backup_snapshot::BackupSnapshot;
 use crate::volumes::disk::BtrfsDisk;
+use crate::volumes::host_restore::JournalName;
 use crate::volumes::{claims, quota};
 
 const PAUSE_ADVICE: &str = "while the changed files are copied: raise spec.maxPauseSeconds, or use a class with a \
@@ -65,16 +69,27 @@ impl BackupJob<'_> {
     pub fn save(&self, sources: &[BackupSource], password: &Password, link: OperationChannel) -> Result<(), Status> {
         let OperationChannel { input, output, progress, stop, .. } = link;
         let repository = open(input, output.clone(), password)?;
-        let dirs =
-            sources.iter().map(|source| self.claim_copies.existing(&source.claim)).collect::<Result<Vec<_>, _>>()?;
+        let dirs = sources.iter().map(|source| self.directory(source)).collect::<Result<Vec<_>, _>>()?;
         let mut prepared = Vec::new();
+        let mut saved_paths = Vec::new();
         for (source, dir) in sources.iter().zip(&dirs) {
-            prepared.push(self.prepare(&repository, source, dir, &progress, &stop)?);
+            let Some(wanted) = &source.host_paths else {
+                prepared.push(self.prepare(&repository, source, dir, &progress, &stop)?);
+                saved_paths.push(None);
+                continue;
+            };
+
+            let existing = ExistingPaths::find(self.claim_copies, &source.claim, wanted)?;
+            let mut tree = self.tree(source, PathBuf::from(&wanted.root), existing.sync()?, &stop);
+            tree.entries = Some(existing.paths.entries.clone());
+            tree.exclude.push(RESTORE_DIRECTORY.to_owned());
+            prepared.push(pre_copy(&repository, source, &tree, &progress)?);
+            saved_paths.push(Some(existing.paths));
         }
 
         let (time_ms, captured) = self.capture(prepared, &dirs)?;
         let mut snapshots = Vec::new();
-        for (source, captured) in sources.iter().zip(captured) {
+        for ((source, captured), host_paths) in sources.iter().zip(captured).zip(saved_paths) {
             let saved = match captured {
                 CapturedVolume::Directory(instant) => repository.save_capture(*instant, progress.clone()),
                 CapturedVolume::Disk(sync, snapshot) => {
@@ -83,16 +98,25 @@ impl BackupJob<'_> {
                 }
             };
             let SavedVolume { snapshot, bytes, files, disk_bytes, .. } = saved.map_err(backup_error_status)?;
-            snapshots.push(SavedClaim { snapshot, bytes, files, disk_bytes: Some(disk_bytes) });
+            snapshots.push(SavedClaim { snapshot, bytes, files, disk_bytes: Some(disk_bytes), host_paths });
         }
 
         report(&output, &Report::Saved { time_ms, snapshots })
+    }
+
+    /// A PVC that stands for host paths has data even before its first pod.
+    fn directory(&self, source: &BackupSource) -> Result<PathBuf, Status> {
+        match source.host_paths {
+            Some(_) => self.claim_copies.directory(&source.claim),
+            None => self.claim_copies.existing(&source.claim),
+        }
     }
 
     fn tree(&self, source: &BackupSource, root: PathBuf, sync: SyncPoint, stop: &Arc<AtomicBool>) -> SourceVolume {
         let claim = source.claim.name.clone();
         SourceVolume {
             root,
+            entries: None,
             claim,
             backup: self.name.clone(),
             host: self.node.to_owned(),
@@ -113,10 +137,7 @@ impl BackupJob<'_> {
     ) -> Result<PreparedVolume, Status> {
         let Some(disk) = BtrfsDisk::of_directory(dir) else {
             let tree = self.tree(source, dir.to_owned(), SyncPoint::make(dir).map_err(failed)?, stop);
-            let draft = repository
-                .save_pre_copy(&tree, source.parent.as_deref(), progress.clone())
-                .map_err(backup_error_status)?;
-            return Ok(PreparedVolume::Directory(Box::new(draft)));
+            return pre_copy(repository, source, &tree, progress);
         };
         BackupSnapshot::sweep(&disk);
         Ok(PreparedVolume::Disk(disk))
@@ -136,6 +157,16 @@ impl BackupJob<'_> {
         let paths: Vec<&Path> = dirs.iter().map(PathBuf::as_path).collect();
         pause.run(&paths, |deadline| capture_all(prepared, dirs, deadline))
     }
+}
+
+fn pre_copy(
+    repository: &Repository,
+    source: &BackupSource,
+    tree: &SourceVolume,
+    progress: &Arc<AtomicU64>,
+) -> Result<PreparedVolume, Status> {
+    let draft = repository.save_pre_copy(tree, source.parent.as_deref(), progress.clone());
+    Ok(PreparedVolume::Directory(Box::new(draft.map_err(backup_error_status)?)))
 }
 
 fn capture_all(
@@ -207,6 +238,24 @@ pub(super) fn restore(
     };
     sealed.map_err(failed)?;
     report(&output, &Report::Sealed { path: dir.to_string_lossy().into_owned() })
+}
+
+pub(super) fn restore_host_paths(
+    restore: &HostRestore<'_>,
+    password: &Password,
+    link: OperationChannel,
+) -> Result<(), Status> {
+    let OperationChannel { input, output, mut orders, progress, .. } = link;
+    let repository = open(input, output.clone(), password)?;
+
+    let sealed = restore
+        .stage(&repository, &progress, &output)
+        .and_then(|()| report(&output, &Report::Passed { sent_bytes: 0 }))
+        .and_then(|()| restore.seal(orders.seal().map_err(failed)?));
+
+    // The next attempt stages everything again. After a seal, there is no partial journal.
+    restore.claim_copies.journals(restore.claim)?.discard(JournalName::Partial);
+    report(&output, &sealed?)
 }
 
 pub(super) fn serve_directory(path: &Path, link: OperationChannel) -> Result<(), Status> {

@@ -74,6 +74,11 @@ pub(super) fn failed(error: impl Error + 'static) -> Status {
     Status::internal(crate::report::chain(&error))
 }
 
+/// The gRPC status for an operation that the node's files prevent. A retry would not help.
+pub(super) fn refused(error: impl Error + 'static) -> Status {
+    Status::failed_precondition(crate::report::chain(&error))
+}
+
 pub(super) fn report(output: &Output, report: &Report) -> Result<(), Status> {
     let frame = TunnelFrame { frame: Some(Frame::ClaimWork(claim_work::encode(report))) };
     output.messages.blocking_send(frame).map_err(|_| failed(closed()))

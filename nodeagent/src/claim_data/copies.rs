@@ -32,6 +32,7 @@ use crate::paths::Paths;
 use crate::pod::state::{PodState, PodStates};
 use crate::volumes::claims;
 use crate::volumes::disk::{self, BtrfsDisk};
+use crate::volumes::host_restore::{JournalName, Journals};
 use crate::volumes::quota::Quota;
 
 /// With less free space, a transfer's temporary index files go to the run directory. A full disk is a common reason for
@@ -74,6 +75,12 @@ impl ClaimCopies {
     pub fn standby_disk(&self, copy: &CopyName) -> Result<BtrfsDisk, Status> {
         self.directory(copy)?;
         Ok(BtrfsDisk::at(&self.claims(), &copy.id()))
+    }
+
+    /// The journals of the restores of the PVC's host paths.
+    pub fn journals(&self, copy: &CopyName) -> Result<Journals, Status> {
+        self.directory(copy)?;
+        Ok(Journals::of(&self.claims(), &copy.uid))
     }
 
     fn former(&self, copy: &CopyName) -> Result<PathBuf, Status> {
@@ -185,6 +192,7 @@ impl ClaimCopies {
         let claims = self.claims();
         match role {
             Role::Partial => {
+                self.journals(copy)?.discard(JournalName::Partial);
                 self.partial_disk(copy)?.delete().map_err(failed)?;
                 return claims::discard(&self.partial(copy)?).map_err(failed);
             }
@@ -200,6 +208,7 @@ impl ClaimCopies {
 
         let dir = self.directory(copy)?;
         self.check_unused(&dir)?;
+        self.journals(copy)?.discard(JournalName::Epoch(copy.epoch));
         claims::discard(&dir).and_then(|()| claims::discard(&self.former(copy).unwrap_or(dir))).map_err(failed)?;
         if role == Role::Unused || present_epoch.is_some_and(|present| present < copy.epoch) {
             // A promotion created this copy inside the standby copy's disk, which is kept.

@@ -10,18 +10,22 @@
 //! | `channel.rs` | the connection to the API server |
 //! | `copies.rs` | the paths of a volume's copies; finalizes ("seals"), retires and deletes them |
 //! | `transfer.rs` | sends and receives plain directories |
+//! | `import_export.rs` | this node's end of `minictl volume import` and `export` |
 //! | `standby.rs` | sends and receives btrfs snapshots, and promotes them |
 //! | `idle.rs` | checks, without writing, that a standby copy is still up to date |
 //! | `verify.rs` | scrubs a standby copy to detect corruption |
 //! | `deleted.rs` | remembers deleted PVCs, so that a late transfer creates no copy |
 //! | `pause.rs` | freezes the pods that use some PVCs, for a limited time |
 //! | `backup.rs` | backs up and restores |
+//! | `host_paths.rs` | finds, measures and restores the host paths that a PVC stands for |
 
 mod backup;
 pub mod channel;
 mod copies;
 mod deleted;
+mod host_paths;
 mod idle;
+mod import_export;
 mod pause;
 mod standby;
 #[cfg(test)]
@@ -35,18 +39,20 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use minipod_proto::claim_data::{Role, split_copy_id};
-use minipod_proto::claim_work::{CopyName, Report, Work};
+use minipod_proto::claim_work::{CopyName, HostPathWork, Report, Work};
 use minipod_proto::v1::ClaimRemoveRequest;
 use tonic::Status;
 
 use self::channel::OperationChannel;
 use self::copies::ClaimCopies;
 use self::deleted::DeletedClaims;
+use self::host_paths::{ExistingPaths, HostRestore};
 use self::idle::Confirmations;
 use crate::freezer::Freezer;
 use crate::paths::Paths;
 use crate::pod::state::PodStates;
 use crate::volumes::claims;
+use crate::volumes::host_restore::Journals;
 
 /// How long an operation waits for an earlier one on the same PVC. One that has lost its API server stops within 9 s.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(12);
@@ -175,6 +181,36 @@ impl ClaimData {
                 link.report(&sealed(self.with_lock(&claim, || claim_copies.revive(&claim, &epochs, next_epoch))?))
             }
             Work::ProvideImage(_) => Err(Status::invalid_argument("an image is no copy of a claim")),
+            Work::HostPaths(work) => self.perform_on_host_paths(work, link),
+        }
+    }
+
+    fn perform_on_host_paths(&self, work: HostPathWork, link: OperationChannel) -> Result<(), Status> {
+        let claim_copies = &self.claim_copies;
+        match work {
+            HostPathWork::Locate { path, device, inode } => link.report(&host_paths::locate(&path, device, inode)),
+            HostPathWork::Inspect { claim, paths, measure_ms } => {
+                let existing = ExistingPaths::find(claim_copies, &claim, &paths)?;
+                link.report(&Report::Inspected(existing.measure(Duration::from_millis(measure_ms))?))
+            }
+            HostPathWork::Restore { claim, paths, snapshot, source, password, needed_bytes } => {
+                let restore = HostRestore {
+                    claim_copies,
+                    claim: &claim,
+                    paths: &paths,
+                    snapshot: &snapshot,
+                    source: &source,
+                    needed_bytes,
+                };
+                self.with_partial_lock(&claim, || {
+                    self.check_not_deleted(&claim)?;
+                    backup::restore_host_paths(&restore, &password, link)
+                })
+            }
+            HostPathWork::Undo { claim, next_epoch } => {
+                self.with_lock(&claim, || host_paths::undo(claim_copies, &claim, next_epoch))
+            }
+            HostPathWork::Finish { claim } => link.report(&host_paths::finish(claim_copies, &claim)?),
         }
     }
 
@@ -188,8 +224,10 @@ impl ClaimData {
         let _guard =
             self.lock_claim(&CopyName { name: request.name.clone(), uid: uid.to_owned(), ..CopyName::default() })?;
 
-        claims::remove(&self.claim_copies.paths, request)
-            .map_err(|error| Status::failed_precondition(crate::report::chain(&error)))
+        // This also validates the uid.
+        claims::remove(&self.claim_copies.paths, request).map_err(channel::refused)?;
+        Journals::of(&self.claim_copies.claims(), uid).discard_all();
+        Ok(())
     }
 
     /// The caller holds the PVC's lock, so that a removal either is known here or waits for the transfer.

@@ -4,9 +4,10 @@
 //! container starts, the agent chooses devices (`choice`), saves the choice (`saved`), and asks the plugin what the
 //! container needs (`allocate`). The response may refer to CDI specs (`cdi`). All of it becomes [`DeviceEdits`] of the
 //! container. The manifest gives only the number of devices, so no environment variable or annotation of a pod selects
-//! one.
+//! one. Without a plugin, a pod can use a few kinds of devices through its hostPath volumes (`annotations`).
 
 mod allocate;
+pub mod annotations;
 pub mod api;
 mod cdi;
 mod choice;

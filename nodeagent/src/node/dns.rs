@@ -8,11 +8,13 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use minipod_nodeagent_dns::{Server, Settings, Sockets};
+use minipod_nodeagent_dns::{ClientDirectory, Server, Settings, Sockets, is_compose_pod};
+use minipod_proto::Resource;
+use minipod_proto::v1::Pod;
 use nix::sys::socket::{SockType, getsockopt, sockopt};
 
 use super::daemon::{self, NodeDaemon};
-use crate::net::{DNS_PORT, files};
+use crate::net::{DNS_PORT, Network, files};
 use crate::paths::Paths;
 
 /// With this first argument, the agent's binary runs as the DNS server.
@@ -39,9 +41,10 @@ impl DnsProcess {
     /// # Errors
     /// When the server cannot be started, or cannot listen. The previous server then keeps running.
     pub fn ensure(&mut self, address: Ipv4Addr) -> io::Result<()> {
-        let arguments: [OsString; 4] = [
+        let arguments: [OsString; 5] = [
             address.to_string().into(),
             self.paths.network_rules().into(),
+            self.paths.dns_clients().into(),
             self.resolv_conf.clone().into(),
             self.paths.dns_lock().into(),
         ];
@@ -54,6 +57,17 @@ impl DnsProcess {
         command.args(arguments);
         let started = self.node_daemon.start(command, &settings);
         started.map_err(|error| io::Error::new(error.kind(), format!("start the DNS server: {error}")))
+    }
+}
+
+/// Tells the server about the Compose pods that an agent of version 0.1.2 has started.
+pub fn record_running_pods(paths: &Paths, network: &Network, pods: &[Pod]) {
+    let clients = ClientDirectory::new(paths.dns_clients());
+    for pod in pods.iter().filter(|pod| is_compose_pod(pod.meta()) && !pod.is_terminating()) {
+        let Some(address) = network.address(pod.uid()).filter(|address| !clients.has(*address)) else { continue };
+        if let Err(error) = clients.assign(address, pod.meta()) {
+            tracing::warn!(pod = pod.name(), %error, "a pod resolves only the names of Services");
+        }
     }
 }
 
@@ -80,7 +94,9 @@ fn find_sockets(files: &mut dyn Iterator<Item = OwnedFd>, address: SocketAddr) -
 /// # Errors
 /// When the arguments are invalid, or the server cannot listen.
 pub fn serve(arguments: &[OsString]) -> Result<(), String> {
-    let [address, services, resolv_conf, lock] = arguments else { return Err(format!("only the agent uses {FLAG}")) };
+    let [address, services, clients, resolv_conf, lock] = arguments else {
+        return Err(format!("only the agent uses {FLAG}"));
+    };
     let address: Ipv4Addr = address.to_string_lossy().parse().map_err(|error| format!("{FLAG}: {error}"))?;
     let address = SocketAddr::from((address, DNS_PORT));
 
@@ -88,7 +104,8 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     let _ = nix::sys::prctl::set_name(c"minipod-dns");
     let resolv_conf = resolv_conf.clone();
     let upstream = move || files::nameservers(&fs::read_to_string(&resolv_conf).unwrap_or_default());
-    let settings = Settings { services: services.into(), upstream: Box::new(upstream) };
+    let clients = ClientDirectory::new(clients.into());
+    let settings = Settings { services: services.into(), clients, upstream: Box::new(upstream) };
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
     let lock = Path::new(lock);

@@ -57,8 +57,13 @@ impl ServiceCache {
     }
 
     fn is_endpoint(&self, ip: &str, include_terminating: bool) -> bool {
+        self.proxying_to(ip, include_terminating).next().is_some()
+    }
+
+    /// The Services with a cluster IP that have this endpoint. One may come twice.
+    fn proxying_to(&self, ip: &str, include_terminating: bool) -> impl Iterator<Item = &Arc<ServiceRoute>> {
         let services = self.services.values().chain(self.loaded.values());
-        services.filter(|service| service.cluster_ip != "None").any(|service| {
+        services.filter(|service| service.cluster_ip != "None").filter(move |service| {
             let found = service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip));
             found.is_ok_and(|at| include_terminating || !service.endpoints[at].is_ending)
         })
@@ -209,6 +214,12 @@ impl NodeServices {
     #[must_use]
     pub fn is_endpoint(&self, ip: &str, include_terminating: bool) -> bool {
         lock(&self.known).as_ref().is_some_and(|known| known.is_endpoint(ip, include_terminating))
+    }
+
+    /// The Services with a cluster IP that have this endpoint, even a terminating one.
+    #[must_use]
+    pub fn proxying_to(&self, ip: &str) -> Vec<Arc<ServiceRoute>> {
+        lock(&self.known).iter().flat_map(|known| known.proxying_to(ip, true)).cloned().collect()
     }
 
     /// The keys of the headless Services that list this pod address, and drop it from DNS when the pod is deleted.

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use minipod_proto::container_exits::final_exit;
 use minipod_proto::container_id::{IdForm, run_of, split_path};
 use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::image_pins::ImagePin;
@@ -321,10 +322,9 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             message: ended.message.clone(),
             started_wall_ms: ms(ended.started_at),
             finished_wall_ms: ms(ended.finished_at),
-            restart: false,
-            is_stopped: false,
-            is_unhealthy: false,
             details: ended.details.map(Into::into),
+            stays_exited: final_exit(pod, container).is_some(),
+            ..Ended::default()
         };
         let ended = match (&state.running, &state.terminated, &last.terminated) {
             (Some(running), _, _) => Ended {
@@ -334,10 +334,7 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
                 message: "the container's end was not seen: the node was restarted".to_owned(),
                 started_wall_ms: ms(running.started_at),
                 finished_wall_ms: now_wall_ms,
-                restart: false,
-                is_stopped: false,
-                is_unhealthy: false,
-                details: None,
+                ..Ended::default()
             },
             (None, Some(terminated), _) | (None, None, Some(terminated)) => ended_of(terminated),
             (None, None, None) => continue,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, ContainerRestartRule, Lifecycle, Pod, PodHelper};
-use minipod_proto::{DEFAULT_GRACE_SECONDS, resize};
+use minipod_proto::{DEFAULT_GRACE_SECONDS, container_exits, resize};
 
 use crate::manifest::grace_ms;
 use crate::manifest::resources::Resources;
@@ -32,17 +32,26 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
         image: container.image.clone(),
         restart: RestartPolicy::Never,
         rules: Vec::new(),
+        exit_policy: None,
         gates: Gates::default(),
         resources: Resources::default(),
         resize: ResizePolicy::default(),
         injected: None,
     });
-    let containers = init.chain(spec.containers.iter().map(app_view)).chain(debug);
+
+    let exit_policies = container_exits::policies(pod.meta()).unwrap_or_default();
+    let mut containers: Vec<ContainerSpecView> =
+        init.chain(spec.containers.iter().map(app_view)).chain(debug).collect();
+    for container in &mut containers {
+        container.resources = container.resources.with_inherited_pod_limits(spec);
+        if container.restart == RestartPolicy::Always {
+            container.exit_policy = exit_policies.get(&container.name).copied();
+        }
+    }
+
     PodSpecView {
         display_name: format!("{}/{}", pod.namespace(), pod.name()),
-        containers: containers
-            .map(|it| ContainerSpecView { resources: it.resources.with_inherited_pod_limits(spec), ..it })
-            .collect(),
+        containers,
         restart,
         grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),
         deletion: None,
@@ -116,6 +125,7 @@ fn spec_view(container: &Container, kind: Kind, restart: RestartPolicy) -> Conta
         image: container.image.clone(),
         restart,
         rules: rules(container),
+        exit_policy: None,
         gates: gates(container),
         resources: Resources::of(container.resources.as_ref()),
         resize: resize_policy(container),

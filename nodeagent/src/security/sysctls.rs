@@ -1,27 +1,12 @@
-//! Decides which kernel parameters (sysctls) pods may set: the safe ones, and those that the node's operator allows.
+//! Decides which kernel parameters (sysctls) pods may set: the safe ones, those that the node's operator allows, and
+//! those of the pod's own interfaces if it has the capability NET_ADMIN.
 
 use std::str::FromStr;
 
-use minipod_proto::v1::Pod;
+use minipod_proto::runtime_settings::{SAFE_SYSCTLS, SYSCTL_FEATURE_PREFIX, is_interface_sysctl, sysctl_matches};
+use minipod_proto::v1::{Pod, PodSpec};
 
 use crate::node::admission::PodRejection;
-
-/// The safe sysctls, as in Kubernetes. Each has a separate value in each namespace, does not affect other pods, and
-/// does not raise any limit of the pod.
-const SAFE: [&str; 12] = [
-    "kernel.shm_rmid_forced",
-    "net.ipv4.ip_local_port_range",
-    "net.ipv4.ip_local_reserved_ports",
-    "net.ipv4.ip_unprivileged_port_start",
-    "net.ipv4.ping_group_range",
-    "net.ipv4.tcp_fin_timeout",
-    "net.ipv4.tcp_keepalive_intvl",
-    "net.ipv4.tcp_keepalive_probes",
-    "net.ipv4.tcp_keepalive_time",
-    "net.ipv4.tcp_rmem",
-    "net.ipv4.tcp_syncookies",
-    "net.ipv4.tcp_wmem",
-];
 
 /// Sysctls that the node's operator allows in addition to the safe ones: a name such as `net.core.somaxconn`, or a
 /// prefix followed by `*`, such as `kernel.msg*`.
@@ -29,8 +14,10 @@ const SAFE: [&str; 12] = [
 pub struct SysctlPattern(String);
 
 impl SysctlPattern {
-    fn matches(&self, name: &str) -> bool {
-        self.0.strip_suffix('*').map_or(self.0 == name, |prefix| name.starts_with(prefix))
+    /// The feature that the node declares for this pattern, so that clients can check a pod before they create it.
+    #[must_use]
+    pub fn feature(&self) -> String {
+        format!("{SYSCTL_FEATURE_PREFIX}{}", self.0)
     }
 }
 
@@ -59,12 +46,10 @@ fn dotted(name: &str) -> String {
 /// `allowed`. `None` if the node accepts the pod.
 #[must_use]
 pub fn rejection(pod: &Pod, allowed: &[SysctlPattern]) -> Option<PodRejection> {
-    let context = pod.spec.as_ref()?.security_context.as_ref()?;
-    let forbidden = context
-        .sysctls
-        .iter()
-        .map(|sysctl| dotted(&sysctl.name))
-        .find(|name| !SAFE.contains(&name.as_str()) && !allowed.iter().any(|pattern| pattern.matches(name)))?;
+    let spec = pod.spec.as_ref()?;
+    let mut names = spec.security_context.as_ref()?.sysctls.iter().map(|sysctl| dotted(&sysctl.name));
+    let forbidden = names.find(|name| !is_allowed(name, spec, allowed))?;
+
     Some(PodRejection {
         reason: "SysctlForbidden",
         message: format!(
@@ -73,9 +58,25 @@ pub fn rejection(pod: &Pod, allowed: &[SysctlPattern]) -> Option<PodRejection> {
     })
 }
 
+fn is_allowed(name: &str, spec: &PodSpec, allowed: &[SysctlPattern]) -> bool {
+    SAFE_SYSCTLS.contains(&name)
+        || allowed.iter().any(|pattern| sysctl_matches(&pattern.0, name))
+        || (is_interface_sysctl(name) && controls_own_network(spec))
+}
+
+fn controls_own_network(spec: &PodSpec) -> bool {
+    let mut contexts = spec.all_containers().filter_map(|container| container.security_context.as_deref());
+    let has_net_admin = contexts.any(|context| {
+        let mut added = context.capabilities.iter().flat_map(|capabilities| &capabilities.add);
+        context.privileged == Some(true) || added.any(|name| name == "NET_ADMIN" || name == "ALL")
+    });
+
+    has_net_admin && !spec.host_network
+}
+
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{PodSecurityContext, PodSpec, Sysctl};
+    use minipod_proto::v1::{PodSecurityContext, Sysctl};
 
     use super::*;
 
@@ -101,6 +102,26 @@ mod tests {
         }
 
         assert_eq!(rejection(&Pod::default(), &[]), None);
+    }
+
+    #[test]
+    fn a_pod_with_net_admin_may_configure_its_own_interfaces() {
+        for (name, capability, host_network, good) in [
+            ("net.ipv4.conf.all.src_valid_mark", "NET_ADMIN", false, true),
+            ("net/ipv4/ip_forward", "NET_ADMIN", false, true),
+            ("net.ipv4.ip_forward", "NET_RAW", false, false),
+            ("net.ipv4.ip_forward", "NET_ADMIN", true, false),
+            ("net.core.somaxconn", "NET_ADMIN", false, false),
+        ] {
+            let spec = serde_json::json!({
+                "hostNetwork": host_network,
+                "securityContext": {"sysctls": [{"name": name, "value": "1"}]},
+                "containers": [{"name": "vpn", "securityContext": {"capabilities": {"add": [capability]}}}],
+            });
+            let pod = Pod { spec: Some(serde_json::from_value(spec).expect("a spec")), ..Pod::default() };
+
+            assert_eq!(rejection(&pod, &[]).is_none(), good, "{name} with {capability}");
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use tonic::{Status, Streaming};
 
 use super::tunnel::{Tunnel, frame};
 use crate::claim_data::ClaimData;
-use crate::claim_data::channel::{self, OperationFeed};
+use crate::claim_data::channel::{self, OperationChannel, OperationFeed};
 use crate::pod::images::Images;
 
 /// The interval between progress reports.
@@ -31,15 +31,23 @@ pub(super) async fn serve(
         return super::images::provide(images, tunnel, wanted).await;
     }
 
+    let data = data.clone();
+    run_on_thread(tunnel, move |link| data.perform(work, link)).await
+}
+
+/// Runs blocking work whose channel is connected to the tunnel.
+pub(super) async fn run_on_thread(
+    tunnel: &mut Tunnel,
+    work: impl FnOnce(OperationChannel) -> Result<(), Status> + Send + 'static,
+) -> Result<(), Status> {
     let (feed, link) = channel::pair(tunnel.sender.clone());
     let progress = feed.progress.clone();
     let (done, outcome) = oneshot::channel();
-    let data = data.clone();
 
     // Use a dedicated thread: a copy may take hours, and the runtime would wait for its blocking pool when the agent
     // exits.
     let thread = std::thread::Builder::new().name("claim-work".to_owned());
-    let started = thread.spawn(move || drop(done.send(data.perform(work, link))));
+    let started = thread.spawn(move || drop(done.send(work(link))));
     started.map_err(|error| Status::unavailable(format!("start a thread: {error}")))?;
 
     // Whichever branch completes first makes the others unnecessary. Dropping the feed makes the thread's next read

@@ -55,7 +55,7 @@ pub(super) async fn copy(
 }
 
 /// The container's root directory, its user and its working directory. `None` if the container is not running.
-async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Identity, String)>, Status> {
+pub(super) async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Identity, String)>, Status> {
     let failed = |error: ShimError| Status::unavailable(crate::report::chain(&error));
     let RunningContainer { shim, name, attempt } = container;
     let find = async || {

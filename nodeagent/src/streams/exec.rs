@@ -1,18 +1,33 @@
 //! Serves `exec` and `attach`. Input and output travel as frames (messages) on a tunnel, the connection to the API
 //! server for this request. The pod's shim, the parent process of its containers, runs the command.
 
-use minipod_podshim::protocol::{Empty, Input, Window};
+use std::sync::Arc;
+
+use minipod_podshim::protocol::{Empty, Exec, Input, User, Window};
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::tunnel_frame::Frame;
-use minipod_proto::v1::{AttachStart, ExecFrame, ExecStart, TerminalSize, TunnelFrame, exec_frame};
+use minipod_proto::v1::{AttachStart, CustomCommand, ExecFrame, ExecStart, Pod, TerminalSize, TunnelFrame, exec_frame};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-use super::RunningContainer;
-use super::tunnel::Tunnel;
+use super::tunnel::{Tunnel, blocking};
+use super::{RunningContainer, copy, exec_user};
+use crate::image::ResolvedUser;
 use crate::pod::shim::{ExecOutput, ExecProcess, ExecStreams, ShimError};
 
+/// The exit code of a shell for a command that exists, but cannot run.
+const CANNOT_RUN: i32 = 126;
+
 /// Runs a command in a container.
-pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, start: &ExecStart) -> Result<(), Status> {
+pub(super) async fn exec(
+    tunnel: &mut Tunnel,
+    container: &RunningContainer,
+    pod: Arc<Pod>,
+    start: &ExecStart,
+) -> Result<(), Status> {
+    if let Some(custom) = &start.custom {
+        return exec_custom(tunnel, container, pod, start, custom).await;
+    }
     if start.command.is_empty() {
         return Err(Status::invalid_argument("no command"));
     }
@@ -22,15 +37,65 @@ pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, star
     if let Err(error) = &start_result
         && let Some(code) = error.shell_exit_code()
     {
-        // The agent reports this error as a shell would, on stderr and with exit code 126 or 127, so that scripts
-        // recognise it.
-        let end = if start.tty { "\r\n" } else { "\n" };
-        let text = format!("error: {}{end}", crate::report::chain(error));
-        tunnel.send(exec_frame(exec_frame::Frame::Stderr(text.into()))).await?;
-        return tunnel.send(exec_frame(exec_frame::Frame::ExitCode(code))).await;
+        return fail_like_a_shell(tunnel, start, crate::report::chain(error), code).await;
     }
 
     forward_streams(tunnel, start_result).await
+}
+
+/// Runs a command that has its own environment, user or working directory, or is detached.
+async fn exec_custom(
+    tunnel: &mut Tunnel,
+    container: &RunningContainer,
+    pod: Arc<Pod>,
+    start: &ExecStart,
+    custom: &CustomCommand,
+) -> Result<(), Status> {
+    let ExecStreams { stdin, terminal } = exec_streams(start);
+    let mut exec = Exec {
+        name: container.name.clone(),
+        attempt: container.attempt,
+        argv: custom.command.clone(),
+        stdin,
+        terminal,
+        env: custom.env.clone(),
+        cwd: custom.working_dir.clone(),
+        is_detached: custom.detach,
+        ..Exec::default()
+    };
+
+    if !custom.user.is_empty() {
+        let Some((root, _, _)) = copy::process_of(container).await? else {
+            let message = format!("container {:?} is not running", container.name);
+            return Err(ErrorReason::NotRunning.attach(Status::failed_precondition(message)));
+        };
+
+        let name = container.name.clone();
+        let text = custom.user.clone();
+        match blocking(move || exec_user::resolve(&root, &pod, &name, &text)).await? {
+            Ok(ResolvedUser { uid, gid, groups, home }) => {
+                exec.user = Some(User { uid, gid, groups });
+                exec.home = home;
+            }
+            Err(error) => return fail_like_a_shell(tunnel, start, crate::report::chain(&error), CANNOT_RUN).await,
+        }
+    }
+
+    match container.shim.exec_with_options(exec).await {
+        Ok(_) if custom.detach => tunnel.send(exec_frame(exec_frame::Frame::ExitCode(0))).await,
+        Err(error) if error.is_containers_fault() => {
+            let code = error.shell_exit_code().unwrap_or(CANNOT_RUN);
+            fail_like_a_shell(tunnel, start, crate::report::chain(&error), code).await
+        }
+        start_result => forward_streams(tunnel, start_result).await,
+    }
+}
+
+/// Reports an error as a shell would, on stderr and with exit code 126 or 127, so that scripts recognise it.
+async fn fail_like_a_shell(tunnel: &mut Tunnel, start: &ExecStart, message: String, code: i32) -> Result<(), Status> {
+    let end = if start.tty { "\r\n" } else { "\n" };
+    tunnel.send(exec_frame(exec_frame::Frame::Stderr(format!("error: {message}{end}").into()))).await?;
+    tunnel.send(exec_frame(exec_frame::Frame::ExitCode(code))).await
 }
 
 /// Attaches a user to a container's main process.

@@ -1,10 +1,12 @@
-//! Resolves and pulls images before their pods arrive: for a guarded rollout, an automatic update or a volume move.
+//! Resolves, inspects and pulls images before their pods arrive: for a guarded rollout, an automatic update, a volume
+//! move or a Compose project.
 
 use std::sync::Arc;
 
 use minipod_cluster_images::{ImageFailure, ImageFailureKind, ImageQuery, ImageWorkResponse, QUERY_HEARTBEAT};
 use minipod_component_base::version::architecture;
 use minipod_proto::claim_work::WantedImage;
+use minipod_proto::image_declarations::InspectedImage;
 use minipod_proto::image_pins::{ImagePin, is_pinnable};
 use minipod_proto::v1::ImagePullProgress;
 use minipod_proto::v1::tunnel_frame::Frame;
@@ -22,16 +24,42 @@ use crate::report::chain;
 /// Responds to a query, and sends heartbeats until then.
 pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, query: ImageQuery) -> Result<(), Status> {
     let progress = Arc::new(Progress::default());
+    let work = respond(images.clone(), query, progress.clone());
+
+    send_with_heartbeats(tunnel, &progress, async { ImageWorkResponse::Queried(work.await) }).await
+}
+
+/// Responds with what an image declares, and sends heartbeats until then.
+pub(super) async fn serve_inspection(
+    images: &Arc<Images>,
+    tunnel: &mut Tunnel,
+    wanted: WantedImage,
+    pin: Option<ImagePin>,
+) -> Result<(), Status> {
+    let images = images.clone();
+    let work = async move {
+        let result = Box::pin(inspect(&images, wanted, pin)).await;
+        ImageWorkResponse::Inspected(result.map_err(|error| failure_of(&error)))
+    };
+
+    send_with_heartbeats(tunnel, &Progress::default(), work).await
+}
+
+async fn send_with_heartbeats(
+    tunnel: &mut Tunnel,
+    progress: &Progress,
+    work: impl Future<Output = ImageWorkResponse> + Send + 'static,
+) -> Result<(), Status> {
     // A pull can block on the disk, so it has its own task. Dropping the set aborts it.
     let mut task = JoinSet::new();
-    task.spawn(respond(images.clone(), query, progress.clone()));
+    task.spawn(work);
 
     loop {
         tokio::select! {
             // Cancel safe: the result of a finished task stays in the set.
             Some(finished) = task.join_next() => {
                 let response = finished.map_err(|error| Status::internal(error.to_string()))?;
-                return tunnel.send(ImageWorkResponse::Queried(response).to_frame()).await;
+                return tunnel.send(response.to_frame()).await;
             }
             () = tokio::time::sleep(QUERY_HEARTBEAT) => {
                 let Fetched { bytes, of_bytes } = progress.now();
@@ -48,7 +76,59 @@ async fn respond(images: Arc<Images>, query: ImageQuery, progress: Arc<Progress>
         ImageQuery::Resolve(wanted) => resolve(&images, &wanted).await,
         ImageQuery::Provide(wanted, pin) => provide(&images, wanted, pin, &progress).await,
     };
-    result.map_err(|error| ImageFailure { kind: failure_kind(&error), message: chain(&error) })
+    result.map_err(|error| failure_of(&error))
+}
+
+fn failure_of(error: &StepError) -> ImageFailure {
+    ImageFailure { kind: failure_kind(error), message: chain(error) }
+}
+
+/// Reads the config of the image that a pod with this pin would get.
+async fn inspect(images: &Images, wanted: WantedImage, pin: Option<ImagePin>) -> Result<InspectedImage, StepError> {
+    let keys = credentials(&wanted);
+    let by_digest = pin.as_ref().and_then(|pin| digest_reference(&wanted.reference, pin));
+    let reference = match &by_digest {
+        Some(pinned) if wanted.policy != "Never" => pinned,
+        _ => &wanted.reference,
+    };
+    let pin = pin.map(RequestedPin::Claimed);
+    let request = ImageRequest { reference, policy: &wanted.policy, keys: &keys, pin: pin.as_ref() };
+
+    match images.locate(request).await? {
+        ImageLocation::Node(image, _) => {
+            images.check_pin(request, &image)?;
+            Ok(Box::pin(inspect_stored(images, &image, request)).await)
+        }
+        ImageLocation::Cluster(found) => {
+            let read = Box::pin(images.cluster.declarations(&found.version, &images.blob_client)).await;
+            let declared = read.map_err(|source| StepError::Fetch { image: wanted.reference.clone(), source })?;
+            Ok(InspectedImage { version: ImagePin::of_id(architecture(), &found.version.id), declared })
+        }
+        ImageLocation::Registry(reference) => {
+            let inspected = Box::pin(images.puller.inspect(&reference, &keys)).await;
+            inspected.map_err(|source| images.pull_error(&reference, &wanted.policy, source))
+        }
+    }
+}
+
+/// A record of an earlier release lacks part of the config. The image's source has it, if it is still available.
+async fn inspect_stored(images: &Images, image: &ImageRecord, request: ImageRequest<'_>) -> InspectedImage {
+    let in_registry = pulled_as(image, request.reference, request.pin.map(RequestedPin::content));
+    let mut version = ImagePin::of_image_id(&in_registry, architecture()).unwrap_or_default();
+    version.ids.insert(architecture().to_owned(), image.id.to_string());
+
+    let stored = image.declarations();
+    let complete = if !stored.is_partial {
+        None
+    } else if let Some(found) = images.cluster.find(image.id.as_str()) {
+        images.cluster.declarations(&found.version, &images.blob_client).await.ok()
+    } else if !in_registry.is_empty() && request.policy != "Never" {
+        images.puller.inspect(&in_registry, request.keys).await.ok().map(|inspected| inspected.declared)
+    } else {
+        None
+    };
+
+    InspectedImage { version, declared: complete.unwrap_or(stored) }
 }
 
 /// The content that a new pod without a pin would get.

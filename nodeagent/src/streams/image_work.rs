@@ -29,6 +29,7 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
             tunnel.send(ImageWorkResponse::Missing { blobs, room_bytes }.to_frame()).await
         }
         ImageWork::Query(query) => super::image_queries::serve(images, tunnel, query).await,
+        ImageWork::Inspect(wanted, pin) => super::image_queries::serve_inspection(images, tunnel, wanted, pin).await,
         ImageWork::Receive(blobs) => receive(images, tunnel, blobs).await,
         ImageWork::Send(blobs) => {
             let cluster = images.cluster.clone();

@@ -5,6 +5,7 @@
 mod claim_work;
 mod copy;
 mod exec;
+mod exec_user;
 mod fill;
 mod image_queries;
 mod image_work;
@@ -16,6 +17,7 @@ mod pages;
 mod ports;
 mod tunnel;
 mod usage;
+mod volume_transfer;
 mod worker_requests;
 
 use std::sync::Arc;
@@ -150,7 +152,8 @@ impl Streams {
             }
             Some(Request::Exec(start)) => {
                 let container = self.running(uid, &start.container).await?;
-                exec::exec(tunnel, &container, &start).await
+                let (_, state) = self.find_pod(uid).await?;
+                exec::exec(tunnel, &container, state.pod, &start).await
             }
             Some(Request::Attach(start)) => {
                 let container = self.running(uid, &start.container).await?;
@@ -185,6 +188,7 @@ impl Streams {
             Some(Request::ClaimRemove(request)) => self.remove_claim(request).await,
             Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
             Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, images, &work).await,
+            Some(Request::VolumeTransfer(work)) => volume_transfer::serve(tunnel, &self.claim_data, &work).await,
             Some(Request::Inspect(_)) => inspect::send(tunnel, self.host.clone(), network.now()).await,
             Some(Request::Measure(request)) => usage::send(tunnel, &self.host, &request).await,
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,

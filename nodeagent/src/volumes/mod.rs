@@ -9,6 +9,7 @@ pub mod disk;
 pub mod external;
 pub mod fill;
 pub mod generated;
+pub(crate) mod host_restore;
 mod mounts;
 pub mod nested;
 mod preserved_mounts;
@@ -186,6 +187,13 @@ pub fn empty_dirs(pod: &Pod, paths: &PodPaths) -> BTreeMap<String, PathBuf> {
 /// # Errors
 /// When a volume cannot be created. The remaining volumes are then not tried.
 pub fn prepare(pod: &Pod, paths: &PodPaths, inputs: &VolumeInputs<'_>) -> Result<(), VolumeError> {
+    // This comes before the hostPath volumes, which would create or miss the paths that are being restored.
+    for claim in minipod_proto::claims::of_pod(pod) {
+        if let Some(claim_dir) = claims::claim_dir(inputs.claims, pod, claim, inputs.pod_context) {
+            host_restore::finish(&claim_dir)?;
+        }
+    }
+
     account::prepare(pod, paths, (inputs.pod_context, inputs.writing, inputs.users))?;
     prepare_each(pod, volumes_of(pod.spec(), None), paths, inputs)
 }

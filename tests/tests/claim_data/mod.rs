@@ -10,6 +10,7 @@ pub mod user;
 mod backups;
 mod databases;
 mod frozen;
+mod host_paths;
 mod idle_standby;
 mod mirrors;
 mod moves;

@@ -107,7 +107,7 @@ async fn a_project_starts_updates_rolls_back_and_keeps_its_data() {
 
     shell.output_of(&compose("down --volumes"));
     assert_eq!(names("pods"), "");
-    assert_eq!(names("pvc"), "persistentvolumeclaim/dir-goods\n", "only the mounted directory stays");
+    assert_eq!(names("pvc"), "persistentvolumeclaim/project-files\n", "only the mounted directory stays");
     shell.output_of("minictl get namespace shop");
     cluster.local.stop().expect("taken down");
 }

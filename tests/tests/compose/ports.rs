@@ -53,14 +53,14 @@ async fn ports_answer_only_where_the_file_says() {
         printed.contains("web: http://127.0.0.1:8081/ (on node home)") && !printed.contains("warning"),
         "{printed}"
     );
-    until_answers(8080, "home");
+    until_answers(8080, "home home-loopback");
     until_answers(8081, "home-loopback");
     let first_pods = pods();
 
     let printed = up("'8080:80'", "publish_on: '*'");
     assert!(printed.contains(&format!("  service web: TCP/8080 at {rented} (node rented)\n")), "{printed}");
     assert!(printed.contains(&format!("web: http://{rented}:8080/ (public)")), "{printed}");
-    until_answers(8080, "home rented");
+    until_answers(8080, "home rented home-loopback rented-loopback");
     until_answers(8081, "");
     let why = shell.output_of("minictl why service/web-published -n shop");
     assert!(why.contains(&format!("public: TCP/8080 at {rented} (node rented)")), "{why}");

@@ -62,6 +62,8 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "claim_data::idle_standby::a_long_idle"),
     ("tests", "clocks::every_jump"),
     ("tests", "compose::first_hour::"),
+    ("tests", "compose::from_docker::"),
+    ("tests", "compose::judge::long::"),
     ("tests", "compose::pull::"),
     ("tests", "encryption::firewalls::"),
     ("tests", "gateway::browser::"),

@@ -12,7 +12,7 @@ use std::{
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Resource,
-    claim_work::{BackupSource, CopyName, Report, Work},
+    claim_work::{BackupSource, CopyName, InspectedClaim, Report, Work},
     v1::PersistentVolumeClaim as Claim,
 };
 
@@ -21,6 +21,7 @@ use crate::{
     cluster::{backup_lock_names, pause_at_failpoint},
     decide::{plan, retention::copies_of},
     error::{JobError, JobResult},
+    host_paths,
     node_task::{NodeTask, unexpected_response},
     protect::SaveClaimsRequest,
 };
@@ -47,7 +48,7 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
         present.collect::<JobResult<Vec<Claim>>>().map_err(|error| JobError::retry(error.message().to_owned()))?;
     let node = claims.first().and_then(Claim::node).unwrap_or_default();
     let copies: Vec<CopyName> = claims.iter().map(CopyName::of).collect();
-    let sources: Vec<BackupSource> = copies.iter().map(|claim| source(run, &request, claim, node)).collect();
+    let sources: Vec<BackupSource> = claims.iter().map(|claim| source(run, &request, claim, node)).collect();
     let work = Work::Backup {
         claims: sources.clone(),
         backup: request.backup.to_owned(),
@@ -61,11 +62,13 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
     let report = cluster.while_reachable(&nodes, async {
         let found =
             NodeTask::inspect(&cluster.tunnels, node, &copies, measure_ms).await.map_err(JobError::into_retryable)?;
-        if found.claims.iter().any(|claim| !claim.exists) {
-            return Err(JobError::retry(format!("node {node} does not have the claim's directory")));
+        let mut total_bytes = 0;
+        for (claim, found) in claims.iter().zip(found.claims) {
+            total_bytes += size_to_save(run, claim, found).await?;
         }
+
         let mut agent = NodeTask::start(&cluster.tunnels, node, &work).await.map_err(JobError::into_retryable)?;
-        run.count(Arc::clone(&agent.progress), found.claims.iter().map(|claim| claim.bytes).sum());
+        run.count(Arc::clone(&agent.progress), total_bytes);
         agent.serve(Arc::clone(&request.target.files));
         pause_at_failpoint("saving", &run.plan.metadata.name).await;
         until_report(run, &mut agent).await
@@ -81,7 +84,14 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
         return Err(JobError::wait("it has moved during its backup".to_owned()));
     }
 
+    // An older agent would have saved the PVC's empty directory.
+    if sources.iter().zip(&snapshots).any(|(source, saved)| source.host_paths.is_some() != saved.host_paths.is_some()) {
+        return Err(JobError::fail(format!("the agent of node {node} has not saved the host paths: upgrade it")));
+    }
+
     let saved = sources.into_iter().zip(snapshots).map(|(source, saved)| ClaimCopy {
+        host_root: source.host_paths.map(|paths| paths.root).unwrap_or_default(),
+        host_entries: saved.host_paths.map(|paths| paths.entries).unwrap_or_default(),
         name: source.claim.name,
         uid: source.claim.uid,
         node: node.to_owned(),
@@ -97,13 +107,28 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
     Ok(saved.collect())
 }
 
-fn source(run: &BackupRun, request: &SaveClaimsRequest<'_>, claim: &CopyName, node: &str) -> BackupSource {
+/// Fails if the data is not there, or if the plan's author may not read it. `directory` describes the PVC's directory.
+async fn size_to_save(run: &BackupRun, claim: &Claim, directory: InspectedClaim) -> JobResult<u64> {
+    let node = claim.node().unwrap_or_default();
+    match claim.host_paths() {
+        Some(paths) => {
+            host_paths::check_use(&run.cluster, &run.plan.metadata, claim, node, &paths).await?;
+            Ok(host_paths::inspect(&run.cluster, claim, paths, MEASURE_MS).await?.bytes)
+        }
+        None if directory.exists => Ok(directory.bytes),
+        None => Err(JobError::retry(format!("node {node} does not have the claim's directory"))),
+    }
+}
+
+fn source(run: &BackupRun, request: &SaveClaimsRequest<'_>, stored: &Claim, node: &str) -> BackupSource {
+    let claim = CopyName::of(stored);
     let mut earlier = copies_of(request.earlier, &claim.name).into_iter().map(|(_, copy)| copy);
     let parent = earlier.find(|copy| copy.uid == claim.uid && copy.node == node);
     BackupSource {
-        claim: claim.clone(),
         parent: parent.map(|copy| copy.snapshot.clone()),
         exclude: run.plan.spec.excluded_paths(&claim.namespace, &claim.name),
+        host_paths: stored.host_paths(),
+        claim,
     }
 }
 

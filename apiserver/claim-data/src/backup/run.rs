@@ -29,6 +29,7 @@ use crate::{
     decide::location,
     destination::DestinationClient,
     error::{JobError, JobResult},
+    host_paths,
     protect::{BackupEnvironment, Destination, LockedRepository, SaveClaimsRequest, WakeOutcome},
 };
 
@@ -160,6 +161,15 @@ impl BackupEnvironment for BackupRun {
         Box::pin(async move {
             let _step = self.destination.step(pod.namespace(), "a hook runs");
             exec::run_hook(self, hook, pod).await
+        })
+    }
+
+    fn check_host_paths<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, JobResult<()>> {
+        Box::pin(async move {
+            let Some((node, paths)) = claim.node().zip(claim.host_paths()) else { return Ok(()) };
+
+            host_paths::check_use(&self.cluster, &self.plan.metadata, claim, node, &paths).await?;
+            host_paths::inspect(&self.cluster, claim, paths, 0).await.map(drop)
         })
     }
 

@@ -6,6 +6,7 @@ use minipod_proto::{
     Kind, Resource,
     claim_data::Role,
     claim_work::{CopyName, WantedImage},
+    claims::Directory,
     data_kinds::{self, MoveSpec, RestoreSpec},
     error_reason::ErrorReason,
     features,
@@ -232,7 +233,14 @@ impl ChangePlanner<'_> {
         let slot = Some(status.acquire_slot(cluster).await);
         let found = cluster.inspect(&from, &self.copies(), MEASURE_MS).await?;
         if let Some((claim, _)) = self.group.claims.iter().zip(&found.claims).find(|(_, found)| !found.exists) {
-            return Err(JobError::retry(format!("node {from} has no directory for claim {}", claim.name())));
+            let name = claim.name();
+            if claim.directory() == Directory::NotMade && self.group.bound_pods().next().is_none() {
+                let advice = "delete it, and create it again for the other node";
+                return Err(JobError::fail(format!(
+                    "claim {name} has no data yet, because no pod has used it: {advice}"
+                )));
+            }
+            return Err(JobError::retry(format!("node {from} has no directory for claim {name}")));
         }
 
         let data_bytes: Vec<u64> = found.claims.iter().map(|it| it.bytes).collect();

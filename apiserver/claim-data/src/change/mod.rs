@@ -14,12 +14,14 @@
 //! | `begin.rs`, `restore.rs` | validate the request, and open the source |
 //! | `node_selection.rs`, `images.rs` | select the node, and pull the images there |
 //! | `source.rs` | fills the new directories from a node, a standby copy, a backup or a replaced copy |
+//! | `host_paths.rs` | checks and completes the restore of host paths |
 //! | `verify.rs` | verifies a standby copy (a replica on a second node) before it replaces good data |
 //! | `switch.rs` | the cutover, from the lock to the commit |
 //! | `placement.rs` | warns if the data ends up on the same node as its backups |
 //! | `status.rs` | reports progress |
 
 mod begin;
+mod host_paths;
 mod images;
 mod node_selection;
 mod placement;
@@ -51,7 +53,6 @@ use crate::{
     decide::group::ClaimGroup,
     error::{JobError, JobErrorKind, JobResult},
     housekeeping, maintenance,
-    named_locks::NamedLockGuard,
 };
 
 /// Maximum number of attempts that fail with an error, or that fail after stopping the pods.
@@ -124,8 +125,13 @@ async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeSta
     let begun = Instant::now();
     let mut failures = 0;
     loop {
-        let error = match Box::pin(attempt(cluster, request, status, &mut first_in_line)).await {
-            Ok(message) => return Ok(message),
+        let error = match Box::pin(attempt(cluster, request, status)).await {
+            Ok(AttemptOutcome::Committed(stopped)) => {
+                drop(first_in_line);
+                return Box::pin(after_commit(cluster, request, status, stopped)).await.map(Some);
+            }
+            Ok(AttemptOutcome::Done(message)) => return Ok(Some(message)),
+            Ok(AttemptOutcome::Unnecessary) => return Ok(None),
             Err(error) => error,
         };
         tracing::info!(name = status.meta.name, reason = error.message(), "an attempt to change claims has failed");
@@ -151,12 +157,15 @@ fn is_committed(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStatu
     cluster.claim(&status.meta.namespace, request.first_claim()).is_ok_and(|it| it.data().changed_by == status.meta.uid)
 }
 
-async fn attempt(
-    cluster: &Cluster,
-    request: &ChangeRequest,
-    status: &ChangeStatus,
-    first_in_line: &mut Option<NamedLockGuard>,
-) -> JobResult<Option<String>> {
+enum AttemptOutcome {
+    /// `None` if an earlier attempt has committed.
+    Committed(Option<switch::SwitchOutcome>),
+    /// As in [`BeginOutcome`].
+    Done(String),
+    Unnecessary,
+}
+
+async fn attempt(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStatus) -> JobResult<AttemptOutcome> {
     cluster.registry().catch_up().await?;
     let mut stopped = None;
     if !is_committed(cluster, request, status) {
@@ -175,8 +184,8 @@ async fn attempt(
         switch::release(cluster, &group, request.is_promotion()).await?;
         let mut change = match Box::pin(begin::begin(cluster, request, status, group.clone())).await? {
             BeginOutcome::Change(change) => change,
-            BeginOutcome::Done(message) => return Ok(Some(message)),
-            BeginOutcome::Unnecessary => return Ok(None),
+            BeginOutcome::Done(message) => return Ok(AttemptOutcome::Done(message)),
+            BeginOutcome::Unnecessary => return Ok(AttemptOutcome::Unnecessary),
         };
         let switched = Box::pin(switch::switch(cluster, &mut change, status)).await;
         if let Some(parts) = change.source.suspect_parts() {
@@ -192,9 +201,21 @@ async fn attempt(
         housekeeping::remove_surplus_replaced_copies(cluster, &group.claims).await;
     }
 
-    *first_in_line = None;
+    Ok(AttemptOutcome::Committed(stopped))
+}
+
+/// Returns the final status message. An error here is final, because another attempt would repeat the change.
+async fn after_commit(
+    cluster: &Cluster,
+    request: &ChangeRequest,
+    status: &ChangeStatus,
+    stopped: Option<switch::SwitchOutcome>,
+) -> JobResult<String> {
+    let mut sentences = host_paths::finish(cluster, status).await?;
+
     let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
-    Ok(Some(until_started(cluster, &first, stopped, status).await))
+    sentences.insert(0, until_started(cluster, &first, stopped, status).await);
+    Ok(sentences.join("; "))
 }
 
 /// Waits until the pods run on the new node. Returns the final status message.

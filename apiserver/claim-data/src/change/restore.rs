@@ -16,12 +16,16 @@ use minipod_proto::{
 
 use super::{
     begin::{BeginOutcome, Change, ChangePlanner},
+    host_paths,
     node_selection::{ChosenNode, MissingImagePolicy},
     source::{Source, revive},
 };
 use crate::{
     cluster::{change_lock_names, request_lock_name},
-    decide::restore::{node_for_undo, saved_copy, source_namespace},
+    decide::{
+        host_paths::to_restore,
+        restore::{node_for_undo, saved_copy, source_namespace},
+    },
     destination::DestinationClient,
     error::{JobError, JobErrorKind, JobResult},
     housekeeping,
@@ -58,12 +62,16 @@ impl ChangePlanner<'_> {
             self.check_standby_is_older(&saved).await?;
         }
 
+        let paths = self.group.claims.iter().zip(&saved).map(|(claim, copy)| to_restore(claim, copy, is_own));
+        let paths = paths.collect::<JobResult<Vec<_>>>()?;
+
         // Restores of two PVCs that belong to the same pod must choose the same node.
         let of_pods = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
         let names = of_pods.map(|claim| request_lock_name("choice", &status.meta.namespace, claim)).collect();
         let choosing = cluster.locks.take(names).await;
         let ChosenNode { name: target, missing_images } = self.choose_for(spec, &saved).await?;
         self.check_no_pod_is_stranded(spec, &target, &missing_images)?;
+        host_paths::check(cluster, status, &self.group, &target, &paths).await?;
         self.announce(&target, saved.iter().map(|copy| copy.bytes).sum()).await?;
         drop(choosing);
 
@@ -83,7 +91,7 @@ impl ChangePlanner<'_> {
         cluster.change_claims(&self.group.claims, &[], note_backup).await?;
 
         let former = self.role_after_restore(ended.is_some());
-        let source = Source::from_backup(cluster, &self.group, &target, destination, namespace, &saved).await?;
+        let source = Source::from_backup(cluster, &self.group, &target, destination, namespace, &saved, paths).await?;
         let change = self.change(target, source, event);
         Ok(BeginOutcome::Change(Box::new(Change { ended, former, slot, missing_images, ..change })))
     }
@@ -105,6 +113,8 @@ impl ChangePlanner<'_> {
         let ended = self.fence()?;
         self.rank(&target, "", &[])
             .map_err(|error| error.context(&format!("the replaced data is on node {target}")))?;
+        let paths: Vec<_> = self.group.claims.iter().map(Claim::host_paths).collect();
+        host_paths::check(cluster, self.status, &self.group, &target, &paths).await?;
         let _slot = self.status.acquire_slot(cluster).await;
         cluster.while_reachable(&[&target], revive(cluster, &self.group, &target, None)).await?;
 
@@ -153,11 +163,20 @@ impl ChangePlanner<'_> {
     async fn choose_for(&self, spec: &RestoreSpec, saved: &[ClaimCopy]) -> JobResult<ChosenNode> {
         let siblings = self.node_of_siblings();
         let wanted = if spec.node.is_empty() { siblings.as_deref().unwrap_or_default() } else { &spec.node };
-        let ranking = self.rank(wanted, "", &[self.node(), saved.first().map_or("", |copy| &copy.node)])?;
+        let saved_on = saved.first().map_or("", |copy| &copy.node);
+        let own = self.first.node().or(self.first.initial_node()).unwrap_or_default();
+        let ranking = self.rank(wanted, "", &[own, saved_on])?;
 
         // Backups from older versions record only the apparent file sizes, and the files may need far less space.
-        let most_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(copy.bytes)).collect();
-        let least_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(0)).collect();
+        let mut most_bytes = Vec::new();
+        let mut least_bytes = Vec::new();
+        for (claim, copy) in self.group.claims.iter().zip(saved) {
+            // Host paths may be on other disks, which the node checks itself.
+            let disk_bytes = if claim.host_paths().is_some() { Some(0) } else { copy.disk_bytes };
+            most_bytes.push(disk_bytes.unwrap_or(copy.bytes));
+            least_bytes.push(disk_bytes.unwrap_or(0));
+        }
+
         match self.choose(ranking.clone(), &most_bytes, MissingImagePolicy::Continue).await {
             Err(error) if error.kind == JobErrorKind::Fail && least_bytes != most_bytes => {
                 self.choose(ranking, &least_bytes, MissingImagePolicy::Continue).await

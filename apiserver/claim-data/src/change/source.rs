@@ -15,10 +15,12 @@ use minipod_apiserver_storage::injected_bugs::Bug;
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Resource,
-    claim_work::{CopyName, Order, Work},
+    claim_work::{CopyName, HostPathWork, Order, Work},
+    host_paths::HostPaths,
     v1::PersistentVolumeClaim as Claim,
 };
 
+use super::host_paths;
 use crate::{
     Cluster,
     cluster::uids,
@@ -108,7 +110,7 @@ impl Source {
         Ok(Source::Node(Box::new(FromNode { pipes, disks, disk_progress: Arc::default() })))
     }
 
-    /// `namespace` is the backup's namespace.
+    /// `namespace` is the backup's namespace. `paths` has the host paths to restore for each PVC.
     pub async fn from_backup(
         cluster: &Cluster,
         group: &ClaimGroup,
@@ -116,15 +118,23 @@ impl Source {
         destination: DestinationClient,
         namespace: &str,
         saved: &[ClaimCopy],
+        paths: Vec<Option<HostPaths>>,
     ) -> JobResult<Source> {
         let mut restores = Vec::new();
-        for (claim, saved) in group.claims.iter().zip(saved) {
-            let work = Work::Restore {
-                claim: CopyName::of(claim),
-                snapshot: saved.snapshot.clone(),
-                source: saved.name.clone(),
-                password: destination.password(namespace).await?,
+        for ((claim, saved), paths) in group.claims.iter().zip(saved).zip(paths) {
+            let claim = CopyName::of(claim);
+            let snapshot = saved.snapshot.clone();
+            let source = saved.name.clone();
+            let password = destination.password(namespace).await?;
+            let work = match paths {
+                None => Work::Restore { claim, snapshot, source, password },
+                Some(paths) => {
+                    let is_whole = paths.entries == saved.host_entries;
+                    let needed_bytes = if is_whole { saved.disk_bytes.unwrap_or(0) } else { 0 };
+                    Work::HostPaths(HostPathWork::Restore { claim, paths, snapshot, source, password, needed_bytes })
+                }
             };
+
             let mut agent = NodeTask::start(&cluster.tunnels, target, &work).await?;
             agent.serve(minipod_backup::read_only(destination.files(namespace)));
             restores.push(agent);
@@ -243,6 +253,8 @@ pub async fn revive(
 ) -> JobResult<Vec<String>> {
     let mut paths = Vec::new();
     for claim in &group.claims {
+        host_paths::undo(cluster, claim, node, next_epoch).await?;
+
         let work = Work::Revive { claim: CopyName::of(claim), epochs: claim.data().undo_epochs, next_epoch };
         paths.push(sealed_path(NodeTask::ask(&cluster.tunnels, node, &work).await?, node)?);
     }

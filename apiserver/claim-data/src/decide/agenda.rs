@@ -205,7 +205,8 @@ pub fn is_drained(view: &dyn ClusterView, node: &str) -> bool {
 fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, timers: Timers) -> Vec<(Action, i64)> {
     let data = claim.data();
     if let Some(hold) = &data.hold {
-        return Vec::from_iter((!running.contains(&hold.by)).then_some((Action::Tidy, 0)));
+        let due_ms = super::import::release_at_ms(&data, hold, timers.now_ms);
+        return Vec::from_iter((!running.contains(&hold.by)).then_some((Action::Tidy, due_ms)));
     }
     if claim.meta().deletion_timestamp.is_some() || (data.policy.is_none() && data.spares.is_empty()) {
         return Vec::new();

@@ -9,7 +9,10 @@ use minipod_proto::{
     Kind, Phase, Resource, claims::Directory, data_kinds::PlanSpec, v1::PersistentVolumeClaim as Claim,
 };
 
-use super::group::{ClaimGroup, is_ephemeral};
+use super::{
+    group::{ClaimGroup, is_ephemeral},
+    host_paths,
+};
 
 /// One namespace's PVCs, classified for a backup plan.
 #[derive(Default)]
@@ -18,7 +21,7 @@ pub struct BackupContent {
     pub groups: Vec<ClaimGroup>,
     /// The PVCs that belong in the backup but currently have no data, each with the reason.
     pub absent: BTreeMap<String, String>,
-    /// A message for each other PVC that the backup omits.
+    /// A message for each other PVC that the backup omits, and one for the host paths.
     pub notes: Vec<String>,
 }
 
@@ -87,11 +90,14 @@ impl BackupContent {
 
                 // A node creates a PVC's directory when the first pod starts. Until it reports that, it may have one.
                 let has_started = group.real_pods().any(|pod| pod.phase() != Phase::Pending);
-                group.claims.retain(|claim| has_started || claim.directory() != Directory::NotMade);
+                let has_data = |claim: &Claim| claim.directory() != Directory::NotMade || claim.host_paths().is_some();
+                group.claims.retain(|claim| has_started || has_data(claim));
                 content.groups.extend((!group.claims.is_empty()).then_some(group));
             }
         }
 
+        let saved: Vec<Claim> = content.groups.iter().flat_map(|group| &group.claims).cloned().collect();
+        content.notes.extend(host_paths::left_out(view, spec, namespace, &saved));
         content
     }
 

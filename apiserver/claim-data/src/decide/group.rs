@@ -90,6 +90,9 @@ impl ClaimGroup {
     /// them to the old node.
     pub fn host_path_blocker(&self, node: &str) -> Option<String> {
         let anchor = self.anchor()?;
+        if anchor.stands_for_paths() {
+            return Some(anchor.explanation_for_lost_node());
+        }
         if self.claims.iter().all(has_standby) {
             return (!anchor.allows(node)).then(|| anchor.explanation());
         }

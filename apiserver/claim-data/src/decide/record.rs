@@ -76,6 +76,7 @@ pub fn record_restore(claim: &mut Claim, hold: &Hold) {
         if data.undo_epochs.contains(&hold.epoch) {
             data.spares.retain(|spare| !is_for_undo(&data.undo_epochs, spare));
         }
+        data.awaits_restore = false;
         data.restored_by = if has_data { hold.by.clone() } else { String::new() };
         data.undo_epochs = Vec::from_iter(has_data.then_some(data.epoch));
     });
@@ -189,7 +190,6 @@ pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
         data.changed_by.clone_from(&hold.by);
         data.hold = None;
         data.standby_idle = false;
-        data.awaits_restore = false;
         data.clear_standby_problem();
         data.no_failover.clear();
     });

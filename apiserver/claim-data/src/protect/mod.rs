@@ -101,6 +101,8 @@ pub trait BackupEnvironment: Send + Sync {
     fn wake<'a>(&'a self, placeholder: &'a Pod) -> BoxFuture<'a, WakeOutcome>;
     /// Runs a hook in a pod.
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>>;
+    /// Checks that the host paths which a PVC stands for can be saved. Succeeds for any other PVC.
+    fn check_host_paths<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, JobResult<()>>;
     /// Backs up PVCs of one node at a single point in time.
     fn save_claims<'a>(&'a self, request: SaveClaimsRequest<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>>;
     /// Reads a cluster image blob from a node that has a replica.

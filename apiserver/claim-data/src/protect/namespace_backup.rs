@@ -109,6 +109,11 @@ impl NamespaceBackup<'_> {
 
     async fn save_group(&mut self, into: &LockedRepository, group: &ClaimGroup, earlier: &[Manifest]) {
         let attempt = self.attempt;
+        let group = &self.without_unusable_host_paths(group).await;
+        if group.claims.is_empty() {
+            return;
+        }
+
         let request = SaveClaimsRequest { target: into, backup: attempt.name(), claims: &group.claims, earlier };
         match attempt.environment.save_claims(request).await {
             Ok(saved) => {
@@ -125,6 +130,22 @@ impl NamespaceBackup<'_> {
                 into.free_space().await;
             }
         }
+    }
+
+    /// A lasting problem with host paths must not cost the other PVCs of their pods all backups.
+    async fn without_unusable_host_paths(&mut self, group: &ClaimGroup) -> ClaimGroup {
+        let mut usable = ClaimGroup::default();
+        for claim in &group.claims {
+            match self.attempt.environment.check_host_paths(claim).await {
+                Err(error) if error.kind == JobErrorKind::Fail => {
+                    self.fail(&ClaimGroup { claims: vec![claim.clone()], pods: Vec::new() }, error, true);
+                }
+                // Saving the group checks again.
+                _ => usable.claims.push(claim.clone()),
+            }
+        }
+
+        usable
     }
 
     /// A persistent, tenant-caused failure is only a warning for a scheduled cluster backup. The PVCs report it.

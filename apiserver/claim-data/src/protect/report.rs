@@ -14,6 +14,7 @@ use minipod_proto::{
 use super::{Destination, JobErrorKind, JobResult, LockedRepository};
 use crate::decide::{
     content::claims_of,
+    host_paths::saved_in,
     retention::{copies_of, is_damaged, plan_of},
 };
 
@@ -179,6 +180,7 @@ fn add_part(cluster_backup: &mut BackupSummary, namespace: &str, part: Option<&M
 pub fn summary(backup: Manifest) -> BackupSummary {
     let plan = plan_of(&backup).to_owned();
     let claims = backup.claims.into_iter().map(|copy| backup_summary::Claim {
+        host_paths: saved_in(&copy).map(|paths| paths.absolute()).unwrap_or_default(),
         name: copy.name,
         uid: copy.uid,
         node: copy.node,

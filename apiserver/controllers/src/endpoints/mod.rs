@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use minipod_api_types::{Endpoint, EndpointConditions, EndpointPort, Service, ServiceType};
 use minipod_proto::{
     Kind, Resource,
+    container_exits::has_exited,
     sleep_ignore::ServiceSleep,
     v1::{ObjectReference, Pod},
 };
@@ -78,7 +79,8 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
 
             // Services are IPv4-only. A host-network pod on an IPv6-only node has no IPv4 address.
             let has_address = |pod: &Pod| !pod.status().pod_ip.is_empty() && !pod.status().pod_ip.contains(':');
-            for (_, pod) in pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && has_address(pod)) {
+            let has_ended = |pod: &Pod| pod.is_terminal() || has_exited(pod);
+            for (_, pod) in pods::pods(&selected).filter(|(_, pod)| !has_ended(pod) && has_address(pod)) {
                 let ports =
                     service.spec().ports.iter().filter_map(|port| pods::resolve_target_port(port, pod)).collect();
                 let endpoint = hints::add(endpoint(&service, pod, &stopping), &service, context.view);

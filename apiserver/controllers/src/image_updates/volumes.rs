@@ -7,7 +7,7 @@ use minipod_proto::{
     Kind, Resource,
     sidecars::Sidecar,
     templates,
-    v1::{Container, Pod, Volume},
+    v1::{Container, PersistentVolumeClaim, Pod, Volume},
 };
 
 use super::{UpdateError, subject::UpdateSubject};
@@ -83,6 +83,10 @@ fn add_volumes_of(
     claims: &mut WritableClaims,
 ) -> Result<(), UpdateError> {
     for volume in pod.spec().volumes.iter().filter(|volume| names.contains(volume.name.as_str())) {
+        if let Some(claim) = claim_for_host_path(pod, volume, view) {
+            add_claim(&claim, claims);
+            continue;
+        }
         check_source(volume)?;
 
         let Some(source) = volume.persistent_volume_claim.as_ref().filter(|source| !source.read_only) else { continue };
@@ -93,10 +97,23 @@ fn add_volumes_of(
             return Err(unprotected(volume, &format!("PVC {key}, which is not on local storage")));
         }
 
-        claims.entry(pod.namespace().to_owned()).or_default().insert(claim.name().to_owned(), claim.uid().to_owned());
+        add_claim(claim, claims);
     }
 
     Ok(())
+}
+
+fn add_claim(claim: &PersistentVolumeClaim, claims: &mut WritableClaims) {
+    claims.entry(claim.namespace().to_owned()).or_default().insert(claim.name().to_owned(), claim.uid().to_owned());
+}
+
+/// The pod's PVC that stands for this hostPath volume, and whose backup therefore has it.
+fn claim_for_host_path(pod: &Pod, volume: &Volume, view: &dyn ClusterView) -> Option<PersistentVolumeClaim> {
+    let path = &volume.host_path.as_ref()?.path;
+    let keys = minipod_proto::claims::of_pod(pod).into_iter().map(|name| format!("{}/{name}", pod.namespace()));
+    let mut claims = keys.filter_map(|key| view.get(Kind::PersistentVolumeClaim, &key)?.as_claim().cloned());
+
+    claims.find(|claim| claim.host_paths().is_some_and(|paths| paths.covers(path)))
 }
 
 fn check_source(volume: &Volume) -> Result<(), UpdateError> {

@@ -32,7 +32,7 @@ use minipod_proto::{
 pub use resolved::resolved;
 pub use verdict::{Connection, ConnectionEnd, NamespacePolicies};
 
-use crate::ClusterView;
+use crate::{ClusterView, shared_networks::NetworkId};
 
 /// The address by which policies identify a pod. A pod has none if it has terminated or uses the host network.
 #[must_use]
@@ -47,6 +47,8 @@ pub struct Resolver {
     policies: BTreeMap<String, SelectingPolicy>,
     groups: Groups,
     ignored: IgnoredClients,
+    /// The network that each policy shares or joins.
+    networks: BTreeMap<String, NetworkId>,
     /// The policies that have changed since [`Resolver::take_changes`]; `None` for a deleted one.
     changed: BTreeMap<String, Option<SelectingPolicy>>,
 }
@@ -55,7 +57,7 @@ impl Resolver {
     /// Re-reads an object that may have changed.
     pub fn refresh(&mut self, kind: Kind, key: &str, view: &dyn ClusterView) {
         match kind {
-            Kind::NetworkPolicy => self.refresh_policy(key, view),
+            Kind::NetworkPolicy => self.refresh_with_network(key, view),
             Kind::Pod => self.groups.refresh_pod(key, view),
             Kind::Node => self.groups.refresh_gateway(key, view),
             Kind::Namespace => self.groups.refresh_namespace(key, view),
@@ -94,10 +96,31 @@ impl Resolver {
         changes
     }
 
+    /// A policy that shares or joins a network changes the peers of the network's other policies.
+    fn refresh_with_network(&mut self, key: &str, view: &dyn ClusterView) {
+        let before = self.networks.get(key).cloned();
+        self.refresh_policy(key, view);
+        let changed: Vec<NetworkId> = before.into_iter().chain(self.networks.get(key).cloned()).collect();
+        if changed.is_empty() {
+            return;
+        }
+
+        let others = self.networks.iter().filter(|(other, network)| *other != key && changed.contains(network));
+        let others: Vec<String> = others.map(|(other, _)| other.clone()).collect();
+        for other in others {
+            self.refresh_policy(&other, view);
+        }
+    }
+
     fn refresh_policy(&mut self, key: &str, view: &dyn ClusterView) {
         let stored = view.get(Kind::NetworkPolicy, key);
+        match stored.as_ref().and_then(|stored| NetworkId::of(stored.meta())) {
+            Some(network) => self.networks.insert(key.to_owned(), network),
+            None => self.networks.remove(key),
+        };
+
         // Acquire the new groups before releasing the old ones, so that shared groups survive.
-        let new = stored.map(|stored| spec::read(stored, &mut |query| self.groups.acquire(query, view)));
+        let new = stored.map(|stored| spec::read(stored, view, &mut |query| self.groups.acquire(query, view)));
         let old = match new.clone() {
             Some(new) => self.policies.insert(key.to_owned(), new),
             None => self.policies.remove(key),

@@ -15,10 +15,20 @@ use minipod_proto::{
 };
 
 use super::groups::{Namespaces, Peer, Query};
-use crate::SharedObject;
+use crate::{
+    ClusterView, SharedObject,
+    shared_networks::{self, NetworkId, NetworkPods},
+};
+
+/// The label that each namespace has, with its name as the value.
+const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 
 /// Compiles a policy. `group` returns the id of the address group (the set of pod addresses) for a peer query.
-pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) -> SelectingPolicy {
+pub(super) fn read(
+    stored: SharedObject,
+    view: &dyn ClusterView,
+    group: &mut dyn FnMut(Query) -> u64,
+) -> SelectingPolicy {
     let mut message = SelectingPolicy {
         key: stored.key(),
         pod_selector: Some(v1::LabelSelector::default()),
@@ -49,6 +59,11 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
         message.ingress.push(rule);
     }
 
+    let peers = peers_of_joined_network(&stored, view);
+    if message.isolates_ingress && !peers.is_empty() {
+        message.ingress.push(Rule { peer_group: group(Query::new(peers, &[])), ..Rule::default() });
+    }
+
     for (index, given) in spec.egress.iter().enumerate().filter(|_| message.isolates_egress) {
         let location = RuleLocation { policy, namespace, path: format!("spec.egress[{index}]"), peers_field: "to" };
         let Some((mut rule, peers)) = location.rule(&given.to, &given.ports) else { continue };
@@ -70,6 +85,23 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
     }
 
     message
+}
+
+/// All pods on the shared network that a policy joins. A member cannot list them itself, because it may not read the
+/// other namespaces.
+fn peers_of_joined_network(policy: &SharedObject, view: &dyn ClusterView) -> Vec<Peer> {
+    if NetworkId::joined_by(policy.meta()).is_none() {
+        return Vec::new();
+    }
+
+    let network = shared_networks::network_of(view, policy);
+    network.iter().flat_map(|network| &network.all).filter_map(peer_of).collect()
+}
+
+fn peer_of(pods: &NetworkPods) -> Option<Peer> {
+    let namespace = LabelSelector::default().and(NAMESPACE_NAME, &pods.namespace, false).ok()?;
+    let selector = LabelSelector::default().and(&pods.key, &pods.value, false).ok()?;
+    Some(Peer { namespaces: Namespaces::Labelled(namespace), pods: selector })
 }
 
 fn is_readable(policy: &ParsedContent<NetworkPolicy>, path: &str) -> bool {

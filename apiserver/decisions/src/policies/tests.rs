@@ -312,3 +312,36 @@ fn the_group_of_an_ignored_client_follows_its_pods_while_a_workload_names_it() {
     cluster.put(Kind::StatefulSet, "shop/a", json!({}));
     assert_eq!(cluster.node, PolicySet::default());
 }
+
+#[test]
+fn a_member_of_a_shared_network_admits_only_the_pods_that_the_owner_admits() {
+    let mut cluster = Cluster::default();
+    for (namespace, number) in [("owner", 1), ("wiki", 2), ("blog", 3), ("uninvited", 4)] {
+        cluster.put(
+            Kind::Namespace,
+            namespace,
+            json!({"metadata": {"labels": {"kubernetes.io/metadata.name": namespace}}}),
+        );
+        cluster.pod(&format!("{namespace}/p"), "net", number, "Running");
+    }
+
+    let policy =
+        |annotations: Json| json!({"metadata": {"annotations": annotations}, "spec": {"podSelector": app("net")}});
+    for namespace in ["wiki", "blog", "uninvited"] {
+        let joins = policy(json!({"compose.minipod.dev/joins-network": "owner/proxy"}));
+        cluster.put(Kind::NetworkPolicy, &format!("{namespace}/joins"), joins);
+    }
+
+    for (members, want) in [(Some("wiki,blog"), "1 2 3"), (Some("wiki"), "1 2"), (Some("blog"), ""), (None, "")] {
+        let annotations =
+            json!({"compose.minipod.dev/shares-network": "proxy", "compose.minipod.dev/shared-with": members});
+        cluster.put(Kind::NetworkPolicy, "owner/shares", members.map_or(Json::Null, |_| policy(annotations)));
+
+        let policies = cluster.node.complete().policies;
+        let rules = policies.iter().filter(|policy| policy.key == "wiki/joins").flat_map(|policy| &policy.ingress);
+        let admitted = rules.flat_map(|rule| Vec::from_iter(cluster.node.members(rule.peer_group).iter().copied()));
+        let numbers: Vec<String> =
+            admitted.map(|member| Member::unpack(member).address.octets()[3].to_string()).collect();
+        assert_eq!(numbers.join(" "), want, "{members:?}");
+    }
+}

@@ -82,7 +82,7 @@ impl NamespacePolicies {
         let mut groups = Vec::new();
         let mut policies = Vec::new();
         for stored in view.list(Kind::NetworkPolicy, namespace) {
-            let policy = spec::read(stored, &mut |query| {
+            let policy = spec::read(stored, view, &mut |query| {
                 groups.push(query);
                 groups.len() as u64
             });

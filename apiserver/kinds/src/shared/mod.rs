@@ -1,6 +1,7 @@
 //! The write rules that several kinds share. They call the kind's own rules (its `Strategy`) for each step that differs
 //! between kinds.
 
+pub(crate) mod container_exits;
 pub(crate) mod create;
 pub(crate) mod document;
 pub(crate) mod fill;

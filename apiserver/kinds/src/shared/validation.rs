@@ -9,7 +9,7 @@ use minipod_kube_schema::{
 };
 use minipod_proto::{Kind, problem::Problem, v1::Object, validate};
 
-use super::{fill, finalizers, image_updates, sleep};
+use super::{container_exits, fill, finalizers, image_updates, sleep};
 use crate::{ObjectDraft, Subresource, deployment, kind_of, properties_of, service, strategy_of};
 
 /// Validates a prepared object. `old` is the stored object, if the write is an update. The caller checks a custom
@@ -22,6 +22,7 @@ pub fn validate(old: Option<&ObjectDraft>, new: &ObjectDraft, subresource: Subre
     validate_with(Rules::All, old, new, subresource)?;
     RuleError::unless_valid(sleep::problems(old, new))?;
     RuleError::unless_valid(fill::problems(old, new))?;
+    RuleError::unless_valid(container_exits::problems(old, new))?;
     RuleError::unless_valid(deployment::rollout_problems(old, new))?;
     RuleError::unless_valid(image_updates::problems(old, new))?;
     RuleError::unless_valid(service::annotation_problems(old, new))?;

@@ -60,7 +60,7 @@ impl KubernetesApi {
         let outputs = Outputs { stdout, stderr, tty };
         let output = if call.subresource == "exec" {
             let command = call.query.all("command").map(str::to_owned).collect();
-            let start = ExecStart { namespace, pod, container, command, stdin, tty, size: None };
+            let start = ExecStart { namespace, pod, container, command, stdin, tty, ..ExecStart::default() };
             self.pods.open_exec(&user, start, outputs, input).await?
         } else {
             let start = AttachStart { namespace, pod, container, stdin, size: None, from_start: true };

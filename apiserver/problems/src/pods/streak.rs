@@ -67,7 +67,8 @@ impl FailureStreak {
     ) -> Option<FailureStreak> {
         let context = context_of(time_scale);
         let (crash, end) = crash_of(pod, spec, status, &context)?;
-        if !is_active(pod) || diagnose_container(pod, status, &context).cause == Cause::Succeeded {
+        if !is_active(pod) || crash.stays_exited || diagnose_container(pod, status, &context).cause == Cause::Succeeded
+        {
             return None;
         }
 

@@ -59,7 +59,8 @@ impl Wait {
             is_planned: matches!(diagnosis.cause, Cause::PlannedRestart { .. }),
             was_ready: diagnosis.cause == Cause::NoLongerReady,
             // The restart after a single crash is immediate, and further crashes are a streak.
-            is_fault: diagnosis.is_fault() && (has_failed || !matches!(diagnosis.cause, Cause::Crashed(_))),
+            is_fault: diagnosis.is_fault()
+                && (has_failed || diagnosis.stays_exited() || !matches!(diagnosis.cause, Cause::Crashed(_))),
             normal_ms: diagnosis.overdue_at.map(|overdue| overdue.unix_ms().saturating_sub(stored_ms).max(0)),
             granted_s: granted_s(pod),
             stored_ms,
@@ -106,6 +107,8 @@ pub(super) fn diagnose_wait(pod: &Pod, context: &Context) -> Diagnosis {
 fn kind_of(pod: &Pod, diagnosis: &Diagnosis) -> Option<ProblemKind> {
     match &diagnosis.cause {
         Cause::Terminating { .. } => Some(ProblemKind::PodNotEnding),
+        // The user of `minictl compose run` has seen the exit code.
+        _ if pod.is_terminal() && pod.meta().labels.contains_key(minipod_proto::network_names::PROJECT_LABEL) => None,
         _ if pod.is_terminal() => pod.meta().controller().is_none().then_some(ProblemKind::PodFailed),
         Cause::AwaitingScheduler { scheduler } if scheduler == defaults::SCHEDULER => Some(ProblemKind::NoScheduler),
         Cause::AwaitingScheduler { .. } | Cause::Unschedulable { .. } => Some(ProblemKind::PodUnschedulable),
@@ -116,6 +119,7 @@ fn kind_of(pod: &Pod, diagnosis: &Diagnosis) -> Option<ProblemKind> {
         | Cause::Creating { .. }
         | Cause::AwaitingTurn
         | Cause::AwaitingUpload { .. } => Some(ProblemKind::PodNotStarting),
+        Cause::Crashed(crash) if crash.stays_exited => Some(ProblemKind::PodFailed),
         // Crash loop detection (`streak.rs`) covers such a container.
         Cause::Crashed(crash) if crash.is_backing_off => None,
         // The containers of a run-to-completion pod may run for hours, and need not be ready.

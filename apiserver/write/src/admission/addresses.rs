@@ -58,6 +58,7 @@ pub async fn assign(
     let mut spec = content.value.spec;
     exposure::check(registry, &old_exposure, &exposure)?;
     publishing::check_service(registry, old.map(ObjectDraft::meta), new.meta(), &spec).await?;
+    publishing::limit_loopback(registry, new.meta_mut()).await?;
     let own = match old {
         Some(_) => before.clone(),
         // If a Service of this name has the requested address, the error must be about the name. The commit reports it.

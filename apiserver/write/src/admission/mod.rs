@@ -2,6 +2,7 @@
 //! defines their order. User-defined webhooks and policies are in [`crate::extensions`].
 
 pub mod addresses;
+pub(crate) mod claim_placement;
 pub mod escalation;
 pub mod exposure;
 pub mod ingress;

@@ -32,7 +32,7 @@ fn default_level(registry: &Registry) -> Level {
 ///
 /// # Errors
 /// When the datastore cannot be read.
-pub(super) async fn enforced_level(registry: &Registry, namespace: &str) -> Result<Level, ApiError> {
+pub(crate) async fn enforced_level(registry: &Registry, namespace: &str) -> Result<Level, ApiError> {
     registry.settings.known().await?;
     let default = default_level(registry);
     let namespace = registry.cached_or_stored(Kind::Namespace, namespace).await?;

@@ -13,6 +13,7 @@ use minipod_decisions::exposure::Exposure;
 use minipod_proto::{
     Kind, Resource,
     features::RESTRICTED_PUBLISHING,
+    network_names::ALSO_AT_LOOPBACK,
     problem::{Problem, near},
     publishing::{self, ADDRESS_ANNOTATION, NODES_ANNOTATION, POLICY_LABEL, PUBLIC_LABEL, Publication, SITE_LABEL},
     v1::{Node, ObjectMeta},
@@ -53,6 +54,23 @@ pub(super) async fn check_service(
     let nodes = entries.iter().filter_map(|entry| entry.object.as_node());
     let key = if publication.nodes.is_some() { NODES_ANNOTATION } else { ADDRESS_ANNOTATION };
     refuse_if_outdated(format!("metadata.annotations[{key}]"), &without_publishing(&registry.cache), nodes)
+}
+
+/// Removes the request to also open a Service's ports at 127.0.0.1, if its namespace may not. The ports are open
+/// elsewhere, so the Service is useful without it.
+///
+/// # Errors
+/// When the namespace cannot be read.
+pub(super) async fn limit_loopback(registry: &Registry, service: &mut ObjectMeta) -> Result<(), ApiError> {
+    if service.annotations.contains_key(ALSO_AT_LOOPBACK)
+        && enforced_level(registry, &service.namespace).await? != Level::Privileged
+    {
+        service.annotations.remove(ALSO_AT_LOOPBACK);
+        let warning =
+            "its ports stay closed at 127.0.0.1, because the namespace's Pod Security Standard forbids host ports";
+        notes::add(|notes| notes.warnings.push(format!("service {}: {warning}", service.name)));
+    }
+    Ok(())
 }
 
 /// The machine's programs trust what answers at 127.0.0.1, so such a Service needs the same trust as a `hostPort`.

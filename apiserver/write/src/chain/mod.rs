@@ -9,6 +9,7 @@
 //! | `create.rs`, `update.rs`, `delete.rs` | run the steps, commit, and retry after a conflict |
 //! | `create_on_update.rs` | creates the object that a client's update has not found |
 //! | `events.rs` | writes one event |
+//! | `host_paths.rs` | decides whether a user may use paths of a node |
 //! | `sidecars.rs` | changes the injected sidecars of an existing pod |
 //! | `pod_preview.rs` | shows a new pod to the mutating webhooks |
 //! | `built_in_objects.rs` | writes the objects that the server itself provides |
@@ -19,6 +20,7 @@ mod create;
 mod create_on_update;
 mod delete;
 mod events;
+mod host_paths;
 mod pod_preview;
 mod rejected_pods;
 mod run_steps;
@@ -37,6 +39,7 @@ use minipod_proto::{
     v1::{BindBatchRequest, BindResult, Object},
 };
 
+pub use self::host_paths::HostPathUse;
 use self::steps::Step;
 use crate::{
     admission::sidecars::Injectors,

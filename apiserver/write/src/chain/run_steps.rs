@@ -9,20 +9,21 @@ use minipod_apiserver_kinds::{self as kinds, ObjectDraft, Subresource, WriteCont
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::ineffective;
 use minipod_proto::{
-    Kind,
-    v1::{Object, Pod, PodHelper},
+    Kind, Resource,
+    v1::{Object, Pod, PodHelper, object},
 };
 use prost::Message;
 
 use super::{
-    WriteChain,
+    HostPathUse, WriteChain,
     pod_preview::PodPreview,
     steps::{self, Step},
 };
 use crate::{
     admission::{
-        addresses, escalation, exposure, ingress, ingress_class, limit_range, pod_additions, pod_security, priority,
-        publishing, quota, resize, service_account, service_links, sidecars, signers, silences, storage_class,
+        addresses, claim_placement, escalation, exposure, ingress, ingress_class, limit_range, pod_additions,
+        pod_security, priority, publishing, quota, resize, service_account, service_links, sidecars, signers, silences,
+        storage_class,
     },
     extensions::{Payload, validate_custom},
     registry::{OBJECT_LIMIT_BYTES, addresses::AddressChange},
@@ -164,6 +165,7 @@ impl<'a> Admission<'a> {
         match step {
             Step::Validate => self.validate(old, new).await?,
             Step::Escalation => escalation::check(&chain.access, request.user, old, new)?,
+            Step::ClaimPlacement if kind == Kind::PersistentVolumeClaim => Box::pin(self.place_claim(old, new)).await?,
             Step::ParamPermissions => extensions.check_param_permissions(request.user, old, new)?,
             Step::Signers if kind == Kind::CertificateSigningRequest => {
                 signers::admit(&chain.access, request, old, new)?
@@ -250,6 +252,31 @@ impl<'a> Admission<'a> {
         }
 
         Ok(())
+    }
+
+    async fn place_claim(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) -> Result<(), ApiError> {
+        let Some(Object { kind: Some(object::Kind::PersistentVolumeClaim(claim)) }) = new.as_protobuf_mut() else {
+            return Ok(());
+        };
+        let old = old.and_then(|old| old.maybe_without_text().as_claim());
+
+        // A controller copies annotations from a user's template, but writes with its own permissions.
+        if self.request.origin != Origin::Client {
+            if let Some(old) = old {
+                claim_placement::keep(old, claim);
+            }
+            return Ok(());
+        }
+
+        let admitted = match old {
+            Some(old) => claim_placement::admit_change(old, claim),
+            None => claim_placement::admit_new(claim, |node| self.chain.registry.cache.has(Kind::Node, node)),
+        };
+        let Some(paths) = admitted.map_err(|problem| ApiError::invalid(vec![problem]))? else { return Ok(()) };
+
+        let paths = &paths.absolute();
+        let wanted = HostPathUse { user: self.request.user, namespace: claim.namespace(), node: claim.node(), paths };
+        self.chain.check_host_paths(wanted).await
     }
 
     async fn mutate(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) -> Result<(), ApiError> {

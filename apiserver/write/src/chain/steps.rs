@@ -47,6 +47,8 @@ pub enum Step {
     /// Refuses a role or a binding that grants permissions which the sender lacks, and external IPs without the
     /// permission.
     Escalation,
+    /// Binds a new PVC to its initial node, and admits the host paths that a PVC stands for.
+    ClaimPlacement,
     /// Refuses an admission policy or binding whose sender may not read its parameters.
     ParamPermissions,
     /// Rejects approving or signing a CertificateSigningRequest without the permission on its signer.
@@ -121,6 +123,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::Validate, operations: &[Create, Update], skipped_by: NOBODY },
     // Only clients have roles that they could exceed.
     Row { step: Step::Escalation, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
+    Row { step: Step::ClaimPlacement, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::ParamPermissions, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Signers, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Addresses, operations: &[Create, Update], skipped_by: NOBODY },

@@ -193,6 +193,7 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<U
     let mut must_wait = kinds::needs_cleanup(object);
     let mut grace_seconds = 0;
     if must_wait && let Some(pod) = object.as_pod() {
+        let grace = grace.or_else(|| minipod_proto::stop_timeout::seconds(object.meta()));
         let requested = grace.unwrap_or_else(|| pod.spec().grace_seconds());
         grace_seconds = if requested < 0 { 1 } else { requested };
         must_wait = grace_seconds > 0;

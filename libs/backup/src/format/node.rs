@@ -172,6 +172,11 @@ impl Node {
         quoting::unquote(&self.name).unwrap_or_else(|| self.name.clone().into_bytes())
     }
 
+    /// Keeps the inode numbers of a volume's file systems apart. A restore would otherwise link unrelated files.
+    pub(crate) fn on_device(self, device_index: usize) -> Node {
+        Node { inode: self.inode ^ (device_index as u64).reverse_bits(), ..self }
+    }
+
     /// The inode of a file that has several hard links.
     pub(crate) fn shared_inode(&self) -> Option<u64> {
         (self.kind == Type::File && self.links > 1).then_some(self.inode)

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 
-use minipod_tree_copy::{FileState, Walker, compare_paths};
+use minipod_tree_copy::{FileState, compare_paths};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -87,10 +87,10 @@ impl PreCopy {
         let mut linked: HashMap<FileState, u64> = HashMap::new();
         let mut totals = VolumeTotals::default();
         let exclusions = Exclusions::new(&self.tree.exclude);
-        let mut walker = Walker::new(&self.tree.root)?;
+        let mut walker = self.tree.walker()?;
         let mut listed = self.states.pop::<2>().context(SCRATCH)?;
 
-        while walker.advance() {
+        while walker.advance()? {
             check_stop(&self.tree.stop)?;
             spool::check_deadline(deadline).context("walk the volume")?;
             while listed
@@ -114,7 +114,7 @@ impl PreCopy {
             }
 
             let Some(entry) = walker.entry()? else { continue };
-            let node = self.tree.node(&entry)?;
+            let node = self.tree.node(&entry)?.on_device(walker.device_index());
             let data_bytes = walker.data_bytes();
             totals.add(&node, data_bytes)?;
             let mut offset = linked.get(&entry.state()).copied();

@@ -5,6 +5,7 @@ pub(crate) mod chunker;
 mod exclude;
 mod parent;
 pub(crate) mod rabin;
+pub(crate) mod selection;
 mod spool;
 #[cfg(test)]
 mod tests;
@@ -21,11 +22,11 @@ use std::{
     },
 };
 
-use minipod_tree_copy::{Entry, SyncPoint, Walker};
+use minipod_tree_copy::{Entry, SyncPoint};
 
 use self::{
-    chunker::Section, exclude::Exclusions, parent::ParentSnapshot, totals::VolumeTotals, tree_builder::TreeBuilder,
-    writer::Writer,
+    chunker::Section, exclude::Exclusions, parent::ParentSnapshot, selection::VolumeWalker, totals::VolumeTotals,
+    tree_builder::TreeBuilder, writer::Writer,
 };
 use crate::{
     error::{Context, Error},
@@ -47,6 +48,9 @@ const LINKED_BYTES: u64 = 64 << 10;
 pub struct SourceVolume {
     /// The volume's directory.
     pub root: PathBuf,
+    /// If set, only these directories and files are saved. They are relative to `root`, exist, and are not nested; `.`
+    /// is the root itself. Each may be a mount point, but no link may lead to it.
+    pub entries: Option<Vec<String>>,
     /// The name of the PersistentVolumeClaim (PVC).
     pub claim: String,
     /// The backup's name.
@@ -80,6 +84,10 @@ pub struct SavedVolume {
 }
 
 impl SourceVolume {
+    fn walker(&self) -> Result<VolumeWalker, Error> {
+        VolumeWalker::new(&self.root, self.entries.as_deref())
+    }
+
     fn node(&self, entry: &Entry) -> Result<Node, Error> {
         let name = entry.path.rsplit(|byte| *byte == b'/').next().filter(|name| !name.is_empty());
         Node::of(name.unwrap_or(self.claim.as_bytes()), entry, self.sync.trusts_ctime(entry.ctime))
@@ -106,16 +114,16 @@ impl SourceVolume {
         let exclusions = Exclusions::new(&self.exclude);
         let mut totals = VolumeTotals::default();
         let mut linked = HashMap::new();
-        let mut walker = Walker::new(&self.root)?;
+        let mut walker = self.walker()?;
 
-        while walker.advance() {
+        while walker.advance()? {
             check_stop(&self.stop)?;
             if exclusions.has(walker.path()) {
                 continue;
             }
 
             let Some(entry) = walker.entry()? else { continue };
-            let mut node = self.node(&entry)?;
+            let mut node = self.node(&entry)?.on_device(walker.device_index());
             totals.add(&node, walker.data_bytes())?;
             let old = parent.follow(depth(&entry.path), &node)?.filter(|old| node.is_unchanged_since(old));
             if node.kind == Type::Dir {

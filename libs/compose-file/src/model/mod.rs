@@ -113,6 +113,8 @@ pub struct ComposeNetwork {
     pub internal: bool,
     /// `driver`.
     pub driver: Option<Located<String>>,
+    /// `x-minipod`.
+    pub minipod: Option<Located<UntypedValue>>,
     /// `attachable`, `driver_opts`, `enable_ipv4`, `enable_ipv6`, `ipam`, `labels`.
     pub untyped: Vec<UntypedKey>,
 }

@@ -34,6 +34,20 @@ pub struct ImageBuild {
     pub pull: bool,
 }
 
+/// An entry of `pre_start`: a container that must succeed before the service starts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StartStep {
+    pub image: Option<Located<String>>,
+    pub command: Option<Located<Vec<String>>>,
+    pub entrypoint: Option<Located<Vec<String>>>,
+    pub user: Option<Located<String>>,
+    pub working_dir: Option<Located<String>>,
+    /// Added to the service's variables.
+    pub environment: BTreeMap<String, Located<String>>,
+    pub privileged: bool,
+    pub per_replica: bool,
+}
+
 /// An entry of `post_start` or `pre_stop`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LifecycleHook {
@@ -212,6 +226,8 @@ pub struct ResourceAmounts {
 pub struct DeploySettings {
     /// `replicated`, `global`, `replicated-job` or `global-job`.
     pub mode: Option<Located<String>>,
+    /// `vip` or `dnsrr`.
+    pub endpoint_mode: Option<Located<String>>,
     /// `placement.constraints`, such as `node.labels.disk == ssd`.
     pub constraints: Vec<Located<String>>,
     /// `update_config.order`: `start-first` or `stop-first`.

@@ -193,6 +193,7 @@ fn network(fields: &MapReader) -> Option<ComposeNetwork> {
         external,
         internal,
         driver,
+        minipod: fields.minipod(),
         untyped: fields.untyped(),
     })
 }

@@ -38,6 +38,7 @@ fn read_deploy(deploy: &MapReader, service: &mut ComposeService) {
     let settings = &mut service.deploy;
     settings.mode =
         deploy.located("mode", &|mode| mode.one_of(&["replicated", "global", "replicated-job", "global-job"]));
+    settings.endpoint_mode = deploy.text("endpoint_mode");
     deploy.nested("placement", |placement| settings.constraints = placement.texts("constraints"));
     deploy.nested("update_config", |update| {
         settings.update_order = update.located("order", &|order| order.one_of(&["start-first", "stop-first"]));

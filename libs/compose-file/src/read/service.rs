@@ -9,7 +9,10 @@ use super::{
     resources::read_resources,
 };
 use crate::{
-    model::{ComposeService, DependencyCondition, HealthTest, Healthcheck, LifecycleHook, Located, ServiceDependency},
+    model::{
+        ComposeService, DependencyCondition, HealthTest, Healthcheck, LifecycleHook, Located, ServiceDependency,
+        StartStep,
+    },
     syntax::words,
     tree::YamlValue,
 };
@@ -38,6 +41,7 @@ pub(super) fn read_service(fields: &MapReader, is_active: &dyn Fn(&[String]) -> 
         stdin_open: fields.located("stdin_open", &FieldReader::flag),
         stop_signal: fields.text("stop_signal"),
         stop_grace_period: fields.located("stop_grace_period", &FieldReader::duration),
+        pre_start: fields.list("pre_start", &|step| step.fields(|step| Some(start_step(step)))),
         post_start: fields.list("post_start", &|hook| hook.fields(lifecycle_hook)),
         pre_stop: fields.list("pre_stop", &|hook| hook.fields(lifecycle_hook)),
         healthcheck: fields.located("healthcheck", &|check| check.fields(healthcheck)),
@@ -109,6 +113,21 @@ fn arguments(field: &FieldReader) -> Option<Vec<String>> {
     }
     let words: Vec<_> = field.items().iter().map(FieldReader::text).collect();
     words.into_iter().collect()
+}
+
+fn start_step(fields: &MapReader) -> StartStep {
+    let variables = environment::variables(fields, "environment");
+
+    StartStep {
+        image: fields.text("image"),
+        command: fields.located("command", &command),
+        entrypoint: fields.located("entrypoint", &command),
+        user: fields.text("user"),
+        working_dir: fields.text("working_dir"),
+        environment: variables.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
+        privileged: fields.is_set("privileged"),
+        per_replica: fields.is_set("per_replica"),
+    }
 }
 
 fn lifecycle_hook(fields: &MapReader) -> Option<LifecycleHook> {

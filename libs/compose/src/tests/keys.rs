@@ -11,7 +11,8 @@ use crate::unsupported_keys::SERVICE_KEYS;
 /// One entry for each field of a service's model.
 const SAMPLES: &str = "build: .; pull_policy: always; platform: linux/arm64; command: a; entrypoint: a; \
     environment: [A=b]; working_dir: /a; user: a; group_add: [7]; init: true; tty: true; stdin_open: true; \
-    stop_signal: SIGINT; stop_grace_period: 1m; post_start: [{command: a}]; pre_stop: [{command: a}]; \
+    stop_signal: SIGINT; stop_grace_period: 1m; pre_start: [{command: a}]; \
+    post_start: [{command: a}]; pre_stop: [{command: a}]; \
     healthcheck: {test: a}; restart: on-failure; depends_on: [db]; ports: [80]; networks: [back]; network_mode: host; \
     links: ['db:a']; container_name: a; hostname: a; domainname: a; extra_hosts: ['a:192.0.2.1']; dns: 192.0.2.1; \
     dns_search: a; dns_opt: [rotate]; volumes: [/a]; tmpfs: /a; volumes_from: [db]; configs: [a]; secrets: [a]; \

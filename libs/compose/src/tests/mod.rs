@@ -1,9 +1,14 @@
 //! Test helpers that load Compose projects from strings and print their plans.
 
+mod data;
+mod images;
 mod keys;
+mod names;
 mod ports;
+mod restart;
 mod stability;
 mod tables;
+mod updates;
 
 use std::{
     fmt::Write as _,
@@ -16,7 +21,9 @@ use minipod_compose_file::{
 };
 use serde_json::Value;
 
-use crate::{ComposePlan, LocalEntry, LocalFiles, PROJECT_LABEL, PinnedImages, translate};
+use crate::{
+    ClusterFacts, ComposePlan, LocalEntry, LocalFiles, PROJECT_LABEL, PinnedImages, object_name, translate_for,
+};
 
 /// The project's directory.
 const DIRECTORY: &str = "/home/anna/shop";
@@ -69,9 +76,18 @@ fn project_of(inputs: &InputsInMemory) -> ComposeProject {
     load_project(&options, inputs).unwrap_or_else(|problems| panic!("{problems}"))
 }
 
+/// The plan for a project that minictl 0.1.2 has started. Its pod templates must never change, or an upgrade would
+/// restart pods.
 fn plan_of(text: &str) -> Result<ComposePlan, ComposeProblems> {
+    let services = project_of(&inputs_of(text)).services;
+    let legacy_workloads = services.keys().map(|name| object_name(name)).collect();
+
+    plan_with(text, &ClusterFacts { legacy_workloads, ..ClusterFacts::default() })
+}
+
+fn plan_with(text: &str, facts: &ClusterFacts) -> Result<ComposePlan, ComposeProblems> {
     let inputs = inputs_of(text);
-    translate(&project_of(&inputs), &inputs, &PinnedImages::new())
+    translate_for(&project_of(&inputs), &inputs, &PinnedImages::new(), facts)
 }
 
 /// Prints a value on one line if it fits, and otherwise member by member.

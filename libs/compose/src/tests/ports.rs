@@ -4,13 +4,13 @@ use minipod_compose_file::ComposeProblems;
 use minipod_proto::Kind;
 use minipod_proto::publishing::{ADDRESS_ANNOTATION, NODES_ANNOTATION};
 
-use super::{inputs_of, printed, project_of};
-use crate::{ClusterPublishing, ComposePlan, PinnedImages, translate_for};
+use super::{plan_with, printed};
+use crate::{ClusterFacts, ClusterPublishing, ComposePlan};
 
 /// Translates a service `a` with these keys. `rest` is the rest of the file.
 fn plan_for(keys: &str, rest: &str, cluster: &ClusterPublishing) -> Result<ComposePlan, ComposeProblems> {
-    let inputs = inputs_of(&format!("services:\n  a: {{image: a, {keys}}}\n{rest}"));
-    translate_for(&project_of(&inputs), &inputs, &PinnedImages::new(), cluster)
+    let facts = ClusterFacts { publishing: cluster.clone(), ..ClusterFacts::default() };
+    plan_with(&format!("services:\n  a: {{image: a, {keys}}}\n{rest}"), &facts)
 }
 
 /// Each Service for `ports` with its annotations, and then the notes or the errors.

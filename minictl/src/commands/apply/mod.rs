@@ -267,6 +267,11 @@ pub async fn apply_built_in(
     create_or_patch(&transport, object, options.keeps_replicas).await
 }
 
+/// The patch that [`apply_built_in`] would send for the stored object `live`. `None` if it would send none.
+pub fn patch_for(object: &Object, live: &Object) -> Option<Value> {
+    PreparedManifest::new(object).patch(&objects::json(live), FIELD_MANAGER)
+}
+
 /// Creates the object, or patches the stored one.
 async fn create_or_patch(
     transport: &Transport<'_>,

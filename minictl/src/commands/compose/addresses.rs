@@ -1,6 +1,7 @@
 //! The last step of `minictl compose up`: checks that the project really got its published ports, and prints each
 //! service's addresses, including the URLs of its Ingress hosts ("sites").
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -11,11 +12,11 @@ use minipod_proto::publishing::Publication;
 use minipod_proto::v1::Object;
 use tokio::time::sleep;
 
-use super::changes::{ServiceSelection, find_by_kind_and_name};
+use super::changes::find_by_kind_and_name;
+use super::context::UpContext;
 use super::publishing::ClusterAddresses;
 use super::stages::WatchedProject;
-use crate::connection::Connection;
-use crate::console::{print, print_warning};
+use crate::console::{print_progress, print_warning};
 use crate::error::CliError;
 use crate::local::SitePorts;
 use crate::view::access_points::{self, KnownNodes};
@@ -60,15 +61,16 @@ pub fn outdates_status(stored: &[Object], planned: &Object) -> bool {
     !old.status.load_balancer.ingress.is_empty() && (gains_port || moves)
 }
 
-/// Prints the addresses that work, and fails if a published port has none. `stored` are the objects from before `up`.
+/// Prints the addresses that work, and fails if a published port has none. `idle` are the names of the workloads that
+/// run no container, and so have no address.
 pub async fn print_all(
-    connection: &Connection,
-    (plan, choice): (&ComposePlan, &ServiceSelection),
-    stored: &[Object],
+    context: &UpContext<'_>,
+    plan: &ComposePlan,
+    idle: &BTreeSet<&str>,
     watched: &WatchedProject,
     cluster: &ClusterAddresses,
 ) -> Result<(), CliError> {
-    let namespace = &plan.namespace;
+    let UpContext { connection, namespace, choice, stored, .. } = *context;
     let site_ports = SitePorts::of_cluster(&connection.client.servers());
     let mut hosts = watched.pods.by_name.values().filter_map(|pod| Some(pod.as_pod()?.status().host_ip.as_str()));
     // Services have only IPv4.
@@ -82,7 +84,7 @@ pub async fn print_all(
     let mut failures = Vec::new();
     let mut warnings = Vec::new();
     let mut first_failed = None;
-    for service in choice.services(plan) {
+    for service in choice.services(plan).filter(|service| !idle.contains(service.workload.as_str())) {
         let about = |why: &str| text::line(&format!("service {}: {why}", service.name)).into_owned();
         for access_point in &service.access_points {
             let ways = match access_point {
@@ -107,7 +109,7 @@ pub async fn print_all(
                 }
             };
             for way in ways {
-                print(&format!("{}: {}\n", text::line(&service.name), text::line(&way)))?;
+                print_progress!("{}: {}", text::line(&service.name), text::line(&way));
             }
         }
     }

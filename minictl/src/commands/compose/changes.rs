@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use minipod_api_types::Service;
 use minipod_api_types::image_pins::ImagePins;
+use minipod_api_types::{Deployment, Service};
 use minipod_compose::{ComposePlan, DeclaredClaim, FINGERPRINT_ANNOTATION, PlannedService, PlannedUpload, object_name};
 use minipod_compose_file::DependencyCondition;
 use minipod_proto::v1::Object;
@@ -12,7 +12,7 @@ use minipod_proto::{Kind, Resource, claims, templates};
 use super::closing::PortClosing;
 use super::scope::ProjectScope;
 use super::stored::service_of;
-use crate::fields;
+use crate::{fields, objects};
 
 /// The Compose services that a command applies to.
 pub struct ServiceSelection {
@@ -239,6 +239,25 @@ pub fn claims_of(workload: &Object) -> BTreeSet<String> {
 /// Whether a group takes over the name or the data of a removed workload. A renamed database must not run twice.
 fn supersedes(group: &ServiceGroup, obsolete: &Object) -> bool {
     group.workload.meta().name == obsolete.meta().name || !group.claims.is_disjoint(&claims_of(obsolete))
+}
+
+/// Whether a Deployment asks for no pods.
+pub fn has_no_replicas(workload: &Object) -> bool {
+    workload.kind_of() == Some(Kind::Deployment)
+        && objects::content::<Deployment>(workload).is_ok_and(|deployment| deployment.spec.replicas == 0)
+}
+
+/// Whether two states of an object differ in more than their metadata and status. Changing the annotation that records
+/// the source Compose files starts no rollout.
+pub fn has_other_content(old: &Object, new: &Object) -> bool {
+    content(old) != content(new)
+}
+
+fn content(object: &Object) -> serde_json::Value {
+    let mut json = objects::json(object);
+    objects::remove_field(&mut json, &["metadata"]);
+    objects::remove_field(&mut json, &["status"]);
+    json
 }
 
 /// The digests to which a Job's images are pinned.

@@ -6,6 +6,7 @@ use minipod_proto::{Kind, manifest};
 use serde::Serialize;
 
 use super::changes::ServiceSelection;
+use super::notes::{self, NoteDetail};
 use super::project;
 use crate::args::JsonArgs;
 use crate::console::{print, print_json, print_json_items, print_note};
@@ -45,6 +46,7 @@ struct ObjectList {
 pub fn run(project: ComposeOptions, options: &ComposeConfigArgs) -> Result<(), CliError> {
     let (_, plan) = project::read(&ComposeOptions { services: options.services.clone(), ..project })?;
     let choice = ServiceSelection::new(&plan, &options.services, true);
+    notes::print(&plan, NoteDetail::All);
     if options.quiet {
         return Ok(());
     }
@@ -73,6 +75,9 @@ pub fn run(project: ComposeOptions, options: &ComposeConfigArgs) -> Result<(), C
         items.into_iter().try_for_each(|json| print(&format!("---\n{}", manifest::value_to_yaml(json))))?;
     }
 
+    if choice.services(&plan).any(|service| !service.uploads.is_empty()) {
+        print_note!("here each mounted directory is a claim that waits for an upload; `up` may choose other places");
+    }
     if has_hidden {
         print_note!("the values of Secrets are hidden; to apply these objects, add --show-secrets");
     }

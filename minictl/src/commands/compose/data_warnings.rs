@@ -1,10 +1,8 @@
 //! Warnings of `minictl compose up` for services that will not see the data they would have under Docker. No I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::collections::BTreeSet;
 
-use minipod_compose::{ComposePlan, DeclaredClaim, PlannedService};
-use minipod_compose_file::ComposeProject;
+use minipod_compose::{ComposePlan, PlannedService};
 use minipod_proto::v1::{Object, VolumeMount};
 use minipod_proto::{Kind, templates};
 
@@ -12,41 +10,9 @@ use super::changes::{ServiceSelection, find_by_kind_and_name, is_workload};
 use super::origin::ClaimContent;
 use super::scope::ProjectScope;
 
-/// Warns about each `VOLUME` that no mount covers. `image_volumes` lists those paths for the images on this machine.
-pub fn of_image_volumes(
-    plan: &ComposePlan,
-    choice: &ServiceSelection,
-    image_volumes: &BTreeMap<String, Vec<String>>,
-) -> Vec<String> {
-    let mut warnings = Vec::new();
-
-    for service in choice.services(plan) {
-        let Some(paths) = image_volumes.get(&service.image) else { continue };
-        let mounts = mounts_of(service, choice.objects(plan));
-
-        for path in paths {
-            if !mounts.iter().any(|mount| Path::new("/").join(path).starts_with(&mount.mount_path)) {
-                warnings.push(format!(
-                    "service {}: its image has VOLUME {path}, and data there is lost whenever the container restarts \
-                     or is replaced. To keep it, add that path to the service's `volumes`",
-                    service.name
-                ));
-            }
-        }
-    }
-    warnings
-}
-
 /// Warns about PVCs that start empty although the data exists elsewhere, and about PVCs whose data is not what the
-/// Compose files specify. `engine_volumes` lists Docker's volumes, and is called only if there is a new named volume.
-pub fn of_claims(
-    project: &ComposeProject,
-    plan: &ComposePlan,
-    choice: &ServiceSelection,
-    scope: &ProjectScope,
-    engine_volumes: impl FnOnce() -> BTreeSet<String>,
-) -> Vec<String> {
-    let engine_volumes = std::cell::LazyCell::new(engine_volumes);
+/// Compose files specify.
+pub fn of_claims(plan: &ComposePlan, choice: &ServiceSelection, scope: &ProjectScope) -> Vec<String> {
     let mut warnings = Vec::new();
 
     for claim in choice.objects(plan).filter(|object| object.kind_of() == Some(Kind::PersistentVolumeClaim)) {
@@ -65,25 +31,9 @@ pub fn of_claims(
                 "the claim {name} is new, and lacks the data of the claim {old}. To go on with that data, mount a \
                  volume declared as `{{external: true, name: {old}}}`"
             ));
-        } else if let Some(DeclaredClaim::Named { key, .. }) = scope.claims.get(name) {
-            warnings.extend(of_engine_volume(project, key, &engine_volumes));
         }
     }
     warnings
-}
-
-fn of_engine_volume(project: &ComposeProject, key: &str, engine_volumes: &BTreeSet<String>) -> Option<String> {
-    let written = project.volumes.get(key)?.name.as_ref();
-    let name = written.map_or_else(|| format!("{}_{key}", project.name), |name| name.value.clone());
-    if !engine_volumes.contains(&name) {
-        return None;
-    }
-
-    let shown = if written.is_some_and(|name| name.from_variable) { "of the same `name`" } else { &name };
-    Some(format!(
-        "the volume {key} starts empty: minipod does not copy Docker's volume {shown} on this machine. See \"Bring \
-         data from Docker\" in docs/guides/compose.md"
-    ))
 }
 
 /// The existing PVC that a new one replaces: Docker considers it the same volume, or it was mounted at the same path.

@@ -1,25 +1,30 @@
-//! `compose down`: removes the objects of a project. Only `--volumes` deletes data.
+//! `compose down`: removes the objects of a project, each service before those that it depends on. Only `--volumes`
+//! deletes data.
 
+mod stop;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::try_join_all;
 use minipod_client::{ClientError, Query};
-use minipod_compose::object_name;
+use minipod_compose::{PROJECT_LABEL, object_name};
 use minipod_compose_file::{ComposeOptions, ComposeProblems, ComposeProject};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
-use tokio::time::timeout_at;
 
+use self::stop::StopWave;
 use super::changes::is_workload;
+use super::preview::Preview;
 use super::removal::{self, ServiceRemoval};
 use super::scope::{OrphanPolicy, ProjectScope};
-use super::{file_errors, project, saved_pins, stored};
-use crate::args::duration_or_unlimited;
+use super::{daily, file_errors, project, record, saved_pins, stored};
+use crate::args::{JsonArgs, duration_or_unlimited};
 use crate::connection::Connection;
-use crate::console::{ProgressLine, print_note, print_warning};
+use crate::console::{print_note, print_warning};
 use crate::error::CliError;
-use crate::{objects, waiting};
+use crate::objects;
 
 #[derive(Debug, Args)]
 pub struct ComposeDownArgs {
@@ -30,15 +35,27 @@ pub struct ComposeDownArgs {
     /// external volumes and backups are kept. The backup schedule is kept as long as any data remains.
     #[arg(short, long, conflicts_with = "services")]
     volumes: bool,
-    /// Maximum time to wait for the pods to terminate; 0 waits forever.
+    /// Seconds that a container gets to exit before it is killed [default: its stop_grace_period].
+    #[arg(short, long, value_name = "SECONDS")]
+    timeout: Option<u32>,
+    /// Maximum time to wait for a service's pods after their grace period; 0 waits forever.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration_or_unlimited)]
     wait_timeout: Duration,
     /// Also remove the project's services that came from other Compose files [default: COMPOSE_REMOVE_ORPHANS].
     #[arg(long)]
     remove_orphans: bool,
+    /// Change nothing, but show what would be deleted, in order.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    output: JsonArgs,
 }
 
 pub async fn run(connection: &Connection, project: &ComposeOptions, options: &ComposeDownArgs) -> Result<(), CliError> {
+    if options.output.is_json() && !options.dry_run {
+        return Err(CliError::usage("`down` has JSON output only for a dry run", "add --dry-run, or omit -o"));
+    }
+
     let (project, problems) = project::read_partially(project)?;
     if options.volumes
         && let Some(problems) = &problems
@@ -69,24 +86,140 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
         report_no_services(connection, &namespace).await?;
     }
 
-    // A full quota must not keep the services running.
-    if let Err(error) = save_image_versions(connection, &namespace, &found, &removal).await {
-        print_warning!("the next `up` may start other versions of the images: {error}");
+    let recorded = record::read(connection, &namespace).await?;
+    let (workloads, entrances): (Vec<&Object>, Vec<&Object>) =
+        removal.at_once.iter().partition(|object| is_workload(object));
+    let waves = stop::waves(&workloads, &record::stop_order(&project, recorded.as_ref()));
+    let teardown = Teardown { connection, namespace: &namespace, scope: &scope, options, removal, entrances, waves };
+
+    if options.dry_run {
+        return teardown.preview().await?.print(options.output);
     }
 
-    let timeout = options.wait_timeout;
-    stored::remove(connection, &removal.at_once, timeout).await?;
-    until_pods_are_gone(connection, &namespace, |pod| removal::is_chosen(&scope, &options.services, pod), timeout)
-        .await?;
-    stored::remove(connection, &removal.after_pods, timeout).await?;
-
+    teardown.remove_services(recorded.is_some()).await?;
     if options.volumes {
-        delete_volumes(connection, &namespace, &scope, timeout).await?;
-        delete_needless_schedules(connection, &found, &removal, timeout).await?;
+        let volumes = teardown.volumes_to_delete().await?;
+        stored::remove(connection, &volumes, options.wait_timeout).await?;
+        stored::remove(connection, &teardown.needless_schedules(&volumes).await?, options.wait_timeout).await?;
     } else if options.services.is_empty() && problems.is_none() {
         report_kept_data(&scope);
     }
     Ok(())
+}
+
+/// What one `down` removes.
+struct Teardown<'a> {
+    connection: &'a Connection,
+    namespace: &'a str,
+    scope: &'a ProjectScope<'a>,
+    options: &'a ComposeDownArgs,
+    removal: ServiceRemoval<'a>,
+    /// The objects that accept external traffic. They go first.
+    entrances: Vec<&'a Object>,
+    waves: Vec<StopWave<'a>>,
+}
+
+impl<'a> Teardown<'a> {
+    fn is_chosen(&self, object: &Object) -> bool {
+        removal::is_chosen(self.scope, &self.options.services, object)
+    }
+
+    async fn remove_services(&self, has_record: bool) -> Result<(), CliError> {
+        let Teardown { connection, namespace, options, .. } = *self;
+        let timeout = options.wait_timeout;
+
+        // A full quota must not keep the services running.
+        if let Err(error) = save_image_versions(connection, namespace, self.scope.stored, &self.removal).await {
+            print_warning!("the next `up` may start other versions of the images: {error}");
+        }
+
+        stored::remove(connection, &self.entrances, timeout).await?;
+        daily::remove_runs(connection, namespace, &options.services, timeout).await?;
+        for wave in &self.waves {
+            self.stop(wave).await?;
+        }
+        stored::remove(connection, &self.removal.after_pods, timeout).await?;
+
+        // An interrupted `down` needs the order again, so the record goes last.
+        if has_record {
+            let staying: BTreeSet<&String> = self.removal.staying.iter().map(|object| &object.meta().name).collect();
+            record::update(connection, namespace, |record| record.workloads.retain(|name, _| staying.contains(name)))
+                .await;
+        }
+        Ok(())
+    }
+
+    async fn stop(&self, wave: &StopWave<'_>) -> Result<(), CliError> {
+        let Teardown { connection, namespace, options, .. } = *self;
+
+        let mut grace_period = wave.grace_period();
+        if let Some(seconds) = options.timeout {
+            let names: Vec<String> = wave.workloads.iter().map(|workload| workload.meta().name.clone()).collect();
+            daily::set_stop_timeout(connection, namespace, &names, seconds).await?;
+            grace_period = Duration::from_secs(seconds.into());
+        }
+
+        let timeout = options.wait_timeout.saturating_add(grace_period);
+        stored::remove(connection, &wave.workloads, timeout).await?;
+        stop::until_pods_are_gone(connection, namespace, |pod| wave.awaits(pod) && self.is_chosen(pod), timeout).await
+    }
+
+    async fn preview(&self) -> Result<Preview, CliError> {
+        let mut deleted = self.entrances.clone();
+        deleted.extend(self.waves.iter().flat_map(|wave| &wave.workloads));
+        deleted.extend(&self.removal.after_pods);
+
+        if self.options.volumes {
+            let volumes = self.volumes_to_delete().await?;
+            let schedules = self.needless_schedules(&volumes).await?;
+            deleted.extend(volumes);
+            deleted.extend(schedules);
+        }
+
+        let mut preview = Preview::default();
+        for object in deleted {
+            preview.add_deletion(object);
+        }
+        Ok(preview)
+    }
+
+    /// The PVCs that `--volumes` deletes. Prints why it keeps the others.
+    async fn volumes_to_delete(&self) -> Result<Vec<&'a Object>, CliError> {
+        let kinds = templates::KINDS.into_iter().chain([Kind::Pod]);
+        let lists = kinds.map(|kind| list_users(self.connection, kind, self.namespace));
+        let mut remaining = try_join_all(lists).await?.concat();
+        if self.options.dry_run {
+            remaining.retain(|user| !(user.meta().labels.contains_key(PROJECT_LABEL) && self.is_chosen(user)));
+        }
+
+        let mut deleted = Vec::new();
+        for claim in self.scope.stored_claims() {
+            match removal::reason_to_keep(self.scope, claim, &remaining) {
+                Some(reason) => stored::report_kept(claim, reason),
+                None => deleted.push(claim),
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// The backup schedules that have nothing to back up without these volumes. A schedule covers its whole namespace,
+    /// so PVCs without the project's label count too.
+    async fn needless_schedules(&self, volumes: &[&Object]) -> Result<Vec<&'a Object>, CliError> {
+        let mut needless = Vec::new();
+        for schedule in self.scope.stored.iter().filter(|object| object.kind_of() == Some(Kind::BackupPlan)) {
+            let query = Query::namespace(self.namespace);
+            let mut claims = self.connection.client.list_objects(Kind::PersistentVolumeClaim, &query).await?.items;
+            claims.retain(|claim| !volumes.iter().any(|deleted| deleted.meta().uid == claim.meta().uid));
+
+            if claims.is_empty() && self.removal.staying.is_empty() {
+                needless.push(schedule);
+            } else {
+                stored::report_kept(schedule, "it backs up what remains in the namespace");
+            }
+        }
+
+        Ok(needless)
+    }
 }
 
 async fn save_image_versions(
@@ -156,75 +289,10 @@ fn report_kept_data(scope: &ProjectScope) {
     }
 }
 
-async fn delete_volumes(
-    connection: &Connection,
-    namespace: &str,
-    scope: &ProjectScope<'_>,
-    timeout: Duration,
-) -> Result<(), CliError> {
-    let kinds = templates::KINDS.into_iter().chain([Kind::Pod]);
-    let remaining = try_join_all(kinds.map(|kind| list_users(connection, kind, namespace))).await?.concat();
-
-    let mut deleted = Vec::new();
-    for claim in scope.stored_claims() {
-        match removal::reason_to_keep(scope, claim, &remaining) {
-            Some(reason) => stored::report_kept(claim, reason),
-            None => deleted.push(claim),
-        }
-    }
-    stored::remove(connection, &deleted, timeout).await
-}
-
 /// Lists objects that may use PVCs. A restricted role need not cover workload kinds that Compose never creates.
 async fn list_users(connection: &Connection, kind: Kind, namespace: &str) -> Result<Vec<Object>, ClientError> {
     match connection.client.list_objects(kind, &Query::namespace(namespace)).await {
         Err(ClientError::Denied { .. }) if kind != Kind::Pod => Ok(Vec::new()),
         listed => Ok(listed?.items),
     }
-}
-
-/// A backup schedule backs up its whole namespace, so PVCs without the project's label count too.
-async fn delete_needless_schedules(
-    connection: &Connection,
-    found: &[Object],
-    removal: &ServiceRemoval<'_>,
-    timeout: Duration,
-) -> Result<(), CliError> {
-    for schedule in found.iter().filter(|object| object.kind_of() == Some(Kind::BackupPlan)) {
-        let query = Query::namespace(&schedule.meta().namespace);
-        let claims = connection.client.list_objects(Kind::PersistentVolumeClaim, &query).await?.items;
-
-        if claims.is_empty() && removal.staying.is_empty() {
-            stored::remove(connection, &[schedule], timeout).await?;
-        } else {
-            stored::report_kept(schedule, "it backs up what remains in the namespace");
-        }
-    }
-
-    Ok(())
-}
-
-async fn until_pods_are_gone(
-    connection: &Connection,
-    namespace: &str,
-    is_chosen: impl Fn(&Object) -> bool,
-    timeout: Duration,
-) -> Result<(), CliError> {
-    let query = stored::query(namespace);
-    let mut line = ProgressLine::default();
-    let mut left = String::new();
-    let gone = waiting::until_all(connection, Kind::Pod, &query, |pods| {
-        // A pod without a controller is a user's copy, which nothing will terminate.
-        let mut own = pods.by_name.values().filter(|pod| pod.meta().controller().is_some() && is_chosen(pod));
-        let Some(pod) = own.next() else { return Some(()) };
-        left.clone_from(&pod.meta().name);
-        line.show(&format!("pods that must still end: {}", 1 + own.count()));
-        None
-    });
-    let gone = timeout_at(waiting::deadline(timeout), gone).await;
-    line.clear();
-    gone.unwrap_or_else(|_| {
-        let message = format!("pod {left} has not ended after {} s", timeout.as_secs());
-        Err(CliError::failed(message, format!("see `minictl why {left} -n {namespace}`, and then run `down` again")))
-    })
 }

@@ -1,12 +1,13 @@
 //! Runs the local container engine (docker or podman) to inspect, build and export images for `minictl compose up`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use minipod_client::Client;
 use minipod_compose_file::{ComposeProject, ContentSource, ImageBuild};
+use minipod_proto::image_declarations::ImageDeclarations;
 use minipod_proto::images;
 use serde::Deserialize;
 
@@ -26,12 +27,16 @@ struct InspectedImage {
     architecture: Option<String>,
     identity: Option<InspectedIdentity>,
     config: Option<InspectedConfig>,
+    /// Where podman prints it.
+    healthcheck: Option<serde_json::Value>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct InspectedConfig {
     volumes: Option<BTreeMap<String, serde_json::Value>>,
+    exposed_ports: Option<BTreeMap<String, serde_json::Value>>,
+    healthcheck: Option<serde_json::Value>,
 }
 
 /// The origin of an image in Docker's containerd store. Only newer versions of Docker print it.
@@ -48,9 +53,17 @@ struct InspectedPull {
 }
 
 impl InspectedImage {
-    fn volumes(&self) -> Vec<String> {
-        let volumes = self.config.as_ref().and_then(|config| config.volumes.as_ref());
-        volumes.into_iter().flat_map(BTreeMap::keys).cloned().collect()
+    fn declarations(&self) -> ImageDeclarations {
+        let Some(config) = &self.config else { return ImageDeclarations::default() };
+        let healthcheck = config.healthcheck.as_ref().or(self.healthcheck.as_ref());
+
+        ImageDeclarations {
+            volumes: config.volumes.iter().flat_map(BTreeMap::keys).cloned().collect(),
+            exposed_ports: config.exposed_ports.iter().flat_map(BTreeMap::keys).cloned().collect(),
+            // A node ignores a malformed check too.
+            healthcheck: healthcheck.and_then(|check| serde_json::from_value(check.clone()).ok()),
+            is_partial: false,
+        }
     }
 
     fn is_in_registry_as(&self, name: &str) -> bool {
@@ -64,7 +77,7 @@ impl InspectedImage {
 }
 
 /// A reference without its tag and its digest.
-fn repository(reference: &str) -> String {
+pub fn repository(reference: &str) -> String {
     let name = reference.split_once('@').map_or(reference, |(name, _)| name);
     images::key(name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository))
 }
@@ -80,66 +93,66 @@ pub struct EngineImage {
     pub is_in_registry: bool,
     /// Such as `amd64`.
     pub architecture: Option<String>,
-    /// The paths of its `VOLUME` instructions.
-    pub volumes: Vec<String>,
+    pub declared: ImageDeclarations,
 }
 
 /// The docker or podman binary.
-pub struct ImageEngine(PathBuf);
+pub struct ImageEngine {
+    program: PathBuf,
+    /// A build prints only its errors.
+    pub is_quiet: bool,
+}
 
 impl ImageEngine {
     /// `chosen` is a binary, or `none`. Without it, the first of docker and podman in `PATH`.
     pub fn find(chosen: Option<&Path>) -> Option<ImageEngine> {
         if let Some(program) = chosen {
-            return (program != "none").then(|| ImageEngine(program.to_owned()));
+            return (program != "none").then(|| ImageEngine { program: program.to_owned(), is_quiet: false });
         }
         let path = std::env::var_os("PATH")?;
         let in_path = |name| std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file());
-        ["docker", "podman"].into_iter().find_map(in_path).map(ImageEngine)
+        ["docker", "podman"].into_iter().find_map(in_path).map(|program| ImageEngine { program, is_quiet: false })
+    }
+
+    pub fn quiet(self, is_quiet: bool) -> Self {
+        Self { is_quiet, ..self }
     }
 
     /// Looks up the image for each name. Finds none if the engine does not respond.
     pub fn inspect(&self, names: &[&str]) -> Vec<Option<EngineImage>> {
         // The command fails if one image is missing, and still prints the others.
-        let output = Command::new(&self.0).args(["image", "inspect", "--"]).args(names).stdin(Stdio::null()).output();
+        let output =
+            Command::new(&self.program).args(["image", "inspect", "--"]).args(names).stdin(Stdio::null()).output();
         find_inspected(&output.map(|output| output.stdout).unwrap_or_default(), names)
-    }
-
-    /// The names of the engine's volumes; empty if the engine does not respond.
-    pub fn volumes(&self) -> BTreeSet<String> {
-        let output = Command::new(&self.0).args(["volume", "ls", "--quiet"]).stdin(Stdio::null()).output();
-        let names = output.map(|output| output.stdout).unwrap_or_default();
-
-        String::from_utf8_lossy(&names).lines().map(str::to_owned).collect()
     }
 
     /// Builds an image. The engine's output goes to standard error.
     pub fn build(&self, image: &str, call: &BuildCall) -> Result<(), CliError> {
-        let mut command = Command::new(&self.0);
-        command
-            .args(&call.arguments)
-            .envs(call.variables.iter().cloned())
-            .stdin(Stdio::piped())
-            .stdout(std::io::stderr());
+        let mut command = Command::new(&self.program);
+        let (subcommand, arguments) = call.arguments.split_at(1);
+        command.args(subcommand).args(self.is_quiet.then_some("--quiet")).args(arguments);
 
-        let mut child = command.spawn().map_err(CliError::file("start", &self.0))?;
+        let output = if self.is_quiet { Stdio::null() } else { std::io::stderr().into() };
+        command.envs(call.variables.iter().cloned()).stdin(Stdio::piped()).stdout(output);
+
+        let mut child = command.spawn().map_err(CliError::file("start", &self.program))?;
         // If the engine did not read its input, its exit status reports the failure.
         let _ = child.stdin.take().map(|mut input| input.write_all(call.input.as_bytes()));
-        let status = child.wait().map_err(CliError::file("wait for", &self.0))?;
+        let status = child.wait().map_err(CliError::file("wait for", &self.program))?;
         if status.success() {
             return Ok(());
         }
 
-        let message = format!("{} could not build the image {image} ({status})", self.0.display());
+        let message = format!("{} could not build the image {image} ({status})", self.program.display());
         Err(CliError::failed(message, "nothing was changed; its output is above"))
     }
 
     /// Loads an image into the cluster.
     pub async fn load(&self, client: &Client, image: &str) -> Result<LoadedImages, CliError> {
-        let mut command = Command::new(&self.0);
+        let mut command = Command::new(&self.program);
         command.args(["save", "--", image]).stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut child = command.spawn().map_err(CliError::file("start", &self.0))?;
-        let name = format!("the output of {} save", self.0.display());
+        let mut child = command.spawn().map_err(CliError::file("start", &self.program))?;
+        let name = format!("the output of {} save", self.program.display());
         let reader = child.stdout.take().ok_or_else(|| CliError::FailedWithoutHint(format!("{name} is missing")))?;
 
         // If the engine fails, it prints its own message, and the archive is truncated.
@@ -163,7 +176,7 @@ pub fn find_inspected(output: &[u8], names: &[&str]) -> Vec<Option<EngineImage>>
             digest: format!("sha256:{}", image.id.trim_start_matches("sha256:")),
             is_in_registry: image.is_in_registry_as(&name),
             architecture: image.architecture.clone(),
-            volumes: image.volumes(),
+            declared: image.declarations(),
             name,
         })
     };

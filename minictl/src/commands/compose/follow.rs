@@ -1,129 +1,53 @@
 //! Applies the services of `minictl compose up` in dependency order, and watches each until it succeeds or fails. A
 //! *group* is the set of services that share one workload.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod writer;
+
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use minipod_api_types::revision_record::{REQUEST, RevisionRequest};
 use minipod_client::Query;
 use minipod_compose::PlannedUpload;
 use minipod_diagnosis::{Context, Diagnosis, diagnose};
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::{LogsRequest, Object};
 use minipod_proto::{Kind, Resource};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::changes::{ServiceGroup, find_by_kind_and_name, needs_new_service};
-use super::closing::PortClosing;
-use super::pins::WorkloadPins;
+pub use self::writer::ProjectWriter;
+use super::changes::{ServiceGroup, has_no_replicas};
+use super::handover::Handover;
 use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
 use super::stored;
-use crate::commands::apply::{self, Applied, ApplyOptions};
-use crate::commands::{cp, rollout};
-use crate::connection::Connection;
+use crate::commands::cp;
 use crate::console::{ProgressLine, print_progress};
-use crate::error::{CliError, if_found};
+use crate::error::CliError;
+use crate::rollouts;
 use crate::view::{guarded_rollout, text};
 use crate::waiting::{self, WatchedObjects};
-use crate::{objects, rollouts};
 
 /// How many log lines `up` shows for a failed container.
 const LAST_LINES: i64 = 20;
 /// The maximum interval between checks of the groups. A deadline can pass without any object changing.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Writes the objects of one `up`.
-pub struct ProjectWriter<'a> {
-    pub connection: &'a Connection,
-    pub namespace: &'a str,
-    /// The project's objects from before `up`.
-    pub stored: &'a [Object],
-    /// The names of the Deployments that have an autoscaler.
-    pub autoscaled: BTreeSet<String>,
-    /// The versions of the registry images, by workload name.
-    pub pins: BTreeMap<String, WorkloadPins>,
-    /// Whether unchanged Deployments get new pods too.
-    pub is_forced: bool,
-    pub timeout: Duration,
+/// The final stage of a Deployment that asks for no pods.
+pub const NO_REPLICAS: &str = "has no replicas";
+
+/// A group whose objects are written.
+struct GroupInProgress<'a> {
+    applied: AppliedGroup,
+    /// When it was written. For a Job, since when it has been blocked.
+    since: Instant,
+    handover: Handover<'a>,
 }
 
 impl ProjectWriter<'_> {
-    pub fn apply_options(&self, object: &Object, dry_run: bool) -> ApplyOptions {
-        let keeps_replicas =
-            object.kind_of() == Some(Kind::Deployment) && self.autoscaled.contains(&object.meta().name);
-        ApplyOptions { dry_run, keeps_replicas }
-    }
-
-    /// Applies an object, and prints a line if that has changed it.
-    pub async fn apply(&self, object: &Object) -> Result<Applied, CliError> {
-        if let Some(old) = find_by_kind_and_name(self.stored, object).filter(|old| needs_new_service(old, object)) {
-            stored::remove(self.connection, &[old], self.timeout).await?;
-        }
-        let applied = apply::apply_built_in(self.connection, object, self.apply_options(object, false)).await?;
-        if applied.has_changed() {
-            print_progress!("{} {}", objects::name(object), applied.outcome);
-        }
-        Ok(applied)
-    }
-
-    /// Closes ports and routes.
-    pub async fn close(&self, closing: &PortClosing<'_>) -> Result<(), CliError> {
-        let object = closing.stored;
-        let Some(patch) = &closing.patch else { return stored::remove(self.connection, &[object], self.timeout).await };
-
-        let kind = object.kind_of().unwrap_or(Kind::Custom);
-        let patch = patch.to_string();
-        if_found(self.connection.client.patch_object(kind, self.namespace, &object.meta().name, &patch).await)?;
-
-        print_progress!("{} closed for what the files no longer publish", objects::name(object));
-        Ok(())
-    }
-
-    /// Whether an apply has changed more than metadata. Changing the annotation that records the source Compose files
-    /// starts no rollout.
-    fn has_new_content(&self, applied: &Applied) -> bool {
-        let new = &applied.object;
-        applied.has_changed() && find_by_kind_and_name(self.stored, new).is_none_or(|old| content(old) != content(new))
-    }
-
-    async fn apply_group(&self, group: &ServiceGroup<'_>, project: &WatchedProject) -> Result<AppliedGroup, CliError> {
-        let mut needs = Vec::new();
-        let mut has_new_sources = false;
-        for object in &group.needs {
-            let applied = self.apply(object).await?;
-            has_new_sources |=
-                self.has_new_content(&applied) && matches!(object.kind_of(), Some(Kind::ConfigMap | Kind::Secret));
-            needs.push(applied.object);
-        }
-
-        let applied = self.apply(group.workload).await?;
-        let is_same =
-            !has_new_sources && !self.has_new_content(&applied) && group.workload.kind_of() == Some(Kind::Deployment);
-        let mut workload = applied.object;
-
-        // The cause of a failure may be outside the file, so the same rollout is retried.
-        let name = &group.workload.meta().name;
-        let chosen = self.pins.get(name).filter(|chosen| !chosen.pins.is_empty());
-        let is_retry = project.has_failed(&workload) && chosen.is_none_or(|chosen| !chosen.are_new);
-        if is_same && (self.is_forced || is_retry) {
-            let mut patch = serde_json::json!({"spec": rollout::restart_patch(Kind::Deployment)});
-            if let Some(chosen) = chosen {
-                let request = RevisionRequest::for_pins(chosen.pins.clone());
-                patch["metadata"]["annotations"][REQUEST] = request.to_annotation().into();
-            }
-
-            let patch = patch.to_string();
-            workload = self.connection.client.patch_object(Kind::Deployment, self.namespace, name, &patch).await?;
-            print_progress!("{} restarted", objects::name(&workload));
-        }
-
-        Ok(AppliedGroup { workload, needs })
-    }
-
     /// Starts all groups. Returns the final stage of each, and the state of the project at that time.
     pub async fn start(&self, groups: &[ServiceGroup<'_>]) -> Result<(Vec<GroupStage>, WatchedProject), CliError> {
         let (sender, receiver) = watch::channel(WatchedProject::default());
@@ -178,7 +102,7 @@ impl ProjectWriter<'_> {
             line: ProgressLine::default(),
         };
 
-        let mut applied: Vec<Option<(AppliedGroup, Instant)>> = groups.iter().map(|_| None).collect();
+        let mut applied: Vec<Option<GroupInProgress>> = groups.iter().map(|_| None).collect();
         let mut uploads = FuturesUnordered::new();
         let mut uploaded = BTreeSet::new();
         let mut deadline = waiting::deadline(self.timeout);
@@ -186,18 +110,11 @@ impl ProjectWriter<'_> {
             let project = watched.borrow_and_update().clone();
             let mut due = Vec::new();
             for (position, group) in groups.iter().enumerate() {
-                let stage = match &applied[position] {
+                let stage = match &mut applied[position] {
                     _ if stage_display.stages[position].is_final() => continue,
-                    Some((applied, since)) => stages::after_apply(applied, since.elapsed(), &project),
+                    Some(progress) => self.advance(group, progress, &project).await,
                     None => stages::before_apply(group, groups, &stage_display.stages, &project),
                 };
-
-                if let Some((_, since)) = &mut applied[position]
-                    && group.is_job()
-                    && !matches!(stage, GroupStage::Blocked(_))
-                {
-                    *since = Instant::now();
-                }
 
                 if stage == GroupStage::Due {
                     due.push(position);
@@ -213,10 +130,10 @@ impl ProjectWriter<'_> {
                 return (stage_display.stages, project);
             }
 
-            let results = join_all(due.iter().map(|position| self.apply_group(&groups[*position], &project))).await;
+            let results = join_all(due.iter().map(|position| self.begin(&groups[*position], &project))).await;
             for (position, result) in due.iter().zip(results) {
                 match result {
-                    Ok(group) => applied[*position] = Some((group, Instant::now())),
+                    Ok(progress) => applied[*position] = Some(progress),
                     Err(error) => stage_display.set(*position, GroupStage::Failed(error.message_with_causes())),
                 }
             }
@@ -239,6 +156,44 @@ impl ProjectWriter<'_> {
                     stage_display.give_up(self.timeout, &self.with_events(project).await);
                 }
             }
+        }
+    }
+
+    async fn begin<'g>(
+        &self,
+        group: &ServiceGroup<'g>,
+        project: &WatchedProject,
+    ) -> Result<GroupInProgress<'g>, CliError> {
+        let handover = Handover::decide(group, self.stored, &self.sets);
+        let applied = self.apply_group(group, &handover, project).await?;
+        Ok(GroupInProgress { applied, since: Instant::now(), handover })
+    }
+
+    /// Returns the stage of a written group, and writes its held objects when their time has come.
+    async fn advance(
+        &self,
+        group: &ServiceGroup<'_>,
+        progress: &mut GroupInProgress<'_>,
+        project: &WatchedProject,
+    ) -> GroupStage {
+        let stage = stages::after_apply(&progress.applied, progress.since.elapsed(), project);
+        if group.is_job() && !matches!(stage, GroupStage::Blocked(_)) {
+            progress.since = Instant::now();
+        }
+
+        let watched = project.workloads(group.workload.kind_of());
+        let Some(workload) = watched.by_name.get(&group.workload.meta().name) else { return stage };
+
+        if !progress.handover.held.is_empty()
+            && is_time_for_handover(&progress.handover, &stage, workload)
+            && let Err(error) = self.complete(std::mem::take(&mut progress.handover)).await
+        {
+            return GroupStage::Failed(error.message_with_causes());
+        }
+
+        match stage {
+            GroupStage::Done(_) if has_no_replicas(workload) => GroupStage::Done(NO_REPLICAS),
+            stage => stage,
         }
     }
 
@@ -285,12 +240,16 @@ impl ProjectWriter<'_> {
     }
 }
 
-/// An object without its metadata and status.
-fn content(object: &Object) -> serde_json::Value {
-    let mut json = objects::json(object);
-    objects::remove_field(&mut json, &["metadata"]);
-    objects::remove_field(&mut json, &["status"]);
-    json
+/// Whether the old pods will not return, or the new ones cannot work without the held objects and will stay anyway.
+fn is_time_for_handover(handover: &Handover, stage: &GroupStage, workload: &Object) -> bool {
+    let phase = ReleaseVerdict::of(workload.meta()).map(|verdict| verdict.phase);
+    match stage {
+        GroupStage::Done(_) => true,
+        _ if !handover.hinders_new_pods => false,
+        GroupStage::Started(_) | GroupStage::Healthy => !stages::may_roll_back(workload),
+        GroupStage::Failed(_) => matches!(phase, Some(ReleasePhase::Held | ReleasePhase::Failed)),
+        _ => false,
+    }
 }
 
 /// Tracks and displays the stage of each group. On a terminal, one line for all pending groups is updated in place.

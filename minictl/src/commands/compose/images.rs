@@ -2,7 +2,7 @@
 //! cluster lacks it. A pod references a loaded image by its id, so a new build triggers a rollout.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use futures_util::future::join_all;
@@ -11,6 +11,7 @@ use minipod_cluster_images::ClusterImage;
 use minipod_component_base::version;
 use minipod_compose::{ComposePlan, PinnedImages, PlannedService};
 use minipod_compose_file::ComposeProject;
+use minipod_proto::image_declarations::ImageDeclarations;
 use minipod_proto::v1::{Node, Object};
 use minipod_proto::{Kind, Resource, images, templates};
 
@@ -23,7 +24,7 @@ use crate::console::{print_note, print_progress, print_warning};
 use crate::error::CliError;
 use crate::view::text;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct ImageArgs {
     /// Build images even if they exist locally. Use this after changing your code.
     #[arg(long)]
@@ -34,13 +35,6 @@ pub struct ImageArgs {
     /// Container engine that builds and stores your images, or 'none' [default: docker, or else podman].
     #[arg(long, value_name = "ENGINE", env = "MINIPOD_ENGINE")]
     engine: Option<PathBuf>,
-}
-
-impl ImageArgs {
-    /// The names of the volumes that docker or podman has on this machine.
-    pub fn engine_volumes(&self) -> BTreeSet<String> {
-        ImageEngine::find(self.engine.as_deref()).map(|engine| engine.volumes()).unwrap_or_default()
-    }
 }
 
 /// The inputs that decide where one image comes from.
@@ -109,22 +103,32 @@ fn other_architectures<'a>(image: &EngineImage, architectures: &'a BTreeSet<Stri
 }
 
 /// The images of a project after the builds. The cluster has not changed yet.
+#[derive(Default)]
 pub struct PreparedImages {
     engine: Option<ImageEngine>,
-    /// Each image name from the Compose file, with the matching docker or podman image.
-    of_engine: Vec<(String, EngineImage)>,
+    /// The engine's images, by their names in the Compose file.
+    local: BTreeMap<String, EngineImage>,
+    /// The names of the images that the services get from the engine.
+    of_engine: BTreeSet<String>,
+    /// Those of `of_engine` that the cluster lacks.
+    unloaded: BTreeSet<String>,
+    /// The images that a dry run would build.
+    unbuilt: Vec<String>,
+    /// The references of the images that are in the cluster.
     pinned: PinnedImages,
-    /// The `VOLUME` paths of the local images, keyed by image name as written in the Compose file.
-    pub volumes: BTreeMap<String, Vec<String>>,
 }
 
-/// Finds the images of the chosen services, and builds the missing ones.
+/// Stands for the id of an image that a dry run has not built.
+const UNBUILT_ID: &str = "sha256:0000000000000000000000000000000000000000000000000000000000000000";
+
+/// Finds the images of the chosen services, and builds the missing ones unless this is a dry run.
 pub async fn prepare(
     connection: &Connection,
     project: &ComposeProject,
     (plan, choice): (&ComposePlan, &ServiceSelection),
     stored: &[Object],
     options: &ImageArgs,
+    is_dry_run: bool,
 ) -> Result<PreparedImages, CliError> {
     // Several services may share an image that one of them builds.
     let mut services = Vec::from_iter(choice.services(plan));
@@ -136,17 +140,16 @@ pub async fn prepare(
     let local = engine.as_ref().map_or_else(|| vec![None; names.len()], |engine| engine.inspect(&names));
     let in_cluster = join_all(names.iter().map(|name| loaded_version(connection, name, stored))).await;
     let nodes = match engine {
-        Some(_) => connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default(),
+        Some(_) => list_nodes(connection).await,
         None => Vec::new(),
     };
 
-    let mut prepared =
-        PreparedImages { engine, of_engine: Vec::new(), pinned: PinnedImages::new(), volumes: BTreeMap::new() };
+    let mut prepared = PreparedImages { engine, ..PreparedImages::default() };
     let mut builds = Vec::new();
     for ((service, local), in_cluster) in services.into_iter().zip(local).zip(in_cluster) {
         let (may_load, loaded) = in_cluster?;
         if let Some(local) = &local {
-            prepared.volumes.insert(service.image.clone(), local.volumes.clone());
+            prepared.local.insert(service.image.clone(), local.clone());
         }
 
         let policy = pull_policy(project, service);
@@ -169,7 +172,7 @@ pub async fn prepare(
             ImageOrigin::Build => builds.push(service),
             ImageOrigin::Engine(local) => {
                 warn_of_other_nodes(service, &local, &architectures);
-                prepared.of_engine.push((service.image.clone(), local));
+                prepared.of_engine.insert(service.image.clone());
             }
             ImageOrigin::Cluster(reference) => {
                 if !may_load {
@@ -196,25 +199,71 @@ pub async fn prepare(
             }
         }
     }
-    if let Some(engine) = &prepared.engine {
-        let needs_build = |context: &PlannedService| {
-            options.build
-                || pull_policy(project, context) == Some("build")
-                || engine.inspect(&[&context.image]).pop().flatten().is_none()
-        };
 
-        for service in build_order::of(&builds, &plan.services, &needs_build)? {
-            let architectures = architectures_for(service, plan, &nodes);
-            let built = build(engine, project, service, &architectures, &plan.services)?;
-            // The cluster does not need an image that is only used as a build context.
-            if builds.iter().any(|wanted| wanted.image == service.image) {
-                warn_of_other_nodes(service, &built, &architectures);
-                prepared.volumes.insert(service.image.clone(), built.volumes.clone());
-                prepared.of_engine.push((service.image.clone(), built));
-            }
+    if is_dry_run {
+        prepared.unbuilt.extend(builds.iter().map(|service| service.image.clone()));
+    } else if let Some(engine) = &prepared.engine {
+        let built = build_all(engine, project, plan, &builds, &nodes, options.build)?;
+        prepared.of_engine.extend(built.keys().cloned());
+        prepared.local.extend(built);
+    }
+
+    prepared.find_loaded(connection).await;
+    Ok(prepared)
+}
+
+/// `compose build`: builds the images of these services in the local engine. With a connection, it builds for the
+/// nodes' architecture.
+pub async fn build_services(
+    connection: Option<&Connection>,
+    project: &ComposeProject,
+    plan: &ComposePlan,
+    services: &[&PlannedService],
+    engine: Option<&Path>,
+    quiet: bool,
+) -> Result<(), CliError> {
+    let missing = || CliError::failed("a build needs docker or podman", "install one of them, or pass --engine");
+    let engine = ImageEngine::find(engine).ok_or_else(missing)?.quiet(quiet);
+    let nodes = match connection {
+        Some(connection) => list_nodes(connection).await,
+        None => Vec::new(),
+    };
+
+    build_all(&engine, project, plan, services, &nodes, true).map(drop)
+}
+
+/// Empty if the user may not list nodes.
+async fn list_nodes(connection: &Connection) -> Vec<Node> {
+    connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default()
+}
+
+/// Builds `wanted` and the missing images that they use as contexts; with `rebuilds_contexts`, all of those. Returns
+/// the images of `wanted` by name.
+fn build_all(
+    engine: &ImageEngine,
+    project: &ComposeProject,
+    plan: &ComposePlan,
+    wanted: &[&PlannedService],
+    nodes: &[Node],
+    rebuilds_contexts: bool,
+) -> Result<BTreeMap<String, EngineImage>, CliError> {
+    let is_missing = |image: &str| engine.inspect(&[image]).pop().flatten().is_none();
+    let must_build = |service: &PlannedService| rebuilds_contexts || pull_policy(project, service) == Some("build");
+    let needs_build = |context: &PlannedService| must_build(context) || is_missing(&context.image);
+
+    let mut images = BTreeMap::new();
+    for service in build_order::of(wanted, &plan.services, &needs_build)? {
+        let architectures = architectures_for(service, plan, nodes);
+        let built = build(engine, project, service, &architectures, &plan.services)?;
+
+        // The cluster does not need an image that is only used as a build context.
+        if wanted.iter().any(|own| own.image == service.image) {
+            warn_of_other_nodes(service, &built, &architectures);
+            images.insert(service.image.clone(), built);
         }
     }
-    Ok(prepared)
+
+    Ok(images)
 }
 
 fn pull_policy<'a>(project: &'a ComposeProject, service: &PlannedService) -> Option<&'a str> {
@@ -235,7 +284,9 @@ fn build(
     let of_nodes = architectures.first().filter(|_| !architectures.contains(own)).map(|name| format!("linux/{name}"));
     let platform = written.map(|platform| platform.value.as_str()).or(of_nodes.as_deref());
     let image_of = |name: &str| all.iter().find(|other| other.name == name).map(|other| other.image.as_str());
-    print_progress!("{}: builds the image {}", text::line(&service.name), text::line(image));
+    if !engine.is_quiet {
+        print_progress!("{}: builds the image {}", text::line(&service.name), text::line(image));
+    }
     engine.build(image, &BuildCall::new(project, (image, &build), platform, image_of))?;
     engine.inspect(&[image]).pop().flatten().ok_or_else(|| {
         let hint = "a builder in a container keeps its results: choose another with `docker buildx use default`";
@@ -317,22 +368,65 @@ fn warn_of_other_nodes(service: &PlannedService, image: &EngineImage, architectu
 }
 
 impl PreparedImages {
-    /// Loads the engine's images that the cluster lacks, and returns the references of all loaded images.
-    pub async fn load(mut self, connection: &Connection) -> Result<PinnedImages, CliError> {
-        let Some(engine) = &self.engine else { return Ok(self.pinned) };
-        for (name, local) in self.of_engine {
-            let id = match image::cluster_id_of(&connection.client, &local.name, &local.digest).await {
-                Some(id) => id,
-                None => {
-                    let loaded = engine.load(&connection.client, &local.name).await?;
-                    print_progress!("image {} loaded: {} sent", text::line(&local.name), text::size(loaded.sent_bytes));
-                    let missing = || CliError::FailedWithoutHint(format!("the archive of {name} has no image"));
-                    loaded.images.into_iter().next().ok_or_else(missing)?.id
-                }
-            };
-            self.pinned.insert(name, format!("{}@{id}", local.name));
+    /// Sorts the engine's images into those that the cluster has, and those that it lacks.
+    async fn find_loaded(&mut self, connection: &Connection) {
+        for (name, local) in self.local.iter().filter(|(name, _)| self.of_engine.contains(*name)) {
+            if let Some(id) = image::cluster_id_of(&connection.client, &local.name, &local.digest).await {
+                self.pinned.insert(name.clone(), format!("{}@{id}", local.name));
+            } else {
+                self.unloaded.insert(name.clone());
+            }
+        }
+    }
+
+    /// What [`Self::load`] will return. An image that the cluster lacks may get another id there.
+    pub fn provisional(&self) -> PinnedImages {
+        let mut pinned = self.pinned.clone();
+        for (name, local) in self.unloaded_images() {
+            pinned.insert(name.clone(), format!("{}@{}", local.name, local.digest));
+        }
+        for name in &self.unbuilt {
+            pinned.insert(name.clone(), format!("{name}@{UNBUILT_ID}"));
         }
 
-        Ok(self.pinned)
+        pinned
+    }
+
+    fn unloaded_images(&self) -> impl Iterator<Item = (&String, &EngineImage)> {
+        self.local.iter().filter(|(name, _)| self.unloaded.contains(*name))
+    }
+
+    /// Whether the services get this image from the engine. The cluster may not have it yet.
+    pub fn is_from_engine(&self, name: &str) -> bool {
+        self.of_engine.contains(name) || self.unbuilt.iter().any(|unbuilt| unbuilt == name)
+    }
+
+    /// What the engine's image of this name declares.
+    pub fn local_declarations(&self, name: &str) -> Option<&ImageDeclarations> {
+        self.local.get(name).map(|local| &local.declared)
+    }
+
+    /// The builds that a dry run has left out, and the loads.
+    pub fn describe(&self) -> Vec<String> {
+        let builds = self.unbuilt.iter().map(|name| format!("build and load the image {}", text::line(name)));
+        let loads = self.unloaded.iter().map(|name| format!("load the image {}", text::line(name)));
+        builds.chain(loads).collect()
+    }
+
+    /// Loads the engine's images that the cluster lacks, and returns the references of all loaded images.
+    pub async fn load(self, connection: &Connection) -> Result<PinnedImages, CliError> {
+        let mut pinned = self.pinned.clone();
+        let Some(engine) = &self.engine else { return Ok(pinned) };
+
+        for (name, local) in self.unloaded_images() {
+            let loaded = engine.load(&connection.client, &local.name).await?;
+            print_progress!("image {} loaded: {} sent", text::line(&local.name), text::size(loaded.sent_bytes));
+
+            let missing = || CliError::FailedWithoutHint(format!("the archive of {name} has no image"));
+            let id = loaded.images.into_iter().next().ok_or_else(missing)?.id;
+            pinned.insert(name.clone(), format!("{}@{id}", local.name));
+        }
+
+        Ok(pinned)
     }
 }

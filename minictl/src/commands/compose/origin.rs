@@ -84,6 +84,14 @@ impl ClaimContent {
         }
     }
 
+    /// The identity of the named volume for which an existing PVC was created.
+    pub fn volume_identity(claim: &Object) -> Option<String> {
+        match ClaimContent::stored_in(claim)? {
+            ClaimContent::Volume(identity) => Some(identity),
+            _ => None,
+        }
+    }
+
     /// What an existing PVC contains. Without an origin record, a PVC named like a bind mount is assumed to be one.
     pub fn stored_in(claim: &Object) -> Option<ClaimContent> {
         let recorded = ObjectOrigin::read(claim).and_then(|origin| origin.content);

@@ -8,11 +8,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use minipod_compose::{ClusterPublishing, ComposePlan, LocalEntry, LocalFiles, PinnedImages, object_name};
+use minipod_compose::{ClusterFacts, ComposePlan, LocalEntry, LocalFiles, PinnedImages, object_name};
 use minipod_compose_file::{ComposeInputs, ComposeOptions, ComposeProblems, ComposeProject, MAX_FILE_BYTES};
 
 use crate::connection::ConnectionArgs;
-use crate::console::{print_note, print_warning};
+use crate::console::print_warning;
 use crate::error::CliError;
 
 #[derive(Debug, Args)]
@@ -58,7 +58,8 @@ impl ProjectArgs {
     }
 }
 
-struct ThisMachine;
+/// The files and variables of the machine on which minictl runs.
+pub struct ThisMachine;
 
 impl ComposeInputs for ThisMachine {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -116,24 +117,31 @@ impl LocalFiles for ThisMachine {
     }
 }
 
-/// Reads and translates a project with its image names as written (not pinned). Prints the warnings and notes.
-pub fn read(options: &ComposeOptions) -> Result<(ComposeProject, ComposePlan), CliError> {
+/// Reads a project, and prints the warnings about its files.
+pub fn load(options: &ComposeOptions) -> Result<ComposeProject, CliError> {
     let project = minipod_compose_file::load_project(options, &ThisMachine).map_err(invalid_project_error)?;
     project.warnings.iter().for_each(|warning| print_warning!("{warning}"));
-    let plan = translate(&project, &PinnedImages::new(), &ClusterPublishing::default())?;
-    plan.notes.iter().for_each(|note| print_note!("{note}"));
-    for warning in &plan.warnings {
-        print_warning!("{warning}");
-    }
+    Ok(project)
+}
+
+/// Reads a project, and translates it into its [`outline`].
+pub fn read(options: &ComposeOptions) -> Result<(ComposeProject, ComposePlan), CliError> {
+    let project = load(options)?;
+    let plan = outline(&project)?;
     Ok((project, plan))
+}
+
+/// Translates a project without knowledge of the cluster, and with its image names as written.
+pub fn outline(project: &ComposeProject) -> Result<ComposePlan, CliError> {
+    translate(project, &PinnedImages::new(), &ClusterFacts::default()).map_err(invalid_project_error)
 }
 
 pub fn translate(
     project: &ComposeProject,
     images: &PinnedImages,
-    cluster: &ClusterPublishing,
-) -> Result<ComposePlan, CliError> {
-    minipod_compose::translate_for(project, &ThisMachine, images, cluster).map_err(invalid_project_error)
+    facts: &ClusterFacts,
+) -> Result<ComposePlan, ComposeProblems> {
+    minipod_compose::translate_for(project, &ThisMachine, images, facts)
 }
 
 /// Reads a project whose files may be invalid or missing.

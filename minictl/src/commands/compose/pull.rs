@@ -29,6 +29,26 @@ pub struct ComposePullArgs {
     /// Also pull the services' dependencies.
     #[arg(long)]
     include_deps: bool,
+    /// Warn about images that cannot be looked up, and continue with the others.
+    #[arg(long)]
+    ignore_pull_failures: bool,
+    /// With missing, look up only the images that have no version yet.
+    #[arg(long, value_name = "POLICY", default_value = "always", value_parser = ["always", "missing"])]
+    policy: String,
+    /// Print only warnings and errors.
+    #[arg(short, long)]
+    quiet: bool,
+    /// Accepted for compatibility: images that are built are always skipped.
+    #[arg(long, hide = true)]
+    pub ignore_buildable: bool,
+}
+
+impl ComposePullArgs {
+    fn report(&self, line: std::fmt::Arguments<'_>) {
+        if !self.quiet {
+            print_progress!("{line}");
+        }
+    }
 }
 
 pub async fn run(connection: &Connection, project: ComposeOptions, options: &ComposePullArgs) -> Result<(), CliError> {
@@ -46,18 +66,28 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
 
         for (image, policy) in allowed_lookups(&known, workload, Some(PullPolicy::Always)) {
             let present = known.present(workload, &image);
+            if present.is_some() && options.policy == "missing" {
+                continue;
+            }
             if present.is_none() && images::is_built_or_loaded(connection, &project, &plan, &image, &stored).await? {
-                print_progress!("{name}: {} is skipped, because it is built or loaded", text::line(&image));
+                options
+                    .report(format_args!("{name}: {} is skipped, because it is built or loaded", text::line(&image)));
                 continue;
             }
 
-            let pin = resolver.resolve(workload, &image, policy).await?;
+            let pin = match resolver.resolve(workload, &image, policy).await {
+                Err(error @ ClientError::Refused { .. }) if options.ignore_pull_failures => {
+                    print_warning!("{name}: {error}");
+                    continue;
+                }
+                resolved => resolved?,
+            };
             if differs(&pin, present) {
-                print_progress!("{name}: the next `up` runs {}", versioned(&image, &pin));
+                options.report(format_args!("{name}: the next `up` runs {}", versioned(&image, &pin)));
                 let entry = known.saved_entry(workload, &image, pin);
                 moved.insert(image, entry);
             } else {
-                print_progress!("{name}: {} is up to date", versioned(&image, &pin));
+                options.report(format_args!("{name}: {} is up to date", versioned(&image, &pin)));
             }
         }
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use minipod_compose::{DeclaredClaim, NODE_CLAIM, object_name};
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, claims, templates};
+use minipod_proto::{Kind, claims, host_paths, templates};
 
 use super::changes::{claims_of, is_workload};
 use super::closing::accepts_external_traffic;
@@ -91,7 +91,7 @@ pub fn reason_to_keep(scope: &ProjectScope, claim: &Object, remaining: &[Object]
     let content = ClaimContent::stored_in(claim);
 
     let reason = match scope.claims.get(name) {
-        None if name == NODE_CLAIM => KeepReason::HostPaths,
+        None if name == NODE_CLAIM || stands_for_host_paths(claim) => KeepReason::HostPaths,
         Some(DeclaredClaim::External) => KeepReason::External,
         declared if declared == Some(&DeclaredClaim::Directory) || content == Some(ClaimContent::Directory) => {
             KeepReason::Directory
@@ -102,6 +102,10 @@ pub fn reason_to_keep(scope: &ProjectScope, claim: &Object, remaining: &[Object]
         _ => KeepReason::UsedBy(objects::name(remaining.iter().find(|object| uses(object, name))?)),
     };
     Some(reason)
+}
+
+fn stands_for_host_paths(claim: &Object) -> bool {
+    claim.meta().annotations.contains_key(host_paths::ANNOTATION)
 }
 
 fn was_declared_at_last_up(scope: &ProjectScope, claim: &str) -> bool {

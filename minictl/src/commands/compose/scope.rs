@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use minipod_api_types::NetworkPolicy;
+use minipod_compose::data_layout::IMAGE_VOLUME_OF;
 use minipod_compose::{ComposePlan, DeclaredClaim, declared_claims, object_name};
 use minipod_compose_file::ComposeProject;
 use minipod_proto::v1::Object;
@@ -63,7 +64,7 @@ impl<'a> ProjectScope<'a> {
         let mut scope = ProjectScope {
             stored,
             policy,
-            claims: declared_claims(project),
+            claims: claims_of_project(project, stored),
             origin: ObjectOrigin::of_project(project),
             services: names.map(|name| object_name(name)).collect(),
             former_directories: BTreeSet::new(),
@@ -196,14 +197,17 @@ impl<'a> ProjectScope<'a> {
 
     /// Adds the origin annotation (the source project and files) to each planned object.
     pub fn record_origins(&self, plan: &mut ComposePlan) {
+        let of_images = plan.objects.iter().filter(|planned| image_volume_owner(&planned.object).is_some());
+        let image_volumes: BTreeSet<String> = of_images.map(|planned| planned.object.meta().name.clone()).collect();
+
         for planned in &mut plan.objects {
-            if let Some(origin) = self.origin_for(&planned.object) {
+            if let Some(origin) = self.origin_for(&planned.object, &image_volumes) {
                 origin.write(&mut planned.object);
             }
         }
     }
 
-    fn origin_for(&self, planned: &Object) -> Option<ObjectOrigin> {
+    fn origin_for(&self, planned: &Object, image_volumes: &BTreeSet<String>) -> Option<ObjectOrigin> {
         let old = find_by_kind_and_name(self.stored, planned);
         let mut origin = self.origin.clone();
 
@@ -212,7 +216,8 @@ impl<'a> ProjectScope<'a> {
             Kind::PersistentVolumeClaim => {
                 // A PVC keeps its recorded content type, and one that has ever backed a bind-mounted directory stays
                 // protected.
-                origin.content = self.declared_content(&planned.meta().name);
+                let of_image = image_volumes.contains(&planned.meta().name).then_some(ClaimContent::AnonymousVolume);
+                origin.content = self.declared_content(&planned.meta().name).or(of_image);
                 if origin.content != Some(ClaimContent::Directory) {
                     origin.content = old.and_then(ClaimContent::stored_in).or(origin.content);
                 }
@@ -224,7 +229,7 @@ impl<'a> ProjectScope<'a> {
             }
             _ => {
                 origin.volumes = claims_of(planned);
-                origin.volumes.retain(|claim| self.declares_as_stored(claim));
+                origin.volumes.retain(|claim| self.declares_as_stored(claim) || image_volumes.contains(claim));
             }
         }
         Some(origin)
@@ -248,6 +253,26 @@ impl<'a> ProjectScope<'a> {
             Some(declared) => stored.is_none_or(|stored| stored == declared),
         }
     }
+}
+
+/// The PVCs that the files declare. That includes the existing ones for the `VOLUME`s of their services' images.
+fn claims_of_project(project: &ComposeProject, stored: &[Object]) -> BTreeMap<String, DeclaredClaim> {
+    let stored_claims = || stored.iter().filter(|object| object.kind_of() == Some(Kind::PersistentVolumeClaim));
+    let existing = stored_claims().map(|claim| (claim.meta().name.clone(), ClaimContent::volume_identity(claim)));
+
+    let mut claims = declared_claims(project, &existing.collect());
+    for claim in stored_claims() {
+        if image_volume_owner(claim).is_some_and(|service| project.services.contains_key(service)) {
+            claims.entry(claim.meta().name.clone()).or_insert(DeclaredClaim::Anonymous);
+        }
+    }
+
+    claims
+}
+
+/// The service for whose image's `VOLUME` a PVC was created.
+fn image_volume_owner(claim: &Object) -> Option<&String> {
+    claim.meta().annotations.get(IMAGE_VOLUME_OF)
 }
 
 /// Fails if the objects belong to a different project. An origin annotation whose project maps to another namespace

@@ -8,12 +8,14 @@ use std::time::Duration;
 use minipod_api_types::Deployment;
 use minipod_compose_file::DependencyCondition;
 use minipod_diagnosis::{Cause, Context, Diagnosis, diagnose, diagnose_containers};
+use minipod_proto::container_exits::{final_exit, has_completed};
 use minipod_proto::releases::{ReleasePhase, ReleaseSettings, ReleaseVerdict, WATCH};
 use minipod_proto::sleep::Sleeping;
 use minipod_proto::v1::{ContainerStatus, Event, Object, Pod, object};
-use minipod_proto::{Kind, Phase, Resource, claims};
+use minipod_proto::{Kind, Phase, Resource, claims, templates};
 
 use super::changes::{ServiceGroup, claims_of, job_failure};
+use super::exits::RequestedStart;
 use super::stored::service_of;
 use crate::container_states::{is_running, statuses, terminated_state};
 use crate::fields;
@@ -25,6 +27,9 @@ use crate::waiting::WatchedObjects;
 const MAX_BLOCKED_TIME: Duration = Duration::from_secs(30);
 /// The default of `progressDeadlineSeconds`, as in Kubernetes.
 const DEFAULT_PROGRESS_DEADLINE_S: u64 = 600;
+
+/// The text of [`GroupStage::Done`] for a group whose containers have all completed.
+pub const EXITED: &str = "has exited with code 0";
 
 /// The workloads and the pods of a project.
 #[derive(Clone, Default)]
@@ -115,6 +120,12 @@ impl WatchedProject {
         })
     }
 
+    /// Whether a container of the group's newest revision has run, and stays exited.
+    fn has_exited_container(&self, group: &ServiceGroup) -> bool {
+        let Some(deployment) = self.deployments.by_name.get(&group.workload.meta().name) else { return false };
+        self.pods_of(deployment).any(|pod| statuses(pod).any(|status| final_exit(pod, status).is_some()))
+    }
+
     /// A pod that has outlived its workload, and shares its name or a PVC with this group.
     fn predecessor_of(&self, group: &ServiceGroup) -> Option<&Pod> {
         self.all_pods().filter(|pod| !pod.is_terminal()).find(|pod| {
@@ -136,6 +147,8 @@ impl WatchedProject {
 pub struct AppliedGroup {
     pub workload: Object,
     pub needs: Vec<Object>,
+    /// The exited containers that were started again.
+    pub started: Vec<RequestedStart>,
 }
 
 /// The progress of a group. Each string completes a sentence about the group.
@@ -177,14 +190,23 @@ impl GroupStage {
         }
     }
 
-    fn meets(&self, condition: DependencyCondition) -> bool {
+    /// Whether the dependents of `group`, which is in this stage, may start.
+    fn meets(&self, condition: DependencyCondition, group: &ServiceGroup, project: &WatchedProject) -> bool {
         match self {
             GroupStage::Done(_) => true,
+            GroupStage::Failed(_) => condition == DependencyCondition::Started && project.has_exited_container(group),
+            // Without a healthcheck, a container is ready even if it exits a moment later.
+            GroupStage::Healthy if !has_healthchecks(group.workload) => condition == DependencyCondition::Started,
             GroupStage::Healthy => condition != DependencyCondition::CompletedSuccessfully,
             GroupStage::Started(_) => condition == DependencyCondition::Started,
             _ => false,
         }
     }
+}
+
+fn has_healthchecks(workload: &Object) -> bool {
+    let Some(pod) = templates::pod_of(workload) else { return false };
+    pod.spec().containers.iter().all(|container| container.readiness_probe.is_some())
 }
 
 /// The stage of a group that is not applied yet. `stages` are those of `groups`.
@@ -199,7 +221,7 @@ pub fn before_apply(
         let title = &groups[awaited.position].title;
         let stage = &stages[awaited.position];
         match stage {
-            _ if stage.meets(awaited.condition) => {}
+            _ if stage.meets(awaited.condition, &groups[awaited.position], project) => {}
             _ if !stage.is_final() => open.push(title.as_str()),
             _ if awaited.is_required => {
                 return GroupStage::Skipped(format!("is left as it was, because it needs {title}"));
@@ -232,8 +254,10 @@ pub fn after_apply(applied: &AppliedGroup, waited: Duration, project: &WatchedPr
     let pods: Vec<&Pod> = project.pods_of(workload).collect();
     if workload.kind_of() == Some(Kind::Job) {
         of_job(workload, &pods, project, waited)
+    } else if applied.started.iter().any(|start| pods.iter().any(|pod| start.is_pending_in(pod))) {
+        GroupStage::Starting("starts".to_owned())
     } else {
-        of_deployment(workload, &applied.needs, &pods, waited)
+        of_deployment(workload, applied, &pods, waited)
     }
 }
 
@@ -252,12 +276,12 @@ fn of_job(job: &Object, pods: &[&Pod], project: &WatchedProject, blocked_for: Du
     }
 }
 
-fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Duration) -> GroupStage {
+fn of_deployment(object: &Object, applied: &AppliedGroup, pods: &[&Pod], waited: Duration) -> GroupStage {
     let Deployment { spec, status, .. } = Deployment::of(object);
     let is_seen = status.observed_generation >= object.meta().generation
         && !guarded_rollout::awaits_changes(object)
         && !guarded_rollout::has_pending_request(object.meta())
-        && needs.iter().all(|source| guarded_rollout::has_seen(object, source));
+        && applied.needs.iter().all(|source| guarded_rollout::has_seen(object, source));
     if !is_seen {
         return GroupStage::Starting("starts".to_owned());
     }
@@ -267,6 +291,10 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
     let sleep = Sleeping::of(&object.to_json()["status"]).map(|sleeping| sleeping.state);
     if is_released && sleep.is_some_and(|state| state.is_asleep() || state.is_stopping()) {
         return GroupStage::Done("sleeps");
+    }
+
+    if is_released && let Some(failure) = final_failure(pods) {
+        return failure;
     }
 
     let mut conditions = fields::conditions(object).into_iter();
@@ -279,6 +307,8 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
     };
 
     match progress {
+        UpdateProgress::Done if !pods.is_empty() && pods.iter().copied().all(has_completed) => GroupStage::Done(EXITED),
+        UpdateProgress::Done if !applied.started.is_empty() => after_start(object, pods, waited),
         UpdateProgress::Done => GroupStage::Done("is ready"),
         UpdateProgress::Stuck(_) if phase == Some(ReleasePhase::GoingBack) => {
             GroupStage::Starting("has failed, and rolls back".to_owned())
@@ -303,7 +333,19 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
     }
 }
 
-fn may_roll_back(deployment: &Object) -> bool {
+/// No rollout observes containers that were started again, and the Deployment's status may still count their exits.
+fn after_start(deployment: &Object, pods: &[&Pod], waited: Duration) -> GroupStage {
+    let observation_s = ReleaseSettings::of(deployment.meta()).map_or(0, |settings| settings.watch_s);
+    if !pods.iter().all(|pod| pod.condition_true("Ready") || has_completed(pod)) {
+        under_way(pods, "starts".to_owned())
+    } else if waited.as_secs() < observation_s.into() {
+        GroupStage::Healthy
+    } else {
+        GroupStage::Done("is ready")
+    }
+}
+
+pub fn may_roll_back(deployment: &Object) -> bool {
     claims_of(deployment).is_empty()
         || ReleaseSettings::of(deployment.meta()).is_some_and(|settings| settings.goes_back_with_claims)
 }
@@ -341,6 +383,14 @@ fn under_way(pods: &[&Pod], state: String) -> GroupStage {
 
 fn repeated_failure(pods: &[&Pod]) -> Option<GroupStage> {
     pods.iter().find_map(|pod| why::pod_line(pod, &failing_container(pod)?)).map(GroupStage::Failed)
+}
+
+/// The failure of a container that is not restarted.
+fn final_failure(pods: &[&Pod]) -> Option<GroupStage> {
+    pods.iter().find_map(|pod| {
+        let diagnosis = Some(diagnose(pod, &Context::default())).filter(Diagnosis::stays_exited)?;
+        why::pod_line(pod, &diagnosis).map(GroupStage::Failed)
+    })
 }
 
 fn pod_problem(pods: &[&Pod]) -> Option<String> {

@@ -95,19 +95,33 @@ pub async fn remove(connection: &Connection, stored: &[&Object], timeout: Durati
     Ok(())
 }
 
+/// The ReplicaSets of the namespace. Empty if the user may not list them.
+pub async fn replica_sets(connection: &Connection, namespace: &str) -> Result<Vec<Object>, CliError> {
+    match connection.client.list_objects(Kind::ReplicaSet, &Query::namespace(namespace)).await {
+        Err(ClientError::Denied { .. }) => Ok(Vec::new()),
+        listed => Ok(listed?.items),
+    }
+}
+
+/// False only if the namespace is known to be missing. A tenant may be unable to read its own.
+pub async fn may_have_namespace(connection: &Connection, namespace: &str) -> Result<bool, CliError> {
+    match connection.client.get_object(Kind::Namespace, "", namespace).await {
+        Err(error) if error.is_not_found() => Ok(false),
+        Ok(_) | Err(ClientError::Denied { .. }) => Ok(true),
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// Creates the namespace. An existing one is left unchanged, because a tenant may not modify its own.
 pub async fn create_namespace(connection: &Connection, plan: &ComposePlan) -> Result<(), CliError> {
-    let client = &connection.client;
-    match client.get_object(Kind::Namespace, "", &plan.namespace).await {
-        Err(error) if error.is_not_found() => {}
-        Ok(_) | Err(ClientError::Denied { .. }) => return Ok(()),
-        Err(error) => return Err(error.into()),
+    if may_have_namespace(connection, &plan.namespace).await? {
+        return Ok(());
     }
 
     for namespace in
         plan.objects.iter().map(|planned| &planned.object).filter(|object| object.kind_of() == Some(Kind::Namespace))
     {
-        client.create_object(namespace.clone(), false).await?;
+        connection.client.create_object(namespace.clone(), false).await?;
         print_progress!("{} created", objects::name(namespace));
     }
     Ok(())

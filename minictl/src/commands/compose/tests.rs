@@ -28,7 +28,7 @@ const DB: &str = "db: {image: db, volumes: ['data:/data']}";
 const MIGRATE: &str = "migrate: {image: app, depends_on: [db]}";
 const WEB: &str = "web: {image: app, depends_on: {migrate: {condition: service_completed_successfully}}}";
 
-struct NoFiles;
+pub(super) struct NoFiles;
 
 impl LocalFiles for NoFiles {
     fn describe(&self, _: &Path) -> io::Result<LocalEntry> {
@@ -44,7 +44,7 @@ impl LocalFiles for NoFiles {
     }
 }
 
-fn project(services: &[&str]) -> ComposeProject {
+pub(super) fn project(services: &[&str]) -> ComposeProject {
     let rest = "volumes: {data: {}}\nsecrets: {key: {environment: KEY}}";
     let text = format!("services:\n  {}\n{rest}\n", services.join("\n  "));
     let files = [("/shop/compose.yaml".into(), text.into_bytes())].into();
@@ -58,7 +58,7 @@ pub(super) fn plan(services: &[&str]) -> ComposePlan {
     plan.unwrap_or_else(|problems| panic!("{problems}"))
 }
 
-fn scope<'a>(services: &[&str], stored: &'a [Object]) -> ProjectScope<'a> {
+pub(super) fn scope<'a>(services: &[&str], stored: &'a [Object]) -> ProjectScope<'a> {
     ProjectScope::new(&project(services), stored, OrphanPolicy::Warn, |_| true).expect("the same project")
 }
 
@@ -67,7 +67,7 @@ fn first_up() -> ProjectScope<'static> {
     scope(&[DB], &[])
 }
 
-fn stored_by(services: &[&str]) -> Vec<Object> {
+pub(super) fn stored_by(services: &[&str]) -> Vec<Object> {
     let mut plan = plan(services);
     scope(services, &[]).record_origins(&mut plan);
 
@@ -75,7 +75,7 @@ fn stored_by(services: &[&str]) -> Vec<Object> {
     objects.filter(|object| object.kind_of() != Some(Kind::Namespace)).collect()
 }
 
-fn named(objects: &[Object], name: &str) -> Object {
+pub(super) fn named(objects: &[Object], name: &str) -> Object {
     objects.iter().find(|object| objects::name(object) == name).unwrap_or_else(|| panic!("no {name}")).clone()
 }
 
@@ -226,7 +226,7 @@ fn a_deployment_has_the_stage_of_its_rollout() {
         &named(&stored_by(&[DB]), "deployment/db"),
         &json!({"metadata": {"generation": 2}, "spec": {"replicas": 1}}),
     );
-    let applied = AppliedGroup { workload: written.clone(), needs: Vec::new() };
+    let applied = AppliedGroup { workload: written.clone(), needs: Vec::new(), started: Vec::new() };
     let running = json!({"running": {}});
     let no_image = json!({"waiting": {"reason": "ImagePullBackOff"}});
     let stopped = json!([{"type": "Sleeping", "status": "True", "reason": "Stopped", "lastTransitionTime": "2026-01-01T00:00:00Z", "message": ""}]);
@@ -291,7 +291,11 @@ fn a_rolled_out_service_that_breaks_fails_soon() {
         let workload = in_rollout(DB, &json!({"phase": phase, "set": "db-2"}), 0);
         let project = watched([workload.clone(), pod("db", ("ReplicaSet", "db-2"), state)]);
         assert_eq!(project.has_failed(&workload), is_restarted, "{phase} {state}");
-        let stage = after_apply(&AppliedGroup { workload, needs: Vec::new() }, Duration::from_secs(waited_s), &project);
+        let stage = after_apply(
+            &AppliedGroup { workload, needs: Vec::new(), started: Vec::new() },
+            Duration::from_secs(waited_s),
+            &project,
+        );
         assert_eq!(variant(&stage), expected, "{phase} {state} {waited_s}");
     }
 }
@@ -300,7 +304,7 @@ fn a_rolled_out_service_that_breaks_fails_soon() {
 fn a_service_without_a_progress_deadline_has_ten_minutes() {
     let workload = patched(&named(&stored_by(&[DB]), "deployment/db"), &json!({"spec": {"replicas": 1}}));
     let project = watched([workload.clone()]);
-    let applied = AppliedGroup { workload, needs: Vec::new() };
+    let applied = AppliedGroup { workload, needs: Vec::new(), started: Vec::new() };
 
     for (waited_s, expected) in [(0, "Starting"), (599, "Starting"), (600, "Failed")] {
         assert_eq!(variant(&after_apply(&applied, Duration::from_secs(waited_s), &project)), expected, "{waited_s}");
@@ -337,7 +341,7 @@ fn up_skips_an_observation_period_that_cannot_roll_back() {
         let plan = plan(&[service]);
         let groups = ProjectChanges::decide(&plan, &ServiceSelection::new(&plan, &[], true), &first_up(), false).groups;
         let stages = [
-            after_apply(&AppliedGroup { workload, needs: Vec::new() }, Duration::ZERO, &project),
+            after_apply(&AppliedGroup { workload, needs: Vec::new(), started: Vec::new() }, Duration::ZERO, &project),
             before_apply(&groups[0], &groups, &[GroupStage::Due], &project),
         ];
         assert_eq!(stages.each_ref().map(variant), expected, "{service} {stable} {probe} {restarts}");
@@ -355,7 +359,7 @@ fn a_job_has_the_stage_of_its_conditions_and_pods() {
         ("Complete", json!({"terminated": {}}), "Done"),
     ] {
         let now = patched(&job, &json!({"status": {"conditions": [{"type": end, "status": "True"}]}}));
-        let applied = AppliedGroup { workload: job.clone(), needs: Vec::new() };
+        let applied = AppliedGroup { workload: job.clone(), needs: Vec::new(), started: Vec::new() };
         assert_eq!(
             variant(&after_apply(
                 &applied,
@@ -426,7 +430,7 @@ fn each_image_has_one_origin() {
             digest: String::new(),
             is_in_registry: has("pulled"),
             architecture: Some("amd64".to_owned()),
-            volumes: Vec::new(),
+            declared: Default::default(),
         };
         let origin: ImageOrigin = ImageOriginInputs {
             must_not_build: has("--no-build"),
@@ -476,7 +480,7 @@ fn the_images_of_docker_and_podman_are_found() {
             digest: format!("sha256:{id}"),
             is_in_registry,
             architecture: None,
-            volumes: Vec::new(),
+            declared: Default::default(),
         })
     };
     let expected = [image("app", 1, false), None, image("localhost/tool:1", 2, false), image("redis:7", 3, true)];

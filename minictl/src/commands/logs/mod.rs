@@ -6,6 +6,7 @@ mod ingress;
 mod lines;
 mod requests;
 
+pub use lines::LineBuffer;
 pub use requests::LogsArgs;
 
 use std::io::IsTerminal;
@@ -19,7 +20,6 @@ use crate::connection::Connection;
 use crate::console::{print_bytes, print_stderr};
 use crate::error::CliError;
 use crate::view::text::{self, LogFilter};
-use lines::LineBuffer;
 
 /// Maximum number of log chunks in the queue between the connections and standard output. With this many, neither side
 /// has to wait for a task switch.
@@ -37,8 +37,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliE
         return Err(CliError::usage("-o json: a container's log is printed as the container wrote it", hint));
     }
 
-    let filter = (std::io::stdout().is_terminal() && !options.raw).then(LogFilter::default);
-    let mut output = LogOutput { filter };
+    let mut output = LogOutput::new(options.raw);
     let printed = if options.wants_deleted_pods() {
         deleted::run(connection, options, &mut output).await
     } else if let Err(error) = of_containers(connection, options, &mut output).await {
@@ -165,19 +164,24 @@ async fn follow(
 }
 
 /// Standard output, with a filter for control characters if there is a terminal.
-struct LogOutput {
+pub struct LogOutput {
     filter: Option<LogFilter>,
 }
 
 impl LogOutput {
-    fn print(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+    /// With `is_raw`, control characters pass even on a terminal.
+    pub fn new(is_raw: bool) -> LogOutput {
+        LogOutput { filter: (std::io::stdout().is_terminal() && !is_raw).then(LogFilter::default) }
+    }
+
+    pub fn print(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         match &mut self.filter {
             Some(filter) => print_bytes(&filter.push(bytes)),
             None => print_bytes(bytes),
         }
     }
 
-    fn finish(self) -> Result<(), CliError> {
+    pub fn finish(self) -> Result<(), CliError> {
         self.filter.map_or(Ok(()), |mut filter| print_bytes(&filter.finish()))
     }
 }

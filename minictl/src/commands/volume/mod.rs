@@ -1,7 +1,10 @@
-//! `minictl volume`: lists and moves the data of PersistentVolumeClaims (PVCs), and manages its copies: promotes a
-//! standby copy (a replica on another node), or reverts to or discards an old copy.
+//! `minictl volume`: lists, moves, imports and exports the data of PersistentVolumeClaims (PVCs), and manages its
+//! copies: promotes a standby copy (a replica on another node), or reverts to or discards an old copy.
 
 mod change;
+pub mod engine;
+mod import_export;
+pub mod transfer;
 mod undo;
 
 use clap::{Args, Subcommand};
@@ -18,6 +21,7 @@ use crate::view::claim_data::{self, Layout};
 use crate::view::json;
 use crate::view::text;
 use change::{MoveArgs, PromoteArgs};
+use import_export::{ExportArgs, ImportArgs};
 use undo::UndoArgs;
 
 #[derive(Debug, Subcommand)]
@@ -27,9 +31,13 @@ pub enum VolumeCommand {
     List(ListArgs),
     /// Move a PVC to another node, with its pods and their other PVCs. The pods stop only for the final sync.
     Move(MoveArgs),
+    /// Copy a directory or a Docker volume into a PVC. A repeated import sends only the changes.
+    Import(ImportArgs),
+    /// Copy a PVC to a directory or a Docker volume. A repeated export sends only the changes.
+    Export(ExportArgs),
     /// Fail over to a PVC's standby copy (its replica) after losing its node. Writes since the last sync are missing.
     Promote(PromoteArgs),
-    /// Revert the last restore, for all PVCs that it overwrote. Their pods restart.
+    /// Revert the last restore or import, for all PVCs that it overwrote. Their pods restart.
     Undo(UndoArgs),
     /// Delete the old copies of a PVC left by a move, restore or promotion.
     Discard(DiscardArgs),
@@ -56,6 +64,8 @@ pub async fn run(connection: &Connection, command: &VolumeCommand) -> Result<(),
     match command {
         VolumeCommand::List(options) => list(connection, options).await,
         VolumeCommand::Move(options) => change::move_claim(connection, options).await,
+        VolumeCommand::Import(options) => import_export::import(connection, options).await,
+        VolumeCommand::Export(options) => import_export::export(connection, options).await,
         VolumeCommand::Promote(options) => change::promote(connection, options).await,
         VolumeCommand::Undo(options) => undo::run(connection, options).await,
         VolumeCommand::Discard(options) => discard(connection, options).await,

@@ -35,6 +35,8 @@ struct Claim<'a> {
     snapshot: &'a str,
     size_bytes: u64,
     file_count: u64,
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    host_paths: &'a [String],
 }
 
 pub fn backup(backup: &BackupSummary) -> Backup<'_> {
@@ -58,7 +60,13 @@ pub fn backup(backup: &BackupSummary) -> Backup<'_> {
 }
 
 fn claim(claim: &backup_summary::Claim) -> Claim<'_> {
-    Claim { name: &claim.name, snapshot: &claim.snapshot, size_bytes: claim.bytes, file_count: claim.files }
+    Claim {
+        name: &claim.name,
+        snapshot: &claim.snapshot,
+        size_bytes: claim.bytes,
+        file_count: claim.files,
+        host_paths: &claim.host_paths,
+    }
 }
 
 /// A user with namespace-level access gets only the name and the usage.

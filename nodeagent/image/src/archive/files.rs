@@ -114,7 +114,7 @@ impl Archive {
     }
 
     /// Reads a small blob of an oci-layout and verifies it against its digest.
-    pub(super) fn blob(&self, digest: &Digest, limits: &Limits) -> Result<Vec<u8>, ImageError> {
+    pub(crate) fn blob(&self, digest: &Digest, limits: &Limits) -> Result<Vec<u8>, ImageError> {
         let bytes = self.read_small(&blob_name(digest), limits)?;
         let actual = Digest::of(&bytes);
         if actual == *digest { Ok(bytes) } else { Err(mismatch("blob", digest, &actual)) }

@@ -9,6 +9,7 @@ mod platforms;
 
 use std::collections::HashMap;
 
+use minipod_proto::image_declarations::ImageHealthcheck;
 use serde::Deserialize;
 
 pub(super) use self::files::{Archive, blob_name, mismatch};
@@ -146,6 +147,15 @@ where
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
+/// Ignores a malformed field. A pod does not need it, so it must not make the image unusable.
+fn if_valid<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+where
+    D: serde::Deserializer<'de>,
+    T: serde::de::DeserializeOwned,
+{
+    serde_json::Value::deserialize(deserializer).map(|value| serde_json::from_value(value).ok())
+}
+
 #[derive(Debug, Deserialize)]
 struct Index {
     #[serde(default, deserialize_with = "or_default")]
@@ -242,6 +252,10 @@ struct ConfigBody {
     stop_signal: Option<String>,
     labels: Option<std::collections::BTreeMap<String, String>>,
     volumes: Option<std::collections::BTreeMap<String, serde::de::IgnoredAny>>,
+    #[serde(deserialize_with = "if_valid")]
+    exposed_ports: Option<std::collections::BTreeMap<String, serde::de::IgnoredAny>>,
+    #[serde(deserialize_with = "if_valid")]
+    healthcheck: Option<ImageHealthcheck>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -409,7 +423,7 @@ fn oci_image(
 
 /// The parts of an image's config that minipod uses.
 pub(super) struct Config {
-    config: ImageConfig,
+    pub(super) config: ImageConfig,
     /// Empty if the image specifies none.
     architecture: String,
     /// The lowest layer comes first.
@@ -442,6 +456,8 @@ pub(super) fn parse_config(bytes: &[u8], digest: &Digest, required: Option<&str>
         stop_signal: body.stop_signal.unwrap_or_default(),
         labels: body.labels.unwrap_or_default(),
         volumes: body.volumes.unwrap_or_default().into_keys().collect(),
+        exposed_ports: body.exposed_ports.unwrap_or_default().into_keys().collect(),
+        healthcheck: body.healthcheck,
     };
     Ok(Config { config, architecture: file.architecture, diff_ids: file.rootfs.diff_ids })
 }

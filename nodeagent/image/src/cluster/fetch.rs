@@ -16,6 +16,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use minipod_cluster_images::{ImageBlob, ImageVersion};
 use minipod_component_base::blocking_pipe::Reader;
 use minipod_component_base::lock;
+use minipod_proto::image_declarations::ImageDeclarations;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tokio::time::Instant;
 
@@ -77,6 +78,26 @@ impl ClusterImageStore {
             }
             self.fetch_and_load(wanted, wanted.version.current, source, &Progress::default()).await
         })
+    }
+
+    /// Reads what a version declares. This fetches its config, and no layer.
+    ///
+    /// # Errors
+    /// [`ImageError::NotFetched`] when no replica holder delivers the config, or if it is malformed.
+    pub async fn declarations(
+        self: &Arc<Self>,
+        version: &ImageVersion,
+        source: &dyn BlobSource,
+    ) -> Result<ImageDeclarations, ImageError> {
+        // A bare root file system has no config.
+        let Some(blob) = &version.config else { return Ok(ImageDeclarations::default()) };
+        let digest = parse_digest(&blob.digest)?;
+
+        let layout = run_blocking(|| Layout::create(&self.store))?;
+        self.collect(&layout, BTreeSet::from([blob.clone()]), source, &Progress::default()).await?;
+
+        let bytes = run_blocking(|| Archive::Dir(layout.dir.clone()).blob(&digest, self.store.limits()))?;
+        Ok(archive::parse_config(&bytes, &digest, None)?.config.declarations())
     }
 
     async fn fetch_and_load(

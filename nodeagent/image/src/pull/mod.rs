@@ -12,6 +12,7 @@ mod attempt;
 mod attempts;
 mod blobs;
 mod error;
+mod inspect;
 mod rate_limits;
 
 use std::collections::{HashMap, VecDeque};
@@ -68,6 +69,8 @@ pub struct Puller {
 
 /// The parts of a manifest that a pull needs.
 struct Manifest {
+    /// The digests of the index, if there is one, and of the manifest.
+    digests: Vec<Digest>,
     config: Descriptor,
     layers: Vec<Descriptor>,
     artifact_type: Option<String>,
@@ -266,7 +269,7 @@ impl Puller {
 
     async fn pull_from(&self, attempt: &PullAttempt<'_>, progress: &Progress) -> Result<ImageRecord, PullError> {
         let mut layout = run_blocking(|| Layout::create(&self.store))?;
-        let Manifest { config, layers, artifact_type, requires_native_arch } =
+        let Manifest { config, layers, artifact_type, requires_native_arch, .. } =
             self.fetch_manifests(attempt, &layout).await?;
         let config_bytes = attempt.small_blob(&config, self.store.limits().metadata_bytes).await?;
         run_blocking(|| layout.write(&config.digest, &config_bytes))?;
@@ -354,6 +357,7 @@ impl Puller {
         let mut reference = attempt.manifest_reference();
         let mut requires_native_arch = false;
         let mut expected = attempt.image.digest.clone();
+        let mut digests = Vec::new();
         for depth in 0..=MAX_INDEX_DEPTH {
             let response = attempt.client.manifest(&reference, self.store.limits().metadata_bytes).await;
             let bytes = response.map_err(|error| attempt.error("get the manifest", error))?;
@@ -368,9 +372,10 @@ impl Puller {
                 if depth == 0 { layout.write_index(&media_type, &digest, bytes.len()) } else { Ok(()) }
             })?;
 
+            digests.push(digest.clone());
             match archive::parse_manifest(&format!("manifest {digest}"), &media_type, &bytes)? {
                 ManifestContent::Image { config, layers } => {
-                    return Ok(Manifest { config, layers, artifact_type, requires_native_arch });
+                    return Ok(Manifest { digests, config, layers, artifact_type, requires_native_arch });
                 }
                 ManifestContent::Index(inner) => {
                     requires_native_arch = !inner.has_platform();

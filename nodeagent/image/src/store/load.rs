@@ -252,6 +252,7 @@ impl ImageStore {
             former_names: Some(Default::default()),
             was_pulled: false,
             config: image.config,
+            has_all_declarations: true,
             foreign_architecture: if image.architecture == architecture() { String::new() } else { image.architecture },
             layers,
             size_bytes: sizes.values().sum(),

@@ -331,6 +331,13 @@ impl Routing {
             );
         }
 
+        if route.forwards_all_ports && is_first {
+            let backends = targets::backends_of_all_ports(route, &self.here);
+            if !backends.is_empty() {
+                targets.insert(Frontend::all_ports(*cluster_ip), Target { backends, affinity: None, clients: None });
+            }
+        }
+
         let part = Part { cluster_ip: is_first.then_some(*cluster_ip), frontends: targets.keys().copied().collect() };
         self.all.cluster_ips.extend(part.cluster_ip);
         self.all.targets.extend(targets.clone());

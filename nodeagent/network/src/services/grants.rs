@@ -31,6 +31,15 @@ impl Frontend {
         Some(Frontend { address, protocol: Protocol::parse(protocol)?, port })
     }
 
+    /// Every port and protocol of an address. Its backends have port 0 too. It counts as UDP, because it has sessions.
+    pub fn all_ports(address: Ipv4Addr) -> Frontend {
+        Frontend { address: Some(address), protocol: Protocol::Udp, port: 0 }
+    }
+
+    pub fn is_all_ports(self) -> bool {
+        self.port == 0
+    }
+
     pub fn at(self, address: Option<Ipv4Addr>) -> Frontend {
         Frontend { address, ..self }
     }
@@ -71,6 +80,8 @@ pub(super) struct PortRequest {
     pub kind: RequestKind,
     /// Whether the address is a virtual IP, which this node may own temporarily.
     is_virtual_ip: bool,
+    /// Whether the request yields to all others, and is not reported if it fails.
+    is_optional: bool,
     since_ms: i64,
 }
 
@@ -86,7 +97,7 @@ impl PortRequest {
             let node_port = published.node_ports.get(index).copied().unwrap_or(0);
             if let Some(frontend) = Frontend::new(published.address, &port.protocol, node_port) {
                 let kind = RequestKind::NodePort;
-                all.push(PortRequest { frontend, index, kind, is_virtual_ip: false, since_ms: 0 });
+                all.push(PortRequest { frontend, index, kind, is_virtual_ip: false, is_optional: false, since_ms: 0 });
             }
 
             let Some(frontend) = Frontend::new(None, &port.protocol, port.port) else { continue };
@@ -95,6 +106,7 @@ impl PortRequest {
                 index,
                 kind,
                 is_virtual_ip: address.is_some() && address == moving_address,
+                is_optional: false,
                 since_ms: since_ms.max(since(&service.ports_since_ms, index)),
             };
             if published.is_balancer {
@@ -115,7 +127,17 @@ impl PortRequest {
             }
         }
 
+        if service.is_also_at_loopback {
+            let published = all.iter().filter(|request| request.frontend.address.is_none() || request.is_virtual_ip);
+            let twins: Vec<PortRequest> = published.map(|request| request.at_loopback()).collect();
+            all.extend(twins);
+        }
         all
+    }
+
+    fn at_loopback(self) -> PortRequest {
+        let frontend = self.frontend.at(Some(Ipv4Addr::LOCALHOST));
+        PortRequest { frontend, is_virtual_ip: false, is_optional: true, ..self }
     }
 }
 
@@ -186,10 +208,13 @@ impl PortGrants {
     ) -> PortGrants {
         let mut in_order: Vec<(&str, PortRequest)> =
             requests.iter().flat_map(|(key, all)| all.iter().map(move |request| (key.as_str(), *request))).collect();
-        in_order.sort_by_key(|&(key, request)| (request.kind != RequestKind::NodePort, request.since_ms, key));
+        in_order.sort_by_key(|&(key, request)| {
+            (request.is_optional, request.kind != RequestKind::NodePort, request.since_ms, key)
+        });
         let mut allocator = PortAllocator { machine, owners: BTreeMap::new(), grants: PortGrants::default() };
         for (key, request) in in_order {
             match request.frontend.address {
+                _ if request.is_optional => allocator.if_free(key, request),
                 Some(ip) if request.kind != RequestKind::ExternalIp => allocator.own_address(key, request, ip),
                 Some(ip) if is_cluster_ip(ip) => allocator.refuse(key, request, Some(ip), RefusalCause::ServiceAddress),
                 Some(ip) => allocator.one_address(key, request, ip),
@@ -216,6 +241,15 @@ impl<'a> PortAllocator<'a> {
             self.lose_to(owner, key, request);
         } else {
             self.grants.excluded.insert(frontend);
+            self.grant(key, request);
+        }
+    }
+
+    /// Grants the loopback twin of a published port, unless anything else has either of the two.
+    fn if_free(&mut self, key: &'a str, request: PortRequest) {
+        let frontend = request.frontend;
+        let is_in_use = self.owners.contains_key(&frontend) || self.taken(key, frontend).is_some();
+        if !is_in_use && self.other_owner(key, frontend.at(None)).is_none() {
             self.grant(key, request);
         }
     }
@@ -320,7 +354,7 @@ impl<'a> PortAllocator<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{machine, service, shown};
+    use super::super::testing::{machine, restricted, service, shown};
     use super::*;
 
     /// The node has the addresses 192.0.2.1 and 192.0.2.9. Another node has 192.0.2.2.
@@ -384,6 +418,25 @@ mod tests {
 
             found.extend(grants.excluded.iter().map(|it| format!("not {}", shown(*it))));
             assert_eq!(found.join("; "), want, "{services} | {programs}");
+        }
+    }
+
+    #[test]
+    fn a_published_port_also_gets_loopback_if_nothing_else_wants_it() {
+        let explicit = restricted(service("b 80 balancer", 2), "", "127.0.0.1");
+        for (other, programs, want) in [
+            (service("b 81", 2), "", "tcp/*:80 tcp/127.0.0.1:80"),
+            (service("b 81", 2), "tcp/127.0.0.1:80", "tcp/*:80"),
+            (service("b 80 balancer", 0), "", ""),
+            (explicit, "", "tcp/*:80"),
+        ] {
+            let routes = [ServiceRoute { is_also_at_loopback: true, ..service("a 80 balancer", 1) }, other];
+            let requests = routes.map(|route| (route.key.clone(), PortRequest::all(&route, &Labels::new())));
+            let grants = PortGrants::decide(&requests.into(), &machine(programs), |_| false);
+
+            let granted = grants.granted.get("a").into_iter().flatten();
+            assert_eq!(Vec::from_iter(granted.map(|request| shown(request.frontend))).join(" "), want, "{programs}");
+            assert!(grants.refused.is_empty());
         }
     }
 

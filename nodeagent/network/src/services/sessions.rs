@@ -32,11 +32,18 @@ pub(super) fn must_move(connection: &Connection, concerned: &BTreeSet<Frontend>,
     let protocol = if connection.protocol == conntrack::UDP { Protocol::Udp } else { Protocol::Sctp };
     let exact = Frontend { address: Some(connection.to), protocol, port: connection.port };
     let of_node = routing.is_own_address(connection.to).then_some(exact.at(None));
-    if !concerned.contains(&exact) && !of_node.is_some_and(|frontend| concerned.contains(&frontend)) {
+    let all_ports = Frontend::all_ports(connection.to);
+    if ![exact, all_ports].into_iter().chain(of_node).any(|frontend| concerned.contains(&frontend)) {
         return false;
     }
 
     let all = routing.frontends();
+    if let Some(target) = all.targets.get(&all_ports)
+        && !all.targets.contains_key(&exact)
+    {
+        return !target.backends.contains(&SocketAddrV4::new(*connection.receiver.ip(), 0));
+    }
+
     let of_node = of_node.filter(|_| !all.excluded.contains(&exact));
     match all.targets.get(&exact).or_else(|| all.targets.get(&of_node?)) {
         Some(target) => {
@@ -84,6 +91,22 @@ mod tests {
                     Connection { from: [9; 4].into(), to: *called.ip(), protocol, port: called.port(), receiver };
                 assert_eq!(must_move(&session, &concerned, &routing), want, "{before} > {after}: {session:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_session_on_any_port_follows_a_lasting_address() {
+        let state =
+            |ip| ServiceRoute { forwards_all_ports: true, endpoints: vec![endpoint(ip, "a")], ..service("s 9", 1) };
+        let mut routing = Routing::new("a");
+        routing.change(changes([state("2.0.0.1")]), None);
+        let concerned = concerned(&routing.change(changes([state("2.0.0.2")]), None)).collect();
+
+        for (receiver, want) in [("2.0.0.1:8125", true), ("2.0.0.2:8125", false)] {
+            let receiver = receiver.parse().expect("an address");
+            let to = [10, 43, 0, 1].into();
+            let session = Connection { from: [9; 4].into(), to, protocol: conntrack::UDP, port: 8125, receiver };
+            assert_eq!(must_move(&session, &concerned, &routing), want, "{session:?}");
         }
     }
 

@@ -7,6 +7,8 @@
 //! A frontend that accepts only some clients has a [`Gate`] between the two lookups. With session affinity, an
 //! [`AffinityChain`] comes before the second lookup, and usually picks the backend instead.
 //!
+//! A cluster IP that forwards all ports is one more frontend, whose key is only the address.
+//!
 //! The key of the second map contains the random index. nft 1.0.2 refuses such a key.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,11 +31,49 @@ pub(super) const MARK: u32 = 0x4000;
 /// The number of chains in a [`Group`].
 const GROUP_CHAINS: usize = 16;
 
+/// The frontends that have keys of one type, and therefore share maps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Family {
+    /// A port at every address of the node.
+    Node,
+    /// A port at one address.
+    Address,
+    /// Every port and protocol at one address.
+    AllPorts,
+}
+
+impl Family {
+    fn of(frontend: &Frontend) -> Family {
+        match frontend.address {
+            None => Family::Node,
+            Some(_) if frontend.is_all_ports() => Family::AllPorts,
+            Some(_) => Family::Address,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Family::Node => "node",
+            Family::Address => "address",
+            Family::AllPorts => "all_ports",
+        }
+    }
+
+    /// The packet fields that identify a frontend.
+    fn key(self) -> &'static str {
+        match self {
+            Family::Node => "meta l4proto . th dport",
+            Family::Address => "ip daddr . meta l4proto . th dport",
+            Family::AllPorts => "ip daddr",
+        }
+    }
+}
+
 /// The chains for a range of backend counts, with their own backend map. A group is added when a frontend needs it. It
 /// has its own map because nft 1.0.6 cannot add a rule that uses an existing map of this type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
-    has_address: bool,
+    family: Family,
     is_sticky: bool,
     /// The largest number of backends, a multiple of [`GROUP_CHAINS`].
     max_backends: usize,
@@ -42,11 +82,11 @@ struct Group {
 impl Group {
     fn of(frontend: &Frontend, target: &Target) -> Group {
         let max_backends = target.backends.len().next_multiple_of(GROUP_CHAINS);
-        Group { has_address: frontend.address.is_some(), is_sticky: target.affinity.is_some(), max_backends }
+        Group { family: Family::of(frontend), is_sticky: target.affinity.is_some(), max_backends }
     }
 
     fn chain(self, backends: usize) -> String {
-        format!("{}_{}_{backends}", family(self.has_address), if self.is_sticky { "sticky" } else { "random" })
+        format!("{}_{}_{backends}", self.family.name(), if self.is_sticky { "sticky" } else { "random" })
     }
 
     fn map(self) -> String {
@@ -59,11 +99,13 @@ impl Group {
     /// drops the packet, and the client retransmits it. Otherwise it would be refused, as if the Service had no
     /// backend.
     fn commands(self, table: &str) -> String {
-        let key = if self.has_address { "ip daddr . meta l4proto . th dport" } else { "meta l4proto . th dport" };
+        let key = self.family.key();
         let map = self.map();
-        let mut text = format!(
-            "table ip {table} {{\n    map {map} {{ typeof {key} . numgen random mod 1 : ip daddr . th dport; }}\n"
-        );
+        let has_ports = self.family != Family::AllPorts;
+        let backend = if has_ports { "ip daddr . th dport" } else { "ip daddr" };
+        let protocols = if has_ports { "meta l4proto { tcp, udp, sctp } " } else { "" };
+        let mut text =
+            format!("table ip {table} {{\n    map {map} {{ typeof {key} . numgen random mod 1 : {backend}; }}\n");
 
         for count in self.max_backends - GROUP_CHAINS + 1..=self.max_backends {
             let number = match self.is_sticky {
@@ -72,7 +114,7 @@ impl Group {
             };
             let _ = writeln!(
                 text,
-                "    chain {} {{\n        meta mark set meta mark | {MARK} meta l4proto {{ tcp, udp, sctp }} \
+                "    chain {} {{\n        meta mark set meta mark | {MARK} {protocols}\
                  dnat ip to {key} . {number} map @{map}\n        drop\n    }}",
                 self.chain(count)
             );
@@ -213,25 +255,25 @@ fn elements_of(frontend: &Frontend, target: Option<&Target>) -> BTreeSet<Element
     let backends = target.backends.iter().enumerate().map(|(number, backend)| Element {
         map: group.map(),
         key: format!("{key} . {number}"),
-        value: format!("{} . {}", backend.ip(), backend.port()),
+        value: match backend.port() {
+            0 => backend.ip().to_string(),
+            port => format!("{} . {port}", backend.ip()),
+        },
     });
 
     let first = Gate::of(frontend, target).map_or_else(|| choosing_chain(frontend, target), |gate| gate.chain());
-    let chain = Element {
-        map: format!("{}_chains", family(group.has_address)),
-        key: key.clone(),
-        value: format!("goto {first}"),
-    };
+    let chain =
+        Element { map: format!("{}_chains", group.family.name()), key: key.clone(), value: format!("goto {first}") };
     backends.chain([chain]).collect()
 }
 
 fn key_of(frontend: &Frontend) -> String {
-    let address = frontend.address.map(|address| format!("{address} . ")).unwrap_or_default();
-    format!("{address}{} . {}", frontend.protocol.name(), frontend.port)
-}
-
-fn family(has_address: bool) -> &'static str {
-    if has_address { "address" } else { "node" }
+    let port = format!("{} . {}", frontend.protocol.name(), frontend.port);
+    match frontend.address {
+        None => port,
+        Some(address) if frontend.is_all_ports() => address.to_string(),
+        Some(address) => format!("{address} . {port}"),
+    }
 }
 
 impl Table {
@@ -413,6 +455,7 @@ fn rules(layout: &NetworkLayout) -> String {
     set to_itself {{ type ipv4_addr . ipv4_addr; }}
     set left_alone {{ type ipv4_addr . inet_proto . inet_service; }}
     map address_chains {{ type ipv4_addr . inet_proto . inet_service : verdict; }}
+    map all_ports_chains {{ type ipv4_addr : verdict; }}
     map node_chains {{ type inet_proto . inet_service : verdict; }}
     chain {CHAIN} {{
         drop
@@ -422,6 +465,7 @@ fn rules(layout: &NetworkLayout) -> String {
     }}
     chain frontends {{
         ip daddr . meta l4proto . th dport vmap @address_chains
+        ip daddr vmap @all_ports_chains
         ip daddr . meta l4proto . th dport @left_alone return
         fib daddr type local ip daddr != 127.0.0.0/8 meta l4proto . th dport vmap @node_chains
     }}

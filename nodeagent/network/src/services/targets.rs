@@ -112,6 +112,18 @@ pub(super) fn backends(service: &ServiceRoute, port: usize, here: &NodeLocation,
     preferred.chain(others).find(|backends| !backends.is_empty()).unwrap_or_default()
 }
 
+/// The backends for all ports of a cluster IP, sorted, with port 0. Terminating endpoints are the last resort.
+pub(super) fn backends_of_all_ports(service: &ServiceRoute, here: &NodeLocation) -> Vec<SocketAddrV4> {
+    let is_usable =
+        |endpoint: &&Endpoint| here.reaches(endpoint) && (!service.is_internal_local || endpoint.node == here.node);
+    let usable: Vec<&Endpoint> = service.endpoints.iter().filter(is_usable).collect();
+    let is_ending = usable.iter().all(|endpoint| endpoint.is_ending);
+
+    let chosen = usable.iter().filter(|endpoint| endpoint.is_ending == is_ending);
+    let addresses: BTreeSet<Ipv4Addr> = chosen.filter_map(|endpoint| endpoint.ip.parse().ok()).collect();
+    addresses.into_iter().filter(|ip| !ip.is_loopback()).map(|ip| SocketAddrV4::new(ip, 0)).collect()
+}
+
 fn addresses<'a>(endpoints: impl Iterator<Item = &'a Endpoint>, port: usize, here: &NodeLocation) -> Vec<SocketAddrV4> {
     let all = endpoints.filter(|endpoint| here.reaches(endpoint)).filter_map(|endpoint| {
         Some(SocketAddrV4::new(endpoint.ip.parse().ok()?, u16::try_from(*endpoint.ports.get(port)?).ok()?))

@@ -108,6 +108,8 @@ pub fn random_changes(rng: &mut fastrand::Rng) -> ServiceChanges {
         let mut route = service(&format!("{key} {port} {}", requested.join(" ")), rng.u8(1..9));
         route.ports[0].protocol = ["TCP", "UDP"][rng.usize(..2)].to_owned();
         route.is_sticky = rng.u8(..3) == 0;
+        route.forwards_all_ports = rng.u8(..3) == 0;
+        route.is_also_at_loopback = rng.u8(..3) == 0;
         route.sticky_seconds = 60 * rng.u32(..3);
 
         let count = if rng.u8(..6) == 0 { rng.u8(15..70) } else { rng.u8(..4) };

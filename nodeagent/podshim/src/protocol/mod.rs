@@ -38,7 +38,8 @@ pub const VERSION: u16 = 1;
 /// - 8: [`SandboxSpec::has_deadline`]
 /// - 9: [`RequestKind::Forget`]
 /// - 10: [`ContainerSpec::devices`], [`ContainerSpec::hooks`]
-pub const FEATURE_LEVEL: u32 = 10;
+/// - 11: [`Exec::user`], [`Exec::cwd`], [`Exec::is_detached`], and an [`Exec::env`] that replaces variables
+pub const FEATURE_LEVEL: u32 = 11;
 /// The maximum message size in bytes. It is several times as large as the spec of a container with the largest
 /// environment.
 pub const MAX_MESSAGE_BYTES: usize = 4 << 20;

@@ -126,7 +126,7 @@ pub struct Exec {
     /// Whether the agent will send `ExecInput`. Otherwise the process's stdin is `/dev/null`.
     #[prost(bool, tag = "4")]
     pub stdin: bool,
-    /// Environment variables to add to those of the container, as `NAME=value`.
+    /// Environment variables as `NAME=value`. They replace those of the container that have the same name.
     #[prost(string, repeated, tag = "5")]
     pub env: Vec<String>,
     /// If set, the process gets a terminal of this size instead of pipes. The terminal's output is sent as stdout.
@@ -137,6 +137,18 @@ pub struct Exec {
     /// killed only if the connection closes before it has exited.
     #[prost(bool, tag = "7")]
     pub is_probe: bool,
+    /// The user of the process. If absent, it is the container's.
+    #[prost(message, optional, tag = "8")]
+    pub user: Option<super::User>,
+    /// The home directory of `user`. It becomes `HOME` if the container has [`super::ContainerSpec::has_default_home`].
+    #[prost(string, tag = "9")]
+    pub home: String,
+    /// The working directory. If empty, it is the container's.
+    #[prost(string, tag = "10")]
+    pub cwd: String,
+    /// Whether all streams are `/dev/null`, and the process outlives the connection.
+    #[prost(bool, tag = "11")]
+    pub is_detached: bool,
 }
 
 /// Attaches to the streams of a running container. If the reader is too slow, it loses output.

@@ -202,6 +202,13 @@ pub struct ContainerSpec {
     /// Hooks that run in this order after all mounts, while the root is still writable.
     #[prost(message, repeated, tag = "25")]
     pub hooks: Vec<Hook>,
+    /// Whether `HOME` in `env` comes from the user's entry in /etc/passwd, and not from the image or the pod.
+    #[prost(bool, tag = "40")]
+    pub has_default_home: bool,
+    /// Whether the first attached user loses no output: the container blocks while that user is slow, and its exit is
+    /// reported only after the user has disconnected. It needs `stdin_once`, and delays the logs of the whole pod.
+    #[prost(bool, tag = "41")]
+    pub waits_for_reader: bool,
 }
 
 /// The numeric user and groups of a process.

@@ -102,7 +102,16 @@ impl Supervisor {
         let terminal = container.spec.terminal.is_some();
 
         // Only the first client can get the early output. The container must not wait for a second client.
-        let early_output = self.containers.get_mut(&attach.name).and_then(Container::take_early_output);
+        let is_awaited = attach.from_start && container.spec.waits_for_reader;
+        let take_output = if is_awaited { Container::give_output_to_reader } else { Container::take_early_output };
+        let early_output = self.containers.get_mut(&attach.name).and_then(take_output);
+        if is_awaited
+            && early_output.is_some()
+            && let Some(client) = self.clients.get_mut(&request_id.client)
+        {
+            client.reader_of = Some(attach.name.clone());
+        }
+
         let outputs = match early_output.filter(|_| attach.from_start) {
             Some(outputs) => outputs,
             None => self.tap(log).map_err(|error| SetupError::node("copy the output", "", errno_of(&error)).0)?,
@@ -164,9 +173,18 @@ impl Supervisor {
 
     /// Records that the main process of a container has exited. Attached users get the exit code after the last output.
     pub(super) fn notify_attached_of_exit(&mut self, name: &str, code: i32) {
-        for session in self.clients.values_mut().filter_map(|client| client.exec.as_mut()) {
-            if session.attached.as_deref() == Some(name) && session.exited.is_none() {
-                session.ended(code, super::container::DRAIN_LIMITS);
+        for client in self.clients.values_mut() {
+            let mut limits = super::container::DRAIN_LIMITS;
+            if client.reader_of.is_some() {
+                // The log thread keeps this user's pipes open for as long as the user is slow.
+                limits.held_ms = u64::MAX;
+            }
+
+            if let Some(session) = &mut client.exec
+                && session.attached.as_deref() == Some(name)
+                && session.exited.is_none()
+            {
+                session.ended(code, limits);
             }
         }
     }

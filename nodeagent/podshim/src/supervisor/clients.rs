@@ -172,6 +172,11 @@ impl Supervisor {
             self.check_again_in(0);
         }
 
+        if let Some(container) = client.reader_of.as_ref().and_then(|name| self.containers.get_mut(name)) {
+            container.release_reader();
+            self.check_again_in(0);
+        }
+
         let Some(exec) = &client.exec else { return };
         exec.unwatch(&self.epoll);
         if let Some(name) = &exec.attached {
@@ -180,6 +185,7 @@ impl Supervisor {
                 self.release_stdin(name, false);
             }
         } else if exec.exited.is_none()
+            && !exec.is_detached
             && let Some(child) = self.children.get(&exec.pid)
         {
             // The user has disconnected, so kill the process and everything that it has started.

@@ -76,6 +76,8 @@ pub struct Container {
     pub stdin: Option<OwnedFd>,
     /// The output since the start, which is kept for the first client.
     pub early_output: Option<EarlyOutput>,
+    /// Whether the container waits for an attached user, see [`ContainerSpec::waits_for_reader`].
+    has_reader: bool,
     /// Set for a container with a terminal, until its command has started.
     console: Option<PendingConsole>,
     /// A handle on the main process.
@@ -180,6 +182,7 @@ impl Container {
     pub fn deadline_ms(&self) -> Option<u64> {
         let due_ms = match self.phase {
             Phase::Starting | Phase::Running => self.kill_at_ms,
+            Phase::Exiting { .. } if self.has_reader => None,
             Phase::Exiting { ref drain, .. } if self.log.is_some() => Some(drain.deadline_ms()),
             Phase::Exiting { since_ms, .. } => Some(since_ms + MAX_EXIT_MS),
             Phase::Exited(_) => None,
@@ -217,6 +220,22 @@ impl Container {
         is_complete.then_some(output.outputs)
     }
 
+    /// Like [`Self::take_early_output`], but the container keeps waiting for the user who reads these pipes.
+    pub fn give_output_to_reader(&mut self) -> Option<[Option<OwnedFd>; 2]> {
+        let output = self.early_output.take()?;
+        self.has_reader = true;
+        Some(output.outputs)
+    }
+
+    /// Stops waiting for the user of [`Self::give_output_to_reader`].
+    pub fn release_reader(&mut self) {
+        if std::mem::take(&mut self.has_reader)
+            && let Some(progress) = &self.progress
+        {
+            progress.first_client.stop_buffering();
+        }
+    }
+
     fn output_state(&self) -> OutputState {
         self.progress.as_ref().map_or(OutputState { bytes: 0, held_open: false }, |progress| progress.output_state())
     }
@@ -237,6 +256,8 @@ impl Container {
 
     /// Kills all processes of the container.
     pub fn kill_cgroup(&mut self) {
+        self.release_reader();
+
         if let Phase::Starting | Phase::Running = self.phase
             && let Some(init) = &self.init
         {
@@ -375,6 +396,7 @@ impl Supervisor {
             progress: resources.progress,
             stdin: resources.stdin,
             early_output: resources.early_output,
+            has_reader: false,
             console: resources.console,
             init: Pidfd::open(resources.pid).ok(),
             has_own_pids: resources.has_own_pids,
@@ -634,7 +656,7 @@ impl Supervisor {
         for container in self.containers.values_mut() {
             let output_state = container.output_state();
             let Phase::Exiting { ended, since_ms, drain } = &mut container.phase else { continue };
-            if container.early_output.is_some() {
+            if container.early_output.is_some() || container.has_reader {
                 continue;
             }
             if container.log.is_some() && !drain.is_over(output_state, now_ms) {
@@ -680,6 +702,7 @@ impl Supervisor {
 
         // From here on, do not delay the exit event for a client that might still attach.
         container.take_early_output();
+        container.release_reader();
 
         if matches!(container.phase, Phase::Starting | Phase::Running) {
             let at_ms = now_ms().saturating_add(kill.grace_ms);

@@ -11,7 +11,8 @@
 use std::os::fd::{AsFd, OwnedFd};
 
 use minipod_podshim::protocol::{
-    Empty, Exec, ExecInput, ExecOutput, Fault, Input, MAX_DATA_BYTES, Output, Refused, ResponseKind, Window,
+    ContainerSpec, Empty, Exec, ExecInput, ExecOutput, Fault, Input, MAX_DATA_BYTES, Output, Refused, ResponseKind,
+    Window,
 };
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -59,6 +60,7 @@ impl ExecSession {
             read_bytes: 0,
             cgroup: None,
             attached: None,
+            is_detached: false,
             terminal,
             watched: [false; 2],
             input_watched: false,
@@ -165,30 +167,27 @@ impl Supervisor {
         let container = known.filter(|_| self.stopping.is_none()).ok_or_else(|| refusal("it is not running"))?;
         let cgroup = container.cgroup().clone();
         let cgroup_files = cgroup.join_files_beside(container.pid()).map_err(|error| cgroup_refused(&error))?;
-        let spec = container.spec.clone();
+        let spec = spec_for_command(container.spec.clone(), exec);
         let init = container.init_fd().map_err(|failure| failure.0)?;
         let session = self.fork_exec(request_id, exec, (spec, init, cgroup_files)).map_err(|failure| failure.0)?;
-        Ok(ExecSession { cgroup: Some(cgroup), ..session })
+        Ok(ExecSession { cgroup: Some(cgroup), is_detached: exec.is_detached, ..session })
     }
 
     fn fork_exec(
         &mut self,
         request_id: RequestId,
         exec: &Exec,
-        (spec, init, cgroup_files): (
-            minipod_podshim::protocol::ContainerSpec,
-            OwnedFd,
-            minipod_podshim::cgroup::JoinFiles,
-        ),
+        (spec, init, cgroup_files): (ContainerSpec, OwnedFd, minipod_podshim::cgroup::JoinFiles),
     ) -> Result<ExecSession, SetupError> {
         let (report, reporter) = crate::pipe().or_node_error("make a pipe", "")?;
         let (stdio, ends) = match &exec.terminal {
-            Some(window) => self.terminal_streams(&exec.name, *window, exec.stdin)?,
+            _ if exec.is_detached => null_streams()?,
+            Some(window) => self.terminal_streams(&spec, *window, exec.stdin)?,
             None => pipe_streams(exec.stdin).or_node_error("make a pipe", "")?,
         };
 
         let mut env = exec.env.clone();
-        if stdio.terminal && !spec.env.iter().any(|pair| pair.starts_with("TERM=")) {
+        if stdio.terminal && !spec.env.iter().chain(&env).any(|pair| pair.starts_with("TERM=")) {
             env.push("TERM=xterm".to_owned());
         }
 
@@ -217,9 +216,14 @@ impl Supervisor {
     }
 
     /// Creates a terminal in the container's own devpts, so that processes in the container find it under its name.
-    fn terminal_streams(&self, name: &str, window: Window, stdin: bool) -> Result<(Stdio, SupervisorEnds), SetupError> {
-        let container = self.containers.get(name);
-        let owner = container.and_then(|container| container.spec.user.as_ref()).map_or(0, |user| user.uid);
+    fn terminal_streams(
+        &self,
+        spec: &ContainerSpec,
+        window: Window,
+        stdin: bool,
+    ) -> Result<(Stdio, SupervisorEnds), SetupError> {
+        let container = self.containers.get(&spec.name);
+        let owner = spec.user.as_ref().map_or(0, |user| user.uid);
         let owner = node_id(self.sandbox.id_range().as_ref(), owner)?;
         let pid = container.map_or(0, Container::pid);
         let (master, terminal) = terminal::open_in(pid, owner, window)?;
@@ -415,6 +419,33 @@ impl Supervisor {
 struct SupervisorEnds {
     outputs: [Option<OwnedFd>; 2],
     input: Option<OwnedFd>,
+}
+
+/// Gives a container's spec the user and the working directory of a command, and removes the variables that the command
+/// sets itself.
+fn spec_for_command(mut spec: ContainerSpec, exec: &Exec) -> ContainerSpec {
+    if exec.user.is_some() {
+        spec.user.clone_from(&exec.user);
+        if spec.has_default_home {
+            spec.env.retain(|pair| variable_name(pair) != "HOME");
+            spec.env.push(format!("HOME={}", exec.home));
+        }
+    }
+    if !exec.cwd.is_empty() {
+        spec.cwd.clone_from(&exec.cwd);
+    }
+
+    spec.env.retain(|pair| exec.env.iter().all(|own| variable_name(own) != variable_name(pair)));
+    spec
+}
+
+fn variable_name(pair: &str) -> &str {
+    pair.split_once('=').map_or(pair, |(name, _)| name)
+}
+
+fn null_streams() -> Result<(Stdio, SupervisorEnds), SetupError> {
+    let stdio = Stdio { stdin: open_dev_null()?, stdout: open_dev_null()?, stderr: open_dev_null()?, terminal: false };
+    Ok((stdio, SupervisorEnds { outputs: [None, None], input: None }))
 }
 
 fn pipe_streams(with_input: bool) -> std::io::Result<(Stdio, SupervisorEnds)> {

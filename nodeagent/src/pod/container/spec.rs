@@ -192,7 +192,8 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
     let argv = arguments(container, input.image, &environment)?;
     let mounts = super::mounts::all(input, &environment, readonly_root)?;
     let mut env: Vec<String> = environment.all.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    if !environment.all.iter().any(|(name, _)| name == "HOME") {
+    let has_default_home = !environment.all.iter().any(|(name, _)| name == "HOME");
+    if has_default_home {
         env.push(format!("HOME={}", user.home));
     }
 
@@ -237,7 +238,16 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
         apparmor_profile: input.apparmor_profile.clone(),
         devices: crate::volumes::external::devices(input.pod, input.container, input.paths),
         hooks: Vec::new(),
+        has_default_home,
+        waits_for_reader: exists_for_one_user(pod, container),
     })
+}
+
+/// Whether the whole pod is one command whose output a user reads, as with `minictl compose run`.
+fn exists_for_one_user(pod: &Pod, container: &Container) -> bool {
+    let spec = pod.spec();
+    let is_alone = matches!(spec.containers.as_slice(), [only] if only.name == container.name);
+    is_alone && container.stdin && container.stdin_once && spec.restart_policy == "Never"
 }
 
 /// Rejects fields that this agent does not support. The API server already rejects them. If such a field still arrives,

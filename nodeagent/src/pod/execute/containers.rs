@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use minipod_podshim::protocol::{ContainerSpec, LogSpec, Resize, ResizeContainer};
-use minipod_proto::Resource;
 use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::Container;
+use minipod_proto::{Resource, container_exits, node_loss};
 
+use super::layer::{self, LayerOrigin};
 use super::sandbox::{add_memory_limit_hint, hostnames, shared_memory};
 use super::{StepContext, StepError, StepOutput, container, set_mode, shim, threads};
 use crate::devices::DeviceEdits;
@@ -131,6 +132,7 @@ pub(super) fn prepare_run(
         root.lowers.push(context.host.paths.mount_points(has_token).to_string_lossy().into_owned());
     }
 
+    crate::devices::annotations::apply(&context.pod, &mut spec);
     devices.apply(&mut spec, &context.host.kubelet_dirs)?;
     if let Some(debug) = context.pod.spec().ephemeral_container(name) {
         spec.pid_of.clone_from(&debug.target_container_name);
@@ -142,6 +144,10 @@ pub(super) fn prepare_run(
 
     let paths = pod_paths.container(name, attempt);
     make_run_dirs(context, name, attempt)?;
+    if container_exits::policy_of(&context.pod, name).is_some() {
+        keep_layer(context, name, attempt, image)?;
+    }
+
     context.host.kubelet_dirs.link_log(&log);
     devices.add_hooks(&mut spec, &context.uid, &paths)?;
 
@@ -153,6 +159,18 @@ pub(super) fn prepare_run(
     let stop_signal = stop_signal(&container, Some(image));
     let process = Box::new(ProcessSettings { uid: user.uid, gid: user.gid, groups: user.groups, stop_signal });
     Ok((spec, process))
+}
+
+/// Gives a run the writable layer of the previous one.
+fn keep_layer(context: &StepContext, name: &str, attempt: u32, image: &ImageRecord) -> Result<(), FileError> {
+    let paths = context.paths();
+    let previous = attempt.checked_sub(1).map(|previous| paths.container(name, previous));
+    let origin =
+        LayerOrigin { image_id: image.id.as_str().to_owned(), boot_id: context.host.node.machine.info.boot_id.clone() };
+
+    let last_end = context.record.containers.get(name).and_then(|record| record.run.as_ref()?.ended());
+    let has_shut_down = last_end.is_some_and(|ended| ended.reason == node_loss::SHUTDOWN);
+    layer::hand_over(previous.as_ref(), &paths.container(name, attempt), &origin, has_shut_down)
 }
 
 /// Collects the values that the container's environment variables and mounts can refer to.

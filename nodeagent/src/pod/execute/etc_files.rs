@@ -1,12 +1,12 @@
 //! Writes a pod's /etc/hosts, /etc/hostname and /etc/resolv.conf.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use minipod_nodeagent_dns::CLUSTER_DOMAIN;
 use minipod_proto::Resource;
 
 use super::sandbox::hostnames;
-use super::{StepContext, StepError, set_mode};
+use super::{StepContext, StepError, network_names, set_mode};
 use crate::net::files;
 use minipod_fs::file_error;
 
@@ -18,11 +18,16 @@ const UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 pub(super) fn write(context: &StepContext) -> Result<(), StepError> {
     let spec = context.pod.spec();
     let names = hostnames(context)?;
-    let aliases: Vec<files::HostAlias> = spec
+    let mut aliases: Vec<files::HostAlias> = spec
         .host_aliases
         .iter()
         .map(|alias| files::HostAlias { ip: alias.ip.clone(), hostnames: alias.hostnames.clone() })
         .collect();
+
+    // A pod on the host network may start before the bridge exists.
+    let node = context.host.network.now().map_or(Ipv4Addr::LOCALHOST, |network| network.ranges().0.gateway());
+    aliases.extend(network_names::host_gateway(&context.pod, node));
+
     let hosts = if spec.host_network {
         files::etc_hosts_of_node(&std::fs::read_to_string("/etc/hosts").unwrap_or_default(), &aliases)
     } else {

@@ -12,7 +12,7 @@ use minipod_proto::Resource;
 use minipod_proto::runtime;
 use minipod_proto::v1::{ContainerPort, Pod};
 
-use super::{StepContext, StepError, StepOutput, blocking, shim, threads};
+use super::{StepContext, StepError, StepOutput, blocking, network_names, shim, threads};
 use crate::devices::nvidia;
 use crate::net::files::{HostnameInput, Hostnames};
 use crate::net::{Netns, PodNetwork, PortMapping, Protocol, files};
@@ -125,13 +125,14 @@ async fn attach_network_to(context: &StepContext, netns: Arc<Netns>) -> Result<P
         }
     }
 
-    let policies = Arc::clone(&context.host.policies);
+    let host = Arc::clone(&context.host);
     let pod = Arc::clone(&context.pod);
     let attach = move || {
-        let address = network.reserve(&uid, &policies.listed_addresses(&network)).map_err(StepError::Network)?;
-        policies.admit(&network, &pod, address).map_err(StepError::NodeNetwork)?;
+        let address = network.reserve(&uid, &host.policies.listed_addresses(&network)).map_err(StepError::Network)?;
+        host.policies.admit(&network, &pod, address).map_err(StepError::NodeNetwork)?;
         let attached = network.attach(&uid, &netns, &mappings).map_err(StepError::Network)?;
         network.add_ipv6(&uid, &netns).map_err(StepError::Network)?;
+        network_names::assign(&host.paths, &network, &pod, &netns, address)?;
         Ok(attached)
     };
     threads::run(attach).await
@@ -185,5 +186,9 @@ pub(super) async fn detach_network(context: StepContext) -> Result<StepOutput, S
     };
 
     context.host.policies.release(&context.uid.0);
-    blocking(move || network.detach(&context.uid.0).map_err(StepError::Network)).await
+    blocking(move || {
+        network_names::release(&context.host.paths, &network, &context.uid.0);
+        network.detach(&context.uid.0).map_err(StepError::Network)
+    })
+    .await
 }

@@ -95,8 +95,7 @@ pub fn record_exit(
         record_start(observed, attempt, sandbox, ended.started_wall_ms);
     }
 
-    let began = if ended.started_wall_ms == 0 { ended.finished_wall_ms } else { ended.started_wall_ms };
-    let delay = observed.backoff.ended(ended.finished_wall_ms.saturating_sub(began), max_backoff_ms);
+    let delay = observed.backoff.ended(ended.ran_ms(), max_backoff_ms);
     observed.backoff_ms = delay;
     observed.retry_ms = now_ms + delay;
     observed.image = Image::Unknown;

@@ -17,6 +17,7 @@ use minipod_proto::container_reasons::TerminationReason;
 pub mod backoff;
 mod compat;
 pub mod drain;
+pub mod exits;
 pub mod handover;
 pub mod model;
 #[cfg(test)]
@@ -155,7 +156,7 @@ impl ObservedPod {
     #[must_use]
     pub fn runs_again(&self, container: &ContainerSpecView, run: &model::Run) -> bool {
         let of_former_sandbox = container.kind == Kind::Init && run.sandbox != self.sandbox_attempt;
-        run.ended().is_some_and(|ended| of_former_sandbox || container.restarts(ended))
+        run.ended().is_some_and(|ended| of_former_sandbox || (container.restarts(ended) && !ended.stays_exited))
     }
 
     /// Whether the container has a process or is being started.
@@ -505,7 +506,7 @@ impl Planner<'_> {
         match run.map(|run| (run, run.ended())) {
             None => self.start(container, "the init list is done"),
             Some((_, None)) => {}
-            Some((run, Some(ended))) if container.restarts(ended) => {
+            Some((run, Some(_))) if self.observed.runs_again(container, run) => {
                 let why = match run {
                     run if self.is_in_current_sandbox(run) => "it ended and its restart policy says so",
                     run if sandbox_restart::is_over(run) => "the pod has begun anew",

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_diagnosis::{Context, ExitDetails, FailedProbe, FinishedRun, RunOutcome};
+use minipod_proto::container_exits::ExitPolicy;
 use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::helpers::Role;
 use serde::{Deserialize, Serialize};
@@ -78,6 +79,8 @@ pub struct ContainerSpecView {
     pub restart: RestartPolicy,
     /// The container's restartPolicyRules: exit codes after which it starts again, whatever the policy is.
     pub rules: Vec<RestartRule>,
+    /// Docker's restart policy, if the pod requests one for this container. See [`super::exits`].
+    pub exit_policy: Option<ExitPolicy>,
     /// The container's probes and hooks.
     pub gates: Gates,
     /// CPU and memory that it should have.
@@ -159,7 +162,8 @@ impl ContainerSpecView {
         self.kind.is_init_container() && self.injected.as_ref().is_none_or(is_awaited)
     }
 
-    /// Whether the container restarts in the same sandbox after the termination `ended`.
+    /// Whether the container restarts in the same sandbox after the termination `ended`, or may do so at a user's
+    /// request because it [stays exited](Ended::stays_exited).
     #[must_use]
     pub fn restarts(&self, ended: &Ended) -> bool {
         match self.kind {
@@ -341,6 +345,12 @@ pub struct Ended {
     /// end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<ExitDetails>,
+    /// Whether the container's [`ExitPolicy`] leaves it exited until a user starts it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stays_exited: bool,
+    /// How often that policy has restarted the container since a user last did, including after this run.
+    #[serde(default)]
+    pub policy_restarts: u32,
 }
 
 impl Ended {
@@ -353,11 +363,14 @@ impl Ended {
     /// The run as the diagnosis sees it.
     #[must_use]
     pub fn finished_run(&self) -> FinishedRun {
-        let duration_ms = match self.started_wall_ms {
-            0 => 0,
-            started_ms => i64::try_from(self.finished_wall_ms.saturating_sub(started_ms)).unwrap_or(i64::MAX),
-        };
+        let duration_ms = i64::try_from(self.ran_ms()).unwrap_or(i64::MAX);
         FinishedRun { reason: self.typed_reason(), exit_code: self.exit_code, duration_ms, details: self.details }
+    }
+
+    /// How long the run has lasted. 0 if it never started.
+    #[must_use]
+    pub fn ran_ms(&self) -> u64 {
+        if self.started_wall_ms == 0 { 0 } else { self.finished_wall_ms.saturating_sub(self.started_wall_ms) }
     }
 
     /// What the end of the run says about its container.

@@ -54,6 +54,7 @@ mod tests {
             image: image.into(),
             restart: RestartPolicy::Never,
             rules: Vec::new(),
+            exit_policy: None,
             gates: Gates::default(),
             resources: Resources::default(),
             resize: ResizePolicy { cpu_restarts: true, memory_restarts: false },

@@ -9,6 +9,7 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use minipod_proto::container_exits::ExitPolicy;
 use minipod_proto::node_loss::SHUTDOWN;
 
 use super::model::*;
@@ -55,6 +56,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
                 image: String::new(),
                 restart,
                 rules: rules(options),
+                exit_policy: exit_policy(options),
                 gates: gates(options),
                 resources: resources(options),
                 resize: ResizePolicy {
@@ -96,6 +98,13 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
 fn gates(options: &str) -> Gates {
     let has = |option| options.split(',').any(|word| word == option);
     Gates { post_start: has("post"), pre_stop: has("pre"), startup: has("startup"), readiness: has("ready") }
+}
+
+/// Parses the presence of Docker's restart policy: `app:x+policy`, `app:x+policy,server`.
+fn exit_policy(options: &str) -> Option<ExitPolicy> {
+    let mut policy = ExitPolicy::default();
+    policy.server = options.contains("server");
+    options.contains("policy").then_some(policy)
 }
 
 /// Parses restartPolicyRules: `app:x+in42,in43`, `app:x+notin0`, `app:x+allin88`.
@@ -261,6 +270,11 @@ fn parse_run(observed: &mut ObservedPod, words: &[&str]) {
             ("restart", _) => {
                 if let RunState::Ended(ended) = &mut run.state {
                     ended.restart = true;
+                }
+            }
+            ("stays", _) => {
+                if let RunState::Ended(ended) = &mut run.state {
+                    ended.stays_exited = true;
                 }
             }
             ("posted", _) => container.health.post_started = true,

@@ -376,7 +376,12 @@ fn state_between_runs(
         return Some(waiting(WaitingReason::CrashLoopBackOff, &message));
     }
 
-    is_of_earlier_sandbox(run, observed).then(|| waiting(WaitingReason::PodInitializing, ""))
+    if is_of_earlier_sandbox(run, observed) {
+        return Some(waiting(WaitingReason::PodInitializing, ""));
+    }
+
+    // With Docker's restart policies, clients take the state `terminated` as final.
+    container.exit_policy.is_some().then(|| waiting(WaitingReason::ContainerCreating, ""))
 }
 
 /// Whether an earlier container of the init list still has to succeed or start up in this sandbox.
@@ -538,6 +543,7 @@ fn conditions(
         .filter(|view| !matches!(view.kind, Kind::Init | Kind::Debug) && !view.ready)
         .filter_map(|view| spec.container(&view.name))
         .filter(|container| Version::of(container, spec, observed).is_none_or(Version::holds_back_readiness))
+        .filter(|container| !super::exits::is_dispensable(container, spec, observed))
         .map(ContainerSpecView::public_name)
         .collect();
 

@@ -81,6 +81,7 @@ async fn error_of(shim: &Shim, feature: &str) -> ShimError {
         "devices" => shim.start(ContainerSpec { devices: vec![protocol::Device::default()], ..container }).await.err(),
         "exec" => shim.exec("app", 0, &argv, plain).await.err(),
         "terminals" => shim.exec("app", 0, &argv, ExecStreams { terminal, ..plain }).await.err(),
+        "options of exec" => shim.exec_with_options(protocol::Exec::default()).await.err(),
         "attaching" => shim.attach("app", 0, plain, false).await.err(),
         "resizes" => shim.resize(protocol::Resize::default()).await.err(),
         "forgetting" => shim.forget("app").await.err(),
@@ -94,7 +95,7 @@ async fn error_of(shim: &Shim, feature: &str) -> ShimError {
 #[tokio::test]
 async fn a_supervisor_only_gets_requests_that_its_feature_level_supports() {
     // Each request, and the first feature level that supports it. 0 stands for supervisors that report no level.
-    const SINCE: [(&str, u32); 18] = [
+    const SINCE: [(&str, u32); 19] = [
         ("sandbox", 0),
         ("container", 0),
         ("exec", 0),
@@ -113,6 +114,7 @@ async fn a_supervisor_only_gets_requests_that_its_feature_level_supports() {
         ("AppArmor", 7),
         ("forgetting", 9),
         ("devices", 10),
+        ("options of exec", 11),
     ];
 
     let newest = SINCE.iter().map(|(_, since)| *since).max();

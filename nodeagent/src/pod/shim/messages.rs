@@ -38,10 +38,7 @@ pub fn convert_exit(ended: &protocol::Ended) -> Ended {
         message: String::new(),
         started_wall_ms: ended.started_wall_ms,
         finished_wall_ms: ended.finished_wall_ms,
-        restart: false,
-        is_stopped: false,
-        is_unhealthy: false,
-        details: None,
+        ..Ended::default()
     }
 }
 

@@ -108,6 +108,8 @@ const DEADLINE_SINCE: u32 = 8;
 const FORGET_SINCE: u32 = 9;
 /// The first level at which a supervisor passes devices to containers and runs hooks.
 const DEVICES_SINCE: u32 = 10;
+/// The first level with a command's own user, working directory and environment.
+const EXEC_OPTIONS_SINCE: u32 = 11;
 
 /// The result of the search for a pod's supervisor.
 #[derive(Debug)]
@@ -354,6 +356,15 @@ impl Shim {
         let name = name.to_owned();
         let argv = argv.to_vec();
         let exec = protocol::Exec { name, attempt, argv, stdin, terminal, ..protocol::Exec::default() };
+        self.begin_process("run the program", RequestKind::Exec(exec)).await
+    }
+
+    /// Runs a command that has its own user, working directory or environment, or is detached.
+    ///
+    /// # Errors
+    /// As for [`Self::exec`], and [`ShimError::TooOld`] when the supervisor would ignore these options.
+    pub async fn exec_with_options(&self, exec: protocol::Exec) -> Result<ExecProcess, ShimError> {
+        self.require_level(EXEC_OPTIONS_SINCE, "the options of exec")?;
         self.begin_process("run the program", RequestKind::Exec(exec)).await
     }
 

@@ -330,5 +330,5 @@ fn is_meant_to_run(container: &ContainerSpecView, observed: &ObservedPod) -> boo
     let ended = observed.container(&container.name).run.as_ref().and_then(Run::ended);
     matches!(container.kind, Kind::App | Kind::Sidecar)
         && container.injected.as_ref().is_none_or(|injected| injected.role == Role::Current)
-        && ended.is_none_or(|ended| container.restarts(ended))
+        && ended.is_none_or(|ended| container.restarts(ended) && !ended.stays_exited)
 }

@@ -23,6 +23,9 @@ pub(super) struct PodDrain {
     progress: DrainProgress,
     /// The keys of the headless Services that have listed the pod.
     headless_services: Vec<String>,
+    /// The keys of the pod's Services that forward all ports. Every Compose service has one, so they delay the stop
+    /// signal only if another pod can take the connections.
+    lasting_services: Vec<String>,
     /// Runs [`await_other_nodes`].
     request: JoinSet<bool>,
 }
@@ -31,7 +34,10 @@ impl Worker {
     /// Starts to drain the pod if it is an endpoint. Returns the longest drain time.
     pub(super) fn begin_drain(&mut self, grace_ms: u64) -> u64 {
         let ip = &self.pod.status().pod_ip;
-        let is_proxied = self.host.services.is_endpoint(ip, true);
+        let proxying = self.host.services.proxying_to(ip);
+        let is_proxied = proxying.iter().any(|service| !service.forwards_all_ports);
+        let lasting = proxying.iter().filter(|service| service.forwards_all_ports);
+        let lasting_services = lasting.map(|service| service.key.clone()).collect();
 
         // The node's address may be listed for another pod.
         let headless_services = if self.spec.host_network {
@@ -39,12 +45,13 @@ impl Worker {
         } else {
             self.host.services.headless_services_of(self.pod.namespace(), ip)
         };
-        if !is_proxied && headless_services.is_empty() {
+        if proxying.is_empty() && headless_services.is_empty() {
             return 0;
         }
 
         let progress = DrainProgress { is_proxied, ..DrainProgress::default() };
-        self.drain = Some(Box::new(PodDrain { progress, headless_services, request: JoinSet::new() }));
+        self.drain =
+            Some(Box::new(PodDrain { progress, headless_services, lasting_services, request: JoinSet::new() }));
         progress.length_ms(grace_ms)
     }
 
@@ -81,6 +88,7 @@ impl PodDrain {
             self.progress.removed_ms = Some(passed_ms);
         }
 
+        self.progress.is_proxied |= services.has_ready_endpoint(&self.lasting_services, |address| address != ip);
         self.progress.has_dns_alternative =
             services.has_ready_endpoint(&self.headless_services, |address| address != ip);
 

@@ -15,6 +15,8 @@ mod desired;
 #[cfg(test)]
 mod diagnosis_tests;
 mod draining;
+#[cfg(test)]
+mod exit_tests;
 mod lease;
 mod outcomes;
 mod probing;

@@ -27,7 +27,7 @@ use crate::pod::plan::model::{
     Shim as ShimState, Step,
 };
 use crate::pod::plan::restart_reason::restart_reason;
-use crate::pod::plan::{LEASE_EXPIRED, shutdown};
+use crate::pod::plan::{LEASE_EXPIRED, exits, shutdown};
 use crate::pod::shim::ShimError;
 use crate::volumes::VolumeError;
 
@@ -220,6 +220,8 @@ impl Worker {
 
     pub(super) fn record_run_end(&mut self, name: &str, (attempt, sandbox): (u32, u32), mut ended: Ended) {
         let is_ending = self.is_ending();
+        let is_interrupted =
+            self.is_stopping() || self.observed.shim == ShimState::Dead || self.observed.sandbox == SandboxState::Ended;
         let observed = self.observed.containers.entry(name.to_owned()).or_default();
         let is_newest_run = !is_ending && observed.run.as_ref().is_some_and(|run| run.attempt == attempt);
         let spec = if is_newest_run { self.spec.container(name) } else { None };
@@ -266,21 +268,33 @@ impl Worker {
             && observed.pending_kill.as_ref().is_some_and(|kill| kill.why != REPLACED && kill.why != RESTARTED)
             && self.spec.container(name).is_some_and(|container| restart_reason(container, observed).is_none());
 
+        let exit_policy = self.spec.container(name).and_then(|container| container.exit_policy);
+        if let Some(policy) = exit_policy {
+            exits::decide(policy, observed, &mut ended, is_interrupted);
+        }
+
         if is_unrecorded && !is_ending && self.spec.shutdown_ms.is_none() {
-            let is_done = ended.exit_code == 0 && spec.is_some_and(|container| !container.restarts(&ended));
+            let is_over = ended.stays_exited || spec.is_some_and(|container| !container.restarts(&ended));
+            let is_done = ended.exit_code == 0 && is_over;
             let crash = if changed || is_done { None } else { super::sidecars::crash_of(observed, &ended) };
             self.record.observations.record_termination(name, attempt, crash.as_ref());
         }
 
         ended.details = exit_details(observed, attempt, &ended);
 
-        let times = (boot_ms(), self.host.settings.max_restart_backoff_ms);
-        if !record_exit(observed, (attempt, sandbox), ended, times) {
+        let now_ms = boot_ms();
+        let max_backoff_ms = self.host.settings.max_restart_backoff_ms;
+        let docker_delay_ms = exits::next_delay_ms(observed.backoff_ms, ended.ran_ms(), max_backoff_ms);
+        let stays_exited = ended.stays_exited;
+        if !record_exit(observed, (attempt, sandbox), ended, (now_ms, max_backoff_ms)) {
             return;
         }
 
-        if is_expired || changed || is_by_shutdown || is_replaced || is_requested {
+        if is_expired || changed || is_by_shutdown || is_replaced || is_requested || stays_exited {
             forget(observed);
+        } else if exit_policy.is_some() {
+            observed.backoff_ms = docker_delay_ms;
+            observed.retry_ms = now_ms + docker_delay_ms;
         }
 
         let backs_off = observed.backoff_ms > 0;

@@ -18,7 +18,8 @@ fn send(worker: &mut Worker, action: WorkerAction) -> oneshot::Receiver<Result<(
 
 fn restart(container_id: &str) -> WorkerAction {
     let container_id = container_id.to_owned();
-    WorkerAction::Restart(ContainerRestartStart { container: "app".into(), container_id, user: "ann".into() })
+    let user = "ann".into();
+    WorkerAction::Restart(ContainerRestartStart { container: "app".into(), container_id, user, ..Default::default() })
 }
 
 fn exit(worker: &mut Worker, attempt: u32) {

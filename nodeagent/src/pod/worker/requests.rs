@@ -9,6 +9,7 @@ use super::Worker;
 use crate::api::events::Severity;
 use crate::clock::boot_ms;
 use crate::pod::plan::backoff::forget;
+use crate::pod::plan::exits;
 use crate::pod::plan::model::{Image, PendingKill, RESTARTED};
 use crate::pod::state::{WorkerAction, WorkerRequest};
 
@@ -53,7 +54,7 @@ impl Worker {
         !hides_failure && self.probes.containers.values().all(|probes| probes.has_caught_up(*as_of_ms))
     }
 
-    /// Stops a running container so that it starts again, or ends the back-off of one that has exited.
+    /// Stops a running container so that it starts again, or starts one that has exited without delay.
     fn restart_container(&mut self, start: &ContainerRestartStart) -> Result<(), Status> {
         let (name, attempt) = self.restartable_run(&start.container)?;
 
@@ -67,9 +68,11 @@ impl Worker {
         let is_running = self.observed.is_live(&name);
         let observed = self.observed.containers.entry(name.clone()).or_default();
         forget(observed);
+        exits::start_again(observed);
         if is_running {
             // A kill for a failed probe stays a failure.
-            let deadline_ms = boot_ms().saturating_add(self.spec.grace_ms);
+            let grace_ms = start.grace_period_seconds.map_or(self.spec.grace_ms, |seconds| u64::from(seconds) * 1_000);
+            let deadline_ms = boot_ms().saturating_add(grace_ms);
             observed.pending_kill.get_or_insert(PendingKill { why: RESTARTED.to_owned(), deadline_ms });
         } else if matches!(observed.image, Image::Failed { .. }) {
             observed.image = Image::Unknown;
@@ -99,6 +102,9 @@ impl Worker {
         match self.spec.container(name).zip(self.observed.container(name).run.as_ref()) {
             None => refuse("has not started yet"),
             Some((container, run)) if run.is_running() || self.observed.runs_again(container, run) => {
+                Ok((name.to_owned(), run.attempt))
+            }
+            Some((container, run)) if exits::stays_exited(container, &self.observed) => {
                 Ok((name.to_owned(), run.attempt))
             }
             Some(_) => refuse("has finished: replace the pod"),

@@ -14,6 +14,7 @@ use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::any_container;
 use crate::pod::container::memory::tiny_memory_limit_of;
 use crate::pod::plan::backoff::step_delay_ms;
+use crate::pod::plan::exits;
 use crate::pod::plan::model::{Ended, SandboxState, Shim as ShimState, Step};
 use crate::pod::shim::{FoundShim, Shim, ShimEvent, convert_exit, sandbox_state, unread_events};
 use crate::pod::termination;
@@ -90,6 +91,7 @@ impl Worker {
 
         tracing::warn!(pod = %self.spec.display_name, sandbox, error = message, "a sandbox ended");
         self.forget_steps_in(sandbox);
+        exits::resume_after_sandbox(&mut self.observed, sandbox);
 
         let mut runs = self.observed.containers.values().filter_map(|observed| observed.run.as_ref());
         if runs.any(|run| run.sandbox == sandbox) {
@@ -176,13 +178,14 @@ impl Worker {
     }
 
     fn handle_supervisor_death(&mut self) {
+        // The last exits that it has seen may have the same cause as its death, such as a shutdown.
+        self.observed.shim = ShimState::Dead;
         for event in unread_events(&self.host.paths.pod(&self.uid)) {
             self.handle_shim_event(event);
         }
 
         let message = "the pod's supervisor died; its containers are killed";
         self.pod_event(Severity::Warning, "SandboxLost", message.to_owned());
-        self.observed.shim = ShimState::Dead;
         self.observed.sandbox = SandboxState::Ended;
         self.mark_runs_killed(message);
     }
@@ -207,12 +210,12 @@ impl Worker {
                 message: message.to_owned(),
                 started_wall_ms,
                 finished_wall_ms: wall_ms(),
-                restart: false,
-                is_stopped: false,
-                is_unhealthy: false,
-                details: None,
+                ..Ended::default()
             };
             self.record_run_end(&name, (attempt, sandbox), ended);
+
+            // The container has not exited by itself.
+            exits::start_again(self.observed.containers.entry(name).or_default());
         }
     }
 }

@@ -56,11 +56,32 @@ impl Project<'_> {
     }
 
     pub fn state(&self) -> Vec<String> {
-        self.user.state(SHOP, &UNCHANGED)
+        // The current `up` adds its own records, which no pod reads.
+        let mut state = self.user.state(SHOP, &UNCHANGED);
+        state.retain(|line| !line.starts_with("configmaps minipod.compose-"));
+        state
     }
 
+    /// The second `up` finds what the first one has recorded.
     pub fn up_with_current_minictl(&self) {
-        self.user.current(&self.command(SHOP, "up"));
+        fs::write(self.directory.path().join("uploads/stale"), "never uploaded\n").expect("written");
+
+        for _ in 0..2 {
+            let preview = self.user.current(&self.command(SHOP, "up --dry-run"));
+            assert!(preview.lines().all(|step| step.starts_with("prepare")), "{preview}");
+            self.user.current(&self.command(SHOP, "up"));
+        }
+    }
+
+    /// New pods get the current translation, but keep the claim, because the local directory is stale.
+    pub fn assert_new_pods_keep_the_claims(&self) {
+        self.user.current(&self.command(SHOP, "up --force-recreate --no-deps db"));
+
+        for (service, is_current) in [("db", true), ("web", false)] {
+            let deployment = self.user.current(&format!("get deployment/{service} -n {SHOP} -o json"));
+            assert_eq!(deployment.contains("compose.minipod.dev/translation"), is_current, "{service}");
+        }
+        assert_eq!(self.shell(SHOP, "cat /uploads/*"), "from the directory\nfrom the app\n");
     }
 
     /// `down --volumes` deletes the named volume, and keeps what the app has written to the mounted directory.

@@ -60,6 +60,7 @@ fn a_rolling_upgrade_keeps_projects_rollouts_alerts_and_encryption() {
     rollouts::undo_with_old_minictl(&user);
     alerts.assert_delivery_continues();
     pulled.assert_only_up_follows_the_tag();
+    project.assert_new_pods_keep_the_claims();
     project.assert_down_keeps_only_the_directory();
 }
 

@@ -15,6 +15,7 @@ use super::{
     observe::{ObservedPod, PodStage},
     pull_targets::Constraints,
     record::{RolloutProgress, timer_start},
+    unhealthy::HealthLimits,
 };
 use crate::{
     ControllerPlan, PlanContext, SharedObject,
@@ -82,6 +83,7 @@ pub(super) struct ReplicaSetEvaluation<'a> {
     /// Whether all images are pinned, which shows that they exist.
     pub is_pinned: bool,
     pub rules: RolloutRules,
+    pub health_limits: HealthLimits,
     /// Whether the old pods are running but none is ready. If new pods then become unready, the cause is common to
     /// both.
     pub is_stable_down: bool,
@@ -91,7 +93,13 @@ pub(super) struct ReplicaSetEvaluation<'a> {
 }
 
 impl ReplicaSetEvaluation<'_> {
+    /// The pods that serve, or have completed.
     pub fn ready(&self) -> impl Iterator<Item = &ObservedPod<'_>> {
+        self.pods.iter().filter(|seen| seen.is_good())
+    }
+
+    /// The pods that need an observation period.
+    fn serving(&self) -> impl Iterator<Item = &ObservedPod<'_>> {
         self.pods.iter().filter(|seen| seen.stage == PodStage::Ready)
     }
 
@@ -142,9 +150,9 @@ impl ReplicaSetEvaluation<'_> {
 
     /// When the observation period of the ready pods ends. `None` if no pod is ready.
     fn observation_end(&self, progress: &RolloutProgress) -> Option<Time> {
-        let mut seconds = self.ready().map(ObservedPod::seconds_to_be_killed).max()?.max(self.rules.observation_s());
+        let mut seconds = self.serving().map(ObservedPod::seconds_to_be_killed).max()?.max(self.rules.observation_s());
         if self.rules.has_predecessor {
-            seconds = seconds.max(seconds_to_fail(self.ready().flat_map(|seen| seen.pod.spec().all_containers())));
+            seconds = seconds.max(seconds_to_fail(self.serving().flat_map(|seen| seen.pod.spec().all_containers())));
         }
 
         Some(timer_start(progress.ready_since_ms, self.context).plus_seconds(seconds))
@@ -152,7 +160,7 @@ impl ReplicaSetEvaluation<'_> {
 
     /// Lets the ready pods pass once their nodes have acknowledged that nothing is unreported.
     fn finish_observation(&self, end: Time, plan: &mut ControllerPlan) -> EvaluationResult {
-        match acknowledgement::request(self.ready().map(|seen| seen.pod), end, self.context, plan) {
+        match acknowledgement::request(self.serving().map(|seen| seen.pod), end, self.context, plan) {
             Acknowledgement::Complete => EvaluationResult::Passed,
             Acknowledgement::Pending => {
                 EvaluationResult::Open(Some(RolloutWait::Observation { until_ms: end.unix_ms() }))
@@ -173,9 +181,11 @@ impl ReplicaSetEvaluation<'_> {
             PodStage::LacksImage => FailureKind::ImageRejected,
             PodStage::Misconfigured => FailureKind::Misconfigured,
             PodStage::Unschedulable => FailureKind::Unschedulable,
-            PodStage::Starting | PodStage::AwaitsUpload | PodStage::Ready | PodStage::NoLongerReady => {
-                FailureKind::NotReady
-            }
+            PodStage::Starting
+            | PodStage::AwaitsUpload
+            | PodStage::Ready
+            | PodStage::Completed
+            | PodStage::NoLongerReady => FailureKind::NotReady,
         }
     }
 
@@ -203,6 +213,8 @@ impl ReplicaSetEvaluation<'_> {
         let context = self.context;
         let why = seen.why.clone();
         let since = timer_start(seen.since_ms.max(progress.since_ms), context);
+        let is_unhealthy = seen.stage == PodStage::Starting
+            && self.health_limits.unhealthy_at(seen.pod, since).is_some_and(|end| context.is_due_or_requeue(end, plan));
         let mut has_lasted = |seconds: i64| context.is_due_or_requeue(since.plus_seconds(seconds), plan);
 
         // The first rollout has no pods to protect, so it does not wait for a readiness probe that has just passed.
@@ -216,12 +228,14 @@ impl ReplicaSetEvaluation<'_> {
         let state = match seen.stage {
             PodStage::Ready => UpdatedPodState::Up { since: timer_start(progress.ready_since_ms, context), probes },
             PodStage::Crashed | PodStage::LacksImage => UpdatedPodState::Settled(PodFinding::Broken(cause(why))),
+            PodStage::Starting if is_unhealthy => UpdatedPodState::Settled(PodFinding::Broken(cause(why))),
             PodStage::Misconfigured if has_lasted(BLOCKED_TIMEOUT_S) => {
                 UpdatedPodState::Settled(PodFinding::Broken(cause(why)))
             }
             PodStage::NoLongerReady if !self.is_stable_down && !has_lasted(self.rules.deadline_s) => {
                 UpdatedPodState::Settled(PodFinding::AppFailed(cause(why)))
             }
+            PodStage::Completed => UpdatedPodState::Settled(PodFinding::Verified),
             PodStage::Ended => UpdatedPodState::Settled(PodFinding::PodFailed),
             PodStage::AwaitsUpload => UpdatedPodState::Changing { since: context.now },
             PodStage::Unschedulable | PodStage::Starting | PodStage::Misconfigured | PodStage::NoLongerReady => {

@@ -30,6 +30,7 @@ mod retries;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod unhealthy;
 mod unstarted;
 
 use std::collections::BTreeMap;
@@ -213,7 +214,7 @@ fn true_counts(set: &StoredReplicaSet, context: &PlanContext, plan: &mut Control
         return PodCounts::of(status);
     }
     let owned = set.children(context.view, Kind::Pod);
-    let ready = || pods::pods(&owned).filter(|(_, pod)| pods::is_active(pod) && pods::is_ready(pod));
+    let ready = || pods::pods(&owned).filter(|(_, pod)| pods::is_active(pod) && pods::counts_as_ready(pod));
     let available = ready().filter(|(_, pod)| pods::is_available(pod, set.spec().min_ready_seconds, context, plan));
     PodCounts { available: count(available).min(status.replicas), ready: count(ready()).min(status.replicas) }
 }

@@ -55,6 +55,23 @@ impl<'a> ObservedPod<'a> {
         Some(ObservedPod { pod, stage, container, why, since_ms: since_ms.max().unwrap_or(0) })
     }
 
+    /// Whether the pod serves, or has done its work.
+    pub fn is_good(&self) -> bool {
+        matches!(self.stage, PodStage::Ready | PodStage::Completed)
+    }
+
+    /// Counts an exit with 0 as a crash, because the pod replaces one that was running.
+    pub fn reject_completion(&mut self) {
+        if self.stage == PodStage::Completed {
+            self.stage = PodStage::Crashed;
+            self.why = format!(
+                "container {} has exited with code 0, but the last good revision was running; if that is intended, \
+                 stop the workload first",
+                self.container
+            );
+        }
+    }
+
     /// Whether the failure came from a running process. Otherwise the pod could not start.
     pub fn has_run(&self) -> bool {
         own_containers(self.pod).any(|(_, status)| status.name == self.container && has_begun(status))

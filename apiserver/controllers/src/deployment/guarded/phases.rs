@@ -12,7 +12,7 @@
 
 use minipod_api_types::{image_pins::ImagePins, revision_record::pins_of};
 use minipod_proto::{
-    claims,
+    Kind, Resource, claims, container_exits,
     releases::{FailureKind, MAX_RETRIES, ReleasePhase, ReleaseSettings, RolloutWait},
     templates,
 };
@@ -20,9 +20,10 @@ use minipod_proto::{
 use super::{
     super::{REVISION, StoredDeployment, StoredReplicaSet, number, scaling::PodCounts},
     evaluation::{EvaluationResult, ReplicaSetEvaluation, RolloutFailure, pods_since},
-    observe::{ObservedPod, PodStage},
+    observe::ObservedPod,
     pull_first::{self, PullState},
     record::{RolloutProgress, RolloutRecord, timer_start},
+    unhealthy::HealthLimits,
     unstarted::{self, FinalStatuses, UnstartedPods},
 };
 use crate::{
@@ -77,6 +78,7 @@ impl<'a> PhaseInputs<'a> {
             if record.is_settled() && self.needs_permission(&record) {
                 record.unstarted = Some(UnstartedPods::none_since(self.context.now));
             }
+            record.replaces_running |= self.may_stay_exited() && self.is_stable_running(&record);
             record.switch_to(wanted, self.context.now);
         }
 
@@ -105,6 +107,9 @@ impl<'a> PhaseInputs<'a> {
         if record.is_settled() {
             record.unstarted = None;
         }
+        if record.is_settled() || self.replicas() == 0 {
+            record.replaces_running = false;
+        }
 
         (record, findings)
     }
@@ -116,6 +121,18 @@ impl<'a> PhaseInputs<'a> {
     pub fn find(&self, name: &str) -> Option<(&'a StoredReplicaSet, PodCounts)> {
         let mut all = self.sets.iter().zip(self.counts.iter().copied());
         all.find(|(set, _)| set.name() == name && !set.is_terminating())
+    }
+
+    /// Whether the new pods have Docker's restart policies.
+    fn may_stay_exited(&self) -> bool {
+        let pod = templates::pod_of(&self.deployment.object);
+        pod.is_some_and(|pod| pod.meta().annotations.contains_key(container_exits::ANNOTATION))
+    }
+
+    fn is_stable_running(&self, record: &RolloutRecord) -> bool {
+        let Some((stable, _)) = self.find(&record.verdict.stable) else { return false };
+        let owned = stable.children(self.context.view, Kind::Pod);
+        pods::pods(&owned).any(|(_, pod)| pods::is_active(pod) && pods::is_ready(pod))
     }
 
     /// Whether no other ReplicaSet has pods.
@@ -240,8 +257,20 @@ impl<'a> PhaseInputs<'a> {
             deadline_s: self.deployment.spec().progress_deadline_seconds(),
             has_predecessor: stable.is_some(),
         };
+
+        let mut observed: Vec<ObservedPod> =
+            pods::pods(owned).filter_map(|(_, pod)| ObservedPod::of(pod, allowed_exits, context)).collect();
+        if record.replaces_running && record.is_unverified(name) {
+            observed.iter_mut().for_each(ObservedPod::reject_completion);
+        }
+
+        // The limits describe the new revision's probes.
+        let is_stable = name == record.verdict.stable;
+        let health_limits = if is_stable { HealthLimits::default() } else { HealthLimits::of(self.deployment.meta()) };
+
         ReplicaSetEvaluation {
-            pods: pods::pods(owned).filter_map(|(_, pod)| ObservedPod::of(pod, allowed_exits, context)).collect(),
+            health_limits,
+            pods: observed,
             refusal,
             lacks_pods: self.find(name).is_none_or(|(set, _)| set.status().replicas < set.spec().replicas),
             lacks_copy: refusal.is_some()
@@ -291,8 +320,10 @@ impl<'a> PhaseInputs<'a> {
         let mut is_evaluating = false;
         if needs_proof {
             let after_failure = self.after_failure(record);
-            // Failing fast helps only if a rollback is possible.
-            let of_start = if after_failure == ReleasePhase::GoingBack { 0 } else { ALLOWED_STARTUP_EXITS };
+            // Failing fast helps only if a rollback is possible, and brings back pods that serve.
+            let fails_fast =
+                after_failure == ReleasePhase::GoingBack && (record.replaces_running || !self.may_stay_exited());
+            let of_start = if fails_fast { 0 } else { ALLOWED_STARTUP_EXITS };
             let owned = self.pods_of(&name, record);
             let evaluation = self.evaluation(&name, &owned, record.progress.forgiven_exits.max(of_start), record);
             let ready = count(evaluation.ready());
@@ -344,7 +375,7 @@ impl<'a> PhaseInputs<'a> {
         let mut evaluation = self.evaluation(&name, &owned, i64::MAX, record);
 
         // Only the observation period matters here: the rollout has already failed.
-        evaluation.pods.retain(|seen| seen.stage == PodStage::Ready);
+        evaluation.pods.retain(ObservedPod::is_good);
         evaluation.refusal = None;
         if !record.progress.could_not_start {
             evaluation.rules.pause_s = evaluation.rules.pause_s.max(RECOVERY_S);
@@ -407,7 +438,7 @@ impl<'a> PhaseInputs<'a> {
     fn fault_of_stable(&self, record: &mut RolloutRecord, plan: &mut ControllerPlan) -> Option<RolloutFailure> {
         let owned = self.pods_of(&record.verdict.stable, record);
         let mut evaluation = self.evaluation(&record.verdict.stable, &owned, ALLOWED_STARTUP_EXITS, record);
-        evaluation.pods.retain(|seen| !pods::is_ready(seen.pod));
+        evaluation.pods.retain(|seen| !pods::counts_as_ready(seen.pod));
         let deadline_s = evaluation.rules.deadline_s;
         let has_unready_pod = !evaluation.pods.is_empty();
 

@@ -22,6 +22,10 @@ pub(super) struct RolloutRecord {
     /// a rollout that does not succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unstarted: Option<UnstartedPods>,
+    /// Whether a pod of the stable revision was running when it was to be replaced by pods that may stay exited. It
+    /// outlives a rollout that does not succeed.
+    #[serde(default, rename = "replacesRunning", skip_serializing_if = "is_default")]
+    pub replaces_running: bool,
 }
 
 /// The controller's own part of the record. Its size does not grow with the replicas.
@@ -88,13 +92,15 @@ impl RolloutRecord {
             verdict: ReleaseVerdict { set, stable, ..ReleaseVerdict::default() },
             progress: RolloutProgress { since_ms: now.unix_ms(), needs_pull, ..RolloutProgress::default() },
             unstarted: None,
+            replaces_running: false,
         }
     }
 
     /// Begins the rollout of `set`, and keeps what is known about earlier ones.
     pub fn switch_to(&mut self, set: String, now: Time) {
         let unstarted = self.unstarted.take();
-        *self = RolloutRecord { unstarted, ..RolloutRecord::begin(set, self.verdict.stable.clone(), now) };
+        let begun = RolloutRecord::begin(set, self.verdict.stable.clone(), now);
+        *self = RolloutRecord { unstarted, replaces_running: self.replaces_running, ..begun };
     }
 
     /// Begins another attempt of a failed rollout.

@@ -108,6 +108,7 @@ impl<'a> NamespaceClaims<'a> {
                 let from = if source.copy.name == name { String::new() } else { source.copy.name.clone() };
                 let fill = groups.entry(source.instant()).or_insert_with(|| self.empty_fill(source));
                 fill.spec.claims.push(RestoredClaim { name: name.to_owned(), from });
+                fill.has_host_paths |= !source.copy.host_paths.is_empty();
                 prepared.created.extend(claim.existing.is_none().then(|| name.to_owned()));
             } else if claim.step == ClaimStep::Keep {
                 prepared.kept.insert(name.to_owned());
@@ -134,7 +135,8 @@ impl<'a> NamespaceClaims<'a> {
             from_namespace: if self.is_test_restore() { self.from.to_owned() } else { String::new() },
             ..RestoreSpec::default()
         };
-        GroupRestore { namespace: self.target.to_owned(), spec, time: Time::from_unix_ms(source.copy.time_ms) }
+        let time = Time::from_unix_ms(source.copy.time_ms);
+        GroupRestore { namespace: self.target.to_owned(), spec, time, has_host_paths: false }
     }
 
     async fn decide(&self, mut wanted: WantedClaim<'a>) -> Result<DecidedClaim<'a>, CliError> {
@@ -307,6 +309,7 @@ impl<'a> NamespaceClaims<'a> {
         let has_data = step == ClaimStep::CreateAndFill;
         let mut claim = sanitize::claim(saved, name, has_data);
         self.target.clone_into(&mut claim.meta_mut().namespace);
+        sanitize::keep_host_paths(&mut claim, saved, self.run.node);
 
         let spec = claim.spec.get_or_insert_default();
         if self.is_test_restore() && !has_data && !saved.is_directory() {
@@ -315,6 +318,8 @@ impl<'a> NamespaceClaims<'a> {
         } else if step == ClaimStep::BindAgain {
             self.free_volume(saved).await?;
             saved.volume_name().clone_into(&mut spec.volume_name);
+        } else if step == ClaimStep::CreateExcluded && saved.host_paths().is_some() {
+            print_warning!("the host paths of claim {key} are not restored, because the plan has left them out");
         } else if step == ClaimStep::CreateExcluded {
             print_warning!("claim {key} will be empty, because the plan has left out its data");
         }

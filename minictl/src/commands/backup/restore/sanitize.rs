@@ -5,12 +5,12 @@ use minipod_api_types::service_traffic::{self, SOURCE_RANGES};
 use minipod_api_types::{Job, JsonField, KindContent, Service, ServiceType};
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{Document, Object, ObjectMeta, PersistentVolumeClaim};
-use minipod_proto::{Kind, Resource, claim_data, claims, data_kinds, helpers, manifest};
+use minipod_proto::{Kind, Resource, claim_data, claims, data_kinds, helpers, host_paths, manifest};
 
 use crate::objects::remove_field;
 
-/// Prefixes of the annotations that the API server and its controllers write.
-const SERVERS_ANNOTATIONS: [&str; 10] = [
+/// Prefixes of the annotations that the API server and its controllers write, or that tie a PVC to a machine.
+const SERVERS_ANNOTATIONS: [&str; 12] = [
     "pv.kubernetes.io/",
     "volume.kubernetes.io/",
     "volume.beta.kubernetes.io/storage-provisioner",
@@ -21,6 +21,8 @@ const SERVERS_ANNOTATIONS: [&str; 10] = [
     claim_data::ANNOTATION,
     claim_data::AWAIT_RESTORE,
     data_kinds::AUTHOR,
+    host_paths::ANNOTATION,
+    host_paths::INITIAL_NODE,
 ];
 /// The labels that contain a Job's UID.
 const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
@@ -86,6 +88,20 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
     }
 
     claim
+}
+
+/// Lets a new PVC stand for the host paths of the saved one, if it takes that one's place. Any other copy is an
+/// ordinary PVC, so that its restore cannot write to the original's paths. `node` is the user's choice, if any.
+pub fn keep_host_paths(claim: &mut PersistentVolumeClaim, saved: &PersistentVolumeClaim, node: &str) {
+    let Some(paths) = saved.host_paths() else { return };
+    if claim.key() != saved.key() {
+        return;
+    }
+
+    let node = if node.is_empty() { saved.node().unwrap_or_default() } else { node };
+    let annotations = &mut claim.meta_mut().annotations;
+    annotations.insert(host_paths::ANNOTATION.to_owned(), paths.to_annotation());
+    annotations.insert(host_paths::INITIAL_NODE.to_owned(), node.to_owned());
 }
 
 /// Removes the node port that the API server rejected as already allocated. Returns the Service and that port.
@@ -211,6 +227,27 @@ pub mod tests {
             custom.kind_of().is_none() && ["example.com", "clusterIP", "status"].iter().all(|it| text.contains(it)),
             "{text}"
         );
+    }
+
+    #[test]
+    fn only_the_successor_of_a_claim_stands_for_its_host_paths() {
+        let paths = host_paths::HostPaths { root: "/srv".into(), entries: vec!["data".into()] };
+        let meta = format!("namespace: shop, annotations: {{minipod.dev/host-paths: '{}'}}", paths.to_annotation());
+        let inert = saved(Kind::PersistentVolumeClaim, &meta, "spec: {}").as_claim().expect("a claim").clone();
+        let mut admitted = inert.clone();
+        admitted.change_data(|data| data.host_paths = Some(paths));
+
+        for (saved, namespace, name, has_paths) in [
+            (&admitted, "shop", "a", true),
+            (&admitted, "copy", "a", false),
+            (&admitted, "shop", "b", false),
+            (&inert, "shop", "a", false),
+        ] {
+            let mut new = claim(saved, name, true);
+            namespace.clone_into(&mut new.meta_mut().namespace);
+            keep_host_paths(&mut new, saved, "");
+            assert_eq!(new.meta().annotations.contains_key(host_paths::ANNOTATION), has_paths, "{namespace}/{name}");
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use minipod_proto::v1::{ObjectMeta, Time};
 
 use super::RestoreRun;
 use super::objects::FailureCounter;
-use crate::console::print_progress;
+use crate::console::{print_note, print_progress};
 use crate::error::CliError;
 use crate::operations;
 use crate::view::text;
@@ -17,6 +17,8 @@ pub struct GroupRestore {
     pub namespace: String,
     pub spec: RestoreSpec,
     pub time: Time,
+    /// Whether a copy has host paths. The VolumeRestore's message then says where their former content is.
+    pub has_host_paths: bool,
 }
 
 /// The names of the backups that supply the data.
@@ -35,7 +37,7 @@ impl RestoreRun<'_> {
         }
 
         let mut succeeded = 0;
-        for (GroupRestore { namespace, spec, time }, meta) in started {
+        for (GroupRestore { namespace, spec, time, has_host_paths }, meta) in started {
             let ended = operations::follow(self.connection, Kind::VolumeRestore, &meta, self.limit).await;
             if ended.is_err()
                 && self.promotes
@@ -54,6 +56,9 @@ impl RestoreRun<'_> {
                 spec.backup
             );
             print_progress!("{}", text::line(&line));
+            if *has_host_paths {
+                print_note!("{}", text::line(&operations::progress(&ended).message));
+            }
             succeeded += 1;
         }
 

@@ -12,7 +12,6 @@ use crate::commands::compose::addresses::{checked_addresses, outdates_status};
 use crate::commands::compose::build_order;
 use crate::commands::compose::changes::{ProjectChanges, ServiceSelection};
 use crate::commands::compose::stages::{AppliedGroup, after_apply};
-use crate::commands::compose::up::backup_blocker;
 use crate::view::access_points::KnownNodes;
 
 #[test]
@@ -96,7 +95,7 @@ fn a_blocked_job_fails_after_30_s_with_its_cause() {
         (vec![failed], None),
     ] {
         let project = watched(objects.into_iter().chain([job.clone()]));
-        let applied = AppliedGroup { workload: job.clone(), needs: Vec::new() };
+        let applied = AppliedGroup { workload: job.clone(), needs: Vec::new(), started: Vec::new() };
         let stages = [29, 30].map(|seconds| after_apply(&applied, Duration::from_secs(seconds), &project));
         let expected = if cause.is_some() { ["Blocked", "Failed"] } else { ["Starting"; 2] };
         assert_eq!(stages.each_ref().map(variant), expected, "{stages:?}");
@@ -140,16 +139,7 @@ fn a_refused_pod_is_named_at_once() {
     let workload = in_rollout(DB, &json!({"phase": "Watching", "set": "db-2"}), 0);
     let workload = patched(&workload, &json!({"status": {"conditions": conditions}}));
     let project = watched([workload.clone()]);
-    let stage = after_apply(&AppliedGroup { workload, needs: Vec::new() }, Duration::ZERO, &project);
+    let stage =
+        after_apply(&AppliedGroup { workload, needs: Vec::new(), started: Vec::new() }, Duration::ZERO, &project);
     assert_eq!(stage.text(), "gets no pod: exceeded quota");
-}
-
-#[test]
-fn a_missing_backup_destination_is_named() {
-    let nas = [Object::from_json(Kind::BackupDestination, json!({"metadata": {"name": "nas"}})).expect("an object")];
-    for (name, is_missing) in [("typo", true), ("nas", false), ("default", false)] {
-        let json = json!({"metadata": {"name": "compose", "namespace": "shop"}, "spec": {"destination": name}});
-        let blocker = backup_blocker(&Object::from_json(Kind::BackupPlan, json).expect("a plan"), &nas);
-        assert_eq!(blocker == Some(format!("destination {name:?} does not exist")), is_missing, "{name}");
-    }
 }

@@ -4,7 +4,6 @@
 //! An object's origin *record* is an annotation with its source project and files. An *orphan* is a deployed service
 //! that the given files do not declare, and that is not known to have come from them.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use minipod_api_types::{Ingress, Service};
@@ -392,12 +391,10 @@ fn up_warns_if_a_volume_lacks_the_expected_data() {
     let empty = Namespace::default();
 
     for (stored, (source, volumes), expected) in [
-        (&empty, ("a:", "a: {}"), "Docker's volume shop_a "),
-        (&empty, ("a:", "a: {name: rows}"), "Docker's volume rows "),
         (&empty, ("b:", "b: {}"), ""),
         (&running, ("a:", "a: {name: rows}"), ""),
         (&old, ("a:", "a: {name: rows}"), ""),
-        (&stopped, ("b:", "b: {name: rows}"), "lacks the data of the claim a"),
+        (&stopped, ("b:", "b: {name: rows}"), ""),
         (&stopped, ("b:", "b: {name: other}"), ""),
         (&old, ("b:", "b: {name: rows}"), "lacks the data of the claim a"),
         (&running, ("./a:", ""), "lacks the data of the claim a"),
@@ -405,20 +402,9 @@ fn up_warns_if_a_volume_lacks_the_expected_data() {
     ] {
         let project = db_with(source, volumes);
         let (plan, choice) = translated(&project);
-        let in_docker = BTreeSet::from(["shop_a", "rows", "workshop_b"].map(str::to_owned));
 
-        let found = data_warnings::of_claims(&project, &plan, &choice, &stored.scope(&project), || in_docker).concat();
+        let found = data_warnings::of_claims(&plan, &choice, &stored.scope(&project)).concat();
         assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{source} {volumes}: {found}");
-    }
-}
-
-#[test]
-fn up_warns_of_an_image_volume_that_no_mount_covers() {
-    let (plan, choice) = translated(&db_with("", ""));
-
-    for (path, count) in [("/d", 0), ("/d/", 0), ("/d/inner", 0), ("/data", 1)] {
-        let volumes = [("a".to_owned(), vec![path.to_owned()])].into();
-        assert_eq!(data_warnings::of_image_volumes(&plan, &choice, &volumes).len(), count, "{path}");
     }
 }
 

@@ -9,6 +9,7 @@ use minipod_decisions::node_queries::NodeQueryErrorKind;
 use minipod_proto::{
     Kind,
     data_kinds::BackupPlan,
+    host_paths::HostPaths,
     releases::{FailureKind, ReleasePhase},
     sleep::Depth,
 };
@@ -137,6 +138,23 @@ fn a_volume_that_cannot_be_backed_up_blocks_updates_at_once() {
 
     let mut read_only = World::updating("", "nfs: {server: nas, path: /, readOnly: true}");
     assert_eq!(read_only.move_tag("good-2").after_next_run(), "good-2");
+}
+
+#[test]
+fn a_host_path_is_backed_up_through_the_claim_that_stands_for_it() {
+    let mut world = World::updating("", &format!("hostPath: {{path: /srv/data/db}}}}, {{name: paths, {CLAIM}"));
+    assert!(world.update_blocker().contains("a hostPath"));
+
+    world.cluster.change("PersistentVolumeClaim data", |object| {
+        let mut claim = object.as_claim().expect("a claim").clone();
+        let paths = HostPaths { root: "/srv".into(), entries: vec!["data".into()] };
+        claim.change_data(|data| data.host_paths = Some(paths));
+        *object = claim.into();
+    });
+
+    assert_eq!(world.move_tag("good-2").after_next_run(), "good");
+    assert_eq!(world.backup_plan().spec.claims, ["data"]);
+    assert_eq!(world.finish_backup("Succeeded", "first").run(60).cluster.builds(), "good-2");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod acknowledgements;
 mod bad_rollouts;
 mod container_restarts;
+mod exits;
 mod image_updates;
 mod interactions;
 mod pulls;

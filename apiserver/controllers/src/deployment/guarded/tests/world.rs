@@ -223,6 +223,9 @@ fn status_of(behaviour: &str, pod: &Pod, start: Time, now: Time) -> Json {
             "lastState": {"terminated": {"reason": reason, "exitCode": code, "message": "a secret of the log"}}})
     };
 
+    let stays_exited =
+        |reason: &str, code: i32| json!({"name": "c", "state": {"terminated": {"reason": reason, "exitCode": code}}});
+
     // The first restart is immediate, and the second one comes after 10 s.
     let restarts = |since_s: i64| (age_s - since_s).min(1) + i64::from(age_s - since_s > 10);
     let mut inits = Vec::new();
@@ -250,6 +253,10 @@ fn status_of(behaviour: &str, pod: &Pod, start: Time, now: Time) -> Json {
             (status["state"], status["ready"]) = (runs(true)["state"].clone(), true.into());
             status
         }
+        ("completes", 1..) | ("retries", 8..) => stays_exited("Completed", 0),
+        ("fails-once", 1..) => stays_exited("Error", 3),
+        // Docker's restart delays are short.
+        ("retries" | "retries-in-vain", 1..) => crashed("c", "Error", 1, age_s - 1),
         ("leaks", 3..) => crashed("c", "OOMKilled", 137, restarts(3)),
         // Its liveness probe has failed after 12 s, and it ignores SIGTERM.
         ("hangs", 15..) => crashed("c", "Error", 137, restarts(15)),

@@ -8,14 +8,16 @@ use minipod_api_types::{
 use minipod_identity::rbac::Subject;
 // `data_kinds` has the API kinds for backups and volume moves, but this constructor is not limited to them.
 use minipod_proto::data_kinds::new_object;
-use minipod_proto::v1::{Container, Object, ObjectMeta, PersistentVolumeClaimSpec, PodSpec, Volume};
+use minipod_proto::v1::{
+    Container, Object, ObjectMeta, PersistentVolumeClaim, PersistentVolumeClaimSpec, PodSpec, Volume,
+};
 use minipod_proto::{Kind, claims, selector::LabelSelector};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::super::workloads::POD_SPECS;
-use super::{ORIGINAL, POLICY, TestRestore};
+use super::{ORIGINAL, POLICY, TestRestore, host_paths};
 use crate::{objects, operations};
 
 /// Prefixes of the labels and annotations that the namespace keeps. Policies and Gateways of other namespaces may
@@ -58,13 +60,19 @@ impl TestRestore<'_> {
     }
 
     /// The object for the new namespace, and a description of each change. Kinds not listed here are skipped.
-    /// `original` is the saved namespace.
-    pub(super) fn copy(self, saved: Object, original: &ObjectMeta) -> Result<(Object, Vec<String>), SkipReason> {
+    /// `original` is the saved namespace, and `saved_claims` are its PVCs.
+    pub(super) fn copy(
+        self,
+        saved: Object,
+        original: &ObjectMeta,
+        saved_claims: &[&PersistentVolumeClaim],
+    ) -> Result<(Object, Vec<String>), SkipReason> {
         let kind = saved.kind_of().ok_or(SkipReason::UnknownEffect)?;
         let mut json = objects::json(&super::super::sanitize::object(&saved));
         let mut changes = Vec::new();
         let pod_spec = POD_SPECS.iter().find(|(workload_kind, _)| *workload_kind == kind);
         if let Some((_, pointer)) = pod_spec {
+            edit(&mut json, pointer, |spec| host_paths::use_copies(spec, saved_claims, &mut changes))?;
             edit(&mut json, pointer, |spec| change_pod(spec, &mut changes))?;
         }
 
@@ -346,7 +354,7 @@ mod tests {
             (Kind::NetworkPolicy, "", policy, "{\"podSelector\":{}}"),
         ] {
             let original = saved(kind, &format!("namespace: gone, {meta}"), fields);
-            let (copy, changes) = TEST_RESTORE.copy(original, &namespace).expect(fields);
+            let (copy, changes) = TEST_RESTORE.copy(original, &namespace, &[]).expect(fields);
             let text = objects::json(&copy).to_string();
             assert!(text.contains(want) && !TAKEN.iter().any(|word| text.contains(word)), "{text}");
             assert!(copy.meta().namespace == "copy" && !changes.is_empty(), "{text}");
@@ -371,7 +379,7 @@ mod tests {
             saved(Kind::Deployment, "", "spec: {template: {spec: {volumes: [{iscsi: {}}]}}}"),
             sanitize::parse(route).expect("an object"),
         ] {
-            assert!(TEST_RESTORE.copy(object.clone(), &ObjectMeta::default()).is_err(), "{object:?}");
+            assert!(TEST_RESTORE.copy(object.clone(), &ObjectMeta::default(), &[]).is_err(), "{object:?}");
         }
     }
 

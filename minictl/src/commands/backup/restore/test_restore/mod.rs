@@ -2,6 +2,7 @@
 //! running. This file prepares that namespace, and `changes.rs` rewrites each object for it.
 
 mod changes;
+mod host_paths;
 
 use minipod_client::Query;
 use minipod_proto::Kind;
@@ -49,11 +50,12 @@ impl TestRestore<'_> {
         self.isolate(connection).await?;
         print_stderr!("test restore: namespace/{to} lacks the original's labels, apart from its pod security");
         print_stderr!("test restore: networkpolicy/{POLICY} lets pods reach only namespace {to} and their own node");
+        let claims = Vec::from_iter(saved.iter().filter_map(Object::as_claim));
         let mut copies = Vec::new();
 
         for object in wanted {
             let name = crate::objects::name(&object);
-            match self.copy(object, &original) {
+            match self.copy(object, &original, &claims) {
                 Ok((copy, changes)) => {
                     if !changes.is_empty() {
                         print_stderr!("test restore: {name} {}", text::line(&changes.join(", ")));

@@ -1,0 +1,95 @@
+//! The steps of a restore that concern the host paths which PersistentVolumeClaims (PVCs) stand for.
+//!
+//! The node only stages their content before the commit, so a failed attempt leaves the paths alone. It puts the
+//! content in place after the commit: for the first pod, or for [`finish`], whichever comes first.
+
+use minipod_proto::{
+    Kind, Resource,
+    claim_work::{CopyName, HostPathWork, Report},
+    data_kinds::Phase,
+    host_paths::HostPaths,
+    v1::PersistentVolumeClaim as Claim,
+};
+
+use super::status::ChangeStatus;
+use crate::{
+    Cluster,
+    decide::{group::ClaimGroup, host_paths::check_unshared},
+    error::{JobError, JobErrorKind, JobResult},
+    host_paths::{ask, check_use},
+    node_task::unexpected_response,
+};
+
+/// Checks that the request may replace these paths on `node`. `paths` is in the order of the group's PVCs.
+pub async fn check(
+    cluster: &Cluster,
+    status: &ChangeStatus,
+    group: &ClaimGroup,
+    node: &str,
+    paths: &[Option<HostPaths>],
+) -> JobResult<()> {
+    for (claim, paths) in group.claims.iter().zip(paths) {
+        let Some(paths) = paths else { continue };
+
+        check_use(cluster, &status.meta, claim, node, paths).await?;
+        check_unshared(cluster.cache(), group, paths, node)?;
+    }
+
+    Ok(())
+}
+
+/// See [`HostPathWork::Undo`]. A restore to another node has replaced nothing on `node`.
+pub async fn undo(cluster: &Cluster, claim: &Claim, node: &str, next_epoch: Option<u64>) -> JobResult<()> {
+    if claim.host_paths().is_some() && claim.node() == Some(node) {
+        ask(cluster, node, HostPathWork::Undo { claim: CopyName::of(claim), next_epoch }).await?;
+    }
+    Ok(())
+}
+
+/// Waits until the paths have the content of a committed restore. Returns a sentence for each PVC with such paths.
+pub async fn finish(cluster: &Cluster, status: &ChangeStatus) -> JobResult<Vec<String>> {
+    let mut sentences = Vec::new();
+    for name in status.get().claims {
+        let Ok(claim) = cluster.claim(&status.meta.namespace, &name) else { continue };
+        if claim.host_paths().is_none() {
+            continue;
+        }
+
+        let Some(sentence) = finish_claim(cluster, status, &claim).await? else { continue };
+        cluster.normal(Kind::PersistentVolumeClaim, claim.meta(), "HostPathsRestored", sentence.clone());
+        sentences.push(sentence);
+    }
+
+    Ok(sentences)
+}
+
+async fn finish_claim(cluster: &Cluster, status: &ChangeStatus, claim: &Claim) -> JobResult<Option<String>> {
+    let node = claim.node().unwrap_or_default();
+    loop {
+        if cluster.claim(claim.namespace(), claim.name())?.data().changed_by != status.meta.uid {
+            return Err(JobError::fail(format!("a later restore has replaced the data of claim {}", claim.name())));
+        }
+
+        match ask(cluster, node, HostPathWork::Finish { claim: CopyName::of(claim) }).await {
+            Ok(Some(Report::Replaced { paths, kept_in })) => return Ok(describe(&paths, &kept_in)),
+            Ok(_) => return Err(unexpected_response(node)),
+            Err(error) if error.kind == JobErrorKind::Wait => status.set(Phase::Switching, error.message().to_owned()),
+            Err(error) => {
+                return Err(error.context("the pods cannot start until this is fixed, or the claim is restored again"));
+            }
+        }
+        tokio::time::sleep(super::RETRY_DELAY).await;
+    }
+}
+
+fn describe(paths: &[String], kept_in: &[String]) -> Option<String> {
+    if paths.is_empty() {
+        return None;
+    }
+
+    let paths = paths.join(", ");
+    Some(match kept_in {
+        [] => format!("restored {paths}"),
+        _ => format!("restored {paths}; the replaced content stays in {} until you delete it", kept_in.join(" and ")),
+    })
+}

@@ -1,0 +1,333 @@
+//! The rules that give each bind mount its [`MountPlace`].
+
+use std::path::{Path, PathBuf};
+
+use minipod_compose_file::ComposeProject;
+
+use super::{DataSituation, mounts::WantedMount};
+use crate::{
+    data_layout::{
+        DataLayout, DataRecord, MountPlace, PathNames, PlacedMount, ProjectTree, RecordedMount, SINGLE_FILES,
+        TREE_CLAIM, TREE_DIRECTORY, TreeUpload, is_system_path, joined,
+    },
+    diagnostics::Diagnostics,
+    files::SmallContent,
+    local::{LocalEntry, LocalFiles},
+    names::{directory_claim, label_of, short_hash},
+};
+
+/// Places the mounts of one `up`.
+pub(super) struct MountPlacer<'a> {
+    pub project: &'a ComposeProject,
+    pub files: &'a dyn LocalFiles,
+    pub situation: &'a DataSituation,
+    pub wanted: &'a [WantedMount<'a>],
+    pub earlier: &'a DataRecord,
+    /// Where new mounts go.
+    pub tree: &'a ProjectTree,
+    /// The project has objects but no record, so an earlier release has started it. Its pods must stay as they are.
+    pub is_adopted: bool,
+}
+
+/// Where a path goes in an uploaded tree that has the project at `directory`.
+pub(super) fn tree_path(directory: &Path, path: &PathNames, is_file: bool) -> PathBuf {
+    let name = path.absolute.file_name().unwrap_or_default();
+    let way = path.from_project.as_ref().unwrap_or(&path.absolute).to_string_lossy();
+    let label = label_of(&[&name.to_string_lossy(), &short_hash(&way, 6)]);
+
+    match path.inside_project() {
+        _ if is_file => Path::new(SINGLE_FILES).join(label).join(name),
+        Some(inside) => joined(directory, inside),
+        None => Path::new("outside").join(label),
+    }
+}
+
+pub(super) fn is_file(files: &dyn LocalFiles, path: &Path) -> bool {
+    matches!(files.describe(path), Ok(LocalEntry::File { .. }))
+}
+
+/// The place of a path that is, or lies inside, a part of the project's data. The innermost part wins.
+pub(super) fn enclosing_place(among: &[RecordedMount], path: &PathNames) -> Option<MountPlace> {
+    let holding = among.iter().filter(|other| other.place.is_project_data());
+    let enclosing = holding.filter_map(|other| Some((other, path.below(&other.path)?)));
+
+    enclosing.min_by_key(|(_, rest)| rest.components().count()).map(|(other, rest)| other.place.join(&rest))
+}
+
+impl MountPlacer<'_> {
+    /// Fills in the mounts, the record and the uploads of a layout.
+    pub fn place_all(&self, diagnostics: &mut Diagnostics) -> DataLayout {
+        let mut layout = DataLayout { record: self.earlier.clone(), ..DataLayout::default() };
+        let mut known = self.earlier.mounts.clone();
+
+        for mount in self.wanted {
+            let place = self.place(mount, &known);
+            remember(&mut known, mount, &place);
+            if let Some(obstacle) = self.obstacle(mount, &place) {
+                diagnostics.refuse(&mount.location, mount.key(), obstacle);
+            }
+
+            // A path is uploaded when a service first starts with it, because its files may change until then.
+            let is_omitted = self.situation.omitted_services.contains(mount.service);
+            if !(is_omitted && matches!(place, MountPlace::Uploaded { .. })) {
+                let upload = self.upload(mount, &place, &layout.uploads);
+                layout.uploads.extend(upload);
+                remember(&mut layout.record.mounts, mount, &place);
+            }
+
+            layout.mounts.push(PlacedMount {
+                service: mount.service.to_owned(),
+                target: mount.target.clone(),
+                source: mount.source().clone(),
+                shown: mount.path.shown(),
+                is_read_only: mount.is_read_only,
+                place,
+            });
+        }
+
+        if layout.mounts.iter().any(|mount| mount.place.is_project_data()) {
+            layout.record.tree = Some(self.tree.clone());
+        }
+        if let Some((node, _)) = layout.record.local_directory() {
+            layout.record.home_node = Some(node.to_owned());
+        }
+        layout
+    }
+
+    /// `known` has the mounts of earlier runs, and those of this run that have their place.
+    fn place(&self, mount: &WantedMount, known: &[RecordedMount]) -> MountPlace {
+        let own = self.earlier.mounts.iter().find(|recorded| is_entry_of(recorded, mount));
+        let was_copied = match own.map(|own| &own.place) {
+            Some(MountPlace::Copy) => true,
+            Some(place) => return place.clone(),
+            None => false,
+        };
+
+        if !self.is_project_path(mount) {
+            return self.of_absolute_path(mount, known);
+        }
+        if *self.tree == ProjectTree::Claims {
+            return self.among_claims(mount, known, was_copied);
+        }
+
+        let is_known = enclosing_place(&self.earlier.mounts, &mount.path).is_some();
+        if self.is_copyable(mount) && (was_copied || !(is_known || self.needs_home_node(mount.service))) {
+            return MountPlace::Copy;
+        }
+        enclosing_place(known, &mount.path)
+            .or_else(|| self.existing_claim(mount))
+            .unwrap_or_else(|| self.new_place(mount))
+    }
+
+    /// Whether a mount is a part of the project's tree. That includes `${PWD}/data`, unless it has been or must be a
+    /// path of the service's own node.
+    fn is_project_path(&self, mount: &WantedMount) -> bool {
+        if !mount.is_absolute {
+            return true;
+        }
+
+        let is_on_own_node = match self.tree {
+            ProjectTree::Local { node, .. } => !self.situation.cluster.may_match(&mount.selector, node),
+            ProjectTree::Uploaded { .. } => mount.named_node().is_some(),
+            ProjectTree::Claims => true,
+        };
+
+        // A project in `/` does not own `/dev`.
+        let is_of_system = is_system_path(mount.source()) && !is_system_path(&self.project.directory);
+
+        mount.path.inside_project().is_some()
+            && !is_of_system
+            && !(self.is_adopted || is_on_own_node || self.recorded_node_path(&mount.path).is_some())
+    }
+
+    fn recorded_node_path(&self, path: &PathNames) -> Option<&MountPlace> {
+        let same = self.earlier.mounts.iter().filter(|recorded| recorded.path.is_same(path));
+
+        same.map(|recorded| &recorded.place).find(|place| matches!(place, MountPlace::NodePath { .. }))
+    }
+
+    fn of_absolute_path(&self, mount: &WantedMount, known: &[RecordedMount]) -> MountPlace {
+        if let Some(recorded) = self.recorded_node_path(&mount.path) {
+            return recorded.clone();
+        }
+
+        let is_at_home = |place: &MountPlace| matches!(place, MountPlace::Local { .. }) && mount.selector.is_empty();
+        let at_home = enclosing_place(known, &mount.path).filter(is_at_home);
+        at_home.unwrap_or_else(|| MountPlace::NodePath { path: mount.source().clone() })
+    }
+
+    fn among_claims(&self, mount: &WantedMount, known: &[RecordedMount], was_copied: bool) -> MountPlace {
+        let source = mount.source();
+        if matches!(self.files.describe(source), Ok(LocalEntry::File { .. } | LocalEntry::Special)) {
+            return MountPlace::Copy;
+        }
+
+        let is_small = SmallContent::read(self.files, source).is_some();
+        let mut writers = self.wanted.iter().filter(|other| !other.is_read_only && !other.is_absolute);
+        if is_small && (self.is_adopted || was_copied) && !writers.any(|other| other.source() == source) {
+            return MountPlace::Copy;
+        }
+
+        match self.existing_claim(mount).or_else(|| enclosing_place(known, &mount.path)) {
+            Some(place) => place,
+            None if is_small && !self.has_writer(&mount.path) => MountPlace::Copy,
+            None => MountPlace::Claim { claim: self.claim_name(mount), sub_path: PathBuf::new() },
+        }
+    }
+
+    fn claim_name(&self, mount: &WantedMount) -> String {
+        directory_claim(&self.project.directory, mount.source())
+    }
+
+    /// The PVC in which an earlier release keeps the directory.
+    fn existing_claim(&self, mount: &WantedMount) -> Option<MountPlace> {
+        let claim = self.claim_name(mount);
+
+        self.situation
+            .cluster
+            .claims
+            .contains_key(&claim)
+            .then(|| MountPlace::Claim { claim, sub_path: PathBuf::new() })
+    }
+
+    /// Whether a service writes, or has written, to the path, above it, or below it.
+    fn has_writer(&self, path: &PathNames) -> bool {
+        let recorded = self.earlier.mounts.iter().filter(|other| other.is_written && other.place != MountPlace::Copy);
+        let wanted = self.wanted.iter().filter(|other| !other.is_read_only);
+
+        recorded.map(|other| &other.path).chain(wanted.map(|other| &other.path)).any(|other| other.overlaps(path))
+    }
+
+    fn is_copyable(&self, mount: &WantedMount) -> bool {
+        let source = mount.source();
+
+        !self.has_writer(&mount.path)
+            && self.existing_claim(mount).is_none()
+            && SmallContent::read(self.files, source).is_some_and(|content| content.is_complete(self.files, source))
+    }
+
+    /// Whether a service runs next to the project directory in any case. A copy would then gain nothing.
+    fn needs_home_node(&self, service: &str) -> bool {
+        let ProjectTree::Local { node, .. } = self.tree else { return false };
+        let mut own = self.wanted.iter().filter(|mount| mount.service == service);
+
+        own.any(|mount| {
+            let is_local = self.is_project_path(mount) && !self.is_copyable(mount) && self.barred_user(mount).is_none();
+            is_local || mount.named_node() == Some(node)
+        })
+    }
+
+    /// A mount of the same files whose service cannot run on the home node.
+    fn barred_user(&self, mount: &WantedMount) -> Option<&WantedMount<'_>> {
+        let home = match self.tree {
+            ProjectTree::Local { node, .. } => node,
+            _ => self.earlier.home_node.as_ref()?,
+        };
+
+        let sharing = self.wanted.iter().filter(|other| other.path.overlaps(&mount.path));
+        let mut barred = sharing.filter(|other| !self.situation.cluster.may_match(&other.selector, home));
+        barred.find(|other| self.is_project_path(other) && !self.is_copyable(other))
+    }
+
+    fn new_place(&self, mount: &WantedMount) -> MountPlace {
+        let is_file = is_file(self.files, mount.source());
+
+        if let Some(barred) = self.barred_user(mount) {
+            let claim = label_of(&[TREE_CLAIM, &short_hash(&format!("{:?}", barred.selector), 6)]);
+            return MountPlace::Uploaded {
+                claim,
+                sub_path: tree_path(Path::new(TREE_DIRECTORY), &mount.path, is_file),
+            };
+        }
+
+        match self.tree {
+            ProjectTree::Local { node, directory } => {
+                let path = match mount.path.inside_project() {
+                    Some(inside) if !self.situation.is_at(node, directory) => joined(directory, inside),
+                    _ => self.situation.real_path(mount.source()).to_owned(),
+                };
+                MountPlace::Local { node: node.clone(), path }
+            }
+            ProjectTree::Uploaded { claim, directory } => {
+                MountPlace::Uploaded { claim: claim.clone(), sub_path: tree_path(directory, &mount.path, is_file) }
+            }
+            ProjectTree::Claims => MountPlace::Claim { claim: self.claim_name(mount), sub_path: PathBuf::new() },
+        }
+    }
+
+    /// Why a mount cannot have its place.
+    fn obstacle(&self, mount: &WantedMount, place: &MountPlace) -> Option<String> {
+        let is_new = enclosing_place(&self.earlier.mounts, &mount.path).is_none();
+
+        match (place, self.tree) {
+            (MountPlace::Local { node, .. }, _) if !self.situation.cluster.may_match(&mount.selector, node) => {
+                Some(format!(
+                    "the path is on node {node}, where the service may not run. Allow that node, or move the data: \
+                     minictl compose data --help"
+                ))
+            }
+            (MountPlace::Local { .. }, ProjectTree::Local { node, directory })
+                if is_new && mount.path.inside_project().is_none() && !self.situation.is_at(node, directory) =>
+            {
+                Some(format!(
+                    "this new path is outside the project directory, which is {} on node {node}. Run `up` there, or \
+                     write the absolute path on that node",
+                    directory.display()
+                ))
+            }
+            (MountPlace::Uploaded { .. }, _)
+                if is_new && matches!(self.files.describe(mount.source()), Ok(LocalEntry::Special)) =>
+            {
+                Some("a socket, pipe or device cannot be uploaded: write its absolute path on the node".to_owned())
+            }
+            _ => None,
+        }
+    }
+
+    /// A path is uploaded once, and again if its PVC has been deleted.
+    fn upload(&self, mount: &WantedMount, place: &MountPlace, planned: &[TreeUpload]) -> Option<TreeUpload> {
+        let MountPlace::Uploaded { claim, sub_path } = place else { return None };
+        self.files.describe(mount.source()).ok()?;
+        if planned.iter().any(|upload| upload.claim == *claim && sub_path.starts_with(&upload.sub_path)) {
+            return None;
+        }
+
+        let mut stored = Vec::new();
+        for recorded in &self.earlier.mounts {
+            if let MountPlace::Uploaded { claim: other, sub_path } = &recorded.place
+                && other == claim
+                && self.situation.cluster.claims.contains_key(claim)
+            {
+                stored.push(sub_path);
+            }
+        }
+
+        (!stored.iter().any(|other| sub_path.starts_with(other))).then(|| TreeUpload {
+            source: mount.source().clone(),
+            claim: claim.clone(),
+            sub_path: sub_path.clone(),
+            surrounds_data: stored.iter().any(|other| other.starts_with(sub_path)),
+        })
+    }
+}
+
+/// One service may mount a path both by a relative and by an absolute name, and 0.1.2 gave these different places.
+fn is_entry_of(recorded: &RecordedMount, mount: &WantedMount) -> bool {
+    recorded.service == mount.service && recorded.is_absolute == mount.is_absolute && recorded.path.is_same(&mount.path)
+}
+
+fn remember(record: &mut Vec<RecordedMount>, mount: &WantedMount, place: &MountPlace) {
+    if let Some(recorded) = record.iter_mut().find(|recorded| is_entry_of(recorded, mount)) {
+        recorded.is_written |= !mount.is_read_only;
+        recorded.place = place.clone();
+        return;
+    }
+
+    record.push(RecordedMount {
+        service: mount.service.to_owned(),
+        path: mount.path.clone(),
+        is_absolute: mount.is_absolute,
+        is_written: !mount.is_read_only,
+        place: place.clone(),
+    });
+}

@@ -1,0 +1,68 @@
+//! Gives the pods of a test restore a copy of their host paths. The PVC that stood for the paths is restored as an
+//! ordinary one with the layout of their root, and each covered hostPath volume becomes a part of it. No I/O.
+
+use std::path::Path;
+
+use minipod_proto::Resource;
+use minipod_proto::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, VolumeMount};
+
+/// `saved` are the PVCs of the original namespace.
+pub fn use_copies(spec: &mut PodSpec, saved: &[&PersistentVolumeClaim], changes: &mut Vec<String>) {
+    let sources = spec.volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
+    let referenced: Vec<String> = sources.map(|source| source.claim_name.clone()).collect();
+
+    for claim in saved.iter().filter(|claim| referenced.iter().any(|name| name == claim.name())) {
+        let Some(paths) = claim.host_paths() else { continue };
+
+        for volume in &mut spec.volumes {
+            let Some(source) = volume.host_path.take_if(|source| paths.covers(&source.path)) else { continue };
+            let claim_name = claim.name().to_owned();
+            changes.push(format!("has the copy of {} in claim {claim_name}", source.path));
+            volume.persistent_volume_claim =
+                Some(PersistentVolumeClaimVolumeSource { claim_name, ..Default::default() });
+
+            let part = Path::new(&source.path).strip_prefix(&paths.root).unwrap_or(Path::new(""));
+            let containers = spec.init_containers.iter_mut().chain(&mut spec.containers);
+            for mount in containers.flat_map(|container| &mut container.volume_mounts) {
+                if mount.name == volume.name {
+                    prepend(&part.to_string_lossy(), mount);
+                }
+            }
+        }
+    }
+}
+
+fn prepend(part: &str, mount: &mut VolumeMount) {
+    let own = if mount.sub_path_expr.is_empty() { &mut mount.sub_path } else { &mut mount.sub_path_expr };
+    let names: Vec<&str> = [part, own.as_str()].into_iter().filter(|name| !name.is_empty()).collect();
+
+    *own = names.join("/");
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::Kind;
+    use minipod_proto::host_paths::HostPaths;
+
+    use super::super::super::sanitize::tests::saved;
+    use super::*;
+
+    #[test]
+    fn only_covered_host_paths_become_parts_of_the_claim() {
+        let mut claim = saved(Kind::PersistentVolumeClaim, "", "spec: {}").as_claim().expect("a claim").clone();
+        let paths = HostPaths { root: "/srv".into(), entries: vec!["data".into()] };
+        claim.change_data(|data| data.host_paths = Some(paths));
+        let fields = "spec: {containers: [{name: c, image: i, volumeMounts: [{name: db, mountPath: /a}, {name: db, \
+                      mountPath: /b, subPath: wal}, {name: other, mountPath: /c}]}], volumes: [{name: db, hostPath: \
+                      {path: /srv/data/db}}, {name: other, hostPath: {path: /srv/other}}, {name: pin, \
+                      persistentVolumeClaim: {claimName: a}}]}";
+        let mut spec = saved(Kind::Pod, "", fields).as_pod().expect("a pod").spec().clone();
+
+        use_copies(&mut spec, &[&claim], &mut Vec::new());
+
+        let parts = Vec::from_iter(spec.containers[0].volume_mounts.iter().map(|mount| mount.sub_path.as_str()));
+        assert_eq!(parts, ["data/db", "data/db/wal", ""]);
+        assert_eq!(Vec::from_iter(spec.volumes.iter().map(|volume| volume.host_path.is_some())), [false, true, false]);
+        assert_eq!(spec.volumes[0].persistent_volume_claim, spec.volumes[2].persistent_volume_claim);
+    }
+}

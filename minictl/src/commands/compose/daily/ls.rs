@@ -1,0 +1,129 @@
+//! `compose ls`: lists the projects of a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use minipod_client::{ClientError, Query};
+use minipod_compose::{PROJECT_LABEL, object_name};
+use minipod_proto::v1::{Object, ObjectMeta, Pod};
+use minipod_proto::{Kind, Resource};
+use serde::Serialize;
+
+use super::containers::{self, ServiceContainer};
+use super::deployed::DeployedProject;
+use super::ps::DockerFormat;
+use crate::args::JsonArgs;
+use crate::commands::compose::origin::ObjectOrigin;
+use crate::connection::Connection;
+use crate::console::{print, print_json_items, print_json_line};
+use crate::error::CliError;
+use crate::view::table::Table;
+use crate::view::text;
+
+#[derive(Debug, Args)]
+pub struct ComposeLsArgs {
+    /// Also show projects that run no container.
+    #[arg(short, long)]
+    all: bool,
+    /// Print only the names of the projects.
+    #[arg(short, long)]
+    quiet: bool,
+    /// Output format. json prints one list, as Docker does.
+    #[arg(long, value_enum, value_name = "FORMAT", default_value = "table")]
+    format: DockerFormat,
+    #[command(flatten)]
+    output: JsonArgs,
+}
+
+/// One project, with the field names of Docker's JSON.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ProjectReport {
+    pub name: String,
+    pub status: String,
+    pub config_files: String,
+}
+
+/// `project` is the name from `-p` or `-n`. A user who may not list all namespaces gets only that one, or the context's.
+pub async fn run(connection: &Connection, project: Option<&str>, options: &ComposeLsArgs) -> Result<(), CliError> {
+    let (workloads, pods) = match list(connection, Query::all()).await {
+        Err(ClientError::Denied { .. }) => {
+            let namespace = project.map_or_else(|| connection.namespace.clone(), object_name);
+            list(connection, Query::namespace(&namespace)).await?
+        }
+        listed => listed?,
+    };
+    let reports = reports(workloads, pods, options.all);
+
+    if options.output.is_json() {
+        print_json_items(reports)
+    } else if options.quiet {
+        print(&String::from_iter(reports.iter().map(|report| text::line(&report.name).into_owned() + "\n")))
+    } else if options.format == DockerFormat::Json {
+        print_json_line(&reports)
+    } else {
+        let mut table = Table::new(&["NAME", "STATUS", "CONFIG FILES"]);
+        for report in reports {
+            table.row([report.name, report.status, report.config_files]);
+        }
+        print(&table.render(true))
+    }
+}
+
+async fn list(connection: &Connection, scope: Query) -> Result<(Vec<Object>, Vec<Pod>), ClientError> {
+    let client = &connection.client;
+    let query = scope.with_labels(PROJECT_LABEL);
+    let (deployments, jobs, pods) = tokio::try_join!(
+        client.list_objects(Kind::Deployment, &query),
+        client.list_objects(Kind::Job, &query),
+        client.list::<Pod>(&query)
+    )?;
+
+    Ok(([deployments.items, jobs.items].concat(), pods.items))
+}
+
+/// Objects that were restored into another namespace belong to no project.
+fn is_in_own_namespace(meta: &ObjectMeta) -> bool {
+    meta.labels.get(PROJECT_LABEL) == Some(&meta.namespace)
+}
+
+pub fn reports(workloads: Vec<Object>, pods: Vec<Pod>, shows_all: bool) -> Vec<ProjectReport> {
+    let mut projects: BTreeMap<String, DeployedProject> = BTreeMap::new();
+    for workload in workloads.into_iter().filter(|workload| is_in_own_namespace(workload.meta())) {
+        projects.entry(workload.meta().namespace.clone()).or_default().workloads.push(workload);
+    }
+    for pod in pods.into_iter().filter(|pod| is_in_own_namespace(pod.meta())) {
+        projects.entry(pod.namespace().to_owned()).or_default().pods.push(pod);
+    }
+
+    let mut reports = Vec::new();
+    for (namespace, project) in &projects {
+        let mut containers = containers::of_project(project);
+        if !shows_all {
+            containers.retain(ServiceContainer::is_up);
+        }
+        if containers.is_empty() && (!shows_all || project.workloads.is_empty()) {
+            continue;
+        }
+
+        let origins = Vec::from_iter(project.workloads.iter().filter_map(ObjectOrigin::read));
+        let files = BTreeSet::from_iter(origins.iter().flat_map(ObjectOrigin::paths));
+        reports.push(ProjectReport {
+            name: origins.first().map_or(namespace, |origin| &origin.project).clone(),
+            status: count_states(&containers),
+            config_files: Vec::from_iter(files.iter().map(|file| file.to_string_lossy())).join(","),
+        });
+    }
+
+    reports
+}
+
+/// Such as `exited(1), running(2)`.
+fn count_states(containers: &[ServiceContainer<'_>]) -> String {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for container in containers {
+        *counts.entry(container.state.name()).or_default() += 1;
+    }
+
+    Vec::from_iter(counts.iter().map(|(state, count)| format!("{state}({count})"))).join(", ")
+}

@@ -1,0 +1,26 @@
+//! The commands that work on a deployed project. They need no Compose files, except for [`build`].
+//!
+//! [`deployed`] reads the project, and [`containers`] lists its containers as Docker would. [`lifecycle`] stops, starts
+//! and restarts services, in the [`order`] of their dependencies, and waits as [`progress`] decides. `up` and `down`
+//! use [`stopped`], [`scaling`] and [`run_pods`].
+
+pub mod build;
+mod containers;
+mod deployed;
+pub mod exec;
+pub mod lifecycle;
+pub mod logs;
+pub mod ls;
+mod order;
+pub mod process_args;
+mod progress;
+pub mod ps;
+mod run_pods;
+mod scaling;
+mod stopped;
+#[cfg(test)]
+pub mod tests;
+
+pub use run_pods::{RUN_LABEL, remove_runs};
+pub use scaling::{UpScaleArgs, anonymous_volumes, apply_scale};
+pub use stopped::{is_stopped, resume, set_stop_timeout};

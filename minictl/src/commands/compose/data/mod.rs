@@ -1,0 +1,155 @@
+//! Where a project's mounted paths are: the step of `up` that decides and records it, and `minictl compose data`. The
+//! rules are in [`minipod_compose::data_decision`].
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `situation` | asks the cluster and this machine |
+//! | `store` | the ConfigMap with the record |
+//! | `report` | what `up` says about the places |
+//! | `command`, `switch` | `minictl compose data`, and its commands that move data |
+
+mod command;
+mod report;
+mod situation;
+mod store;
+mod switch;
+
+use clap::Args;
+use minipod_compose::ComposePlan;
+use minipod_compose::data_decision::{BestMode, DataSituation, decide};
+use minipod_compose::data_layout::{DataLayout, MountPlace, ProjectTree};
+use minipod_proto::{Kind, features};
+
+pub use self::command::{ComposeDataArgs, run};
+use self::report::DataMessage;
+use self::situation::Survey;
+use self::store::RecordStore;
+use super::context::UpContext;
+use super::project::{ThisMachine, invalid_project_error};
+use crate::commands::apply::{self, ApplyOptions};
+use crate::commands::volume::transfer::{self, ExistingEntry};
+use crate::console::{print_note, print_progress, print_warning};
+use crate::error::CliError;
+use crate::objects;
+
+#[derive(Debug, Default, Args)]
+pub struct DataArgs {
+    /// Upload the mounted paths of a new project, even if this machine is a node.
+    #[arg(long)]
+    upload: bool,
+}
+
+/// The places of a project's data for one `up`.
+pub struct ProjectData {
+    pub layout: DataLayout,
+    situation: DataSituation,
+    store: RecordStore,
+}
+
+/// Decides the places. It writes nothing.
+pub async fn gather(context: &UpContext<'_>, args: &DataArgs) -> Result<ProjectData, CliError> {
+    let UpContext { connection, namespace, project, .. } = *context;
+    let Survey { mut situation, store, unchecked_node, .. } = Survey::take(connection, namespace, project).await?;
+
+    let needed = [features::HOST_PATHS, features::VOLUME_TRANSFERS];
+    if needed.iter().any(|feature| context.missing_features.contains(*feature)) {
+        situation.best_mode = BestMode::Claims;
+    } else if args.upload && situation.best_mode == BestMode::Local {
+        situation.best_mode = BestMode::Uploaded;
+    }
+
+    let chosen: Vec<&str> = context.choice.services(context.outline).map(|service| service.name.as_str()).collect();
+    situation.omitted_services =
+        project.services.keys().filter(|name| !chosen.contains(&name.as_str())).cloned().collect();
+
+    let layout = decide(project, &ThisMachine, &situation).map_err(invalid_project_error)?;
+    let data = ProjectData { layout, situation, store };
+
+    data.check_upload_request(args, unchecked_node)?;
+    data.check_directory_has_not_moved()?;
+    Ok(data)
+}
+
+impl ProjectData {
+    /// The writes of [`Self::store`] that concern the user's files.
+    pub fn describe(&self) -> Vec<String> {
+        let uploads = self.layout.uploads.iter();
+
+        uploads.map(|upload| format!("upload {} into the claim {}", upload.source.display(), upload.claim)).collect()
+    }
+
+    /// Prints where the mounted paths are.
+    pub fn report(&self) {
+        for message in report::messages(&self.layout, &self.situation) {
+            match message {
+                DataMessage::Note(text) => print_note!("{text}"),
+                DataMessage::Warning(text) => print_warning!("{text}"),
+            }
+        }
+    }
+
+    /// Uploads the new paths, and then records all places. An upload overwrites nothing, so an interrupted run can be
+    /// repeated.
+    pub async fn store(&self, context: &UpContext<'_>, plan: &ComposePlan) -> Result<(), CliError> {
+        let connection = &context.connection.in_namespace(context.namespace);
+        let mut store = self.store.clone();
+
+        // Without a record, the next `up` would take the new PVCs for those of an earlier release.
+        if self.situation.record.is_none() && !self.layout.uploads.is_empty() {
+            let mut before_uploads = self.layout.record.clone();
+            before_uploads.mounts.retain(|mount| !matches!(mount.place, MountPlace::Uploaded { .. }));
+            store.save(connection, &before_uploads).await?;
+        }
+
+        for planned in plan.objects.iter().map(|planned| &planned.object) {
+            let is_target = self.layout.uploads.iter().any(|upload| upload.claim == planned.meta().name);
+            if is_target && planned.kind_of() == Some(Kind::PersistentVolumeClaim) {
+                let options = ApplyOptions { dry_run: false, keeps_replicas: false };
+                let applied = apply::apply_built_in(connection, planned, options).await?;
+                print_progress!("{} {}", objects::name(planned), applied.outcome);
+            }
+        }
+
+        for upload in &self.layout.uploads {
+            let existing = if upload.surrounds_data { ExistingEntry::Merge } else { ExistingEntry::Keep };
+            let entry = upload.sub_path.to_string_lossy();
+            transfer::upload_entry(connection, &upload.claim, None, &upload.source, &entry, existing).await?;
+        }
+
+        store.save(connection, &self.layout.record).await
+    }
+
+    /// Fails if `--upload` would have no effect, or if the first upload may only be due to a node that did not answer.
+    fn check_upload_request(&self, args: &DataArgs, unchecked_node: Option<String>) -> Result<(), CliError> {
+        if args.upload && self.layout.record.local_directory().is_some() {
+            return Err(CliError::failed(
+                "--upload is for a new project, and this one already mounts its directory",
+                "nothing was changed. To switch, run `minictl compose down` and `minictl compose data upload`",
+            ));
+        }
+
+        let had_tree = self.situation.record.as_ref().is_some_and(|record| record.tree.is_some());
+        let is_first_upload = !had_tree && matches!(self.layout.record.tree, Some(ProjectTree::Uploaded { .. }));
+        match unchecked_node {
+            Some(why) if is_first_upload && !args.upload => Err(CliError::failed(
+                format!("cannot tell whether the project directory is on a node: {why}"),
+                "nothing was changed. Try again when the node is ready, or add --upload",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the recorded directory is gone. The node would create it anew, and the services would start empty.
+    fn check_directory_has_not_moved(&self) -> Result<(), CliError> {
+        let Some((node, directory)) = self.layout.record.local_directory() else { return Ok(()) };
+        if self.situation.cluster.this_node.as_deref() != Some(node) || directory.try_exists().unwrap_or(true) {
+            return Ok(());
+        }
+
+        Err(CliError::failed(
+            format!("the project's data is recorded in {} on node {node}, which does not exist", directory.display()),
+            "nothing was changed. Move it back. Or, if this directory has the data, run `minictl compose down` and \
+             `minictl compose data relocate`",
+        ))
+    }
+}

@@ -1,0 +1,119 @@
+//! Words what `up` says about the places of a project's mounted paths. No I/O.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use minipod_compose::data_decision::{BestMode, DataSituation};
+use minipod_compose::data_layout::{DataLayout, MountPlace, NODE_CLAIM, PlacedMount, is_system_path};
+
+/// How many paths a message names.
+const MAX_PATHS: usize = 5;
+
+/// A warning means that the services do not see this machine's files, as they would under Docker.
+#[derive(Debug, PartialEq, Eq)]
+pub enum DataMessage {
+    Note(String),
+    Warning(String),
+}
+
+/// At most one message for each kind of place.
+pub fn messages(layout: &DataLayout, situation: &DataSituation) -> Vec<DataMessage> {
+    let reporter = Reporter { layout, situation };
+    let all =
+        [reporter.local(), reporter.without_backup(), reporter.uploaded(), reporter.in_claims(), reporter.copied()];
+
+    all.into_iter().flatten().collect()
+}
+
+struct Reporter<'a> {
+    layout: &'a DataLayout,
+    situation: &'a DataSituation,
+}
+
+impl Reporter<'_> {
+    /// Lists the paths of some mounts. `None` if there are none.
+    fn paths(&self, is_meant: impl Fn(&PlacedMount) -> bool) -> Option<String> {
+        let chosen =
+            self.layout.mounts.iter().filter(|mount| !self.situation.omitted_services.contains(&mount.service));
+        let all: BTreeSet<&str> = chosen.filter(|mount| is_meant(mount)).map(|mount| mount.shown.as_str()).collect();
+
+        let first = all.iter().copied().take(MAX_PATHS).collect::<Vec<_>>().join(", ");
+        match all.len() {
+            0 => None,
+            1..=MAX_PATHS => Some(first),
+            count => Some(format!("{first} and {} more", count - MAX_PATHS)),
+        }
+    }
+
+    fn local(&self) -> Option<DataMessage> {
+        let (node, directory) = self.layout.record.local_directory()?;
+        let paths = self.paths(|mount| matches!(mount.place, MountPlace::Local { .. }))?;
+
+        if self.situation.is_at(node, directory) {
+            return Some(DataMessage::Note(format!("mounted from this machine, node {node}: {paths}")));
+        }
+        Some(DataMessage::Warning(format!(
+            "the services do not use this directory's {paths}, but those of {} on node {node}. See: minictl compose data",
+            directory.display()
+        )))
+    }
+
+    fn without_backup(&self) -> Option<DataMessage> {
+        let paths = self.paths(|mount| mount.place.host_path().is_some_and(|path| !self.needs_no_mention(path)))?;
+        let node = self.layout.cluster.node_of_claim(NODE_CLAIM).or(self.layout.node_for_absolute_paths());
+        let advice = "unless `x-minipod.data.backup` lists them";
+
+        let is_absolute = |mount: &PlacedMount| matches!(mount.place, MountPlace::NodePath { .. });
+        match node {
+            Some(node) if self.layout.mounts.iter().any(is_absolute) && self.is_other_machine(node) => {
+                Some(DataMessage::Warning(format!(
+                    "these are paths of node {node}, or of the node that their service names, and backups leave them \
+                     out {advice}: {paths}"
+                )))
+            }
+            _ => Some(DataMessage::Note(format!("backups leave out these host paths {advice}: {paths}"))),
+        }
+    }
+
+    fn is_other_machine(&self, node: &str) -> bool {
+        self.situation.cluster.this_node.as_deref() != Some(node)
+    }
+
+    /// Whether backups include a host path, or it has no data.
+    fn needs_no_mention(&self, path: &Path) -> bool {
+        let project = self.layout.record.local_directory().map(|(_, directory)| directory);
+        let requested = self.layout.backed_up.iter().map(|backed_up| backed_up.path.as_path());
+
+        is_system_path(path) || project.into_iter().chain(requested).any(|covered| path.starts_with(covered))
+    }
+
+    fn uploaded(&self) -> Option<DataMessage> {
+        let paths = self.paths(|mount| matches!(mount.place, MountPlace::Uploaded { .. }))?;
+        let cause = match (self.situation.best_mode, &self.situation.cluster.this_node) {
+            _ if self.layout.uploads.is_empty() => "",
+            (BestMode::Local, None) => " This machine is no node.",
+            (BestMode::Local, Some(node)) if self.situation.cluster.refuses_pods(node) => " This node takes no pods.",
+            _ => "",
+        };
+
+        Some(DataMessage::Warning(format!(
+            "the services use an uploaded copy of {paths}.{cause} Later edits here do not reach them, and their writes \
+             do not come back. See: minictl compose data --help"
+        )))
+    }
+
+    fn in_claims(&self) -> Option<DataMessage> {
+        let paths = self.paths(|mount| matches!(mount.place, MountPlace::Claim { .. }))?;
+
+        Some(DataMessage::Warning(format!(
+            "the data of {paths} is in claims that are filled only once. Later edits here do not reach the services, \
+             and their writes do not come back. See: minictl compose data --help"
+        )))
+    }
+
+    fn copied(&self) -> Option<DataMessage> {
+        let paths = self.paths(|mount| mount.place == MountPlace::Copy)?;
+
+        Some(DataMessage::Note(format!("edits of these read-only paths arrive with the next `up`: {paths}")))
+    }
+}

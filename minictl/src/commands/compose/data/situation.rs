@@ -1,0 +1,176 @@
+//! Gathers the [`DataSituation`] of a project from the cluster and from this machine.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use minipod_client::{ClientError, Query};
+use minipod_compose::PROJECT_LABEL;
+use minipod_compose::data_decision::{BestMode, DataSituation, current_record};
+use minipod_compose::data_layout::{ClusterData, DataRecord, NodeFacts, StoredClaim};
+use minipod_compose_file::{ComposeProject, MountSource};
+use minipod_proto::host_paths::{self, HostPaths};
+use minipod_proto::quantity::Quantity;
+use minipod_proto::v1::{HostPathLocation, LocateHostPathRequest, Node, Object};
+use minipod_proto::{Kind, Resource, scheduling};
+
+use super::store::RecordStore;
+use crate::commands::compose::changes::claims_of;
+use crate::commands::compose::origin::ClaimContent;
+use crate::commands::compose::stored;
+use crate::connection::Connection;
+use crate::error::CliError;
+
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// What the cluster and this machine say about a project.
+pub struct Survey {
+    pub situation: DataSituation,
+    pub store: RecordStore,
+    /// All PVCs of the namespace.
+    pub claims: Vec<Object>,
+    /// A node that may be this machine, and why it could not be asked.
+    pub unchecked_node: Option<String>,
+}
+
+impl Survey {
+    pub async fn take(connection: &Connection, namespace: &str, project: &ComposeProject) -> Result<Survey, CliError> {
+        let real_directory = real_path(&project.directory);
+        let (store, location, nodes, claims, deployments, jobs) = tokio::join!(
+            RecordStore::open(connection, namespace),
+            locate(connection, namespace, &real_directory),
+            list_if_allowed(connection, Kind::Node, Query::namespace("")),
+            list_if_allowed(connection, Kind::PersistentVolumeClaim, Query::namespace(namespace)),
+            list_if_allowed(connection, Kind::Deployment, stored::query(namespace)),
+            list_if_allowed(connection, Kind::Job, stored::query(namespace)),
+        );
+        let store = store?;
+        let location = location?;
+        let claims = claims?;
+        let workloads = [deployments?, jobs?].concat();
+
+        let mut cluster = ClusterData {
+            nodes: nodes?
+                .iter()
+                .filter_map(Object::as_node)
+                .map(|node| (node.name().to_owned(), facts_of(node)))
+                .collect(),
+            this_node: None,
+            claims: claims.iter().filter_map(|claim| Some((claim.meta().name.clone(), stored_claim(claim)?))).collect(),
+            workloads: workloads.iter().map(|workload| (workload.meta().name.clone(), claims_of(workload))).collect(),
+        };
+        let record = store.record()?;
+        let location_or_nowhere = location.clone().unwrap_or_default();
+        cluster.this_node = this_node(&location_or_nowhere.nodes, &current_record(record.clone(), &cluster), &cluster);
+
+        let best_mode = match &location {
+            Some(location) if !store.is_denied && location.may_mount => BestMode::Local,
+            Some(_) if !store.is_denied => BestMode::Uploaded,
+            _ => BestMode::Claims,
+        };
+        let mut unchecked = location_or_nowhere.unchecked_nodes.iter();
+        let unchecked_node = match cluster.this_node {
+            None if best_mode == BestMode::Local => unchecked.next().map(|(node, why)| format!("node {node}: {why}")),
+            _ => None,
+        };
+
+        let situation = DataSituation {
+            record,
+            cluster,
+            real_directory,
+            real_paths: real_paths(project),
+            user_home: std::env::var_os("HOME").map(PathBuf::from),
+            best_mode,
+            ..DataSituation::default()
+        };
+        Ok(Survey { situation, store, claims, unchecked_node })
+    }
+}
+
+async fn list_if_allowed(connection: &Connection, kind: Kind, query: Query) -> Result<Vec<Object>, ClientError> {
+    match connection.client.list_objects(kind, &query).await {
+        Err(ClientError::Denied { .. }) => Ok(Vec::new()),
+        listed => Ok(listed?.items),
+    }
+}
+
+/// Asks which nodes have this very directory. `None` if the API server is too old to tell.
+async fn locate(
+    connection: &Connection,
+    namespace: &str,
+    directory: &Path,
+) -> Result<Option<HostPathLocation>, CliError> {
+    let metadata = std::fs::metadata(directory).map_err(CliError::file("read", directory))?;
+    let request = LocateHostPathRequest {
+        namespace: namespace.to_owned(),
+        // A machine without this file runs no Linux, so it is no node.
+        boot_id: std::fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned(),
+        path: directory.to_string_lossy().into_owned(),
+        device: metadata.dev(),
+        inode: metadata.ino(),
+    };
+
+    match connection.client.locate_host_path(request).await {
+        Err(ClientError::Unsupported { .. }) => Ok(None),
+        located => Ok(Some(located?)),
+    }
+}
+
+/// All nodes of a local cluster share this machine's files. The one with the project's data comes first.
+fn this_node(located: &[String], record: &DataRecord, cluster: &ClusterData) -> Option<String> {
+    let home = record.local_directory().map(|(node, _)| node);
+    let own_claims = || cluster.claims.values().filter(|claim| claim.is_of_project);
+
+    let best = located.iter().min_by_key(|node| {
+        let lacks_data = own_claims().all(|claim| claim.node.as_ref() != Some(*node));
+        let refuses_pods = cluster.nodes.get(*node).is_some_and(|facts| !facts.accepts_pods);
+        (home != Some(node.as_str()), lacks_data, refuses_pods)
+    });
+    best.cloned()
+}
+
+fn facts_of(node: &Node) -> NodeFacts {
+    let is_barred = node.spec().unschedulable || scheduling::untolerated(&node.spec().taints, &[]).is_some();
+    let memory = node.status().allocatable.get("memory").and_then(|text| text.parse::<Quantity>().ok());
+
+    NodeFacts {
+        labels: node.meta().labels.clone(),
+        accepts_pods: node.is_ready() && !is_barred,
+        memory_bytes: memory.and_then(|memory| u64::try_from(memory.value_ceil()).ok()).unwrap_or_default(),
+    }
+}
+
+fn stored_claim(object: &Object) -> Option<StoredClaim> {
+    let claim = object.as_claim()?;
+    let annotated = || HostPaths::parse(claim.meta().annotations.get(host_paths::ANNOTATION)?).ok();
+
+    Some(StoredClaim {
+        is_of_project: claim.meta().labels.get(PROJECT_LABEL).is_some_and(|project| project == claim.namespace()),
+        node: claim.node().map(str::to_owned),
+        initial_node: claim.initial_node().map(str::to_owned),
+        root: claim.host_paths().or_else(annotated).map(|paths| paths.root.into()),
+        volume_identity: ClaimContent::volume_identity(object),
+    })
+}
+
+/// The mounted paths that lead through a symbolic link, each with the path that it really is.
+fn real_paths(project: &ComposeProject) -> BTreeMap<PathBuf, PathBuf> {
+    let mut paths = BTreeMap::new();
+
+    for mount in project.services.values().flat_map(|service| &service.mounts) {
+        if let MountSource::Bind { path, .. } = &mount.value.source {
+            paths.insert(path.clone(), real_path(path));
+        }
+    }
+
+    paths.retain(|path, real| path != real);
+    paths
+}
+
+/// Resolves the symbolic links in the part of a path that exists.
+fn real_path(path: &Path) -> PathBuf {
+    let resolved =
+        path.ancestors().find_map(|outer| Some((outer.canonicalize().ok()?, path.strip_prefix(outer).ok()?)));
+
+    resolved.map_or_else(|| path.to_owned(), |(real, rest)| real.components().chain(rest.components()).collect())
+}

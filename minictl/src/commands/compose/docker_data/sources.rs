@@ -1,0 +1,72 @@
+//! Matches the volumes of the container engine with the PersistentVolumeClaims (PVCs) of a project. It does no I/O.
+
+use minipod_compose::data_layout::{DataLayout, anonymous_claim};
+use minipod_compose::object_name;
+use minipod_compose_file::ComposeProject;
+
+use crate::commands::volume::engine::{EngineContainer, EngineVolume};
+
+/// Stands for a volume's name that comes from a variable, whose value may be secret.
+const HIDDEN_NAME: &str = "NAME_OF_THE_VOLUME";
+
+/// A volume that Docker Compose has used where the project now has a PVC.
+#[derive(Debug, Clone)]
+pub struct VolumeSource {
+    pub claim: String,
+    pub volume: EngineVolume,
+    /// The volume's name for messages.
+    pub shown: String,
+}
+
+impl VolumeSource {
+    pub fn import_command(&self, namespace: &str) -> String {
+        format!("minictl volume import {} -n {namespace} --from docker:{}", self.claim, self.shown)
+    }
+}
+
+/// The volumes for the top-level `volumes`.
+pub fn of_named(project: &ComposeProject, layout: &DataLayout, volumes: &[EngineVolume]) -> Vec<VolumeSource> {
+    let mut sources: Vec<VolumeSource> = Vec::new();
+    for (key, declared) in &project.volumes {
+        let name = match &declared.name {
+            Some(name) => name.value.clone(),
+            None if declared.external => key.clone(),
+            None => format!("{}_{key}", project.name),
+        };
+        let claim = if declared.external { object_name(&name) } else { layout.claim_of_volume(key) };
+        let Some(volume) = volumes.iter().find(|volume| volume.name == name) else { continue };
+
+        let is_hidden = declared.name.as_ref().is_some_and(|name| name.from_variable);
+        let shown = if is_hidden { HIDDEN_NAME.to_owned() } else { name };
+        if sources.iter().all(|other| other.claim != claim) {
+            sources.push(VolumeSource { claim, volume: volume.clone(), shown });
+        }
+    }
+
+    sources
+}
+
+/// The other volumes of the project's containers, such as those for an image's `VOLUME`. Only the container knows what
+/// such a volume is for. The engine lists the newest container first, and that one counts.
+pub fn of_anonymous(
+    project: &str,
+    containers: &[EngineContainer],
+    volumes: &[EngineVolume],
+    named: &[VolumeSource],
+) -> Vec<VolumeSource> {
+    let mut sources: Vec<VolumeSource> = Vec::new();
+    for container in containers.iter().filter(|container| container.project() == Some(project)) {
+        let Some(service) = container.service() else { continue };
+
+        for mount in container.mounts() {
+            let Some(volume) = volumes.iter().find(|volume| volume.name == mount.name) else { continue };
+            let claim = anonymous_claim(service, &mount.destination);
+            let is_named = named.iter().any(|other| other.volume.name == volume.name);
+            if !is_named && named.iter().chain(&sources).all(|other| other.claim != claim) {
+                sources.push(VolumeSource { claim, volume: volume.clone(), shown: volume.name.clone() });
+            }
+        }
+    }
+
+    sources
+}

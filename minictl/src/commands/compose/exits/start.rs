@@ -1,0 +1,54 @@
+//! Starts exited containers again, as `docker compose up` does.
+
+use minipod_proto::Resource;
+use minipod_proto::container_exits::final_exit;
+use minipod_proto::v1::{Pod, RestartContainerRequest};
+
+use crate::connection::Connection;
+use crate::console::print_progress;
+use crate::container_states::status_of;
+use crate::error::CliError;
+use crate::view::text;
+
+/// A start that a node has accepted. The pod's status may not show it yet.
+#[derive(Debug, Clone)]
+pub struct RequestedStart {
+    pub pod_uid: String,
+    pub container: String,
+    /// The container's restart count before the start.
+    pub restart_count: i32,
+}
+
+impl RequestedStart {
+    /// Whether `pod` is the container's pod, and still shows the earlier exit.
+    pub fn is_pending_in(&self, pod: &Pod) -> bool {
+        let Some(status) = status_of(pod, &self.container) else { return false };
+        pod.uid() == self.pod_uid && status.restart_count == self.restart_count && final_exit(pod, status).is_some()
+    }
+}
+
+/// Starts the containers of `pods` that stay exited, and prints a line for each. It does not wait for them.
+pub async fn start_exited(connection: &Connection, pods: &[&Pod]) -> Result<Vec<RequestedStart>, CliError> {
+    let mut starts = Vec::new();
+    for pod in pods {
+        for status in pod.status().container_statuses.iter().filter(|status| final_exit(pod, status).is_some()) {
+            let request = RestartContainerRequest {
+                namespace: pod.namespace().to_owned(),
+                pod: pod.name().to_owned(),
+                container: status.name.clone(),
+                container_id: status.container_id.clone(),
+                grace_period_seconds: None,
+            };
+            connection.client.restart_container(request).await?;
+            print_progress!("pod/{} container {} started again", text::line(pod.name()), text::line(&status.name));
+
+            starts.push(RequestedStart {
+                pod_uid: pod.uid().to_owned(),
+                container: status.name.clone(),
+                restart_count: status.restart_count,
+            });
+        }
+    }
+
+    Ok(starts)
+}

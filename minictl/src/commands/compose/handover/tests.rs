@@ -1,0 +1,143 @@
+//! Tests what `up` writes while a rollout can still be rolled back.
+
+use minipod_compose::ClusterFacts;
+use minipod_proto::releases::{ENFORCED, RECORD};
+
+use super::super::changes::{ProjectChanges, ServiceSelection};
+use super::super::tests::{named, patched, plan, scope};
+use super::*;
+
+/// The objects after a good `up` of these services.
+fn released(services: &[&str], has_port_names: bool) -> Vec<Object> {
+    let mut plan = plan(services);
+    if has_port_names {
+        name_ports(&mut plan, &ClusterFacts::default());
+    }
+
+    let verdict = json!({"phase": "Released", "set": "old", "stable": "old"}).to_string();
+    let annotations = json!({"metadata": {"annotations": {ENFORCED: "true", RECORD: verdict}}});
+    plan.objects.iter().map(|planned| patched(&planned.object, &annotations)).collect()
+}
+
+/// The objects that the service `web` gets before its rollout, and [`Handover::hinders_new_pods`].
+fn interim(stored: &[Object], services: &[&str]) -> (Vec<Object>, bool) {
+    let mut plan = plan(services);
+    name_ports(&mut plan, &ClusterFacts::default());
+    let choice = ServiceSelection::new(&plan, &["web".to_owned()], false);
+    let changes = ProjectChanges::decide(&plan, &choice, &scope(services, stored), false);
+
+    let group = &changes.groups[0];
+    let handover = Handover::decide(group, stored, &[]);
+    let objects = group.needs.iter().filter_map(|planned| handover.before_rollout(planned)).cloned().collect();
+    (objects, handover.hinders_new_pods)
+}
+
+fn web(keys: &str) -> String {
+    format!("web: {{image: app, {keys}}}")
+}
+
+fn target_text(target: Option<&IntOrString>) -> String {
+    match target.expect("a port") {
+        IntOrString::Int(number) => number.to_string(),
+        IntOrString::String(name) => name.clone(),
+    }
+}
+
+/// Each port of a Service with its target.
+fn routes(objects: &[Object], service: &str) -> String {
+    let ports = Service::of(&named(objects, service)).spec.ports;
+    Vec::from_iter(ports.iter().map(|port| format!("{}:{}", port.port, target_text(port.target_port.as_ref()))))
+        .join(" ")
+}
+
+/// The ports that the NetworkPolicy of `web` opens.
+fn admitted(objects: &[Object]) -> String {
+    let rules = NetworkPolicy::of(&named(objects, "networkpolicy/service-web")).spec.ingress;
+    Vec::from_iter(rules.iter().flat_map(|rule| &rule.ports).map(|port| target_text(port.port.as_ref()))).join(" ")
+}
+
+#[test]
+fn a_published_port_reaches_the_old_pods_until_the_rollout_has_succeeded() {
+    // The ports before and now, whether the old pods name their ports, the routes, the policy, and whether it hinders.
+    for (before, now, has_names, want_routes, want_admitted, hinders) in [
+        ("'81:80'", "'81:80'", true, "81:80", "80", false),
+        ("'81:80'", "'81:80'", false, "81:80", "80", false),
+        ("'81:80'", "'81:90'", true, "81:tcp-81", "90 tcp-81", false),
+        ("'81:80'", "'81:90'", false, "81:80", "90 80", true),
+        ("'81:80/udp'", "'81:90/udp'", true, "81:80", "90 80", true),
+        ("'81:80', '82:99'", "'81:90'", true, "81:tcp-81", "90 tcp-81", false),
+        ("'81:80'", "'82:90'", true, "82:90", "90", false),
+        // The name tcp-81 led to a port that only the loopback address had.
+        ("'127.0.0.1:81:99'", "'81:80'", true, "81:80", "80", false),
+        ("'127.0.0.1:81:99', '81:80'", "'127.0.0.1:81:99', '81:90'", true, "81:tcp-81", "90 tcp-81", false),
+    ] {
+        let stored = released(&[&web(&format!("ports: [{before}]"))], has_names);
+        let (objects, found_hinders) = interim(&stored, &[&web(&format!("ports: [{now}]"))]);
+
+        let found = (routes(&objects, "service/web-published"), admitted(&objects), found_hinders);
+        assert_eq!(found, (want_routes.to_owned(), want_admitted.to_owned(), hinders), "{before} to {now}");
+    }
+}
+
+#[test]
+fn a_host_reaches_the_old_pods_through_the_old_and_the_new_ingress() {
+    let stored = released(&[&web("x-minipod: {host: a.example, port: 80}")], true);
+    let (objects, _) = interim(&stored, &[&web("x-minipod: {host: a.example, port: 90}")]);
+
+    assert_eq!(routes(&objects, "service/web-http"), "90:http 80:80");
+    assert_eq!(admitted(&objects), "90 http");
+}
+
+#[test]
+fn a_service_without_a_good_revision_gets_its_planned_objects_at_once() {
+    let plan = plan(&[&web("ports: ['81:80']")]);
+    let stored: Vec<Object> = plan.objects.into_iter().map(|planned| planned.object).collect();
+
+    let (objects, _) = interim(&stored, &[&web("ports: ['81:90']")]);
+    assert_eq!(routes(&objects, "service/web-published"), "81:90");
+}
+
+#[test]
+fn an_alias_stays_with_its_old_service_until_the_new_one_is_up() {
+    let alias = "networks: {default: {aliases: [shop]}}";
+    let stored = released(&[&web(""), &format!("old: {{image: app, {alias}}}")], true);
+    let has_alias = |objects: &[Object]| objects.iter().any(|object| objects::name(object) == "service/shop");
+    assert!(has_alias(&stored));
+
+    let (objects, hinders) = interim(&stored, &[&web(alias), "old: {image: app}"]);
+    assert!(!has_alias(&objects) && hinders);
+}
+
+#[test]
+fn a_removed_alias_resolves_until_the_rollout_has_succeeded() {
+    let stored = released(&[&web("networks: {default: {aliases: [old.example]}}")], true);
+    let (objects, _) = interim(&stored, &[&web("networks: {default: {aliases: [new.example]}}")]);
+
+    let names = &named(&objects, "service/web").meta().annotations[SHORT_NAMES].clone();
+    assert!(names.contains("old.example") && names.contains("new.example"), "{names}");
+}
+
+#[test]
+fn old_pods_still_reach_the_internal_network_that_their_service_leaves() {
+    let networks = "\nnetworks: {a: {internal: true}, b: {internal: true}}";
+    let stored = released(&[&(web("networks: [a]") + networks)], true);
+
+    for (now, want_peers) in [("networks: [a]", 1), ("networks: [b]", 2)] {
+        let (objects, _) = interim(&stored, &[&(web(now) + networks)]);
+        let rules = NetworkPolicy::of(&named(&objects, "networkpolicy/service-web")).spec.egress;
+        assert_eq!(rules.iter().flat_map(|rule| &rule.to).count(), want_peers, "{now}");
+    }
+}
+
+#[test]
+fn legacy_workloads_get_no_port_names() {
+    let port_count = |facts: &ClusterFacts| {
+        let mut plan = plan(&[&web("ports: ['81:80', '82:80', '53:53/udp']")]);
+        name_ports(&mut plan, facts);
+        let pod = plan.objects.iter().find_map(|planned| templates::pod_of(&planned.object)).expect("a workload");
+        pod.serving_ports().count()
+    };
+
+    assert_eq!(port_count(&ClusterFacts::default()), 1);
+    assert_eq!(port_count(&ClusterFacts { legacy_workloads: ["web".to_owned()].into(), ..ClusterFacts::default() }), 0);
+}

@@ -1,0 +1,198 @@
+//! Remembers what each service's image declares, and decides when a new answer replaces that. No I/O.
+
+use std::collections::BTreeMap;
+
+use minipod_proto::image_declarations::{ImageDeclarations, InspectedImage};
+use minipod_proto::image_pins::ImagePin;
+use minipod_proto::v1::Object;
+use serde::{Deserialize, Serialize};
+
+use super::super::changes::is_workload;
+use super::super::engine::repository;
+
+/// The workload annotation that holds the [`ImageEntry`] of each of its services, as JSON.
+const ANNOTATION: &str = "compose.minipod.dev/images";
+
+/// The entries by service name.
+pub struct ImageMemory(pub BTreeMap<String, ImageEntry>);
+
+/// The declarations that a service's pod template is based on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ImageEntry {
+    /// The reference that `declared` belongs to.
+    image: String,
+    #[serde(skip_serializing_if = "ImagePin::is_empty")]
+    version: ImagePin,
+    /// `None` if the service was deployed without this knowledge.
+    declared: Option<ImageDeclarations>,
+}
+
+/// The image that `up` is about to give a service.
+#[derive(Default)]
+pub struct ImageUse {
+    /// As in the pod template. That of a loaded image has its id.
+    pub reference: String,
+    /// The version of a registry image, unless the controller will choose it.
+    pub pin: Option<ImagePin>,
+    /// `--force-recreate`.
+    pub is_forced: bool,
+    /// The service works, and gets no new version of its tag.
+    pub keeps_running: bool,
+    /// What the image of that name in the local engine declares. It may be another version.
+    pub local: Option<ImageDeclarations>,
+}
+
+/// Why no node has described an image.
+pub struct LookupFailure(pub String);
+
+impl ImageMemory {
+    /// Ignores an invalid annotation.
+    pub fn of(stored: &[Object]) -> Self {
+        let mut entries = BTreeMap::new();
+        for workload in stored.iter().filter(|object| is_workload(object)) {
+            let json = workload.meta().annotations.get(ANNOTATION);
+            let own: Option<BTreeMap<String, ImageEntry>> = json.and_then(|json| serde_json::from_str(json).ok());
+            entries.extend(own.unwrap_or_default());
+        }
+
+        Self(entries)
+    }
+
+    pub fn declarations(&self) -> BTreeMap<String, ImageDeclarations> {
+        self.0.iter().filter_map(|(service, entry)| Some((service.clone(), entry.declared.clone()?))).collect()
+    }
+
+    pub fn write_to<'a>(&self, workload: &mut Object, services: impl Iterator<Item = &'a str>) {
+        let own: BTreeMap<&str, &ImageEntry> = services.filter_map(|name| Some((name, self.0.get(name)?))).collect();
+        if let Some(meta) = workload.meta_mut() {
+            meta.annotations.insert(ANNOTATION.to_owned(), serde_json::json!(own).to_string());
+        }
+    }
+}
+
+impl ImageEntry {
+    /// Whether the entry is about exactly this version, so that nobody has to be asked.
+    pub fn describes(&self, wanted: &ImageUse) -> bool {
+        let is_same_version =
+            wanted.reference.contains('@') || wanted.pin.as_ref().is_some_and(|pin| pin.is_same_content(&self.version));
+
+        self.declared.is_some() && self.image == wanted.reference && is_same_version && !wanted.is_forced
+    }
+
+    /// The entry after a lookup, and a warning if the service may differ from its image.
+    pub fn settle(
+        old: Option<Self>,
+        wanted: &ImageUse,
+        answer: Result<InspectedImage, LookupFailure>,
+    ) -> (Self, Option<String>) {
+        let old = old.filter(|old| repository(&old.image) == repository(&wanted.reference));
+        match answer {
+            Ok(image) => Self::after_answer(old, wanted, image),
+            Err(failure) => Self::after_failure(old, wanted, &failure),
+        }
+    }
+
+    fn after_answer(old: Option<Self>, wanted: &ImageUse, image: InspectedImage) -> (Self, Option<String>) {
+        let InspectedImage { version, declared } = image;
+        let changes_template = !declared.volumes.is_empty() || declared.healthcheck.is_some();
+
+        match old {
+            Some(old) if old.declared.is_none() && old.stays_for(wanted) && changes_template => {
+                let warning = "it runs without its image's VOLUME and HEALTHCHECK, which were unknown when it started. \
+                               Copy out what it has written there, and run `up --force-recreate`";
+                (old, Some(warning.to_owned()))
+            }
+            // Nodes may know more or less about one version, depending on the release that stored it.
+            Some(old) if old.version.is_same_content(&version) && (declared.is_partial || old.stays_for(wanted)) => {
+                (old, None)
+            }
+            _ => (Self { image: wanted.reference.clone(), version, declared: Some(declared) }, None),
+        }
+    }
+
+    fn after_failure(old: Option<Self>, wanted: &ImageUse, failure: &LookupFailure) -> (Self, Option<String>) {
+        let cause = &failure.0;
+        let is_unchanged = old.as_ref().is_some_and(|old| old.stays_for(wanted));
+
+        if let Some(old) = old.filter(|old| old.declared.is_some()) {
+            let warning = format!("it keeps the VOLUME and HEALTHCHECK of its last image: {cause}");
+            return (old, (!is_unchanged).then_some(warning));
+        }
+
+        let declared = if is_unchanged { None } else { wanted.local.clone() };
+        let warning = declared.is_none().then(|| {
+            format!("its image's VOLUME and HEALTHCHECK are unknown, so only data in its `volumes` lasts: {cause}")
+        });
+        (Self { image: wanted.reference.clone(), version: ImagePin::default(), declared }, warning)
+    }
+
+    /// Whether the service would go on running if this entry stayed.
+    fn stays_for(&self, wanted: &ImageUse) -> bool {
+        self.image == wanted.reference && wanted.keeps_running && !wanted.is_forced
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_volume(path: &str) -> ImageDeclarations {
+        ImageDeclarations { volumes: vec![path.to_owned()], ..ImageDeclarations::default() }
+    }
+
+    fn entry(image: &str, volume: Option<&str>) -> ImageEntry {
+        ImageEntry { image: image.to_owned(), version: ImagePin::of_digest("old"), declared: volume.map(with_volume) }
+    }
+
+    #[test]
+    fn only_the_same_version_needs_no_lookup() {
+        for (remembered, reference, digest, is_forced, expected) in [
+            ("db:16", "db:16", Some("old"), false, true),
+            ("db:16", "db:16", Some("old"), true, false),
+            ("db:16", "db:16", Some("new"), false, false),
+            ("db:16", "db:16", None, false, false),
+            ("db:16", "db:17", Some("old"), false, false),
+            ("db@sha256:1", "db@sha256:1", None, false, true),
+        ] {
+            let pin = digest.map(ImagePin::of_digest);
+            let wanted = ImageUse { reference: reference.to_owned(), pin, is_forced, ..ImageUse::default() };
+
+            assert_eq!(entry(remembered, Some("/old")).describes(&wanted), expected, "{reference} {digest:?}");
+        }
+    }
+
+    #[test]
+    fn a_running_service_keeps_its_template_through_an_outage_and_after_it() {
+        let known = Some(entry("db:16", Some("/old")));
+        let unknown = Some(entry("db:16", None));
+
+        for (old, reference, situation, volume, has_warning) in [
+            (&None, "db:16", "answers", Some("/new"), false),
+            (&None, "db:16", "", None, true),
+            (&None, "db:16", "local", Some("/local"), false),
+            (&known, "db:16", "runs", Some("/old"), false),
+            (&known, "db:17", "runs", Some("/old"), true),
+            (&known, "other:1", "runs", None, true),
+            (&known, "db:17", "runs answers", Some("/new"), false),
+            (&unknown, "db:16", "runs local", None, true),
+            (&unknown, "db:16", "runs answers", None, true),
+            (&unknown, "db:16", "runs answers forced", Some("/new"), false),
+            (&unknown, "db:16", "answers", Some("/new"), false),
+        ] {
+            let wanted = ImageUse {
+                reference: reference.to_owned(),
+                pin: None,
+                is_forced: situation.contains("forced"),
+                keeps_running: situation.contains("runs"),
+                local: situation.contains("local").then(|| with_volume("/local")),
+            };
+            let image = InspectedImage { version: ImagePin::of_digest("new"), declared: with_volume("/new") };
+            let answer = if situation.contains("answers") { Ok(image) } else { Err(LookupFailure("down".to_owned())) };
+
+            let (entry, warning) = ImageEntry::settle(old.clone(), &wanted, answer);
+            assert_eq!(entry.declared, volume.map(with_volume), "{old:?} {reference} {situation}");
+            assert_eq!(warning.is_some(), has_warning, "{old:?} {reference} {situation}");
+        }
+    }
+}

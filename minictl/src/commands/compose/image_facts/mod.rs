@@ -1,0 +1,190 @@
+//! Finds out what the images of a project declare: their `VOLUME` and `HEALTHCHECK`. It asks the local engine about an
+//! image that it is going to load, and a node about all others.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `memory` | keeps the answers on the workloads, so that an outage changes no pod template |
+//! | `sysctls` | checks that a node would accept each pod's sysctls |
+
+mod memory;
+mod sysctls;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt};
+use minipod_api_types::Deployment;
+use minipod_compose::image_facts::ImageFacts;
+use minipod_compose::{ClusterFacts, ComposePlan, PlannedService};
+use minipod_proto::image_declarations::InspectedImage;
+use minipod_proto::v1::{ImageConfigRequest, Object, ResolvedTag};
+use minipod_proto::{Kind, Resource, templates};
+use tokio::time::{Instant, timeout_at};
+
+use self::memory::{ImageEntry, ImageMemory, ImageUse, LookupFailure};
+pub use self::sysctls::check;
+use super::changes::{claims_of, is_workload};
+use super::context::UpContext;
+use super::images::PreparedImages;
+use super::pins::WorkloadPins;
+use crate::view::text;
+
+/// The time for all questions together. A registry that is down must not hold up an `up` that does not need it.
+const LOOKUP_TIME: Duration = Duration::from_secs(30);
+const LOOKUPS_AT_ONCE: usize = 4;
+
+/// What `up` knows about the image of each service.
+pub struct ImageFindings {
+    memory: ImageMemory,
+    existing_claims: BTreeSet<String>,
+    services_with_data: BTreeSet<String>,
+    /// Each warning with the name of its workload.
+    warnings: Vec<(String, String)>,
+}
+
+/// What the last `up` has found out, for commands that do not ask again.
+pub fn remembered(stored: &[Object]) -> ImageFacts {
+    let memory = ImageMemory::of(stored);
+
+    ImageFacts {
+        of_services: memory.declarations(),
+        existing_claims: claim_names(stored),
+        services_with_data: memory.0.into_keys().collect(),
+        awaits_health: false,
+    }
+}
+
+/// Looks up the images of the chosen services. `pins` has the versions that they will get, by workload name.
+pub async fn gather(
+    context: &UpContext<'_>,
+    images: &PreparedImages,
+    pins: &BTreeMap<String, WorkloadPins>,
+) -> ImageFindings {
+    let mut findings = ImageFindings::of_stored(context);
+    let loaded = images.provisional();
+
+    let mut open = Vec::new();
+    for service in context.choice.services(context.outline) {
+        let chosen = pins.get(&service.workload);
+        let wanted = ImageUse {
+            reference: loaded.get(&service.image).unwrap_or(&service.image).clone(),
+            pin: chosen.and_then(|chosen| chosen.pins.get(&service.image)).cloned(),
+            is_forced: context.is_forced,
+            keeps_running: has_run(context.stored, service) && !chosen.is_some_and(|chosen| chosen.are_new),
+            local: images.local_declarations(&service.image).cloned(),
+        };
+
+        if !findings.memory.0.get(&service.name).is_some_and(|entry| entry.describes(&wanted)) {
+            open.push((service, wanted));
+        }
+    }
+
+    let deadline = Instant::now() + LOOKUP_TIME;
+    let mut lookups = Vec::new();
+    for (service, wanted) in &open {
+        lookups.push(look_up(context, images, service, wanted, deadline));
+    }
+    let answers: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE).collect().await;
+
+    for ((service, wanted), answer) in open.iter().zip(answers) {
+        let (entry, warning) = ImageEntry::settle(findings.memory.0.remove(&service.name), wanted, answer);
+        findings.memory.0.insert(service.name.clone(), entry);
+
+        let line = warning.map(|warning| text::line(&format!("service {}: {warning}", service.name)).into_owned());
+        findings.warnings.extend(line.map(|line| (service.workload.clone(), line)));
+    }
+
+    findings
+}
+
+async fn look_up(
+    context: &UpContext<'_>,
+    images: &PreparedImages,
+    service: &PlannedService,
+    wanted: &ImageUse,
+    deadline: Instant,
+) -> Result<InspectedImage, LookupFailure> {
+    if images.is_from_engine(&service.image) {
+        return Ok(InspectedImage { declared: wanted.local.clone().unwrap_or_default(), ..InspectedImage::default() });
+    }
+
+    let pod = workload_of(context.outline.objects.iter().map(|planned| &planned.object), service)
+        .and_then(templates::pod_of)
+        .unwrap_or_default();
+    let pull_policy = match pod.spec().container(&service.container).map(|own| own.image_pull_policy.as_str()) {
+        Some("Never") => "Never",
+        Some("Always") if wanted.pin.is_none() && !wanted.keeps_running => "Always",
+        _ => "IfNotPresent",
+    };
+    let request = ImageConfigRequest {
+        namespace: context.namespace.to_owned(),
+        image: wanted.reference.clone(),
+        pull_policy: pull_policy.to_owned(),
+        node_selector: pod.spec().node_selector.clone(),
+        pin: wanted.pin.clone().map(|pin| ResolvedTag { digest: pin.digest, ids: pin.ids }),
+    };
+
+    match timeout_at(deadline, context.connection.client.inspect_image(&request)).await {
+        Ok(answer) => answer.map_err(|error| LookupFailure(error.to_string())),
+        Err(_) => Err(LookupFailure(format!("no node has answered within {} s", LOOKUP_TIME.as_secs()))),
+    }
+}
+
+impl ImageFindings {
+    fn of_stored(context: &UpContext<'_>) -> Self {
+        let existing_claims = claim_names(context.stored);
+
+        let mut services_with_data = BTreeSet::new();
+        for service in &context.outline.services {
+            let planned = workload_of(context.outline.objects.iter().map(|planned| &planned.object), service);
+            let has_claim = planned.is_some_and(|planned| !claims_of(planned).is_disjoint(&existing_claims));
+            if has_claim || workload_of(context.stored.iter(), service).is_some() {
+                services_with_data.insert(service.name.clone());
+            }
+        }
+
+        Self { memory: ImageMemory::of(context.stored), existing_claims, services_with_data, warnings: Vec::new() }
+    }
+
+    pub fn facts(&self) -> ImageFacts {
+        ImageFacts {
+            of_services: self.memory.declarations(),
+            existing_claims: self.existing_claims.clone(),
+            services_with_data: self.services_with_data.clone(),
+            awaits_health: false,
+        }
+    }
+
+    /// Leaves out the legacy workloads, whose templates do not depend on their images.
+    pub fn warnings(&self, facts: &ClusterFacts) -> Vec<String> {
+        let relevant = self.warnings.iter().filter(|(workload, _)| !facts.is_legacy(workload));
+        relevant.map(|(_, warning)| warning.clone()).collect()
+    }
+
+    /// Writes the findings to the planned workloads, outside their pod templates.
+    pub fn remember(&self, plan: &mut ComposePlan, facts: &ClusterFacts) {
+        for workload in plan.objects.iter_mut().map(|planned| &mut planned.object) {
+            let name = workload.meta().name.clone();
+            if is_workload(workload) && !facts.is_legacy(&name) {
+                let members = plan.services.iter().filter(|service| service.workload == name);
+                self.memory.write_to(workload, members.map(|service| service.name.as_str()));
+            }
+        }
+    }
+}
+
+fn claim_names(stored: &[Object]) -> BTreeSet<String> {
+    let claims = stored.iter().filter(|object| object.kind_of() == Some(Kind::PersistentVolumeClaim));
+    claims.map(|claim| claim.meta().name.clone()).collect()
+}
+
+fn workload_of<'a>(mut objects: impl Iterator<Item = &'a Object>, service: &PlannedService) -> Option<&'a Object> {
+    objects.find(|object| is_workload(object) && object.meta().name == service.workload)
+}
+
+/// Whether a new template would restart a service that works, or run a Job again.
+fn has_run(stored: &[Object], service: &PlannedService) -> bool {
+    workload_of(stored.iter(), service).is_some_and(|workload| {
+        workload.kind_of() == Some(Kind::Job) || Deployment::of(workload).status.ready_replicas > 0
+    })
+}

@@ -1,0 +1,65 @@
+//! Turns a project and the facts about its cluster into the objects that `compose up` applies. It reads local files,
+//! but does not call the cluster.
+
+use std::collections::BTreeMap;
+
+use minipod_compose::{ClusterFacts, ComposePlan, PinnedImages};
+
+use super::super::changes::is_workload;
+use super::super::context::UpContext;
+use super::super::daily::{self, UpScaleArgs};
+use super::super::image_facts::ImageFindings;
+use super::super::pins::{ProjectPins, WorkloadPins};
+use super::super::{handover, project};
+use super::legacy::LegacyChoice;
+use crate::error::CliError;
+
+/// Translates the project, and decides `facts.legacy_workloads` on the way.
+pub fn translate(
+    context: &UpContext<'_>,
+    facts: &mut ClusterFacts,
+    images: &PinnedImages,
+) -> Result<ComposePlan, CliError> {
+    let selected = context.choice.services(context.outline);
+    let legacy = LegacyChoice {
+        stored: context.stored,
+        selected: selected.map(|service| (service.name.as_str(), service.workload.as_str())).collect(),
+        is_forced: context.is_forced,
+    };
+
+    let translated = legacy.translate(facts, |facts| project::translate(context.project, images, facts));
+    translated.map_err(project::invalid_project_error)
+}
+
+/// Everything that the final plan depends on, except the loaded images.
+pub struct Planner<'a> {
+    pub facts: ClusterFacts,
+    pub image_findings: ImageFindings,
+    pub known_pins: ProjectPins<'a>,
+    pub scale: &'a UpScaleArgs,
+}
+
+impl Planner<'_> {
+    /// `pins` are the chosen versions of the registry images, by workload name.
+    pub fn plan(
+        &mut self,
+        context: &UpContext<'_>,
+        images: &PinnedImages,
+        pins: &BTreeMap<String, WorkloadPins>,
+    ) -> Result<ComposePlan, CliError> {
+        let mut plan = translate(context, &mut self.facts, images)?;
+
+        handover::name_ports(&mut plan, &self.facts);
+        daily::apply_scale(&mut plan, context.project, self.scale)?;
+        self.image_findings.remember(&mut plan, &self.facts);
+        context.scope.record_origins(&mut plan);
+
+        for planned in plan.objects.iter_mut().filter(|planned| is_workload(&planned.object)) {
+            if let Some(chosen) = pins.get(&planned.object.meta().name) {
+                self.known_pins.write(&mut planned.object, chosen, context.is_forced);
+            }
+        }
+
+        Ok(plan)
+    }
+}

@@ -1,0 +1,153 @@
+//! Puts restored content at the host paths that a PersistentVolumeClaim (PVC) stands for.
+//!
+//! A restore stages its content beside the paths, and records a [`Journal`] for the PVC's next *epoch* (the generation
+//! number of its directory). The paths stay as they are until the API server has committed that epoch. From then on the
+//! exchange only runs forward: each use of the epoch first calls [`finish`], so no pod or backup sees half of it.
+//!
+//! ```text
+//! claims/.host-restores/UID/EPOCH.json        the journal. It is outside the PVC's directory, which pods can write
+//! BASE/.minipod-restore/incoming-ID/ENTRY     the staged content
+//! BASE/.minipod-restore/replaced-ID/ENTRY     what it has replaced. Only the user deletes this
+//! ```
+//!
+//! Renames cannot cross file systems, so an entry's *base* is the root or the mount point above the entry.
+
+mod exchange;
+mod files;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
+use minipod_fs::{FileError, file_error};
+use minipod_proto::claim_data::split_copy_id;
+use minipod_proto::v1::Time;
+
+pub(crate) use self::exchange::{Journal, Stage};
+
+/// Serializes exchanges, because several pods and the API server may ask for the same one.
+static EXCHANGING: Mutex<()> = Mutex::new(());
+
+/// The journals of one PVC.
+#[derive(Debug)]
+pub(crate) struct Journals {
+    directory: PathBuf,
+}
+
+/// Identifies one of a PVC's journals.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum JournalName {
+    /// That of the restore which is still staging. It only serves to clean up.
+    Partial,
+    Epoch(u64),
+}
+
+impl Journals {
+    /// The caller has validated `uid`.
+    pub fn of(claims: &Path, uid: &str) -> Journals {
+        Journals { directory: claims.join(".host-restores").join(uid) }
+    }
+
+    fn path(&self, name: JournalName) -> PathBuf {
+        match name {
+            JournalName::Partial => self.directory.join("partial.json"),
+            JournalName::Epoch(epoch) => self.directory.join(format!("{epoch}.json")),
+        }
+    }
+
+    pub fn read(&self, name: JournalName) -> Result<Option<Journal>, FileError> {
+        read_journal(&self.path(name))
+    }
+
+    pub fn write(&self, name: JournalName, journal: &Journal) -> Result<(), FileError> {
+        let path = self.path(name);
+        self.write_durably(&path, journal).map_err(file_error("write", &path))
+    }
+
+    fn write_durably(&self, path: &Path, journal: &Journal) -> io::Result<()> {
+        std::fs::create_dir_all(&self.directory)?;
+        self.directory.ancestors().take(2).try_for_each(sync_parent)?;
+
+        replace(
+            path,
+            &path.with_extension("new"),
+            &serde_json::to_vec(journal)?,
+            ReadableBy::Owner,
+            Fsync::ContentAndName,
+        )
+    }
+
+    /// Turns the partial journal into that of `epoch`.
+    pub fn seal(&self, epoch: u64) -> Result<(), FileError> {
+        let path = self.path(JournalName::Epoch(epoch));
+        let renamed = std::fs::rename(self.path(JournalName::Partial), &path);
+        renamed.and_then(|()| sync_parent(&path)).map_err(file_error("write", &path))
+    }
+
+    /// Completes the exchange of an epoch that the PVC refers to. Returns its journal, if it has one.
+    pub fn finish(&self, epoch: u64) -> Result<Option<Journal>, FileError> {
+        let name = JournalName::Epoch(epoch);
+        match self.read(name)? {
+            Some(journal) if journal.stage != Stage::Done => {}
+            settled => return Ok(settled),
+        }
+
+        let _guard = EXCHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(mut journal) = self.read(name)? else { return Ok(None) };
+        while journal.stage != Stage::Done {
+            journal.advance()?;
+            self.write(name, &journal)?;
+        }
+
+        journal.remove_empty_directories();
+        Ok(Some(journal))
+    }
+
+    /// Deletes a journal, and the content that it has staged in vain.
+    pub fn discard(&self, name: JournalName) {
+        discard_journal(&self.path(name));
+    }
+
+    /// As [`Journals::discard`], for all journals of a deleted PVC.
+    pub fn discard_all(&self) {
+        for file in std::fs::read_dir(&self.directory).into_iter().flatten().flatten() {
+            discard_journal(&file.path());
+        }
+
+        // Most PVCs have no such directory.
+        let _ = std::fs::remove_dir(&self.directory);
+    }
+}
+
+/// Completes a pending restore of the PVC with this directory. A pod must not start before.
+pub(super) fn finish(claim_dir: &Path) -> Result<(), FileError> {
+    let name = claim_dir.file_name().unwrap_or_default().to_string_lossy();
+    let (uid, epoch) = split_copy_id(name.rsplit('_').next().unwrap_or_default());
+
+    Journals::of(claim_dir.parent().unwrap_or(claim_dir), uid).finish(epoch).map(drop)
+}
+
+/// A unique name for the directories of one restore, which begins with the time.
+pub(crate) fn new_id() -> String {
+    let now = Time::from(minipod_clock::now());
+    let seconds = now.to_string().replace(['-', ':'], "");
+    format!("{seconds}-{:08x}", now.nanos)
+}
+
+fn read_journal(path: &Path) -> Result<Option<Journal>, FileError> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        json => json.and_then(|json| Ok(Some(serde_json::from_slice(&json)?))).map_err(file_error("read", path)),
+    }
+}
+
+/// A failure only wastes space, so it must not block the deletion of a copy.
+fn discard_journal(path: &Path) {
+    let emptied = read_journal(path).and_then(|journal| journal.iter().try_for_each(Journal::delete_staged));
+    if let Err(error) = emptied.and(minipod_fs::remove::file(path)) {
+        tracing::warn!(error = crate::report::chain(&error), "the staged content of a restore stays");
+    }
+}

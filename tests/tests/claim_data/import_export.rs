@@ -1,0 +1,83 @@
+//! Follows a directory through `minictl volume import` and `export`, as an administrator and as a tenant.
+
+use minipod_tests::cluster::Cluster;
+
+use crate::manual::shell::Shell;
+
+const SETUP: &str = r#"set -e
+minictl create namespace team
+minictl label namespace team pod-security.kubernetes.io/enforce=baseline
+minictl create rolebinding edit -n team --clusterrole edit --user anna
+mkdir -p source/empty foreign; echo theirs >foreign/file; ln -s source link
+cd source
+head -c 1M /dev/urandom >large; echo one >rows; echo old >old; ln rows hard; ln -s /etc/passwd outward
+truncate -s 1G sparse; touch setuid; python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind("socket")'
+chown -hR 999:998 .; chmod 700 .; chmod 4755 setuid"#;
+
+const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: app}, spec: {terminationGracePeriodSeconds: 0,
+  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}], containers: [{name: app,
+  image: minipod.local/busybox, command: [sleep, '1000'], volumeMounts: [{name: data, mountPath: /data}]}]}}";
+
+fn listing(shell: &Shell, directory: &str) -> String {
+    shell.output_of(&format!(
+        "cd {directory}; find . ! -type d -printf '%p %y %U:%G %m %s %n %T@ %l\\n' -o -printf '%p %U:%G %m\\n' | sort; \
+         cat large rows | md5sum; du -k sparse"
+    ))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn imports_and_exports_are_repeatable_and_lose_nothing() {
+    let cluster = Cluster::start(&[("a", "8Gi"), ("b", "8Gi")]).await;
+    let shell = Shell::new(&cluster);
+    shell.save("pod.yaml", POD);
+    shell.output_of(SETUP);
+    let volume = |words: &str| shell.output_of(&format!("minictl volume {words} 2>&1"));
+    let assert_refused = |words: &str, reason: &str| {
+        let failure = shell.run(&format!("minictl volume {words}")).expect_err(words);
+        assert!(failure.contains(reason), "{failure}");
+    };
+
+    // No pod starts on an early pass, and the later passes send only the changes.
+    volume("import data --from source --node b --live");
+    shell.output_of("minictl apply -f pod.yaml");
+    cluster.until_unschedulable("app", "waits for its").await;
+    assert_refused("export data --to early", "no complete data");
+    shell.output_of("minictl delete pod app; rm source/old; echo two >>source/rows");
+    assert!(volume("import data --from source").contains("to node b: 7 files with 1.0MiB, of which 8B were sent"));
+    shell.output_of("echo three >>source/rows");
+    assert!(volume("import data --from source").contains("of which 14B were sent"));
+
+    let original = listing(&shell, "source");
+    volume("export data --to a:$PWD/copy");
+    assert_eq!(listing(&shell, "copy"), original);
+
+    // What a pod has written is replaced only on request, and comes back.
+    shell.output_of("minictl apply -f pod.yaml; minictl wait pod/app --for=condition=Ready");
+    shell.output_of("minictl exec app -- sh -c 'echo four >>/data/rows'");
+    assert_refused("import data --from source --replace", "pod app uses claim data");
+    assert_refused("export data --to copy", "pod app uses claim data");
+    shell.output_of("minictl delete pod app");
+    assert_refused("import data --from source", "--replace");
+    assert!(volume("import data --from a:$PWD/source --replace").contains("minictl volume undo data"));
+    volume("export data --to a:$PWD/copy");
+    assert_eq!(listing(&shell, "copy"), original);
+    volume("undo data");
+
+    assert_refused("export data --to foreign", "has other data");
+    volume("export data --to foreign --replace");
+    assert_eq!(shell.output_of("tail -qn 1 foreign/rows foreign.replaced-*/file"), "four\ntheirs\n");
+    assert_eq!(listing(&shell, "source"), original);
+
+    assert_refused("import other --from a:$PWD/link", "symbolic link");
+    assert_refused("export data --to a:$PWD/link/empty", "symbolic link");
+
+    // A tenant reaches no path of a node, and creates no setuid file.
+    assert_refused("--as anna -n team import own --from a:$PWD/source", "may not mount");
+    assert!(volume("--as anna -n team import own --from source").contains("were left out (entries: 1)"));
+    assert_refused("--as anna -n team export own --to a:$PWD/stolen", "may not mount");
+    assert_refused("--as anna export data --to stolen", "anna");
+    volume("--as anna -n team export own --to own");
+    assert_eq!(shell.output_of("stat -c %u:%a own own/setuid"), "999:700\n999:755\n");
+
+    cluster.local.stop().expect("taken down");
+}
