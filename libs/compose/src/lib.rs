@@ -59,10 +59,10 @@ mod unsupported_keys;
 mod updates;
 mod workload;
 
+pub use data_layout::NODE_CLAIM;
 pub use declared::{DeclaredClaim, declared_claims, is_bind_mount_name, volume_claims};
 pub use facts::ClusterFacts;
 pub use local::{LocalEntry, LocalFiles, PinnedImages};
-pub use data_layout::NODE_CLAIM;
 pub use names::object_name;
 pub use plan::*;
 pub use ports::ClusterPublishing;

@@ -1,8 +1,8 @@
 //! `minictl compose` on real clusters.
 
-mod exits;
 mod daily;
 mod data;
+mod exits;
 mod first_hour;
 mod from_docker;
 mod images;

@@ -61,7 +61,8 @@ impl Service {
     fn to_yaml(&self) -> String {
         let Service { name, version, .. } = self;
         let exit = if self.finishes { ", EXIT: '0'" } else { "" };
-        let mut text = format!("  {name}:\n    <<: *app\n    environment: {{NAME: {name}, VERSION: '{version}'{exit}}}\n");
+        let mut text =
+            format!("  {name}:\n    <<: *app\n    environment: {{NAME: {name}, VERSION: '{version}'{exit}}}\n");
 
         if !self.mounts.is_empty() {
             _ = writeln!(text, "    volumes: {:?}", Vec::from_iter(&self.mounts));

@@ -105,7 +105,8 @@ impl<'a> Project<'a> {
 
     fn shell(&mut self, script: &str) -> Vec<String> {
         let processes = observe::processes(&self.name);
-        let pids: Vec<String> = processes.iter().map(|process| format!("{}={}", process.service, process.pid)).collect();
+        let pids: Vec<String> =
+            processes.iter().map(|process| format!("{}={}", process.service, process.pid)).collect();
 
         let mut shell = Command::new("timeout");
         shell.args(["180", "bash", "-c", &format!("{FUNCTIONS}{script}")]);
