@@ -37,6 +37,13 @@ pub struct ImageArgs {
     engine: Option<PathBuf>,
 }
 
+impl ImageArgs {
+    /// The value of `--engine`.
+    pub fn engine(&self) -> Option<&Path> {
+        self.engine.as_deref()
+    }
+}
+
 /// The inputs that decide where one image comes from.
 #[derive(Debug, Default)]
 pub struct ImageOriginInputs {
