@@ -12,6 +12,7 @@ mod databases;
 mod frozen;
 mod host_paths;
 mod idle_standby;
+mod import_export;
 mod mirrors;
 mod moves;
 mod namespace_password;

@@ -13,7 +13,7 @@ use crate::view::text;
 /// The number of keys that the folded line names.
 const MAX_NAMED_KEYS: usize = 5;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct NoteArgs {
     /// Show each harmless difference from Docker, instead of one line for all.
     #[arg(long)]
