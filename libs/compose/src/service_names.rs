@@ -66,6 +66,9 @@ pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &
         }
 
         let is_hidden = choose_address(draft, group, pod, &others, &mut fields);
+        if has_short_names && !leader.is_legacy && !group.is_one_off && fields["spec"]["clusterIP"] == "None" {
+            check_replica_addresses(draft, leader);
+        }
         draft.add_service_object(leader, Kind::Service, &leader.id, (&leader.service.location, ""), fields);
         hidden.push(is_hidden && !has_short_names);
     }
@@ -130,6 +133,30 @@ fn wants_pod_records(draft: &mut ProjectDraft, leader: &PodMember) -> bool {
             draft.diagnostics.want(mode, leader.key("deploy.endpoint_mode"), "vip or dnsrr");
             has_replicas
         }
+    }
+}
+
+/// Warns if a service may have resolved the addresses of replicas only once. nginx needs `depends_on` for that.
+fn check_replica_addresses(draft: &mut ProjectDraft, leader: &PodMember) {
+    let Some(replicas) = leader.service.replicas.as_ref().filter(|replicas| replicas.value > 1) else { return };
+    if leader.service.deploy.endpoint_mode.is_some() {
+        return;
+    }
+
+    let mut clients = Vec::new();
+    for (name, service) in &draft.project.services {
+        if service.depends_on.get(leader.name).is_some_and(|dependency| !dependency.value.restart) {
+            clients.push(name.as_str());
+        }
+    }
+
+    if !clients.is_empty() {
+        let message = format!(
+            "each rollout gives the replicas new addresses. If {} resolves the name only once, as nginx does, add \
+             `deploy: {{endpoint_mode: vip}}` here. `dnsrr` keeps one record for each replica",
+            clients.join(" or ")
+        );
+        draft.diagnostics.warn(&replicas.location, leader.key("deploy.replicas"), message);
     }
 }
 

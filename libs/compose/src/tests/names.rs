@@ -58,6 +58,23 @@ fn a_single_replica_gets_a_lasting_address() {
 }
 
 #[test]
+fn a_client_of_replicas_learns_that_their_addresses_change() {
+    for (app, dependency, warns) in [
+        ("scale: 2", "[app]", true),
+        ("scale: 1", "[app]", false),
+        ("scale: 2", "[]", false),
+        ("scale: 2", "{app: {condition: service_started, restart: true}}", false),
+        ("scale: 2, deploy: {endpoint_mode: vip}", "[app]", false),
+        ("scale: 2, deploy: {endpoint_mode: dnsrr}", "[app]", false),
+    ] {
+        let text = format!("services: {{app: {{image: a, {app}}}, proxy: {{image: a, depends_on: {dependency}}}}}");
+        let warnings = plan(&text, &ClusterFacts::default()).warnings;
+        let has_warning = warnings.iter().any(|warning| warning.to_string().contains("If proxy resolves the name"));
+        assert_eq!(has_warning, warns, "{text}");
+    }
+}
+
+#[test]
 fn aliases_belong_to_their_network_or_link() {
     let plan = plan(
         "services:

@@ -32,6 +32,9 @@ pub struct ComposeBuildArgs {
     /// Also build the services' dependencies.
     #[arg(long)]
     with_dependencies: bool,
+    /// Accepted for compatibility.
+    #[arg(long, value_name = "TYPE", hide = true)]
+    pub progress: Option<String>,
     /// Container engine that builds and stores your images [default: docker, or else podman].
     #[arg(long, value_name = "ENGINE", env = "MINIPOD_ENGINE")]
     engine: Option<PathBuf>,

@@ -279,7 +279,7 @@ fn only_an_exec_with_options_needs_a_new_cluster() {
 #[test]
 fn build_flags_extend_the_build_section() {
     let mut project = project_of("services: {web: {build: {context: ., args: {A: file, B: file}}}}");
-    parse::<build::ComposeBuildArgs>("--no-cache --build-arg A=flag").unwrap().apply_to(&mut project).unwrap();
+    parse::<build::ComposeBuildArgs>("--no-cache --progress=plain --build-arg A=flag").unwrap().apply_to(&mut project).unwrap();
 
     let build = &project.services["web"].build.as_ref().unwrap().value;
     assert!(build.no_cache && !build.pull);

@@ -3,6 +3,7 @@
 //! Such a record, a *grant*, is a NetworkPolicy that belongs to no project. It outlasts the owner's `down`, and is
 //! deleted when the member leaves the network or its namespace is deleted.
 
+mod new_addresses;
 mod owners;
 
 use minipod_client::{ClientError, DeleteOptions, Query};
@@ -11,6 +12,7 @@ use minipod_proto::features::NETWORK_NAMES;
 use minipod_proto::v1::{Object, OwnerReference};
 use minipod_proto::{Kind, manifest};
 
+pub use self::new_addresses::address_warnings;
 use self::owners::{NetworkRecord, Ownership, Statement};
 use super::context::UpContext;
 use crate::console::{print_progress, print_warning};

@@ -47,6 +47,11 @@ impl RunManifests {
             return Err(CliError::failed(message, format!("run the command with: minictl compose exec {name}")));
         }
 
+        if plan.services.iter().any(|other| other.workload == settings.pod_name) {
+            let message = format!("the name of the service {} would lead to this pod", settings.pod_name);
+            return Err(CliError::usage(message, "choose another --name"));
+        }
+
         let is_needed = |users: &[String]| users.is_empty() || users.contains(name);
         let needed = plan.objects.iter().filter(|planned| is_needed(&planned.services));
         let (workloads, others): (Vec<&Object>, Vec<&Object>) =

@@ -99,6 +99,10 @@ fn what_cannot_work_is_refused() {
     ] {
         assert!(manifests(words).is_err_and(|error| error.to_string().contains(expected)), "{words}");
     }
+
+    let settings = parse::<ComposeRunArgs>("--name vpn web").unwrap().settings().unwrap();
+    let error = RunManifests::of(&plan_of(&project_of(FILE)), &settings).unwrap_err();
+    assert!(error.to_string().contains("would lead to this pod"), "{error}");
 }
 
 #[test]

@@ -129,6 +129,7 @@ impl<'a> PreparedProject<'a> {
 
         let mut warnings = data_warnings::of_claims(&self.plan, context.choice, context.scope);
         warnings.extend(self.planner.image_findings.warnings(&self.planner.facts));
+        warnings.extend(networks::address_warnings(context.choice.objects(&self.plan), context.stored));
         warnings.extend(context.scope.orphan_warning());
         for warning in warnings {
             print_warning!("{warning}");
