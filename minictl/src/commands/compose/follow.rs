@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 pub use self::writer::ProjectWriter;
 use super::changes::{ServiceGroup, has_no_replicas};
-use super::handover::Handover;
+use super::handover::{Handover, last_good_revision};
 use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
 use super::stored;
 use crate::commands::cp;
@@ -164,7 +164,11 @@ impl ProjectWriter<'_> {
         group: &ServiceGroup<'g>,
         project: &WatchedProject,
     ) -> Result<GroupInProgress<'g>, CliError> {
-        let handover = Handover::decide(group, self.stored, &self.sets);
+        // A first rollout may have become good while this group was waiting, so the stored Deployment is too old.
+        let current = project.workloads(group.workload.kind_of()).by_name.get(&group.workload.meta().name);
+        let last_good = current.and_then(|workload| last_good_revision(workload, &self.sets));
+
+        let handover = Handover::decide(group, last_good, self.stored);
         let applied = self.apply_group(group, &handover, project).await?;
         Ok(GroupInProgress { applied, since: Instant::now(), handover })
     }

@@ -10,7 +10,6 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_api_types::revision_record::RevisionHistory;
 use minipod_api_types::{
     Ingress, IntOrString, NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyIngressRule, NetworkPolicyPort,
     NetworkPolicyType, Protocol, Service, ServicePort,
@@ -61,10 +60,10 @@ struct PodVersions {
 }
 
 impl<'a> Handover<'a> {
-    /// `stored` are the project's objects from before `up`, and `sets` the ReplicaSets of its namespace.
-    pub fn decide(group: &ServiceGroup<'a>, stored: &[Object], sets: &[Object]) -> Handover<'a> {
+    /// `last_good` is the group's [`last_good_revision`], and `stored` are the project's objects from before `up`.
+    pub fn decide(group: &ServiceGroup<'a>, last_good: Option<&Object>, stored: &[Object]) -> Handover<'a> {
         let mut handover = Handover::default();
-        let old = find_by_kind_and_name(stored, group.workload).and_then(|workload| last_good_pod(workload, sets));
+        let old = last_good.and_then(templates::pod_of);
         let Some((old, new)) = old.zip(templates::pod_of(group.workload)) else { return handover };
         let pods = PodVersions { old, new };
 
@@ -109,17 +108,14 @@ fn needs_of_kind<'a>(group: &ServiceGroup<'a>, kind: Kind) -> impl Iterator<Item
     group.needs.iter().copied().filter(move |object| object.kind_of() == Some(kind))
 }
 
-/// The pod that a rollback would return to. Without its ReplicaSet, the stored template is the best guess.
-fn last_good_pod(deployment: &Object, sets: &[Object]) -> Option<Pod> {
-    let meta = deployment.meta();
-    if ReleaseVerdict::of(meta)?.stable.is_empty() {
+/// The ReplicaSet that a rollback would return to. If `sets` lacks it, the Deployment's template is the best guess.
+pub fn last_good_revision<'a>(deployment: &'a Object, sets: &'a [Object]) -> Option<&'a Object> {
+    let stable = ReleaseVerdict::of(deployment.meta())?.stable;
+    if stable.is_empty() {
         return None;
     }
 
-    let own = sets.iter().filter(|set| set.meta().controller().is_some_and(|owner| owner.uid == meta.uid));
-    let history = RevisionHistory::of(meta, own);
-    let set = history.last_good().and_then(|revision| sets.iter().find(|set| set.meta().name == revision.set));
-    templates::pod_of(set.unwrap_or(deployment))
+    Some(sets.iter().find(|set| set.meta().name == stable).unwrap_or(deployment))
 }
 
 /// Whether a name moves here from another service, which can go on answering to it.

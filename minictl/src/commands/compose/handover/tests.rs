@@ -27,7 +27,8 @@ fn interim(stored: &[Object], services: &[&str]) -> (Vec<Object>, bool) {
     let changes = ProjectChanges::decide(&plan, &choice, &scope(services, stored), false);
 
     let group = &changes.groups[0];
-    let handover = Handover::decide(group, stored, &[]);
+    let last_good = find_by_kind_and_name(stored, group.workload).and_then(|old| last_good_revision(old, &[]));
+    let handover = Handover::decide(group, last_good, stored);
     let objects = group.needs.iter().filter_map(|planned| handover.before_rollout(planned)).cloned().collect();
     (objects, handover.hinders_new_pods)
 }

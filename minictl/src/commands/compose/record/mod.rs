@@ -12,6 +12,6 @@ mod store;
 mod tests;
 
 pub use entries::{of_groups, openings, persistent_mounts};
-pub use format::{MountSource, ProjectRecord, StartCondition};
+pub use format::{MountSource, PersistentMount, ProjectRecord, StartCondition};
 pub use order::stop_order;
 pub use store::{read, update};

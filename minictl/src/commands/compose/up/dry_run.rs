@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use minipod_compose::ComposePlan;
 use minipod_proto::container_exits::final_exit;
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::{Container, Object, Pod};
 use minipod_proto::{Kind, Resource, templates};
 
@@ -13,9 +14,10 @@ use super::super::changes::{
     needs_new_service,
 };
 use super::super::context::UpContext;
+use super::super::handover::last_good_revision;
 use super::super::pins::WorkloadPins;
 use super::super::preview::{Preview, PreviewAction};
-use super::super::record::{MountSource, openings, persistent_mounts};
+use super::super::record::{MountSource, PersistentMount, openings, persistent_mounts};
 use super::super::stages::WatchedProject;
 use super::super::{daily, stored};
 use super::legacy::is_marked;
@@ -42,6 +44,7 @@ pub async fn preview(
         plan: &prepared.plan,
         changes: &ProjectChanges::decide(&prepared.plan, context.choice, context.scope, context.is_forced),
         stored: context.stored,
+        sets: &prepared.writer.sets,
         accepted,
         pins: &prepared.writer.pins,
         watched: &watched,
@@ -56,6 +59,8 @@ pub struct Comparison<'a> {
     pub plan: &'a ComposePlan,
     pub changes: &'a ProjectChanges<'a>,
     pub stored: &'a [Object],
+    /// The ReplicaSets of the namespace.
+    pub sets: &'a [Object],
     /// The planned objects with their defaults, and with what users have added to the stored ones.
     pub accepted: &'a [Object],
     pub pins: &'a BTreeMap<String, WorkloadPins>,
@@ -195,7 +200,7 @@ impl Comparison<'_> {
     fn describe_lost_data(&self, old: &Object, planned: &Object, preview: &mut Preview) {
         let new_mounts = persistent_mounts(planned);
 
-        for old in persistent_mounts(old) {
+        for old in self.mounts_with_data(old) {
             let new = new_mounts.iter().find(|new| new.container == old.container && new.path == old.path);
             let replacement = match new {
                 Some(new) if *new == old => continue,
@@ -208,6 +213,23 @@ impl Comparison<'_> {
             let detail = format!("{} gets {replacement} in place of its data in {}", old.path, old.source);
             preview.add(PreviewAction::Empty, objects::name(planned), detail);
         }
+    }
+
+    /// The mounts in which a service may have left data: those of its last good revision, and those of a newer one
+    /// that is not rolled back.
+    fn mounts_with_data(&self, workload: &Object) -> Vec<PersistentMount> {
+        let mut mounts = last_good_revision(workload, self.sets).map(persistent_mounts).unwrap_or_default();
+        let phase = ReleaseVerdict::of(workload.meta()).map(|verdict| verdict.phase);
+
+        if phase != Some(ReleasePhase::RolledBack) {
+            for mount in persistent_mounts(workload) {
+                if !mounts.contains(&mount) {
+                    mounts.push(mount);
+                }
+            }
+        }
+
+        mounts
     }
 
     fn is_new_claim(&self, source: &MountSource) -> bool {

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use minipod_compose::{ClusterFacts, ComposePlan, PinnedImages, translate_for};
-use minipod_proto::Kind;
 use minipod_proto::v1::Object;
+use minipod_proto::{Kind, releases};
 use serde_json::json;
 
 use super::super::changes::{ProjectChanges, ServiceSelection, is_workload};
 use super::super::preview::Preview;
 use super::super::stages::WatchedProject;
-use super::super::tests::{NoFiles, patched, plan, project, scope, stored_by};
+use super::super::tests::{NoFiles, named, patched, plan, project, scope, stored_by};
 use super::deploy::backup_blocker;
 use super::dry_run::Comparison;
 use super::legacy::{LegacyChoice, is_marked};
@@ -97,15 +97,19 @@ fn a_workload_without_a_readable_last_applied_annotation_stays_legacy() {
 
 /// The lines of a dry run, except those about NetworkPolicies.
 fn preview(before: &[&str], now: &[&str]) -> Vec<String> {
-    let stored = stored_by(before);
+    preview_for(&stored_by(before), &[], now)
+}
+
+fn preview_for(stored: &[Object], sets: &[Object], now: &[&str]) -> Vec<String> {
     let plan = plan(now);
-    let changes = ProjectChanges::decide(&plan, &ServiceSelection::new(&plan, &[], true), &scope(now, &stored), false);
+    let changes = ProjectChanges::decide(&plan, &ServiceSelection::new(&plan, &[], true), &scope(now, stored), false);
 
     let mut preview = Preview::default();
     let comparison = Comparison {
         plan: &plan,
         changes: &changes,
-        stored: &stored,
+        stored,
+        sets,
         accepted: &[],
         pins: &BTreeMap::new(),
         watched: &WatchedProject::default(),
@@ -152,6 +156,23 @@ fn a_dry_run_names_what_is_replaced_deleted_emptied_opened_and_closed() {
         let lines = preview(&[before], &[now]);
         assert!(lines.iter().any(|line| line.contains(expected)), "{before} to {now}: {lines:#?}");
         assert!(!lines.concat().contains("sesame"));
+    }
+}
+
+#[test]
+fn after_a_rollback_a_dry_run_compares_the_volumes_with_the_last_good_revision() {
+    let spec = &named(&stored_by(&[DB]), "deployment/db").to_json()["spec"];
+    let set = json!({"metadata": {"name": "db-1"}, "spec": {"template": spec["template"]}});
+    let sets = [Object::from_json(Kind::ReplicaSet, set).expect("a ReplicaSet")];
+
+    let verdict = json!({"phase": "RolledBack", "set": "db-2", "stable": "db-1"}).to_string();
+    let annotations = json!({"metadata": {"annotations": {releases::ENFORCED: "true", releases::RECORD: verdict}}});
+    let failed = named(&stored_by(&["db: {image: typo, volumes: [/data]}"]), "deployment/db");
+    let stored = [patched(&failed, &annotations)];
+
+    for (now, is_emptied) in [("db: {image: db, volumes: [/data]}", true), (DB, false)] {
+        let lines = preview_for(&stored, &sets, &[now]);
+        assert_eq!(lines.iter().any(|line| line.starts_with("empty deployment/db")), is_emptied, "{now}: {lines:#?}");
     }
 }
 
