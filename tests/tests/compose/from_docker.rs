@@ -104,7 +104,7 @@ async fn postgres_moves_from_docker_to_a_second_node_and_back() {
     let early_passes: Vec<&str> = refusal.lines().filter_map(|line| Some(line.split_once("ahead: ")?.1)).collect();
     assert!(refusal.contains("Docker still runs") && early_passes.len() == 2, "{refusal}");
     for command in early_passes {
-        shell.output_of(&format!("{command} --node a"));
+        shell.output_of(command);
     }
     visit(docker_compose, "early");
 

@@ -15,6 +15,7 @@ use crate::error::CliError;
 
 const PROJECT_LABEL: &str = "com.docker.compose.project";
 const SERVICE_LABEL: &str = "com.docker.compose.service";
+const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// The docker or podman binary.
@@ -140,6 +141,11 @@ impl VolumeEngine {
     }
 }
 
+/// Whether the engine has failed because this user may not use its socket. Its containers may then be running.
+pub fn is_denial(error: &CliError) -> bool {
+    error.to_string().to_lowercase().contains("permission denied")
+}
+
 impl EngineVolume {
     /// The Compose project that has created it.
     pub fn project(&self) -> Option<&str> {
@@ -185,15 +191,24 @@ impl EngineVolume {
             }
         }
 
-        on_this_node(connection, directory, node).await.ok_or_else(|| {
-            let message = format!("only root may read the volume {name}, at {}", directory.display());
-            CliError::failed(message, "run the command as root, or on a node with the permission to mount host paths")
-        })
+        on_this_node(connection, directory, node).await.map(|(node, path)| Location::Node { node, path }).ok_or_else(
+            || {
+                let message = format!("only root may read the volume {name}, at {}", directory.display());
+                CliError::failed(
+                    message,
+                    "run the command as root, or on a node with the permission to mount host paths",
+                )
+            },
+        )
     }
 }
 
-/// The directory as a path of a node that runs on this machine. `preferred` wins if there are several.
-async fn on_this_node(connection: &Connection, directory: &Path, preferred: Option<&str>) -> Option<Location> {
+/// A node that runs on this machine, and its path for an absolute `directory`. `preferred` wins if there are several.
+pub async fn on_this_node(
+    connection: &Connection,
+    directory: &Path,
+    preferred: Option<&str>,
+) -> Option<(String, String)> {
     let visible = directory.ancestors().find(|path| path.exists())?;
     let real = visible.canonicalize().ok()?;
     let metadata = real.metadata().ok()?;
@@ -208,7 +223,7 @@ async fn on_this_node(connection: &Connection, directory: &Path, preferred: Opti
     let nodes = connection.client.locate_host_path(request).await.ok()?.nodes;
     let node = nodes.iter().find(|node| Some(node.as_str()) == preferred).or(nodes.first())?.clone();
     let path = real.join(directory.strip_prefix(visible).ok()?).to_str()?.trim_end_matches('/').to_owned();
-    Some(Location::Node { node, path })
+    Some((node, path))
 }
 
 impl EngineContainer {
@@ -233,6 +248,12 @@ impl EngineContainer {
     /// Its service in that project.
     pub fn service(&self) -> Option<&str> {
         self.config.labels.as_ref()?.get(SERVICE_LABEL).map(String::as_str)
+    }
+
+    /// Whether `docker compose run` has created it.
+    pub fn is_one_off(&self) -> bool {
+        let label = self.config.labels.as_ref().and_then(|labels| labels.get(ONE_OFF_LABEL));
+        label.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     pub fn mounts(&self) -> &[EngineMount] {

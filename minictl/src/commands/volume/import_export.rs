@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use minipod_compose::{PROJECT_LABEL, object_name};
+use minipod_proto::host_paths::INITIAL_NODE;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::{Kind, Resource};
 
-use super::engine::{EngineContainer, EngineVolume, VolumeEngine};
+use super::engine::{EngineContainer, EngineVolume, VolumeEngine, on_this_node};
 use super::transfer::{self, DEFAULT_SIZE, Location, TransferOptions};
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_note, print_warning};
@@ -145,6 +146,14 @@ pub async fn import(connection: &Connection, options: &ImportArgs) -> Result<(),
             volume.location(connection, node).await?
         }
     };
+
+    // `compose up` keeps a project's data on the node of its machine.
+    if let Location::Local(path) = &source
+        && let Ok(path) = path.canonicalize()
+        && let Some((own_node, _)) = on_this_node(connection, &path, node).await
+    {
+        claim.meta_mut().annotations.insert(INITIAL_NODE.to_owned(), node.map_or(own_node, str::to_owned));
+    }
 
     let how = TransferOptions { node, replaces: options.replace, is_live: options.live };
     let result = transfer::import(connection, claim, &source, how).await?;

@@ -23,4 +23,4 @@ pub mod tests;
 
 pub use run_pods::{RUN_LABEL, remove_runs};
 pub use scaling::{UpScaleArgs, anonymous_volumes, apply_scale};
-pub use stopped::{is_stopped, resume, set_stop_timeout};
+pub use stopped::{has_finished, is_stopped, resume, set_stop_timeout};

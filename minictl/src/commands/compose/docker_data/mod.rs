@@ -11,24 +11,26 @@ mod sources;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use minipod_client::{ClientError, Query};
-use minipod_compose::ComposePlan;
 use minipod_compose::data_layout::DataLayout;
+use minipod_compose::{ComposePlan, object_name};
 use minipod_compose_file::ComposeProject;
 use minipod_proto::claim_data::AWAIT_RESTORE;
-use minipod_proto::v1::PersistentVolumeClaim;
-use minipod_proto::{Resource, features};
+use minipod_proto::v1::{Object, PersistentVolumeClaim};
+use minipod_proto::{Kind, Resource, features};
 
 use self::sharing::{DataUse, Overlap};
 use self::sources::VolumeSource;
 use super::context::UpContext;
-use crate::commands::volume::engine::{EngineContainer, VolumeEngine};
+use super::daily::is_stopped;
+use crate::commands::volume::engine::{EngineContainer, VolumeEngine, is_denial, on_this_node};
 use crate::commands::volume::transfer::{self, DEFAULT_SIZE, Location, TransferOptions};
+use crate::connection::Connection;
 use crate::console::{confirm, print_note, print_progress, print_warning};
 use crate::error::CliError;
 use crate::view::text;
@@ -46,6 +48,17 @@ pub struct DockerDataArgs {
     share_with_docker: bool,
 }
 
+// The flags of the commands that start stopped services. A doc comment would become their help text.
+#[derive(Debug, Args)]
+pub struct DockerSharingArgs {
+    /// Mount a directory although a running Docker container writes to it too.
+    #[arg(long)]
+    share_with_docker: bool,
+    /// Container engine whose containers may use the same directories, or 'none' [default: docker, or else podman].
+    #[arg(long, value_name = "ENGINE", env = "MINIPOD_ENGINE")]
+    engine: Option<PathBuf>,
+}
+
 /// The imports that `up` will make.
 #[derive(Default)]
 pub struct DockerData {
@@ -56,6 +69,13 @@ struct PlannedImport {
     claim: PersistentVolumeClaim,
     shown_volume: String,
     source: Location,
+}
+
+/// The PVCs of the chosen services, by name.
+#[derive(Default)]
+struct ProjectClaims {
+    empty: BTreeMap<String, EmptyClaim>,
+    filled: BTreeSet<String>,
 }
 
 /// A PVC that has no data yet.
@@ -80,22 +100,37 @@ pub async fn gather(
     layout: &DataLayout,
     plan: &ComposePlan,
 ) -> Result<DockerData, CliError> {
-    let Some(engine) = VolumeEngine::find(engine) else { return Ok(DockerData::default()) };
-    let empty = empty_claims(context, plan).await?;
+    let Some(engine) = VolumeEngine::find(engine) else {
+        if args.import_volumes {
+            return Err(CliError::usage("--import-volumes needs docker or podman", "name one with --engine"));
+        }
+        return Ok(DockerData::default());
+    };
+
+    let ProjectClaims { empty, filled } = ProjectClaims::read(context, plan).await?;
     let mut uses = sharing::uses_of_mounts(context, layout, plan);
-    if empty.is_empty() && uses.is_empty() {
+    if empty.is_empty() && uses.is_empty() && !args.import_volumes {
         return Ok(DockerData::default());
     }
 
-    // An engine that does not respond runs no container, but its volumes may still exist.
-    let containers = engine.containers().unwrap_or_default();
-    let volumes = match (!empty.is_empty()).then(|| engine.volumes()) {
-        Some(Err(error)) if args.import_volumes => return Err(error),
-        listed => listed.and_then(Result::ok).unwrap_or_default(),
+    let containers = match engine.containers() {
+        Ok(containers) => containers,
+        Err(error) if args.import_volumes => return Err(error),
+        Err(error) => {
+            let has_new_data = !empty.is_empty() || uses.iter().any(|data| !data.is_mounted);
+            if has_new_data && is_denial(&error) {
+                print_warning!("cannot see whether Docker has or uses data of this project: {error}");
+            }
+            return Ok(DockerData::default());
+        }
     };
+    let volumes = if empty.is_empty() && !args.import_volumes { Vec::new() } else { engine.volumes()? };
 
     let mut found = sources::of_named(context.project, layout, &volumes);
     found.extend(sources::of_anonymous(&context.project.name, &containers, &volumes, &found));
+    if args.import_volumes {
+        warn_of_skipped_imports(context, &found, &filled);
+    }
     found.retain(|source| {
         empty.get(&source.claim).is_some_and(|claim| claim.needs_import || !source.volume.is_known_empty())
     });
@@ -105,49 +140,102 @@ pub async fn gather(
         found.clear();
     }
 
+    let imported: Vec<(&VolumeSource, &PersistentVolumeClaim)> =
+        found.iter().filter_map(|source| Some((source, &empty.get(&source.claim)?.object))).collect();
     uses.extend(found.iter().filter_map(DataUse::of_import));
-    check_sharing(context, args, &uses, &containers, &found)?;
+    check_sharing(&context.project.name, args.share_with_docker, &uses, &containers).inspect_err(|_| {
+        for (source, claim) in &imported {
+            print_note!("for less downtime, copy ahead: {}", source.early_pass_command(context.namespace, claim));
+        }
+    })?;
 
+    let connection = context.connection.in_namespace(context.namespace);
     let mut imports = Vec::new();
-    for source in found {
-        let Some(EmptyClaim { object, .. }) = empty.get(&source.claim) else { continue };
-        let node = object.initial_node().or(layout.cluster.this_node.as_deref());
-        let location = source.volume.location(context.connection, node).await?;
-        imports.push(PlannedImport { claim: object.clone(), shown_volume: source.shown, source: location });
+    for (source, claim) in imported {
+        let node = claim.initial_node().or(layout.cluster.this_node.as_deref());
+        let location = source.volume.location(&connection, node).await?;
+        imports.push(PlannedImport { claim: claim.clone(), shown_volume: source.shown.clone(), source: location });
     }
     Ok(DockerData { imports })
 }
 
-async fn empty_claims(context: &UpContext<'_>, plan: &ComposePlan) -> Result<BTreeMap<String, EmptyClaim>, CliError> {
-    let UpContext { connection, namespace, choice, .. } = *context;
-    let mut empty = BTreeMap::new();
-    for planned in choice.objects(plan).filter_map(|object| object.as_claim()) {
-        let mut object = planned.clone();
-        object.meta_mut().annotations.insert(AWAIT_RESTORE.to_owned(), "true".to_owned());
-        empty.insert(planned.name().to_owned(), EmptyClaim { object, needs_import: false });
+/// Fails if a running container uses a directory that one of these workloads will mount when it starts again.
+pub async fn check_start(
+    connection: &Connection,
+    args: &DockerSharingArgs,
+    project: &str,
+    workloads: impl Iterator<Item = &Object>,
+) -> Result<(), CliError> {
+    let uses: Vec<DataUse> =
+        workloads.filter(|workload| is_stopped(workload)).flat_map(sharing::uses_of_workload).collect();
+    if uses.is_empty() || args.share_with_docker {
+        return Ok(());
     }
 
-    for external in &plan.external_objects {
-        let is_used = !external.services.is_empty() && choice.needs(&external.services);
-        if is_used && external.kind == minipod_proto::Kind::PersistentVolumeClaim {
-            let object = transfer::awaiting_claim(namespace, &external.name, DEFAULT_SIZE, None);
-            empty.insert(external.name.clone(), EmptyClaim { object, needs_import: true });
-        }
-    }
-    if empty.is_empty() {
-        return Ok(empty);
+    let engine = VolumeEngine::find(args.engine.as_deref());
+    let mut containers = engine.and_then(|engine| engine.containers().ok()).unwrap_or_default();
+    containers.retain(EngineContainer::is_running);
+    let Err(refusal) = check_sharing(project, false, &uses, &containers) else { return Ok(()) };
+
+    // On a machine that is no node, the same path means other files.
+    let connection = connection.in_namespace(&object_name(project));
+    if on_this_node(&connection, &uses[0].path, None).await.is_some() { Err(refusal) } else { Ok(()) }
+}
+
+/// `--import-volumes` must not seem to have worked if it copies nothing.
+fn warn_of_skipped_imports(context: &UpContext<'_>, found: &[VolumeSource], filled: &BTreeSet<String>) {
+    if found.is_empty() {
+        print_warning!("nothing is imported: Docker has no volume of the project {}", context.project.name);
     }
 
-    let stored = match connection.client.list::<PersistentVolumeClaim>(&Query::namespace(namespace)).await {
-        Err(ClientError::Denied { .. }) => return Ok(BTreeMap::new()),
-        listed => listed?.items,
-    };
-    for claim in stored {
-        if empty.remove(claim.name()).is_some() && claim.data().awaits_restore {
-            empty.insert(claim.name().to_owned(), EmptyClaim { object: claim, needs_import: true });
-        }
+    for source in found.iter().filter(|source| filled.contains(&source.claim)) {
+        let VolumeSource { claim, shown, .. } = source;
+        let advice = later_import_advice(context, source);
+        print_warning!("the volume {claim} exists already, so Docker's {shown} is not imported. {advice}");
     }
-    Ok(empty)
+}
+
+fn later_import_advice(context: &UpContext<'_>, source: &VolumeSource) -> String {
+    let command = source.import_command(context.namespace);
+    format!("To copy it, run `minictl compose stop`, then `{command} --replace`, then `minictl compose start`")
+}
+
+impl ProjectClaims {
+    async fn read(context: &UpContext<'_>, plan: &ComposePlan) -> Result<ProjectClaims, CliError> {
+        let UpContext { connection, namespace, choice, .. } = *context;
+        let mut empty = BTreeMap::new();
+        for planned in choice.objects(plan).filter_map(|object| object.as_claim()) {
+            let mut object = planned.clone();
+            object.meta_mut().annotations.insert(AWAIT_RESTORE.to_owned(), "true".to_owned());
+            empty.insert(planned.name().to_owned(), EmptyClaim { object, needs_import: false });
+        }
+
+        for external in &plan.external_objects {
+            let is_used = !external.services.is_empty() && choice.needs(&external.services);
+            if is_used && external.kind == Kind::PersistentVolumeClaim {
+                let object = transfer::awaiting_claim(namespace, &external.name, DEFAULT_SIZE, None);
+                empty.insert(external.name.clone(), EmptyClaim { object, needs_import: true });
+            }
+        }
+        if empty.is_empty() {
+            return Ok(ProjectClaims::default());
+        }
+
+        let stored = match connection.client.list::<PersistentVolumeClaim>(&Query::namespace(namespace)).await {
+            Err(ClientError::Denied { .. }) => return Ok(ProjectClaims::default()),
+            listed => listed?.items,
+        };
+        let mut filled = BTreeSet::new();
+        for claim in stored {
+            let Some((name, _)) = empty.remove_entry(claim.name()) else { continue };
+            if claim.data().awaits_restore {
+                empty.insert(name, EmptyClaim { object: claim, needs_import: true });
+            } else {
+                filled.insert(name);
+            }
+        }
+        Ok(ProjectClaims { empty, filled })
+    }
 }
 
 fn wants_import(context: &UpContext<'_>, args: &DockerDataArgs, found: &[VolumeSource]) -> bool {
@@ -186,11 +274,10 @@ fn decline(
 
     for source in found {
         let VolumeSource { claim, shown, .. } = source;
-        let command = source.import_command(context.namespace);
         let advice = if context.is_dry_run {
             "To copy it, pass --import-volumes".to_owned()
         } else {
-            format!("To copy it, run `minictl compose stop`, then `{command} --replace`, then `minictl compose start`")
+            later_import_advice(context, source)
         };
         print_warning!("the volume {claim} starts empty, although Docker has its data in {shown}. {advice}");
     }
@@ -198,20 +285,19 @@ fn decline(
 }
 
 fn check_sharing(
-    context: &UpContext<'_>,
-    args: &DockerDataArgs,
+    project: &str,
+    may_share: bool,
     uses: &[DataUse],
     containers: &[EngineContainer],
-    imported: &[VolumeSource],
 ) -> Result<(), CliError> {
     let mut refused = Vec::new();
-    for (overlap, container, data) in sharing::overlaps(uses, containers, &context.project.name) {
+    for (overlap, container, data) in sharing::overlaps(uses, containers, project) {
         let name = container.name();
         let shown = &data.shown;
         match overlap {
-            Overlap::Running if data.is_import || !args.share_with_docker => refused.push((name, data)),
+            Overlap::Running if data.is_import || !may_share => refused.push((name, data)),
             Overlap::Running => {}
-            Overlap::AlreadyShared if args.share_with_docker => {}
+            Overlap::AlreadyShared if may_share => {}
             Overlap::AlreadyShared => print_warning!("Docker's container {name} runs, and uses {shown} too"),
             Overlap::ReturnsAtBoot => print_warning!(
                 "Docker starts its container {name} again at the next boot, with {shown}. Prevent that: docker update \
@@ -224,12 +310,8 @@ fn check_sharing(
     let mut names: Vec<&str> = refused.iter().map(|(name, _)| *name).collect();
     names.dedup();
 
-    for source in imported {
-        print_note!("for less downtime, copy ahead: {} --live", source.import_command(context.namespace));
-    }
-
     let mut hint = format!("nothing was changed. Stop Docker's containers first: docker stop {}", names.join(" "));
-    if imported.is_empty() {
+    if refused.iter().all(|(_, data)| !data.is_import) {
         hint.push_str(". If both may write there, pass --share-with-docker");
     }
     Err(CliError::failed(format!("Docker still runs {} with {}", names[0], first.shown), hint))
@@ -246,10 +328,11 @@ impl DockerData {
 
     /// Copies the volumes. A PVC keeps its pods waiting until it is complete.
     pub async fn import(&self, context: &UpContext<'_>) -> Result<(), CliError> {
+        let connection = context.connection.in_namespace(context.namespace);
         for PlannedImport { claim, shown_volume, source } in &self.imports {
             let node = claim.node().or(claim.initial_node());
             let options = TransferOptions { node, ..TransferOptions::default() };
-            let result = transfer::import(context.connection, claim.clone(), source, options).await?;
+            let result = transfer::import(&connection, claim.clone(), source, options).await?;
 
             let totals = transfer::totals(&result);
             print_progress!("{} imported into the claim {}: {totals}", text::line(shown_volume), claim.name());

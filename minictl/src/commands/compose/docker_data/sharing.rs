@@ -8,6 +8,7 @@ use minipod_compose::data_layout::{DataLayout, MountPlace, is_system_path};
 use minipod_proto::{templates, v1::Object};
 
 use super::super::context::UpContext;
+use super::super::daily::{has_finished, is_stopped};
 use super::sources::VolumeSource;
 use crate::commands::volume::engine::{EngineContainer, EngineMount};
 
@@ -47,7 +48,8 @@ impl DataUse {
 /// The bind mounts of the chosen services that mean a path of this machine, or are about to be uploaded.
 pub fn uses_of_mounts(context: &UpContext<'_>, layout: &DataLayout, plan: &ComposePlan) -> Vec<DataUse> {
     let this_node = layout.cluster.this_node.as_deref();
-    let mounted: Vec<String> = context.stored.iter().flat_map(host_paths_of).collect();
+    let mounted: Vec<DataUse> =
+        context.stored.iter().filter(|object| has_pods(object)).flat_map(uses_of_workload).collect();
     let mut uses = Vec::new();
 
     for mount in &layout.mounts {
@@ -62,12 +64,15 @@ pub fn uses_of_mounts(context: &UpContext<'_>, layout: &DataLayout, plan: &Compo
         let path = mount.place.host_path().unwrap_or(&mount.source);
 
         if is_chosen && is_here && !is_system_path(path) {
+            let path = real_path(path);
+            let is_mounted =
+                mounted.iter().any(|other| path.starts_with(&other.path) && (other.is_written || mount.is_read_only));
             uses.push(DataUse {
-                path: real_path(path),
+                path,
                 shown: mount.shown.clone(),
                 is_written: !mount.is_read_only,
                 is_import: false,
-                is_mounted: mounted.iter().any(|other| path.starts_with(other)),
+                is_mounted,
             });
         }
     }
@@ -75,10 +80,28 @@ pub fn uses_of_mounts(context: &UpContext<'_>, layout: &DataLayout, plan: &Compo
     uses
 }
 
-fn host_paths_of(workload: &Object) -> Vec<String> {
-    let pod = templates::pod_of(workload);
-    let volumes = pod.iter().flat_map(|pod| &pod.spec().volumes);
-    volumes.filter_map(|volume| Some(volume.host_path.as_ref()?.path.clone())).collect()
+/// The host paths that the pods of a workload mount.
+pub fn uses_of_workload(workload: &Object) -> Vec<DataUse> {
+    let pod = templates::pod_of(workload).unwrap_or_default();
+    let spec = pod.spec();
+    let mut uses = Vec::new();
+
+    for mount in spec.containers.iter().chain(&spec.init_containers).flat_map(|container| &container.volume_mounts) {
+        let volume = spec.volumes.iter().find(|volume| volume.name == mount.name);
+        let Some(source) = volume.and_then(|volume| volume.host_path.as_ref()) else { continue };
+
+        let path: PathBuf = Path::new(&source.path).join(&mount.sub_path).components().collect();
+        if !is_system_path(&path) {
+            let shown = path.display().to_string();
+            uses.push(DataUse { path: real_path(&path), shown, is_written: !mount.read_only, ..DataUse::default() });
+        }
+    }
+
+    uses
+}
+
+fn has_pods(workload: &Object) -> bool {
+    !is_stopped(workload) && !has_finished(workload)
 }
 
 fn real_path(path: &Path) -> PathBuf {

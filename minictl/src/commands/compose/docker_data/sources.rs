@@ -3,8 +3,11 @@
 use minipod_compose::data_layout::{DataLayout, anonymous_claim};
 use minipod_compose::object_name;
 use minipod_compose_file::ComposeProject;
+use minipod_proto::claims;
+use minipod_proto::v1::PersistentVolumeClaim;
 
 use crate::commands::volume::engine::{EngineContainer, EngineVolume};
+use crate::commands::volume::transfer::DEFAULT_SIZE;
 
 /// Stands for a volume's name that comes from a variable, whose value may be secret.
 const HIDDEN_NAME: &str = "NAME_OF_THE_VOLUME";
@@ -21,6 +24,19 @@ pub struct VolumeSource {
 impl VolumeSource {
     pub fn import_command(&self, namespace: &str) -> String {
         format!("minictl volume import {} -n {namespace} --from docker:{}", self.claim, self.shown)
+    }
+
+    /// The command for an early pass. It creates the PVC as `up` would.
+    pub fn early_pass_command(&self, namespace: &str, planned: &PersistentVolumeClaim) -> String {
+        let size = claims::size(planned).filter(|size| *size != DEFAULT_SIZE);
+        let class = Some(planned.class()).filter(|class| !class.is_empty());
+        let node = planned.node().or(planned.initial_node());
+
+        let mut words = vec![self.import_command(namespace), "--live".to_owned()];
+        for (flag, value) in [("--size", size), ("--class", class), ("--node", node)] {
+            words.extend(value.map(|value| format!("{flag} {value}")));
+        }
+        words.join(" ")
     }
 }
 
@@ -47,7 +63,8 @@ pub fn of_named(project: &ComposeProject, layout: &DataLayout, volumes: &[Engine
 }
 
 /// The other volumes of the project's containers, such as those for an image's `VOLUME`. Only the container knows what
-/// such a volume is for. The engine lists the newest container first, and that one counts.
+/// such a volume is for. The engine lists the newest container first, and that one counts. The containers of
+/// `docker compose run` have volumes of their own, which do not count.
 pub fn of_anonymous(
     project: &str,
     containers: &[EngineContainer],
@@ -55,7 +72,9 @@ pub fn of_anonymous(
     named: &[VolumeSource],
 ) -> Vec<VolumeSource> {
     let mut sources: Vec<VolumeSource> = Vec::new();
-    for container in containers.iter().filter(|container| container.project() == Some(project)) {
+    for container in
+        containers.iter().filter(|container| container.project() == Some(project) && !container.is_one_off())
+    {
         let Some(service) = container.service() else { continue };
 
         for mount in container.mounts() {

@@ -1,16 +1,20 @@
 //! Tests of the matching of Docker's volumes and containers, on what the engine prints.
 
+use minipod_proto::Resource;
+use minipod_proto::host_paths::INITIAL_NODE;
 use serde_json::json;
 
 use super::sharing::{DataUse, Overlap, overlaps};
 use super::sources::{self, VolumeSource};
 use crate::commands::volume::engine::{EngineContainer, EngineVolume};
+use crate::commands::volume::transfer::awaiting_claim;
 
 fn container(project: &str, state: &str, mounts: &serde_json::Value) -> EngineContainer {
     let inspected = json!({
         "Name": "/old",
         "State": {"Running": state == "running"},
-        "Config": {"Labels": {"com.docker.compose.project": project, "com.docker.compose.service": "db"}},
+        "Config": {"Labels": {"com.docker.compose.project": project, "com.docker.compose.service": "db",
+            "com.docker.compose.oneoff": if state == "one-off" { "True" } else { "False" }}},
         "HostConfig": {"RestartPolicy": {"Name": state}},
         "Mounts": mounts,
     });
@@ -51,11 +55,12 @@ fn only_a_container_that_can_harm_the_data_counts() {
 
 #[test]
 fn an_anonymous_volume_is_found_through_a_container_of_the_project() {
-    let volumes = ["app_files", "new", "old", "foreign"].map(|name| volume(name, &json!(null)));
+    let volumes = ["app_files", "new", "old", "foreign", "of-run"].map(|name| volume(name, &json!(null)));
     let named = [VolumeSource { claim: "files".into(), volume: volumes[0].clone(), shown: String::new() }];
     let at_data = |name: &str| json!({"Name": name, "Destination": "/data"});
     let containers = [
         container("other", "no", &json!([at_data("foreign")])),
+        container("app", "one-off", &json!([at_data("of-run")])),
         container("app", "no", &json!([{"Name": "app_files", "Destination": "/files"}, at_data("new")])),
         container("app", "no", &json!([at_data("old")])),
     ];
@@ -63,6 +68,17 @@ fn an_anonymous_volume_is_found_through_a_container_of_the_project() {
     let found = sources::of_anonymous("app", &containers, &volumes, &named);
     let found: Vec<_> = found.iter().map(|source| (source.claim.clone(), source.volume.name.as_str())).collect();
     assert_eq!(found, [(minipod_compose::data_layout::anonymous_claim("db", "/data"), "new")]);
+}
+
+#[test]
+fn an_early_pass_creates_the_planned_claim() {
+    let source = VolumeSource { claim: "db".into(), volume: EngineVolume::default(), shown: "app_db".into() };
+    let command = "minictl volume import db -n app --from docker:app_db --live";
+    assert_eq!(source.early_pass_command("app", &awaiting_claim("app", "db", "1Gi", None)), command);
+
+    let mut planned = awaiting_claim("app", "db", "200Mi", Some("standby"));
+    planned.meta_mut().annotations.insert(INITIAL_NODE.to_owned(), "b".to_owned());
+    assert_eq!(source.early_pass_command("app", &planned), format!("{command} --size 200Mi --class standby --node b"));
 }
 
 #[test]

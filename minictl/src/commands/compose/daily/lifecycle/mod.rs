@@ -17,6 +17,7 @@ use super::deployed::DeployedProject;
 use super::order::{self, DependencyGraph};
 use super::stopped;
 use crate::args::duration_or_unlimited;
+use crate::commands::compose::docker_data::{self, DockerSharingArgs};
 use crate::commands::compose::record::StartCondition;
 use crate::connection::Connection;
 use crate::console::{print_note, print_progress};
@@ -47,6 +48,8 @@ pub struct ComposeStartArgs {
     /// Maximum time to wait for each service; 0 waits forever.
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = duration_or_unlimited)]
     wait_timeout: Duration,
+    #[command(flatten)]
+    docker: DockerSharingArgs,
 }
 
 #[derive(Debug, Args)]
@@ -60,6 +63,8 @@ pub struct ComposeRestartArgs {
     /// Don't restart the services whose depends_on has `restart: true`.
     #[arg(long)]
     no_deps: bool,
+    #[command(flatten)]
+    docker: DockerSharingArgs,
 }
 
 pub async fn stop(
@@ -114,6 +119,9 @@ pub async fn start(
 
     let graph = DependencyGraph::of(&project);
     let chosen = graph.with_dependencies(order::workloads_of(&selected));
+    let workloads = chosen.iter().filter_map(|name| project.workload(name));
+    docker_data::check_start(connection, &options.docker, &project.files.name, workloads).await?;
+
     let least = if options.wait { StartCondition::Healthy } else { StartCondition::Started };
     let start = WorkloadStart {
         connection,
@@ -145,6 +153,9 @@ pub async fn restart(
     let graph = DependencyGraph::of(&project);
     let named = order::workloads_of(&selected);
     let chosen: BTreeSet<String> = if options.no_deps { named.clone() } else { graph.with_followers(named.clone()) };
+
+    let workloads = chosen.iter().filter_map(|name| project.workload(name));
+    docker_data::check_start(connection, &options.docker, &project.files.name, workloads).await?;
 
     let containers = Vec::from_iter(selected.into_iter().map(|service| service.container));
     let running = RunningContainers::Restart { grace_seconds: options.timeout };
