@@ -129,7 +129,7 @@ enum Bench {
     Failover(failover::Flags),
     /// The gateway compared with nginx, haproxy and traefik.
     Gateway(gateway::Flags),
-    /// Moves and backups compared with rsync and restic, and the costs of a standby copy.
+    /// Moves, imports and backups compared with rsync and restic, and the costs of a standby copy.
     Volumes(volumes::Flags),
 }
 

@@ -1,4 +1,5 @@
-//! Measures volume move and backup throughput. minipod alternates with rsync or restic, and each result is a median.
+//! Measures volume move, import and backup throughput. minipod alternates with rsync or restic, and each result is a
+//! median.
 
 use std::fs;
 use std::process::Command;
@@ -35,6 +36,48 @@ pub async fn moves(divisor: u64) -> Result<(), Failure> {
 
     speed("move_mb_s", files.megabytes(), &own);
     speed("rsync_mb_s", files.megabytes(), &peer);
+    site.stop()
+}
+
+/// An early pass copies everything. Then five files change, and the last pass follows, whose time is the downtime.
+/// minipod sends its data through the API server, while rsync writes directly to the same disk.
+pub async fn imports(divisor: u64) -> Result<(), Failure> {
+    let files = Files { count: 100 / divisor, file_bytes: 10 * MB };
+    let changed = Files { count: 5, ..files };
+    let site = VolumeCluster::start().await;
+    let source = site.new_dir("source")?;
+    files.create(&source)?;
+
+    let from = format!("--from={}", source.display());
+    let mut own_first = Vec::new();
+    let mut own_last = Vec::new();
+    let mut peer_first = Vec::new();
+    let mut peer_last = Vec::new();
+    for turn in 0..TURNS {
+        let claim = format!("turn-{turn}");
+        let target = site.new_dir("rsync")?;
+        let rsync =
+            || timed(Command::new("rsync").args(["-aHAX", "--fsync", "--delete"]).arg(source.join("")).arg(&target));
+
+        files.prepare(&source)?;
+        peer_first.push(rsync()?);
+        files.prepare(&source)?;
+        own_first.push(site.minictl(&["volume", "import", &claim, &from, "--live"])?);
+
+        changed.create(&source)?;
+        files.prepare(&source)?;
+        peer_last.push(rsync()?.as_secs_f64() * 1000.0);
+        files.prepare(&source)?;
+        own_last.push(site.minictl(&["volume", "import", &claim, &from])?.as_secs_f64() * 1000.0);
+
+        fs::remove_dir_all(target)?;
+        site.minictl(&["delete", "pvc", &claim])?;
+    }
+
+    speed("import_mb_s", files.megabytes(), &own_first);
+    speed("local_rsync_mb_s", files.megabytes(), &peer_first);
+    print_measurement("import_last_pass_ms", percentile(&mut own_last, 50));
+    print_measurement("local_rsync_last_pass_ms", percentile(&mut peer_last, 50));
     site.stop()
 }
 

@@ -1,4 +1,4 @@
-//! The benchmark `volumes`: volume moves and backups compared with rsync and restic, and the costs of a standby copy
+//! The benchmark `volumes`: volume moves, imports and backups compared with rsync and restic, and the costs of a standby copy
 //! (an asynchronous replica on a second node). Each part has a cluster of its own, with default settings. All data is
 //! random, so nothing compresses or deduplicates it.
 
@@ -30,6 +30,8 @@ pub struct Flags {
 enum Part {
     /// The speed of a move, compared with rsync over ssh.
     Move,
+    /// The speed of an import and the time of its last pass, compared with rsync.
+    Import,
     /// The pause of a pod that changes five of 200 files.
     Pause,
     /// The pause of a pod that changes one large file.
@@ -78,6 +80,7 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
 async fn measure(part: Part, divisor: u64) -> Result<(), Failure> {
     match part {
         Part::Move => copies::moves(divisor).await,
+        Part::Import => copies::imports(divisor).await,
         Part::Pause => pauses::many_files(divisor).await,
         Part::LargeFile => pauses::large_file(divisor).await,
         Part::Backup => copies::backups(divisor).await,
