@@ -18,6 +18,19 @@ const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: app}, spec: {ter
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}], containers: [{name: app,
   image: minipod.local/busybox, command: [sleep, '1000'], volumeMounts: [{name: data, mountPath: /data}]}]}}";
 
+/// Stands for Docker. It has one volume, and the containers in `containers.json`.
+const ENGINE: &str = r#"#!/bin/sh
+case "$1 $2" in
+  "volume ls" | "container ls") echo one ;;
+  "volume inspect") echo '[{"Name": "shop_db", "Driver": "local", "Mountpoint": "'$PWD/volume'"}]' ;;
+  "container inspect") cat containers.json ;;
+  *) exit 1 ;;
+esac
+"#;
+
+const PROJECT: &str = "{name: shop, volumes: {db: {}}, services: {db: {image: minipod.local/busybox,
+  command: [sleep, '1000'], stop_grace_period: 0s, volumes: ['db:/db', './files:/files']}}}";
+
 fn listing(shell: &Shell, directory: &str) -> String {
     shell.output_of(&format!(
         "cd {directory}; find . ! -type d -printf '%p %y %U:%G %m %s %n %T@ %l\\n' -o -printf '%p %U:%G %m\\n' | sort; \
@@ -78,6 +91,52 @@ async fn imports_and_exports_are_repeatable_and_lose_nothing() {
     assert_refused("--as anna export data --to stolen", "anna");
     volume("--as anna -n team export own --to own");
     assert_eq!(shell.output_of("stat -c %u:%a own own/setuid"), "999:700\n999:755\n");
+
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compose_imports_dockers_volumes_and_shares_no_data_with_its_containers() {
+    let cluster = Cluster::start(&[("a", "8Gi")]).await;
+    let shell = Shell::new(&cluster);
+    shell.save("engine", ENGINE);
+    shell.save("compose.yaml", PROJECT);
+    shell.output_of("chmod +x engine; mkdir volume files; echo early >volume/rows");
+
+    let compose = |words: &str| shell.run(&format!("MINIPOD_ENGINE=$PWD/engine minictl compose {words} 2>&1"));
+    let assert_says = |words: &str, succeeds: bool, wanted: &str| {
+        let result = compose(words);
+        let (Ok(printed) | Err(printed)) = &result;
+        assert!(result.is_ok() == succeeds && printed.contains(wanted), "{words}: {result:?}");
+        printed.clone()
+    };
+    let run_container = |directory: &str| {
+        let source = shell.output_of(&format!("realpath {directory}"));
+        let mounts = [serde_json::json!({"Source": source.trim(), "RW": true})];
+        let container = serde_json::json!([{"Name": "/old", "State": {"Running": true}, "Mounts": mounts}]);
+        shell.save("containers.json", &container.to_string());
+    };
+
+    run_container("volume");
+    assert_says("up --dry-run", true, "the volume db starts empty, although Docker has its data in shop_db");
+    let refusal = assert_says("up --import-volumes", false, "Docker still runs old with the volume shop_db");
+    let early_pass = refusal.lines().find_map(|line| line.split_once("ahead: ")).expect(&refusal).1;
+    shell.output_of(&format!("{early_pass} --engine $PWD/engine"));
+
+    shell.output_of("echo [] >containers.json; echo late >>volume/rows");
+    assert_says("up", false, "the claim db lacks its data");
+    assert_says("up --import-volumes", true, "shop_db imported into the claim db");
+    assert_says("exec -T db sh -c 'touch /files/new; cat /db/rows'", true, "early\nlate\n");
+    shell.output_of("test -e files/new");
+    assert_says("up --import-volumes", true, "the volume db exists already");
+
+    // The user has gone back to Docker.
+    assert_says("stop", true, "stopped");
+    run_container("files");
+    for command in ["up", "start", "restart"] {
+        assert_says(command, false, "Docker still runs old");
+    }
+    assert_says("start --share-with-docker", true, "started");
 
     cluster.local.stop().expect("taken down");
 }
