@@ -590,6 +590,31 @@ async fn a_slow_pod_keeps_its_dependencies_running_even_in_a_second_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn down_removes_only_its_own_run_pods_and_keeps_the_places_of_the_data() {
+    let fake = fake().await;
+    let dir = project(IN_ORDER);
+    start_in_order(&fake, &dir).await;
+
+    let owners = "ownerReferences: [{apiVersion: apps/v1, kind: StatefulSet, name: set, uid: set, controller: true}]";
+    let pods = [("own", "shop", "web", ""), ("of-db", "shop", "db", ""), ("foreign", "shop2", "web", "")];
+    for (name, project, service, more) in pods.into_iter().chain([("controlled", "shop", "web", owners)]) {
+        let labels = format!("{{compose.minipod.dev/project: {project}, compose.minipod.dev/run: {service}}}");
+        let metadata = format!("{{name: {name}, namespace: shop, labels: {labels}, {more}}}");
+        let spec = "{containers: [{name: c, image: a}]}";
+        put(&fake, &format!("{{apiVersion: v1, kind: Pod, metadata: {metadata}, spec: {spec}}}"));
+    }
+
+    ok(&compose(&fake, &dir, "down web").await);
+    let remaining = ["own", "of-db", "foreign", "controlled"].map(|name| has(&fake, Kind::Pod, name));
+    assert_eq!(remaining, [false, true, true, true]);
+    assert!(has(&fake, Kind::ConfigMap, "minipod.compose-record"));
+
+    ok(&compose(&fake, &dir, "down -v").await);
+    assert!(!has(&fake, Kind::Pod, "of-db") && !has(&fake, Kind::ConfigMap, "minipod.compose-record"));
+    assert!(has(&fake, Kind::Pod, "foreign") && has(&fake, Kind::ConfigMap, "minipod.compose-data"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_service_without_replicas_is_not_ready_and_has_no_address() {
     let fake = fake().await;
     let dir = project("name: shop\nservices: {web: {image: a, scale: 0, x-minipod: {host: a.example, port: 80}}}");

@@ -153,6 +153,16 @@ impl SmallContent {
         }
     }
 
+    /// Whether other users may not read one of the files.
+    pub fn has_private_file(&self) -> bool {
+        let files = match self {
+            SmallContent::File(file) => std::slice::from_ref(file),
+            SmallContent::Directory(files) => files,
+        };
+
+        files.iter().any(|file| file.mode & 0o004 == 0)
+    }
+
     /// Whether a copy shows all that the path has. A copy lacks empty directories, and an empty path is usually waiting
     /// for its content.
     pub fn is_complete(&self, files: &dyn LocalFiles, path: &Path) -> bool {

@@ -41,7 +41,7 @@ pub struct DataSituation {
     pub cluster: ClusterData,
     /// The project directory on this machine, without symbolic links.
     pub real_directory: PathBuf,
-    /// The same for the mounted paths that lead through a symbolic link.
+    /// The same for the mounted and the recorded paths that lead through a symbolic link.
     pub real_paths: BTreeMap<PathBuf, PathBuf>,
     /// What `~` stands for.
     pub user_home: Option<PathBuf>,
@@ -78,6 +78,8 @@ pub fn decide(
     let wanted = mounts::wanted(project, origin);
 
     let mut record = current_record(situation.record.clone(), cluster);
+    record.forget_uploads(|claim| claim.starts_with(TREE_CLAIM) && !cluster.claims.contains_key(claim));
+
     let is_adopted = situation.record.is_none() && record.tree.is_none() && has_run_before(cluster);
     if is_adopted && wanted.iter().any(|mount| !mount.is_absolute) {
         record.tree = Some(ProjectTree::Claims);
@@ -97,6 +99,14 @@ pub fn decide(
 
     diagnostics.into_notes()?;
     Ok(layout)
+}
+
+/// The paths of this machine that the active services mount.
+#[must_use]
+pub fn bind_sources(project: &ComposeProject) -> Vec<PathBuf> {
+    let mounts = mounts::wanted(project, PathOrigin { project: &project.directory, user_home: None });
+
+    mounts.into_iter().map(|mount| mount.path.absolute).collect()
 }
 
 /// Whether a project without a record depends on the places that an earlier release gave it. Volumes that were imported
@@ -152,7 +162,9 @@ fn identities(cluster: &ClusterData) -> BTreeMap<String, Option<String>> {
 }
 
 impl DataSituation {
-    fn real_path<'a>(&'a self, path: &'a Path) -> &'a Path {
+    /// A mounted path without its symbolic links.
+    #[must_use]
+    pub fn real_path<'a>(&'a self, path: &'a Path) -> &'a Path {
         self.real_paths.get(path).map_or(path, PathBuf::as_path)
     }
 

@@ -96,8 +96,7 @@ impl MountPlacer<'_> {
 
     /// `known` has the mounts of earlier runs, and those of this run that have their place.
     fn place(&self, mount: &WantedMount, known: &[RecordedMount]) -> MountPlace {
-        let own = self.earlier.mounts.iter().find(|recorded| is_entry_of(recorded, mount));
-        let was_copied = match own.map(|own| &own.place) {
+        let was_copied = match self.recorded_place(mount) {
             Some(MountPlace::Copy) => true,
             Some(place) => return place.clone(),
             None => false,
@@ -114,9 +113,31 @@ impl MountPlacer<'_> {
         if self.is_copyable(mount) && (was_copied || !(is_known || self.needs_home_node(mount.service))) {
             return MountPlace::Copy;
         }
-        enclosing_place(known, &mount.path)
-            .or_else(|| self.existing_claim(mount))
-            .unwrap_or_else(|| self.new_place(mount))
+
+        match enclosing_place(known, &mount.path) {
+            Some(MountPlace::Local { node, .. }) if self.is_new_link(mount, known) => {
+                MountPlace::Local { node, path: self.situation.real_path(mount.source()).to_owned() }
+            }
+            Some(place) => place,
+            None => self.existing_claim(mount).unwrap_or_else(|| self.new_place(mount)),
+        }
+    }
+
+    fn recorded_place(&self, mount: &WantedMount) -> Option<&MountPlace> {
+        self.earlier.mounts.iter().find(|recorded| is_entry_of(recorded, mount)).map(|recorded| &recorded.place)
+    }
+
+    /// Whether a new path leads through a symbolic link. A backup of the directory around it may have only that link, so
+    /// the record needs the real path.
+    fn is_new_link(&self, mount: &WantedMount, known: &[RecordedMount]) -> bool {
+        let is_new = !known.iter().any(|other| other.place.is_project_data() && other.path.is_same(&mount.path));
+
+        is_new && self.is_at_home() && self.situation.real_paths.contains_key(mount.source())
+    }
+
+    /// Whether `minictl` runs in the directory that pods mount.
+    fn is_at_home(&self) -> bool {
+        matches!(self.tree, ProjectTree::Local { node, directory } if self.situation.is_at(node, directory))
     }
 
     /// Whether a mount is a part of the project's tree. That includes `${PWD}/data`, unless it has been or must be a
@@ -182,12 +203,9 @@ impl MountPlacer<'_> {
     /// The PVC in which an earlier release keeps the directory.
     fn existing_claim(&self, mount: &WantedMount) -> Option<MountPlace> {
         let claim = self.claim_name(mount);
+        let exists = self.situation.cluster.claims.contains_key(&claim);
 
-        self.situation
-            .cluster
-            .claims
-            .contains_key(&claim)
-            .then(|| MountPlace::Claim { claim, sub_path: PathBuf::new() })
+        exists.then_some(MountPlace::Claim { claim, sub_path: PathBuf::new() })
     }
 
     /// Whether a service writes, or has written, to the path, above it, or below it.
@@ -199,11 +217,23 @@ impl MountPlacer<'_> {
     }
 
     fn is_copyable(&self, mount: &WantedMount) -> bool {
-        let source = mount.source();
+        if self.has_writer(&mount.path) || self.existing_claim(mount).is_some() {
+            return false;
+        }
+        let Some(content) = SmallContent::read(self.files, mount.source()) else { return false };
 
-        !self.has_writer(&mount.path)
-            && self.existing_claim(mount).is_none()
-            && SmallContent::read(self.files, source).is_some_and(|content| content.is_complete(self.files, source))
+        // Everybody can read a copy, and programs such as ssh refuse such a key.
+        let needs_original = content.has_private_file() && self.can_get_original(mount);
+        !needs_original && content.is_complete(self.files, mount.source())
+    }
+
+    /// Whether a mount that has never been a copy could be the path of this machine itself.
+    fn can_get_original(&self, mount: &WantedMount) -> bool {
+        let ProjectTree::Local { node, .. } = self.tree else { return false };
+
+        self.is_at_home()
+            && self.situation.cluster.may_match(&mount.selector, node)
+            && self.recorded_place(mount) != Some(&MountPlace::Copy)
     }
 
     /// Whether a service runs next to the project directory in any case. A copy would then gain nothing.
@@ -258,8 +288,17 @@ impl MountPlacer<'_> {
     /// Why a mount cannot have its place.
     fn obstacle(&self, mount: &WantedMount, place: &MountPlace) -> Option<String> {
         let is_new = enclosing_place(&self.earlier.mounts, &mount.path).is_none();
+        let is_lost_copy = self.recorded_place(mount) == Some(&MountPlace::Copy)
+            && self.files.describe(mount.source()).is_err()
+            && self.earlier.local_directory().is_none()
+            && !self.situation.omitted_services.contains(mount.service);
 
         match (place, self.tree) {
+            (MountPlace::Local { .. } | MountPlace::Uploaded { .. }, _) if is_lost_copy => Some(
+                "the service has a copy of this path, which is missing here. It would get an empty directory for \
+                 good: create the path, or remove the mount"
+                    .to_owned(),
+            ),
             (MountPlace::Local { node, .. }, _) if !self.situation.cluster.may_match(&mount.selector, node) => {
                 Some(format!(
                     "the path is on node {node}, where the service may not run. Allow that node, or move the data: \

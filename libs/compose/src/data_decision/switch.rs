@@ -10,8 +10,8 @@ use super::{
 };
 use crate::{
     data_layout::{
-        DataLayout, DataRecord, MountPlace, PathNames, ProjectTree, RecordedMount, SINGLE_FILES, TREE_CLAIM,
-        TREE_DIRECTORY, joined,
+        DataLayout, DataRecord, MountPlace, NODE_CLAIM, PathNames, ProjectTree, RecordedMount, SINGLE_FILES,
+        TREE_CLAIM, TREE_DIRECTORY, is_system_path, joined,
     },
     local::LocalFiles,
 };
@@ -100,6 +100,25 @@ impl SwitchPlanner<'_> {
         Some(self.plan(|mount| mount.path.below(&chosen.path).map(|rest| place.join(&rest))))
     }
 
+    /// The PVCs that would tie the project to its old paths after a switch. They hold no data, and `up` creates them
+    /// again where they are needed.
+    #[must_use]
+    pub fn obsolete_claims(&self, switch: &DataSwitch) -> Vec<&str> {
+        let is_of_node = |place: &MountPlace| matches!(place, MountPlace::NodePath { path } if !is_system_path(path));
+        let has_node_paths = switch.record.mounts.iter().any(|mount| is_of_node(&mount.place));
+        let is_anchor_idle = !has_node_paths && self.record.local_directory().is_some();
+
+        let mut obsolete = Vec::new();
+        for (name, claim) in &self.situation.cluster.claims {
+            let is_idle_anchor = name == NODE_CLAIM && is_anchor_idle && claim.volume_identity.is_none();
+            if claim.is_of_project && (claim.root.is_some() || is_idle_anchor) {
+                obsolete.push(name.as_str());
+            }
+        }
+
+        obsolete
+    }
+
     /// `place_of` returns the new place of a part of the project's data, or `None` if it stays.
     fn plan(&self, place_of: impl Fn(&RecordedMount) -> Option<MountPlace>) -> DataSwitch {
         let mut mounts = self.record.mounts.clone();
@@ -115,7 +134,9 @@ impl SwitchPlanner<'_> {
                 continue;
             };
 
-            let to = enclosing_place(&moved, &mount.path).unwrap_or(own_place);
+            // Nothing is copied between directories, so a symbolic link inside another mount stays one.
+            let stays_local = mount.place.host_path().is_some() && own_place.host_path().is_some();
+            let to = if stays_local { own_place } else { enclosing_place(&moved, &mount.path).unwrap_or(own_place) };
             if to != mount.place && !is_included(&copies, &mount) {
                 let source = self.source_of(&mount);
                 copies.push(DataCopy { path: mount.path.clone(), source, from: mount.place.clone(), to: to.clone() });

@@ -138,6 +138,11 @@ impl MountPlace {
 }
 
 impl DataRecord {
+    /// Drops the mounts in the chosen PVCs, so that their paths are uploaded as if they were new.
+    pub fn forget_uploads(&mut self, is_chosen: impl Fn(&str) -> bool) {
+        self.mounts.retain(|mount| !matches!(&mount.place, MountPlace::Uploaded { claim, .. } if is_chosen(claim)));
+    }
+
     /// The home node and the project directory there, if pods mount that directory itself.
     #[must_use]
     pub fn local_directory(&self) -> Option<(&str, &Path)> {

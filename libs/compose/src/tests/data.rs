@@ -19,7 +19,8 @@ use crate::{
 };
 
 /// Files next to every `compose.yaml`.
-const FILES: &str = "\n--- data/db/row\n1\n--- site/index.html\nhello\n--- app.conf\nfast\n--- dump.big\n.";
+const FILES: &str =
+    "\n--- data/db/row\n1\n--- site/index.html\nhello\n--- app.conf\nfast\n--- dump.big\n.\n--- key.private\nk";
 const DB: &str = "db: {image: a, volumes: ['./data/db:/db']}";
 const BACKUP: &str = "backup: {image: a, volumes: ['./data:/source:ro']}";
 
@@ -202,6 +203,7 @@ fn a_mount_is_the_real_path_on_a_node_and_an_upload_from_elsewhere() {
         ("~/media:/d", "/home/anna/media +node-paths", "project-files:outside/media-"),
         ("/srv/media:/d", "/srv/media +node-paths", "/srv/media +node-paths"),
         ("./site:/d:ro", "copy", "copy"),
+        ("./key.private:/d:ro", "/home/anna/shop/key.private +project-paths", "copy"),
         ("./app.conf:/d:ro, rows:/e", "copy rows:", "copy rows:"),
         ("./app.conf:/d:ro, ./data:/e", "/home/anna/shop/app.conf /home/anna/shop/data +", "copy project-files:"),
     ] {
@@ -417,4 +419,58 @@ fn the_first_validation_accepts_what_only_a_node_can_mount() {
     let text = app_with("./dump.big:/d") + FILES;
 
     assert!(plan_with(&text, &ClusterFacts::default()).is_ok() && plan_of(&text).is_err());
+}
+
+#[test]
+fn a_switch_removes_only_the_empty_claims_of_its_own_host_paths() {
+    for (volumes, expected) in [
+        ("./data:/a, ../shared:/b, rows:/c, /etc/localtime:/d", "node-paths project-paths"),
+        ("./data:/a, /srv/media:/b", "project-paths"),
+    ] {
+        let mut world = World::at_node().up(&app_with(volumes));
+        let foreign = StoredClaim { root: Some(DIRECTORY.into()), ..StoredClaim::default() };
+        world.situation.cluster.claims.insert("project-paths-2".to_owned(), foreign);
+
+        let planner = world.planner();
+        assert_eq!(planner.obsolete_claims(&planner.to_uploaded()).join(" "), expected, "{volumes}");
+    }
+
+    let text = "services: {app: {image: a, volumes: ['./data:/a', 'node-paths:/b']}}\nvolumes: {node-paths: {}}";
+    let world = World::at_node().up(text);
+    let planner = world.planner();
+    assert_eq!(planner.obsolete_claims(&planner.to_uploaded()), ["project-paths"]);
+}
+
+#[test]
+fn a_link_inside_another_mount_is_not_taken_for_backed_up() {
+    let mut world = World::at_node();
+    world.situation.real_paths.insert(Path::new(DIRECTORY).join("data/db"), "/mnt/fast/db".into());
+
+    let world = world.up(&services(&[DB, BACKUP]));
+    assert_eq!(world.mounts("db"), "/mnt/fast/db +node-paths");
+    assert_eq!(world.planner().to_local("a").copies, []);
+}
+
+#[test]
+fn all_paths_of_a_deleted_claim_are_uploaded_again() {
+    let text = services(&[DB, "web: {image: a, volumes: ['./site:/site']}"]);
+    let mut world = World::at_laptop().up(&text);
+    world.situation.cluster.claims.clear();
+    world.situation.omitted_services.insert("db".to_owned());
+
+    let mut world = world.up(&text);
+    assert_eq!(world.uploads(), ["project/site"]);
+
+    world.situation.omitted_services.clear();
+    assert_eq!(world.up(&text).uploads(), ["project/data/db"]);
+}
+
+#[test]
+fn a_checkout_that_lacks_a_copied_file_does_not_replace_it_with_a_directory() {
+    let text = app_with("./local.conf:/d:ro");
+    let world = World::at_laptop().up(&format!("{text}\n--- local.conf\nmine"));
+    assert_eq!(world.mounts("app"), "copy");
+
+    let refusal = world.at(None, "/tmp/ci/shop").refusal(&text);
+    assert!(refusal.contains("which is missing here"), "{refusal}");
 }

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `situation` | asks the cluster and this machine |
 //! | `store` | the ConfigMap with the record |
+//! | `tree_claim` | the PVC for uploaded files |
 //! | `report` | what `up` says about the places |
 //! | `command`, `switch` | `minictl compose data`, and its commands that move data |
 
@@ -13,11 +14,12 @@ mod report;
 mod situation;
 mod store;
 mod switch;
+mod tree_claim;
 
 use clap::Args;
 use minipod_compose::ComposePlan;
 use minipod_compose::data_decision::{BestMode, DataSituation, decide};
-use minipod_compose::data_layout::{DataLayout, MountPlace, ProjectTree};
+use minipod_compose::data_layout::{DataLayout, ProjectTree};
 use minipod_proto::{Kind, features};
 
 pub use self::command::{ComposeDataArgs, run};
@@ -54,7 +56,7 @@ pub async fn gather(context: &UpContext<'_>, args: &DataArgs) -> Result<ProjectD
     let needed = [features::HOST_PATHS, features::VOLUME_TRANSFERS];
     if needed.iter().any(|feature| context.missing_features.contains(*feature)) {
         situation.best_mode = BestMode::Claims;
-    } else if args.upload && situation.best_mode == BestMode::Local {
+    } else if args.upload && situation.best_mode == BestMode::Local && situation.cluster.this_node.is_some() {
         situation.best_mode = BestMode::Uploaded;
     }
 
@@ -62,12 +64,22 @@ pub async fn gather(context: &UpContext<'_>, args: &DataArgs) -> Result<ProjectD
     situation.omitted_services =
         project.services.keys().filter(|name| !chosen.contains(&name.as_str())).cloned().collect();
 
-    let layout = decide(project, &ThisMachine, &situation).map_err(invalid_project_error)?;
+    let mut layout = decide(project, &ThisMachine, &situation).map_err(invalid_project_error)?;
+    if is_first_upload(&layout, &situation) && tree_claim::would_belong_to_driver(connection, namespace).await {
+        situation.best_mode = BestMode::Claims;
+        layout = decide(project, &ThisMachine, &situation).map_err(invalid_project_error)?;
+    }
     let data = ProjectData { layout, situation, store };
 
     data.check_upload_request(args, unchecked_node)?;
     data.check_directory_has_not_moved()?;
     Ok(data)
+}
+
+fn is_first_upload(layout: &DataLayout, situation: &DataSituation) -> bool {
+    let had_tree = situation.record.as_ref().is_some_and(|record| record.tree.is_some());
+
+    !had_tree && matches!(layout.record.tree, Some(ProjectTree::Uploaded { .. }))
 }
 
 impl ProjectData {
@@ -94,10 +106,12 @@ impl ProjectData {
         let connection = &context.connection.in_namespace(context.namespace);
         let mut store = self.store.clone();
 
-        // Without a record, the next `up` would take the new PVCs for those of an earlier release.
-        if self.situation.record.is_none() && !self.layout.uploads.is_empty() {
-            let mut before_uploads = self.layout.record.clone();
-            before_uploads.mounts.retain(|mount| !matches!(mount.place, MountPlace::Uploaded { .. }));
+        // After an interruption, the next `up` must take a new PVC neither for filled nor for one of an earlier release.
+        let is_new =
+            |claim: &str| self.situation.record.is_none() || !self.situation.cluster.claims.contains_key(claim);
+        if self.layout.uploads.iter().any(|upload| is_new(&upload.claim)) {
+            let mut before_uploads = self.situation.record.as_ref().unwrap_or(&self.layout.record).clone();
+            before_uploads.forget_uploads(is_new);
             store.save(connection, &before_uploads).await?;
         }
 
@@ -128,10 +142,8 @@ impl ProjectData {
             ));
         }
 
-        let had_tree = self.situation.record.as_ref().is_some_and(|record| record.tree.is_some());
-        let is_first_upload = !had_tree && matches!(self.layout.record.tree, Some(ProjectTree::Uploaded { .. }));
         match unchecked_node {
-            Some(why) if is_first_upload && !args.upload => Err(CliError::failed(
+            Some(why) if is_first_upload(&self.layout, &self.situation) && !args.upload => Err(CliError::failed(
                 format!("cannot tell whether the project directory is on a node: {why}"),
                 "nothing was changed. Try again when the node is ready, or add --upload",
             )),

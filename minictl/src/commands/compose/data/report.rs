@@ -19,8 +19,14 @@ pub enum DataMessage {
 /// At most one message for each kind of place.
 pub fn messages(layout: &DataLayout, situation: &DataSituation) -> Vec<DataMessage> {
     let reporter = Reporter { layout, situation };
-    let all =
-        [reporter.local(), reporter.without_backup(), reporter.uploaded(), reporter.in_claims(), reporter.copied()];
+    let all = [
+        reporter.local(),
+        reporter.diverted(),
+        reporter.without_backup(),
+        reporter.uploaded(),
+        reporter.in_claims(),
+        reporter.copied(),
+    ];
 
     all.into_iter().flatten().collect()
 }
@@ -47,7 +53,7 @@ impl Reporter<'_> {
 
     fn local(&self) -> Option<DataMessage> {
         let (node, directory) = self.layout.record.local_directory()?;
-        let paths = self.paths(|mount| matches!(mount.place, MountPlace::Local { .. }))?;
+        let paths = self.paths(|mount| matches!(mount.place, MountPlace::Local { .. }) && !self.is_diverted(mount))?;
 
         if self.situation.is_at(node, directory) {
             return Some(DataMessage::Note(format!("mounted from this machine, node {node}: {paths}")));
@@ -55,6 +61,24 @@ impl Reporter<'_> {
         Some(DataMessage::Warning(format!(
             "the services do not use this directory's {paths}, but those of {} on node {node}. See: minictl compose data",
             directory.display()
+        )))
+    }
+
+    /// Whether a path of the recorded directory now leads to other files, as after a change of a symbolic link or of `~`.
+    fn is_diverted(&self, mount: &PlacedMount) -> bool {
+        let MountPlace::Local { path, .. } = &mount.place else { return false };
+        let Some((node, directory)) = self.layout.record.local_directory() else { return false };
+
+        self.situation.is_at(node, directory)
+            && self.situation.real_path(path) != self.situation.real_path(&mount.source)
+    }
+
+    fn diverted(&self) -> Option<DataMessage> {
+        let paths = self.paths(|mount| self.is_diverted(mount))?;
+
+        Some(DataMessage::Warning(format!(
+            "these paths now lead to other files than the recorded ones, which the services keep: {paths}. See \
+             `minictl compose data`. To use the new files, run `minictl compose down` and `minictl compose data relocate`"
         )))
     }
 
@@ -93,6 +117,7 @@ impl Reporter<'_> {
             _ if self.layout.uploads.is_empty() => "",
             (BestMode::Local, None) => " This machine is no node.",
             (BestMode::Local, Some(node)) if self.situation.cluster.refuses_pods(node) => " This node takes no pods.",
+            (BestMode::Uploaded, None) => " You may not mount host paths here.",
             _ => "",
         };
 

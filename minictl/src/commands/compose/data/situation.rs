@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use minipod_client::{ClientError, Query};
 use minipod_compose::PROJECT_LABEL;
-use minipod_compose::data_decision::{BestMode, DataSituation, current_record};
+use minipod_compose::data_decision::{BestMode, DataSituation, bind_sources, current_record};
 use minipod_compose::data_layout::{ClusterData, DataRecord, NodeFacts, StoredClaim};
-use minipod_compose_file::{ComposeProject, MountSource};
+use minipod_compose_file::ComposeProject;
 use minipod_proto::host_paths::{self, HostPaths};
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{HostPathLocation, LocateHostPathRequest, Node, Object};
@@ -75,10 +75,10 @@ impl Survey {
         };
 
         let situation = DataSituation {
+            real_paths: real_paths(project, record.as_ref()),
             record,
             cluster,
             real_directory,
-            real_paths: real_paths(project),
             user_home: std::env::var_os("HOME").map(PathBuf::from),
             best_mode,
             ..DataSituation::default()
@@ -154,17 +154,14 @@ fn stored_claim(object: &Object) -> Option<StoredClaim> {
 }
 
 /// The mounted paths that lead through a symbolic link, each with the path that it really is.
-fn real_paths(project: &ComposeProject) -> BTreeMap<PathBuf, PathBuf> {
-    let mut paths = BTreeMap::new();
+fn real_paths(project: &ComposeProject, record: Option<&DataRecord>) -> BTreeMap<PathBuf, PathBuf> {
+    let recorded = record.into_iter().flat_map(|record| &record.mounts);
+    let mut paths: Vec<PathBuf> = recorded.filter_map(|mount| mount.place.host_path()).map(Path::to_owned).collect();
+    paths.extend(bind_sources(project));
 
-    for mount in project.services.values().flat_map(|service| &service.mounts) {
-        if let MountSource::Bind { path, .. } = &mount.value.source {
-            paths.insert(path.clone(), real_path(path));
-        }
-    }
-
-    paths.retain(|path, real| path != real);
-    paths
+    let mut real: BTreeMap<PathBuf, PathBuf> = paths.iter().map(|path| (path.clone(), real_path(path))).collect();
+    real.retain(|path, real| path != real);
+    real
 }
 
 /// Resolves the symbolic links in the part of a path that exists.

@@ -10,28 +10,24 @@ use minipod_compose::PROJECT_LABEL;
 use minipod_compose::data_decision::switch::{DataCopy, DataSwitch, SwitchPlanner};
 use minipod_compose::data_decision::{BestMode, current_record, decide};
 use minipod_compose::data_layout::{
-    DataLayout, DataRecord, MountPlace, NODE_CLAIM, PROJECT_PATHS_CLAIM, ProjectTree, SINGLE_FILES, normalized,
+    DataLayout, DataRecord, MountPlace, PROJECT_PATHS_CLAIM, ProjectTree, SINGLE_FILES, normalized,
 };
 use minipod_compose_file::ComposeProject;
 use minipod_proto::Kind;
-use minipod_proto::claims::{ONE_NODE, STORAGE};
-use minipod_proto::host_paths::INITIAL_NODE;
-use minipod_proto::v1::{Object, PersistentVolumeClaim, PersistentVolumeClaimSpec, ResourceRequirements};
+use minipod_proto::v1::Object;
 
 use super::situation::Survey;
+use super::tree_claim;
 use crate::commands::compose::project::{ThisMachine, invalid_project_error};
 use crate::commands::compose::stored;
 use crate::commands::volume::transfer::{self, ExistingEntry, Location};
 use crate::connection::Connection;
 use crate::console::{print_note, print_progress};
 use crate::error::CliError;
-use crate::operations;
 use crate::view::text;
 
 /// How long to wait until a PVC that stands for host paths is gone. No pod uses it by then.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
-/// The size of a new PVC. The built-in StorageClass does not enforce it, and `up` can raise it.
-const CLAIM_SIZE: &str = "1Mi";
 
 /// Carries out one switch.
 pub struct Switcher<'a> {
@@ -92,7 +88,7 @@ impl<'a> Switcher<'a> {
         let mut switch = self.planner().to_uploaded();
         let claims: BTreeSet<&str> = switch.copies.iter().filter_map(|copy| copy.to.claim()).collect();
         for claim in claims {
-            self.connection.client.create(new_claim(&self.connection.namespace, claim, node)).await?;
+            self.connection.client.create(tree_claim::on_node(&self.connection.namespace, claim, node)).await?;
         }
         for copy in &switch.copies {
             let local = copy.from.host_path().unwrap_or(&copy.source);
@@ -235,6 +231,9 @@ impl<'a> Switcher<'a> {
             return Ok(());
         }
 
+        if let Some(parent) = path.parent() {
+            std::fs::create_dir_all(parent).map_err(CliError::file("create", parent))?;
+        }
         if matches!(copy.from, MountPlace::Uploaded { .. }) && sub_path.starts_with(SINGLE_FILES) {
             self.fetch_file(claim, sub_path, path).await?;
         } else {
@@ -251,9 +250,6 @@ impl<'a> Switcher<'a> {
         let seconds = since_epoch().as_secs();
         let staging = path.with_added_extension(format!("incoming-{seconds}"));
         let directory = entry.parent().unwrap_or(entry).to_string_lossy();
-        if let Some(parent) = path.parent() {
-            std::fs::create_dir_all(parent).map_err(CliError::file("create", parent))?;
-        }
         transfer::export_directory(self.connection, claim, &directory, &Location::Local(staging.clone()), false)
             .await?;
 
@@ -268,25 +264,12 @@ impl<'a> Switcher<'a> {
         std::fs::remove_dir(&staging).map_err(CliError::file("remove", &staging))
     }
 
-    /// Removes the PVCs that tie the project to its old paths, and stores the new record. These PVCs hold no data, and
-    /// `up` creates them again where they are needed.
+    /// Removes the PVCs that tie the project to its old paths, and stores the new record.
     async fn finish(&self, switch: &DataSwitch) -> Result<(), CliError> {
-        let claims = &self.survey.situation.cluster.claims;
-        let has_absolute_paths =
-            switch.record.mounts.iter().any(|mount| matches!(mount.place, MountPlace::NodePath { .. }));
-        let had_local_paths = self.record.local_directory().is_some();
-
-        let mut obsolete: Vec<&Object> = Vec::new();
-        for object in &self.survey.claims {
-            let name = &object.meta().name;
-            let Some(claim) = claims.get(name).filter(|claim| claim.is_of_project) else { continue };
-
-            let is_idle_anchor =
-                name == NODE_CLAIM && !has_absolute_paths && claim.volume_identity.is_none() && had_local_paths;
-            if claim.root.is_some() || is_idle_anchor {
-                obsolete.push(object);
-            }
-        }
+        let planner = self.planner();
+        let names = planner.obsolete_claims(switch);
+        let obsolete: Vec<&Object> =
+            self.survey.claims.iter().filter(|claim| names.contains(&claim.meta().name.as_str())).collect();
 
         // If the command ends between these steps, the next `up` follows the old record.
         let mut store = self.survey.store.clone();
@@ -309,18 +292,4 @@ impl<'a> Switcher<'a> {
 
 fn since_epoch() -> Duration {
     minipod_clock::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
-fn new_claim(namespace: &str, name: &str, node: &str) -> PersistentVolumeClaim {
-    let mut metadata = operations::named(namespace, name);
-    metadata.labels.insert(PROJECT_LABEL.to_owned(), namespace.to_owned());
-    metadata.annotations.insert(INITIAL_NODE.to_owned(), node.to_owned());
-
-    let requests = [(STORAGE.to_owned(), CLAIM_SIZE.to_owned())].into();
-    let spec = PersistentVolumeClaimSpec {
-        access_modes: vec![ONE_NODE.to_owned()],
-        resources: Some(ResourceRequirements { requests, ..ResourceRequirements::default() }),
-        ..PersistentVolumeClaimSpec::default()
-    };
-    PersistentVolumeClaim { metadata: Some(metadata), spec: Some(spec), ..PersistentVolumeClaim::default() }
 }

@@ -7,6 +7,7 @@
 use std::path::Path;
 
 use minipod_api_types::{Ingress, Service};
+use minipod_compose::data_layout::IMAGE_VOLUME_OF;
 use minipod_compose::{ComposePlan, PinnedImages, translate};
 use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
 use minipod_proto::v1::Object;
@@ -163,6 +164,23 @@ fn down_deletes_a_claim_only_for_the_volume_that_it_was_created_for() {
         let only_name = renamed(ComposeProject::default(), "shop");
         assert_eq!(updated.keeps(&only_name, claim).is_some(), expected.is_some(), "{before:?} to {now:?}, only -p");
         assert!(!updated.down(&only_name).has("deployment/db"));
+    }
+}
+
+#[test]
+fn the_claim_of_an_image_volume_goes_only_with_its_own_service() {
+    let project = main_file("services: {db: {image: a}}");
+
+    for (owner, expected) in
+        [(Some("db"), None), (Some("db2"), Some(KeepReason::Undeclared)), (None, Some(KeepReason::Undeclared))]
+    {
+        let mut stored = Namespace::after(&db_with("", ""));
+        let claim = stored.0.iter_mut().find(|object| object.as_claim().is_some()).and_then(Object::meta_mut);
+        let claim = claim.expect("a claim");
+        claim.annotations.extend(owner.map(|owner| (IMAGE_VOLUME_OF.to_owned(), owner.to_owned())));
+
+        let name = claim.name.clone();
+        assert_eq!(stored.keeps(&project, &name), expected, "{owner:?}");
     }
 }
 
