@@ -5,8 +5,10 @@
 //! |---|---|
 //! | `translation` | the entry point, and service dependencies. Read it first |
 //! | `plan` | the result types |
+//! | `facts`, `image_facts`, `network_facts` | the inputs from the cluster: its features, what images declare, and shared networks |
 //! | `groups` | which services share a pod or run once, and their start order |
 //! | `pod`, `workload` | a pod template, and its Deployment or Job |
+//! | `restart`, `updates` | what happens when a process exits, and automatic image updates |
 //! | `process`, `health`, `security`, `resources`, `devices`, `pre_start` | container settings |
 //! | `mounts`, `claims`, `files` | volumes, PersistentVolumeClaims (PVCs), ConfigMaps and Secrets |
 //! | `data_layout`, `data_decision` | where each bind mount is, and the rules that decide it |
@@ -15,6 +17,7 @@
 //! | `declared`, `overlaps` | the origin of each PVC, and warnings about nested bind mounts |
 //! | `service_names`, `networks`, `access_points`, `ports` | Services, NetworkPolicies and Ingresses |
 //! | `extension`, `unsupported_keys` | `x-minipod`, and the keys that are rejected or ignored |
+//! | `names`, `local` | object names, and the interface to local files and images |
 //! | `draft`, `diagnostics`, `object_set` | intermediate state |
 #![forbid(unsafe_code)]
 

@@ -133,6 +133,10 @@ pub(crate) fn of_service(
                 let message = "the service gets another address, so reach it through its `ports`";
                 diagnostics.warn(&untyped.value.location, member.key(&untyped.key), message);
             }
+            ("volumes.bind.propagation", mode) if !mode.ends_with("private") => {
+                let message = "has no effect: the service and its node do not see what the other mounts there later";
+                diagnostics.warn(&untyped.value.location, member.key(&untyped.key), message);
+            }
             _ => report_key(SERVICE_KEYS, &format!("{}.", member.key("")), untyped, diagnostics),
         }
     }

@@ -173,6 +173,20 @@ fn a_start_step_has_the_settings_of_its_service_except_its_own() {
 }
 
 #[test]
+fn ignored_mount_propagation_is_a_warning_unless_it_is_private() {
+    for (mount, expected) in [
+        ("'/mnt:/mnt:rshared'", 1),
+        ("{type: bind, source: /mnt, target: /mnt, bind: {propagation: rslave}}", 1),
+        ("'/mnt:/mnt:rprivate'", 0),
+    ] {
+        let planned = plan(&format!("volumes: [{mount}]"), "", &ClusterFacts::default());
+        let warnings = planned.warnings.iter().filter(|warning| warning.key.ends_with("propagation"));
+
+        assert_eq!(warnings.count(), expected, "{mount}");
+    }
+}
+
+#[test]
 fn a_fixed_address_is_refused_only_if_another_service_could_use_it() {
     let keys = "networks: {default: {ipv4_address: 192.0.2.7}}";
     let result = |others: &str| printed(&plan_with(&file(keys, others), &ClusterFacts::default()), &[]);
