@@ -75,7 +75,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         std::fs::create_dir(directory.path().join("etc")).unwrap();
         std::fs::write(directory.path().join("users"), "web:x:33:34::/srv:/bin/sh\n").unwrap();
-        std::fs::set_permissions(directory.path().join("users"), PermissionsExt::from_mode(0o644)).unwrap();
+        std::fs::set_permissions(directory.path().join("users"), std::fs::Permissions::from_mode(0o644)).unwrap();
         std::os::unix::fs::symlink("/users", directory.path().join("etc/passwd")).unwrap();
         let root = OwnedFd::from(File::open(directory.path()).unwrap());
 
