@@ -136,6 +136,7 @@ async fn check_logs_port_forward_and_exec(cluster: &Cluster) {
         stdin: true,
         tty: true,
         size: Some(TerminalSize { rows: 31, columns: 97 }),
+        ..ExecStart::default()
     };
     let mut exec = cluster.client().exec(start).await.expect("exec");
     let mut shown = Vec::new();
