@@ -17,6 +17,8 @@ services:
     cap_add: [NET_ADMIN]
     sysctls: ["${SYSCTL:-net.ipv4.conf.all.src_valid_mark}=1"]
     ulimits: {nofile: {soft: 500, hard: 600}}
+    devices: [/dev/net/tun]
+    pre_start: [{command: [sh, -c, "echo step >/data/step"]}]
     stop_grace_period: 1s
   client:
     image: REGISTRY/db:1
@@ -43,8 +45,8 @@ async fn a_service_has_the_volume_and_the_check_of_its_image() {
 
     let output = shell.output_of(UP);
     assert!(!output.contains("warning"), "{output}");
-    let settings = in_database(&shell, "ulimit -n; cat /proc/sys/net/ipv4/conf/all/src_valid_mark");
-    assert_eq!(settings, "500\n1\n");
+    let script = "set -e; : <>/dev/net/tun; ulimit -n; cat /proc/sys/net/ipv4/conf/all/src_valid_mark /data/step";
+    assert_eq!(in_database(&shell, script), "500\n1\nstep\n");
 
     drop(registry);
     let first = in_database(&shell, "cat /data/starts");

@@ -18,7 +18,7 @@ use minipod_compose::image_facts::ImageFacts;
 use minipod_compose::{ClusterFacts, ComposePlan, PlannedService};
 use minipod_proto::image_declarations::InspectedImage;
 use minipod_proto::v1::{ImageConfigRequest, Object, ResolvedTag};
-use minipod_proto::{Kind, Resource, templates};
+use minipod_proto::{Kind, templates};
 use tokio::time::{Instant, timeout_at};
 
 use self::memory::{ImageEntry, ImageMemory, ImageUse, LookupFailure};
@@ -70,7 +70,7 @@ pub async fn gather(
             reference: loaded.get(&service.image).unwrap_or(&service.image).clone(),
             pin: chosen.and_then(|chosen| chosen.pins.get(&service.image)).cloned(),
             is_forced: context.is_forced,
-            keeps_running: has_run(context.stored, service) && !chosen.is_some_and(|chosen| chosen.are_new),
+            keeps_running: has_run(context.stored, service) && chosen.is_none_or(|chosen| !chosen.are_new),
             local: images.local_declarations(&service.image).cloned(),
         };
 
