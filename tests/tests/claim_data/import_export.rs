@@ -82,6 +82,8 @@ async fn imports_and_exports_are_repeatable_and_lose_nothing() {
     assert_eq!(listing(&shell, "source"), original);
 
     assert_refused("import other --from a:$PWD/link", "symbolic link");
+    assert_refused("import data --from a:$PWD/link", "symbolic link");
+    assert_eq!(shell.output_of("minictl get pvc -o 'jsonpath={.items[*].metadata.name}'").trim(), "data");
     assert_refused("export data --to a:$PWD/link/empty", "symbolic link");
 
     // A tenant reaches no path of a node, and creates no setuid file.
