@@ -213,7 +213,8 @@ fn overlapping_mounts_get_a_warning_if_they_miss_each_others_writes() {
         let services = format!("db: {{image: a, volumes: [{db}]}}, backup: {{image: a, volumes: [{backup}]}}");
         let plan = plan_of(&format!("services: {{{services}}}\n--- data/db/file\nrow")).expect("a plan");
 
-        let keys: Vec<&str> = plan.warnings.iter().map(|warning| warning.key.as_str()).collect();
+        let overlaps = plan.warnings.iter().filter(|warning| warning.message.contains("do not share their files"));
+        let keys: Vec<&str> = overlaps.map(|warning| warning.key.as_str()).collect();
         assert_eq!(keys, vec!["services.backup.volumes"; expected], "{db} and {backup}");
     }
 }

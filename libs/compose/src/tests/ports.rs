@@ -51,10 +51,10 @@ fn a_port_is_published_where_the_file_says() {
         ("ports: ['192.168.1.5:80:80']", OTHER, "a-published-192-168-1-5[|192.168.1.5] b-published-192-168-1-6[|192…"),
         ("ports: ['192.168.1.6:80:80']", OTHER, "refused: the service a has this port already…"),
         ("ports: ['80:80']", OTHER, "refused: the service a has this port already…"),
-        ("ports: ['[::1]:80:80', '127.0.0.2:80:80']", "", "note: is not published: of the loopback addresses…"),
+        ("ports: ['[::1]:80:80', '127.0.0.2:80:80']", "", "warning: is not published: of the loopback addresses…"),
         ("ports: ['[2001:db8::5]:80:80']", "", "refused: found an IPv6 address, want 127.0.0.1…"),
         ("ports: ['169.254.0.5:80:80']", "", "refused: found a link-local…"),
-        ("ports: ['127.0.0.1:80:80'], x-minipod: {host: a.example}", "", "note: is not published: the gateway…"),
+        ("ports: ['127.0.0.1:80:80'], x-minipod: {host: a.example}", "", "warning: is not published: the gateway…"),
         ("ports: ['192.168.1.5:80:80'], x-minipod: {host: a.example}", "", "refused: the gateway needs…"),
         (
             "ports: ['80:80', 81], x-minipod: {node: nas}",
@@ -77,7 +77,7 @@ fn a_port_is_published_where_the_file_says() {
 fn only_publish_on_restricts_ports_that_are_open_already() {
     let cluster = ClusterPublishing { unrestricted: ["a-published".to_owned()].into(), ..ClusterPublishing::default() };
     for (keys, want) in [
-        ("ports: ['80:80'], x-minipod: {node: nas}", "a-published[|] note: does not restrict the ports…"),
+        ("ports: ['80:80'], x-minipod: {node: nas}", "a-published[|] warning: does not restrict the ports…"),
         ("ports: ['80:80'], x-minipod: {node: nas, publish_on: a=b}", "a-published[a=b|]"),
     ] {
         check(keys, "", &cluster, want);
@@ -91,7 +91,7 @@ fn a_cluster_that_cannot_restrict_a_port_never_publishes_it_everywhere() {
     let cluster = ClusterPublishing { refusals, ..ClusterPublishing::default() };
 
     for (keys, want) in [
-        ("ports: ['127.0.0.1:80:80']", "note: a port on 127.0.0.1 is not published: too old"),
+        ("ports: ['127.0.0.1:80:80']", "warning: a port on 127.0.0.1 is not published: too old"),
         ("ports: ['10.0.0.5:80:80']", "refused: cannot restrict where the ports are published: too old…"),
         ("ports: ['10.0.0.5:80:80'], x-minipod: {publish_on: '*'}", "refused: cannot restrict…"),
         ("ports: ['80:80'], x-minipod: {node: nas}", "refused: cannot restrict…"),
