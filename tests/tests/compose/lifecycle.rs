@@ -1,5 +1,5 @@
 //! Tests one Compose project from its first `up` to `down --volumes`, run by a tenant ("team") with the `edit` role in
-//! its namespace.
+//! its namespace, and without the permission to mount host paths.
 
 use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
@@ -44,6 +44,7 @@ volumes: {usr: {}, shared: {}}
 
 const TEAM: &str = "set -e; admin='minictl --kubeconfig admin.conf -n shop'
 minictl create namespace shop
+minictl label namespace shop pod-security.kubernetes.io/enforce=baseline
 $admin create serviceaccount team
 $admin create rolebinding team --clusterrole=edit --serviceaccount=shop:team
 $admin create kubeconfig team >team.conf

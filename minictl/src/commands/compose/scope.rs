@@ -221,6 +221,9 @@ impl<'a> ProjectScope<'a> {
                 if origin.content != Some(ClaimContent::Directory) {
                     origin.content = old.and_then(ClaimContent::stored_in).or(origin.content);
                 }
+
+                // Otherwise the second `up` would add what it infers from the name.
+                origin.content = origin.content.or_else(|| ClaimContent::stored_in(planned));
             }
             Kind::BackupPlan => {
                 // A second file can change the backup schedule, but must not become entitled to remove it.
