@@ -13,7 +13,7 @@ use crate::manual::shell::Shell;
 const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, annotate, apply, auth reconcile, \
     autoscale, backup create, backup delete, backup destination, backup fetch, backup prune, backup recover, backup \
     restore, backup resume, backup suspend, compose build, compose pull, compose restart, compose start, \
-    compose stop, \
+    compose stop, compose data refresh, compose data relocate, compose data upload, compose data use-local, \
     config delete-context, config set-context, \
     config use-context, cordon, cp, create, delete, demo, down, drain, edit, evict, expose, gateway give, gateway \
     release, gateway renew, gateway set, image load, image prune, image pull, image rm, image save, init, join, label, \

@@ -45,6 +45,13 @@ impl Projects {
     fn until_served(&self, service: &str, host: &str, want: &str) {
         self.until(service, &format!("timeout 2 wget -qO- http://{host}/"), want);
     }
+
+    /// Requests a short name with its search domain, so that no query for a missing one leaves the cluster.
+    fn until_short_name(&self, service: &str, name: &str, want: &str) {
+        let (project, _) = service.split_once('/').expect("a project");
+        let request = format!("timeout 2 wget -qO- http://{name}.{project}.svc.cluster.local./ 2>&1");
+        self.until(service, &format!("echo got $({request})"), &format!("got {want}"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,20 +92,22 @@ async fn names_behave_as_in_docker() {
     projects.up("blog", &format!("blog: {}", server("blog", "one", "")), external);
     for (client, name, want) in [
         ("shop/proxy", "wiki", "wiki"),
+        ("shop/proxy", "blog", "blog"),
+        ("blog/blog", "proxy", "proxy"),
         ("wiki/app", "proxy", "proxy"),
         ("wiki/app", "blog", "blog"),
         ("blog/blog", "wiki", "wiki"),
     ] {
-        projects.until(client, &format!("echo got $(timeout 2 wget -qO- http://{name}/)"), &format!("got {want}"));
+        projects.until_short_name(client, name, want);
     }
-    assert_eq!(projects.inside("shop/proxy", "wget -qO- http://app/"), "second");
+    assert_eq!(projects.inside("shop/proxy", "wget -qO- http://app/ http://wiki/"), "second\nwiki");
 
     // Without the owner's consent, the same labels and annotations give neither names nor connections.
     projects.shell.output_of("minictl delete networkpolicy network-web.member-blog -n shop");
     for name in ["proxy", "wiki"] {
-        projects.until_served("blog/blog", name, "bad address");
+        projects.until_short_name("blog/blog", name, "wget: bad address");
     }
-    projects.until_served("shop/proxy", "blog", "bad address");
+    projects.until_short_name("shop/proxy", "blog", "wget: bad address");
     for host in ["proxy.shop", "app.wiki"] {
         projects.until(
             "blog/blog",

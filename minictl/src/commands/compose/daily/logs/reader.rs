@@ -9,6 +9,8 @@ use crate::commands::logs::{LineBuffer, warn_of_missed_lines};
 use crate::error::CliError;
 
 const NANOS_PER_SECOND: i32 = 1_000_000_000;
+/// Nodes round the start of a request down to a microsecond, but their timestamps have nanoseconds.
+const NANOS_PER_MICROSECOND: i32 = 1_000;
 
 /// Where the next request for a container's log begins.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -24,7 +26,7 @@ impl LogPosition {
     }
 
     fn after(time: Time) -> LogPosition {
-        let nanos = time.nanos + 1;
+        let nanos = (time.nanos / NANOS_PER_MICROSECOND + 1) * NANOS_PER_MICROSECOND;
         let next = Time::from_unix(time.seconds + i64::from(nanos / NANOS_PER_SECOND), nanos % NANOS_PER_SECOND);
         LogPosition { since: Some(next), tail: None }
     }
@@ -161,7 +163,7 @@ mod tests {
 
     #[test]
     fn timestamps_move_the_position_and_are_shown_on_request() {
-        let first = "2026-01-01T00:00:01.000000005Z a b\n2026-01-01T00:00:02.999999999Z long ";
+        let first = "2026-01-01T00:00:01.000000005Z a b\n2026-01-01T00:00:02.999999005Z long ";
         let second = "2030-01-01T00:00:00Z is no timestamp here\n";
         let until = "2026-01-01T00:00:02Z".parse().ok();
 
