@@ -1,4 +1,5 @@
-//! Follows a project's mounted directory from a node's disk into a claim, to a second node, and back to the disk.
+//! Tests a project's mounted directory on a node's disk. The module `long` follows it through a backup, into a claim, to
+//! a second node, and back to the disk.
 
 use minipod_tests::cluster::Cluster;
 
@@ -7,67 +8,150 @@ use crate::manual::shell::Shell;
 const FILE: &str = r#"name: shop
 x-common: &common
   image: minipod.local/busybox
-  command: [sh, -c, "trap exit TERM; sleep 1000 & wait"]
+  command: [sh, -c, "[ -z \"$$BAD\" ] || exit 3; trap exit TERM; sleep 1000 & wait"]
   restart: always
+  deploy: {update_config: {monitor: 1s}}
 services:
   db:
     <<: *common
     user: "999:999"
+    environment: [BAD]
     volumes: ["./data/db:/db", "./state.txt:/state.txt"]
   backup:
     <<: *common
     volumes: ["./data:/source:ro"]
 "#;
 
+/// `shop` is the project's directory, and `other` is a second checkout with stale data.
 const FILES: &str = "set -e; mkdir -p shop/data/db other/data/db; echo one >shop/data/db/rows; touch shop/state.txt
 chown -R 999:999 shop/data/db shop/state.txt; chmod 700 shop/data/db; echo stale >other/data/db/rows
 cp compose.yaml shop; mv compose.yaml other";
 
+struct Project {
+    shell: Shell,
+}
+
+impl Project {
+    fn new(cluster: &Cluster) -> Project {
+        let shell = Shell::new(cluster);
+        shell.save("compose.yaml", FILE);
+        shell.output_of(FILES);
+
+        Project { shell }
+    }
+
+    fn try_compose(&self, directory: &str, words: &str) -> Result<String, String> {
+        self.shell.run(&format!("cd {directory}; MINIPOD_ENGINE=none minictl compose {words} 2>&1"))
+    }
+
+    fn compose(&self, directory: &str, words: &str) -> String {
+        self.try_compose(directory, words).unwrap_or_else(|failure| panic!("{failure}"))
+    }
+
+    fn in_pod(&self, service: &str, script: &str) -> String {
+        self.shell.output_of(&format!("minictl exec deployment/{service} -n shop -- sh -c '{script}'"))
+    }
+}
+
+#[track_caller]
+fn assert_has(printed: &str, part: &str) {
+    assert!(printed.contains(part), "want {part:?}: {printed}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn mounted_data_changes_its_place_only_on_request() {
-    let cluster = Cluster::start(&[("a", "8Gi"), ("b", "8Gi")]).await;
-    let shell = Shell::new(&cluster);
-    shell.save("compose.yaml", FILE);
-    shell.output_of(FILES);
+async fn a_mounted_directory_is_the_real_one_from_any_checkout() {
+    let cluster = Cluster::start(&[("a", "8Gi")]).await;
+    let project = Project::new(&cluster);
 
-    let command =
-        |directory: &str, words: &str| format!("cd {directory}; MINIPOD_ENGINE=none minictl compose {words} 2>&1");
-    let compose = |directory: &str, words: &str| shell.output_of(&command(directory, words));
-    let in_pod = |service: &str, script: &str| {
-        shell.output_of(&format!("minictl exec deployment/{service} -n shop -- sh -c '{script}'"))
-    };
+    assert_has(&project.compose("shop", "up"), "mounted from this machine, node a: ./data, ./data/db, ./state.txt");
+    project.in_pod("db", "echo two >>/db/rows; echo saved >/state.txt");
+    assert_eq!(project.shell.output_of("cat shop/data/db/rows shop/state.txt"), "one\ntwo\nsaved\n");
+    assert_eq!(project.in_pod("backup", "cat /source/db/rows"), "one\ntwo\n");
 
-    compose("shop", "up");
-    in_pod("db", "echo two >>/db/rows; echo saved >/state.txt");
-    assert_eq!(shell.output_of("cat shop/data/db/rows shop/state.txt"), "one\ntwo\nsaved\n");
-    assert_eq!(in_pod("backup", "cat /source/db/rows"), "one\ntwo\n");
+    let printed = project.compose("shop", "up");
+    assert!(!printed.contains("configured"), "a second up writes nothing: {printed}");
 
-    compose("other", "down --volumes");
-    let printed = compose("other", "up");
-    assert!(printed.contains("warning: the services do not use this directory's ./data"), "{printed}");
-    assert_eq!(in_pod("db", "cat /db/rows"), "one\ntwo\n");
-
-    assert!(shell.run(&command("shop", "data upload")).is_err_and(|failure| failure.contains("minictl compose down")));
-    compose("shop", "down");
-    compose("shop", "data upload");
-    shell.output_of("minictl volume move project-files -n shop --to b");
-    let printed = compose("shop", "up");
-    assert!(printed.contains("warning: the services use an uploaded copy of ./data"), "{printed}");
-    assert_eq!(shell.output_of("minictl get pods -n shop -o 'jsonpath={.items[*].spec.nodeName}'").trim(), "b b");
-    assert_eq!(in_pod("db", "echo three >>/db/rows; echo again >>/state.txt; stat -c %u:%g:%a /db"), "999:999:700\n");
-    assert_eq!(shell.output_of("cat shop/data/db/rows"), "one\ntwo\n");
-
-    compose("shop", "down --volumes");
-    compose("other", "data use-local");
-    assert_eq!(shell.output_of("cat other/data/db/rows other/state.txt"), "one\ntwo\nthree\nsaved\nagain\n");
-    assert_eq!(shell.output_of("cat other/data.replaced-*/db/rows; stat -c %u:%a other/data/db"), "stale\n999:700\n");
-
-    shell.output_of("mv other moved");
-    assert!(shell.run(&command("moved", "up")).is_err_and(|failure| failure.contains("data relocate")));
-    compose("moved", "data relocate");
-    compose("moved", "up");
-    in_pod("db", "echo four >>/db/rows");
-    assert_eq!(shell.output_of("tail -n 2 moved/data/db/rows"), "three\nfour\n");
+    project.compose("other", "down --volumes");
+    assert_has(&project.compose("other", "up db"), "warning: the services do not use this directory's ./data/db");
+    assert_eq!(project.in_pod("db", "cat /db/rows"), "one\ntwo\n");
 
     cluster.local.stop().expect("taken down");
+}
+
+mod long {
+    use super::*;
+
+    const NODES: &str = "minictl get pods -n shop -o 'jsonpath={.items[*].spec.nodeName}'";
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mounted_data_changes_its_place_only_on_request() {
+        let cluster = Cluster::start(&[("a", "8Gi"), ("b", "8Gi")]).await;
+        let project = Project::new(&cluster);
+        let shell = &project.shell;
+        project.compose("shop", "up");
+        project.in_pod("db", "echo two >>/db/rows; echo saved >/state.txt");
+
+        assert_has(&project.try_compose("shop", "data upload").expect_err("it runs"), "minictl compose down");
+        project.compose("shop", "down");
+        project.compose("shop", "data upload");
+        assert_has(&project.compose("shop", "up"), "warning: the services use an uploaded copy of ./data");
+        shell.output_of("minictl volume move project-files -n shop --to b");
+        project.compose("shop", "up");
+        assert_eq!(shell.output_of(NODES).trim(), "b b");
+
+        let owner = project.in_pod("db", "echo three >>/db/rows; echo again >>/state.txt; stat -c %u:%g:%a /db");
+        assert_eq!(owner, "999:999:700\n");
+        assert_eq!(shell.output_of("cat shop/data/db/rows"), "one\ntwo\n");
+
+        project.compose("shop", "down --volumes");
+        assert_has(&project.try_compose("other", "data relocate").expect_err("stale data"), "data use-local");
+        project.compose("other", "data use-local");
+        assert_eq!(shell.output_of("cat other/data/db/rows other/state.txt"), "one\ntwo\nthree\nsaved\nagain\n");
+        let replaced = shell.output_of("cat other/data.replaced-*/db/rows; stat -c %u:%a other/data/db");
+        assert_eq!(replaced, "stale\n999:700\n");
+
+        shell.output_of("mv other moved");
+        assert_has(&project.try_compose("moved", "up").expect_err("the directory is gone"), "data relocate");
+        project.compose("moved", "data relocate");
+        project.compose("moved", "up");
+        project.in_pod("db", "echo four >>/db/rows");
+        assert_eq!(shell.output_of("tail -n 2 moved/data/db/rows"), "three\nfour\n");
+
+        shell.output_of("mv moved/data elsewhere; ln -s ../elsewhere moved/data");
+        assert!(!project.compose("moved", "up").contains("warning"), "the link leads to the same files");
+        project.compose("moved", "down");
+        project.compose("moved", "data relocate");
+        shell.output_of("ln -sfn ../shop/data moved/data");
+        assert_has(&project.compose("moved", "up"), "warning: these paths now lead to other files");
+        assert_eq!(project.in_pod("db", "tail -n 1 /db/rows"), "four\n");
+
+        cluster.local.stop().expect("taken down");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_mounted_directory_counts_as_a_volume_for_rollouts_backups_and_drains() {
+        let cluster = Cluster::start(&[("a", "8Gi"), ("b", "8Gi")]).await;
+        let project = Project::new(&cluster);
+        let shell = &project.shell;
+        project.compose("shop", "up");
+        shell.output_of("mkdir nas; minictl backup destination nas --directory b:$PWD/nas");
+        shell.output_of("minictl backup create -n shop");
+        project.in_pod("db", "echo two >>/db/rows");
+
+        shell.output_of("echo BAD=1 >shop/.env");
+        assert_has(&project.try_compose("shop", "up").expect_err("a bad version"), "It does not roll back");
+        let pods = shell.output_of("minictl get pods -n shop -l compose.minipod.dev/service=db -o name");
+        assert_eq!(pods.lines().count(), 1, "the old pod has stopped first");
+        shell.output_of("rm shop/.env");
+        project.compose("shop", "up");
+
+        shell.output_of("minictl backup restore latest -n shop --overwrite");
+        assert_eq!(project.in_pod("db", "cat /db/rows; stat -c %u:%a /db"), "one\n999:700\n");
+        assert_eq!(shell.output_of("cat shop/.minipod-restore/replaced-*/data/db/rows"), "one\ntwo\n");
+
+        assert_has(&shell.output_of("minictl drain a 2>&1"), "stands for host paths of node a");
+        assert_eq!(shell.output_of(NODES).trim(), "");
+
+        cluster.local.stop().expect("taken down");
+    }
 }

@@ -78,7 +78,7 @@ impl PathNames {
     #[must_use]
     pub fn shown(&self) -> String {
         match self.inside_project() {
-            Some(inside) => joined(Path::new("."), inside).display().to_string(),
+            Some(inside) => format!("./{}", inside.display()),
             None => self.absolute.display().to_string(),
         }
     }

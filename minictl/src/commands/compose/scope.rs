@@ -219,7 +219,8 @@ impl<'a> ProjectScope<'a> {
                 let of_image = image_volumes.contains(&planned.meta().name).then_some(ClaimContent::AnonymousVolume);
                 origin.content = self.declared_content(&planned.meta().name).or(of_image);
                 if origin.content != Some(ClaimContent::Directory) {
-                    origin.content = old.and_then(ClaimContent::stored_in).or(origin.content);
+                    let by_name = || ClaimContent::stored_in(planned);
+                    origin.content = old.and_then(ClaimContent::stored_in).or(origin.content).or_else(by_name);
                 }
 
                 // Otherwise the second `up` would add what it infers from the name.

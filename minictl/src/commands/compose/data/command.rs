@@ -75,7 +75,8 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
 fn list(survey: &Survey, output: JsonArgs) -> Result<(), CliError> {
     let cluster = &survey.situation.cluster;
     let record = current_record(survey.situation.record.clone(), cluster);
-    let mounts = record.mounts.iter().map(|mount| listed(mount, cluster));
+    let mut mounts: Vec<ListedMount> = record.mounts.iter().map(|mount| listed(mount, cluster)).collect();
+    mounts.sort_by_key(|mount| (mount.service, mount.source.clone()));
     if output.is_json() {
         return print_json_items(mounts);
     }

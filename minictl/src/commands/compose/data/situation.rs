@@ -31,6 +31,8 @@ pub struct Survey {
     pub claims: Vec<Object>,
     /// A node that may be this machine, and why it could not be asked.
     pub unchecked_node: Option<String>,
+    /// Why the user may not mount the project directory. Empty if the user may.
+    pub mount_refusal: String,
 }
 
 impl Survey {
@@ -83,7 +85,7 @@ impl Survey {
             best_mode,
             ..DataSituation::default()
         };
-        Ok(Survey { situation, store, claims, unchecked_node })
+        Ok(Survey { situation, store, claims, unchecked_node, mount_refusal: location_or_nowhere.refusal })
     }
 }
 

@@ -182,9 +182,13 @@ impl<'a> Switcher<'a> {
 
         match &situation.cluster.this_node {
             Some(node) if situation.best_mode == BestMode::Local => Ok(node.clone()),
+            _ if !self.survey.mount_refusal.is_empty() => Err(CliError::failed(
+                self.survey.mount_refusal.clone(),
+                "nothing was changed. `minictl volume export` copies a claim without this permission",
+            )),
             _ => Err(CliError::failed(
                 "pods cannot mount this directory",
-                "run the command on a node's machine, as a user who may mount host paths in the namespace",
+                "nothing was changed. Run the command on the machine of a ready node",
             )),
         }
     }
