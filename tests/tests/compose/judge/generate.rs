@@ -10,6 +10,7 @@ use super::play::PORT_VARIABLES;
 use super::scenario::{Scenario, Step};
 
 const NAMES: [&str; 3] = ["db", "web", "my_worker"];
+const ANONYMOUS_VOLUME: &str = "/m/anonymous";
 const MOUNTS: [&str; 7] = [
     "data:/m/data",
     "data:/m/shown:ro",
@@ -17,7 +18,7 @@ const MOUNTS: [&str; 7] = [
     "./files:/m/files",
     "./files/inner:/m/inner",
     "./missing:/m/missing",
-    "/m/anonymous",
+    ANONYMOUS_VOLUME,
 ];
 const RESTART_RULES: [&str; 5] = ["", "'no'", "on-failure", "always", "unless-stopped"];
 const NETWORKS: [&str; 4] = ["", "[front]", "[back]", "[default, front, back]"];
@@ -116,6 +117,7 @@ impl Generator {
         // Whether `exec` finds a service that exits at once is a matter of timing.
         let server = NAMES[self.rng.usize(..2)];
         let write = format!("for d in /m/*/; do echo {} >${{d}}written; done 2>/dev/null", self.rng.u8(..));
+        let has_anonymous_volume = self.services.iter().any(|service| service.mounts.contains(ANONYMOUS_VOLUME));
         let command = match self.rng.u8(..15) {
             0 => "compose up".to_owned(),
             1 => format!("compose up --force-recreate --no-deps {name}"),
@@ -123,8 +125,9 @@ impl Generator {
             3 => format!("compose stop {name}"),
             4 => "compose stop && compose start".to_owned(),
             5 => format!("compose stop {name} && compose up"),
-            6 => "compose down".to_owned(),
-            7 => "compose down --volumes".to_owned(),
+            // Only minipod uses an anonymous volume again after a plain `down`.
+            6 if !has_anonymous_volume => "compose down".to_owned(),
+            6 | 7 => "compose down --volumes".to_owned(),
             8 | 9 => format!("crash {server}"),
             10 => format!("finish {server}"),
             11 | 12 => format!("compose exec -T {server} sh -c '{write}; echo $NAME; exit 7'"),
