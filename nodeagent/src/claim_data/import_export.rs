@@ -7,7 +7,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use minipod_component_base::blocking_pipe::closed;
 use minipod_fs::file_error;
@@ -28,6 +28,9 @@ use crate::volumes::{claims, quota};
 const MEMORIES: &str = ".transfers";
 /// The time limit for measuring a tree. If it runs out, the progress shows no total.
 const MEASURE_LIMIT: Duration = Duration::from_secs(2);
+/// How long to wait for a pod whose object is gone. After a forced deletion, it keeps running briefly.
+const POD_END_TIMEOUT: Duration = Duration::from_secs(15);
+const POD_END_INTERVAL: Duration = Duration::from_millis(50);
 /// The mode of a new volume, as for the directory that a pod would get.
 const EMPTY_VOLUME_MODE: u32 = 0o777;
 
@@ -45,7 +48,7 @@ impl ClaimData {
             TransferWork::SendClaim { claim, sub_path, is_live, owner } => {
                 let dir = self.claim_copies.existing(&claim)?;
                 if !is_live {
-                    self.claim_copies.check_unused(&dir)?;
+                    self.wait_until_unused(&dir)?;
                 }
 
                 let root = OpenDirectory::below(&dir, sub_path.as_ref()).map_err(copy_failed)?;
@@ -85,6 +88,17 @@ impl ClaimData {
     /// The partial copy shares it with the directory that it becomes.
     fn memory_of_claim(&self, claim: &CopyName) -> Result<Memory, Status> {
         self.memory(&format!("receive claim {}", claim.uid))
+    }
+
+    fn wait_until_unused(&self, dir: &Path) -> Result<(), Status> {
+        let began = Instant::now();
+        while let Err(used) = self.claim_copies.check_unused(dir) {
+            if began.elapsed() > POD_END_TIMEOUT {
+                return Err(Status::failed_precondition(used.message()));
+            }
+            std::thread::sleep(POD_END_INTERVAL);
+        }
+        Ok(())
     }
 
     fn real_claims_directory(&self) -> PathBuf {
@@ -162,8 +176,7 @@ impl ClaimData {
         let copies = &self.claim_copies;
         let next = claim.at(link.orders.seal().map_err(failed)?);
         let dir = copies.directory(&next)?;
-        // A force-deleted pod keeps running briefly without its object.
-        copies.check_unused(&copies.directory(claim)?)?;
+        self.wait_until_unused(&copies.directory(claim)?)?;
 
         if let Some(size) = claim.disk_bytes {
             let disk = copies.standby_disk(&next)?;
@@ -187,7 +200,7 @@ impl ClaimData {
         link: &mut OperationChannel,
     ) -> Result<(), Status> {
         let dir = self.claim_copies.existing(claim)?;
-        self.claim_copies.check_unused(&dir).map_err(|used| Status::failed_precondition(used.message()))?;
+        self.wait_until_unused(&dir)?;
         match self.examine(claim, origin)? {
             ClaimContent::Imported => {}
             ClaimContent::Unfinished if was_locked => {}

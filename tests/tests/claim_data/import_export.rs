@@ -16,7 +16,8 @@ chown -hR 999:998 .; chmod 700 .; chmod 4755 setuid"#;
 
 const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: app}, spec: {terminationGracePeriodSeconds: 0,
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}], containers: [{name: app,
-  image: minipod.local/busybox, command: [sleep, '1000'], volumeMounts: [{name: data, mountPath: /data}]}]}}";
+  image: minipod.local/busybox, imagePullPolicy: Never, command: [sleep, '1000'],
+  volumeMounts: [{name: data, mountPath: /data}]}]}}";
 
 /// Stands for Docker. It has one volume, and the containers in `containers.json`.
 const ENGINE: &str = r#"#!/bin/sh

@@ -138,9 +138,7 @@ pub async fn import(connection: &Connection, options: &ImportArgs) -> Result<(),
             }
 
             // `compose up` takes over only the PVCs of its project.
-            let mut projects = volume.project().into_iter().chain(users.iter().filter_map(EngineContainer::project));
-            let is_external = volume.project().is_none() && !is_anonymous(&volume.name);
-            if !is_external && projects.any(|project| object_name(project) == *namespace) {
+            if is_of_project(&volume, &users, namespace, name) {
                 claim.meta_mut().labels.insert(PROJECT_LABEL.to_owned(), namespace.clone());
             }
             volume.location(connection, node).await?
@@ -170,6 +168,17 @@ pub async fn import(connection: &Connection, options: &ImportArgs) -> Result<(),
         print_note!("the replaced data stays for a day: minictl volume undo {name} -n {namespace}");
     }
     print_escaped(&format!("claim {name} imported to node {}: {totals}\n", result.node))
+}
+
+/// Whether the volume is the project's own, rather than an external one that it uses.
+fn is_of_project(volume: &EngineVolume, users: &[EngineContainer], namespace: &str, claim: &str) -> bool {
+    let is_project = |project: &str| object_name(project) == namespace;
+    if is_anonymous(&volume.name) {
+        return users.iter().filter_map(EngineContainer::project).any(is_project);
+    }
+
+    // Docker Compose also uses a volume without its labels, such as one that an export has created.
+    volume.project().is_some_and(is_project) || object_name(&volume.name) == format!("{namespace}-{claim}")
 }
 
 /// The engine names an anonymous volume with 64 hexadecimal digits.
