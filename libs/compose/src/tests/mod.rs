@@ -197,6 +197,19 @@ fn a_misplaced_variable_gets_a_note_without_its_value() {
 }
 
 #[test]
+fn an_older_cluster_refuses_aliases_that_need_short_names() {
+    let missing_features = [minipod_proto::features::NETWORK_NAMES.to_owned()].into();
+    let facts = ClusterFacts { missing_features, ..ClusterFacts::default() };
+
+    for (alias, expected) in [("db", "it leads to the service db"), ("www.example.org", "cannot call this name")] {
+        let web = format!("web: {{image: a, networks: {{default: {{aliases: [{alias}]}}}}}}");
+        let result = printed(&plan_with(&format!("services: {{db: {{image: a}}, {web}}}"), &facts), &[]);
+
+        assert!(result.starts_with("refused") && result.contains(expected), "{alias}: {result}");
+    }
+}
+
+#[test]
 fn overlapping_mounts_get_a_warning_if_they_miss_each_others_writes() {
     for (db, backup, expected) in [
         ("./data/db:/db", "./data:/source:ro", 1),

@@ -357,8 +357,9 @@ fn can_skip_observation(deployment: &Object, pods: &[&Pod]) -> bool {
     let Deployment { spec, status, .. } = Deployment::of(deployment);
     let has_passed = |pod: &&Pod| {
         let is_proof = |state: &ContainerStatus| {
-            state.restart_count == 0
-                && pod.spec().container(&state.name).is_some_and(|container| container.readiness_probe.is_some())
+            let has_probe = pod.spec().container(&state.name).is_some_and(|own| own.readiness_probe.is_some());
+            let is_step = pod.spec().init_containers.iter().any(|own| own.name == state.name && !is_running(state));
+            state.restart_count == 0 && (has_probe || is_step)
         };
         pod.condition_true("Ready") && statuses(pod).all(is_proof)
     };

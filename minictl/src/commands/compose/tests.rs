@@ -334,9 +334,11 @@ fn up_skips_an_observation_period_that_cannot_roll_back() {
         json_patch::merge(&mut container, &json!({"readinessProbe": probe}));
         let status = json!({
             "conditions": [{"type": "Ready", "status": "True"}],
+            "initContainerStatuses": [{"name": "step", "state": {"terminated": {"exitCode": 0}}}],
             "containerStatuses": [{"name": "c", "restartCount": restarts}],
         });
-        let patch = json!({"spec": {"containers": [container]}, "status": status});
+        let spec = json!({"initContainers": [{"name": "step"}], "containers": [container]});
+        let patch = json!({"spec": spec, "status": status});
         let project = watched([workload.clone(), patched(&pod("db", ("ReplicaSet", "db-2"), &json!({})), &patch)]);
         let plan = plan(&[service]);
         let groups = ProjectChanges::decide(&plan, &ServiceSelection::new(&plan, &[], true), &first_up(), false).groups;
