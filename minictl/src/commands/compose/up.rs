@@ -149,6 +149,7 @@ pub async fn provision(
 
     let work = async {
         let prepared = PreparedProject::gather(&context, options.settings()).await?;
+        prepared.warn_about_data();
         prepared.check(&context).await?;
         Ok(prepared.provide(&context).await?.plan)
     };

@@ -100,6 +100,15 @@ impl ProjectData {
         }
     }
 
+    /// Prints only where the services do not see this machine's files.
+    pub fn warn(&self) {
+        for message in report::messages(&self.layout, &self.situation) {
+            if let DataMessage::Warning(text) = message {
+                print_warning!("{text}");
+            }
+        }
+    }
+
     /// Uploads the new paths, and then records all places. An upload overwrites nothing, so an interrupted run can be
     /// repeated.
     pub async fn store(&self, context: &UpContext<'_>, plan: &ComposePlan) -> Result<(), CliError> {

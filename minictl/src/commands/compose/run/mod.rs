@@ -13,7 +13,9 @@ use std::path::Path;
 
 use clap::Args;
 use minipod_compose::object_name;
-use minipod_compose_file::{ComposeOptions, ComposeProject, ComposeService, Located, parse_mount, split_command};
+use minipod_compose_file::{
+    ComposeOptions, ComposeProject, ComposeService, Located, MountSource, parse_mount, split_command,
+};
 use minipod_proto::names::dns_label;
 
 use self::manifests::{RunManifests, RunSettings};
@@ -177,6 +179,13 @@ impl ComposeRunArgs {
             let mount = parse_mount(text, working_directory, home.as_deref()).map_err(|problem| {
                 CliError::usage(format!("--volume {text:?}: {problem}"), "such as -v ./dump:/dump, or -v data:/data:ro")
             })?;
+            if let MountSource::Volume { name: Some(volume), .. } = &mount.source
+                && !project.volumes.contains_key(volume)
+            {
+                let known = Vec::from_iter(project.volumes.keys().map(String::as_str));
+                return Err(CliError::unknown("volume", volume, &known, "add it to `volumes` in the Compose file"));
+            }
+
             service.mounts.retain(|other| other.value.target != mount.target);
             service.mounts.push(located(service, mount));
         }

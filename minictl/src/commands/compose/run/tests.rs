@@ -94,6 +94,7 @@ fn what_cannot_work_is_refused() {
     for (words, expected) in [
         ("client", "cannot join the network of vpn"),
         ("wbe", "no service"),
+        ("-v dump:/dump web", "no volume \"dump\""),
         ("-p 80:80 web", "cannot publish"),
         ("--entrypoint 'sh web", "--entrypoint"),
     ] {

@@ -136,6 +136,10 @@ impl<'a> PreparedProject<'a> {
         }
     }
 
+    pub fn warn_about_data(&self) {
+        self.data.warn();
+    }
+
     /// Fails if the cluster would reject the plan. Returns the objects as the API server would store them, as far as it
     /// can tell.
     pub async fn check(&self, context: &UpContext<'_>) -> Result<Vec<Object>, CliError> {
