@@ -20,6 +20,7 @@ use minipod_proto::names::dns_label;
 
 use self::manifests::{RunManifests, RunSettings};
 use super::daily::process_args::{ProcessArgs, split_words};
+use super::docker_data::DockerDataArgs;
 use super::images::ImageArgs;
 use super::pins::PullPolicy;
 use super::project;
@@ -58,6 +59,8 @@ pub struct ComposeRunArgs {
     pull: Option<PullPolicy>,
     #[command(flatten)]
     images: ImageArgs,
+    #[command(flatten)]
+    docker_data: DockerDataArgs,
     /// Accepted for compatibility.
     #[arg(long = "quiet-pull", aliases = ["quiet-build", "remove-orphans"], action = clap::ArgAction::Count, hide = true)]
     pub ignored_flags: u8,
@@ -107,7 +110,13 @@ fn dependencies_of<'a>(project: &'a ComposeProject, service: &str) -> impl Itera
 
 impl ComposeRunArgs {
     fn for_up(&self, services: Vec<String>) -> ComposeUpArgs {
-        ComposeUpArgs { services, pull: self.pull, images: self.images.clone(), ..ComposeUpArgs::default() }
+        ComposeUpArgs {
+            services,
+            pull: self.pull,
+            images: self.images.clone(),
+            docker_data: self.docker_data.clone(),
+            ..ComposeUpArgs::default()
+        }
     }
 
     fn settings(&self) -> Result<RunSettings, CliError> {
@@ -182,8 +191,8 @@ impl ComposeRunArgs {
             if let MountSource::Volume { name: Some(volume), .. } = &mount.source
                 && !project.volumes.contains_key(volume)
             {
-                let known = Vec::from_iter(project.volumes.keys().map(String::as_str));
-                return Err(CliError::unknown("volume", volume, &known, "add it to `volumes` in the Compose file"));
+                let message = format!("--volume {text:?}: no active service uses the volume {volume:?}");
+                return Err(CliError::usage(message, "add it to a service in the Compose file, or mount a path"));
             }
 
             service.mounts.retain(|other| other.value.target != mount.target);

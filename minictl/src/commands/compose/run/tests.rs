@@ -23,7 +23,7 @@ services:
     volumes: ['data:/data', /cache]
     healthcheck: {test: [CMD, check]}
   hidden: {image: app, networks: [inner]}
-  vpn: {image: vpn}
+  vpn: {image: vpn, volumes: ['other:/other']}
   client: {image: app, network_mode: 'service:vpn'}
 volumes: {data: {}, other: {}}
 networks: {inner: {internal: true}}
@@ -94,7 +94,7 @@ fn what_cannot_work_is_refused() {
     for (words, expected) in [
         ("client", "cannot join the network of vpn"),
         ("wbe", "no service"),
-        ("-v dump:/dump web", "no volume \"dump\""),
+        ("-v dump:/dump web", "no active service uses the volume"),
         ("-p 80:80 web", "cannot publish"),
         ("--entrypoint 'sh web", "--entrypoint"),
     ] {
