@@ -204,8 +204,10 @@ async fn a_built_image_is_pinned_and_loaded_only_if_the_cluster_lacks_it() {
     let words = format!("up --build --engine {engine}");
     let (built, ()) = tokio::join!(compose(&fake, &dir, &words), make_ready(&fake, "web", 1));
     assert!(built.code == Some(0) && built.stderr.contains("engine build"), "{}", built.stderr);
-    assert!(built.stderr.contains("warning: service web: its image has VOLUME /rows"), "{}", built.stderr);
-    assert_eq!(deployment(&fake, "web")["spec"]["template"]["spec"]["containers"][0]["image"], format!("app@{id}"));
+    let pod = deployment(&fake, "web")["spec"]["template"]["spec"].take();
+    assert_eq!(pod["containers"][0]["image"], format!("app@{id}"));
+    assert_eq!(pod["containers"][0]["volumeMounts"][0]["mountPath"], "/rows", "the image's VOLUME");
+    assert!(pod["volumes"][0]["persistentVolumeClaim"].is_object(), "{pod}");
 
     file(dir.path(), "engine", &script(&id.replace('1', "2")));
     let revision = fake.revision();
@@ -402,6 +404,10 @@ async fn serve_digest(fake: &Fake, digest: &str) {
 /// Runs a command, and returns the revision request that `db` then has.
 async fn request_after(fake: &Fake, dir: &TempDir, words: &str) -> String {
     ok(&compose(fake, dir, words).await);
+    request_of(fake)
+}
+
+fn request_of(fake: &Fake) -> String {
     deployment(fake, "db")["metadata"]["annotations"][REQUEST].as_str().unwrap_or_default().to_owned()
 }
 
@@ -429,7 +435,8 @@ async fn up_runs_the_digest_of_the_last_pull_even_after_down() {
 
     file(dir.path(), ".env", "");
     ok(&compose(&fake, &dir, "down").await);
-    assert!(request_after(&fake, &dir, "up").await.contains("sha256:17"));
+    start_db(&fake, &dir).await;
+    assert!(request_of(&fake).contains("sha256:17"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
