@@ -82,6 +82,14 @@ start_agent() {
         --eviction-hard='memory.available<1Mi' --image-gc-high-threshold=100 "$@" 2>>agent.log &
 }
 
+# Runs `up` for the Compose project "blog". Arguments: the text of the file in its directory, and the flags of `up`.
+start_blog() {
+    mkdir -p /run/blog/uploads
+    cp /run/recipe/compose.yaml /run/blog
+    echo "$1" >/run/blog/uploads/file
+    PASSWORD=only-for-this-sample minictl compose -f /run/blog/compose.yaml up "${@:2}"
+}
+
 # Prints a list of objects for each line of kinds.txt.
 report_objects() {
     local kinds

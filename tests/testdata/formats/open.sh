@@ -16,6 +16,11 @@ await_controllers() {
     minictl rollout status "deployment/$1"
 }
 
+report_blog() {
+    minictl get pods -n blog -o 'jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[*].containerID}'
+    minictl exec -n blog deployment/app -- cat /data/file /uploads/file
+}
+
 boot "$2"
 
 # The daemons' clock continues at the time of the recording. So no certificate expires, and no schedule comes due.
@@ -30,3 +35,10 @@ start_agent
 eventually report_node node-now.txt
 await_controllers probe-after-agent
 report_objects >objects-after-agent.json
+
+if grep -q ' -n blog ' commands.txt; then
+    report_blog >blog-before-up.txt
+    start_blog stale
+    await_controllers probe-after-up
+    report_blog >blog-after-up.txt
+fi

@@ -91,13 +91,28 @@ add_format_4() {
 
     minictl alarms add webhook http://127.0.0.1:9/hook --format=alertmanager --no-test
 
-    mkdir -p /run/blog/uploads
-    cp /run/recipe/compose.yaml /run/blog
-    echo from the directory >/run/blog/uploads/file
-    PASSWORD=only-for-this-sample minictl compose -f /run/blog/compose.yaml up
+    # Later releases would mount the directory itself, and /run is not part of the sample.
+    if ((format == 4)); then start_blog 'from the directory'; else start_blog 'from the directory' --upload; fi
     await_reason blog app Released
     minictl exec -n blog deployment/app -- sh -c 'echo written by the app >/data/file'
     expect_same minictl exec -n blog deployment/app -- cat /version /data/file /uploads/file
+}
+
+add_format_5() {
+    mkdir -p /mnt/wiki/pages
+    cp /run/recipe/wiki.yaml /mnt/wiki/compose.yaml
+    local wiki='minictl compose -f /mnt/wiki/compose.yaml'
+
+    $wiki up
+    await_reason wiki app Released
+    $wiki exec -T app sh -c 'echo written in place >/pages/file'
+    $wiki stop idle
+
+    # The service "seed" has exited, and adds a line to its file if it runs again.
+    expect_same minictl exec -n wiki deployment/app -- cat /pages/file /pages/runs
+    expect_same "$wiki data"
+    expect_same "$wiki ps --services --status exited"
+    expect_same 'minictl compose -p wiki down --dry-run | grep deployment/'
 }
 
 # Prints the kinds that have objects, as arguments for `minictl get`.

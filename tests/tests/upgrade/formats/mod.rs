@@ -14,6 +14,8 @@ use crate::support::temporary;
 use objects::Objects;
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/formats");
+/// The first format version whose sample has a Compose project.
+const FIRST_WITH_COMPOSE: u32 = 4;
 
 #[test]
 fn format_version_1_is_fully_readable() {
@@ -50,6 +52,9 @@ fn assert_opens_whole(version: u32) {
     assert_only_intended(changes, &intended, "the agent");
 
     assert_eq!(read(disk, "node-now.txt"), read(disk, "node.txt"));
+    if version >= FIRST_WITH_COMPOSE {
+        assert_eq!(read(disk, "blog-after-up.txt"), read(disk, "blog-before-up.txt"), "an unchanged `compose up`");
+    }
 }
 
 /// Unpacks a sample, and runs the current binaries on it. They leave their reports in `disk`.
