@@ -155,7 +155,10 @@ pub enum StartStep {
 pub fn next_step(pod: &Pod, container: &str) -> StartStep {
     let diagnosis = diagnose(pod, &Context::default());
     let awaits_upload = statuses(pod).filter_map(waiting_state).any(|state| state.reason == fill::AWAITS_UPLOAD);
-    let has_failed_to_start = matches!(diagnosis.cause, Cause::Crashed(Crash { exit: Exit::StartError { .. }, .. }));
+    let has_failed_to_start = matches!(
+        diagnosis.cause,
+        Cause::Crashed(Crash { exit: Exit::StartError { .. }, .. }) | Cause::Misconfigured { .. }
+    );
 
     if has_failed_to_start || diagnosis.missing_image().is_some() || pod.is_terminating() {
         StartStep::Fail(diagnosis.message())

@@ -112,6 +112,7 @@ fn a_pod_that_cannot_start_ends_the_wait() {
         ("Pending", json!({"waiting": {"reason": "ContainerCreating"}}), "Wait"),
         ("Pending", json!({"waiting": {"reason": "AwaitingUpload"}}), "Upload"),
         ("Pending", json!({"waiting": {"reason": "ErrImageNeverPull"}}), "Fail"),
+        ("Pending", json!({"waiting": {"reason": "CreateContainerConfigError"}}), "Fail"),
         ("Running", json!({"running": {"startedAt": "2026-01-01T00:00:00Z"}}), "Attach"),
         ("Failed", json!({"terminated": {"exitCode": 3, "reason": "Error"}}), "Attach"),
         ("Failed", json!({"terminated": {"exitCode": 128, "reason": "StartError"}}), "Fail"),
