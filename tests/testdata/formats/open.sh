@@ -37,6 +37,9 @@ await_controllers probe-after-agent
 report_objects >objects-after-agent.json
 
 if grep -q ' -n blog ' commands.txt; then
+    # The sample's API server counts as running for some seconds. Until then, `up` would not use any new feature.
+    eventually minictl annotate service app-published -n blog minipod.dev/publish-on=a=b --overwrite --dry-run=server
+
     report_blog >blog-before-up.txt
     start_blog stale
     await_controllers probe-after-up

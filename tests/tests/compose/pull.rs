@@ -62,9 +62,11 @@ async fn only_a_pull_changes_the_version_of_a_service() {
     shell.save("compose.yaml", &FILE.replace("REGISTRY", &registry.host));
     shell.output_of(&TEAM.replace("REGISTRY", &registry.host));
 
-    push_version(&registry, "db:latest", "16");
+    let digest = push_version(&registry, "db:latest", "16");
     let first = after(&shell, "up");
     assert_eq!(first.version, "16");
+    let record = shell.output_of("minictl -n shop get configmap minipod.compose-record -o 'jsonpath={.data}'");
+    assert_eq!(record.matches(&digest).count(), 2, "both services are recorded with their digest: {record}");
     assert_eq!(after(&shell, "up --pull always"), first, "the tag has not moved");
 
     shell.save(".env", "TAG=typo\n");
