@@ -222,9 +222,6 @@ impl<'a> ProjectScope<'a> {
                     let by_name = || ClaimContent::stored_in(planned);
                     origin.content = old.and_then(ClaimContent::stored_in).or(origin.content).or_else(by_name);
                 }
-
-                // Otherwise the second `up` would add what it infers from the name.
-                origin.content = origin.content.or_else(|| ClaimContent::stored_in(planned));
             }
             Kind::BackupPlan => {
                 // A second file can change the backup schedule, but must not become entitled to remove it.
