@@ -40,19 +40,17 @@ echo KEY=secret >.env";
 const COMPOSE: &str = r#"c() { MINIPOD_ENGINE=none MINIPOD_SERVER= minictl --kubeconfig team.conf compose "$@"; }"#;
 
 /// Each step has a script, and its standard output.
-const STEPS: [(&str, &str); 14] = [
+const STEPS: [(&str, &str); 13] = [
     // `run` works before the first `up`, and starts the dependency.
     (
         "echo in | c run --rm -e A=1 tool sh -c 'cat; echo $A $KEY; wget -qO- db/order; exit 7'; echo $?; c ps -a --services",
         "in\n1 secret\n+db\n7\ndb\n",
     ),
-    // The output is larger than all buffers, and its reader is late.
-    ("c run --rm --no-deps tool head -c 20000000 /dev/zero | (sleep 3; wc -c)", "20000000\n"),
     ("c up --scale web=2 >&2; c ps -q web | wc -l; c ls -q", "2\nshop\n"),
     ("c logs --index 2 web; c -p shop logs --no-log-prefix -n 1 db", "web-2  | hello\nopen\n"),
     ("c exec -u 5:6 -w /data -e LEVEL=debug web sh -c 'echo $(id -u):$(id -g) $PWD; env | grep LEVEL'", "5:6 /data\nLEVEL=debug\n"),
     ("for words in 'web false' 'web nothing' '-u unknown web id' 'tool id'; do c exec $words; echo $?; done", "1\n127\n126\n1\n"),
-    ("c exec -d web sh -c 'sleep 0.2; echo late >/data/late'; until c exec db cat /data/late; do :; done", "late\n"),
+    ("c exec -d web sh -c 'sleep 0.2; echo late >/data/late'; until c exec db cat /data/late; do sleep 0.1; done", "late\n"),
     // The log is followed across a restart, and ends with the stop.
     (
         "c logs -f db >followed & until [ -s followed ]; do sleep 0.05; done
@@ -62,7 +60,7 @@ const STEPS: [(&str, &str); 14] = [
     ),
     ("c ps -q; c ls -q; c ps -a --format json db | grep -o '\"ExitCode\":[0-9]*'; c logs -n 1 db", "\"ExitCode\":3\ndb-1  | open\n"),
     (
-        "c -p shop start web >&2; until [ $(c exec db cat /data/order | wc -l) = 6 ]; do :; done; c exec db cat /data/order",
+        "c -p shop start web >&2; until [ $(c exec db cat /data/order | wc -l) = 6 ]; do sleep 0.1; done; c exec db cat /data/order",
         "-web\n-web\n-db\n+db\n+web\n+web\n",
     ),
     ("c up >&2; c ps -q web | wc -l", "1\n"),
@@ -71,17 +69,39 @@ const STEPS: [(&str, &str); 14] = [
     ("c down >&2; minictl get pods -n shop -o name", ""),
 ];
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_daily_commands_work_for_a_tenant() {
+async fn play(steps: &[(&str, &str)]) {
     let cluster = Cluster::start(&[("node", "8Gi")]).await;
     let shell = Shell::new(&cluster);
     shell.save("compose.yaml", FILE);
     shell.output_of(TEAM);
 
-    for (script, expected) in STEPS {
+    for (script, expected) in steps {
         let printed = shell.output_of(&format!("{COMPOSE}\n{{ {script}\n}} 2>errors || {{ cat errors; exit 1; }}"));
-        assert_eq!(printed, expected, "{script}\n{}", shell.output_of("cat errors"));
+        assert_eq!(printed, *expected, "{script}\n{}", shell.output_of("cat errors"));
     }
 
     cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_daily_commands_work_for_a_tenant() {
+    play(&STEPS).await;
+}
+
+mod long {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn run_loses_no_output_and_reports_what_cannot_start() {
+        super::play(&[
+            // The output is larger than all buffers, and its reader is late.
+            ("c run --rm --no-deps tool head -c 20000000 /dev/zero | (sleep 3; wc -c)", "20000000\n"),
+            ("c run --no-deps -u unknown tool id; echo $?; c run --no-deps tool nothing; echo $?", "1\n1\n"),
+            ("c run --no-deps -v dump:/dump tool id; echo $?; c ps -aq", "2\n"),
+            // A tenant may not mount host paths.
+            (
+                "mkdir dump; c run --rm --no-deps -v ./dump:/dump tool true 2>&1 | grep -c 'writes do not come back'",
+                "1\n",
+            ),
+        ])
+        .await;
+    }
 }

@@ -61,6 +61,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "broken_links::long::"),
     ("tests", "claim_data::idle_standby::a_long_idle"),
     ("tests", "clocks::every_jump"),
+    ("tests", "compose::daily::long::"),
     ("tests", "compose::data::long::"),
     ("tests", "compose::first_hour::"),
     ("tests", "compose::from_docker::"),
