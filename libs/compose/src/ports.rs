@@ -261,7 +261,12 @@ impl<'a> ProjectPorts<'a> {
 
         let address = match mapping.host_ip.map(|address| address.to_canonical()) {
             None => None,
-            Some(address) if address.is_unspecified() => None,
+            Some(address) if address.is_unspecified() => {
+                if address.is_ipv6() {
+                    draft.diagnostics.warn(location, &key, "a port on [::] opens on the nodes' IPv4 addresses instead");
+                }
+                None
+            }
             Some(IpAddr::V4(address)) if Publication::parse(None, Some(&address.to_string())).is_ok() => Some(address),
             Some(address) if address.is_loopback() => {
                 let message = "is not published: of the loopback addresses, only 127.0.0.1 can have ports";

@@ -45,7 +45,7 @@ fn a_port_is_published_where_the_file_says() {
     const OTHER: &str = "  b: {image: a, ports: ['192.168.1.6:80:80']}";
 
     for (keys, rest, want) in [
-        ("ports: ['80:80', '0.0.0.0:81:80', '[::]:80:80']", "", "a-published[|]"),
+        ("ports: ['80:80', '0.0.0.0:81:80', '[::]:80:80']", "", "a-published[|] warning: a port on [::] opens on…"),
         ("ports: ['127.0.0.1:80:80', '80:80']", "", "a-published[|] a-published-127-0-0-1[|127.0.0.1]"),
         ("ports: ['127.0.0.1::80']", "", "a-node-ports-127-0-0-1[|127.0.0.1]"),
         ("ports: ['192.168.1.5:80:80']", OTHER, "a-published-192-168-1-5[|192.168.1.5] b-published-192-168-1-6[|192…"),
