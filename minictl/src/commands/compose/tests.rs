@@ -152,8 +152,9 @@ fn a_job_runs_again_after_a_failure_or_by_force() {
         );
     }
 
-    let headless = named(&stored_by(&[DB]), "service/db");
-    let with_address = patched(&headless, &json!({"spec": {"clusterIP": "10.43.0.9"}}));
+    let service = named(&stored_by(&[DB]), "service/db");
+    let headless = patched(&service, &json!({"spec": {"clusterIP": "None"}}));
+    let with_address = patched(&service, &json!({"spec": {"clusterIP": "10.43.0.9"}}));
     assert!(needs_new_service(&with_address, &headless) && !needs_new_service(&headless, &headless));
 }
 

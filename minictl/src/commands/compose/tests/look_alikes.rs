@@ -202,7 +202,7 @@ fn claims_without_a_record_are_deleted_only_with_evidence() {
 
 #[test]
 fn recording_the_origin_changes_no_pod_template_and_repeats_no_job() {
-    let project = main_file("services: {web: {image: a}, seed: {image: a, restart: 'no'}}");
+    let project = main_file("services: {web: {image: a}, seed: {image: a, x-minipod: {one_off: true}}}");
     let (mut plan, choice) = translated(&project);
     let old = Namespace(choice.objects(&plan).cloned().collect());
 

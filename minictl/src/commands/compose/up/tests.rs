@@ -162,7 +162,7 @@ fn a_dry_run_names_what_is_replaced_deleted_emptied_opened_and_closed() {
 #[test]
 fn after_a_rollback_a_dry_run_compares_the_volumes_with_the_last_good_revision() {
     let spec = &named(&stored_by(&[DB]), "deployment/db").to_json()["spec"];
-    let set = json!({"metadata": {"name": "db-1"}, "spec": {"template": spec["template"]}});
+    let set = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"name": "db-1"}, "spec": spec});
     let sets = [Object::from_json(Kind::ReplicaSet, set).expect("a ReplicaSet")];
 
     let verdict = json!({"phase": "RolledBack", "set": "db-2", "stable": "db-1"}).to_string();
