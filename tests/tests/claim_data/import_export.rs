@@ -122,6 +122,7 @@ async fn compose_imports_dockers_volumes_and_shares_no_data_with_its_containers(
 
     run_container("volume");
     assert_says("up --dry-run", true, "the volume db starts empty, although Docker has its data in shop_db");
+    assert_says("up --dry-run --import-volumes", true, "will refuse as long as Docker still runs old");
     let refusal = assert_says("up --import-volumes", false, "Docker still runs old with the volume shop_db");
     let early_pass = refusal.lines().find_map(|line| line.split_once("ahead: ")).expect(&refusal).1;
     shell.output_of(&format!("{early_pass} --engine $PWD/engine"));

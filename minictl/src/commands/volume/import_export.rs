@@ -106,7 +106,8 @@ impl EngineArgs {
 
 fn find_volume(engine: &VolumeEngine, name: &str) -> Result<EngineVolume, CliError> {
     let volumes = engine.volumes()?;
-    let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
+    let names: Vec<&str> =
+        volumes.iter().map(|volume| volume.name.as_str()).filter(|name| !is_anonymous(name)).collect();
     let found = volumes.iter().find(|volume| volume.name == name).cloned();
 
     found.ok_or_else(|| CliError::unknown("Docker volume", name, &names, "is this the right machine?"))

@@ -21,6 +21,7 @@ use minipod_compose::data_layout::DataLayout;
 use minipod_compose::{ComposePlan, object_name};
 use minipod_compose_file::ComposeProject;
 use minipod_proto::claim_data::AWAIT_RESTORE;
+use minipod_proto::host_paths::INITIAL_NODE;
 use minipod_proto::v1::{Object, PersistentVolumeClaim};
 use minipod_proto::{Kind, Resource, features};
 
@@ -107,7 +108,7 @@ pub async fn gather(
         return Ok(DockerData::default());
     };
 
-    let ProjectClaims { empty, filled } = ProjectClaims::read(context, plan).await?;
+    let ProjectClaims { empty, filled } = ProjectClaims::read(context, layout, plan).await?;
     let mut uses = sharing::uses_of_mounts(context, layout, plan);
     if empty.is_empty() && uses.is_empty() && !args.import_volumes {
         return Ok(DockerData::default());
@@ -143,11 +144,17 @@ pub async fn gather(
     let imported: Vec<(&VolumeSource, &PersistentVolumeClaim)> =
         found.iter().filter_map(|source| Some((source, &empty.get(&source.claim)?.object))).collect();
     uses.extend(found.iter().filter_map(DataUse::of_import));
-    check_sharing(&context.project.name, args.share_with_docker, &uses, &containers).inspect_err(|_| {
-        for (source, claim) in &imported {
-            print_note!("for less downtime, copy ahead: {}", source.early_pass_command(context.namespace, claim));
+    match check_sharing(&context.project.name, args.share_with_docker, &uses, &containers) {
+        Ok(()) => {}
+        // The user looks at the plan while Docker still serves.
+        Err(refusal) if context.is_dry_run => print_warning!("`up` will refuse as long as {refusal}"),
+        Err(refusal) => {
+            for (source, claim) in &imported {
+                print_note!("for less downtime, copy ahead: {}", source.early_pass_command(context.namespace, claim));
+            }
+            return Err(refusal);
         }
-    })?;
+    }
 
     let connection = context.connection.in_namespace(context.namespace);
     let mut imports = Vec::new();
@@ -201,7 +208,7 @@ fn later_import_advice(context: &UpContext<'_>, source: &VolumeSource) -> String
 }
 
 impl ProjectClaims {
-    async fn read(context: &UpContext<'_>, plan: &ComposePlan) -> Result<ProjectClaims, CliError> {
+    async fn read(context: &UpContext<'_>, layout: &DataLayout, plan: &ComposePlan) -> Result<ProjectClaims, CliError> {
         let UpContext { connection, namespace, choice, .. } = *context;
         let mut empty = BTreeMap::new();
         for planned in choice.objects(plan).filter_map(|object| object.as_claim()) {
@@ -213,7 +220,10 @@ impl ProjectClaims {
         for external in &plan.external_objects {
             let is_used = !external.services.is_empty() && choice.needs(&external.services);
             if is_used && external.kind == Kind::PersistentVolumeClaim {
-                let object = transfer::awaiting_claim(namespace, &external.name, DEFAULT_SIZE, None);
+                let mut object = transfer::awaiting_claim(namespace, &external.name, DEFAULT_SIZE, None);
+                if let Some(node) = &layout.record.home_node {
+                    object.meta_mut().annotations.insert(INITIAL_NODE.to_owned(), node.clone());
+                }
                 empty.insert(external.name.clone(), EmptyClaim { object, needs_import: true });
             }
         }

@@ -29,7 +29,8 @@ impl VolumeSource {
     /// The command for an early pass. It creates the PVC as `up` would.
     pub fn early_pass_command(&self, namespace: &str, planned: &PersistentVolumeClaim) -> String {
         let size = claims::size(planned).filter(|size| *size != DEFAULT_SIZE);
-        let class = Some(planned.class()).filter(|class| !class.is_empty());
+        let class =
+            planned.spec.as_ref().map(|spec| spec.storage_class_name.as_str()).filter(|class| !class.is_empty());
         let node = planned.node().or(planned.initial_node());
 
         let mut words = vec![self.import_command(namespace), "--live".to_owned()];

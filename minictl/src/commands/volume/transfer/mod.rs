@@ -186,6 +186,8 @@ pub async fn export(
         local = Some(LocalEnd::Target(LocalTarget::new(path, options.replaces)?));
     }
 
+    let working_directory = std::env::current_dir().ok();
+    let is_working_directory = matches!(target, Location::Local(path) if path.canonicalize().ok() == working_directory);
     let has_own_owner = start.owner.is_some();
     let result = session::run(connection, start, local).await?;
     if !result.is_complete {
@@ -195,6 +197,9 @@ pub async fn export(
         ));
     }
 
+    if is_working_directory {
+        print_note!("the export has replaced your working directory: enter it again to see the files");
+    }
     if has_own_owner {
         print_note!("all files belong to you, because only root can keep their owners");
     }
