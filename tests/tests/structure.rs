@@ -48,6 +48,8 @@ const KERNEL_CLOCK_ALLOWED: &[&str] = &[
     // These compare the time with file timestamps, or set them.
     "libs/tree-copy/src/sync_point.rs",
     "nodeagent/src/node/virtual_ips/plan.rs",
+    // The time only makes the name of a replaced directory unique, and nothing reads it.
+    "libs/tree-copy/src/destination.rs",
     // The pod supervisor (shim) gets no environment variables, so no test can shift its log timestamps.
     "nodeagent/podshim/",
     "nodeagent/src/streams/logs.rs",
