@@ -11,7 +11,7 @@ use minipod_proto::{
 
 use crate::{
     claims,
-    data_layout::{MountPlace, NODE_CLAIM, NODE_LABEL, PROJECT_PATHS_CLAIM, is_system_path},
+    data_layout::{MountPlace, NODE_CLAIM, NODE_LABEL, PROJECT_PATHS_CLAIM, PathKind, is_system_path},
     draft::{PodDraft, PodMember, ProjectDraft},
     extension::VolumeExtension,
     files::{self, SmallContent, SmallFile},
@@ -21,13 +21,16 @@ use crate::{
     plan::PlannedUpload,
 };
 
-/// A hostPath volume. It has no type, so the node creates a missing directory, as Docker does.
-fn of_node(name: String, path: &str) -> Volume {
-    Volume {
-        name,
-        host_path: Some(HostPathVolumeSource { path: path.to_owned(), ..Default::default() }),
-        ..Volume::default()
-    }
+/// A hostPath volume. Without a type, the node creates a missing directory, as Docker does.
+fn of_node(name: String, path: &str, kind: Option<PathKind>) -> Volume {
+    let path_type = match kind {
+        Some(PathKind::Directory) => "Directory",
+        Some(PathKind::File) => "File",
+        Some(PathKind::Any) | None => "",
+    };
+
+    let source = HostPathVolumeSource { path: path.to_owned(), r#type: path_type.to_owned() };
+    Volume { name, host_path: Some(source), ..Volume::default() }
 }
 
 /// Translates one bind mount.
@@ -80,7 +83,9 @@ impl BindTranslator<'_, '_> {
 
     fn attach_host_path(&mut self, path: &Path) {
         let name = mount_name(&self.member.id, &self.mount.value.target);
-        self.attach(of_node(name, &path.to_string_lossy()), Path::new(""));
+        let placed = self.draft.facts.data.mount_at(self.member.name, &self.mount.value.target);
+        let kind = placed.and_then(|placed| placed.kind);
+        self.attach(of_node(name, &path.to_string_lossy(), kind), Path::new(""));
 
         let named_node = self.pod.spec.node_selector.get(NODE_LABEL).map(String::as_str);
         for claim in path_claims::add_backed_up(self.draft, path, named_node, &self.mount.location) {

@@ -149,6 +149,12 @@ mod long {
         assert_eq!(project.in_pod("db", "cat /db/rows; stat -c %u:%a /db"), "one\n999:700\n");
         assert_eq!(shell.output_of("cat shop/.minipod-restore/replaced-*/data/db/rows"), "one\ntwo\n");
 
+        // A new pod waits for its directory. Only `up` creates it anew.
+        shell.output_of("mv shop/data/db shop/away; minictl delete pods -n shop -l compose.minipod.dev/service=db");
+        shell.output_of("until minictl get pods -n shop -o json | grep -q 'type check failed'; do sleep 0.2; done");
+        shell.output_of("test ! -e shop/data/db");
+        assert_has(&project.compose("shop", "up"), "data/db is gone, so its services get an empty directory");
+
         assert_has(&shell.output_of("minictl drain a 2>&1"), "stands for host paths of node a");
         assert_eq!(shell.output_of(NODES).trim(), "");
 

@@ -43,6 +43,8 @@ pub struct DataSituation {
     pub real_directory: PathBuf,
     /// The same for the mounted and the recorded paths that lead through a symbolic link.
     pub real_paths: BTreeMap<PathBuf, PathBuf>,
+    /// The mounted paths that are missing, and that the user may not create.
+    pub uncreatable_paths: BTreeSet<PathBuf>,
     /// What `~` stands for.
     pub user_home: Option<PathBuf>,
     /// The best that the cluster and the user's permissions allow for a new project.

@@ -1,19 +1,22 @@
 //! The rules that give each bind mount its [`MountPlace`].
 
-use std::path::{Path, PathBuf};
+use std::{
+    io::ErrorKind,
+    path::{Path, PathBuf},
+};
 
 use minipod_compose_file::ComposeProject;
 
 use super::{DataSituation, mounts::WantedMount};
 use crate::{
     data_layout::{
-        DataLayout, DataRecord, MountPlace, PathNames, PlacedMount, ProjectTree, RecordedMount, SINGLE_FILES,
+        DataLayout, DataRecord, MountPlace, PathKind, PathNames, PlacedMount, ProjectTree, RecordedMount, SINGLE_FILES,
         TREE_CLAIM, TREE_DIRECTORY, TreeUpload, is_system_path, joined,
     },
     diagnostics::Diagnostics,
     files::SmallContent,
     local::{LocalEntry, LocalFiles},
-    names::{directory_claim, label_of, short_hash},
+    names::{directory_claim, label_of, object_name, short_hash},
 };
 
 /// Places the mounts of one `up`.
@@ -62,7 +65,8 @@ impl MountPlacer<'_> {
 
         for mount in self.wanted {
             let place = self.place(mount, &known);
-            remember(&mut known, mount, &place);
+            let kind = self.kind(mount, &place, &mut layout);
+            remember(&mut known, mount, &place, kind);
             if let Some(obstacle) = self.obstacle(mount, &place) {
                 diagnostics.refuse(&mount.location, mount.key(), obstacle);
             }
@@ -72,7 +76,7 @@ impl MountPlacer<'_> {
             if !(is_omitted && matches!(place, MountPlace::Uploaded { .. })) {
                 let upload = self.upload(mount, &place, &layout.uploads);
                 layout.uploads.extend(upload);
-                remember(&mut layout.record.mounts, mount, &place);
+                remember(&mut layout.record.mounts, mount, &place, kind);
             }
 
             layout.mounts.push(PlacedMount {
@@ -82,6 +86,7 @@ impl MountPlacer<'_> {
                 shown: mount.path.shown(),
                 is_read_only: mount.is_read_only,
                 place,
+                kind,
             });
         }
 
@@ -121,6 +126,39 @@ impl MountPlacer<'_> {
             Some(place) => place,
             None => self.existing_claim(mount).unwrap_or_else(|| self.new_place(mount)),
         }
+    }
+
+    /// What the pod expects at a path of the home node. Notes in `layout` if `up` has to create it, as Docker does.
+    fn kind(&self, mount: &WantedMount, place: &MountPlace, layout: &mut DataLayout) -> Option<PathKind> {
+        let MountPlace::Local { path, .. } = place else { return None };
+        let entry = self.earlier.mounts.iter().find(|recorded| is_entry_of(recorded, mount));
+        let recorded = entry.and_then(|entry| entry.kind);
+        if recorded == Some(PathKind::Any) || self.situation.omitted_services.contains(mount.service) {
+            return recorded;
+        }
+        if !self.is_at_home() {
+            return recorded.or(Some(PathKind::Any));
+        }
+
+        Some(match self.files.describe(path) {
+            Ok(LocalEntry::Directory) => PathKind::Directory,
+            Ok(LocalEntry::File { .. }) => PathKind::File,
+            Ok(LocalEntry::Special) => PathKind::Any,
+            Err(error) if error.kind() == ErrorKind::NotFound && (recorded.is_some() || self.may_create(mount)) => {
+                *layout.missing_directories.entry(path.clone()).or_default() |= recorded.is_some();
+                PathKind::Directory
+            }
+            Err(_) => recorded.unwrap_or(PathKind::Any),
+        })
+    }
+
+    /// A service that writes to the directory around a path may be about to create it, perhaps as a file.
+    fn may_create(&self, mount: &WantedMount) -> bool {
+        let source = mount.source();
+        let mut written = self.wanted.iter().filter(|other| !other.is_read_only && other.service != mount.service);
+
+        !self.situation.uncreatable_paths.contains(source)
+            && !written.any(|other| source != other.source() && source.starts_with(other.source()))
     }
 
     fn recorded_place(&self, mount: &WantedMount) -> Option<&MountPlace> {
@@ -171,10 +209,29 @@ impl MountPlacer<'_> {
         if let Some(recorded) = self.recorded_node_path(&mount.path) {
             return recorded.clone();
         }
+        if let Some(former) = self.claim_of_relative_name(mount) {
+            return former;
+        }
 
         let is_at_home = |place: &MountPlace| matches!(place, MountPlace::Local { .. }) && mount.selector.is_empty();
         let at_home = enclosing_place(known, &mount.path).filter(is_at_home);
         at_home.unwrap_or_else(|| MountPlace::NodePath { path: mount.source().clone() })
+    }
+
+    /// The PVC that a service has used while its file named the path relatively. The directory itself is stale.
+    fn claim_of_relative_name(&self, mount: &WantedMount) -> Option<MountPlace> {
+        let mut own = self.earlier.mounts.iter().filter(|recorded| recorded.service == mount.service);
+        if let Some(recorded) = own.find(|recorded| recorded.path.is_same(&mount.path)) {
+            return recorded.place.claim().is_some().then(|| recorded.place.clone());
+        }
+
+        // An earlier release also lets a service reference the PVC of another one's relative path.
+        let is_still_relative = self.wanted.iter().any(|other| !other.is_absolute && other.source() == mount.source());
+        let referenced = self.situation.cluster.workloads.get(&object_name(mount.service))?;
+        if !self.is_adopted || is_still_relative || !referenced.contains(&self.claim_name(mount)) {
+            return None;
+        }
+        self.existing_claim(mount)
     }
 
     fn among_claims(&self, mount: &WantedMount, known: &[RecordedMount], was_copied: bool) -> MountPlace {
@@ -355,10 +412,11 @@ fn is_entry_of(recorded: &RecordedMount, mount: &WantedMount) -> bool {
     recorded.service == mount.service && recorded.is_absolute == mount.is_absolute && recorded.path.is_same(&mount.path)
 }
 
-fn remember(record: &mut Vec<RecordedMount>, mount: &WantedMount, place: &MountPlace) {
+fn remember(record: &mut Vec<RecordedMount>, mount: &WantedMount, place: &MountPlace, kind: Option<PathKind>) {
     if let Some(recorded) = record.iter_mut().find(|recorded| is_entry_of(recorded, mount)) {
         recorded.is_written |= !mount.is_read_only;
         recorded.place = place.clone();
+        recorded.kind = kind;
         return;
     }
 
@@ -368,5 +426,6 @@ fn remember(record: &mut Vec<RecordedMount>, mount: &WantedMount, place: &MountP
         is_absolute: mount.is_absolute,
         is_written: !mount.is_read_only,
         place: place.clone(),
+        kind,
     });
 }

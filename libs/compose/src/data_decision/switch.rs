@@ -142,6 +142,9 @@ impl SwitchPlanner<'_> {
                 copies.push(DataCopy { path: mount.path.clone(), source, from: mount.place.clone(), to: to.clone() });
             }
 
+            if to != mount.place {
+                mount.kind = None;
+            }
             mount.place = to;
             moved.push(mount);
         }

@@ -11,7 +11,7 @@ use std::{
 
 pub(crate) use path_names::joined;
 pub use path_names::{PathNames, PathOrigin, normalized};
-pub use record::{DataRecord, MountPlace, ProjectTree, RecordedMount};
+pub use record::{DataRecord, MountPlace, PathKind, ProjectTree, RecordedMount};
 
 use crate::names::{label_of, mount_name, object_name};
 
@@ -58,6 +58,8 @@ pub struct DataLayout {
     pub record: DataRecord,
     /// What to upload before pods start.
     pub uploads: Vec<TreeUpload>,
+    /// The directories of this machine to create before pods start, each with whether it existed at an earlier `up`.
+    pub missing_directories: BTreeMap<PathBuf, bool>,
     /// The host paths outside the project directory that backups include.
     pub backed_up: Vec<BackedUpPath>,
     /// The PVCs of the project's own named volumes, by key.
@@ -81,6 +83,8 @@ pub struct PlacedMount {
     pub is_read_only: bool,
     /// Where the service finds the files.
     pub place: MountPlace,
+    /// See [`RecordedMount::kind`].
+    pub kind: Option<PathKind>,
 }
 
 /// A file or directory of this machine that goes into a PVC.

@@ -59,6 +59,23 @@ pub struct RecordedMount {
     pub is_written: bool,
     /// Where the service finds the files.
     pub place: MountPlace,
+    /// For a [`MountPlace::Local`] whose service has been started: what must be at the path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<PathKind>,
+}
+
+/// What a pod expects at a path of the home node. It waits while that is missing, as after the directory was renamed
+/// or its disk was not mounted. Otherwise a database would start empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PathKind {
+    /// A directory.
+    Directory,
+    /// A regular file.
+    File,
+    /// The first `up` could neither see nor create the path, so the node creates it whenever it is missing. This is
+    /// permanent, because a change would restart the service.
+    Any,
 }
 
 /// Where a service finds the files of a bind mount.

@@ -474,3 +474,47 @@ fn a_checkout_that_lacks_a_copied_file_does_not_replace_it_with_a_directory() {
     let refusal = world.at(None, "/tmp/ci/shop").refusal(&text);
     assert!(refusal.contains("which is missing here"), "{refusal}");
 }
+
+#[test]
+fn an_absolute_name_does_not_replace_a_claim_with_its_stale_directory() {
+    let relative = services(&[DB]);
+    let absolute = relative.replace("./data", "${PWD}/data");
+
+    for world in [World::of_earlier_release(&relative), World::of_earlier_release(&relative).up(&relative)] {
+        assert_eq!(world.up(&absolute).up(&absolute).mounts("db"), "dir-data-db:");
+    }
+
+    // This project has left its claim behind under the earlier release.
+    let mut world = World::of_earlier_release(&relative);
+    world.situation.cluster.workloads.insert("db".to_owned(), ["node-paths".to_owned()].into());
+    assert!(world.up(&absolute).mounts("db").starts_with("/home/anna/shop/data/db"));
+}
+
+#[test]
+fn only_up_creates_a_missing_directory_of_the_home_node() {
+    fn types(world: &World, service: &str) -> Vec<String> {
+        let pod = world.pod(service);
+        let sources = pod.spec().volumes.iter().filter_map(|volume| volume.host_path.as_ref());
+        sources.map(|source| source.r#type.clone()).collect()
+    }
+
+    let text = app_with("./data:/a, ./app.conf:/b, ./new:/c, ./locked/new:/d");
+    let new = Path::new(DIRECTORY).join("new");
+    let mut world = World::at_node();
+    world.situation.uncreatable_paths.insert(Path::new(DIRECTORY).join("locked/new"));
+
+    for has_existed in [false, true] {
+        world = world.up(&text);
+        assert_eq!(types(&world, "app"), ["Directory", "File", "Directory", ""]);
+        assert_eq!(world.layout.missing_directories, BTreeMap::from([(new.clone(), has_existed)]));
+    }
+
+    let world = world.at(None, "/tmp/ci/shop").up(&text);
+    assert_eq!(types(&world, "app"), ["Directory", "File", "Directory", ""]);
+    assert!(world.layout.missing_directories.is_empty());
+
+    let nested = ["init: {image: a, volumes: ['./data:/d']}", "app: {image: a, volumes: ['./data/made.conf:/d']}"];
+    let world = World::at_node().up(&services(&nested));
+    assert_eq!(types(&world, "app"), [""]);
+    assert!(world.layout.missing_directories.is_empty());
+}

@@ -16,6 +16,10 @@ mod store;
 mod switch;
 mod tree_claim;
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
 use clap::Args;
 use minipod_compose::ComposePlan;
 use minipod_compose::data_decision::{BestMode, DataSituation, decide};
@@ -82,12 +86,26 @@ fn is_first_upload(layout: &DataLayout, situation: &DataSituation) -> bool {
     !had_tree && matches!(layout.record.tree, Some(ProjectTree::Uploaded { .. }))
 }
 
+/// Creates a directory and its parents with Docker's mode, whatever the umask is.
+fn create_directory(path: &Path) -> std::io::Result<()> {
+    let missing: Vec<&Path> = path.ancestors().take_while(|outer| !outer.exists()).collect();
+    std::fs::create_dir_all(path)?;
+
+    missing.into_iter().try_for_each(|created| std::fs::set_permissions(created, Permissions::from_mode(0o755)))
+}
+
 impl ProjectData {
     /// The writes of [`Self::store`] that concern the user's files.
     pub fn describe(&self) -> Vec<String> {
-        let uploads = self.layout.uploads.iter();
+        let mut steps = Vec::new();
+        for path in self.layout.missing_directories.keys() {
+            steps.push(format!("create the empty directory {}", path.display()));
+        }
+        for upload in &self.layout.uploads {
+            steps.push(format!("upload {} into the claim {}", upload.source.display(), upload.claim));
+        }
 
-        uploads.map(|upload| format!("upload {} into the claim {}", upload.source.display(), upload.claim)).collect()
+        steps
     }
 
     /// Prints where the mounted paths are.
@@ -109,11 +127,18 @@ impl ProjectData {
         }
     }
 
-    /// Uploads the new paths, and then records all places. An upload overwrites nothing, so an interrupted run can be
+    /// Creates or uploads the new paths, and then records all places. An upload overwrites nothing, so an interrupted run can be
     /// repeated.
     pub async fn store(&self, context: &UpContext<'_>, plan: &ComposePlan) -> Result<(), CliError> {
         let connection = &context.connection.in_namespace(context.namespace);
         let mut store = self.store.clone();
+
+        for (path, has_existed) in &self.layout.missing_directories {
+            create_directory(path).map_err(CliError::file("create the mounted directory", path))?;
+            if *has_existed {
+                print_warning!("{} is gone, so its services get an empty directory, as under Docker", path.display());
+            }
+        }
 
         // After an interruption, the next `up` must take a new PVC neither for filled nor for one of an earlier release.
         let is_new =

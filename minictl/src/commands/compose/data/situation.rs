@@ -81,6 +81,7 @@ impl Survey {
             record,
             cluster,
             real_directory,
+            uncreatable_paths: bind_sources(project).into_iter().filter(|path| is_uncreatable(path)).collect(),
             user_home: std::env::var_os("HOME").map(PathBuf::from),
             best_mode,
             ..DataSituation::default()
@@ -164,6 +165,13 @@ fn real_paths(project: &ComposeProject, record: Option<&DataRecord>) -> BTreeMap
     let mut real: BTreeMap<PathBuf, PathBuf> = paths.iter().map(|path| (path.clone(), real_path(path))).collect();
     real.retain(|path, real| path != real);
     real
+}
+
+/// Whether a path is missing, and the user may not write to the nearest directory above it.
+fn is_uncreatable(path: &Path) -> bool {
+    let nearest = path.ancestors().find(|outer| outer.exists());
+
+    nearest.is_some_and(|outer| outer != path && rustix::fs::access(outer, rustix::fs::Access::WRITE_OK).is_err())
 }
 
 /// Resolves the symbolic links in the part of a path that exists.
