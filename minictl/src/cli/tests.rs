@@ -75,6 +75,9 @@ fn compose_has_the_short_flags_of_docker_and_of_earlier_releases() {
     ] {
         assert_eq!(compose_values(line, ids).as_deref(), expected, "{line}");
     }
+
+    let error = Cli::command().try_get_matches_from(["minictl", "compose", "up", "-V"]).expect_err("not supported");
+    assert_eq!(error.exit_code(), 2);
 }
 
 #[test]

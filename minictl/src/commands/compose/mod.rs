@@ -64,6 +64,8 @@ pub struct ComposeArgs {
 #[derive(Debug, Subcommand)]
 enum ComposeCommand {
     /// Build and start services, wait until they are ready, and remove those deleted from the Compose files.
+    // In Docker, -V renews anonymous volumes. It must not print the version and succeed.
+    #[command(disable_version_flag = true)]
     Up(up::ComposeUpArgs),
     /// Stop and remove services. Volumes are kept unless you pass --volumes.
     Down(down::ComposeDownArgs),

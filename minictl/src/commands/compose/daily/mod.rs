@@ -17,10 +17,12 @@ mod progress;
 pub mod ps;
 mod run_pods;
 mod scaling;
+mod start_faults;
 mod stopped;
 #[cfg(test)]
 pub mod tests;
 
-pub use run_pods::{RUN_LABEL, remove_runs};
+pub use run_pods::{RUN_LABEL, list_runs, remove_runs};
 pub use scaling::{UpScaleArgs, anonymous_volumes, apply_scale};
+pub use start_faults::until_lasting_fault;
 pub use stopped::{has_finished, is_stopped, resume, set_stop_timeout};

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
-use minipod_api_types::{IntOrString, Service, ServiceType};
+use minipod_api_types::{Service, ServiceType};
 use minipod_compose::object_name;
 use minipod_compose_file::ComposeOptions;
 use minipod_proto::publishing::Publication;
-use minipod_proto::v1::{Object, Time};
+use minipod_proto::v1::{Object, Pod, Time};
 use minipod_proto::{Kind, Resource, templates};
 use serde::Serialize;
 
@@ -15,6 +15,7 @@ use super::containers::{self, ContainerPlace, ServiceContainer};
 use super::deployed::DeployedProject;
 use crate::args::JsonArgs;
 use crate::commands::compose::exits::{DockerState, Health};
+use crate::commands::compose::handover::number_in;
 use crate::commands::compose::publishing::publishes_ports;
 use crate::commands::compose::stored;
 use crate::connection::Connection;
@@ -181,7 +182,7 @@ fn report(project: &str, container: &ServiceContainer<'_>, services: &[Object], 
     }
 
     let spec = pod.spec().container(&container.name).cloned().unwrap_or_default();
-    let publishers = if container.is_up() { published_ports(services, stored::service_of(meta)) } else { Vec::new() };
+    let publishers = if container.is_up() { published_ports(services, stored::service_of(meta), &pod) } else { Vec::new() };
     let ports =
         publishers.iter().map(|port| format!("{}:{}->{}/{}", port.address, port.published, port.target, port.protocol));
 
@@ -230,7 +231,7 @@ fn status_text(container: &ServiceContainer<'_>, now: Time) -> String {
 }
 
 /// The ports that the Services of a workload request on the nodes.
-fn published_ports(services: &[Object], workload: Option<&str>) -> Vec<PublishedPort> {
+fn published_ports(services: &[Object], workload: Option<&str>, pod: &Pod) -> Vec<PublishedPort> {
     let mut found = BTreeSet::new();
     for object in services.iter().filter(publishes_ports).filter(|object| stored::service_of(object.meta()) == workload)
     {
@@ -244,7 +245,7 @@ fn published_ports(services: &[Object], workload: Option<&str>) -> Vec<Published
         for port in &spec.ports {
             found.extend(addresses.iter().map(|address| PublishedPort {
                 address: address.clone(),
-                target: if let Some(IntOrString::Int(number)) = port.target_port { number } else { port.port },
+                target: port.target_port.as_ref().and_then(|target| number_in(pod, target)).unwrap_or(port.port),
                 published: if spec.r#type == ServiceType::NodePort { port.node_port } else { port.port },
                 protocol: port.protocol.as_str().to_ascii_lowercase(),
             }));

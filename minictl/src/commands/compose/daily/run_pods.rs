@@ -5,7 +5,7 @@ use std::time::Duration;
 use minipod_client::Query;
 use minipod_compose::{PROJECT_LABEL, object_name};
 use minipod_proto::Kind;
-use minipod_proto::v1::ObjectMeta;
+use minipod_proto::v1::{Object, ObjectMeta};
 
 use crate::commands::compose::stored;
 use crate::connection::Connection;
@@ -27,10 +27,16 @@ pub async fn remove_runs(
     services: &[String],
     timeout: Duration,
 ) -> Result<(), CliError> {
+    let pods = list_runs(connection, namespace, services).await?;
+    stored::remove(connection, &Vec::from_iter(&pods), timeout).await
+}
+
+/// The pods that [`remove_runs`] would remove.
+pub async fn list_runs(connection: &Connection, namespace: &str, services: &[String]) -> Result<Vec<Object>, CliError> {
     let query = Query::namespace(namespace).with_labels(format!("{PROJECT_LABEL}={namespace},{RUN_LABEL}"));
-    let pods = connection.client.list_objects(Kind::Pod, &query).await?.items;
+    let mut pods = connection.client.list_objects(Kind::Pod, &query).await?.items;
 
     let is_chosen = |container: &str| services.is_empty() || services.iter().any(|name| object_name(name) == container);
-    let chosen = Vec::from_iter(pods.iter().filter(|pod| run_of(pod.meta()).is_some_and(is_chosen)));
-    stored::remove(connection, &chosen, timeout).await
+    pods.retain(|pod| run_of(pod.meta()).is_some_and(is_chosen));
+    Ok(pods)
 }

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::manifests::RunManifests;
 use crate::commands::apply::{self, ApplyOptions};
 use crate::commands::compose::daily::process_args::ProcessArgs;
+use crate::commands::compose::daily::until_lasting_fault;
 use crate::commands::compose::exits::{DockerState, state_of};
 use crate::commands::compose::stored;
 use crate::commands::{cp, run};
@@ -196,7 +197,10 @@ async fn until_started(connection: &Connection, manifests: &RunManifests) -> Res
                 step => Some(step),
             }
         });
-        let step = timeout(START_TIMEOUT, watch).await;
+        let step = tokio::select! {
+            step = timeout(START_TIMEOUT, watch) => step,
+            why = until_lasting_fault(connection, namespace, |pod| pod.name() == name) => Ok(Ok(StartStep::Fail(why))),
+        };
         line.clear();
 
         match step.unwrap_or(Ok(StartStep::Wait(last.clone())))? {

@@ -13,6 +13,7 @@ use crate::commands::compose::daily::containers::replicas_of;
 use crate::commands::compose::daily::deployed::{DeployedProject, is_pod_of};
 use crate::commands::compose::daily::progress::{self, StartProgress};
 use crate::commands::compose::daily::stopped::{self, has_finished, is_job};
+use crate::commands::compose::daily::until_lasting_fault;
 use crate::commands::compose::exits::{DockerState, RequestedStart, state_of};
 use crate::commands::compose::record::StartCondition;
 use crate::commands::compose::stored;
@@ -175,7 +176,11 @@ impl WorkloadStart<'_> {
             .await
         };
 
-        let outcome = timeout_at(waiting::deadline(limit), watch).await;
+        let fault = until_lasting_fault(self.connection, &meta.namespace, |pod| is_pod_of(workload, pod));
+        let outcome = tokio::select! {
+            outcome = timeout_at(waiting::deadline(limit), watch) => outcome,
+            why = fault => return Err(WaitError::NotReached(format!("cannot start: {why}"))),
+        };
         match outcome.unwrap_or(Ok(last))? {
             StartProgress::Reached => Ok(()),
             StartProgress::Failed(why) => Err(WaitError::NotReached(why)),
