@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use minipod_client::Query;
 use minipod_diagnosis::{Cause, Context, diagnose, node_warning};
-use minipod_proto::Kind;
-use minipod_proto::v1::{Event, Object, Pod, object};
+use minipod_proto::v1::{Event, Pod};
 use tokio::time::{Instant, sleep};
 
 use crate::commands::compose::stored;
@@ -35,30 +34,23 @@ pub async fn until_lasting_fault(connection: &Connection, namespace: &str, is_me
 async fn find_fault(connection: &Connection, namespace: &str, is_meant: &impl Fn(&Pod) -> bool) -> Option<String> {
     let client = &connection.client;
     let pods = client.list::<Pod>(&stored::query(namespace)).await.ok()?.items;
-    let listed = client.list_objects(Kind::Event, &Query::namespace(namespace)).await;
+    let listed = client.list::<Event>(&Query::namespace(namespace)).await;
     let events = listed.map(|list| list.items).unwrap_or_default();
 
     pods.iter().filter(|pod| is_meant(pod)).find_map(|pod| fault_of(pod, &events))
 }
 
 /// What keeps a pod from starting a container. Only events report a failed mount.
-fn fault_of(pod: &Pod, events: &[Object]) -> Option<String> {
+fn fault_of(pod: &Pod, events: &[Event]) -> Option<String> {
     let diagnosis = diagnose(pod, &Context::default());
     match diagnosis.cause {
         Cause::Unschedulable { .. } | Cause::ImageMissing { .. } | Cause::Misconfigured { .. } => {
             Some(diagnosis.message())
         }
         Cause::Terminating { .. } => None,
-        _ if statuses(pod).filter_map(waiting_state).next().is_some() => {
-            node_warning(pod, events.iter().filter_map(as_event)).map(str::to_owned)
+        _ if statuses(pod).any(|status| waiting_state(status).is_some()) => {
+            node_warning(pod, events).map(str::to_owned)
         }
-        _ => None,
-    }
-}
-
-fn as_event(listed: &Object) -> Option<&Event> {
-    match &listed.kind {
-        Some(object::Kind::Event(event)) => Some(event),
         _ => None,
     }
 }
@@ -80,10 +72,10 @@ mod tests {
             let spec = json!({"nodeName": "a", "containers": [{"name": "web", "image": "app"}]});
             let status = json!({"phase": "Running", "containerStatuses": [{"name": "web", "state": state}]});
             let pod = json!({"metadata": {"uid": "1"}, "spec": spec, "status": status});
-            let event = json!({"kind": "Event", "metadata": {"name": "e"}, "involvedObject": {"uid": "1"},
+            let event = json!({"metadata": {"name": "e"}, "involvedObject": {"uid": "1"},
                 "reason": event_reason, "message": "no source"});
 
-            let events = [Object::from_json(Kind::Event, event).expect("an event")];
+            let events = [serde_json::from_value(event).expect("an event")];
             let fault = fault_of(&serde_json::from_value(pod).expect("a pod"), &events);
             assert_eq!(fault.is_some(), expected.is_some(), "{state}: {fault:?}");
             assert!(fault.unwrap_or_default().contains(expected.unwrap_or_default()), "{state}");
