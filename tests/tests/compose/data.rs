@@ -71,6 +71,8 @@ async fn a_mounted_directory_is_the_real_one_from_any_checkout() {
     let printed = project.compose("shop", "up");
     assert!(!printed.contains("configured"), "a second up writes nothing: {printed}");
 
+    assert_has(&project.compose(".", "-p shop data"), "/shop/data/db");
+
     project.compose("other", "down --volumes");
     assert_has(&project.compose("other", "up db"), "warning: the services do not use this directory's ./data/db");
     assert_eq!(project.in_pod("db", "cat /db/rows"), "one\ntwo\n");
@@ -102,6 +104,13 @@ mod long {
         let owner = project.in_pod("db", "echo three >>/db/rows; echo again >>/state.txt; stat -c %u:%g:%a /db");
         assert_eq!(owner, "999:999:700\n");
         assert_eq!(shell.output_of("cat shop/data/db/rows"), "one\ntwo\n");
+
+        shell.output_of("touch shop/renamed.txt; sed s,./state.txt:,./renamed.txt:, shop/compose.yaml >shop/new.yaml");
+        let printed = project.compose("shop", "-f new.yaml up --dry-run");
+        assert_has(
+            &printed,
+            "warning: db gets this machine's ./renamed.txt, without what it has written to ./state.txt",
+        );
 
         project.compose("shop", "down --volumes");
         assert_has(&project.try_compose("other", "data relocate").expect_err("stale data"), "data use-local");

@@ -58,7 +58,15 @@ struct ListedMount<'a> {
 
 pub async fn run(connection: &Connection, project: ComposeOptions, options: &ComposeDataArgs) -> Result<(), CliError> {
     let working_directory = project.working_directory.clone();
-    let project = project::load(&ComposeOptions { services: Vec::new(), ..project })?;
+    let files = ComposeOptions { services: Vec::new(), ..project };
+
+    // The list needs only the project's name.
+    let mut project =
+        if options.command.is_some() { project::load(&files)? } else { project::read_partially(&files)?.0 };
+    if project.files.is_empty() {
+        project.directory.clone_from(&working_directory);
+    }
+
     let connection = &connection.in_namespace(&object_name(&project.name));
     let survey = Survey::take(connection, &connection.namespace, &project).await?;
 

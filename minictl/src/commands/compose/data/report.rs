@@ -16,7 +16,7 @@ pub enum DataMessage {
     Warning(String),
 }
 
-/// At most one message for each kind of place.
+/// At most one message for each kind of place, and one for each piece of data that a service leaves behind.
 pub fn messages(layout: &DataLayout, situation: &DataSituation) -> Vec<DataMessage> {
     let reporter = Reporter { layout, situation };
     let all = [
@@ -28,7 +28,7 @@ pub fn messages(layout: &DataLayout, situation: &DataSituation) -> Vec<DataMessa
         reporter.copied(),
     ];
 
-    all.into_iter().flatten().collect()
+    all.into_iter().flatten().chain(reporter.left_behind()).collect()
 }
 
 struct Reporter<'a> {
@@ -125,6 +125,38 @@ impl Reporter<'_> {
             "the services use an uploaded copy of {paths}.{cause} Later edits here do not reach them, and their writes \
              do not come back. See: minictl compose data --help"
         )))
+    }
+
+    /// Warns if a service gets a new upload while it loses uploaded data that it has written, as after a rename. Under
+    /// Docker, the renamed directory would have that data.
+    fn left_behind(&self) -> Vec<DataMessage> {
+        let mut warnings = Vec::new();
+
+        for old in self.situation.record.iter().flat_map(|record| &record.mounts) {
+            let MountPlace::Uploaded { claim, sub_path } = &old.place else { continue };
+            if !old.is_written || self.is_mounted(claim, sub_path) {
+                continue;
+            }
+
+            let is_new = |mount: &PlacedMount| self.layout.uploads.iter().any(|upload| upload.source == mount.source);
+            let Some(new) = self.paths(|mount| mount.service == old.service && is_new(mount)) else { continue };
+            warnings.push(DataMessage::Warning(format!(
+                "{} gets this machine's {new}, without what it has written to {}. That data stays in {} of the claim \
+                 {claim}. To go on with it, write the old path again",
+                old.service,
+                old.path.shown(),
+                sub_path.display()
+            )));
+        }
+
+        warnings
+    }
+
+    fn is_mounted(&self, claim: &str, path: &Path) -> bool {
+        self.layout.mounts.iter().any(|mount| match &mount.place {
+            MountPlace::Uploaded { claim: other, sub_path } => other == claim && path.starts_with(sub_path),
+            _ => false,
+        })
     }
 
     fn in_claims(&self) -> Option<DataMessage> {

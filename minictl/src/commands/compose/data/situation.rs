@@ -71,10 +71,10 @@ impl Survey {
             _ => BestMode::Claims,
         };
         let mut unchecked = location_or_nowhere.unchecked_nodes.iter();
-        let unchecked_node = match cluster.this_node {
-            None if best_mode == BestMode::Local => unchecked.next().map(|(node, why)| format!("node {node}: {why}")),
-            _ => None,
-        };
+        let home = record.as_ref().and_then(DataRecord::local_directory).map(|(node, _)| node);
+        let unchecked_node = unchecked
+            .find(|(node, _)| cluster.this_node.is_none() || home == Some(node.as_str()))
+            .map(|(node, why)| format!("node {node}: {why}"));
 
         let situation = DataSituation {
             real_paths: real_paths(project, record.as_ref()),

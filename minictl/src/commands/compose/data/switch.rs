@@ -79,6 +79,7 @@ impl<'a> Switcher<'a> {
             let hint = "to send a path again, use `minictl compose data refresh PATH`";
             return Err(CliError::failed("the project's data is in claims already", hint));
         };
+        self.check_node_has_answered()?;
         if !self.survey.situation.is_at(node, directory) {
             let message = format!("the project's data is in {} on node {node}", directory.display());
             return Err(CliError::failed(message, "run the command there"));
@@ -176,9 +177,19 @@ impl<'a> Switcher<'a> {
         self.survey.situation.cluster.claims.contains_key(claim)
     }
 
+    fn check_node_has_answered(&self) -> Result<(), CliError> {
+        let Some(why) = &self.survey.unchecked_node else { return Ok(()) };
+
+        Err(CliError::failed(
+            format!("cannot tell whether this directory is on a node: {why}"),
+            "nothing was changed. Try again when the node is ready",
+        ))
+    }
+
     /// The node that has the project directory, if the user may mount it.
     fn this_node(&self) -> Result<String, CliError> {
         let situation = &self.survey.situation;
+        self.check_node_has_answered()?;
 
         match &situation.cluster.this_node {
             Some(node) if situation.best_mode == BestMode::Local => Ok(node.clone()),
