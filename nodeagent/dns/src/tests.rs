@@ -389,6 +389,9 @@ async fn only_a_compose_pod_gets_short_names() {
         let labels = [label, "net"].map(|key| (key.to_owned(), "true".to_owned())).into();
         let pod = ObjectMeta { namespace: "shop".into(), labels, ..ObjectMeta::default() };
         clients.assign([127, 0, 0, 1].into(), &pod).expect("recorded");
-        assert_eq!(ask(server, "Missing.Test.", kind, transport).await, want, "{label}");
+
+        // The fake upstream knows only names in lowercase.
+        let name = if label == "app" { "missing.test." } else { "Missing.Test." };
+        assert_eq!(ask(server, name, kind, transport).await, want, "{label}");
     }
 }

@@ -9,13 +9,16 @@ use super::stopped::{StopRecord, StoppedPod, is_job, wanted_pods};
 use crate::commands::compose::exits::{DockerState, state_of};
 use crate::error::CliError;
 
+/// What Docker reports for a container whose exit it has missed.
+const UNKNOWN_EXIT_CODE: i32 = 255;
+
 /// One replica of a service, or one `compose run`.
 #[derive(Debug, Clone)]
 pub struct ServiceContainer<'a> {
     pub service: String,
     /// Its name in the pod.
     pub name: String,
-    /// Its position among the replicas, from 1 for the oldest. `None` for a `compose run`.
+    /// Its position among the replicas, from 1 for the oldest. `None` for a `compose run`, and while it stops.
     pub number: Option<usize>,
     pub state: DockerState,
     pub place: ContainerPlace<'a>,
@@ -70,9 +73,13 @@ pub fn of_service<'a>(project: &'a DeployedProject, service: &DeployedService<'a
     let mut found = Vec::new();
 
     if let Some(mut record) = StopRecord::of(workload) {
-        if record.pods.is_empty() {
-            // The service was asleep, or between two pods.
-            let exit_codes = [(service.container.clone(), 0)].into();
+        let has_pods = project.pods.iter().any(|pod| is_pod_of(workload, pod) && !pod.is_terminal());
+        if has_pods {
+            record.pods.clear();
+        } else if record.pods.is_empty() {
+            // A complete record has no pods if the service was asleep, or between two pods.
+            let code = if record.time.is_some() { 0 } else { UNKNOWN_EXIT_CODE };
+            let exit_codes = [(service.container.clone(), code)].into();
             record.pods.push(StoppedPod { name: workload.meta().name.clone(), uid: String::new(), exit_codes });
         }
 
@@ -106,7 +113,7 @@ pub fn of_service<'a>(project: &'a DeployedProject, service: &DeployedService<'a
     containers
 }
 
-/// The containers of all services, and then those of `compose run`.
+/// The containers of all services, then those of `compose run`, and then those that have not stopped yet.
 pub fn of_project(project: &DeployedProject) -> Vec<ServiceContainer<'_>> {
     let mut containers = Vec::from_iter(project.services().iter().flat_map(|service| of_service(project, service)));
 
@@ -121,7 +128,25 @@ pub fn of_project(project: &DeployedProject) -> Vec<ServiceContainer<'_>> {
         });
     }
 
+    for pod in project.pods.iter().filter(|pod| is_stopping(project, pod)) {
+        for name in pod.spec().containers.iter().map(|container| &container.name) {
+            containers.push(ServiceContainer {
+                service: project.name_of(name),
+                name: name.clone(),
+                number: None,
+                state: state_of(pod, name),
+                place: ContainerPlace::Pod(pod),
+            });
+        }
+    }
+
     containers
+}
+
+/// Whether a pod is no replica any more, but may still run. That lasts for as long as its node is unreachable.
+fn is_stopping(project: &DeployedProject, pod: &Pod) -> bool {
+    let is_of_stopped = |workload: &Object| is_pod_of(workload, pod) && StopRecord::of(workload).is_some();
+    !pod.is_terminal() && (pod.is_terminating() || project.workloads.iter().any(is_of_stopped))
 }
 
 /// The error for a service that lacks the container that a command needs. `index` is `--index`.

@@ -8,11 +8,12 @@ use minipod_compose::object_name;
 use minipod_compose_file::ComposeOptions;
 use minipod_proto::publishing::Publication;
 use minipod_proto::v1::{Object, Pod, Time};
-use minipod_proto::{Kind, Resource, templates};
+use minipod_proto::{Kind, Resource, node_loss, templates};
 use serde::Serialize;
 
 use super::containers::{self, ContainerPlace, ServiceContainer};
 use super::deployed::DeployedProject;
+use super::run_pods::run_of;
 use crate::args::JsonArgs;
 use crate::commands::compose::exits::{DockerState, Health};
 use crate::commands::compose::handover::number_in;
@@ -126,7 +127,8 @@ impl ComposePsArgs {
         let states = Vec::from_iter(self.status.iter().chain(&self.filter).map(String::as_str));
 
         if states.is_empty() {
-            is_named && (self.all || (container.is_up() && container.number.is_some()))
+            let is_run = container.pod().is_some_and(|pod| run_of(pod.meta()).is_some());
+            is_named && (self.all || (container.is_up() && !is_run))
         } else {
             is_named && states.contains(&container.state.name())
         }
@@ -182,7 +184,8 @@ fn report(project: &str, container: &ServiceContainer<'_>, services: &[Object], 
     }
 
     let spec = pod.spec().container(&container.name).cloned().unwrap_or_default();
-    let publishers = if container.is_up() { published_ports(services, stored::service_of(meta), &pod) } else { Vec::new() };
+    let publishers =
+        if container.is_up() { published_ports(services, stored::service_of(meta), &pod) } else { Vec::new() };
     let ports =
         publishers.iter().map(|port| format!("{}:{}->{}/{}", port.address, port.published, port.target, port.protocol));
 
@@ -195,7 +198,7 @@ fn report(project: &str, container: &ServiceContainer<'_>, services: &[Object], 
         service: container.service.clone(),
         created_at: meta.creation_timestamp,
         state: container.state.name(),
-        status: status_text(container, now),
+        status: status_text(container, now) + &caveat(container),
         health: match container.state {
             DockerState::Running { health: Some(health), .. } => health.to_string(),
             _ => String::new(),
@@ -228,6 +231,19 @@ fn status_text(container: &ServiceContainer<'_>, now: Time) -> String {
         (DockerState::Restarting { code, since }, _) => format!("Restarting ({code}) {} ago", age(since, now)),
         (DockerState::Exited { code, since }, _) => format!("Exited ({code}) {} ago", age(since, now)),
     }
+}
+
+/// Why the state of a container that is up may not be true for long, or any more.
+fn caveat(container: &ServiceContainer<'_>) -> String {
+    let Some(pod) = container.pod() else { return String::new() };
+    let mut text = String::new();
+    if container.is_up() && pod.is_terminating() {
+        text.push_str(", stopping");
+    }
+    if container.is_up() && node_loss::has_stale_status(pod) {
+        text = format!("{text}, node {} is unreachable", pod.spec().node_name);
+    }
+    text
 }
 
 /// The ports that the Services of a workload request on the nodes.

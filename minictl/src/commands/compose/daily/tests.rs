@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minipod_compose::{ClusterFacts, ComposePlan, FINGERPRINT_ANNOTATION, PROJECT_LABEL, PinnedImages, SERVICE_LABEL};
 use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
 use minipod_proto::v1::{Object, Pod, Time};
-use minipod_proto::{Kind, manifest, templates};
+use minipod_proto::{Kind, Resource, manifest, templates};
 use serde_json::{Value, json};
 
 use super::deployed::DeployedProject;
@@ -127,6 +127,39 @@ seed-b   app:1   \"serve --with-a-long…\"   seed      5s ago    Exited (3) 5s 
     assert_eq!(reports[0]["Status"], "Up 5s");
     assert_eq!(reports[0]["Ports"], "0.0.0.0:8080->80/tcp");
     assert_eq!(reports[0]["Publishers"][0]["PublishedPort"], 8080);
+}
+
+#[test]
+fn ps_invents_no_exit_while_a_stop_is_incomplete() {
+    let now = START.parse::<Time>().expect("a time").plus_seconds(5);
+    let mut terminating = pod("db-a", "ReplicaSet", None);
+    terminating.meta_mut().deletion_timestamp = Some(now);
+    let stopped = workload(Kind::Deployment, "db", json!({"replicas": 0}), Some(json!({"replicas": 1})));
+
+    for (workloads, pods, words, expected) in [
+        (vec![stopped.clone()], vec![pod("db-a", "ReplicaSet", None)], "-a", "Up 5s"),
+        (vec![stopped.clone()], vec![terminating.clone()], "-a", "Up 5s, stopping"),
+        (vec![], vec![terminating], "", "Up 5s, stopping"),
+        (vec![stopped], vec![], "-a", "Exited (255) <unknown> ago"),
+    ] {
+        let project = DeployedProject { workloads, pods, ..DeployedProject::default() };
+        let reports = json!(parse::<ps::ComposePsArgs>(words).expect(words).reports(&project, &[], now));
+        assert_eq!((reports[0]["Status"].as_str(), reports.get(1)), (Some(expected), None));
+    }
+}
+
+#[test]
+fn ps_shows_the_number_of_a_named_target_port() {
+    let spec = json!({"type": "LoadBalancer", "ports": [{"port": 81, "targetPort": "next", "protocol": "TCP"}]});
+    let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata("ports", "web"), "spec": spec});
+    let services = [manifest::from_request(Kind::Service, service).expect("a Service")];
+
+    let mut project = shop();
+    let port = serde_json::from_value(json!({"name": "next", "containerPort": 8080})).expect("a port");
+    project.pods[0].spec_mut().containers[0].ports.push(port);
+
+    let options = parse::<ps::ComposePsArgs>("web").expect("valid");
+    assert_eq!(json!(options.reports(&project, &services, Time::default()))[0]["Ports"], "0.0.0.0:81->8080/tcp");
 }
 
 #[test]
@@ -279,7 +312,10 @@ fn only_an_exec_with_options_needs_a_new_cluster() {
 #[test]
 fn build_flags_extend_the_build_section() {
     let mut project = project_of("services: {web: {build: {context: ., args: {A: file, B: file}}}}");
-    parse::<build::ComposeBuildArgs>("--no-cache --progress=plain --build-arg A=flag").unwrap().apply_to(&mut project).unwrap();
+    parse::<build::ComposeBuildArgs>("--no-cache --progress=plain --build-arg A=flag")
+        .unwrap()
+        .apply_to(&mut project)
+        .unwrap();
 
     let build = &project.services["web"].build.as_ref().unwrap().value;
     assert!(build.no_cache && !build.pull);

@@ -1,11 +1,12 @@
 //! Stops one workload, and waits until its pods are gone.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use minipod_proto::v1::{Object, Pod, Time};
 use minipod_proto::{Kind, Resource, templates};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::WAIT_TIMEOUT;
 use crate::commands::compose::daily::containers::replicas_of;
@@ -14,16 +15,20 @@ use crate::commands::compose::daily::stopped::{self, StopRecord, StoppedPod};
 use crate::commands::compose::exits::{DockerState, state_of};
 use crate::commands::compose::stored;
 use crate::connection::Connection;
+use crate::console::print_warning;
 use crate::error::CliError;
 use crate::{objects, waiting};
 
 /// The most pods that a [`StopRecord`] lists, because an annotation's size is limited.
 const MAX_RECORDED_PODS: usize = 100;
+/// How much longer than its grace period a pod on a reachable node takes to go.
+const USUAL_DELAY: Duration = Duration::from_secs(10);
 
 /// `grace_seconds` is `--timeout`.
 pub async fn stop(connection: &Connection, workload: &Object, grace_seconds: Option<u32>) -> Result<(), CliError> {
     let own_grace = templates::pod_of(workload).unwrap_or_default().spec().grace_seconds().unsigned_abs();
-    let limit = WAIT_TIMEOUT.saturating_add(Duration::from_secs(grace_seconds.map_or(own_grace, u64::from)));
+    let grace = Duration::from_secs(grace_seconds.map_or(own_grace, u64::from));
+    let limit = WAIT_TIMEOUT.saturating_add(grace);
 
     // The watch begins first, so that it sees every exit code.
     let (is_watching, watch_begun) = oneshot::channel();
@@ -33,6 +38,12 @@ pub async fn stop(connection: &Connection, workload: &Object, grace_seconds: Opt
         remove_replicas(connection, workload).await
     };
     let work = async { tokio::try_join!(scale_down, until_gone(connection, workload, is_watching)) };
+    let work = async {
+        tokio::select! {
+            result = work => result,
+            never = warn_if_overdue(workload, grace) => match never {},
+        }
+    };
 
     let Ok(result) = timeout(limit, work).await else {
         let name = objects::name(workload);
@@ -46,6 +57,14 @@ pub async fn stop(connection: &Connection, workload: &Object, grace_seconds: Opt
         stopped::patch(connection, workload, &record.to_patch()).await?;
     }
     Ok(())
+}
+
+async fn warn_if_overdue(workload: &Object, grace: Duration) -> Infallible {
+    sleep(grace.saturating_add(USUAL_DELAY)).await;
+
+    let name = objects::name(workload);
+    print_warning!("waiting for the pods of {name}, which may still run. See: minictl compose ps");
+    std::future::pending().await
 }
 
 /// Returns the changed workload, or `None` if it ran nothing.
