@@ -167,6 +167,12 @@ mod long {
         assert_has(&shell.output_of("minictl drain a 2>&1"), "stands for host paths of node a");
         assert_eq!(shell.output_of(NODES).trim(), "");
 
+        shell.output_of("minictl uncordon a");
+        project.compose("shop", "down");
+        project.compose("shop", "data upload");
+        let printed = shell.output_of("minictl backup restore latest -n shop --claim project-paths --overwrite 2>&1");
+        assert_has(&printed, "warning: claim shop/project-files has mounted paths that backup");
+
         cluster.local.stop().expect("taken down");
     }
 }

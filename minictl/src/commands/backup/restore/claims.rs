@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use minipod_client::ClientError;
+use minipod_client::{ClientError, Query};
+use minipod_compose::{NODE_CLAIM, PROJECT_LABEL, is_bind_mount_name};
 use minipod_proto::data_kinds::{RestoreSpec, RestoredClaim};
 use minipod_proto::v1::{BackupSummary, Node, Object, PersistentVolumeClaim, Time};
 use minipod_proto::{Kind, Resource, node_loss};
@@ -97,6 +98,8 @@ impl<'a> NamespaceClaims<'a> {
         }
 
         let filled = Vec::from_iter(decided.iter().filter_map(DecidedClaim::filled_from));
+        self.warn_of_moved_mounts(&filled).await;
+
         let mixed = sources::mixed(&filled, &others);
         let mut groups = BTreeMap::new();
         for claim in &decided {
@@ -116,6 +119,28 @@ impl<'a> NamespaceClaims<'a> {
         }
 
         PreparedClaims { fills: groups.into_values().collect(), ..prepared }
+    }
+
+    /// Warns if a Compose project has mounted paths in a PVC that the backup lacks, as after `minictl compose data`.
+    async fn warn_of_moved_mounts(&self, filled: &[ClaimSource<'_>]) {
+        let has_mounts = |name: &str| name != NODE_CLAIM && is_bind_mount_name(name);
+        let Some(source) = filled.iter().find(|source| has_mounts(&source.copy.name)) else { return };
+
+        // The restore itself reports a failing API server.
+        let query = Query::namespace(self.target).with_labels(PROJECT_LABEL);
+        let listed = self.run.connection.client.list_objects(Kind::PersistentVolumeClaim, &query).await;
+        let Ok(present) = listed else { return };
+
+        for name in present.items.iter().map(|claim| claim.meta().name.as_str()) {
+            if has_mounts(name) && source.backup.claims.iter().all(|copy| copy.name != name) {
+                print_warning!(
+                    "claim {} has mounted paths that backup {} lacks. Services that use it keep its data beside the \
+                     restored volumes. See: minictl compose data",
+                    self.key(name),
+                    text::line(&source.backup.name)
+                );
+            }
+        }
     }
 
     fn is_test_restore(&self) -> bool {
