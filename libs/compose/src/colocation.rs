@@ -11,7 +11,6 @@ use minipod_proto::{Kind, features, host_paths::INITIAL_NODE};
 use crate::{
     claims::volume_of,
     data_layout::{DataLayout, MountPlace, NODE_CLAIM, NODE_LABEL},
-    declared::is_bind_mount_name,
     draft::{PodDraft, ProjectDraft},
     groups::ServiceGroup,
 };
@@ -27,6 +26,8 @@ struct LinkedPods {
 }
 
 pub(crate) fn colocate_pods_sharing_claims(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &mut [PodDraft]) {
+    let claims_in_use: BTreeSet<String> = pods.iter().flat_map(|pod| pod.claims.iter().cloned()).collect();
+
     for linked in linked_pods(pods) {
         let named = share_named_node(draft, &linked, groups, pods);
         let required = required_node(&draft.facts.data, &linked, groups).or(named);
@@ -36,7 +37,7 @@ pub(crate) fn colocate_pods_sharing_claims(draft: &mut ProjectDraft, groups: &[S
         set_initial_node(draft, &linked, node.as_deref());
 
         for position in &linked.positions {
-            let references = references(draft, &linked, &groups[*position], node.is_some());
+            let references = references(draft, &linked, &groups[*position], node.is_some(), &claims_in_use);
             references.iter().for_each(|claim| pods[*position].add_volume(volume_of(claim)));
         }
     }
@@ -111,22 +112,20 @@ fn required_node(layout: &DataLayout, linked: &LinkedPods, groups: &[ServiceGrou
     backed_up.map(|path| path.node.clone())
 }
 
-/// The node that has the services' data, or where it should start. An anonymous volume alone may start anywhere.
+/// The node that has the services' data, or where it should start.
 fn preferred_node(layout: &DataLayout, linked: &LinkedPods, pods: &[PodDraft]) -> Option<String> {
     let cluster = &layout.cluster;
     if let Some(node) = node_with_data(layout, linked) {
         return Some(node.to_owned());
     }
 
-    let is_project_data =
-        |claim: &String| is_bind_mount_name(claim) || layout.volume_claims.values().any(|own| own == claim);
     let needs_device = linked.positions.iter().any(|position| requests_device(&pods[*position]));
     let node = if linked.claims.contains(NODE_CLAIM) {
         layout.node_for_absolute_paths()?
-    } else if linked.claims.iter().any(is_project_data) && !needs_device {
-        layout.record.home_node.as_deref().filter(|home| cluster.accepts_pods(home))?
-    } else {
+    } else if needs_device {
         return None;
+    } else {
+        layout.record.home_node.as_deref().filter(|home| cluster.accepts_pods(home))?
     };
 
     let fits = linked.positions.iter().all(|position| cluster.may_match(&pods[*position].spec.node_selector, node));
@@ -192,14 +191,21 @@ fn set_initial_node(draft: &mut ProjectDraft, linked: &LinkedPods, node: Option<
 }
 
 /// The PVCs that a pod references to stay with the others. If the node of all PVCs is settled, an existing workload
-/// keeps its references, so that a new service does not restart it.
-fn references(draft: &ProjectDraft, linked: &LinkedPods, group: &ServiceGroup, has_node: bool) -> Vec<String> {
+/// keeps its references, so that adding or removing another service does not restart it.
+fn references(
+    draft: &ProjectDraft,
+    linked: &LinkedPods,
+    group: &ServiceGroup,
+    has_node: bool,
+    claims_in_use: &BTreeSet<String>,
+) -> Vec<String> {
     let facts = draft.facts;
     let leader = group.leader();
     let is_settled = has_node && facts.supports(features::HOST_PATHS);
+    let allowed = if facts.replaced_workloads.contains(&leader.id) { &linked.claims } else { claims_in_use };
 
     match facts.data.cluster.workloads.get(&leader.id) {
-        Some(stored) if is_settled => stored.intersection(&linked.claims).cloned().collect(),
+        Some(stored) if is_settled => stored.intersection(allowed).cloned().collect(),
         _ => vec![linked.common.clone()],
     }
 }

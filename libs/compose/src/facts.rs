@@ -21,6 +21,8 @@ pub struct ClusterFacts {
     /// The workloads that keep the pod template and the Services that minictl 0.1.2 gave them, so that an upgrade
     /// restarts nothing. A workload leaves this set with its first change.
     pub legacy_workloads: BTreeSet<String>,
+    /// The workloads that get new pods anyway. Only these stop referencing a PVC that no longer links them to others.
+    pub replaced_workloads: BTreeSet<String>,
 }
 
 impl ClusterFacts {

@@ -348,6 +348,37 @@ fn a_new_service_that_joins_two_volumes_restarts_nothing_or_is_refused() {
 }
 
 #[test]
+fn removing_the_service_that_joins_two_volumes_restarts_nothing() {
+    let volumes = "\nvolumes: {one: {}, two: {}}";
+    let apart = ["db: {image: a, volumes: ['one:/d']}", "web: {image: a, volumes: ['two:/d']}"];
+    let joined = services(&[apart[0], apart[1], "backup: {image: a, volumes: ['one:/a', 'two:/b']}"]) + volumes;
+
+    let world = World::at_node().up(&joined);
+    let before = world.pod("web");
+    assert_eq!(claims::of_pod(&before).len(), 2);
+
+    let mut world = world.up(&(services(&apart) + volumes));
+    assert_eq!(world.pod("web"), before);
+
+    let facts = ClusterFacts {
+        data: world.layout.clone(),
+        replaced_workloads: ["web".to_owned()].into(),
+        ..Default::default()
+    };
+    world.plan = translate_for(&world.project, &world.files, &PinnedImages::new(), &facts).expect("a plan");
+    assert_eq!(Vec::from_iter(claims::of_pod(&world.pod("web"))), ["two"]);
+}
+
+#[test]
+fn an_anonymous_volume_starts_on_the_home_node() {
+    let world = World::at_node().up(&app_with("/cache"));
+
+    let pod = world.pod("app");
+    let nodes: Vec<&str> = claims::of_pod(&pod).into_iter().map(|claim| world.node_of(claim)).collect();
+    assert_eq!(nodes, ["a"]);
+}
+
+#[test]
 fn a_volume_is_identified_by_its_name() {
     let with = |key: &str, fields: &str| {
         format!("services: {{db: {{image: a, volumes: ['{key}:/d']}}}}\nvolumes: {{{key}: {{{fields}}}}}")

@@ -98,7 +98,8 @@ fn with_markers(mut plan: ComposePlan, facts: &ClusterFacts) -> ComposePlan {
     plan
 }
 
-fn keeps_template(stored: &Object, planned: &Object) -> bool {
+/// Whether applying `planned` leaves the pods of the stored workload running.
+pub fn keeps_template(stored: &Object, planned: &Object) -> bool {
     if planned.kind_of() == Some(Kind::Job) {
         let [old, new] = [stored, planned].map(|job| job.meta().annotations.get(FINGERPRINT_ANNOTATION));
         return old == new;

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use minipod_compose::{ClusterFacts, ComposePlan, PinnedImages};
 
-use super::super::changes::is_workload;
+use super::super::changes::{find_by_kind_and_name, is_workload};
 use super::super::context::UpContext;
 use super::super::daily::{self, UpScaleArgs};
 use super::super::image_facts::ImageFindings;
 use super::super::pins::{ProjectPins, WorkloadPins};
 use super::super::{handover, project};
-use super::legacy::LegacyChoice;
+use super::legacy::{LegacyChoice, keeps_template};
 use crate::error::CliError;
 
 /// Translates the project, and decides `facts.legacy_workloads` on the way.
@@ -47,9 +47,29 @@ impl Planner<'_> {
         images: &PinnedImages,
         pins: &BTreeMap<String, WorkloadPins>,
     ) -> Result<ComposePlan, CliError> {
+        self.facts.replaced_workloads.clear();
+        let plan = self.plan_once(context, images, pins)?;
+
+        let existing = context.choice.objects(&plan).filter(|object| is_workload(object)).filter_map(|planned| {
+            let stored = find_by_kind_and_name(context.stored, planned)?;
+            Some((stored, planned))
+        });
+        let replaced = existing.filter(|(stored, planned)| context.is_forced || !keeps_template(stored, planned));
+        self.facts.replaced_workloads = replaced.map(|(stored, _)| stored.meta().name.clone()).collect();
+
+        if self.facts.replaced_workloads.is_empty() { Ok(plan) } else { self.plan_once(context, images, pins) }
+    }
+
+    fn plan_once(
+        &mut self,
+        context: &UpContext<'_>,
+        images: &PinnedImages,
+        pins: &BTreeMap<String, WorkloadPins>,
+    ) -> Result<ComposePlan, CliError> {
         let mut plan = translate(context, &mut self.facts, images)?;
 
         handover::name_ports(&mut plan, &self.facts);
+        handover::target_changed_ports_by_name(&mut plan, context.stored);
         daily::apply_scale(&mut plan, context.project, self.scale)?;
         self.image_findings.remember(&mut plan, &self.facts);
         context.scope.record_origins(&mut plan);
