@@ -557,13 +557,22 @@ async fn dry_runs_write_nothing() {
     assert_eq!(fake.revision(), revision);
 
     start_in_order(&fake, &dir).await;
+    let labels = "{compose.minipod.dev/project: shop, compose.minipod.dev/run: web}";
+    let metadata = format!("{{name: web-run, namespace: shop, labels: {labels}}}");
+    put(
+        &fake,
+        &format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {metadata}, spec: {{containers: [{{name: web, image: a}}]}}}}"
+        ),
+    );
+
     let revision = fake.revision();
     assert_eq!(ok(&compose(&fake, &dir, "up --dry-run").await), "");
 
     let down = compose(&fake, &dir, "down -v --dry-run").await;
     let mut steps = Vec::from_iter(ok(&down).lines());
-    steps.retain(|step| step.contains("deployment/") || step.contains("persistentvolumeclaim/"));
-    let expected = ["deployment/web", "deployment/db", "persistentvolumeclaim/data: with its data"];
+    steps.retain(|step| ["pod/", "deployment/", "persistentvolumeclaim/"].iter().any(|kind| step.contains(kind)));
+    let expected = ["pod/web-run", "deployment/web", "deployment/db", "persistentvolumeclaim/data: with its data"];
     assert_eq!(steps, expected.map(|object| format!("delete  {object}")));
     assert_eq!(fake.revision(), revision);
 }
@@ -628,4 +637,20 @@ async fn a_service_without_replicas_is_not_ready_and_has_no_address() {
 
     let started = compose(&fake, &dir, "up").await;
     assert_eq!(ok(&started).lines().last(), Some("web: has no replicas"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn up_warns_if_a_service_returns_to_an_earlier_volume() {
+    let fake = fake().await;
+    let dir = project("");
+
+    for (volume, is_warned) in [("old", false), ("new", true), ("new", false), ("old", true)] {
+        let service = format!("db: {{image: db, scale: 0, volumes: ['{volume}:/data']}}");
+        file(dir.path(), "compose.yaml", &format!("name: shop\nservices: {{{service}}}\nvolumes: {{{volume}: {{}}}}"));
+
+        let ran = compose(&fake, &dir, "up").await;
+        ok(&ran);
+        let warning = format!("warning: service db: /data gets the claim {volume}");
+        assert_eq!(ran.stderr.contains(&warning), is_warned, "{volume}: {}", ran.stderr);
+    }
 }

@@ -1,4 +1,4 @@
-//! Tests a dry run, a rollback that `up` does not witness, and the order in which `down` stops services.
+//! Tests a dry run, a rollback that `up` does not witness, an undo, and the order in which `down` stops services.
 
 use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
@@ -72,6 +72,12 @@ async fn old_pods_serve_through_a_failed_port_change_and_down_keeps_the_order() 
     shell.output_of("minictl scale deployment/app -n shop --replicas 0");
     compose("up");
     assert_eq!(wait::blocking("the new version", || shell.run(&fetch)), "90\n");
+
+    shell.output_of("minictl rollout undo deployment/web -n shop");
+    wait::until_true("the first version again", || shell.run(&fetch).is_ok_and(|page| page == "80\n")).await;
+    compose("up");
+    assert_eq!(wait::blocking("the new version again", || shell.run(&fetch)), "90\n");
+    assert!(compose("ps web").contains("8080->90/tcp"));
     shell.output_of("minictl exec deployment/app -n shop -- rm -f /out/saved");
 
     // Only the record knows the order here, and only `-t` gives `app` the time to save.

@@ -80,6 +80,8 @@ impl PreparedManifest {
             remove_field(json, &["metadata", "namespace"]);
         }
 
+        adopt_renumbered_ports(&mut last, &manifest, live);
+
         let patch = three_way::patch(self.message, MergeInputs { last_applied: &last, manifest: &manifest, live });
         if patch.is_empty() { None } else { Some(patch.into()) }
     }
@@ -102,6 +104,37 @@ impl PreparedManifest {
         let owners = ManagedFields::parse(&live["metadata"]["managedFields"].to_string())?;
         owners.applied_by(field_manager, self.message.map_or(Schema::Any, Schema::Message), live)
     }
+}
+
+const TEMPLATE_CONTAINERS: &str = "/spec/template/spec/containers";
+
+/// Counts a live container port as applied if the manifest gives its name to another number, so that the patch removes
+/// it. `rollout undo` leaves such ports, and the server rejects a name that occurs twice.
+fn adopt_renumbered_ports(last: &mut Value, manifest: &Value, live: &Value) {
+    let Some(Value::Array(containers)) = last.pointer_mut(TEMPLATE_CONTAINERS) else { return };
+
+    for container in containers {
+        let name = container["name"].clone();
+        let wanted = ports_of(manifest, &name);
+        let mut applied = container["ports"].as_array().cloned().unwrap_or_default();
+
+        for port in ports_of(live, &name) {
+            let is_name_taken = port["name"].is_string() && wanted.iter().any(|new| new["name"] == port["name"]);
+            let is_known = wanted.iter().chain(&applied).any(|other| other["containerPort"] == port["containerPort"]);
+
+            if is_name_taken && !is_known {
+                applied.push(port.clone());
+                container["ports"] = applied.clone().into();
+            }
+        }
+    }
+}
+
+fn ports_of<'a>(workload: &'a Value, container_name: &Value) -> &'a [Value] {
+    let containers = workload.pointer(TEMPLATE_CONTAINERS).and_then(Value::as_array);
+    let container = containers.into_iter().flatten().find(|container| container["name"] == *container_name);
+
+    container.and_then(|container| container["ports"].as_array()).map(Vec::as_slice).unwrap_or_default()
 }
 
 /// A manifest as kubectl keeps it in the annotation: with sorted keys, and always with `metadata.annotations`. The

@@ -136,7 +136,7 @@ impl<'a> ProjectChanges<'a> {
                 if choice.includes(service) || scope.is_orphan(object) {
                     changes.remove(object);
                 }
-            } else if choice.is_whole_project {
+            } else if choice.is_whole_project && !may_serve_inactive_profile(plan, object) {
                 changes.drop_shared(object, scope, &untouched);
             }
         }
@@ -180,6 +180,11 @@ impl<'a> ProjectChanges<'a> {
 
 fn is_inactive(plan: &ComposePlan, object: &Object) -> bool {
     service_of(object.meta()).is_some_and(|service| plan.inactive_services.iter().any(|name| name == service))
+}
+
+/// `compose run` uses the PVCs of an inactive service without leaving a workload.
+fn may_serve_inactive_profile(plan: &ComposePlan, object: &Object) -> bool {
+    object.kind_of() == Some(Kind::PersistentVolumeClaim) && !plan.inactive_services.is_empty()
 }
 
 fn groups<'a>(plan: &'a ComposePlan, choice: &ServiceSelection) -> Vec<ServiceGroup<'a>> {

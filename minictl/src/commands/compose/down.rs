@@ -165,7 +165,10 @@ impl<'a> Teardown<'a> {
     }
 
     async fn preview(&self) -> Result<Preview, CliError> {
+        let runs = daily::list_runs(self.connection, self.namespace, &self.options.services).await?;
+
         let mut deleted = self.entrances.clone();
+        deleted.extend(&runs);
         deleted.extend(self.waves.iter().flat_map(|wave| &wave.workloads));
         deleted.extend(&self.removal.after_pods);
 

@@ -126,6 +126,7 @@ fn up_removes_only_what_was_removed_from_the_file() {
         (&[DB], &[renamed], None, ["deployment/db", "service/db", ""]),
         (&[plain], &[one_off], None, ["deployment/web", "", ""]),
         (&[DB, plain, tool], &[plain, inactive], None, ["", "deployment/db service/db", ""]),
+        (&[DB, plain], &[plain, inactive], None, ["", "deployment/db service/db", ""]),
     ] {
         let plan = plan(now);
         let stored = stored_by(before);

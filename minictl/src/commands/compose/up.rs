@@ -133,6 +133,7 @@ async fn bring_up(connection: &Connection, project: ComposeProject, options: &Co
     if options.dry_run {
         return dry_run::preview(&context, &prepared, &accepted).await?.print(options.output);
     }
+    dry_run::warn_about_emptied_paths(&context, &prepared);
     Box::pin(deploy::run(&context, prepared)).await
 }
 

@@ -4,6 +4,7 @@
 //! and NetworkPolicies that suit both versions. A rollback then has nothing to restore, even if `up` is no longer
 //! running. Interim objects never publish a port or a host that the Compose files lack.
 
+mod named_targets;
 mod port_names;
 #[cfg(test)]
 mod tests;
@@ -20,8 +21,9 @@ use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, templates};
 use serde_json::{Value, json};
 
-pub use self::port_names::name_ports;
-use self::port_names::{name_in, number_in};
+pub use self::named_targets::target_changed_ports_by_name;
+use self::port_names::name_in;
+pub use self::port_names::{name_ports, number_in};
 use super::changes::{ServiceGroup, find_by_kind_and_name, needs_new_service};
 use super::closing::accepts_external_traffic;
 use super::stored::service_of;
@@ -137,10 +139,7 @@ fn interim_service(
     let mut ports = planned_ports.clone();
 
     for port in &mut ports {
-        // The port of an Ingress's backend has the container port's number, so both change together.
-        let predecessor = old_ports.iter().find(|old| is_same_port(old, port));
-        let predecessor = if is_backend { predecessor.or(old_ports.first()) } else { predecessor };
-
+        let predecessor = predecessor_of(port, &old_ports, is_backend);
         if let Some(target) = predecessor.and_then(|old| changed_target(old, port, pods)) {
             port.target_port = Some(target.interim.clone());
             targets.push(target);
@@ -177,6 +176,12 @@ fn short_names(service: &Object) -> Option<ShortNames> {
     serde_json::from_str(service.meta().annotations.get(SHORT_NAMES)?).ok()
 }
 
+/// The port of an Ingress's backend has the container port's number, so both change together.
+fn predecessor_of<'a>(port: &ServicePort, old_ports: &'a [ServicePort], is_backend: bool) -> Option<&'a ServicePort> {
+    let same = old_ports.iter().find(|old| is_same_port(old, port));
+    if is_backend { same.or(old_ports.first()) } else { same }
+}
+
 fn is_same_port(old: &ServicePort, new: &ServicePort) -> bool {
     old.port == new.port && old.protocol == new.protocol
 }
@@ -211,12 +216,14 @@ fn interim_policy(planned: &Object, stored: &[Object], old_pod: &Pod, targets: &
             let mut same_clients = old_rules.iter().flatten().filter(|old| old.from == rule.from);
             let was_open = same_clients.any(|old| admits(old, old_pod, &target.protocol, target.old));
 
-            if was_open && admits(rule, old_pod, &target.protocol, target.new) {
-                rule.ports.push(NetworkPolicyPort {
-                    protocol: Some(target.protocol.to_string()),
-                    port: Some(target.interim.clone()),
-                    ..NetworkPolicyPort::default()
-                });
+            let interim = NetworkPolicyPort {
+                protocol: Some(target.protocol.to_string()),
+                port: Some(target.interim.clone()),
+                ..NetworkPolicyPort::default()
+            };
+
+            if was_open && admits(rule, old_pod, &target.protocol, target.new) && !rule.ports.contains(&interim) {
+                rule.ports.push(interim);
             }
         }
     }

@@ -23,6 +23,7 @@ fn released(services: &[&str], has_port_names: bool) -> Vec<Object> {
 fn interim(stored: &[Object], services: &[&str]) -> (Vec<Object>, bool) {
     let mut plan = plan(services);
     name_ports(&mut plan, &ClusterFacts::default());
+    target_changed_ports_by_name(&mut plan, stored);
     let choice = ServiceSelection::new(&plan, &["web".to_owned()], false);
     let changes = ProjectChanges::decide(&plan, &choice, &scope(services, stored), false);
 
@@ -87,6 +88,30 @@ fn a_host_reaches_the_old_pods_through_the_old_and_the_new_ingress() {
 
     assert_eq!(routes(&objects, "service/web-http"), "90:http 80:80");
     assert_eq!(admitted(&objects), "90 http");
+}
+
+#[test]
+fn a_changed_target_keeps_its_name_for_an_undo() {
+    let [old, new] = ["ports: ['81:80']", "ports: ['81:90']"];
+    let [old_host, new_host] = ["x-minipod: {host: a.example, port: 80}", "x-minipod: {host: a.example, port: 90}"];
+
+    for (edits, service, want_routes, want_admitted) in [
+        (&[old, old][..], "service/web-published", "81:80", "80"),
+        (&[old, new], "service/web-published", "81:tcp-81", "90 tcp-81"),
+        (&[old, new, new], "service/web-published", "81:tcp-81", "90 tcp-81"),
+        (&[old, new, "ports: ['82:90']"], "service/web-published", "82:90", "90"),
+        (&[old_host, new_host, new_host], "service/web-http", "90:http", "90 http"),
+    ] {
+        let mut stored = Vec::new();
+        for keys in edits {
+            let mut plan = plan(&[&web(keys)]);
+            name_ports(&mut plan, &ClusterFacts::default());
+            target_changed_ports_by_name(&mut plan, &stored);
+            stored = plan.objects.into_iter().map(|planned| planned.object).collect();
+        }
+
+        assert_eq!([routes(&stored, service), admitted(&stored)], [want_routes, want_admitted], "{edits:?}");
+    }
 }
 
 #[test]

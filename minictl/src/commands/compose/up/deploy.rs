@@ -7,6 +7,7 @@ use minipod_client::Query;
 use minipod_compose::ComposePlan;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupDestination, BackupPlan};
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
 
 use super::super::changes::{ProjectChanges, ServiceGroup, find_by_kind_and_name};
@@ -194,8 +195,14 @@ async fn check_stages(writer: &ProjectWriter<'_>, outcome: &Outcome<'_>) -> Resu
     }
 
     let Some(first) = first else { return Ok(()) };
+    let failed = outcome.by_group().filter(|(_, stage)| matches!(stage, GroupStage::Failed(_)));
+    let mut verdicts = failed.filter_map(|(group, _)| ReleaseVerdict::of(outcome.workload(group)?.meta()));
+    let is_held = verdicts.any(|verdict| verdict.phase == ReleasePhase::Held);
+
+    let rollback =
+        if is_held { ". A service with volumes rolls back only with `x-minipod: {rollback: true}`" } else { "" };
     let hint = format!(
-        "remove the cause, and run `up` again; see: minictl why {} -n {}",
+        "remove the cause, and run `up` again{rollback}; see: minictl why {} -n {}",
         objects::name(first),
         writer.namespace
     );

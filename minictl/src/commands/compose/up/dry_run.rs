@@ -22,6 +22,7 @@ use super::super::stages::WatchedProject;
 use super::super::{daily, stored};
 use super::legacy::is_marked;
 use super::prepare::PreparedProject;
+use crate::console::print_warning;
 use crate::error::CliError;
 use crate::objects;
 
@@ -52,6 +53,26 @@ pub async fn preview(
     };
     comparison.describe(&mut preview);
     Ok(preview)
+}
+
+/// Prints the `empty` steps of a real `up` as warnings.
+pub fn warn_about_emptied_paths(context: &UpContext<'_>, prepared: &PreparedProject<'_>) {
+    let comparison = Comparison {
+        plan: &prepared.plan,
+        changes: &ProjectChanges::decide(&prepared.plan, context.choice, context.scope, context.is_forced),
+        stored: context.stored,
+        sets: &prepared.writer.sets,
+        accepted: &[],
+        pins: &prepared.writer.pins,
+        watched: &WatchedProject::default(),
+        is_forced: context.is_forced,
+    };
+
+    for group in &comparison.changes.groups {
+        for detail in comparison.emptied_paths(group.workload) {
+            print_warning!("service {}: {detail}. That data stays there", group.title);
+        }
+    }
 }
 
 /// The states of a project before and after `up`.
@@ -133,10 +154,8 @@ impl Comparison<'_> {
             Some(old) => self.describe_existing(group, old, preview),
         }
 
-        // A service keeps its name if it turns from a Deployment into a Job, or back.
-        let mut workloads = self.stored.iter().filter(|object| is_workload(object));
-        if let Some(predecessor) = workloads.find(|old| old.meta().name == planned.meta().name) {
-            self.describe_lost_data(predecessor, planned, preview);
+        for detail in self.emptied_paths(planned) {
+            preview.add(PreviewAction::Empty, objects::name(planned), detail);
         }
         describe_openings(old, planned, preview);
     }
@@ -197,10 +216,15 @@ impl Comparison<'_> {
         reasons
     }
 
-    fn describe_lost_data(&self, old: &Object, planned: &Object, preview: &mut Preview) {
-        let new_mounts = persistent_mounts(planned);
+    /// Describes each path at which a planned workload no longer sees its data.
+    fn emptied_paths(&self, planned: &Object) -> Vec<String> {
+        // A service keeps its name if it turns from a Deployment into a Job, or back.
+        let predecessor = self.stored.iter().find(|old| is_workload(old) && old.meta().name == planned.meta().name);
+        let Some(predecessor) = predecessor else { return Vec::new() };
 
-        for old in self.mounts_with_data(old) {
+        let new_mounts = persistent_mounts(planned);
+        let mut details = Vec::new();
+        for old in self.mounts_with_data(predecessor) {
             let new = new_mounts.iter().find(|new| new.container == old.container && new.path == old.path);
             let replacement = match new {
                 Some(new) if *new == old => continue,
@@ -210,9 +234,10 @@ impl Comparison<'_> {
                 None => "no volume".to_owned(),
             };
 
-            let detail = format!("{} gets {replacement} in place of its data in {}", old.path, old.source);
-            preview.add(PreviewAction::Empty, objects::name(planned), detail);
+            details.push(format!("{} gets {replacement} in place of its data in {}", old.path, old.source));
         }
+
+        details
     }
 
     /// The mounts in which a service may have left data: those of its last good revision, and those of a newer one
