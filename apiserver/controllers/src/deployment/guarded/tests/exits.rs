@@ -21,8 +21,12 @@ fn start(spec: &str, policy: &str, image: &str) -> World {
 #[test]
 fn an_exit_with_0_completes_a_rollout_without_an_observation_period() {
     for spec in [RECREATE, "replicas: 3"] {
+        let observed_s = start(spec, NEVER, "good").run_until(Released);
         let mut world = start(spec, NEVER, "completes");
-        assert!(world.run_until(Released) < 5, "{spec}");
+        let completed_s = world.run_until(Released);
+
+        // A pod needs one second to exit, and the shortest observation period has five.
+        assert!(completed_s + 4 <= observed_s, "{spec}: {completed_s} s, and {observed_s} s for running pods");
         let first_pods = world.pods();
 
         world.run(100);
