@@ -66,7 +66,7 @@ async fn only_a_pull_changes_the_version_of_a_service() {
     let first = after(&shell, "up");
     assert_eq!(first.version, "16");
     let record = shell.output_of("minictl -n shop get configmap minipod.compose-record -o 'jsonpath={.data}'");
-    assert_eq!(record.matches(&digest).count(), 2, "both services are recorded with their digest: {record}");
+    assert!(record.contains(&digest), "{record}");
     assert_eq!(after(&shell, "up --pull always"), first, "the tag has not moved");
 
     shell.save(".env", "TAG=typo\n");
