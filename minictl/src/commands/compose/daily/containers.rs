@@ -1,7 +1,7 @@
 //! Lists a project's containers as Docker would: one for each replica of a service, including stopped ones. No I/O.
 
 use minipod_proto::v1::{Object, Pod, Time};
-use minipod_proto::{Resource, templates};
+use minipod_proto::{Resource, node_loss, templates};
 
 use super::deployed::{DeployedProject, DeployedService, is_pod_of};
 use super::run_pods::run_of;
@@ -143,10 +143,15 @@ pub fn of_project(project: &DeployedProject) -> Vec<ServiceContainer<'_>> {
     containers
 }
 
-/// Whether a pod is no replica any more, but may still run. That lasts for as long as its node is unreachable.
+/// Whether a pod may still run although its service is stopped or removed, or its node is unreachable. The pods that a
+/// rollout or a lower replica count removes do not count otherwise.
 fn is_stopping(project: &DeployedProject, pod: &Pod) -> bool {
-    let is_of_stopped = |workload: &Object| is_pod_of(workload, pod) && StopRecord::of(workload).is_some();
-    !pod.is_terminal() && (pod.is_terminating() || project.workloads.iter().any(is_of_stopped))
+    match project.workloads.iter().find(|workload| is_pod_of(workload, pod)) {
+        _ if pod.is_terminal() => false,
+        Some(workload) if StopRecord::of(workload).is_some() => true,
+        Some(_) => pod.is_terminating() && node_loss::has_stale_status(pod),
+        None => pod.is_terminating(),
+    }
 }
 
 /// The error for a service that lacks the container that a command needs. `index` is `--index`.
