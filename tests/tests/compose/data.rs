@@ -160,7 +160,7 @@ mod long {
 
         // A new pod waits for its directory. Only `up` creates it anew.
         shell.output_of("mv shop/data/db shop/away; minictl delete pods -n shop -l compose.minipod.dev/service=db");
-        shell.output_of("until minictl get pods -n shop -o json | grep -q 'type check failed'; do sleep 0.2; done");
+        shell.output_of("until minictl get events -n shop | grep -q 'type check failed'; do sleep 0.2; done");
         shell.output_of("test ! -e shop/data/db");
         assert_has(&project.compose("shop", "up"), "data/db is gone, so its services get an empty directory");
 
