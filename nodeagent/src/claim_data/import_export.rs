@@ -274,6 +274,10 @@ fn send(
     link: &mut OperationChannel,
 ) -> Result<(), Status> {
     let root = root.path();
+    if std::fs::read_dir(&root).is_ok_and(|mut entries| entries.next().is_none()) {
+        report(link, &TransferReport::Examined(ClaimContent::Empty))?;
+    }
+
     let usage = minipod_tree_copy::measure(&root, MEASURE_LIMIT).map_err(copy_failed)?;
     report(link, &TransferReport::Measured { bytes: if usage.is_complete { usage.bytes } else { 0 } })?;
 

@@ -8,6 +8,7 @@ const SETUP: &str = r#"set -e
 minictl create namespace team
 minictl label namespace team pod-security.kubernetes.io/enforce=baseline
 minictl create rolebinding edit -n team --clusterrole edit --user anna
+minictl create rolebinding view -n team --clusterrole view --user victor
 mkdir -p source/empty foreign; echo theirs >foreign/file; ln -s source link
 cd source
 head -c 1M /dev/urandom >large; echo one >rows; echo old >old; ln rows hard; ln -s /etc/passwd outward
@@ -65,6 +66,16 @@ async fn imports_and_exports_are_repeatable_and_lose_nothing() {
     volume("export data --to a:$PWD/copy");
     assert_eq!(listing(&shell, "copy"), original);
 
+    // An empty or another directory at the same path is another source.
+    shell.output_of("mv source away; mkdir source");
+    assert_refused("import data --from source", "--replace");
+    shell.output_of("touch source/other");
+    assert_refused("import data --from source", "--replace");
+    volume("import other --from a:$PWD/source");
+    shell.output_of("rm source/other");
+    assert_refused("import other --from a:$PWD/source", "--replace");
+    shell.output_of("minictl delete pvc other; rmdir source; mv away source");
+
     // What a pod has written is replaced only on request, and comes back.
     shell.output_of("minictl apply -f pod.yaml; minictl wait pod/app --for=condition=Ready");
     shell.output_of("minictl exec app -- sh -c 'echo four >>/data/rows'");
@@ -92,6 +103,7 @@ async fn imports_and_exports_are_repeatable_and_lose_nothing() {
     assert!(volume("--as anna -n team import own --from source").contains("were left out (entries: 1)"));
     assert_refused("--as anna -n team export own --to a:$PWD/stolen", "may not mount");
     assert_refused("--as anna export data --to stolen", "anna");
+    assert_refused("--as victor -n team export own --to stolen", "victor");
     volume("--as anna -n team export own --to own");
     assert_eq!(shell.output_of("stat -c %u:%a own own/setuid"), "999:700\n999:755\n");
 
@@ -141,6 +153,15 @@ async fn compose_imports_dockers_volumes_and_shares_no_data_with_its_containers(
         assert_says(command, false, "Docker still runs old");
     }
     assert_says("start --share-with-docker", true, "started");
+
+    let labels = serde_json::json!({"Labels": {"com.docker.compose.project": "shop"}});
+    let mounts = serde_json::json!([{"Name": "shop_db", "RW": true}]);
+    let own = serde_json::json!([{"Name": "/own", "State": {"Running": true}, "Config": labels, "Mounts": mounts}]);
+    shell.save("containers.json", &own.to_string());
+    assert_says("up", true, "Docker runs own of this project");
+
+    let typo = shell.run("minictl volume export db -n shop --to docker:shop-db --replace --engine $PWD/engine");
+    assert!(typo.as_ref().is_err_and(|error| error.contains("no Docker volume")), "{typo:?}");
 
     cluster.local.stop().expect("taken down");
 }

@@ -96,7 +96,7 @@ impl Import<'_> {
         // A wrong source must not change the PVC.
         if let Some((host, path)) = transfer.host() {
             let work = TransferWork::SendHostPath { path: path.to_owned(), is_live: transfer.start.is_live };
-            self.sender.insert(transfer.open(host, &work).await?).until_measured(client).await?;
+            self.sender.insert(transfer.open(host, &work).await?).until_measured(client, &mut self.origin).await?;
         }
         if transfer.start.adds_entry {
             return self.add_entry(client).await;

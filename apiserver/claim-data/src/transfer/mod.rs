@@ -112,9 +112,9 @@ async fn export(transfer: &Transfer<'_>, node: &str, client: &mut ClientEnd) -> 
         owner: start.owner.map(|owner| (owner.user, owner.group)),
     };
     let mut sender = transfer.open(node, &work).await?;
-    sender.until_measured(client).await?;
+    let mut origin = format!("claim {} {}", claim.uid(), start.sub_path);
+    sender.until_measured(client, &mut origin).await?;
 
-    let origin = format!("claim {} {}", claim.uid(), start.sub_path);
     let mut receiver = None;
     if let Some((host, path)) = transfer.host() {
         let work =

@@ -13,7 +13,7 @@ use minipod_proto::{
         VolumeTransferFrame, VolumeTransferReady, VolumeTransferResult, open_stream::Request, tunnel_frame::Frame,
         volume_transfer_frame::Frame as ClientFrame,
     },
-    volume_transfer::{TransferReport, TransferWork},
+    volume_transfer::{ClaimContent, TransferReport, TransferWork},
 };
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
@@ -82,8 +82,17 @@ impl NodeEnd {
     }
 
     /// Waits until a sender has opened its tree, and tells the client its size.
-    pub async fn until_measured(&mut self, client: &mut ClientEnd) -> JobResult<()> {
-        match self.report().await? {
+    ///
+    /// An empty tree is marked in `origin`. It may be a disk that is not mounted, so it must not count as the source of
+    /// an earlier copy, whose files it would delete.
+    pub async fn until_measured(&mut self, client: &mut ClientEnd, origin: &mut String) -> JobResult<()> {
+        let mut report = self.report().await?;
+        if report == TransferReport::Examined(ClaimContent::Empty) {
+            origin.insert_str(0, "empty ");
+            report = self.report().await?;
+        }
+
+        match report {
             TransferReport::Measured { bytes } => client.send(ClientFrame::TotalBytes(bytes)).await,
             _ => Err(self.unexpected()),
         }

@@ -210,7 +210,12 @@ pub async fn export(connection: &Connection, options: &ExportArgs) -> Result<(),
             }
 
             if engine.volumes()?.iter().all(|volume| volume.name != *name) {
+                if options.replace {
+                    let hint = "check the name with `docker volume ls`, or omit --replace to create the volume";
+                    return Err(CliError::failed(format!("there is no Docker volume {name:?} to replace"), hint));
+                }
                 engine.create_volume(name)?;
+                print_note!("Docker had no volume {name}, so it was created");
             }
             find_volume(&engine, name)?.location(connection, claim.node()).await?
         }

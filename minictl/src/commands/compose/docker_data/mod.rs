@@ -110,7 +110,7 @@ pub async fn gather(
 
     let ProjectClaims { empty, filled } = ProjectClaims::read(context, layout, plan).await?;
     let mut uses = sharing::uses_of_mounts(context, layout, plan);
-    if empty.is_empty() && uses.is_empty() && !args.import_volumes {
+    if empty.is_empty() && filled.is_empty() && uses.is_empty() && !args.import_volumes {
         return Ok(DockerData::default());
     }
 
@@ -125,6 +125,9 @@ pub async fn gather(
             return Ok(DockerData::default());
         }
     };
+    if !filled.is_empty() {
+        warn_of_diverging_data(&context.project.name, &containers);
+    }
     let volumes = if empty.is_empty() && !args.import_volumes { Vec::new() } else { engine.volumes()? };
 
     let mut found = sources::of_named(context.project, layout, &volumes);
@@ -173,20 +176,37 @@ pub async fn check_start(
     project: &str,
     workloads: impl Iterator<Item = &Object>,
 ) -> Result<(), CliError> {
-    let uses: Vec<DataUse> =
-        workloads.filter(|workload| is_stopped(workload)).flat_map(sharing::uses_of_workload).collect();
-    if uses.is_empty() || args.share_with_docker {
+    let stopped: Vec<&Object> = workloads.filter(|workload| is_stopped(workload)).collect();
+    if stopped.is_empty() {
         return Ok(());
     }
 
     let engine = VolumeEngine::find(args.engine.as_deref());
     let mut containers = engine.and_then(|engine| engine.containers().ok()).unwrap_or_default();
     containers.retain(EngineContainer::is_running);
-    let Err(refusal) = check_sharing(project, false, &uses, &containers) else { return Ok(()) };
+    warn_of_diverging_data(project, &containers);
+
+    let uses: Vec<DataUse> = stopped.into_iter().flat_map(sharing::uses_of_workload).collect();
+    let Err(refusal) = check_sharing(project, args.share_with_docker, &uses, &containers) else { return Ok(()) };
 
     // On a machine that is no node, the same path means other files.
     let connection = connection.in_namespace(&object_name(project));
     if on_this_node(&connection, &uses[0].path, None).await.is_some() { Err(refusal) } else { Ok(()) }
+}
+
+/// The project runs in Docker too, as after a way back. Its volumes there are separate from the PVCs.
+fn warn_of_diverging_data(project: &str, containers: &[EngineContainer]) {
+    let own = containers.iter().filter(|container| container.is_running() && container.project() == Some(project));
+    for container in own {
+        if container.mounts().iter().any(|mount| mount.is_writable && !mount.name.is_empty()) {
+            print_warning!(
+                "Docker runs {} of this project on its own volumes, so the services here may have older data. To copy \
+                 Docker's, stop both, and use `minictl volume import CLAIM -n {} --from docker:VOLUME --replace`",
+                container.name(),
+                object_name(project)
+            );
+        }
+    }
 }
 
 /// `--import-volumes` must not seem to have worked if it copies nothing.

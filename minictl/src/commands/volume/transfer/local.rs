@@ -1,9 +1,10 @@
 //! This machine's end of an import or export. [`LocalEnd::run`] blocks.
 
 use std::io::{Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use minipod_proto::v1::{VolumeTransferReady, VolumeTransferStart};
 use minipod_tree_copy::{Destination, Ending, Filter, Incoming, Memory, OpenDirectory, Outgoing, Totals};
@@ -93,10 +94,16 @@ impl LocalSource {
         self.file_name.as_deref()
     }
 
-    /// The same path on another machine is another source.
+    /// The same path is another source on another machine, or if it now names another or an empty directory, such as
+    /// the mount point of a missing disk.
     pub fn origin(&self) -> String {
         let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        format!("{} {}", machine.trim(), self.root.display())
+        let identity = self.root.metadata().ok().map(|metadata| (metadata.ino(), metadata.created().ok()));
+        let (inode, created) = identity.unwrap_or_default();
+        let created_ns = created.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default().as_nanos();
+        let is_empty = std::fs::read_dir(&self.root).is_ok_and(|mut entries| entries.next().is_none());
+
+        format!("{} {inode} {created_ns} {is_empty} {}", machine.trim(), self.root.display())
     }
 
     fn send(
