@@ -75,6 +75,7 @@ async fn assert_same_in_minipod(scenarios: &[Scenario]) {
         environment: vec![("MINIPOD_SERVER", cluster.local.server().to_owned()), ("MINIPOD_ENGINE", "none".to_owned())],
         machine: Machine { netns: Some(names.netns(0)), address: names.node_ip(0).to_string() },
         app_keys: "",
+        cleanup: "",
     };
 
     let results = map_in_parallel(scenarios, |scenario| {

@@ -43,6 +43,8 @@ pub struct Engine {
     pub machine: Machine,
     /// More keys for the preamble's `app`.
     pub app_keys: &'static str,
+    /// A script that removes what `down` leaves of a project.
+    pub cleanup: &'static str,
 }
 
 impl Engine {
@@ -53,6 +55,8 @@ impl Engine {
             machine: Machine { netns: None, address: "127.0.0.2".to_owned() },
             // Docker would forward unknown names to the machine's nameserver.
             app_keys: "  dns: [127.0.0.1]\n  pull_policy: never\n",
+            // `down` keeps a network that the last file no longer uses.
+            cleanup: r#"docker network ls --quiet --filter "name=^$PROJECT[-_]" | xargs -r docker network rm"#,
         }
     }
 }
@@ -171,6 +175,7 @@ impl<'a> Project<'a> {
 impl Drop for Project<'_> {
     fn drop(&mut self) {
         self.shell("[ ! -d other ] || other down --volumes; compose down --volumes --remove-orphans");
+        self.shell(self.engine.cleanup);
     }
 }
 
