@@ -38,7 +38,7 @@ impl HealthLimits {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::{Resource, v1::ProbeFailure};
+    use minipod_proto::v1::ProbeFailure;
     use serde_json::json;
 
     use super::*;
