@@ -78,6 +78,8 @@ fn compose_has_the_short_flags_of_docker_and_of_earlier_releases() {
 
     let error = Cli::command().try_get_matches_from(["minictl", "compose", "up", "-V"]).expect_err("not supported");
     assert_eq!(error.exit_code(), 2);
+    let error = Cli::command().try_get_matches_from(["minictl", "compose", "up", "--version"]).expect_err("no command");
+    assert_eq!(error.kind(), clap::error::ErrorKind::DisplayVersion);
 }
 
 #[test]

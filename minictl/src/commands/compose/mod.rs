@@ -44,7 +44,7 @@ mod stored;
 mod tests;
 mod up;
 
-use clap::{ArgMatches, Args, FromArgMatches, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, Subcommand};
 
 use self::daily::{build, exec, lifecycle, logs, ls, ps};
 use crate::connection::{self, ConnectionArgs};
@@ -65,7 +65,7 @@ pub struct ComposeArgs {
 enum ComposeCommand {
     /// Build and start services, wait until they are ready, and remove those deleted from the Compose files.
     // In Docker, -V renews anonymous volumes. It must not print the version and succeed.
-    #[command(disable_version_flag = true)]
+    #[command(disable_version_flag = true, arg = long_version_flag())]
     Up(up::ComposeUpArgs),
     /// Stop and remove services. Volumes are kept unless you pass --volumes.
     Down(down::ComposeDownArgs),
@@ -94,6 +94,10 @@ enum ComposeCommand {
     /// List the projects in the cluster.
     #[command(alias = "list")]
     Ls(ls::ComposeLsArgs),
+}
+
+fn long_version_flag() -> Arg {
+    Arg::new("version").long("version").action(ArgAction::Version).help("Print version")
 }
 
 /// The names of the services in the Compose files, for shell completion. `matches` are those of `compose`.
