@@ -1,6 +1,6 @@
-//! The benchmark `volumes`: volume moves, imports and backups compared with rsync and restic, and the costs of a standby copy
-//! (an asynchronous replica on a second node). Each part has a cluster of its own, with default settings. All data is
-//! random, so nothing compresses or deduplicates it.
+//! The benchmark `volumes`: volume moves, imports and backups compared with rsync and restic, and the costs of a
+//! standby copy (an asynchronous replica on a second node). Each part has a cluster of its own, with default settings.
+//! All data is random, so nothing compresses or deduplicates it.
 
 mod copies;
 mod memory;
