@@ -80,6 +80,8 @@ fn replace(page: &Page, a: &Machine, b: &Machine, c: &Machine) {
     // Each letter is an invariant that `minictl check` reports. B is left out, because it depends on the host's free
     // disk space.
     c.until("{ minictl check || true; } | grep -c '^[SDCOIARNVE]  holds' | grep -x 10");
+    c.until(&page.take("minictl network status"));
+    c.until(&page.take("minictl problems"));
 }
 
 fn change_address(machine: &Machine, address: &str) {
