@@ -44,6 +44,9 @@ pub const PASSWORD_KEY: &str = "password";
 /// The key in that Secret with the passwords of individual namespaces, one per line. A destination that has this key
 /// and no [`PASSWORD_KEY`] is read-only, and restores only those namespaces.
 pub const NAMESPACE_PASSWORDS_KEY: &str = "namespace-passwords";
+/// The annotation of that Secret with a JSON map from each password that a user has printed or supplied to the time of
+/// that event. The keys are namespaces, and the empty key is the cluster password. Earlier releases do not write it.
+pub const PASSWORD_EXPORTS: &str = "minipod.dev/password-exports";
 /// The keys in the Secret of an S3 destination. The last one is optional.
 pub const S3_KEYS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "ca.crt"];
 /// An additional optional key in that Secret, for temporary credentials.
@@ -216,6 +219,15 @@ impl DestinationSpec {
     pub fn admits(&self, namespace: &str) -> bool {
         namespace.is_empty() || self.namespaces.is_empty() || self.namespaces.iter().any(|name| name == namespace)
     }
+
+    /// The directory or the bucket as a single string. Destinations with the same address have the same files.
+    pub fn address(&self) -> String {
+        let parts = match (&self.directory, &self.s3) {
+            (Some(directory), _) => vec![&directory.node, &directory.path],
+            (None, s3) => s3.iter().flat_map(|s3| [&s3.endpoint, &s3.bucket, &s3.prefix]).collect(),
+        };
+        Vec::from_iter(parts.into_iter().map(|part| part.trim_matches('/'))).join("/")
+    }
 }
 
 /// The results of a destination's daily maintenance, which verifies backups and frees space.
@@ -245,6 +257,55 @@ pub struct CareRecord {
     /// repository.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub damage: BTreeMap<String, String>,
+    /// The intact backups that the API server has last seen in the destination.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub contents: Option<DestinationContents>,
+}
+
+/// What a destination could restore. Earlier releases drop it when they write a [`CareRecord`], so it never outlives a
+/// change that they make.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct DestinationContents {
+    /// The [`DestinationSpec::address`] at which the backups were seen. They do not count for any other.
+    pub address: String,
+    /// The type of a directory's file system, such as `ext4` or `nfs4`. `None` if its node has not reported it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_system: Option<String>,
+    /// By namespace. The empty key is the cluster's repository.
+    pub repositories: BTreeMap<String, RepositoryContents>,
+}
+
+/// What one repository could restore.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RepositoryContents {
+    /// The backups that have the newest intact copy of something, the newest first.
+    pub backups: Vec<IntactBackup>,
+}
+
+/// The parts of a backup that have no known damage, and that no newer backup has.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct IntactBackup {
+    pub name: String,
+    /// When the backup began.
+    pub time: Time,
+    /// Whether it has all objects of its namespace, or the cluster's datastore.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_objects: bool,
+    /// The uids of the PVCs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<String>,
+    /// The ids of the versions of cluster images.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<String>,
+    /// When a check last read all of its data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verified_at: Option<Time>,
+    /// When a check last read a part of the repository's data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sampled_at: Option<Time>,
 }
 
 impl BackupDestination {
