@@ -201,7 +201,7 @@ fn entries(dir: &Path) -> impl Iterator<Item = String> + use<> {
 }
 
 /// The id of the mount that a directory is on, as in the first column of mountinfo.
-fn mount_id(dir: &Path) -> io::Result<u64> {
+pub(crate) fn mount_id(dir: &Path) -> io::Result<u64> {
     let dir = File::open(dir)?;
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", dir.as_raw_fd()))?;
     let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok());
