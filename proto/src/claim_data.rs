@@ -75,6 +75,16 @@ pub struct DataRecord {
     /// stored again only when one of them fails or finds a change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub standby_idle: bool,
+    /// When the standby's node last read its whole copy from disk and found it intact, by that node's clock. Later
+    /// changes are not covered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby_verified_at: Option<Time>,
+    /// The node whose standby copy is damaged and has not been deleted yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby_damaged_on: Option<String>,
+    /// What is damaged on the disk that the pods use, with the name of its image file.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub volume_damage: String,
     /// Why the last standby sync failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub standby_problem: String,
@@ -87,6 +97,10 @@ pub struct DataRecord {
     /// All other copies that nodes may have: partial, replaced or unused ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub spares: Vec<Spare>,
+    /// The directories of earlier PVCs with this namespace and name that nothing owns: their paths, by node. The PVC may
+    /// have started empty by mistake.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub orphans: BTreeMap<String, String>,
     /// The newest complete backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<LastBackup>,
@@ -302,6 +316,12 @@ impl DataRecord {
     pub fn clear_standby_problem(&mut self) {
         self.standby_problem_code = None;
         self.standby_problem.clear();
+    }
+
+    /// Whether the complete standby copy is known to be damaged.
+    #[must_use]
+    pub fn is_standby_damaged(&self) -> bool {
+        self.standby.as_ref().is_some_and(|copy| self.standby_damaged_on.as_ref() == Some(&copy.node))
     }
 
     /// The destination in which the PVC's newest backup is damaged.

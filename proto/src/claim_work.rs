@@ -116,6 +116,9 @@ pub enum Work {
     CheckStandby { claim: CopyName, snapshot: u64, current_at_ms: Option<i64> },
     /// Reads the whole standby copy from the node's disk, verifies its checksums, and reports [`Report::Verified`].
     VerifyStandby { claim: CopyName },
+    /// Reports [`Report::Health`] for the disk with the PVC's directory or its standby copy, without reading it. Needs
+    /// [`crate::features::VOLUME_SCRUBS`].
+    CheckHealth { claim: CopyName },
     /// Needs [`crate::features::HOST_PATHS`].
     HostPaths(HostPathWork),
 }
@@ -214,6 +217,8 @@ pub enum Report {
     Verified {
         is_intact: bool,
     },
+    /// `None` if the agent has not verified the disk since it started.
+    Health(Option<DiskHealth>),
     Located {
         is_same_file: bool,
     },
@@ -221,6 +226,18 @@ pub enum Report {
     Replaced {
         paths: Vec<String>,
         kept_in: Vec<String>,
+    },
+}
+
+/// The result of reading a whole disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskHealth {
+    Intact {
+        verified_at_ms: i64,
+    },
+    /// `message` names the image file, and what is wrong with it.
+    Damaged {
+        message: String,
     },
 }
 

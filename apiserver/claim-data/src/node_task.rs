@@ -160,6 +160,7 @@ fn tenant_of(work: &Work) -> Tenant {
         Work::Promote { .. }
         | Work::Inspect { measure_ms: 0, .. }
         | Work::CheckStandby { current_at_ms: None, .. }
+        | Work::CheckHealth { .. }
         | Work::ServeDirectory { .. }
         | Work::HostPaths(HostPathWork::Locate { .. })
         | Work::ProvideImage(_) => None,

@@ -144,6 +144,7 @@ impl ClaimData {
                 let disk = claim_copies.standby_disk(&claim)?;
                 link.report(&Report::Verified { is_intact: verify::is_intact(&disk, &link.stop)? })
             }
+            Work::CheckHealth { .. } => link.report(&Report::Health(None)),
             Work::Promote { claim, snapshot, next_epoch } => link.report(&sealed(
                 self.with_lock(&claim, || standby::promote(claim_copies, &claim, snapshot, next_epoch))?,
             )),
