@@ -110,6 +110,9 @@ pub struct DataRecord {
     /// The destination, if `backup_problem` is about corruption. Read it through [`DataRecord::damaged_destination`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_damaged_in: Option<String>,
+    /// The nodes that were to store the PVC's backups when it was created. The scheduler prefers others for its data.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backup_nodes: Vec<String>,
 }
 
 /// What is wrong with a PVC's standby copy.

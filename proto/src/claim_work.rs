@@ -79,6 +79,8 @@ pub enum Work {
     Send { claim: CopyName },
     /// Receives the passes into the node's partial copy. [`Order::Seal`] comes before the last pass.
     Receive { claim: CopyName },
+    /// As `Receive`, into a new disk of `disk_bytes`: for a PVC with a standby copy whose node cannot take snapshots.
+    ReceiveIntoDisk { claim: CopyName },
     /// Snapshots the disks at the same instant, and reports the snapshot number in [`Report::Snapshots`]. Keeps only
     /// two earlier snapshots: the newest, and the one that the API server has `recorded`.
     Snapshot { claims: Vec<CopyName>, recorded: u64 },
@@ -97,6 +99,8 @@ pub enum Work {
     Restore { claim: CopyName, snapshot: String, source: String, password: Password },
     /// Reports [`Report::Passed`] if a directory exists, and then serves its files as a backup destination.
     ServeDirectory { path: String },
+    /// Reports [`Report::FileSystem`] for the directory of a backup destination.
+    DescribeDirectory { path: String },
     /// Renames a directory that is no longer the PVC's, and reports its new path in [`Report::Sealed`].
     Retire { claim: CopyName },
     /// Deletes a copy that no pod mounts. `present_epoch` is the PVC's current epoch, or `None` if the PVC is deleted.
@@ -219,6 +223,14 @@ pub enum Report {
     },
     /// `None` if the agent has not verified the disk since it started.
     Health(Option<DiskHealth>),
+    /// Before the first [`Report::Passed`]: the sender can read the volume only as it was at `time_ms`.
+    OlderData {
+        time_ms: i64,
+    },
+    /// The type of a mounted file system, such as `ext4` or `nfs4`.
+    FileSystem {
+        kind: String,
+    },
     Located {
         is_same_file: bool,
     },

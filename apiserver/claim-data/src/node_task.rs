@@ -162,6 +162,7 @@ fn tenant_of(work: &Work) -> Tenant {
         | Work::CheckStandby { current_at_ms: None, .. }
         | Work::CheckHealth { .. }
         | Work::ServeDirectory { .. }
+        | Work::DescribeDirectory { .. }
         | Work::HostPaths(HostPathWork::Locate { .. })
         | Work::ProvideImage(_) => None,
         Work::Inspect { claims, .. } | Work::Snapshot { claims, .. } => {
@@ -170,6 +171,7 @@ fn tenant_of(work: &Work) -> Tenant {
         Work::Backup { claims, .. } => claims.first().map(|source| &source.claim),
         Work::Send { claim }
         | Work::Receive { claim }
+        | Work::ReceiveIntoDisk { claim }
         | Work::SendSnapshot { claim, .. }
         | Work::ReceiveSnapshot { claim, .. }
         | Work::CompareSnapshot { claim, .. }

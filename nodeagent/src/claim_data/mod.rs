@@ -17,12 +17,14 @@
 //! | `deleted.rs` | remembers deleted PVCs, so that a late transfer creates no copy |
 //! | `pause.rs` | freezes the pods that use some PVCs, for a limited time |
 //! | `backup.rs` | backs up and restores |
+//! | `file_system.rs` | identifies the file system of a backup destination |
 //! | `host_paths.rs` | finds, measures and restores the host paths that a PVC stands for |
 
 mod backup;
 pub mod channel;
 mod copies;
 mod deleted;
+mod file_system;
 mod host_paths;
 mod idle;
 mod import_export;
@@ -109,10 +111,8 @@ impl ClaimData {
                 link.report(&Report::Inspected(claim_copies.inspect(&claims, Duration::from_millis(measure_ms))?))
             }
             Work::Send { claim } => transfer::send(claim_copies, &claim, link),
-            Work::Receive { claim } => self.with_partial_lock(&claim, || {
-                self.check_not_deleted(&claim)?;
-                transfer::receive(claim_copies, &claim, link)
-            }),
+            Work::Receive { claim } => self.receive(&CopyName { disk_bytes: None, ..claim }, link),
+            Work::ReceiveIntoDisk { claim } => self.receive(&claim, link),
             Work::Snapshot { claims, recorded } => {
                 let _guards = claims.iter().map(|claim| self.lock_claim(claim)).collect::<Result<Vec<_>, _>>()?;
                 link.report(&Report::Snapshots(vec![standby::snapshot(
@@ -167,6 +167,7 @@ impl ClaimData {
                 })
             }
             Work::ServeDirectory { path } => backup::serve_directory(path.as_ref(), link),
+            Work::DescribeDirectory { path } => link.report(&file_system::describe(path.as_ref())?),
             Work::Retire { claim } => link.report(&sealed(self.with_lock(&claim, || claim_copies.retire(&claim))?)),
             Work::Remove { claim, role, present_epoch } => {
                 if present_epoch.is_none() && matches!(role, Role::Standby | Role::Partial) {
@@ -184,6 +185,13 @@ impl ClaimData {
             Work::ProvideImage(_) => Err(Status::invalid_argument("an image is no copy of a claim")),
             Work::HostPaths(work) => self.perform_on_host_paths(work, link),
         }
+    }
+
+    fn receive(&self, claim: &CopyName, link: OperationChannel) -> Result<(), Status> {
+        self.with_partial_lock(claim, || {
+            self.check_not_deleted(claim)?;
+            transfer::receive(&self.claim_copies, claim, link)
+        })
     }
 
     fn perform_on_host_paths(&self, work: HostPathWork, link: OperationChannel) -> Result<(), Status> {
