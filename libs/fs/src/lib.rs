@@ -16,5 +16,7 @@ pub mod lookup;
 pub mod mountinfo;
 pub mod remove;
 pub mod replace;
+mod unwritable;
 
 pub use error::{FileError, file_error, ignore_absence};
+pub use unwritable::{ignore_disk_failure, is_disk_failure};
