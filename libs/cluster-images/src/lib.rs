@@ -23,7 +23,7 @@ mod table;
 mod tests;
 mod work;
 
-pub use node_local::{node_local_names, node_local_warning};
+pub use node_local::{BUNDLED_IMAGES, node_local_names, node_local_warning};
 pub use object::{
     AVAILABLE, ClusterImage, ClusterImageSpec, ClusterImageStatus, ImageBlob, ImageExpiry, ImageLayer, ImageVersion,
     REDUNDANT, WANTED_COPIES, can_hold_replicas, is_digest, object_name, version_for,

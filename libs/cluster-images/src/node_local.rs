@@ -8,7 +8,7 @@ use minipod_proto::{images, v1::Node};
 use crate::ClusterImage;
 
 /// Every installation has the archives of these images.
-const BUNDLED_IMAGES: [&str; 2] = ["minipod.local/busybox", "minipod.local/toolbox"];
+pub const BUNDLED_IMAGES: [&str; 2] = ["minipod.local/busybox", "minipod.local/toolbox"];
 
 /// The names of the images that nodes list in their status, and that neither a registry nor the cluster can supply.
 pub fn node_local_names<'a>(

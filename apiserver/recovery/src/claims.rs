@@ -1,0 +1,117 @@
+//! Whether the data of a PersistentVolumeClaim (PVC) would survive the loss of its node: in a backup, or in a *standby
+//! copy*, its replica on a second node.
+
+use std::cmp::Reverse;
+
+use minipod_proto::{
+    Resource,
+    claim_data::DataRecord,
+    claims::Directory,
+    v1::{PersistentVolumeClaim as Claim, RecoveryCopy, Time, recovery_copy, recovery_gap::Effect, recovery_part},
+};
+
+use crate::{
+    commands::minictl,
+    context::{Content, Context, Need},
+    report::{Gap, GapReason, Part, copy_at},
+};
+
+pub(crate) fn assess(context: &Context<'_>, claim: &Claim) -> Part {
+    let label = format!("claim {}", claim.name());
+
+    // A backup on the node that has lost the data is as good as any other.
+    let node = if claim.is_lost() { None } else { claim.node() };
+    let need = Need {
+        content: Content::Claim(claim.meta()),
+        label: &label,
+        namespace: claim.namespace(),
+        created: claim.meta().creation_timestamp.unwrap_or_default(),
+        node,
+    };
+
+    let mut part = Part::new(recovery_part::Kind::Claim, claim.name(), node);
+    if !claim.is_directory() {
+        part.gaps.extend(claim.is_bound().then(|| external_volume(context, &need)));
+    } else if claim.data().awaits_restore {
+        part.gaps.push(awaited_restore(claim));
+    } else if has_data(claim) {
+        add_copies(context, &need, claim, &mut part);
+    }
+
+    part
+}
+
+fn has_data(claim: &Claim) -> bool {
+    claim.node().is_some() && (claim.directory() != Directory::NotMade || claim.host_paths().is_some())
+}
+
+fn add_copies(context: &Context<'_>, need: &Need<'_>, claim: &Claim, part: &mut Part) {
+    let data = claim.data();
+    part.copies = context.backups(need);
+    let has_backup = !part.copies.is_empty();
+
+    // A standby copy of a PVC that stands for host paths has only the PVC's own, empty directory.
+    if data.host_paths.is_none() {
+        part.copies.extend(standby_copy(context, &data));
+        part.copies.sort_by_key(|copy| Reverse(copy.time.map_or(i64::MAX, |time| time.seconds)));
+    }
+
+    if part.copies.is_empty() {
+        part.gaps.push(missing_copy(context, need, claim));
+    } else {
+        part.gaps.extend(context.missing_schedule(need, has_backup));
+    }
+}
+
+fn standby_copy(context: &Context<'_>, data: &DataRecord) -> Option<RecoveryCopy> {
+    let standby = data.standby.as_ref()?;
+    if data.is_standby_damaged() || context.ready_node(&standby.node).is_none() {
+        return None;
+    }
+
+    Some(RecoveryCopy {
+        time: (!data.standby_idle).then(|| Time::from_unix_ms(standby.time_ms())),
+        verified_at: data.standby_verified_at,
+        ..copy_at(recovery_copy::Kind::Standby, &standby.node)
+    })
+}
+
+fn missing_copy(context: &Context<'_>, need: &Need<'_>, claim: &Claim) -> Gap {
+    let data = claim.data();
+    let mut gap = context.missing_backup(need);
+
+    let may_move =
+        data.host_paths.is_none() && need.node.is_some_and(|node| context.has_schedulable_node_besides(node));
+    if gap.reason == GapReason::BackupOnSameMachine && may_move && context.destination_for(need).is_none() {
+        gap.commands = vec![minictl(&["volume", "move", claim.name(), "-n", claim.namespace()])];
+    }
+
+    if data.standby_policy().is_some() {
+        let state = match &data.standby {
+            _ if data.is_standby_damaged() => "is damaged".to_owned(),
+            Some(standby) => format!("is on node {}, which is not ready", standby.node),
+            None => "is not complete".to_owned(),
+        };
+        gap.cause = format!("{}, and its standby copy {state}", gap.cause);
+    }
+
+    gap
+}
+
+fn external_volume(context: &Context<'_>, need: &Need<'_>) -> Gap {
+    let is_unexpected = context.is_scheduled(need);
+    let advice = if is_unexpected { ", and add it to the backup plan's spec.exclude" } else { "" };
+    let cause = format!(
+        "backups leave out {}, which is no directory of a node; protect its volume with other tools{advice}",
+        need.label
+    );
+
+    Gap { is_unexpected, ..Gap::new(Effect::Unknown, GapReason::ExternalVolume, cause, Vec::new()) }
+}
+
+fn awaited_restore(claim: &Claim) -> Gap {
+    let cause = format!("claim {} waits for its restore", claim.name());
+    let command = minictl(&["backup", "restore", "latest", "--claim", claim.name(), "-n", claim.namespace()]);
+
+    Gap::new(Effect::Unknown, GapReason::AwaitsRestore, cause, vec![command])
+}
