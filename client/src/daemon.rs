@@ -2,7 +2,8 @@
 //! Public names call them a *login*.
 //!
 //! A new daemon *joins* the cluster by presenting a join token to an API server, which issues its first certificate.
-//! After that, the daemon renews the certificate automatically.
+//! After that, the daemon renews the certificate automatically. The kubeconfig and the two files beside it each have a
+//! second copy, from which they are repaired.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures_util::future::BoxFuture;
 use minipod_component_base::backoff::Backoff;
 use minipod_component_base::ip;
-use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
+use minipod_fs::replace::{Fsync, sync_parent};
 use minipod_identity::authority::signing_request;
 use minipod_identity::credentials::Credentials;
 use minipod_identity::join::{BootstrapToken, JoinToken};
@@ -21,6 +22,8 @@ use minipod_identity::tls::{TlsError, Trust};
 use minipod_identity::{Certificate, KeyAndCertificate};
 use minipod_proto::v1::identities_client::IdentitiesClient;
 use minipod_proto::v1::{JoinPreview, JoinRequest, JoinResponse, JoiningMachine, RenewRequest, SharedFilesResponse};
+use minipod_scrub::Area;
+use minipod_scrub::protected::ProtectedFile;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -39,6 +42,9 @@ const RENEW_AGAIN_DELAY: Duration = Duration::from_secs(60);
 /// How often a daemon checks the wall clock for a due renewal. One long sleep would miss clock steps and time spent
 /// suspended.
 const CHECK_CLOCK_EVERY: Duration = Duration::from_secs(5);
+
+/// What to do when a kubeconfig and its copy are both lost.
+const JOIN_AGAIN: &str = "get a token with `minictl token create` on an API server, and run `minictl join TOKEN` here";
 
 /// A daemon's kubeconfig and credentials.
 #[derive(Debug, Clone)]
@@ -87,9 +93,14 @@ impl DaemonLogin {
     /// When the file is invalid, or the API server rejects the daemon. Unreachable API servers are not an error: the
     /// function retries until one responds.
     pub async fn open(path: &Path, token: Option<&JoinToken>, name: &str) -> Result<Option<DaemonLogin>, JoinError> {
-        if let Some(token) = token.filter(|token| !path.exists() || !was_used(path, token)) {
+        // Reading the files repairs them, and lets the scrubber know of them.
+        let has_file = read_kubeconfig(path).is_some();
+        let used_token = token_file(path).read().unwrap_or_default();
+        let _ = saved_machine_id(path);
+
+        if let Some(token) = token.filter(|token| !has_file || used_token != token.bootstrap.id.as_bytes()) {
             match DaemonLogin::join(path, token, name).await {
-                Err(JoinError::Refused(why)) if path.exists() => {
+                Err(JoinError::Refused(why)) if has_file => {
                     tracing::warn!(why, "the cluster refuses the join token, so the daemon keeps its credentials");
                     mark_used(path, token)?;
                 }
@@ -97,12 +108,9 @@ impl DaemonLogin {
             }
         }
 
-        if !path.exists() {
-            return Ok(None);
-        }
-
-        let file = Kubeconfig::read(path)?;
-        let login = file.login(None, path)?;
+        let Some(file) = read_kubeconfig(path) else { return Ok(None) };
+        let file = file.map_err(with_remedy)?;
+        let login = file.login(None, path).map_err(with_remedy)?;
         let servers = file.servers().map(str::to_owned).collect();
         Ok(Some(DaemonLogin { path: path.to_owned(), credentials: Credentials::of(&login)?, servers }))
     }
@@ -123,10 +131,8 @@ impl DaemonLogin {
         let (key, reply) = request_certificate(path, token, name, false, joining).await?;
         let JoinResponse { certificate, authority, .. } = reply.response;
         let servers = urls_like(&token.servers, &reply.server);
-        write(
-            path,
-            &Kubeconfig::new(&servers, &authority, "daemon", &KeyAndCertificate { certificate, key }).to_yaml(),
-        )?;
+        let kubeconfig = Kubeconfig::new(&servers, &authority, "daemon", &KeyAndCertificate { certificate, key });
+        write(&kubeconfig_file(path), &kubeconfig.to_yaml())?;
         mark_used(path, token)
     }
 
@@ -171,7 +177,7 @@ impl DaemonLogin {
     /// Reads the file's certificate, and uses it for new connections. The file can change, because an API server writes
     /// it for the scheduler on the same machine.
     fn load(&self) -> Option<Certificate> {
-        let own = Kubeconfig::read(&self.path).and_then(|file| file.login(None, &self.path)).ok()?.certificate?;
+        let own = read_kubeconfig(&self.path)?.and_then(|file| file.login(None, &self.path)).ok()?.certificate?;
         if let Some(live) = &self.credentials.own {
             // After a failure, the previous certificate stays in use.
             let _ = live.replace(&own);
@@ -189,7 +195,8 @@ impl DaemonLogin {
                     Ok(reply) => {
                         let JoinResponse { certificate, authority, .. } = reply.into_inner();
                         let own = KeyAndCertificate { certificate, key };
-                        write(&self.path, &Kubeconfig::new(&self.servers, &authority, "daemon", &own).to_yaml())?;
+                        let kubeconfig = Kubeconfig::new(&self.servers, &authority, "daemon", &own);
+                        write(&kubeconfig_file(&self.path), &kubeconfig.to_yaml())?;
                         return Ok(self.credentials.own.as_ref().map_or(Ok(()), |live| live.replace(&own))?);
                     }
                     Err(status) => last_error = status,
@@ -308,9 +315,7 @@ pub fn this_machine() -> JoiningMachine {
 /// The secret id with which the daemon with this kubeconfig file has joined. `None` if it has never tried to.
 #[must_use]
 pub fn saved_machine_id(login: &Path) -> Option<String> {
-    let id = std::fs::read_to_string(login.with_extension("machine")).ok()?;
-
-    Some(id.trim().to_owned())
+    read_machine_id(&machine_id_file(login)).ok()
 }
 
 async fn dry_run(token: &JoinToken, request: JoinRequest) -> Result<JoinResponse, JoinError> {
@@ -403,45 +408,80 @@ fn with_timeouts(endpoint: Endpoint) -> Endpoint {
     endpoint.connect_timeout(TIMEOUT).timeout(TIMEOUT)
 }
 
-/// The file that records the id of the last used join token. The id is the public part of a token.
-fn token_file(login: &Path) -> PathBuf {
-    login.with_extension("joined")
+/// The kubeconfig of a daemon. Administrators and API servers write it too.
+fn kubeconfig_file(path: &Path) -> ProtectedFile {
+    credential_file(path.to_owned()).validated_by(Kubeconfig::is_usable).with_remedy(JOIN_AGAIN)
 }
 
-fn was_used(login: &Path, token: &JoinToken) -> bool {
-    std::fs::read_to_string(token_file(login)).is_ok_and(|id| id == token.bootstrap.id)
+/// The file that records the id of the last used join token. The id is the public part of a token.
+fn token_file(login: &Path) -> ProtectedFile {
+    credential_file(login.with_extension("joined"))
+}
+
+fn machine_id_file(login: &Path) -> ProtectedFile {
+    credential_file(login.with_extension("machine"))
+        .validated_by(|id| str::from_utf8(id).is_ok_and(|id| !id.trim().is_empty()))
+}
+
+fn credential_file(path: PathBuf) -> ProtectedFile {
+    ProtectedFile::new(path).in_area(Area::Keys).with_fsync(Fsync::Content).editable()
+}
+
+/// Reads a daemon's kubeconfig, or its copy. `None` if there is neither.
+fn read_kubeconfig(path: &Path) -> Option<Result<Kubeconfig, KubeconfigError>> {
+    // A pipe or a device can have no copy.
+    if path.exists() && !path.is_file() {
+        return Some(Kubeconfig::read(path));
+    }
+
+    match kubeconfig_file(path).read() {
+        Ok(bytes) => Some(Kubeconfig::from_bytes(bytes, path)),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        // The parser explains what is wrong with the file.
+        Err(_) => Some(Kubeconfig::read(path)),
+    }
+}
+
+fn with_remedy(error: KubeconfigError) -> KubeconfigError {
+    match error {
+        KubeconfigError::Content { path, why } => {
+            KubeconfigError::Content { path, why: format!("{why}; if the file is damaged, {JOIN_AGAIN}") }
+        }
+        unreadable => unreadable,
+    }
 }
 
 fn mark_used(login: &Path, token: &JoinToken) -> Result<(), JoinError> {
-    let path = token_file(login);
-    std::fs::write(&path, &token.bootstrap.id).map_err(|source| JoinError::Write { path, source })
+    write(&token_file(login), &token.bootstrap.id)
 }
 
 /// The secret id by which API servers recognise this machine. With it, the machine may repeat its request with the same
 /// token, and keeps its node's name when it joins again with a new token.
-fn machine_id(path: &Path) -> Result<String, JoinError> {
-    let file = path.with_extension("machine");
-    let failed = |source| JoinError::Write { path: file.clone(), source };
-    match std::fs::read_to_string(&file) {
-        Ok(id) if !id.trim().is_empty() => return Ok(id.trim().to_owned()),
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
-        _ => {}
+fn machine_id(login: &Path) -> Result<String, JoinError> {
+    let file = machine_id_file(login);
+    let failed = |source| JoinError::Write { path: file.path().to_owned(), source };
+    match read_machine_id(&file) {
+        Ok(id) => return Ok(id),
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(source) => return Err(KubeconfigError::Read { path: file.path().to_owned(), source }.into()),
     }
 
     let random =
         BootstrapToken::generate().ok_or_else(|| failed(std::io::Error::other("the system has no randomness")))?;
-    file.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
+    login.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
     write(&file, &random.secret)?;
     Ok(random.secret)
 }
 
-/// Replaces the file atomically, by a rename. Only its owner can read it.
-fn write(path: &Path, text: &str) -> Result<(), JoinError> {
-    replace(path, &path.with_extension("new"), text.as_bytes(), ReadableBy::Owner, Fsync::Content)
-        .map_err(|source| JoinError::Write { path: path.to_owned(), source })?;
+fn read_machine_id(file: &ProtectedFile) -> std::io::Result<String> {
+    Ok(String::from_utf8_lossy(&file.read()?).trim().to_owned())
+}
+
+fn write(file: &ProtectedFile, text: &str) -> Result<(), JoinError> {
+    file.write(text.as_bytes()).map_err(|source| JoinError::Write { path: file.path().to_owned(), source })?;
     // The cluster forgets the previous key the first time the daemon authenticates with the new one, so the rename must
     // survive a power loss. Some file systems cannot flush a directory.
-    let _ = sync_parent(path);
+    let _ = sync_parent(file.path());
     Ok(())
 }
 

@@ -32,6 +32,8 @@ fuzz_target!(|input: (Vec<String>, &[u8])| {
             written.push(change);
         }
     }
+    assert!(writer.verify(&fs::read(&path).expect("read")));
+
     File::options().append(true).open(&path).and_then(|mut file| file.write_all(damage)).expect("written");
     assert!(follower.read_updates().starts_with(&written));
     assert!(RulesReader::new(path).read_updates().get(1..).unwrap_or_default().starts_with(&written));

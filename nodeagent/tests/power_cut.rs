@@ -197,7 +197,7 @@ async fn check_after_boot(node: &mut Node, fake_registry: &FakeRegistry, boot: u
     let ips: BTreeSet<String> =
         uids.iter().map(|uid| node.api.status(uid).expect("known").pod_ip).filter(|ip| !ip.is_empty()).collect();
     assert_eq!(ips.len(), uids.len(), "{ips:?}");
-    let allocations = entries(&node.data_dir().join("ipam")).into_iter().flat_map(|range| entries(&range));
+    let allocations = entries(&node.data_dir().join("ipam")).into_iter().flat_map(|range| records(&range));
     let entry = |file: PathBuf| {
         let ip = file.file_name().expect("a name").to_string_lossy().into_owned();
         (std::fs::read_to_string(&file).expect("an entry"), ip)
@@ -210,7 +210,7 @@ async fn check_after_boot(node: &mut Node, fake_registry: &FakeRegistry, boot: u
     }
     let unexpected: Vec<_> = holders.keys().filter(|uid| !uids.contains(uid) && **uid != "uid-never").collect();
     assert!(unexpected.is_empty(), "{unexpected:?} have addresses");
-    assert_eq!(entries(&node.data_dir().join("users")).len(), 1, "one pod has users of its own");
+    assert_eq!(records(&node.data_dir().join("users")).len(), 1, "one pod has users of its own");
 
     // No partly unpacked image may remain. The content of every image must be correct, whether the agent fetched it
     // before the cut or fetches it now.
@@ -236,4 +236,9 @@ async fn end(node: &Node) {
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
     }
+}
+
+/// The files in a directory, without their second copies.
+fn records(dir: &std::path::Path) -> Vec<PathBuf> {
+    entries(dir).into_iter().filter(|path| path.extension().is_none_or(|extension| extension != "copy")).collect()
 }

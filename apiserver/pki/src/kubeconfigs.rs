@@ -14,6 +14,7 @@ use minipod_identity::{
     tls::Trust,
     user::{MASTERS, SCHEDULER},
 };
+use minipod_scrub::{Area, protected::ProtectedFile};
 
 use crate::PkiDirectory;
 
@@ -36,7 +37,8 @@ pub fn renew(
 ) -> Result<(), Box<dyn Error>> {
     let _changing = UPDATE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     for (file, user, group) in KUBECONFIGS {
-        let present = read(&directory.0.join(file), ca);
+        let path = directory.0.join(file);
+        let present = read(&path, ca);
         if present.as_ref().is_some_and(|present| is_current(present, server, now)) {
             continue;
         }
@@ -44,7 +46,7 @@ pub fn renew(
         let servers: Vec<String> = std::iter::once(server.to_owned()).chain(others).collect();
         let subject = Subject { name: user.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime: YEAR };
         let kubeconfig = Kubeconfig::new(&servers, ca.certificate(), user, &ca.issue(&subject, now)?);
-        directory.write_kubeconfig(file, &kubeconfig.to_yaml())?;
+        directory.write_kubeconfig(&protected(&path), &kubeconfig.to_yaml())?;
     }
 
     Ok(())
@@ -62,23 +64,31 @@ pub fn set_servers(
 ) -> Result<(), Box<dyn Error>> {
     let _changing = UPDATE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     for (file, user, _) in KUBECONFIGS {
-        let Some(mut context) = read(&directory.0.join(file), ca) else { continue };
+        let path = directory.0.join(file);
+        let Some(mut context) = read(&path, ca) else { continue };
         let before = std::mem::take(&mut context.other_servers);
         context.add_servers(servers.iter().cloned());
         if let Some(own) = &context.login.certificate
             && context.other_servers != before
         {
             let kubeconfig = Kubeconfig::new(&context.servers(), ca.certificate(), user, own);
-            directory.write_kubeconfig(file, &kubeconfig.to_yaml())?;
+            directory.write_kubeconfig(&protected(&path), &kubeconfig.to_yaml())?;
         }
     }
 
     Ok(())
 }
 
+/// An administrator deletes such a file to get a new certificate.
+fn protected(path: &Path) -> ProtectedFile {
+    let file = ProtectedFile::new(path).in_area(Area::Keys).validated_by(Kubeconfig::is_usable);
+    file.editable().deletable().with_remedy("the API server issues a new one within a minute; then run `minictl scrub`")
+}
+
 /// The current context of a file, if the file is a kubeconfig of this CA.
 fn read(path: &Path, ca: &CertificateAuthority) -> Option<ResolvedContext> {
-    let context = Kubeconfig::read(path).and_then(|file| file.resolve(None, path, None)).ok()?;
+    let file = Kubeconfig::from_bytes(protected(path).read().ok()?, path).ok()?;
+    let context = file.resolve(None, path, None).ok()?;
     (context.login.trust == Trust::Authorities(ca.certificate().to_owned())).then_some(context)
 }
 
@@ -105,6 +115,25 @@ mod tests {
             std::fs::read(dir.path().join("admin.conf")).expect("the file")
         });
         assert!(first == early && first != late);
+    }
+
+    #[test]
+    fn a_damaged_kubeconfig_keeps_its_key_and_a_deleted_one_gets_a_new_key() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let now = SystemTime::now();
+        let ca = CertificateAuthority::create(now).expect("a CA");
+        let directory = PkiDirectory(dir.path().to_owned());
+        let path = dir.path().join("admin.conf");
+        renew(&ca, &directory, "https://a:1", now).expect("written");
+        let first = std::fs::read(&path).expect("the file");
+
+        std::fs::write(&path, &first[..first.len() / 2]).expect("truncated");
+        renew(&ca, &directory, "https://a:1", now).expect("repaired");
+        assert!(std::fs::read(&path).expect("the file") == first);
+
+        std::fs::remove_file(&path).expect("removed");
+        renew(&ca, &directory, "https://a:1", now).expect("written");
+        assert!(std::fs::read(&path).expect("the file") != first);
     }
 
     #[test]

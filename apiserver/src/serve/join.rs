@@ -43,6 +43,11 @@ impl JoinFlags {
     /// When the cluster refuses the token or the name, the data directory belongs to another cluster, or a file cannot
     /// be read or written.
     pub async fn join_cluster(&self, config: &Config) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        // Reading the id of an earlier join repairs its file, and lets the scrubber know of it.
+        if config.pki.dir.is_dir() {
+            let _ = daemon::saved_machine_id(&config.pki.dir.join("join"));
+        }
+
         let Some(token) = &self.join else { return Ok(()) };
         let directory = PkiDirectory(config.pki.dir.clone());
         let other_cluster =

@@ -9,9 +9,10 @@ use std::{
 use super::{data_facts::LocalFailures, retry::retry, snapshots::Snapshotter};
 use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_nodes::virtual_ips::VirtualIpLists;
-use minipod_apiserver_pki::{Pki, kubeconfigs};
+use minipod_apiserver_pki::{Pki, SharedPki, kubeconfigs};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::settings::SettingsSlot;
+use minipod_scrub::{Area, Scrubber};
 
 /// Interval at which the certificates are checked.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
@@ -19,6 +20,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 const CHECK_CLOCK_EVERY: Duration = Duration::from_secs(2);
 /// The server's certificate is valid for a year, and is renewed after this time.
 const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
+/// The time in which a server fetches its other keys, and its cache decrypts the Secrets.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// Obtains the CA, publishes it through the server's `SharedPki`, and then renews certificates forever. `own_hosts`
 /// returns the server's current names and addresses. `moving` may add a virtual IP. `url` is the server's address for
@@ -100,6 +103,20 @@ pub async fn follow_keys(key_manager: Arc<KeyManager>, snapshots: Option<Arc<Sna
             key_manager.follow(purge(snapshots.as_deref()))
         })
         .await;
+    }
+}
+
+/// Scrubs the keys whenever this server has obtained some, so that a problem about missing keys ends at once.
+pub async fn scrub_obtained_keys(slot: SharedPki, scrubber: Arc<Scrubber>) {
+    let mut keys = slot.keys.subscribe();
+    slot.wait().await;
+    loop {
+        keys.mark_unchanged();
+        tokio::time::sleep(SETTLE_TIME).await;
+        scrubber.request(Area::Keys);
+
+        // `slot` holds the sender, so this never fails.
+        let _ = keys.changed().await;
     }
 }
 

@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`replace`] | replaces a file atomically |
+//! | [`checksum`] | detects damage in stored protobuf messages |
 //! | [`lookup`], [`remove`] | open paths and remove trees in directories that a container can change |
 //! | [`mountinfo`] | parses the kernel's list of mounts |
 //! | [`line_count`] | keeps the line counts of rotated logs |
@@ -10,6 +11,7 @@
 //! The pod supervisor (shim) links this crate, so it must stay small: it has no async runtime, and does not log.
 #![forbid(unsafe_code)]
 
+pub mod checksum;
 mod error;
 pub mod line_count;
 pub mod lookup;

@@ -3,7 +3,9 @@
 use std::time::SystemTime;
 
 use minipod_proto::{base64, v1::SharedFilesResponse as SharedFiles};
+use rcgen::KeyPair;
 use ring::rand::{SecureRandom, SystemRandom};
+use x509_parser::pem::parse_x509_pem;
 
 use crate::{authority::CertificateAuthority, tls::TlsError, token::TokenKey};
 
@@ -33,6 +35,32 @@ pub fn generate(now: SystemTime) -> Result<SharedFiles, TlsError> {
         secrets_keys: format!("1 {}\n", base64::encode(&key)),
         token_key: TokenKey::generate().map_err(|error| failed(&error))?,
     })
+}
+
+/// Whether the bytes are a certificate in PEM.
+#[must_use]
+pub fn is_certificate(pem: &[u8]) -> bool {
+    public_key_of(pem).is_some()
+}
+
+/// Whether the bytes are a private key in PEM. An elliptic curve key contains its public half, so a changed bit in
+/// either half makes it invalid.
+#[must_use]
+pub fn is_private_key(pem: &[u8]) -> bool {
+    str::from_utf8(pem).is_ok_and(|pem| KeyPair::from_pem(pem).is_ok())
+}
+
+/// Whether `key` is the private key of `certificate`. Both are PEM.
+#[must_use]
+pub fn is_key_of(key: &str, certificate: &str) -> bool {
+    let Ok(key) = KeyPair::from_pem(key) else { return false };
+    public_key_of(certificate.as_bytes()).is_some_and(|public_key| public_key == key.public_key_raw())
+}
+
+fn public_key_of(certificate: &[u8]) -> Option<Vec<u8>> {
+    let (_, pem) = parse_x509_pem(certificate).ok()?;
+    let certificate = pem.parse_x509().ok()?;
+    Some(certificate.public_key().subject_public_key.data.to_vec())
 }
 
 /// The content of [`BACKUP`], and of the file `SNAPSHOT.keys` next to a datastore snapshot.

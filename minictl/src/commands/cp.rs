@@ -141,7 +141,8 @@ async fn copy_once(connection: &Connection, options: &CopyArgs) -> Result<(), Cl
             } else {
                 own
             };
-            download(connection, start, to.clone(), policy).await
+            download(connection, start, to.clone(), policy).await?;
+            Ok(crate::files::sync_tree(to)?)
         }
         _ => Err(CliError::usage(
             "one side of a copy is a container's, and the other is here",

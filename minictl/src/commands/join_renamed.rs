@@ -7,12 +7,13 @@ use std::path::Path;
 use minipod_client::daemon::DaemonLogin;
 use minipod_component_base::ip;
 use minipod_fs::ignore_absence;
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_identity::Certificate;
 use minipod_identity::connect::own_address;
 use minipod_identity::join::JoinToken;
 use minipod_identity::kubeconfig::Kubeconfig;
 use minipod_proto::v1::JoiningMachine;
+use minipod_scrub::Area;
+use minipod_scrub::protected::ProtectedFile;
 
 use crate::console::{print_note, print_warning};
 use crate::error::CliError;
@@ -66,7 +67,9 @@ pub async fn join(
 
 /// The node name in the certificate of a kubeconfig. `None` if there is no such certificate.
 fn certified_name(kubeconfig: &Path) -> Option<String> {
-    let login = Kubeconfig::read(kubeconfig).and_then(|file| file.login(None, kubeconfig)).ok()?;
+    let login = Kubeconfig::from_bytes(protected(kubeconfig).read().ok()?, kubeconfig)
+        .and_then(|file| file.login(None, kubeconfig))
+        .ok()?;
     let certificate = Certificate::from_pem(&login.certificate?.certificate).ok()?;
     certificate.user.node_name().map(str::to_owned)
 }
@@ -88,7 +91,7 @@ fn restore_machine_id(data_dir: &Path, name: &str, staged: &Path) -> Result<(), 
 /// Replaces the machine's identity. The kubeconfig comes last, so that a run after an interruption repeats all steps.
 fn adopt(staged: &Path, kubeconfig: &Path, data_dir: &Path) -> Result<(), CliError> {
     let key = data_dir.join(WIREGUARD_KEY);
-    ignore_absence(fs::remove_file(&key)).map_err(CliError::file("remove", &key))?;
+    protected(&key).remove().map_err(CliError::file("remove", &key))?;
 
     for extension in COMPANIONS {
         copy(&staged.with_extension(extension), &kubeconfig.with_extension(extension))?;
@@ -97,13 +100,16 @@ fn adopt(staged: &Path, kubeconfig: &Path, data_dir: &Path) -> Result<(), CliErr
 }
 
 fn copy(from: &Path, to: &Path) -> Result<(), CliError> {
-    let content = fs::read(from).map_err(CliError::file("read", from))?;
+    let content = protected(from).read().map_err(CliError::file("read", from))?;
     let dir = to.parent().unwrap_or(Path::new("."));
     fs::create_dir_all(dir).map_err(CliError::file("make directory", dir))?;
 
-    // No node name begins with a dot.
-    replace(to, &dir.join(".new"), &content, ReadableBy::Owner, Fsync::ContentAndName)
-        .map_err(CliError::file("write", to))
+    protected(to).write(&content).map_err(CliError::file("write", to))
+}
+
+/// Each of these files has a second copy, which must change with it.
+fn protected(path: &Path) -> ProtectedFile {
+    ProtectedFile::new(path).in_area(Area::Keys).editable()
 }
 
 #[cfg(test)]

@@ -1,9 +1,7 @@
 //! `minictl kubeconfig`: exports minictl's credentials as a kubeconfig for kubectl, Helm and other tools.
 
-use std::fs::{OpenOptions, Permissions};
-use std::io::Write;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use minipod_client::Kubeconfig;
@@ -11,6 +9,7 @@ use minipod_client::Kubeconfig;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
+use crate::{files, output_file};
 
 #[derive(Debug, Args)]
 pub struct KubeconfigArgs {
@@ -37,13 +36,18 @@ pub async fn run(connection: &Connection, options: &KubeconfigArgs) -> Result<()
         return Err(CliError::usage(format!("{} exists already", path.display()), "name another file, or say --force"));
     }
 
-    let write = || {
-        path.parent().into_iter().try_for_each(std::fs::create_dir_all)?;
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-        file.set_permissions(Permissions::from_mode(0o600))?;
-        file.write_all(text.as_bytes())
-    };
-    write().map_err(CliError::file("write", path))?;
+    write(path, &text)?;
     print_stderr!("use it with: export KUBECONFIG={}", path.display());
     Ok(())
+}
+
+fn write(path: &Path, text: &str) -> Result<(), CliError> {
+    if output_file::is_special(path) {
+        return fs::write(path, text).map_err(CliError::file("write", path));
+    }
+
+    // `~/.kube/config` is often a link, which must stay one.
+    let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    target.parent().into_iter().try_for_each(fs::create_dir_all).map_err(CliError::file("write", path))?;
+    Ok(files::write_private(&target, text.as_bytes())?)
 }

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use minipod_client::config_path;
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_fs::replace::ReadableBy;
 use minipod_proto::manifest;
 use serde::{Deserialize, Serialize};
 
@@ -116,9 +116,7 @@ impl ConfigFile {
         if let Some(dir) = path.parent() {
             std::fs::create_dir_all(dir).map_err(CliError::file("make directory", dir))?;
         }
-        let draft = path.with_extension("yaml.new");
-        replace(&path, &draft, self.to_yaml().as_bytes(), ReadableBy::Umask, Fsync::Nothing)
-            .map_err(CliError::file("write", &path))
+        Ok(crate::files::write(&path, self.to_yaml().as_bytes(), ReadableBy::Umask)?)
     }
 
     /// The name of the context in use.

@@ -3,17 +3,16 @@
 //! Daemons normally get their client certificates from a running API server, with a join token. Here the files are
 //! written in advance, so that all daemons can start at once.
 
-use std::fs::{self, File};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use minipod_fs::replace::Fsync;
 use minipod_identity::authority::{CertificateAuthority, MONTH, Subject, YEAR};
 use minipod_identity::cluster_keys::{CA_CERTIFICATE, CA_KEY, SECRETS_KEYS, TOKEN_KEY};
 use minipod_identity::credentials::Credentials;
 use minipod_identity::kubeconfig::Kubeconfig;
 use minipod_identity::user::{NODES, SCHEDULER};
+use minipod_scrub::protected::ProtectedFile;
 use minipod_store::admin::certs::{self, CLUSTER_KEYS};
 use minipod_store::members::Members;
 
@@ -42,10 +41,9 @@ impl LocalPki {
             certs::generate(dir, members, MEMBER_DAYS).map_err(failed)?;
         }
 
-        let read = |name: &str| {
-            let path = dir.join(CLUSTER_KEYS).join(name);
-            fs::read_to_string(&path).map_err(LocalError::file("read", path))
-        };
+        let read = |name| read_key(&dir.join(CLUSTER_KEYS).join(name));
+        read(SECRETS_KEYS)?;
+        read(TOKEN_KEY)?;
         let authority = CertificateAuthority::from_pem(&read(CA_CERTIFICATE)?, &read(CA_KEY)?).map_err(failed)?;
         Ok(LocalPki { dir: dir.to_owned(), authority, servers })
     }
@@ -78,9 +76,16 @@ impl LocalPki {
         let subject = Subject { name: user.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime };
         let own = self.authority.issue(&subject, start).map_err(failed)?;
         let text = Kubeconfig::new(&self.servers, self.authority.certificate(), user, &own).to_yaml();
-        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
-        file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(LocalError::file("write", path))
+        let file = ProtectedFile::new(path).with_fsync(Fsync::Nothing);
+        file.write(text.as_bytes()).map_err(LocalError::file("write", path))
     }
+}
+
+/// Reads one of the cluster's keys, and repairs it from its second copy. API servers never change files that flags name.
+fn read_key(path: &Path) -> Result<String, LocalError> {
+    let remedy = "restore it from a backup, or start anew after `minictl down NAME --delete-data`";
+    let content = ProtectedFile::new(path).editable().with_remedy(remedy).read();
+    Ok(String::from_utf8_lossy(&content.map_err(LocalError::file("read", path))?).into_owned())
 }
 
 /// Reads the credentials (the "login") from a kubeconfig file.

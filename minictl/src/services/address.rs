@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use minipod_component_base::ip;
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_fs::replace::ReadableBy;
 use minipod_identity::connect::{OWN_ADDRESS_FILE, own_address};
 
 use super::dns_name;
@@ -84,10 +84,7 @@ pub fn save(given: Option<&Address>) -> Result<(), CliError> {
 /// Replaces a file in [`DIR`] that every user may read.
 pub(super) fn write_line(file: &str, line: &str) -> Result<(), CliError> {
     std::fs::create_dir_all(DIR).map_err(CliError::file("make directory", DIR))?;
-    let path = Path::new(file);
-    let text = format!("{line}\n");
-    replace(path, &path.with_extension("part"), text.as_bytes(), ReadableBy::Umask, Fsync::Content)
-        .map_err(CliError::file("write", path))
+    Ok(crate::files::write(Path::new(file), format!("{line}\n").as_bytes(), ReadableBy::Umask)?)
 }
 
 /// Makes a new API server listen on IPv6 too, unless its options say otherwise. An existing one is left unchanged,

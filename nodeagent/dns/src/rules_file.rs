@@ -3,7 +3,8 @@
 //! The file begins with a snapshot: a complete `NetworkRules` protobuf message. Each change is appended as field 15, so
 //! the cost for the writer and the reader is proportional to the change. When the changes outgrow the snapshot, the
 //! agent rewrites the file. A file from version 0.1.1 is a snapshot without changes. The agent does not fsync the file,
-//! so after a power failure a reader applies the changes up to the first corrupt one.
+//! so after a power failure a reader applies the changes up to the first corrupt one. The snapshot and each change begin
+//! with their checksum.
 //!
 //! The fuzz target `rules_file` includes this module, so it uses no other module of its crate.
 
@@ -14,6 +15,7 @@ use std::{
     path::PathBuf,
 };
 
+use minipod_fs::checksum;
 use minipod_fs::replace::{Fsync, ReadableBy, replace_and_keep_open};
 use minipod_proto::v1::{NetworkRules, ServiceRoute};
 use prost::{
@@ -29,19 +31,28 @@ const CHANGE_KEY: u8 = 15 << 3 | 2;
 /// The minimum budget for appended changes, so that a small file is not rewritten all the time.
 const CHANGES_BYTES: usize = 64 << 10;
 
+/// Splits a message with a length prefix off the start of `bytes`. Returns the message, and the bytes after it.
+#[must_use]
+pub fn split_message(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let length = prost::decode_length_delimiter(&mut bytes).ok()?;
+    bytes.split_at_checked(length)
+}
+
 /// Writes the file.
 #[derive(Debug)]
 pub struct RulesWriter {
     path: PathBuf,
     /// The file, and the bytes that may still be appended. `None`: the file has to be replaced.
     open: Option<(File, usize)>,
+    /// The checksum of all bytes in the file.
+    written: crc32fast::Hasher,
 }
 
 impl RulesWriter {
     /// Creates a writer without touching the file.
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
-        Self { path, open: None }
+        Self { path, open: None, written: crc32fast::Hasher::new() }
     }
 
     /// Whether the file contains everything that was passed to this writer. If not, the caller must call
@@ -51,14 +62,24 @@ impl RulesWriter {
         self.open.as_ref().is_some_and(|(file, _)| file.metadata().is_ok_and(|file| file.nlink() > 0))
     }
 
+    /// Whether `content` is what this writer has put into the file. If not, the file is no longer current.
+    pub fn verify(&mut self, content: &[u8]) -> bool {
+        let is_intact = crc32fast::hash(content) == self.written.clone().finalize();
+        if !is_intact {
+            self.open = None;
+        }
+        is_intact
+    }
+
     /// Appends a change. If it exceeds the budget or the write fails, the file is no longer current.
     pub fn append(&mut self, change: &NetworkRules) {
         let Some((mut file, remaining_bytes)) = self.open.take() else { return };
         let mut bytes = Vec::new();
-        encoding::message::encode(CHANGE, change, &mut bytes);
+        encoding::bytes::encode(CHANGE, &checksum::add(&change.encode_to_vec()), &mut bytes);
         if let Some(remaining_bytes) = remaining_bytes.checked_sub(bytes.len())
             && file.write_all(&bytes).is_ok()
         {
+            self.written.update(&bytes);
             self.open = Some((file, remaining_bytes));
         }
     }
@@ -80,8 +101,12 @@ impl RulesWriter {
 
         // `is_complete` is written last, so a truncated file lacks it.
         bytes.extend(NetworkRules { is_complete: true, ..NetworkRules::default() }.encode_to_vec());
+        let bytes = checksum::add(&bytes);
+
         let temp_path = self.path.with_extension("draft");
         let file = replace_and_keep_open(&self.path, &temp_path, &bytes, ReadableBy::Umask, Fsync::Nothing)?;
+        self.written.reset();
+        self.written.update(&bytes);
         self.open = Some((file, bytes.len().max(CHANGES_BYTES)));
         Ok(())
     }
@@ -165,7 +190,7 @@ fn parse(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
         length = bytes.len() - rest.len();
     }
 
-    let Some(first) = NetworkRules::decode(&bytes[..length]).ok().filter(|first| first.is_complete) else {
+    let Some(first) = decode(&bytes[..length]).filter(|first| first.is_complete) else {
         return (Vec::new(), 0);
     };
     let (mut updates, used) = changes(&bytes[length..]);
@@ -173,12 +198,16 @@ fn parse(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
     (updates, length + used)
 }
 
+fn decode(stored: &[u8]) -> Option<NetworkRules> {
+    NetworkRules::decode(checksum::verify(stored)?).ok()
+}
+
 /// The intact changes at the start of `bytes`, and their total size in bytes.
 fn changes(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
     let mut updates = Vec::new();
     let mut used = 0;
-    while let Some(mut rest) = bytes[used..].strip_prefix(&[CHANGE_KEY])
-        && let Ok(change) = NetworkRules::decode_length_delimited(&mut rest)
+    while let Some((message, rest)) = bytes[used..].strip_prefix(&[CHANGE_KEY]).and_then(split_message)
+        && let Some(change) = decode(message)
     {
         updates.push(change);
         used = bytes.len() - rest.len();
@@ -266,6 +295,25 @@ mod tests {
             bytes[offset] = below(256).to_le_bytes()[0];
             // The snapshot has no length prefix, so a corrupt tag of the first change can look like a part of it.
             assert!(parse(&bytes).0.starts_with(&whole[..intact]) || offset == ends[0], "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn no_changed_bit_yields_a_wrong_message() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("rules");
+        let mut writer = RulesWriter::new(path.clone());
+        writer.replace([service("a"), service("b")].iter(), &NetworkRules::default()).expect("written");
+        writer.append(&change("c"));
+        writer.append(&change("d"));
+        let bytes = fs::read(&path).expect("read");
+        assert!(writer.verify(&bytes));
+
+        for bit in 0..bytes.len() * 8 {
+            let mut damaged = bytes.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(parse(&bytes).0.starts_with(&parse(&damaged).0), "bit {bit}");
+            assert!(!writer.verify(&damaged) && !writer.is_current());
         }
     }
 

@@ -8,7 +8,9 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 
 use minipod_component_base::lock;
+use minipod_fs::replace::Fsync;
 use minipod_proto::v1::ApiServers;
+use minipod_scrub::protected::ProtectedFile;
 use serde::{Deserialize, Serialize};
 
 use super::forward::{self, ApiPath};
@@ -35,7 +37,7 @@ struct ServerRecord {
 /// The API servers that the agent has learned of.
 #[derive(Debug)]
 pub struct KnownServers {
-    file: PathBuf,
+    file: ProtectedFile,
     record: Mutex<ServerRecord>,
     /// The service address and the addresses of [`ApiPath::ThroughNode`], while that path is in use.
     through_node: Mutex<Option<(SocketAddrV4, Vec<SocketAddr>)>>,
@@ -45,7 +47,11 @@ impl KnownServers {
     /// Reads the servers that a previous run of the agent has saved in `file`.
     #[must_use]
     pub fn load(file: PathBuf) -> Self {
-        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let file = ProtectedFile::new(file)
+            .with_fsync(Fsync::Nothing)
+            .validated_by(|bytes| serde_json::from_slice::<ServerRecord>(bytes).is_ok())
+            .editable();
+        let saved = file.read().ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         Self { file, record: Mutex::new(saved.unwrap_or_default()), through_node: Mutex::default() }
     }
 
@@ -103,18 +109,14 @@ impl KnownServers {
             return false;
         }
         if let Err(error) = self.save(&new) {
-            tracing::warn!(file = %self.file.display(), %error, "the API servers are not kept for the next start");
+            tracing::warn!(file = %self.file.path().display(), %error, "the API servers are not kept for the next start");
         }
         *lock(&self.record) = new;
         true
     }
 
     fn save(&self, record: &ServerRecord) -> std::io::Result<()> {
-        minipod_fs::replace::replace_by_exchange(
-            &self.file,
-            &self.file.with_extension("spare"),
-            &serde_json::to_vec(record)?,
-        )
+        self.file.write(&serde_json::to_vec(record)?)
     }
 }
 

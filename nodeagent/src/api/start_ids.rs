@@ -5,7 +5,8 @@
 use std::io;
 use std::path::Path;
 
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_fs::replace::Fsync;
+use minipod_scrub::protected::ProtectedFile;
 
 /// The maximum number of previous starts whose ids are saved. An API server that was unreachable, or whose datastore
 /// was restored, may know only an old id.
@@ -26,7 +27,7 @@ impl StartIds {
     /// Generates the id of this start, and saves it in `file` for the next start.
     #[must_use]
     pub fn begin(file: &Path) -> Self {
-        let former = parse(&std::fs::read_to_string(file).unwrap_or_default());
+        let former = parse(&String::from_utf8_lossy(&protected(file).read().unwrap_or_default()));
         let current = match std::fs::read_to_string(UUID_FILE) {
             Ok(id) => id.trim().to_owned(),
             Err(error) => {
@@ -51,8 +52,12 @@ impl StartIds {
 
     fn write(&self, file: &Path) -> io::Result<()> {
         let all: String = std::iter::once(&self.current).chain(&self.former).map(|id| format!("{id}\n")).collect();
-        replace(file, &file.with_extension("draft"), all.as_bytes(), ReadableBy::Umask, Fsync::Nothing)
+        protected(file).write(all.as_bytes())
     }
+}
+
+fn protected(file: &Path) -> ProtectedFile {
+    ProtectedFile::new(file).with_fsync(Fsync::Nothing).editable()
 }
 
 fn parse(text: &str) -> Vec<String> {

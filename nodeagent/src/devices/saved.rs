@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_fs::{FileError, file_error};
+use minipod_scrub::protected::ProtectedFile;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +25,7 @@ pub(super) struct Checkpoint {
 
 impl Checkpoint {
     pub(super) fn load(paths: &Paths) -> Self {
-        match fs::read(paths.devices()).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+        match Self::file(&paths.devices()).read().and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Ok(checkpoint) => checkpoint,
             Err(error) => {
                 if error.kind() != io::ErrorKind::NotFound {
@@ -55,7 +56,13 @@ impl Checkpoint {
 
     pub(super) fn save(&self, path: &Path) -> Result<(), FileError> {
         let bytes = serde_json::to_vec(self).map_err(|error| file_error("encode", path)(error.into()))?;
-        write(path, &bytes)
+        fs::create_dir_all(path.with_file_name(""))
+            .and_then(|()| Self::file(path).write(&bytes))
+            .map_err(file_error("write", path))
+    }
+
+    fn file(path: &Path) -> ProtectedFile {
+        ProtectedFile::new(path).validated_by(|bytes| serde_json::from_slice::<Self>(bytes).is_ok()).editable()
     }
 }
 
@@ -85,12 +92,9 @@ impl Grants {
     }
 
     pub(super) fn save(&self, path: &Path) -> Result<(), FileError> {
-        write(path, &self.encode_to_vec())
+        let bytes = self.encode_to_vec();
+        fs::create_dir_all(path.with_file_name(""))
+            .and_then(|()| replace(path, &path.with_extension("new"), &bytes, ReadableBy::Owner, Fsync::ContentAndName))
+            .map_err(file_error("write", path))
     }
-}
-
-fn write(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    fs::create_dir_all(path.with_file_name(""))
-        .and_then(|()| replace(path, &path.with_extension("new"), bytes, ReadableBy::Owner, Fsync::ContentAndName))
-        .map_err(file_error("write", path))
 }

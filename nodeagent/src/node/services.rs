@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use minipod_nodeagent_dns::{RulesReader, RulesWriter};
 use minipod_proto::ipv6_egress::Ipv6Egress;
 use minipod_proto::v1::{NetworkRules, PublishingLabels, RefusedPort, ReservedAddresses, ServiceRoute};
+use minipod_scrub::{Area, Pass, ScrubError, ScrubTarget};
 use tokio::sync::Notify;
 
 use super::dns::DnsProcess;
@@ -22,6 +23,7 @@ use super::problems::Subsystem;
 use super::server_addresses::ServerAddresses;
 use super::sleep::NodeSleep;
 use crate::net::{Cidr, NAMESERVER, Network, ServiceChanges, ServiceExclusions, ServiceRules};
+use crate::node::saved_rules::{read_for_scrub, report_rewrite};
 use crate::report::chain;
 
 /// How often the agent checks that the DNS server is running, and which ports host processes listen on.
@@ -139,6 +141,24 @@ pub struct NodeServices {
     /// Whether this agent has seen the DNS server run.
     has_dns: AtomicBool,
     changed: Notify,
+}
+
+impl ScrubTarget for NodeServices {
+    fn area(&self) -> Area {
+        Area::Records
+    }
+
+    fn scrub(&self, pass: &Pass) -> Result<(), ScrubError> {
+        let data_plane = &mut *lock(&self.data_plane);
+        if !data_plane.file.is_current() || data_plane.file.verify(&read_for_scrub(&self.file, pass)?) {
+            return Ok(());
+        }
+
+        let settings = data_plane.saved_settings.clone();
+        let saved = self.save(data_plane, ServiceChanges::default(), settings);
+        report_rewrite(&self.file, saved.is_ok(), pass);
+        Ok(())
+    }
 }
 
 impl NodeServices {

@@ -104,7 +104,9 @@ fn allocations_survive_restarts_of_container_plugin_agent_and_machine() {
 
         // A corrupt checkpoint does not free a running pod's devices. The pod's termination does.
         node.end(Signal::SIGKILL);
-        fs::write(node.data_dir().join("devices.json"), "{").expect("damaged");
+        for name in ["devices.json", "devices.json.copy"] {
+            fs::write(node.data_dir().join(name), "{").expect("damaged");
+        }
         node.start(&[]);
         node.api.put(app(third, 3, SHOW)).await;
         wait_event_message(&node, third, "wants 3 of these devices, and the node has 1").await;

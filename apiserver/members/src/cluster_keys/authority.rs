@@ -9,6 +9,7 @@ use minipod_apiserver_pki::{
     keyring::{Key, RESTORE_KEYS_ADVICE},
 };
 use minipod_apiserver_storage::{CommitOutcome, Encryption, Guard, KeyWrite, error::ApiError, keys};
+use minipod_identity::cluster_keys::{CA_CERTIFICATE, is_key_of};
 use minipod_identity::{authority::CertificateAuthority, tls::fingerprint, token::TokenKey};
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 
@@ -54,6 +55,7 @@ impl KeyManager {
             match (step, own) {
                 (Step::Use, Some(own)) => return self.with_token_key(own).await,
                 (Step::Publish, Some(own)) => self.publish(&own).await?,
+                (Step::Fetch, _) if self.restore_ca_certificate().await? => {}
                 (Step::Fetch, _) => return self.fetch(stored).await,
                 _ => self.create().await?,
             }
@@ -72,6 +74,23 @@ impl KeyManager {
     pub(super) async fn is_ca_lost(&self) -> Result<bool, ApiError> {
         let stored = self.stored_ca().await?;
         Ok(self.step(stored)?.0 == Step::Fetch && self.ca_files(stored).await.is_none())
+    }
+
+    /// Writes the datastore's CA certificate to its file, if this server has the key for it. Returns whether it did.
+    async fn restore_ca_certificate(&self) -> Result<bool, ApiError> {
+        let (stored, _) = self.storage.get(keys::ca_certificate()).await?;
+        let certificate = stored.map(|item| String::from_utf8_lossy(&item.value).into_owned()).unwrap_or_default();
+
+        let directory = self.directory();
+        if self.settings.given.is_some() || !is_key_of(&directory.read_all()?.authority_key, &certificate) {
+            return Ok(false);
+        }
+
+        let restored = directory.restore(CA_CERTIFICATE, &certificate);
+        if restored.is_ok() {
+            tracing::warn!(dir = %directory.0.display(), "restored ca.pem from the datastore");
+        }
+        Ok(restored.is_ok())
     }
 
     /// The fingerprint of the CA in the datastore.

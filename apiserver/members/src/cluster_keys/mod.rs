@@ -6,6 +6,7 @@
 //! | `authority.rs` | creates the shared files of a new cluster, or gets those of an existing one |
 //! | `peers.rs` | finds the other API servers, and calls them |
 //! | `rotation.rs` | encrypts all Secrets with a new key |
+//! | `scrub.rs` | repairs the files from memory, and reports keys that this server lacks |
 //!
 //! A *rotation* encrypts all Secrets with a new key. A *purge* then rewrites the datastore's files, so that the old
 //! values are removed from disk. The datastore's *encryption record* ([`Encryption`]) lists the required keys and the
@@ -15,6 +16,7 @@
 mod authority;
 mod peers;
 mod rotation;
+mod scrub;
 
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
@@ -117,7 +119,7 @@ impl KeyManager {
             if keys.add(&keys_of(&files)?) {
                 // Save a key before using it. A rotation encrypts Secrets with the key as soon as all servers use it,
                 // so by then it has to survive a restart.
-                warn_unsaved(self.directory().add_keys(&keys));
+                warn_unsaved(self.directory().add_keys(&keys).map(drop));
                 self.use_keys(&keys);
             }
         }

@@ -121,6 +121,11 @@ pub fn is_encrypted(value: &[u8]) -> bool {
 pub struct Keyring(Vec<Key>);
 
 impl Keyring {
+    /// The keys in the valid lines of a key file that may be damaged.
+    pub fn salvage(file: &[u8]) -> Keyring {
+        Keyring(String::from_utf8_lossy(file).lines().filter_map(parse_line).collect())
+    }
+
     /// The key with this id.
     pub fn get(&self, id: u64) -> Option<&Key> {
         self.0.iter().find(|key| key.id == id)
@@ -140,6 +145,12 @@ impl Keyring {
             }
         }
         self.0.len() > before
+    }
+
+    /// The keys that `others` lacks.
+    #[must_use]
+    pub fn without(&self, others: &Keyring) -> Keyring {
+        Keyring(self.0.iter().filter(|key| !others.0.contains(key)).cloned().collect())
     }
 
     /// Same as [`Key::decrypt`], with the key whose id is in the value.
@@ -163,13 +174,17 @@ impl FromStr for Keyring {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Keyring, KeyError> {
-        let key = |line: &str| {
-            let (_, bytes) = line.trim().split_once(' ').filter(|(number, _)| number.parse::<u32>().is_ok())?;
-            base64::decode(bytes)?.try_into().ok().map(Key::new)
-        };
         let lines = text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());
-        lines.map(|(line, number)| key(line).ok_or(KeyError::Line(number))).collect::<Result<_, _>>().map(Keyring)
+        lines
+            .map(|(line, number)| parse_line(line).ok_or(KeyError::Line(number)))
+            .collect::<Result<_, _>>()
+            .map(Keyring)
     }
+}
+
+fn parse_line(line: &str) -> Option<Key> {
+    let (_, bytes) = line.trim().split_once(' ').filter(|(number, _)| number.parse::<u32>().is_ok())?;
+    base64::decode(bytes)?.try_into().ok().map(Key::new)
 }
 
 #[cfg(test)]

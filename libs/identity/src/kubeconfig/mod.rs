@@ -145,6 +145,25 @@ impl Kubeconfig {
         Kubeconfig::parse(&read_text(path)?, path)
     }
 
+    /// Like [`Kubeconfig::read`], for the content of the file at `path`.
+    ///
+    /// # Errors
+    /// When the content is not a kubeconfig.
+    pub fn from_bytes(bytes: Vec<u8>, path: &Path) -> Result<Kubeconfig, KubeconfigError> {
+        Kubeconfig::parse(&to_text(bytes, path)?, path)
+    }
+
+    /// Whether the bytes are a kubeconfig with a usable current context. If it refers to other files, only its syntax
+    /// is checked.
+    #[must_use]
+    pub fn is_usable(bytes: &[u8]) -> bool {
+        let path = Path::new("");
+        let Ok(mut file) = Kubeconfig::from_bytes(bytes.to_vec(), path) else { return false };
+
+        let refers_to_files = file.referenced_paths().next().is_some();
+        refers_to_files || file.resolve(None, path, None).is_ok()
+    }
+
     /// Merges several files as kubectl does for `KUBECONFIG`. The first file to define a given entry name or the
     /// current context wins. Missing and empty files are skipped. The paths in the result are absolute.
     ///
@@ -173,13 +192,17 @@ impl Kubeconfig {
 
     /// Resolves relative paths against the directory of `file`.
     fn anchor_paths(&mut self, file: &Path) {
+        for path in self.referenced_paths() {
+            *path = file.with_file_name("").join(&*path).display().to_string();
+        }
+    }
+
+    fn referenced_paths(&mut self) -> impl Iterator<Item = &mut String> {
         let of_clusters = self.clusters.iter_mut().map(|entry| &mut entry.cluster.certificate_authority);
         let of_users = self.users.iter_mut().map(|entry| &mut entry.user);
         let of_users =
             of_users.flat_map(|user| [&mut user.client_certificate, &mut user.client_key, &mut user.token_file]);
-        for path in of_clusters.chain(of_users).filter(|path| !path.is_empty()) {
-            *path = file.with_file_name("").join(&*path).display().to_string();
-        }
+        of_clusters.chain(of_users).filter(|path| !path.is_empty())
     }
 
     fn parse(text: &str, path: &Path) -> Result<Kubeconfig, KubeconfigError> {
@@ -234,6 +257,10 @@ fn read_text(path: &Path) -> Result<String, KubeconfigError> {
     if limited.limit() == 0 {
         return Err(content(path, format!("more than {MAX_BYTES} bytes are no kubeconfig")));
     }
+    to_text(bytes, path)
+}
+
+fn to_text(bytes: Vec<u8>, path: &Path) -> Result<String, KubeconfigError> {
     String::from_utf8(bytes).map_err(|_| content(path, "the file is no text in UTF-8".to_owned()))
 }
 

@@ -11,7 +11,10 @@ use super::{
     Impersonation, Kubeconfig, KubeconfigError, Login, ResolvedContext, content,
     format::{ClusterFields, ContextFields, SERVERS, ServerList, UserFields},
 };
-use crate::{authority::KeyAndCertificate, tls::Trust};
+use crate::{
+    authority::KeyAndCertificate,
+    tls::{self, OwnCertificate, Trust},
+};
 
 impl Kubeconfig {
     /// The server and credentials of `context`, or of the current context if `context` is `None`. `path` is the path of
@@ -77,6 +80,9 @@ impl Kubeconfig {
             (Some(_), None) => return Err(wrong("has no client-key")),
             (None, Some(_)) => return Err(wrong("has no client-certificate")),
         };
+        if let Some(Err(error)) = login.certificate.as_ref().map(OwnCertificate::of_user) {
+            return Err(wrong(&format!("has an unusable client-certificate or client-key: {error}")));
+        }
 
         let token = if user.token_file.is_empty() {
             user.token.clone()
@@ -120,6 +126,9 @@ impl Kubeconfig {
             Some(ca) => Trust::Authorities(ca),
             None => Trust::System,
         };
+        if matches!(trust, Trust::Authorities(_)) {
+            tls::client(&trust, None).map_err(|error| wrong(error.to_string()))?;
+        }
 
         let proxy = match cluster.proxy_url.as_str() {
             "" => None,

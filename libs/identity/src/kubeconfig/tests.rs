@@ -2,22 +2,46 @@
 //! credentials.
 
 use super::*;
+use crate::authority::{CertificateAuthority, Subject, YEAR};
 
-fn pem(text: &str) -> KeyAndCertificate {
-    KeyAndCertificate { certificate: format!("cert {text}"), key: format!("key {text}") }
+/// The certificate of a new CA, and a user's certificate and key.
+fn certificates() -> (String, KeyAndCertificate) {
+    let now = minipod_clock::now();
+    let ca = CertificateAuthority::create(now).expect("a CA");
+    let subject = Subject { name: "admin".into(), group: String::new(), hosts: Vec::new(), lifetime: YEAR };
+
+    (ca.certificate().to_owned(), ca.issue(&subject, now).expect("a certificate"))
+}
+
+#[test]
+fn an_error_about_a_damaged_key_or_certificate_names_the_file() {
+    let path = Path::new("/x/admin.conf");
+    let servers = ["https://10.0.0.1:6443".to_owned()];
+    let (ca, own) = certificates();
+    assert!(Kubeconfig::is_usable(Kubeconfig::new(&servers, &ca, "admin", &own).to_yaml().as_bytes()));
+
+    let truncated_key = KeyAndCertificate { key: own.key[..100].to_owned(), ..own.clone() };
+    let other_key = KeyAndCertificate { key: certificates().1.key, ..own.clone() };
+    for (ca, own) in [(&ca[..100], &own), (&ca[..], &truncated_key), (&ca[..], &other_key)] {
+        let file = Kubeconfig::new(&servers, ca, "admin", own);
+        let error = file.login(None, path).expect_err("damaged").to_string();
+        assert!(error.starts_with("/x/admin.conf: "), "{error}");
+        assert!(!Kubeconfig::is_usable(file.to_yaml().as_bytes()));
+    }
 }
 
 #[test]
 fn credentials_round_trip_through_a_new_kubeconfig() {
     let path = Path::new("/x/admin.conf");
     let servers = ["https://10.0.0.1:6443", "https://10.0.0.2:6443"].map(str::to_owned);
-    let made = Kubeconfig::new(&servers, "the ca", "admin", &pem("a"));
+    let (ca, own) = certificates();
+    let made = Kubeconfig::new(&servers, &ca, "admin", &own);
     let read = Kubeconfig::parse(&made.to_yaml(), path).expect("it can be read");
     assert_eq!(read, made);
 
     let login = read.login(None, path).expect("a login");
     assert_eq!(login.server, "https://10.0.0.1:6443");
-    assert!(login.trust == Trust::Authorities("the ca".into()) && login.certificate == Some(pem("a")));
+    assert!(login.trust == Trust::Authorities(ca) && login.certificate == Some(own));
     assert!(read.login(Some("admin@minipod"), path).is_ok_and(|again| again == login));
     assert!(read.login(Some("admin@minipod-2"), path).is_ok_and(|second| second.server == servers[1]));
     assert!(read.servers().eq(servers.iter().map(String::as_str)));
@@ -26,7 +50,8 @@ fn credentials_round_trip_through_a_new_kubeconfig() {
 #[test]
 fn a_kubectl_kubeconfig_may_refer_to_other_files() {
     let dir = tempfile::tempdir().expect("a directory");
-    for (name, text) in [("ca.crt", "the ca"), ("t", " secret\n"), ("c", "cert b"), ("k", "key b")] {
+    let (ca, own) = certificates();
+    for (name, text) in [("ca.crt", ca.as_str()), ("t", " secret\n"), ("c", &own.certificate), ("k", &own.key)] {
         std::fs::write(dir.path().join(name), text).expect("written");
     }
 
@@ -58,10 +83,10 @@ current-context: one
     let login = |name| read.login(name, &path);
     let one = login(None).expect("a login");
     assert_eq!((one.token.as_deref(), one.namespace.as_str()), (Some("secret"), "web"));
-    assert!(one.trust == Trust::Authorities("the ca".into()) && one.server_name.as_deref() == Some("kubernetes"));
+    assert!(one.trust == Trust::Authorities(ca) && one.server_name.as_deref() == Some("kubernetes"));
 
     let two = login(Some("two")).expect("a login");
-    assert!(two.trust == Trust::Everybody && two.certificate == Some(pem("b")) && two.token.is_none());
+    assert!(two.trust == Trust::Everybody && two.certificate == Some(own) && two.token.is_none());
     assert!(login(Some("three")).expect("a login").trust == Trust::System);
 
     for (name, why) in [
@@ -186,7 +211,7 @@ fn several_files_are_merged_and_the_first_entry_wins() {
     std::fs::create_dir(dir.path().join("sub")).expect("a directory");
     let servers = ["https://a:1".to_owned()];
     let [anna, again] =
-        ["one", "two"].map(|token| Kubeconfig::with_token(&servers, "the ca", "anna", token.to_owned(), ""));
+        ["one", "two"].map(|token| Kubeconfig::with_token(&servers, &certificates().0, "anna", token.to_owned(), ""));
     let texts = [
         ("empty", String::new()),
         ("first", "{users: null, contexts: [{name: x, context: {cluster: c, user: u, namespace: won}}]}".to_owned()),

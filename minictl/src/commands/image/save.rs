@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use super::references::{with_pinned_digests, with_whole_digests};
 use crate::connection::Connection;
 use crate::error::CliError;
-use crate::output_file;
+use crate::{files, output_file};
 
 #[derive(Debug, Args)]
 pub struct SaveArgs {
@@ -51,12 +51,19 @@ pub async fn run(connection: &Connection, options: &SaveArgs) -> Result<(), CliE
     let part = dir.join(format!(".{name}.{}.part", std::process::id()));
     let file = File::create(&part).await.map_err(CliError::file("create", &part))?;
     let received = receive(archive, file, &part).await;
-    let received = received.and_then(|()| std::fs::rename(&part, output).map_err(CliError::file("write", output)));
+    let received = received.and_then(|()| publish(&part, output));
     if received.is_err() {
         // A failure to remove the partial file is ignored, because the command reports the error in `received`.
         let _ = tokio::fs::remove_file(&part).await;
     }
     received
+}
+
+/// The content must be on the disk before the name is, or a power loss leaves an empty archive.
+fn publish(part: &Path, output: &Path) -> Result<(), CliError> {
+    files::sync_tree(part)?;
+    std::fs::rename(part, output).map_err(CliError::file("write", output))?;
+    Ok(files::sync_name(output)?)
 }
 
 async fn request(connection: &Connection, images: &[String], nodes: &[String]) -> Result<ImageArchive, CliError> {

@@ -13,6 +13,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
+use minipod_fs::checksum;
 use minipod_fs::replace::{Fsync, ReadableBy, replace, replace_by_exchange};
 use minipod_proto::v1::{GoneContainer, GonePod, KeptRun};
 use prost::Message;
@@ -36,7 +37,13 @@ pub(super) fn is_path_component(name: &str) -> bool {
 }
 
 fn read(path: &Path) -> Option<GonePod> {
-    GonePod::decode(fs::read(path).ok()?.as_slice()).ok().filter(|pod| is_path_component(&pod.uid))
+    let stored = fs::read(path).ok()?;
+    GonePod::decode(checksum::verify(&stored)?).ok().filter(|pod| is_path_component(&pod.uid))
+}
+
+/// Without the checksum, damage could move the logs to another namespace.
+fn encode(pod: &GonePod) -> Vec<u8> {
+    checksum::add(&pod.encode_to_vec())
 }
 
 pub(super) fn read_checkpoint(pod_logs: &Path) -> Option<GonePod> {
@@ -44,10 +51,10 @@ pub(super) fn read_checkpoint(pod_logs: &Path) -> Option<GonePod> {
 }
 
 pub(super) fn write_checkpoint(pod_logs: &Path, pod: &GonePod) -> io::Result<()> {
-    replace_by_exchange(&pod_logs.join(CHECKPOINT), &pod_logs.join(".pod.spare"), &pod.encode_to_vec())
+    replace_by_exchange(&pod_logs.join(CHECKPOINT), &pod_logs.join(".pod.spare"), &encode(pod))
 }
 
-/// `None` if the copy was interrupted, or a power failure has corrupted it.
+/// `None` if the copy was interrupted, or the record is damaged.
 pub(super) fn read_record(dir: &Path) -> Option<GonePod> {
     read(&dir.join(RECORD)).filter(|pod| dir.ends_with(&pod.uid) && pod.removed_at.is_some())
 }
@@ -153,6 +160,6 @@ pub(super) fn copy(
     }
 
     make_dir()?;
-    replace(&dir.join(RECORD), &dir.join("record.new"), &pod.encode_to_vec(), ReadableBy::Umask, Fsync::Nothing)?;
+    replace(&dir.join(RECORD), &dir.join("record.new"), &encode(pod), ReadableBy::Umask, Fsync::Nothing)?;
     Ok(true)
 }

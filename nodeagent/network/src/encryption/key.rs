@@ -6,8 +6,9 @@ use std::{fmt, fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_fs::{FileError, file_error};
+use minipod_scrub::Area;
+use minipod_scrub::protected::ProtectedFile;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
@@ -64,33 +65,37 @@ impl NodeKey {
     /// The name of the key's file in the agent's data directory. The file has the format of `wg genkey`.
     pub const FILE: &str = "wireguard.key";
 
-    /// Reads the node's key. Creates a new key if the file is missing or corrupt: other nodes learn the public key from
-    /// each registration.
+    /// Reads the node's key, and repairs its file from the second copy. Creates a new key if the file is missing, because
+    /// deleting it is how an administrator rotates the key. Other nodes learn the public key from each registration.
     ///
     /// # Errors
-    /// When the file cannot be read or written.
+    /// When the file cannot be read or written, or it and its copy are both damaged.
     pub fn load_or_create(data_dir: &Path) -> Result<Self, FileError> {
         let path = data_dir.join(Self::FILE);
-        match fs::read(&path) {
-            // Corruption could leave many machines with the same key, such as all zeros. Such a key is not clamped.
-            Ok(text) => match decode(text.trim_ascii()).filter(|secret| clamped(*secret) == *secret) {
-                Some(secret) => return Ok(Self::from_secret(secret)),
-                None => tracing::warn!(file = %path.display(), "the WireGuard key is damaged; the node gets a new one"),
-            },
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(file_error("read", &path)(error)),
+        let file = ProtectedFile::new(&path)
+            .in_area(Area::Keys)
+            .validated_by(|text| decode_secret(text).is_some())
+            .editable()
+            .with_remedy(format!("give the node a new key with `rm {}`, and restart its agent", path.display()));
+
+        if !path.try_exists().map_err(file_error("read", &path))? {
+            if file.read_copy().is_some() {
+                tracing::warn!(file = %path.display(), "the WireGuard key was deleted, so the node gets a new one");
+            }
+            return Self::create(&file).map_err(file_error("write", &path));
         }
 
-        Self::create(&path).map_err(file_error("write", &path))
+        let secret = file.read().and_then(|text| decode_secret(&text).ok_or(io::ErrorKind::InvalidData.into()));
+        secret.map(Self::from_secret).map_err(file_error("read", &path))
     }
 
-    fn create(path: &Path) -> io::Result<Self> {
+    fn create(file: &ProtectedFile) -> io::Result<Self> {
         let mut random = [0; 32];
         SystemRandom::new().fill(&mut random).map_err(|_| io::Error::other("the kernel gives no random numbers"))?;
         let secret = clamped(random);
         let text = STANDARD.encode(secret) + "\n";
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        replace(path, &path.with_extension("draft"), text.as_bytes(), ReadableBy::Owner, Fsync::ContentAndName)?;
+        file.path().parent().map_or(Ok(()), fs::create_dir_all)?;
+        file.write(text.as_bytes())?;
         Ok(Self::from_secret(secret))
     }
 
@@ -115,6 +120,11 @@ impl fmt::Debug for NodeKey {
     }
 }
 
+/// Corruption could leave many machines with the same key, such as all zeros. Such a key is not clamped.
+fn decode_secret(text: &[u8]) -> Option<[u8; 32]> {
+    decode(text.trim_ascii()).filter(|secret| clamped(*secret) == *secret)
+}
+
 fn decode(text: &[u8]) -> Option<[u8; 32]> {
     STANDARD.decode(text).ok()?.try_into().ok()
 }
@@ -129,7 +139,6 @@ fn clamped(mut secret: [u8; 32]) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
@@ -148,17 +157,29 @@ mod tests {
     }
 
     #[test]
-    fn nodes_with_the_same_damage_get_different_keys() {
+    fn a_damaged_key_is_repaired_or_an_error_and_only_a_deleted_one_is_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
+        let file = dir.path().join(NodeKey::FILE);
+        let load = || NodeKey::load_or_create(dir.path()).map(|key| key.public());
         let zeros = STANDARD.encode([0; 32]);
         let short = STANDARD.encode([64; 31]);
-        let mut keys = HashSet::new();
-        for damage in [&b""[..], &[0; 45], &[0xff; 45], zeros.as_bytes(), short.as_bytes()].repeat(2) {
-            fs::write(dir.path().join(NodeKey::FILE), damage).expect("write");
-            let key = NodeKey::load_or_create(dir.path()).expect("a new key").public();
-            assert!(keys.insert(key), "{damage:?}");
-            assert_eq!(NodeKey::load_or_create(dir.path()).expect("the stored key").public(), key);
+        for damage in [&b""[..], &[0; 45], &[0xff; 45], zeros.as_bytes(), short.as_bytes()] {
+            let key = load().expect("a key");
+            fs::write(&file, damage).expect("write");
+            assert_eq!(load().expect("the repaired key"), key, "{damage:?}");
+
+            fs::write(&file, damage).expect("write");
+            fs::write(file.with_added_extension("copy"), damage).expect("write");
+            let error = load().expect_err("no key").source.to_string();
+            assert!(error.contains(&format!("`rm {}`", file.display())), "{error}");
+
+            fs::remove_file(&file).expect("removed");
+            assert_ne!(load().expect("a new key"), key);
         }
+
+        let key = load().expect("a key");
+        fs::remove_file(&file).expect("removed");
+        assert_ne!(load().expect("a new key"), key, "the copy must not undo a rotation");
     }
 
     #[test]

@@ -7,8 +7,9 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
-use minipod_fs::{FileError, file_error, ignore_absence};
+use minipod_fs::replace::Fsync;
+use minipod_fs::{FileError, file_error};
+use minipod_scrub::protected::ProtectedFile;
 use serde::{Deserialize, Serialize};
 
 use super::{Peer, Stage};
@@ -96,17 +97,18 @@ pub(super) struct ViewFile {
 }
 
 impl ViewFile {
-    /// A file that cannot be read counts as [`ClusterView::lost`].
+    /// A file that cannot be repaired counts as [`ClusterView::lost`].
     pub(super) fn read(data_dir: &Path) -> Self {
         let path = data_dir.join(VIEW_FILE);
-        let content = match std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
-            Ok(view) => Some(view),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => {
-                tracing::error!(file = %path.display(), %error, "pods may be cut off until an API server responds");
-                Some(ClusterView::lost())
-            }
-        };
+        let content =
+            match protected(&path, Fsync::Nothing).read().and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+                Ok(view) => Some(view),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+                Err(error) => {
+                    tracing::error!(file = %path.display(), %error, "pods may be cut off until an API server responds");
+                    Some(ClusterView::lost())
+                }
+            };
         Self { path, content }
     }
 
@@ -128,14 +130,20 @@ impl ViewFile {
                 let is_minor =
                     self.content().is_some_and(|old| old.stage == view.stage && old.is_duplicate == view.is_duplicate);
                 let fsync = if is_minor { Fsync::Nothing } else { Fsync::ContentAndName };
-                replace(&self.path, &self.path.with_extension("draft"), &bytes, ReadableBy::Umask, fsync)
+                protected(&self.path, fsync).write(&bytes)
             }),
-            None => ignore_absence(std::fs::remove_file(&self.path)),
+            None => protected(&self.path, Fsync::ContentAndName).remove(),
         };
         written.map_err(file_error("write", &self.path))?;
         self.content = view.cloned();
         Ok(())
     }
+}
+
+fn protected(path: &Path, fsync: Fsync) -> ProtectedFile {
+    let is_valid = |bytes: &[u8]| serde_json::from_slice::<ClusterView>(bytes).is_ok();
+    let remedy = "restart the node agent while an API server is reachable: `systemctl restart minipod-nodeagent`";
+    ProtectedFile::new(path).with_fsync(fsync).validated_by(is_valid).editable().with_remedy(remedy)
 }
 
 #[cfg(test)]
@@ -164,8 +172,10 @@ mod tests {
         file.write(Some(&view)).expect("written");
         std::fs::remove_file(&file.path).expect("removed");
         file.write(Some(&view)).expect("written again");
+        std::fs::write(&file.path, "").expect("emptied");
         assert_eq!(stored(), Some(view));
 
+        std::fs::remove_file(file.path.with_added_extension("copy")).expect("removed");
         for damaged in ["", "{}", "{\"stage\":"] {
             std::fs::write(&file.path, damaged).expect("written");
             assert_eq!(stored().map(|view| view.stage), Some(Stage::On), "{damaged:?}");

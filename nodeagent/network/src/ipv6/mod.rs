@@ -22,13 +22,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use minipod_component_base::ip;
 use minipod_component_base::report::chain;
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_fs::replace::Fsync;
 use minipod_proto::ipv6_egress::Ipv6Egress;
+use minipod_scrub::protected::ProtectedFile;
 use netlink_packet_core::NLM_F_ACK;
 use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
@@ -77,7 +77,7 @@ pub(crate) struct PodIpv6 {
     bridge: String,
     pod_cidr: Cidr,
     pod_mtu: u32,
-    file: PathBuf,
+    file: ProtectedFile,
     /// `None` while new pods get no address.
     range: Option<PodRange>,
     /// When the machine last had an IPv4 default route. `None` after [`IPV4_OUTAGE`]. The time without an agent does not
@@ -98,8 +98,11 @@ pub(crate) struct PodIpv6 {
 impl PodIpv6 {
     /// Reads which pods have an address. What an earlier run has set up keeps working until the next change.
     pub(crate) fn open(config: &NetConfig, nodes: BlockedNodes) -> Self {
-        let file = config.data_dir.join(STATE_FILE);
-        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let file = ProtectedFile::new(config.data_dir.join(STATE_FILE))
+            .with_fsync(Fsync::Nothing)
+            .validated_by(|bytes| serde_json::from_slice::<SavedState>(bytes).is_ok())
+            .editable();
+        let saved = file.read().ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let saved: SavedState = saved.unwrap_or_default();
 
         Self {
@@ -223,13 +226,10 @@ impl PodIpv6 {
     }
 
     fn save(&self) {
-        let draft = self.file.with_extension("draft");
         let state = SavedState { has_ipv4: self.had_ipv4.is_some(), pods: self.pods.clone() };
-        let saved = serde_json::to_vec(&state)
-            .map_err(io::Error::from)
-            .and_then(|bytes| replace(&self.file, &draft, &bytes, ReadableBy::Umask, Fsync::Nothing));
+        let saved = serde_json::to_vec(&state).map_err(io::Error::from).and_then(|bytes| self.file.write(&bytes));
         if let Err(error) = saved {
-            tracing::warn!(file = %self.file.display(), %error, "the state of the pods' IPv6 is not kept for the next start");
+            tracing::warn!(file = %self.file.path().display(), %error, "the state of the pods' IPv6 is not kept for the next start");
         }
     }
 

@@ -17,7 +17,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use minipod_component_base::ip;
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_fs::replace::Fsync;
+use minipod_scrub::protected::ProtectedFile;
 use tokio::sync::{Notify, watch};
 
 use super::encryption::{DebouncedReport, translated_address};
@@ -64,6 +65,10 @@ impl PodCidrs {
         let cluster = if cluster.is_empty() { None } else { Some(cluster.parse()?) };
         Ok(Self { node: node.parse()?, cluster })
     }
+
+    fn decode(file: &[u8]) -> Option<Self> {
+        str::from_utf8(file).ok()?.parse().ok()
+    }
 }
 
 /// The format on disk: one range per line.
@@ -91,7 +96,7 @@ pub struct NodeNetwork {
     /// The network's settings. The ranges in it are not used.
     config: NetConfig,
     /// The file in which the ranges are saved. So after a restart of the agent, pods can start without an API server.
-    file: PathBuf,
+    file: ProtectedFile,
     now: watch::Sender<Option<(Cidr, Arc<Network>)>>,
     /// The node's next ranges. They replace the current ranges when no pod has an address in the current pod CIDR any
     /// more. The lock is held while the ranges change, so that two networks are never open at the same time: each would
@@ -139,7 +144,10 @@ impl NodeNetwork {
             node_ip: Mutex::new(config.node_ip),
             api: Mutex::new(config.api),
             config,
-            file,
+            file: ProtectedFile::new(file)
+                .with_fsync(Fsync::Nothing)
+                .validated_by(|bytes| PodCidrs::decode(bytes).is_some())
+                .editable(),
             now: watch::Sender::new(None),
             next: tokio::sync::Mutex::default(),
             next_waiting: Notify::new(),
@@ -213,7 +221,7 @@ impl NodeNetwork {
     /// again.
     #[must_use]
     pub fn saved_ranges(&self) -> Option<PodCidrs> {
-        std::fs::read_to_string(&self.file).ok()?.parse().ok()
+        PodCidrs::decode(&self.file.read().ok()?)
     }
 
     /// Opens the network with the saved ranges, so that pods need no API server.
@@ -286,18 +294,13 @@ impl NodeNetwork {
 
         *next = None;
         if self.saved_ranges() != Some(ranges)
-            && let Err(error) = self.save(ranges)
+            && let Err(error) = self.file.write(ranges.to_string().as_bytes())
         {
             // The network works without this file, so a full disk must not prevent it.
-            tracing::warn!(file = %self.file.display(), %error, "the pod CIDR is not kept for the next start");
+            tracing::warn!(file = %self.file.path().display(), %error, "the pod CIDR is not kept for the next start");
         }
 
         Ok(())
-    }
-
-    fn save(&self, ranges: PodCidrs) -> std::io::Result<()> {
-        let temp_path = self.file.with_extension("draft");
-        replace(&self.file, &temp_path, ranges.to_string().as_bytes(), ReadableBy::Umask, Fsync::Nothing)
     }
 
     /// Sets the address with which this node registers. It takes effect with the next [`NodeNetwork::use_routes`].

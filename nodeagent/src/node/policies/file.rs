@@ -1,14 +1,16 @@
 //! Persists the NetworkPolicies, so that the agent can restart while no API server is reachable.
 //!
-//! The file is a list of records. The first one contains all policies, and each later one a change. The file is not
-//! fsynced: after a reboot no pod starts before an API server has sent the policies.
+//! The file is a list of records. The first one contains all policies, and each later one a change. Each begins with
+//! its checksum. The file is not fsynced: after a reboot no pod starts before an API server has sent the policies.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
+use minipod_fs::checksum;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_nodeagent_dns::split_message;
 use minipod_proto::v1::NetworkRules;
 use prost::Message as _;
 
@@ -44,22 +46,25 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> SyncState {
     let bytes = match fs::read(paths.network_policies()) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            // Version 0.1.1 has one file for Services and policies.
-            let old = fs::read(paths.network_rules()).ok().and_then(|bytes| NetworkRules::decode(&*bytes).ok());
+            // Version 0.1.1 has one file for Services and policies. If a later one has written it, it has no policies.
+            let services = fs::read(paths.network_rules()).unwrap_or_default();
+            if checksum::is_present(&services) {
+                return SyncState::Lost;
+            }
+
+            let old = NetworkRules::decode(&*services).ok();
             let Some(old) = old.filter(|old| old.is_complete) else { return SyncState::Never };
             known.apply_message(old);
             return SyncState::Complete;
         }
         Err(_) => return SyncState::Lost,
     };
-    let mut rest = bytes.as_slice();
-    let mut last = None;
 
-    // The last record may be truncated. In that case its change never reached the kernel either.
-    while let Ok(mut record) = Record::decode_length_delimited(&mut rest)
-        && let Some(rules) = record.rules.take()
-    {
-        known.apply_message(rules);
+    // Without its later records, the file would replace the kernel's rules with older ones.
+    let Some(records) = parse(&bytes) else { return SyncState::Lost };
+    let mut last = None;
+    for mut record in records {
+        known.apply_message(record.rules.take().unwrap_or_default());
         last = Some(record);
     }
 
@@ -76,6 +81,18 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> SyncState {
     SyncState::Complete
 }
 
+/// `None` if any record is damaged or incomplete.
+fn parse(mut bytes: &[u8]) -> Option<Vec<Record>> {
+    let mut records = Vec::new();
+    while !bytes.is_empty() {
+        let (message, rest) = split_message(bytes)?;
+        records.push(Record::decode(checksum::verify(message)?).ok().filter(|record| record.rules.is_some())?);
+        bytes = rest;
+    }
+
+    Some(records)
+}
+
 /// Encodes the record for a message. `known` is the state after applying it.
 pub(super) fn record(rules: NetworkRules, known: &KnownPolicies) -> Vec<u8> {
     let uids = |predicate: fn(Isolation) -> bool| {
@@ -85,12 +102,17 @@ pub(super) fn record(rules: NetworkRules, known: &KnownPolicies) -> Vec<u8> {
             .map(|(uid, _)| uid.to_owned())
             .collect()
     };
-    Record {
+    let record = Record {
         rules: Some(rules),
         kept_ingress: uids(|retained_isolation| retained_isolation.ingress),
         kept_egress: uids(|retained_isolation| retained_isolation.egress),
-    }
-    .encode_length_delimited_to_vec()
+    };
+
+    let message = checksum::add(&record.encode_to_vec());
+    let mut bytes = Vec::new();
+    prost::encoding::encode_varint(message.len() as u64, &mut bytes);
+    bytes.extend(message);
+    bytes
 }
 
 /// The next write to the file.
@@ -105,12 +127,28 @@ pub(super) struct Writer {
     path: PathBuf,
     /// The bytes that may still be appended; `None` if the next write must replace the file.
     appendable_bytes: Option<usize>,
+    /// The size that the file should have.
+    size_bytes: usize,
     has_failed: bool,
 }
 
 impl Writer {
     pub(super) fn new(paths: &Paths) -> Self {
-        Self { path: paths.network_policies(), appendable_bytes: None, has_failed: false }
+        Self { path: paths.network_policies(), appendable_bytes: None, size_bytes: 0, has_failed: false }
+    }
+
+    /// The file's path, if this writer has brought it up to date.
+    pub(super) fn current_path(&self) -> Option<PathBuf> {
+        self.appendable_bytes.map(|_| self.path.clone())
+    }
+
+    /// Whether `content` is what this writer has put into the file. If not, the next write replaces the file.
+    pub(super) fn verify(&mut self, content: &[u8]) -> bool {
+        let is_intact = content.len() == self.size_bytes && parse(content).is_some();
+        if !is_intact {
+            self.appendable_bytes = None;
+        }
+        is_intact
     }
 
     /// Decides how to save the state `known`. `changes` has the records since the last write.
@@ -144,6 +182,10 @@ impl Writer {
             let _ = fs::write(&self.path, []);
         }
 
+        self.size_bytes = match write {
+            Write::Changes(bytes) => self.size_bytes + bytes.len(),
+            Write::Whole(bytes) => bytes.len(),
+        };
         self.has_failed = appendable_bytes.is_err();
         self.appendable_bytes = appendable_bytes.ok();
     }
@@ -191,14 +233,19 @@ mod tests {
         save(&mut known, changes(PolicyChanges { policies, removed_policies, ..PolicyChanges::default() }));
         let mut bytes = fs::read(paths.network_policies()).expect("the file");
         assert!(bytes.len() < MIN_CHANGES_BYTES + 1_000, "{} bytes", bytes.len());
-        // A partially written record.
-        bytes.extend([100, 10]);
-        fs::write(paths.network_policies(), bytes).expect("written");
+        assert!(writer.verify(&bytes));
 
         let mut again = with_a_pod();
         assert_eq!(read(&paths, &mut again), SyncState::Complete);
         assert_eq!(again.complete(), known.complete());
         assert_eq!(again.retained_isolation().collect::<Vec<_>>(), [("u", Isolation { ingress: false, egress: true })]);
+
+        *bytes.last_mut().expect("a byte") ^= 1;
+        for damaged in [&bytes[..], &bytes[..bytes.len() - 1]] {
+            fs::write(paths.network_policies(), damaged).expect("written");
+            assert_eq!(read(&paths, &mut with_a_pod()), SyncState::Lost);
+            assert!(!writer.verify(damaged));
+        }
     }
 
     #[test]

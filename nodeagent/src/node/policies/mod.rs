@@ -14,6 +14,7 @@ use std::time::Duration;
 use minipod_proto::Resource;
 use minipod_proto::policies::Members;
 use minipod_proto::v1::{NetworkRules, ObjectMeta, Pod};
+use minipod_scrub::{Area, Pass, ScrubError, ScrubTarget};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -22,6 +23,7 @@ use super::lock;
 use super::network::NodeNetwork;
 use super::problems::Subsystem;
 use crate::net::{KnownPolicies, Network, PolicyRules};
+use crate::node::saved_rules::{read_for_scrub, report_rewrite};
 use crate::paths::Paths;
 
 /// How often the agent checks that no other software has deleted the nftables rules, and retries after an error.
@@ -64,6 +66,25 @@ struct State {
     adopted: Vec<Pod>,
     /// The records that are not written to the file yet.
     unsaved: Vec<u8>,
+}
+
+impl ScrubTarget for NodePolicies {
+    fn area(&self) -> Area {
+        Area::Records
+    }
+
+    fn scrub(&self, pass: &Pass) -> Result<(), ScrubError> {
+        let mut file = lock(&self.file);
+        let Some(path) = file.current_path() else { return Ok(()) };
+        if file.verify(&read_for_scrub(&path, pass)?) {
+            return Ok(());
+        }
+
+        drop(file);
+        self.write_file(|_| ());
+        report_rewrite(&path, lock(&self.file).current_path().is_some(), pass);
+        Ok(())
+    }
 }
 
 impl NodePolicies {

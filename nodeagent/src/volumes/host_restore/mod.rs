@@ -21,12 +21,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
+use minipod_fs::replace::sync_parent;
 use minipod_fs::{FileError, file_error};
 use minipod_proto::claim_data::split_copy_id;
 use minipod_proto::v1::Time;
+use minipod_scrub::protected::ProtectedFile;
 
 pub(crate) use self::exchange::{Journal, Stage};
+
+const PARTIAL: &str = "partial.json";
 
 /// Serializes exchanges, because several pods and the API server may ask for the same one.
 static EXCHANGING: Mutex<()> = Mutex::new(());
@@ -53,7 +56,7 @@ impl Journals {
 
     fn path(&self, name: JournalName) -> PathBuf {
         match name {
-            JournalName::Partial => self.directory.join("partial.json"),
+            JournalName::Partial => self.directory.join(PARTIAL),
             JournalName::Epoch(epoch) => self.directory.join(format!("{epoch}.json")),
         }
     }
@@ -71,20 +74,13 @@ impl Journals {
         std::fs::create_dir_all(&self.directory)?;
         self.directory.ancestors().take(2).try_for_each(sync_parent)?;
 
-        replace(
-            path,
-            &path.with_extension("new"),
-            &serde_json::to_vec(journal)?,
-            ReadableBy::Owner,
-            Fsync::ContentAndName,
-        )
+        protected(path).write(&serde_json::to_vec(journal)?)
     }
 
     /// Turns the partial journal into that of `epoch`.
     pub fn seal(&self, epoch: u64) -> Result<(), FileError> {
         let path = self.path(JournalName::Epoch(epoch));
-        let renamed = std::fs::rename(self.path(JournalName::Partial), &path);
-        renamed.and_then(|()| sync_parent(&path)).map_err(file_error("write", &path))
+        protected(&self.path(JournalName::Partial)).rename_to(&protected(&path)).map_err(file_error("write", &path))
     }
 
     /// Completes the exchange of an epoch that the PVC refers to. Returns its journal, if it has one.
@@ -113,8 +109,8 @@ impl Journals {
 
     /// As [`Journals::discard`], for all journals of a deleted PVC.
     pub fn discard_all(&self) {
-        for file in std::fs::read_dir(&self.directory).into_iter().flatten().flatten() {
-            discard_journal(&file.path());
+        for path in ProtectedFile::list(&self.directory).unwrap_or_default() {
+            discard_journal(&path);
         }
 
         // Most PVCs have no such directory.
@@ -137,8 +133,17 @@ pub(crate) fn new_id() -> String {
     format!("{seconds}-{:08x}", now.nanos)
 }
 
+fn protected(path: &Path) -> ProtectedFile {
+    let remedy = format!("run `rm {}*`, and repeat the restore of the volume", path.display());
+    let is_valid = |bytes: &[u8]| serde_json::from_slice::<Journal>(bytes).is_ok();
+    let file = ProtectedFile::new(path).validated_by(is_valid).editable().with_remedy(remedy);
+
+    // An earlier release seals a journal without its copy. If that came back, its staged content would be deleted.
+    if path.ends_with(PARTIAL) { file.deletable() } else { file }
+}
+
 fn read_journal(path: &Path) -> Result<Option<Journal>, FileError> {
-    match std::fs::read(path) {
+    match protected(path).read() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         json => json.and_then(|json| Ok(Some(serde_json::from_slice(&json)?))).map_err(file_error("read", path)),
     }
@@ -147,7 +152,7 @@ fn read_journal(path: &Path) -> Result<Option<Journal>, FileError> {
 /// A failure only wastes space, so it must not block the deletion of a copy.
 fn discard_journal(path: &Path) {
     let emptied = read_journal(path).and_then(|journal| journal.iter().try_for_each(Journal::delete_staged));
-    if let Err(error) = emptied.and(minipod_fs::remove::file(path)) {
+    if let Err(error) = emptied.and(protected(path).remove().map_err(file_error("remove", path))) {
         tracing::warn!(error = crate::report::chain(&error), "the staged content of a restore stays");
     }
 }

@@ -276,6 +276,7 @@ impl<'a> Switcher<'a> {
 
         let received = staging.join(entry.file_name().unwrap_or_default());
         std::fs::rename(&received, path).map_err(CliError::file("rename", &received))?;
+        crate::files::sync_name(path)?;
         std::fs::remove_dir(&staging).map_err(CliError::file("remove", &staging))
     }
 

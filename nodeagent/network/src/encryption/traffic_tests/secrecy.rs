@@ -118,13 +118,14 @@ fn no_plaintext_crosses_the_wire_under_any_node_failure() {
     both_ways(&a, "after a boot");
 
     let file = a.machine.dir().join(VIEW_FILE);
-    std::fs::remove_file(&file).expect("removed");
+    let copy = file.with_added_extension("copy");
+    std::fs::remove_file(&file).and_then(|()| std::fs::remove_file(&copy)).expect("removed");
     a.reopen();
     both_ways(&a, "after a restart without the file");
 
     a.network.close();
     a.machine.run(|| remove_from_machine(BRIDGE)).expect("an empty kernel");
-    std::fs::write(&file, "").expect("damaged");
+    std::fs::write(&file, "").and_then(|()| std::fs::write(&copy, "")).expect("damaged");
     a.reopen();
     a.serve(&[b.pod_ip, b.address()]);
     send_everywhere(&a, &b);

@@ -111,7 +111,7 @@ fn a_failing_disk_does_not_block_safe_stage_changes() {
 
     std::fs::remove_dir(&file).expect("removed");
     a.push_nodes(Stage::Sending, &[&a, &b]);
-    std::fs::create_dir(file.with_extension("draft")).expect("no room for a draft");
+    std::fs::create_dir(file.with_added_extension("tmp")).expect("no room for a draft");
     a.push_nodes(Stage::On, &[&a, &b]);
 }
 
