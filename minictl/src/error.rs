@@ -281,11 +281,15 @@ fn client_hint(error: &ClientError) -> Option<String> {
 }
 
 /// Advice about an unusable data directory or snapshot. `None` if the error message itself says what to do.
-const fn store_hint(error: &AdminError) -> Option<&'static str> {
+fn store_hint(error: &AdminError) -> Option<&'static str> {
     match error {
         AdminError::InvalidSnapshot { .. } | AdminError::Restore { .. } => {
             Some("use an older snapshot, or save one from a running server: minictl store snapshot FILE")
         }
+        AdminError::Replica(error) if error.is_damage() => Some(
+            "while its API server runs, `minictl scrub` rewrites the files from memory. Otherwise start the server: it \
+             repairs them if no write is lost, or prints the command for a restore",
+        ),
         AdminError::NotEmpty { .. } => {
             Some("a restore never replaces a datastore: move the directory away first, or name another one")
         }

@@ -17,6 +17,7 @@ use crate::replica::{BootMode, ReplicaError, wal_dir};
 use crate::service::{Cluster, Config, StoreError, random};
 use crate::wal::{self, Identity, Wal};
 use minipod_component_base::backoff::Backoff;
+use minipod_scrub::protected::ProtectedFile;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -438,7 +439,7 @@ async fn try_to_join(
             (None, None) => {
                 // Write the marker file first. If the response is lost or the process exits, the cluster may already
                 // have the new learner, and after a restart the member must still request its promotion to voter.
-                write_small_file(&config.data_dir, PROMOTION_PENDING_FILE, "")?;
+                set_promotion_pending(&config.data_dir)?;
                 match request_join(url, tls, &cluster_info, own_urls).await {
                     Ok(id) => id,
                     Err(error) => {
@@ -470,8 +471,16 @@ pub(crate) fn clear_promotion_pending(data_dir: &Path) {
 
 /// Reads the listed identity from `LISTED_IDENTITY_FILE`; `None` if the file is missing or invalid.
 fn listed_identity(data_dir: &Path) -> Option<Identity> {
-    let text = std::fs::read_to_string(data_dir.join(LISTED_IDENTITY_FILE)).ok()?;
-    let (cluster, member) = text.trim_end().split_once(' ')?;
+    parse_listed_identity(&listed_identity_file(data_dir).read().ok()?)
+}
+
+fn listed_identity_file(data_dir: &Path) -> ProtectedFile {
+    let file = ProtectedFile::new(data_dir.join(LISTED_IDENTITY_FILE));
+    file.validated_by(|bytes| parse_listed_identity(bytes).is_some()).editable()
+}
+
+fn parse_listed_identity(bytes: &[u8]) -> Option<Identity> {
+    let (cluster, member) = str::from_utf8(bytes).ok()?.trim_end().split_once(' ')?;
     let number = |digits| u64::from_str_radix(digits, 16).ok();
     Some(Identity { cluster_id: number(cluster)?, member_id: number(member)? })
 }
@@ -479,13 +488,14 @@ fn listed_identity(data_dir: &Path) -> Option<Identity> {
 /// Saves this identity for [`listed_identity`]. Call this before the log is created: without the file,
 /// `resolve_identity` rejects a log whose identity differs from the listed identity.
 fn save_listed_identity(data_dir: &Path, listed: Identity) -> Result<(), DiskError> {
-    write_small_file(data_dir, LISTED_IDENTITY_FILE, &format!("{:x} {:x}\n", listed.cluster_id, listed.member_id))
+    let file = listed_identity_file(data_dir);
+    let text = format!("{:x} {:x}\n", listed.cluster_id, listed.member_id);
+
+    file.write(text.as_bytes()).map_err(|source| DiskError::new("write", file.path(), source))
 }
 
-/// Durably writes a small file to the data directory.
-fn write_small_file(data_dir: &Path, name: &str, text: &str) -> Result<(), DiskError> {
-    let file = RealDisk.create(&data_dir.join(name), 0)?;
-    file.write_at(0, text.as_bytes())?;
-    file.sync()?;
+/// Durably records that the member has to request its promotion to voter.
+fn set_promotion_pending(data_dir: &Path) -> Result<(), DiskError> {
+    RealDisk.create(&data_dir.join(PROMOTION_PENDING_FILE), 0)?.sync()?;
     RealDisk.sync_dir(data_dir)
 }

@@ -35,6 +35,18 @@ impl DiskError {
     pub fn is_full(&self) -> bool {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
+
+    /// Whether the device or its file system has failed, or has become read-only.
+    #[must_use]
+    pub fn is_disk_failure(&self) -> bool {
+        matches!(self.source.raw_os_error(), Some(libc::EIO | libc::EROFS | libc::EUCLEAN | libc::EBADMSG))
+    }
+
+    /// Whether the file does not exist.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        self.source.kind() == io::ErrorKind::NotFound
+    }
 }
 
 /// The result of an operation on the disk.
@@ -102,6 +114,14 @@ pub trait Disk: Send + Sync + Debug {
     /// On an I/O error.
     fn open(&self, path: &Path) -> Result<Box<dyn DiskFile>>;
 
+    /// Opens a file that will only be read, which also works on a read-only disk.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    fn open_to_read(&self, path: &Path) -> Result<Box<dyn DiskFile>> {
+        self.open(path)
+    }
+
     /// Renames a file. Replaces an existing file with the new name.
     ///
     /// # Errors
@@ -119,6 +139,40 @@ pub trait Disk: Send + Sync + Debug {
     /// # Errors
     /// On an I/O error.
     fn sync_dir(&self, dir: &Path) -> Result<()>;
+}
+
+/// Removes a file, unless it is already gone.
+///
+/// # Errors
+/// On an I/O error.
+pub fn remove_if_present(disk: &dyn Disk, path: &Path) -> Result<()> {
+    match disk.remove(path) {
+        Err(error) if error.is_missing() => Ok(()),
+        result => result,
+    }
+}
+
+/// Reads a [`DiskFile`] from its start.
+#[derive(Debug)]
+pub struct FileCursor {
+    file: Box<dyn DiskFile>,
+    offset: u64,
+}
+
+impl FileCursor {
+    /// # Errors
+    /// When the file cannot be opened.
+    pub fn open(disk: &dyn Disk, path: &Path) -> Result<Self> {
+        Ok(Self { file: disk.open_to_read(path)?, offset: 0 })
+    }
+}
+
+impl io::Read for FileCursor {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(self.offset, buffer).map_err(|error| error.source)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
 }
 
 /// Reads a whole file.
@@ -219,6 +273,11 @@ impl Disk for RealDisk {
             .write(true)
             .open(path)
             .map_err(|source| DiskError::new("open", path, source))?;
+        Ok(Box::new(RealFile { file, path: path.to_owned() }))
+    }
+
+    fn open_to_read(&self, path: &Path) -> Result<Box<dyn DiskFile>> {
+        let file = File::open(path).map_err(|source| DiskError::new("open", path, source))?;
         Ok(Box::new(RealFile { file, path: path.to_owned() }))
     }
 

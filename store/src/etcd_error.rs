@@ -2,6 +2,7 @@
 //!
 //! Clients match on the message, so codes and messages are exactly those of etcd (`api/v3/v3rpc/rpctypes/error.go`).
 
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 macro_rules! table {
@@ -93,6 +94,22 @@ table! {
     AuthNotEnabled = FailedPrecondition, "etcdserver: authentication is not enabled";
     /// The members' states differ, or a command in the log cannot be read.
     Corrupt = DataLoss, "etcdserver: corrupt cluster";
+}
+
+/// The metadata key that marks the error of [`disk_failure_status`].
+const DISK_FAILED: &str = "minipod-disk-failed";
+
+/// The error for a request that a member has not attempted, because its disk has failed. etcd has no such error.
+pub(crate) fn disk_failure_status(failure: &str) -> Status {
+    let mut status = Status::unavailable(failure);
+    status.metadata_mut().insert(DISK_FAILED, MetadataValue::from_static("true"));
+    status
+}
+
+/// Whether a member has rejected a request because its disk has failed. Nothing was written then.
+#[must_use]
+pub fn is_disk_failure(status: &Status) -> bool {
+    status.metadata().contains_key(DISK_FAILED)
 }
 
 impl From<EtcdError> for Status {

@@ -34,6 +34,7 @@
 //!
 //! Maintenance and testing:
 //! - `compactor`: automatic compaction.
+//! - `scrub`: rereads the files of a running member, and rewrites damaged ones from memory.
 //! - `quota_alarm`: clears etcd's NOSPACE alarm when space is available again.
 //! - `metrics`: the datastore's part of `/metrics`.
 //! - `admin`: verifies and restores data directories, queries running members, and generates certificates.
@@ -54,6 +55,7 @@
 //! - A write is acknowledged only after it is durable on a quorum and applied on the responding member.
 //! - A proposal takes effect at most once, however often it is retried.
 //! - If a WAL write fails, the replica stops without writing anything else.
+//! - A start never silently drops a record that the log's end mark covers.
 
 pub mod admin;
 mod bootstrap;
@@ -77,6 +79,7 @@ pub mod quota_alarm;
 pub mod records;
 pub mod replica;
 mod report;
+pub mod scrub;
 pub mod service;
 pub mod snapshot;
 pub mod state;

@@ -85,6 +85,11 @@ pub trait Replicator: Clone + Send + Sync + 'static {
     /// The replica's current status.
     fn status(&self) -> ReplicaStatus;
 
+    /// How the disk has failed, if that has stopped the replica.
+    fn disk_failure(&self) -> Option<&str> {
+        None
+    }
+
     /// The members as of the last applied change, sorted by id.
     fn members(&self) -> Vec<Member>;
 

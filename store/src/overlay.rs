@@ -1,7 +1,11 @@
 //! A copy-on-write `Disk` that reads the real files but keeps all writes in memory. Used to examine the datastore's
 //! data directory without changing it.
 
-use crate::disk::{Disk, DiskError, DiskFile, RealDisk, Result, read_all};
+use crate::disk::{Disk, DiskError, DiskFile, RealDisk, Result};
+use crate::replica::{BootMode, Core, NullSink, ReplicaError, Settings, wal_dir};
+use crate::state::StateMachine;
+use crate::wal;
+use minipod_scrub::Pass;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -60,7 +64,9 @@ impl Disk for Overlay {
             return Err(DiskError::new("open", path, io::Error::from(io::ErrorKind::NotFound)));
         }
 
-        let content = Content::new(Mutex::new(read_all(&*RealDisk.open(path)?, path)?));
+        // The page cache could hide damage on the disk.
+        let bytes = Pass::unlimited().read(path).map_err(|source| DiskError::new("read", path, source))?;
+        let content = Content::new(Mutex::new(bytes));
         layer.written.insert(path.to_owned(), Arc::clone(&content));
         Ok(Box::new(OverlayFile(content)))
     }
@@ -86,6 +92,22 @@ impl Disk for Overlay {
     fn sync_dir(&self, _dir: &Path) -> Result<()> {
         Ok(())
     }
+}
+
+/// Recovers the replica in `data_dir` as a start would, but changes no file. `None` if there is no log.
+pub(crate) fn open_in_memory<W>(
+    overlay: Overlay,
+    data_dir: &Path,
+    machine: StateMachine,
+) -> std::result::Result<Option<Core<StateMachine, W>>, ReplicaError> {
+    let disk: Arc<dyn Disk> = Arc::new(overlay);
+    let dir = wal_dir(data_dir);
+    let identity = if dir.is_dir() { wal::identity(&*disk, &dir)? } else { None };
+    let Some(identity) = identity else { return Ok(None) };
+
+    let mut core = Core::open(&disk, data_dir, Settings::new(identity), &BootMode::Join, machine)?;
+    core.advance(&mut NullSink)?;
+    Ok(Some(core))
 }
 
 fn too_large(path: &Path) -> DiskError {

@@ -9,14 +9,16 @@ use crate::members::{Members, parse_members, parse_url};
 use crate::metrics::StoreMetrics;
 use crate::peer::tls::{PeerTls, TlsFiles, check_urls};
 use crate::replica::run::{RaftTiming, ReplicaExit, with_causes};
-use crate::service::{Cluster, Config, Store};
+use crate::service::{Cluster, Config, Store, StoreError};
 use crate::watch::WatchConfig;
 use clap::{Args, Parser, Subcommand};
 use minipod_component_base::metrics::Registry;
 use minipod_component_base::shutdown::Shutdown;
+use minipod_scrub::protected::ProtectedFiles;
+use minipod_scrub::{Area, ScrubTarget, Scrubber};
 use std::ffi::OsString;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -361,7 +363,7 @@ async fn serve(args: &Serve) -> Result<(), String> {
     };
 
     let started_at = std::time::Instant::now();
-    let mut store = Store::open(config).await.map_err(|error| with_causes(&error))?;
+    let mut store = Store::open(config).await.map_err(|error| with_advice(&error, &args.data_dir))?;
     if let Some(peers) = peers {
         store.serve_peers(peers);
     }
@@ -389,6 +391,9 @@ async fn serve(args: &Serve) -> Result<(), String> {
         "serving"
     );
 
+    let targets: Vec<Arc<dyn ScrubTarget>> = vec![store.files(), Arc::new(ProtectedFiles::all(Area::Records))];
+    tokio::spawn(async move { Scrubber::load(None).run(targets, 1).await });
+
     // Cancel safe: both branches only wait.
     let ended = tokio::select! {
         () = shutdown.requested() => store.shutdown().await,
@@ -401,8 +406,22 @@ async fn serve(args: &Serve) -> Result<(), String> {
             tracing::warn!("this member was removed from the cluster; its data directory is of no more use");
             Ok(())
         }
-        ReplicaExit::Failed(text) => Err(text.to_string()),
+        ReplicaExit::DiskFailed(text) | ReplicaExit::Failed(text) => Err(text.to_string()),
     }
+}
+
+/// The error of a failed start, with the ways out if the data is damaged.
+fn with_advice(error: &StoreError, data_dir: &Path) -> String {
+    let text = with_causes(error);
+    if !matches!(error, StoreError::Replica(error) if error.is_damage()) {
+        return text;
+    }
+
+    let dir = data_dir.display();
+    format!(
+        "{text}\nMove {dir} away. If other members have the data, start this one again, and it fetches a copy. \
+         Otherwise restore a saved snapshot: minipod-store restore FILE --data-dir {dir}"
+    )
 }
 
 async fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, String> {

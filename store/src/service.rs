@@ -15,13 +15,16 @@ use crate::etcdapi::{EtcdApi, EtcdApiConfig};
 use crate::first_start;
 use crate::machine::{MemberChange, MemberError, Replicator};
 use crate::metrics::{self, StoreMetrics};
+use crate::overlay::{Overlay, open_in_memory};
 use crate::peer::Links;
 use crate::peer::server::{MemberState, PeerService};
 use crate::peer::tls::PeerTls;
 use crate::quota_alarm::run_alarm_clearing_loop;
 use crate::records::DirectoryRecord;
 use crate::replica::run::{RaftTiming, Replica, ReplicaExit, ReplicaStarter, Transport, with_causes};
-use crate::replica::{Core, ReplicaError, Settings, snapshot_dir, wal_dir};
+use crate::replica::{Core, NullSink, ReplicaError, Settings, restrict_permissions, snapshot_dir, wal_dir};
+use crate::scrub::DatastoreFiles;
+use crate::snapshot::Snapshots;
 use crate::state::{SharedState, StateMachine};
 use crate::wal::{self, Identity, WalError};
 use crate::watch::Watches;
@@ -30,16 +33,16 @@ use minipod_component_base::coalesce::Coalesced;
 use minipod_component_base::metrics::Registry;
 use minipod_component_base::shutdown::{Shutdown, Trigger};
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
+use minipod_scrub::Pass;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::fs::{File, Permissions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::hash::{BuildHasher, RandomState};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tonic::service::Routes;
@@ -47,6 +50,12 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
+
+const LOCK_FILE: &str = "lock";
+/// A shutdown checks the files only up to this size, which an SD card reads in about ten seconds.
+const LAST_CHECK_MAX_BYTES: u64 = 256 << 20;
+/// How long a shutdown waits for that check and its repair.
+const LAST_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The cluster that a member bootstraps or joins if its data directory is empty. Later starts read the members from the
 /// directory.
@@ -214,35 +223,44 @@ pub struct Store {
     trigger: Trigger,
     shutdown: Shutdown,
     tasks: JoinSet<()>,
+    data_dir: PathBuf,
+    files: Arc<DatastoreFiles>,
     /// The data directory belongs to this process while this file is open.
-    _lock: File,
+    _lock: Option<File>,
+}
+
+/// A replica that has started, will start, or was loaded from a failed disk.
+struct OpenReplica {
+    replica: Replica,
+    shared: Arc<SharedState>,
+    member_state: watch::Receiver<MemberState>,
+    tasks: JoinSet<()>,
+    skipped_damage: Vec<WalError>,
+    lock: Option<File>,
 }
 
 /// Locks a data directory for this process until the file is closed. Creates the directory if it does not exist.
 pub(crate) fn lock(dir: &Path) -> Result<File, StoreError> {
     RealDisk.create_dir(dir)?;
-    let file = dir.join("lock");
-    let failed = |source| StoreError::Lock { file: file.clone(), source };
-    let opened = File::options().create(true).truncate(false).write(true).open(&file).map_err(failed)?;
-    match opened.try_lock() {
-        Ok(()) => Ok(opened),
-        Err(TryLockError::WouldBlock) => Err(StoreError::InUse { dir: dir.to_owned() }),
-        Err(TryLockError::Error(source)) => Err(failed(source)),
+    let file = dir.join(LOCK_FILE);
+
+    match File::options().create(true).truncate(false).write(true).open(&file) {
+        Ok(opened) => try_lock(dir, opened),
+        Err(source) => Err(DiskError::new("open", &file, source).into()),
     }
 }
 
-/// Restricts a data directory's log and snapshots to their owner, because they contain the cluster's Secrets in
-/// plaintext.
-pub(crate) fn restrict_permissions(dir: &Path) -> Result<(), StoreError> {
-    for inner in [wal_dir(dir), snapshot_dir(dir)] {
-        RealDisk.create_dir(&inner)?;
-        // An older release may have created the directories readable by other users.
-        if let Err(error) = std::fs::set_permissions(&inner, Permissions::from_mode(0o700)) {
-            tracing::warn!(dir = %inner.display(), %error, "others on this machine may be able to read the datastore, \
-                Secrets with it");
-        }
+/// Like [`lock`], but writes nothing. `None` if the lock file cannot be opened, as in a copy of a directory.
+pub(crate) fn lock_if_present(dir: &Path) -> Result<Option<File>, StoreError> {
+    File::open(dir.join(LOCK_FILE)).ok().map(|opened| try_lock(dir, opened)).transpose()
+}
+
+fn try_lock(dir: &Path, opened: File) -> Result<File, StoreError> {
+    match opened.try_lock() {
+        Ok(()) => Ok(opened),
+        Err(TryLockError::WouldBlock) => Err(StoreError::InUse { dir: dir.to_owned() }),
+        Err(TryLockError::Error(source)) => Err(StoreError::Lock { file: dir.join(LOCK_FILE), source }),
     }
-    Ok(())
 }
 
 /// A random number for ids and nonces, not for secrets.
@@ -256,41 +274,19 @@ impl Store {
     /// If the configuration lists several members and the directory is empty, the replica starts later, in the
     /// background, once the peers' responses show whether the cluster is new. Until then the store has no leader.
     ///
+    /// If the disk is readable but takes no writes, the store opens, and has [ended](Self::ended) with
+    /// [`ReplicaExit::DiskFailed`].
+    ///
     /// # Errors
     /// When the directory is corrupt or belongs to another cluster, or when the cluster to join does not respond.
     pub async fn open(config: Config) -> Result<Self, StoreError> {
-        #[cfg(not(feature = "injected-bugs"))]
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-        #[cfg(feature = "injected-bugs")]
-        let disk = crate::injected_bugs::disk();
-        let lock = lock(&config.data_dir)?;
-        restrict_permissions(&config.data_dir)?;
-
-        let found = bootstrap::resolve_identity(&config, &*disk).await?;
-        let machine = StateMachine::new();
-        let shared = machine.shared();
-        let (replica, starter) = Replica::new(config.timing);
-        let mut tasks = JoinSet::new();
-        let member_state = match found {
-            IdentityLookup::Resolved(bootstrap) => {
-                let running_state = start(&config, bootstrap, disk, machine, &starter).await?;
-                tasks.spawn(announce(replica.clone(), config.clone()));
-                watch::channel(running_state).1
-            }
-            IdentityLookup::EmptyDirectory(bootstrap, record) => {
-                let waiting_state = MemberState::Waiting { listed: bootstrap.identity, directory: record.number };
-                let (sender, member_state) = watch::channel(waiting_state);
-                let replica = replica.clone();
-                let config = config.clone();
-                tasks.spawn(async move {
-                    if start_later(&config, (bootstrap, record), disk, machine, (starter, sender)).await {
-                        announce(replica, config).await;
-                    }
-                });
-                member_state
-            }
+        let opened = match open_on_disk(&config).await {
+            Err(StoreError::Replica(error)) if error.is_disk_failure() => open_from_failed_disk(&config, error).await?,
+            opened => opened?,
         };
+        let OpenReplica { replica, shared, member_state, mut tasks, skipped_damage, lock } = opened;
 
+        let files = DatastoreFiles::new(replica.clone(), Arc::clone(&shared), config.data_dir.clone(), skipped_damage);
         let api = EtcdApi::new(replica.clone(), Arc::clone(&shared), config.etcd_api).map_err(StoreError::Thread)?;
         let (trigger, shutdown) = Shutdown::manual();
         tasks.spawn(Arc::clone(&api).run_lease_loop());
@@ -309,6 +305,8 @@ impl Store {
             trigger,
             shutdown,
             tasks,
+            data_dir: config.data_dir,
+            files: Arc::new(files),
             _lock: lock,
         })
     }
@@ -341,6 +339,12 @@ impl Store {
     #[must_use]
     pub const fn replica(&self) -> &Replica {
         &self.replica
+    }
+
+    /// The scrub target for the log and the snapshots.
+    #[must_use]
+    pub fn files(&self) -> Arc<DatastoreFiles> {
+        Arc::clone(&self.files)
     }
 
     /// The state machine's state, as shared with readers.
@@ -412,8 +416,15 @@ impl Store {
         self.replica.ended().await
     }
 
+    /// The data directory.
+    #[must_use]
+    pub fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
     /// Shuts down gracefully: a leader transfers its leadership, in-flight calls complete, and then the servers close.
     pub async fn shutdown(mut self) -> ReplicaExit {
+        self.check_files_once_more().await;
         self.replica.stop();
         let ended = self.replica.ended().await;
         // Watch streams never finish on their own.
@@ -422,6 +433,24 @@ impl Store {
         tokio::time::sleep(Duration::from_millis(100)).await;
         self.tasks.shutdown().await;
         ended
+    }
+
+    /// A shutdown is the last chance to repair the files from memory.
+    async fn check_files_once_more(&self) {
+        if self.replica.status().disk_bytes > LAST_CHECK_MAX_BYTES {
+            return;
+        }
+
+        let files = self.files();
+        let (sender, checked) = oneshot::channel();
+
+        // The runtime would wait for one of its own blocking threads, even after the timeout.
+        let check = move || drop(sender.send(files.check_and_repair(&Pass::unlimited())));
+        if std::thread::Builder::new().name("store-check".to_owned()).spawn(check).is_ok()
+            && let Ok(Ok(Err(error))) = tokio::time::timeout(LAST_CHECK_TIMEOUT, checked).await
+        {
+            tracing::warn!(error = with_causes(&error), "the datastore's files were not checked");
+        }
     }
 }
 
@@ -466,14 +495,75 @@ fn server() -> Server {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
 
-/// Opens the replica in its directory and starts its thread.
+/// Locks the directory, and starts the replica now or, for an empty directory of a static member list, later.
+async fn open_on_disk(config: &Config) -> Result<OpenReplica, StoreError> {
+    #[cfg(not(feature = "injected-bugs"))]
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    #[cfg(feature = "injected-bugs")]
+    let disk = crate::injected_bugs::disk();
+    let lock = lock(&config.data_dir)?;
+    restrict_permissions(&config.data_dir)?;
+
+    let found = bootstrap::resolve_identity(config, &*disk).await?;
+    let machine = StateMachine::new();
+    let shared = machine.shared();
+    let (replica, starter) = Replica::new(config.timing);
+    let mut tasks = JoinSet::new();
+    let mut skipped_damage = Vec::new();
+    let member_state = match found {
+        IdentityLookup::Resolved(bootstrap) => {
+            let (running_state, skipped) = start(config, bootstrap, disk, machine, &starter).await?;
+            skipped_damage = skipped;
+            tasks.spawn(announce(replica.clone(), config.clone()));
+            watch::channel(running_state).1
+        }
+        IdentityLookup::EmptyDirectory(bootstrap, record) => {
+            let waiting_state = MemberState::Waiting { listed: bootstrap.identity, directory: record.number };
+            let (sender, member_state) = watch::channel(waiting_state);
+            let replica = replica.clone();
+            let config = config.clone();
+            tasks.spawn(async move {
+                if start_later(&config, (bootstrap, record), disk, machine, (starter, sender)).await {
+                    announce(replica, config).await;
+                }
+            });
+            member_state
+        }
+    };
+
+    Ok(OpenReplica { replica, shared, member_state, tasks, skipped_damage, lock: Some(lock) })
+}
+
+/// Loads the state from a disk that takes no writes. The replica has stopped from the beginning.
+async fn open_from_failed_disk(config: &Config, error: ReplicaError) -> Result<OpenReplica, StoreError> {
+    let lock = lock_if_present(&config.data_dir)?;
+    let machine = StateMachine::new();
+    let shared = machine.shared();
+
+    let dir = config.data_dir.clone();
+    let opening = tokio::task::spawn_blocking(move || open_in_memory(Overlay::default(), &dir, machine));
+    let Some(core) = opening.await.map_err(|_| StoreError::Interrupted)?? else { return Err(error.into()) };
+
+    tracing::error!(error = with_causes(&error), "the datastore cannot write, and has only loaded its data");
+    let (replica, starter) = Replica::new(config.timing);
+    starter.end_with(&core, ReplicaExit::from(&error));
+
+    let cluster_id = replica.identity().cluster_id;
+    let snapshots = Snapshots::new(Arc::new(Overlay::default()), &snapshot_dir(&config.data_dir), cluster_id);
+    let snapshots = snapshots.map_err(ReplicaError::from)?;
+    let (_, member_state) =
+        watch::channel(MemberState::Running { snapshots, listed_cluster_id: 0, initial: BTreeMap::new() });
+    Ok(OpenReplica { replica, shared, member_state, tasks: JoinSet::new(), skipped_damage: Vec::new(), lock })
+}
+
+/// Opens the replica in its directory and starts its thread. Also returns the damage that the start has skipped.
 async fn start(
     config: &Config,
     bootstrap: Bootstrap,
     disk: Arc<dyn Disk>,
     machine: StateMachine,
     starter: &ReplicaStarter,
-) -> Result<MemberState, StoreError> {
+) -> Result<(MemberState, Vec<WalError>), StoreError> {
     let mut settings = Settings::new(bootstrap.identity);
     settings.election_ticks = config.timing.election_ticks;
     settings.snapshot_entries = config.snapshot_entries;
@@ -494,11 +584,13 @@ async fn start(
 
     // Reading a large directory takes seconds, which must not block the runtime's threads.
     let opening = tokio::task::spawn_blocking(move || {
-        let core = Core::open(&disk, &dir, settings, &boot, machine)?;
+        let mut core = Core::open(&disk, &dir, settings, &boot, machine)?;
+        // A serializable read waits for nothing, so the committed part of the log is applied before any client connects.
+        core.advance(&mut NullSink)?;
         let record = first_start::load(&*disk, &wal_dir(&dir))?;
         Ok::<_, StoreError>((core, record.map(|record| record.directories()).unwrap_or_default()))
     });
-    let (core, initial) = opening.await.map_err(|_| StoreError::Interrupted)??;
+    let (mut core, initial) = opening.await.map_err(|_| StoreError::Interrupted)??;
     let snapshots = core.snapshots().clone();
     let runtime = tokio::runtime::Handle::current();
     let tls = config.peer_tls.clone();
@@ -507,8 +599,9 @@ async fn start(
     let links = |replica: &Replica| -> Arc<dyn Transport> {
         Links::new(bootstrap.identity, tls, Arc::clone(replica.inbox()), snapshots, runtime, bootstrap.known)
     };
+    let skipped_damage = core.take_skipped_damage();
     starter.start(core, links).map_err(StoreError::Thread)?;
-    Ok(member_state)
+    Ok((member_state, skipped_damage))
 }
 
 /// For a member with an empty data directory: waits until its cluster id and member id are decided, and starts its
@@ -542,7 +635,7 @@ async fn start_later(
     };
 
     match started {
-        Ok(running_state) => drop(member_state.send_replace(running_state)),
+        Ok((running_state, _)) => drop(member_state.send_replace(running_state)),
         Err(error) => {
             starter.give_up(ReplicaExit::Failed(with_causes(&error).into()));
             return false;

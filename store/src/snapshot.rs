@@ -10,12 +10,12 @@
 //!
 //! A file has a temporary name until it is complete and durable. So a crash leaves no incomplete snapshot.
 
-use crate::disk::{Disk, DiskError, DiskFile, SYNC_EVERY_BYTES};
+use crate::disk::{Disk, DiskError, DiskFile, FileCursor, SYNC_EVERY_BYTES};
 use crate::records::SnapshotMeta;
 use crate::wal::SnapshotMarker;
 use bytes::Bytes;
 use prost::Message as _;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -98,6 +98,12 @@ impl Snapshots {
         Ok(Self { disk, dir: dir.to_owned(), cluster_id })
     }
 
+    /// The file of a snapshot.
+    #[must_use]
+    pub fn path(&self, index: u64, term: u64) -> PathBuf {
+        self.dir.join(file_name(index, term))
+    }
+
     /// Durably writes a snapshot. Returns the size of its file in bytes.
     ///
     /// # Errors
@@ -131,7 +137,7 @@ impl Snapshots {
     ) -> Result<u64, SnapshotError> {
         let mut out =
             Appender { file: self.disk.create(path, 0)?, buffer: Vec::with_capacity(WRITE_BUFFER_BYTES), offset: 0 };
-        let head = encode_head(meta);
+        let head = encode_head(&meta.encode_to_vec());
         let head_crc = crc32fast::hash(&head);
         out.put(&head)?;
         out.put(&head_crc.to_le_bytes())?;
@@ -162,7 +168,7 @@ impl Snapshots {
     /// When disk I/O fails, or when the header is corrupt, has another format version, or belongs to another snapshot
     /// or cluster.
     pub fn open(&self, index: u64, term: u64) -> Result<Reader, SnapshotError> {
-        let reader = self.open_path(&self.dir.join(file_name(index, term)))?;
+        let reader = self.open_path(&self.path(index, term))?;
         if (reader.meta.index, reader.meta.term) != (index, term) {
             return Err(reader.damaged("the head is that of another snapshot"));
         }
@@ -194,7 +200,7 @@ impl Snapshots {
     /// # Errors
     /// When disk I/O fails.
     pub fn raw(&self, index: u64, term: u64) -> Result<(Box<dyn DiskFile>, u64), SnapshotError> {
-        let file = self.disk.open(&self.dir.join(file_name(index, term)))?;
+        let file = self.disk.open_to_read(&self.path(index, term))?;
         let len = file.len()?;
         Ok((file, len))
     }
@@ -227,7 +233,7 @@ impl Snapshots {
         let newest = keep.iter().map(|marker| marker.index).max().unwrap_or(0);
         for (index, term) in self.list()? {
             if index <= newest && !keep.iter().any(|marker| (marker.index, marker.term) == (index, term)) {
-                self.disk.remove(&self.dir.join(file_name(index, term)))?;
+                self.disk.remove(&self.path(index, term))?;
             }
         }
         Ok(())
@@ -247,13 +253,12 @@ impl Snapshots {
     }
 }
 
-fn encode_head(meta: &SnapshotMeta) -> Vec<u8> {
-    let meta = meta.encode_to_vec();
+fn encode_head(meta: &[u8]) -> Vec<u8> {
     let mut head = Vec::with_capacity(16 + meta.len());
     head.extend_from_slice(&MAGIC);
     head.extend_from_slice(&VERSION.to_le_bytes());
     head.extend_from_slice(&u32::try_from(meta.len()).unwrap_or(u32::MAX).to_le_bytes());
-    head.extend_from_slice(&meta);
+    head.extend_from_slice(meta);
     head
 }
 
@@ -349,8 +354,8 @@ impl IncomingSnapshot {
 
 /// Reads a snapshot's chunks. The iterator ends after the last chunk or after the first error.
 #[derive(Debug)]
-pub struct Reader {
-    file: Box<dyn DiskFile>,
+pub struct Reader<R = FileCursor> {
+    source: R,
     path: PathBuf,
     meta: SnapshotMeta,
     head_crc: u32,
@@ -366,9 +371,18 @@ impl Reader {
     /// # Errors
     /// When disk I/O fails, or when the header is corrupt or has another format version.
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Self, SnapshotError> {
-        let file = disk.open(path)?;
+        Self::new(FileCursor::open(disk, path)?, path)
+    }
+}
+
+impl<R: Read> Reader<R> {
+    /// Like [`Reader::open`], with the content of the file at `path` coming from `source`.
+    ///
+    /// # Errors
+    /// As [`Reader::open`].
+    pub fn new(source: R, path: &Path) -> Result<Self, SnapshotError> {
         let mut reader = Self {
-            file,
+            source,
             path: path.to_owned(),
             meta: SnapshotMeta::default(),
             head_crc: 0,
@@ -378,33 +392,37 @@ impl Reader {
             ended: false,
         };
         let fixed = reader.read_bytes(16)?;
-        let version = u32_at(&fixed, 8);
         if !fixed.starts_with(&MAGIC) {
             return Err(reader.damaged("it does not begin as a snapshot does"));
         }
-        if version != VERSION {
-            return Err(SnapshotError::Version { file: path.to_owned(), found: version });
-        }
 
-        let len = usize::try_from(u32_at(&fixed, 12)).unwrap_or(usize::MAX);
+        let version = u32_at(&fixed, 8);
+        let head = reader.read_head(u32_at(&fixed, 12));
+        match (version, head) {
+            (VERSION, head) => head.map(|()| reader),
+            // The checksum fits this program's version, so no other version has written the file.
+            (_, Ok(())) => Err(reader.damaged("the version number has changed")),
+            (found, Err(_)) => Err(SnapshotError::Version { file: path.to_owned(), found }),
+        }
+    }
+
+    /// Reads the rest of a header of the present format version.
+    fn read_head(&mut self, meta_len: u32) -> Result<(), SnapshotError> {
+        let len = usize::try_from(meta_len).unwrap_or(usize::MAX);
         if len > MAX_META {
-            return Err(reader.damaged("the head is too long"));
+            return Err(self.damaged("the head is too long"));
         }
 
-        let meta = reader.read_bytes(len)?;
-        let mut hasher = crc32fast::Hasher::new();
-        hasher.update(&fixed);
-        hasher.update(&meta);
-        reader.head_crc = hasher.finalize();
+        let meta = self.read_bytes(len)?;
+        self.head_crc = crc32fast::hash(&encode_head(&meta));
 
-        let crc = reader.read_bytes(4)?;
-        if u32_at(&crc, 0) != reader.head_crc {
-            return Err(reader.damaged("the head's checksum is wrong"));
+        let crc = self.read_bytes(4)?;
+        if u32_at(&crc, 0) != self.head_crc {
+            return Err(self.damaged("the head's checksum is wrong"));
         }
 
-        reader.meta =
-            SnapshotMeta::decode(meta.as_slice()).map_err(|_| reader.damaged("the head cannot be decoded"))?;
-        Ok(reader)
+        self.meta = SnapshotMeta::decode(meta.as_slice()).map_err(|_| self.damaged("the head cannot be decoded"))?;
+        Ok(())
     }
 
     /// The snapshot's header.
@@ -419,9 +437,11 @@ impl Reader {
 
     fn read_bytes(&mut self, len: usize) -> Result<Vec<u8>, SnapshotError> {
         let mut bytes = vec![0; len];
-        if self.file.read_at(self.offset, &mut bytes)? < len {
-            return Err(self.damaged("the file ends here"));
-        }
+        self.source.read_exact(&mut bytes).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => self.damaged("the file ends here"),
+            _ => DiskError::new("read", &self.path, error).into(),
+        })?;
+
         self.offset += len as u64;
         Ok(bytes)
     }
@@ -467,7 +487,7 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     bytes.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_le_bytes)
 }
 
-impl Iterator for Reader {
+impl<R: Read> Iterator for Reader<R> {
     type Item = io::Result<Bytes>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -51,6 +51,12 @@ pub fn request_command(kind: CommandKind, request: &[u8]) -> Bytes {
     command.freeze()
 }
 
+/// A command that changes nothing, not even the revision: an empty transaction.
+#[must_use]
+pub fn no_op_command() -> Bytes {
+    request_command(CommandKind::Txn, &[])
+}
+
 /// Encodes a command whose body is a list of integers.
 pub fn number_command(kind: CommandKind, numbers: impl IntoIterator<Item = i64>) -> Bytes {
     let mut command = BytesMut::new();

@@ -160,7 +160,7 @@ async fn a_wrong_directory_is_refused() {
 
     let stderr = second.start_refused();
     assert!(stderr.contains("is in use by another process"), "{stderr}");
-    assert!(minipod_store::admin::verify(&server.dir).expect_err("in use").to_string().contains("in use"));
+    assert_eq!(minipod_store::admin::verify(&server.dir).expect("it is verified while in use").keys, 50);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

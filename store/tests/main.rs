@@ -13,6 +13,7 @@ mod support;
 // Tests.
 mod certificates;
 mod crash;
+mod damage;
 mod differential;
 mod etcd_api;
 mod etcdctl;

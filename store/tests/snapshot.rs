@@ -93,7 +93,7 @@ impl OutputSink<u64> for CountingSink {
     }
 }
 
-fn open(disk: &SimDisk) -> Result<Core<HashChain, u64>, ReplicaError> {
+pub fn open(disk: &SimDisk) -> Result<Core<HashChain, u64>, ReplicaError> {
     let mut core = open_only(disk)?;
     core.advance(&mut CountingSink::default())?;
     Ok(core)
@@ -109,7 +109,7 @@ fn open_only(disk: &SimDisk) -> Result<Core<HashChain, u64>, ReplicaError> {
 }
 
 /// Fills a store with 35 commands and two snapshots. Returns the snapshots' files, the older one first.
-fn store(disk: &SimDisk) -> (Vec<PathBuf>, HashChain) {
+pub fn store(disk: &SimDisk) -> (Vec<PathBuf>, HashChain) {
     let mut core = open(disk).expect("open");
     let mut responses = CountingSink::default();
     for operation in 1..=35_u64 {

@@ -5,7 +5,9 @@
 use crate::support::disk::{Fault, SimDisk};
 use crate::support::rng::Rng;
 use minipod_store::disk::Disk;
-use minipod_store::wal::{Identity, Options, SnapshotMarker, State, Wal, WalError, segment_name};
+use minipod_store::wal::{
+    END_MARK_FILE, Identity, Options, SnapshotMarker, State, Wal, WalError, segment_name, segment_sequence,
+};
 use raft::eraftpb::{Entry, HardState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -168,13 +170,19 @@ fn long_log(disk: &SimDisk) -> Vec<PathBuf> {
     for index in 1..=24 {
         wal.append(&state(1, index - 1), &[], &[entry(1, index, 300)]).expect("append");
     }
+    let segments = segments(disk);
+    assert!(segments.len() >= 3, "{segments:?}");
+    segments
+}
+
+fn segments(disk: &SimDisk) -> Vec<PathBuf> {
     let names = disk.list(Path::new(DIR)).expect("list");
-    assert!(names.len() >= 3, "{names:?}");
-    names.iter().map(|name| Path::new(DIR).join(name)).collect()
+
+    names.iter().filter(|name| segment_sequence(name).is_some()).map(|name| Path::new(DIR).join(name)).collect()
 }
 
 #[test]
-fn mid_log_corruption_is_rejected_and_a_torn_tail_is_repaired() {
+fn corruption_of_any_acknowledged_record_is_rejected() {
     let disk = SimDisk::default();
     let segments = long_log(&disk);
     let (_, whole) = open(&disk).expect("the undamaged log");
@@ -197,17 +205,51 @@ fn mid_log_corruption_is_rejected_and_a_torn_tail_is_repaired() {
                     assert_eq!(copy.read(path), bad, "a refusal changes nothing");
                 }
                 Err(other) => panic!("segment {number} byte {at}: {other}"),
-                Ok((_, found)) if found.repair.is_some() => {
-                    assert_eq!(number, segments.len() - 1, "only the last segment has an end");
-                    assert_eq!(found.entries.len(), 23, "segment {number} byte {at}: only the last record can go");
-                    let (_, again) = open(&copy).expect("repaired");
-                    assert_eq!((again.entries.len(), again.repair), (23, None));
-                }
-                // The changed byte was in the padding, or in the unused part of a record's header.
+                // The changed byte was in the padding, in the unused part of a header, or in a record without entries.
                 Ok((_, found)) => assert_eq!(found.entries, whole.entries, "segment {number} byte {at}"),
             }
         }
     }
+}
+
+#[test]
+fn a_torn_record_is_removed_only_beyond_the_end_mark() {
+    let disk = SimDisk::default();
+    let last = long_log(&disk).pop().expect("a segment");
+    let mark = Path::new(DIR).join(END_MARK_FILE);
+    let earlier_mark = disk.read(&mark);
+
+    let (mut wal, _) = open(&disk).expect("open");
+    wal.append(&state(1, 24), &[], &[entry(1, 25, 10)]).expect("append");
+    let mut bytes = disk.read(&last);
+    let end = bytes.iter().rposition(|byte| *byte != 0).expect("records");
+    bytes[end] ^= 1;
+    disk.replace(&last, bytes);
+
+    let error = open(&disk).expect_err("entry 25 was acknowledged").to_string();
+    assert!(error.contains("lost the acknowledged writes"), "{error}");
+
+    disk.replace(&mark, earlier_mark);
+    let (_, found) = open(&disk).expect("a crash explains it");
+    assert_eq!((found.entries.len(), found.repair.is_some()), (24, true));
+    assert_eq!(open(&disk).expect("repaired").1.repair, None);
+}
+
+#[test]
+fn a_damaged_record_of_a_new_leader_does_not_revive_the_entries_that_it_replaced() {
+    let disk = SimDisk::default();
+    let mut wal = create(&disk).expect("create");
+    wal.append(&state(1, 0), &[], &[entry(1, 1, 10), entry(1, 2, 10)]).expect("append");
+    let path = segments(&disk).remove(0);
+    let end = disk.read(&path).iter().rposition(|byte| *byte != 0).expect("records");
+    wal.append(&state(2, 1), &[], &[entry(2, 2, 10)]).expect("append");
+    wal.append(&state(2, 2), &[], &[entry(2, 3, 10)]).expect("append");
+
+    let mut bytes = disk.read(&path);
+    bytes[end + 60] ^= 1;
+    disk.replace(&path, bytes);
+
+    assert!(matches!(open(&disk), Err(WalError::Damaged { .. })));
 }
 
 #[test]
@@ -245,7 +287,7 @@ fn old_segments_are_removed_once_two_snapshots_cover_them() {
         if index % 10 == 0 {
             wal.mark_snapshot(SnapshotMarker { index, term: 1, installed: false }).expect("mark");
         }
-        largest = largest.max(disk.list(Path::new(DIR)).expect("list").len());
+        largest = largest.max(segments(&disk).len());
     }
 
     assert!(largest <= 5, "{largest} segments at once");

@@ -113,7 +113,7 @@ fn a_datastore_is_inspected_saved_verified_and_restored() {
     let verified = server.stdout_of(&["store", "verify", &saved_text]);
     assert!(verified.contains("form etcd\nchecksum yes\n") && verified.contains("\nrevision "), "{verified}");
     let data = server.dir.to_string_lossy().into_owned();
-    assert!(server.refused(&["store", "verify", &data]).contains("is in use by another process"));
+    assert!(server.stdout_of(&["store", "verify", &data]).contains("\nhash "), "it works on a running datastore");
     server.must_apply(&root, "three", "after");
     server.stop();
 

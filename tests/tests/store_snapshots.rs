@@ -49,6 +49,12 @@ fn flip_bit_in(file: &Path, word: &str) {
     fs::write(file, bytes).expect("written");
 }
 
+/// An internal snapshot could make the damage harmless, or be newer than the saved ones.
+fn damage_beyond_repair(server: &Server, word: &str) {
+    flip_bit_in(&server.dir.join(LOG), word);
+    fs::remove_dir_all(server.dir.join("snap")).expect("removed");
+}
+
 fn mode(path: &Path) -> u32 {
     path.metadata().expect("it exists").permissions().mode() & 0o777
 }
@@ -69,6 +75,12 @@ fn printed_command(server: &mut Server) -> String {
 
 fn run_in_shell(command: &str) -> Output {
     Command::new("/bin/sh").args(["-c", command]).env_clear().env("PATH", bin_dir()).output().expect("a shell")
+}
+
+fn copy_datastore(from: &Path, to: &Path) {
+    let copied = Command::new("cp").arg("-r").args([from.join("wal"), from.join("snap")]).arg(to).status();
+
+    assert!(copied.expect("cp runs").success());
 }
 
 fn until_stopped(server: &Server, reason: &str) {
@@ -105,7 +117,7 @@ fn the_printed_command_restores_the_newest_valid_default_snapshot() {
     for newer in snapshots(&server).iter().filter(|file| **file > good) {
         flip_bit_in(newer, "kept-secret");
     }
-    flip_bit_in(&server.dir.join(LOG), "kept-secret");
+    damage_beyond_repair(&server, "kept-secret");
     let damaged = fs::read(server.dir.join(LOG)).expect("the log");
     let before = snapshots(&server);
 
@@ -124,6 +136,45 @@ fn the_printed_command_restores_the_newest_valid_default_snapshot() {
 }
 
 #[test]
+fn a_lost_end_of_the_log_is_refused_and_the_rest_is_salvaged() {
+    let root = temporary();
+    let mut server = Server::new(&root, "store");
+    server.start_embedded(&["--snapshot-every=off"]);
+    server.stdout_of(&["create", "secret", "generic", "kept-secret", "--from-literal=a=b"]);
+    create(&server, "lost-map");
+    server.stop();
+
+    let log = server.dir.join(LOG);
+    let end = offset_of(&log, "lost-map").expect("the write");
+    fs::File::options().write(true).open(&log).expect("the log").set_len(end as u64).expect("truncated");
+
+    let command = printed_command(&mut server);
+    assert!(fs::read_to_string(server.dir.with_extension("log")).expect("the output").contains(LOG));
+    let restored = text(&run_in_shell(&command).stderr);
+    assert!(restored.contains("keys stay as they are"), "{command}: {restored}");
+
+    server.start_embedded(&[]);
+    assert_eq!(server.stdout_of(&["get", "secret", "kept-secret", "-o", "jsonpath={.data.a}"]).trim(), "Yg==");
+    assert!(server.refused(&["get", "configmap", "lost-map"]).contains("not found"));
+    assert!(!server.dir.join("salvage").exists());
+}
+
+#[test]
+fn a_scrub_replaces_a_damaged_snapshot() {
+    let root = temporary();
+    let mut server = Server::new(&root, "store");
+    server.start_embedded(&["--snapshot-min-interval=1s"]);
+    let damaged = until_saved(&server, "/minipod/");
+
+    flip_bit_in(&damaged, "/minipod/");
+    let report = server.stdout_of(&["scrub"]);
+
+    let new = snapshots(&server).pop().expect("a snapshot");
+    assert!(!damaged.exists() && report.contains(&*damaged.to_string_lossy()), "{report}");
+    server.stdout_of(&["store", "verify", &new.to_string_lossy()]);
+}
+
+#[test]
 fn a_rolled_back_or_empty_datastore_displaces_no_snapshot() {
     let root = temporary();
     let mut server = Server::new(&root, "store");
@@ -131,7 +182,9 @@ fn a_rolled_back_or_empty_datastore_displaces_no_snapshot() {
     server.start_embedded(&["--snapshot-every=off"]);
     create(&server, "early");
     server.stop();
-    let early_log = fs::read(server.dir.join(LOG)).expect("the log");
+    let early_copy = root.path().join("early");
+    fs::create_dir(&early_copy).expect("a directory");
+    copy_datastore(&server.dir, &early_copy);
 
     server.start_embedded(&["--snapshot-every=off"]);
     for number in 0..5 {
@@ -143,7 +196,7 @@ fn a_rolled_back_or_empty_datastore_displaces_no_snapshot() {
     server.stop();
     let good = snapshots(&server);
 
-    fs::write(server.dir.join(LOG), early_log).expect("written");
+    copy_datastore(&early_copy, &server.dir);
     server.start_embedded(&flags);
     until_stopped(&server, "revision has gone back");
     server.stop();
@@ -228,7 +281,7 @@ fn keys_from_flags_stay_out_of_default_snapshots() {
     server.stop();
     assert_no_file_has(&server.dir.join("snapshots"), &private_parts);
 
-    flip_bit_in(&server.dir.join(LOG), "kept-secret");
+    damage_beyond_repair(&server, "kept-secret");
     let restored = text(&run_in_shell(&printed_command(&mut server)).stderr);
     assert!(restored.contains("needs the same --ca-cert"), "{restored}");
     server.start_embedded(&flags);

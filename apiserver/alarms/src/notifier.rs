@@ -45,6 +45,8 @@ pub struct NotifierInputs<'a> {
     pub secret: Result<i64, &'a str>,
     /// Whether the cache has lost its connection to the datastore.
     pub lacks_store: bool,
+    /// How the disk of this server's datastore has failed. No election ends that outage, so it is reported at once.
+    pub disk_failure: Option<&'a str>,
     /// Whether the datastore rejects new objects.
     pub is_store_full: bool,
     /// The time since the target's recorded sender last wrote its summary; `None` if it has none.
@@ -299,8 +301,8 @@ impl Notifier {
             return None;
         }
 
-        let has_begun = !self.outage.alarms.is_empty();
-        let lasts = |since: &Moment| has_begun || now.running.saturating_sub(since.running) >= unit * OUTAGE_UNITS;
+        let is_certain = !self.outage.alarms.is_empty() || inputs.disk_failure.is_some();
+        let lasts = |since: &Moment| is_certain || now.running.saturating_sub(since.running) >= unit * OUTAGE_UNITS;
         let alert = self.lacks_store_since.filter(lasts).map(|since| {
             let listed = inputs.findings.wanted.iter().find(|alert| alert.kind == STORE_DOWN);
             let (cause, command) = match listed {
@@ -316,7 +318,7 @@ impl Notifier {
                 severity: CRITICAL.to_owned(),
                 object: format!("apiserver/{}", self.address),
                 since: Some(since.wall),
-                cause: cause.to_owned(),
+                cause: inputs.disk_failure.unwrap_or(cause).to_owned(),
                 command: command.to_owned(),
                 ..Alarm::default()
             }

@@ -58,6 +58,7 @@ fn our_requests() -> Vec<AlertRequest> {
             findings,
             secret,
             lacks_store,
+            disk_failure: None,
             is_store_full,
             sender_heartbeat_age,
             own_heartbeat_age,

@@ -12,9 +12,9 @@ use std::{
 };
 
 use minipod_component_base::ip;
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_identity::members;
 use minipod_proto::v1::store_peers_server::StorePeersServer;
+use minipod_scrub::protected::ProtectedFile;
 use minipod_store::{
     machine::{MemberChange, Replicator as _},
     members::host_and_port,
@@ -24,7 +24,7 @@ use minipod_store::{
     service::PeerServer,
     wal,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{net::TcpListener, sync::OnceCell};
 use tonic::service::Routes;
 
@@ -99,12 +99,11 @@ impl MemberRecord {
     /// # Errors
     /// When the file exists and cannot be read.
     pub fn read(dir: &Path) -> Result<Option<MemberRecord>, MembershipError> {
-        let path = dir.join(RECORD_FILE);
-        if !path.exists() {
-            return Ok(None);
+        match read_json(&record_file(dir)) {
+            Ok(record) => Ok(Some(record)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(MembershipError::Record { path: dir.join(RECORD_FILE), source }),
         }
-        let record = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        record.map(Some).map_err(|source| MembershipError::Record { path, source })
     }
 
     /// Writes the record durably.
@@ -112,19 +111,42 @@ impl MemberRecord {
     /// # Errors
     /// When the file cannot be written.
     pub fn write(&self, dir: &Path) -> Result<(), MembershipError> {
-        let path = dir.join(RECORD_FILE);
-        write_json(&path, self, Fsync::ContentAndName).map_err(|source| MembershipError::Record { path, source })
+        // A server whose disk is read-only must still start.
+        if Self::read(dir).is_ok_and(|saved| saved.as_ref() == Some(self)) {
+            return Ok(());
+        }
+
+        let written = write_json(&record_file(dir), self);
+        written.map_err(|source| MembershipError::Record { path: dir.join(RECORD_FILE), source })
     }
 }
 
-fn write_json(path: &Path, value: &impl Serialize, fsync: Fsync) -> io::Result<()> {
-    replace(path, &path.with_extension("new"), &serde_json::to_vec(value)?, ReadableBy::Owner, fsync)
+fn record_file(dir: &Path) -> ProtectedFile {
+    json_file::<MemberRecord>(dir.join(RECORD_FILE))
+        .with_remedy("join again with `minictl join TOKEN`, and a token from `minictl token create --for=apiserver`")
+}
+
+fn others_file(dir: &Path) -> ProtectedFile {
+    json_file::<Vec<String>>(dir.join(OTHERS_FILE))
+}
+
+/// The file is editable, because earlier releases rewrite it without its copy.
+fn json_file<T: DeserializeOwned>(path: PathBuf) -> ProtectedFile {
+    ProtectedFile::new(path).validated_by(|bytes| serde_json::from_slice::<T>(bytes).is_ok()).editable()
+}
+
+fn read_json<T: DeserializeOwned>(file: &ProtectedFile) -> io::Result<T> {
+    Ok(serde_json::from_slice(&file.read()?)?)
+}
+
+fn write_json(file: &ProtectedFile, value: &impl Serialize) -> io::Result<()> {
+    file.write(&serde_json::to_vec(value)?)
 }
 
 /// The URLs of the other members when this member last ran; `None` if it has not saved them.
 #[must_use]
 pub fn saved_peer_urls(dir: &Path) -> Option<Vec<String>> {
-    serde_json::from_slice(&fs::read(dir.join(OTHERS_FILE)).ok()?).ok()
+    read_json(&others_file(dir)).ok()
 }
 
 /// Whether a data directory contains a datastore log.
@@ -273,7 +295,7 @@ impl MemberAdmission {
 /// Keeps the file with the other members up to date, until the datastore shuts down.
 async fn save_peer_urls(replica: Replica, dir: PathBuf) {
     let id = replica.identity().member_id;
-    let path = dir.join(OTHERS_FILE);
+    let file = others_file(&dir);
     let mut saved = saved_peer_urls(&dir);
     loop {
         // Both arms are cancel safe.
@@ -289,7 +311,7 @@ async fn save_peer_urls(replica: Replica, dir: PathBuf) {
         if own.is_empty() || saved.as_ref() == Some(&urls) {
             continue;
         }
-        match write_json(&path, &urls, Fsync::Content) {
+        match write_json(&file, &urls) {
             Ok(()) => saved = Some(urls),
             Err(error) => tracing::debug!(%error, "the other members are not noted yet"),
         }

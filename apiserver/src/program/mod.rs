@@ -101,6 +101,7 @@ async fn serve(args: Args) -> Result<(), MainError> {
 
     let store = config.store.clone();
     let running = serve::start(config, shutdown).await.map_err(|error| add_advice(error, &args, &store))?;
+    recovery::remove_salvaged(&store);
     if let Some((mark, dir)) = &marked {
         mark.set(&wal_dir(dir));
     }

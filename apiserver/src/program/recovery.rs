@@ -7,7 +7,7 @@ use std::{
 
 use minipod_apiserver_members::joining::{MemberRecord, MembershipError, has_log, saved_peer_urls};
 use minipod_identity::rbac::shell_quote;
-use minipod_store::{replica::ReplicaError, service::StoreError, snapshot::SnapshotError, wal::WalError};
+use minipod_store::{admin, replica::run::with_causes, service::StoreError};
 
 use crate::{
     serve::{Replica, StartError, StoreBackend},
@@ -19,29 +19,18 @@ use crate::{
 const SERVICE_MARK: &str = "/etc/minipod/apiserver.data";
 /// This file exists if the machine is a node too.
 const AGENT_MARK: &str = "/etc/minipod/nodeagent.data";
+/// The revision of a datastore without any write.
+const EMPTY_REVISION: i64 = 1;
 
-/// Whether the data is damaged. A restore would not help against a full disk, a wrong flag or a newer file format, and
-/// would lose the latest writes.
+/// Whether the data is damaged, so that only another copy helps.
 pub(super) fn is_damage(error: &StartError) -> bool {
     match error {
-        StartError::Embedded { source: StoreError::Replica(error), .. } => is_damaged_replica(error),
+        StartError::Embedded { source: StoreError::Replica(error), .. } => error.is_damage(),
         StartError::Member(MembershipError::Lost { dir, .. }) => !has_log(dir),
         StartError::Member(MembershipError::Record { source, .. }) => {
             matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
         }
         _ => false,
-    }
-}
-
-fn is_damaged_replica(error: &ReplicaError) -> bool {
-    match error {
-        ReplicaError::Disk(disk)
-        | ReplicaError::Wal(WalError::Disk(disk))
-        | ReplicaError::Snapshot(SnapshotError::Disk(disk)) => disk.source.raw_os_error() == Some(nix::libc::EIO),
-        ReplicaError::Identity { .. }
-        | ReplicaError::Wal(WalError::Version { .. })
-        | ReplicaError::Snapshot(SnapshotError::Version { .. }) => false,
-        _ => true,
     }
 }
 
@@ -62,7 +51,8 @@ pub(super) struct Recovery<'a> {
 }
 
 impl<'a> Recovery<'a> {
-    /// Reads the data directory, and verifies the snapshots.
+    /// Reads the data directory, and verifies the snapshots. The intact part of the data directory becomes a snapshot
+    /// too, if it is newer.
     pub fn examine(store: &'a StoreBackend, snapshot_dir: PathBuf, data_mark: Option<&Path>) -> Self {
         let other_members = match store {
             StoreBackend::Replica(replica) => Some(replica.members.len().saturating_sub(1)),
@@ -76,7 +66,11 @@ impl<'a> Recovery<'a> {
             Launcher::Other
         };
 
-        Recovery { store, launcher, other_members, snapshot: SnapshotDir(snapshot_dir).newest_valid() }
+        let (saved, saved_revision) = SnapshotDir(snapshot_dir).newest_valid().unzip();
+        let salvaged =
+            if other_members == Some(0) { salvage(store, saved_revision.unwrap_or(EMPTY_REVISION)) } else { None };
+
+        Recovery { store, launcher, other_members, snapshot: salvaged.or(saved) }
     }
 
     pub fn has_snapshot(&self) -> bool {
@@ -139,6 +133,20 @@ impl<'a> Recovery<'a> {
     }
 }
 
+fn salvage(store: &StoreBackend, saved_revision: i64) -> Option<PathBuf> {
+    admin::salvage(&store.dir()?, saved_revision).unwrap_or_else(|error| {
+        tracing::warn!(error = with_causes(&error), "the intact part of the datastore is not saved");
+        None
+    })
+}
+
+/// Once the datastore works, a salvaged snapshot would only keep former values of Secrets.
+pub(super) fn remove_salvaged(store: &StoreBackend) {
+    if let Some(dir) = store.dir() {
+        let _ = std::fs::remove_dir_all(admin::salvage_dir(&dir));
+    }
+}
+
 /// The flags for a `--peers` list with one member.
 fn member_flags(replica: &Replica) -> String {
     let peers: Vec<String> = replica.members.values().flatten().map(|url| format!("{}={url}", replica.name)).collect();
@@ -155,8 +163,6 @@ fn quote_path(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
-    use minipod_store::disk::DiskError;
-
     use super::*;
 
     #[test]
@@ -178,15 +184,5 @@ mod tests {
             assert!(advice.contains(expected), "{advice}");
             assert_eq!(advice.contains("\n  minictl"), other_members == Some(0), "{advice}");
         }
-    }
-
-    #[test]
-    fn a_full_disk_and_a_newer_format_are_not_treated_as_corruption() {
-        for (code, expected) in [(nix::libc::EIO, true), (nix::libc::ENOSPC, false), (nix::libc::EROFS, false)] {
-            let error = DiskError::new("open", Path::new("wal"), std::io::Error::from_raw_os_error(code));
-            assert_eq!(is_damaged_replica(&WalError::Disk(error).into()), expected);
-        }
-
-        assert!(!is_damaged_replica(&WalError::Version { file: "wal".into(), found: 9, known: 1 }.into()));
     }
 }

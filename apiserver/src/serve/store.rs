@@ -4,8 +4,11 @@ use std::{
     net::{IpAddr, SocketAddr},
     path::Path,
     sync::Arc,
+    time::Duration,
 };
 
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_grpc::scrubbing::ScrubPeersApi;
 use minipod_apiserver_members::{
     Members,
     joining::{self, MemberAdmission, MemberRecord, MemberSettings, MembershipError},
@@ -20,9 +23,12 @@ use minipod_apiserver_tunnels::{
 use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::v1::{
     key_peers_server::KeyPeersServer, relays_server::RelaysServer, routing_peers_server::RoutingPeersServer,
-    store_peers_server::StorePeersServer,
+    scrub_peers_server::ScrubPeersServer, store_peers_server::StorePeersServer,
 };
+use minipod_scrub::Scrubber;
 use minipod_store::{
+    admin,
+    machine::Replicator as _,
     members::host_and_port,
     metrics::StoreMetrics,
     peer::tls::PeerTls,
@@ -37,6 +43,8 @@ use super::{Config, Replica, StartError, StoreBackend, StoreListen, address_chan
 
 /// The default peer port of members that joined with a token.
 const DEFAULT_PEER_PORT: u16 = 7660;
+/// A server whose disk has failed keeps running at least this long, so that its alert is sent.
+const ALERT_TIME: Duration = Duration::from_secs(30);
 
 /// An opened embedded datastore, or a connection to etcd.
 pub struct OpenStore {
@@ -55,6 +63,7 @@ pub async fn open(
     dialer: Dialer,
     tunnels: &Arc<Tunnels>,
     metrics: &Arc<Metrics>,
+    scrubber: &Arc<Scrubber>,
 ) -> Result<OpenStore, StartError> {
     let (store, members) = match &config.store {
         StoreBackend::Etcd(addresses) => {
@@ -63,7 +72,7 @@ pub async fn open(
         }
         StoreBackend::Embedded(dir) => open_joinable(dir, config, dialer, tunnels.identity(), metrics).await?,
         StoreBackend::Replica(replica) => {
-            let store = open_replica(replica, config, &dialer, tunnels, metrics).await?;
+            let store = open_replica(replica, config, &dialer, tunnels, metrics, scrubber).await?;
             let members = Members::with_static_members(own_member(&store).await?, replica.members.clone(), dialer);
             (store, members)
         }
@@ -189,6 +198,7 @@ async fn open_replica(
     dialer: &Dialer,
     tunnels: &Arc<Tunnels>,
     metrics: &Arc<Metrics>,
+    scrubber: &Arc<Scrubber>,
 ) -> Result<Store, StartError> {
     for warning in peer_list::warnings(&replica.members) {
         tracing::warn!("{warning}");
@@ -211,6 +221,7 @@ async fn open_replica(
     let services = Routes::new(RelaysServer::new(relays.clone()))
         .add_service(RoutingPeersServer::new(relays.clone()))
         .add_service(KeyPeersServer::new(relays))
+        .add_service(ScrubPeersServer::new(ScrubPeersApi(Arc::clone(scrubber))))
         .add_service(StorePeersServer::new(PeersApi(own_member(&store).await?)));
     store.serve_peers_with(listener, services);
     Ok(store)
@@ -221,18 +232,41 @@ async fn own_member(store: &Store) -> Result<MemberClient, StartError> {
     Ok(MemberClient::with(store.client(None).await?, "the datastore of this process"))
 }
 
-/// Waits until the embedded datastore stops, and returns the reason. Never returns with an external etcd.
-pub async fn ended(store: Option<&Store>) -> String {
-    match store {
-        Some(store) => match store.ended().await {
-            ReplicaExit::Failed(how) => how.to_string(),
-            ReplicaExit::Stopped => "it was stopped".to_owned(),
-            ReplicaExit::Removed => {
-                "this member was removed from the cluster; run `minictl join TOKEN` here to bring it \
-                back, or `minictl uninstall`"
-                    .to_owned()
-            }
-        },
-        None => std::future::pending().await,
+/// Waits until the server has to exit because its embedded datastore has stopped, and returns the reason. Never returns
+/// with an external etcd.
+///
+/// After a disk failure, a restart could neither write nor keep what is in memory. So the server stays, reports the
+/// failure through `cache`, and exits only when the disk works again.
+pub async fn ended(store: Option<&Store>, cache: &Cache) -> String {
+    let Some(store) = store else { return std::future::pending().await };
+
+    match store.ended().await {
+        ReplicaExit::DiskFailed(failure) => {
+            let report = describe_disk_failure(&failure, store.replica().members().len());
+            tracing::error!("{report}");
+            cache.set_disk_failure(report);
+
+            tokio::time::sleep(ALERT_TIME).await;
+            admin::wait_until_usable(store.data_dir()).await;
+            format!("{failure}; it takes writes again, so the server can be restarted")
+        }
+        ReplicaExit::Failed(how) => how.to_string(),
+        ReplicaExit::Stopped => "it was stopped".to_owned(),
+        ReplicaExit::Removed => {
+            "this member was removed from the cluster; run `minictl join TOKEN` here to bring it back, or `minictl \
+             uninstall`"
+                .to_owned()
+        }
     }
+}
+
+fn describe_disk_failure(failure: &str, member_count: usize) -> String {
+    if member_count > 2 {
+        return format!("{failure}. The other API servers have the data; repair or replace this disk");
+    }
+
+    format!(
+        "{failure}. No change can be stored. Before you stop this server to repair the disk, save its data to another \
+         disk with `minictl store snapshot FILE`"
+    )
 }

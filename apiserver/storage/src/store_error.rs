@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use minipod_store::etcd_error::is_disk_failure;
 use tonic::{Code, ConnectError};
 
 /// Advice for when the embedded datastore (minipod's etcd replacement) is full.
@@ -142,12 +143,14 @@ pub(super) fn write_error(operation: &'static str, error: &etcd_client::Error) -
     }
 }
 
-/// Whether the datastore definitely did not process the request: the connection attempt failed, or etcd returned "not
-/// capable".
+/// Whether the datastore definitely did not process the request: the connection attempt failed, etcd returned "not
+/// capable", or the disk had already failed.
 fn never_sent(error: &etcd_client::Error) -> bool {
     let etcd_client::Error::GRpcStatus(status) = error else { return false };
     let mut causes = std::iter::successors(status.source(), |cause: &&(dyn Error + 'static)| Error::source(*cause));
-    causes.any(|cause| cause.is::<ConnectError>()) || status.message().contains("not capable")
+    causes.any(|cause| cause.is::<ConnectError>())
+        || status.message().contains("not capable")
+        || is_disk_failure(status)
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! The data directory of this machine's API server, which holds the embedded datastore and the cluster's keys.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use minipod_client::daemon::saved_machine_id;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -16,8 +18,18 @@ use crate::files::write_private;
 /// The directory with the cluster's keys and kubeconfigs.
 const KEYS: &str = "pki";
 /// The datastore's files. The WAL comes first: without it a server refuses to start, rather than running on partial
-/// data.
-const STORE: [&str; 6] = ["wal", "snap", "member.json", "others.json", "stands-for", "wants-vote"];
+/// data. A file's second copy comes before the file, which it would bring back.
+const STORE: [&str; 9] = [
+    "wal",
+    "snap",
+    "member.json.copy",
+    "member.json",
+    "others.json.copy",
+    "others.json",
+    "stands-for.copy",
+    "stands-for",
+    "wants-vote",
+];
 
 /// The data directory.
 #[derive(Debug)]
@@ -114,10 +126,11 @@ impl StoreDir {
     pub fn set_aside_to_join_again(&self) -> Result<(), CliError> {
         let keys = self.0.join(KEYS);
         let id_file = self.join_kubeconfig().with_extension("machine");
-        let id = fs::read(&id_file).map_err(CliError::file("read", &id_file))?;
+        let id = saved_machine_id(&self.join_kubeconfig()).ok_or(ErrorKind::NotFound.into());
+        let id = id.map_err(CliError::file("read", &id_file))?;
         self.set_aside(true)?;
         DirBuilder::new().mode(0o700).create(&keys).map_err(CliError::file("create", &keys))?;
-        Ok(write_private(&id_file, &id)?)
+        Ok(write_private(&id_file, id.as_bytes())?)
     }
 }
 

@@ -12,8 +12,8 @@ use std::path::Path;
 /// Calls `show` with one line per log record, and a final line with the cluster and member ids.
 ///
 /// # Errors
-/// When the directory has no log, or the log is corrupt. In the second case, `show` has already received the records of
-/// all segments before the corrupt one.
+/// When the directory has no log, or the log is corrupt. In the second case, `show` has already received the records
+/// before the damage.
 pub fn dump(data_dir: &Path, show: &mut dyn FnMut(&str)) -> Result<(), AdminError> {
     let dir = wal_dir(data_dir);
     if !dir.is_dir() {

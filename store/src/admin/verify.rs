@@ -4,14 +4,16 @@
 use super::error::{AdminError, ReplayedState};
 use crate::disk::Disk;
 use crate::overlay::Overlay;
-use crate::replica::{BootMode, Core, OutputSink, ReplicaReply, Settings, snapshot_dir, wal_dir};
-use crate::service::lock;
+use crate::replica::{BootMode, Core, NullSink, Settings, snapshot_dir, wal_dir};
+use crate::service::{StoreError, lock_if_present};
 use crate::snapshot::{Reader, file_name, parse_name};
 use crate::state::StateMachine;
 use crate::wal::{self, Identity, Wal};
-use raft::eraftpb::Message;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// How often the directory of a running member is read before an error counts.
+const ATTEMPTS_IN_USE: usize = 5;
 
 /// A summary of a verified data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,29 +57,31 @@ impl std::fmt::Display for DataDirReport {
     }
 }
 
-/// Discards the replica's output, because offline verification has no peers and no clients.
-struct NullSink;
-
-impl OutputSink<()> for NullSink {
-    fn send(&mut self, _messages: Vec<Message>) {}
-    fn respond(&mut self, _waiter: (), _reply: ReplicaReply) {}
-}
-
 /// Checks a data directory without changing it. Reads the whole log and all snapshots, restores the state in memory and
 /// hashes it. If recovery at startup could fall back to an older snapshot, this function also restores the state from
 /// that snapshot, and both states must be equal.
 ///
 /// # Errors
-/// When the directory contains no datastore, is in use, or is corrupt, or when two snapshots lead to different states.
+/// When the directory contains no datastore or is corrupt, or when two snapshots lead to different states.
 pub fn verify(data_dir: &Path) -> Result<DataDirReport, AdminError> {
+    match lock_if_present(data_dir) {
+        Ok(_lock) => verify_once(data_dir),
+        // A running member may replace a file while it is read. That looks like damage, but only once.
+        Err(StoreError::InUse { .. }) => {
+            let report = (1..ATTEMPTS_IN_USE).find_map(|_| verify_once(data_dir).ok());
+            report.map_or_else(|| verify_once(data_dir), Ok)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn verify_once(data_dir: &Path) -> Result<DataDirReport, AdminError> {
     let overlay = Overlay::default();
     let disk: Arc<dyn Disk> = Arc::new(overlay);
     if !data_dir.is_dir() || !wal_dir(data_dir).is_dir() || !Wal::is_initialized(&*disk, &wal_dir(data_dir))? {
         return Err(AdminError::Empty { dir: data_dir.to_owned() });
     }
 
-    // A copy of a data directory may have no lock file. This function does not create one.
-    let _lock = data_dir.join("lock").exists().then(|| lock(data_dir)).transpose()?;
     let mut records = 0;
     let identity = wal::dump(&*disk, &wal_dir(data_dir), &mut |_| records += 1)?;
     let identity = identity.ok_or_else(|| AdminError::Empty { dir: data_dir.to_owned() })?;
@@ -92,6 +96,10 @@ pub fn verify(data_dir: &Path) -> Result<DataDirReport, AdminError> {
     }
 
     let newest = restore_in_memory(&disk, data_dir, identity)?;
+    for file in &newest.snapshot_files {
+        disk.open(file)?;
+    }
+
     // Recovery at startup uses the older snapshot if the newer snapshot is corrupt. So the older snapshot and the log
     // after it must lead to the same state.
     let is_on_disk = |index: &&u64| snapshots.iter().any(|(on_disk, _)| on_disk == *index);
@@ -117,8 +125,7 @@ pub fn verify(data_dir: &Path) -> Result<DataDirReport, AdminError> {
         }
     }
 
-    let Restored { snapshot_index: _, usable_snapshots: _, applied, last, term, revision, compacted, keys, hash } =
-        newest;
+    let Restored { applied, last, term, revision, compacted, keys, hash, .. } = newest;
     Ok(DataDirReport { identity, records, snapshots, applied, last, term, revision, compacted, keys, hash })
 }
 
@@ -128,6 +135,8 @@ struct Restored {
     snapshot_index: u64,
     /// The indexes of all snapshots from which it could have been recovered, oldest first.
     usable_snapshots: Vec<u64>,
+    /// The files of those snapshots.
+    snapshot_files: Vec<PathBuf>,
     applied: u64,
     last: u64,
     term: u64,
@@ -141,6 +150,10 @@ fn restore_in_memory(disk: &Arc<dyn Disk>, data_dir: &Path, identity: Identity) 
     let machine = StateMachine::new();
     let shared = machine.shared();
     let mut core = Core::<_, ()>::open(disk, data_dir, Settings::new(identity), &BootMode::Join, machine)?;
+    if let Some(damage) = core.take_skipped_damage().into_iter().next() {
+        return Err(damage.into());
+    }
+
     let snapshot_index = core.applied();
     let usable_snapshots = core.usable_snapshot_indexes();
     core.advance(&mut NullSink)?;
@@ -150,6 +163,7 @@ fn restore_in_memory(disk: &Arc<dyn Disk>, data_dir: &Path, identity: Identity) 
     Ok(Restored {
         snapshot_index,
         usable_snapshots,
+        snapshot_files: core.stored_files().snapshots,
         applied: core.applied(),
         last: core.raft().raft_log.last_index(),
         term: core.raft().term,

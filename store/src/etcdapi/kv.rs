@@ -159,7 +159,7 @@ impl<R: Replicator> EtcdApi<R> {
         } else {
             self.admit(metadata)?;
             check::range(&range)?;
-            self.replicator.read_index().await.map_err(EtcdError::from)?;
+            self.catch_up().await?;
         }
 
         let result = self.shared.range(&range)?;
@@ -209,7 +209,7 @@ impl<R: Replicator> EtcdApi<R> {
         }
 
         if !serializable {
-            self.replicator.read_index().await.map_err(EtcdError::from)?;
+            self.catch_up().await?;
         }
 
         let txn = Txn::decode(body).map_err(malformed)?;
@@ -252,7 +252,7 @@ impl<R: Replicator> EtcdApi<R> {
 
     async fn changed(&self, kind: CommandKind, body: &Bytes) -> Result<(i64, Bytes), Status> {
         self.check_size(body.len())?;
-        let outcome = self.replicator.propose(request_command(kind, body)).await.map_err(EtcdError::from)?;
+        let outcome = self.propose(request_command(kind, body)).await?;
         Ok((outcome.revision, outcome.result?))
     }
 

@@ -15,9 +15,9 @@ mod probes;
 mod services;
 mod watch;
 
-use crate::etcd_error::EtcdError;
+use crate::etcd_error::{EtcdError, disk_failure_status};
 use crate::lease::{DueLeases, LeaseTimers};
-use crate::machine::{ReplicaStatus, Replicator};
+use crate::machine::{CommandOutcome, ReplicaStatus, Replicator};
 use crate::state::{CommandKind, SharedState, number_command};
 use crate::watch::{WatchConfig, Watches};
 use crate::wire;
@@ -241,6 +241,24 @@ impl<R: Replicator> EtcdApi<R> {
             return Err(EtcdError::NoLeader.into());
         }
         Ok(())
+    }
+
+    /// Proposes a client's command.
+    async fn propose(&self, command: bytes::Bytes) -> Result<CommandOutcome, Status> {
+        if let Some(failure) = self.replicator.disk_failure() {
+            return Err(disk_failure_status(failure));
+        }
+
+        // The command during which the disk fails may still have reached it.
+        let outcome = self.replicator.propose(command).await;
+        outcome
+            .map_err(|error| self.replicator.disk_failure().map_or(EtcdError::from(error).into(), Status::unavailable))
+    }
+
+    /// Waits until this member has applied everything that is committed.
+    async fn catch_up(&self) -> Result<(), Status> {
+        let read = self.replicator.read_index().await.map(drop);
+        read.map_err(|error| self.replicator.disk_failure().map_or(EtcdError::from(error).into(), disk_failure_status))
     }
 
     /// Rejects a request that is too large for the log.

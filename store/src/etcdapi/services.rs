@@ -3,7 +3,7 @@
 use super::{EtcdApi, VERSION};
 use crate::etcd_error::EtcdError;
 use crate::machine::{Member, MemberChange, MemberError, Replicator};
-use crate::state::{CommandKind, number_command};
+use crate::state::{CommandKind, no_op_command, number_command};
 use etcd_client::proto::*;
 use futures_util::{Stream, StreamExt};
 use minipod_component_base::grpc_service;
@@ -30,7 +30,7 @@ impl<R: Replicator> EtcdApi<R> {
         kind: CommandKind,
         numbers: impl IntoIterator<Item = i64>,
     ) -> Result<(i64, bytes::Bytes), Status> {
-        let outcome = self.replicator.propose(number_command(kind, numbers)).await.map_err(EtcdError::from)?;
+        let outcome = self.propose(number_command(kind, numbers)).await?;
         Ok((outcome.revision, outcome.result?))
     }
 
@@ -115,7 +115,7 @@ impl<R: Replicator> LeaseService<R> {
     ) -> RpcResult<PbLeaseTimeToLiveResponse> {
         self.0.admit(request.metadata())?;
         let PbLeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        self.0.replicator.read_index().await.map_err(EtcdError::from)?;
+        self.0.catch_up().await?;
         self.0.observe_lease(id);
         let clock = self.0.clock();
         let store = self.0.shared.read();
@@ -131,7 +131,7 @@ impl<R: Replicator> LeaseService<R> {
 
     async fn lease_leases(&self, request: Request<PbLeaseLeasesRequest>) -> RpcResult<PbLeaseLeasesResponse> {
         self.0.admit(request.metadata())?;
-        self.0.replicator.read_index().await.map_err(EtcdError::from)?;
+        self.0.catch_up().await?;
         let store = self.0.shared.read();
         let leases = store.leases.iter().map(|(id, _)| PbLeaseStatus { id }).collect();
         Ok(Response::new(PbLeaseLeasesResponse { header: Some(self.0.header(store.revision())), leases }))
@@ -213,7 +213,7 @@ impl<R: Replicator> EtcdApi<R> {
         self.check_leader(request.metadata())?;
         if request.get_ref().linearizable {
             self.admit(request.metadata())?;
-            self.replicator.read_index().await.map_err(EtcdError::from)?;
+            self.catch_up().await?;
         }
         let members = pb_members(self.replicator.members());
         Ok(Response::new(PbMemberListResponse { header: Some(self.header(self.revision())), members }))
@@ -282,7 +282,9 @@ impl<R: Replicator> EtcdApi<R> {
             (store.bytes() as i64, store.revision(), store.alarms().map(name).collect::<Vec<_>>())
         };
         let mut errors = alarms;
-        if status.leader_id == 0 {
+        if let Some(failure) = self.replicator.disk_failure() {
+            errors.push(failure.to_owned());
+        } else if status.leader_id == 0 {
             errors.push(EtcdError::NoLeader.to_string());
         }
 
@@ -309,9 +311,7 @@ impl<R: Replicator> EtcdApi<R> {
     async fn defragment(&self, request: Request<PbDefragmentRequest>) -> RpcResult<PbDefragmentResponse> {
         self.check_leader(request.metadata())?;
         self.wait_for_sweep().await?;
-        // `rewrite_files` needs a no-op command. An empty transaction changes nothing, not even the revision.
-        let no_op = crate::state::request_command(CommandKind::Txn, &[]);
-        self.replicator.rewrite_files(no_op).await.map_err(EtcdError::from)?;
+        self.replicator.rewrite_files(no_op_command()).await.map_err(EtcdError::from)?;
         Ok(Response::new(PbDefragmentResponse { header: Some(self.header(self.revision())) }))
     }
 

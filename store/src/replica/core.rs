@@ -12,7 +12,7 @@ use crate::etcd_error::EtcdError;
 use crate::machine::{CommandOutcome, Machine, Member, MemberError, ProposeError};
 use crate::records::{ChangeKind, ChangeRecord, MemberRecord, Sessions};
 use crate::snapshot::Snapshots;
-use crate::wal::{State, Wal};
+use crate::wal::{State, Wal, WalError};
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
@@ -45,6 +45,14 @@ pub trait OutputSink<W> {
     fn respond(&mut self, waiter: W, reply: ReplicaReply);
 }
 
+/// Discards the output of a replica that has no peers and no callers yet.
+pub(crate) struct NullSink;
+
+impl<W> OutputSink<W> for NullSink {
+    fn send(&mut self, _messages: Vec<Message>) {}
+    fn respond(&mut self, _waiter: W, _reply: ReplicaReply) {}
+}
+
 /// A replica. `W` identifies a caller that waits for a response.
 pub struct Core<M, W> {
     pub(super) node: RawNode<Log>,
@@ -63,6 +71,10 @@ pub struct Core<M, W> {
     /// The index of the newest snapshot on disk.
     pub(super) snapshot_index: u64,
     pub(super) snapshot_running: bool,
+    /// Set by [`Self::request_checkpoint`].
+    pub(super) wants_checkpoint: bool,
+    /// The damage in the log that the start has skipped without a loss.
+    pub(super) skipped_damage: Vec<WalError>,
     /// While the oldest snapshot on disk has a lower index than this, the replica writes new snapshots to replace it.
     /// [`Self::rewrite_files`] sets this to remove deleted data from the disk.
     pub(super) rewrite_until_index: u64,
@@ -122,6 +134,11 @@ impl<M: Machine, W> Core<M, W> {
     #[must_use]
     pub fn usable_snapshot_indexes(&self) -> Vec<u64> {
         self.wal.snapshots().iter().map(|marker| marker.index).collect()
+    }
+
+    /// Returns the damage in the log that the start has skipped without a loss, and forgets it.
+    pub fn take_skipped_damage(&mut self) -> Vec<WalError> {
+        std::mem::take(&mut self.skipped_damage)
     }
 
     /// Size of the log on disk, in bytes.

@@ -4,6 +4,7 @@ use crate::disk::DiskError;
 use crate::machine::RestoreError;
 use crate::snapshot::SnapshotError;
 use crate::wal::{Identity, WalError};
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 /// A fatal error that stops the replica. None of these is retried.
@@ -28,8 +29,7 @@ pub enum ReplicaError {
         source: RestoreError,
     },
     /// No usable snapshot matches the log.
-    #[error("no usable snapshot in {}: the log begins after index {start}, and {newest}; restore a backup, or remove this member, empty its \
-             data directory and join it again", dir.display())]
+    #[error("no usable snapshot in {}: the log begins after index {start}, and {newest}", dir.display())]
     NoSnapshot {
         /// The snapshot directory.
         dir: PathBuf,
@@ -50,8 +50,7 @@ pub enum ReplicaError {
         expected: Identity,
     },
     /// The log's commit index is beyond its last entry.
-    #[error("the log in {} ends with entry {last}, but says that entry {commit} was committed; restore a backup or join the member again",
-            dir.display())]
+    #[error("the log in {} ends with entry {last}, but says that entry {commit} was committed", dir.display())]
     Commit {
         /// The WAL directory.
         dir: PathBuf,
@@ -63,4 +62,54 @@ pub enum ReplicaError {
     /// The Raft library rejected its configuration or an operation.
     #[error("raft: {0}")]
     Raft(#[from] raft::Error),
+}
+
+impl ReplicaError {
+    /// Whether the disk has failed or has become read-only. A full disk does not count.
+    #[must_use]
+    pub fn is_disk_failure(&self) -> bool {
+        self.disk_error().is_some_and(DiskError::is_disk_failure)
+    }
+
+    /// Whether the data is damaged. A restore would not help against a full or read-only disk, a wrong flag or a newer
+    /// file format, and would lose the latest writes.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        if let Some(error) = self.disk_error() {
+            return error.is_disk_failure() && error.source.kind() != ErrorKind::ReadOnlyFilesystem;
+        }
+
+        !matches!(
+            self,
+            Self::Identity { .. } | Self::Wal(WalError::Version { .. }) | Self::Snapshot(SnapshotError::Version { .. })
+        )
+    }
+
+    fn disk_error(&self) -> Option<&DiskError> {
+        match self {
+            Self::Disk(error) | Self::Wal(WalError::Disk(error)) | Self::Snapshot(SnapshotError::Disk(error)) => {
+                Some(error)
+            }
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+
+    #[test]
+    fn a_full_disk_and_a_newer_format_are_neither_damage_nor_a_disk_failure() {
+        for (code, expected) in
+            [(libc::EIO, (true, true)), (libc::ENOSPC, (false, false)), (libc::EROFS, (false, true))]
+        {
+            let error = DiskError::new("open", Path::new("wal"), std::io::Error::from_raw_os_error(code));
+            let error = ReplicaError::from(WalError::Disk(error));
+            assert_eq!((error.is_damage(), error.is_disk_failure()), expected, "{error}");
+        }
+
+        assert!(!ReplicaError::from(WalError::Version { file: "wal".into(), found: 9, known: 1 }).is_damage());
+    }
 }

@@ -1,7 +1,7 @@
 //! The input queue of the `store-replica` thread, which drives Raft. The thread drains all queued inputs together and
 //! writes their entries with one sync (group commit).
 
-use super::{ReplicaReply, SnapshotDone};
+use super::{ReplicaReply, SnapshotDone, StoredFiles};
 use crate::machine::ProposeError;
 use crate::records::ChangeRecord;
 use crate::snapshot::SnapshotError;
@@ -28,6 +28,10 @@ pub enum Input {
     /// A request to rewrite the log and snapshot files, so that deleted data is erased from disk. The response is a
     /// [`ReplicaReply::Read`] with the log index that [`super::Core::rewrite_files`] returns.
     RewriteFiles(Waiter),
+    /// A request for the list of files that the next start needs.
+    ListFiles(oneshot::Sender<StoredFiles>),
+    /// A request for an early snapshot, see [`super::Core::request_checkpoint`].
+    Checkpoint,
     /// A message from another member.
     Message(Message),
     /// A member that cannot be reached.

@@ -19,13 +19,15 @@ pub mod run;
 mod settings;
 mod snapshots;
 
+pub(crate) use core::NullSink;
 pub use core::{Core, OutputSink, ReplicaReply};
 pub use error::ReplicaError;
+pub(crate) use open::restrict_permissions;
 pub use open::{initialize, snapshot_dir, wal_dir};
 #[cfg(feature = "injected-bugs")]
 pub use settings::InjectedBug;
 pub use settings::{BootMode, Settings};
-pub use snapshots::{SnapshotDone, SnapshotJob};
+pub use snapshots::{SnapshotDone, SnapshotJob, StoredFiles};
 
 /// Raft logs through slog. This logger passes the messages on to tracing.
 fn raft_logger() -> slog::Logger {

@@ -10,7 +10,7 @@ use super::log::Log;
 use super::members::Membership;
 use super::pending::{Proposals, Reads};
 use super::settings::{BootMode, Settings, raft_config};
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskError, RealDisk};
 use crate::machine::{Machine, Member};
 use crate::records::{MemberRecord, Sessions, SnapshotMeta};
 use crate::snapshot::{SnapshotError, Snapshots};
@@ -18,6 +18,8 @@ use crate::wal::{self, RecoveredLog, SnapshotMarker, State, Wal};
 use raft::RawNode;
 use raft::eraftpb::{ConfState, Entry};
 use std::collections::{BTreeMap, VecDeque};
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -31,6 +33,20 @@ pub fn wal_dir(data_dir: &Path) -> PathBuf {
 #[must_use]
 pub fn snapshot_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("snap")
+}
+
+/// Restricts a data directory's log and snapshots to their owner, because they contain the cluster's Secrets in
+/// plaintext.
+pub(crate) fn restrict_permissions(dir: &Path) -> Result<(), DiskError> {
+    for inner in [wal_dir(dir), snapshot_dir(dir)] {
+        RealDisk.create_dir(&inner)?;
+        // An older release may have created the directories readable by other users.
+        if let Err(error) = std::fs::set_permissions(&inner, Permissions::from_mode(0o700)) {
+            tracing::warn!(dir = %inner.display(), %error, "others on this machine may be able to read the datastore, \
+                Secrets with it");
+        }
+    }
+    Ok(())
 }
 
 impl<M: Machine, W> Core<M, W> {
@@ -87,6 +103,7 @@ impl<M: Machine, W> Core<M, W> {
         // Entries from before this start also count towards the next snapshot. Otherwise the log of a member that never
         // runs for long would grow without limit.
         (core.snapshot_bytes, core.log_bytes) = (snapshot_bytes, log_bytes);
+        core.skipped_damage = found.skipped;
         Ok(core)
     }
 
@@ -126,6 +143,8 @@ impl<M: Machine, W> Core<M, W> {
             reads: Reads::default(),
             snapshot_index: meta.index,
             snapshot_running: false,
+            wants_checkpoint: false,
+            skipped_damage: Vec::new(),
             rewrite_until_index: 0,
             snapshot_backoff_ticks: 0,
             snapshot_bytes: 0,

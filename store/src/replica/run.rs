@@ -6,7 +6,7 @@
 use super::inbox::{Inbox, Input, Waiter};
 use super::members::Membership;
 use super::settings::TIMEOUT_TICKS;
-use super::{Core, OutputSink, ReplicaError, ReplicaReply};
+use super::{Core, OutputSink, ReplicaError, ReplicaReply, StoredFiles};
 use crate::etcd_error::EtcdError;
 use crate::machine::{
     CommandOutcome, Machine, Member, MemberChange, MemberError, ProposeError, ReplicaStatus, Replicator,
@@ -51,6 +51,43 @@ struct PublishedStatus {
     /// The id of a learner that has caught up and can be promoted; 0 for none.
     ready_learner: AtomicU64,
     members: RwLock<Membership>,
+    disk_failure: OnceLock<Arc<str>>,
+}
+
+impl PublishedStatus {
+    /// Publishes everything but the members.
+    fn update<M: Machine>(&self, core: &Core<M, Waiter>) {
+        let raft = core.raft();
+        self.is_only_voter_and_current.store(core.is_only_voter_and_current(), Ordering::Release);
+        self.leader_id.store(raft.leader_id, Ordering::Release);
+        self.term.store(raft.term, Ordering::Release);
+        self.commit.store(raft.raft_log.committed, Ordering::Release);
+        self.applied.store(core.applied(), Ordering::Release);
+        self.oldest_snapshot.store(core.oldest_snapshot(), Ordering::Release);
+        self.wal_bytes.store(core.wal_bytes(), Ordering::Relaxed);
+        self.disk_bytes.store(core.disk_bytes(), Ordering::Relaxed);
+
+        let conf = core.conf_state();
+        self.is_learner.store(!conf.voters.contains(&core.id()), Ordering::Release);
+        let ready = conf.learners.iter().copied().find(|id| core.is_leader() && core.learner_is_ready(*id));
+        self.ready_learner.store(ready.unwrap_or(0), Ordering::Release);
+    }
+
+    fn set_members(&self, members: &Membership) {
+        self.members.write().unwrap_or_else(PoisonError::into_inner).clone_from(members);
+    }
+
+    /// A sole voter whose disk has failed keeps serving reads, because its memory has every acknowledged write.
+    fn mark_ended(&self, how: &ReplicaExit) {
+        let ReplicaExit::DiskFailed(failure) = how else {
+            return self.is_only_voter_and_current.store(false, Ordering::Release);
+        };
+
+        let _ = self.disk_failure.set(Arc::clone(failure));
+        if !self.is_only_voter_and_current.load(Ordering::Acquire) {
+            self.leader_id.store(0, Ordering::Release);
+        }
+    }
 }
 
 /// Why a replica stopped.
@@ -60,8 +97,21 @@ pub enum ReplicaExit {
     Stopped,
     /// This member was removed from the cluster.
     Removed,
-    /// A disk or state machine failure. The string is the error with all its causes.
+    /// The disk has failed or has become read-only. The state in memory is still intact.
+    DiskFailed(Arc<str>),
+    /// Any other failure, such as a full disk. The string is the error with all its causes.
     Failed(Arc<str>),
+}
+
+impl From<&ReplicaError> for ReplicaExit {
+    fn from(error: &ReplicaError) -> Self {
+        let text = with_causes(error);
+        if error.is_disk_failure() {
+            Self::DiskFailed(format!("the datastore's disk has failed: {text}").into())
+        } else {
+            Self::Failed(text.into())
+        }
+    }
 }
 
 /// A handle to a replica. Clones refer to the same replica.
@@ -106,6 +156,9 @@ impl Default for RaftTiming {
 
 /// The tick interval while nothing needs ticks, so that an idle host wakes less often. Any input interrupts the wait.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often the replica checks that its disk is still writable. An idle one would not notice otherwise.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum size of a command, in bytes: well above the default request size limit (1.5 MiB), and small enough for one
 /// gRPC message to another member.
@@ -152,6 +205,18 @@ impl ReplicaStarter {
             ended.send_replace(Some(how));
         })?;
         Ok(())
+    }
+
+    /// Publishes the status of a replica that was recovered in memory, and marks it as stopped.
+    pub fn end_with<M: Machine>(&self, core: &Core<M, Waiter>, how: ReplicaExit) {
+        let inner = &self.replica.inner;
+        inner.published.update(core);
+        inner.published.set_members(core.members());
+        inner.published.mark_ended(&how);
+        inner.inbox.close();
+
+        let _ = inner.identity.set(core.settings.identity);
+        self.give_up(how);
     }
 
     /// Marks the replica as stopped without starting its thread.
@@ -229,6 +294,15 @@ impl Replica {
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             }
         }
+    }
+
+    /// The files that the next start needs; `None` if the replica is not running.
+    pub async fn stored_files(&self) -> Option<StoredFiles> {
+        self.inner.identity.get()?;
+
+        let (sender, files) = oneshot::channel();
+        self.inner.inbox.notify(Input::ListFiles(sender));
+        files.await.ok()
     }
 
     async fn request(&self, make_input: impl FnOnce(Waiter) -> Input) -> Result<ReplicaReply, ProposeError> {
@@ -414,6 +488,10 @@ impl Replicator for Replica {
         }
     }
 
+    fn disk_failure(&self) -> Option<&str> {
+        self.inner.published.disk_failure.get().map(|failure| &**failure)
+    }
+
     fn members(&self) -> Vec<Member> {
         self.inner.published.members.read().unwrap_or_else(PoisonError::into_inner).list()
     }
@@ -497,10 +575,8 @@ impl<M: Machine> Runner<M> {
         match self.event_loop() {
             Ok(ended) => ended,
             Err(error) => {
-                let text = with_causes(&error);
-                tracing::error!(error = %text, "the datastore stops: after this nothing of its state can be relied on \
-                    in memory");
-                ReplicaExit::Failed(text.into())
+                tracing::error!(error = %with_causes(&error), "the datastore stops writing");
+                ReplicaExit::from(&error)
             }
         }
     }
@@ -508,6 +584,7 @@ impl<M: Machine> Runner<M> {
     fn event_loop(&mut self) -> Result<ReplicaExit, ReplicaError> {
         let mut inputs = Vec::new();
         let mut next_tick = Instant::now() + self.timing.tick;
+        let mut next_disk_check = Instant::now() + DISK_CHECK_INTERVAL;
         let mut removed_at = None;
         loop {
             let needs_ticks = self.core.needs_ticks() || self.stopping.is_some();
@@ -521,6 +598,11 @@ impl<M: Machine> Runner<M> {
                 // although heartbeats from the leader are still queued.
                 self.core.tick(&mut out);
                 next_tick = now + self.timing.tick;
+            }
+
+            if now >= next_disk_check {
+                self.core.wal.check_writable()?;
+                next_disk_check = now + DISK_CHECK_INTERVAL;
             }
 
             for input in inputs.drain(..) {
@@ -561,6 +643,8 @@ impl<M: Machine> Runner<M> {
             Input::Replace(id, waiter) => self.core.replace(id, waiter, out),
             Input::Read(waiter) => self.core.read(waiter),
             Input::RewriteFiles(waiter) => out.respond(waiter, ReplicaReply::Read(self.core.rewrite_files()?)),
+            Input::ListFiles(sender) => drop(sender.send(self.core.stored_files())),
+            Input::Checkpoint => self.core.request_checkpoint(),
             Input::Message(message) => self.core.step(message),
             Input::Unreachable(id) => self.core.unreachable(id),
             Input::SnapshotSent(id, arrived) => self.core.snapshot_sent(id, arrived),
@@ -608,23 +692,9 @@ impl<M: Machine> Runner<M> {
     }
 
     fn publish(&mut self) {
-        let raft = self.core.raft();
-        let published = &*self.published;
-        published.is_only_voter_and_current.store(self.core.is_only_voter_and_current(), Ordering::Release);
-        published.leader_id.store(raft.leader_id, Ordering::Release);
-        published.term.store(raft.term, Ordering::Release);
-        published.commit.store(raft.raft_log.committed, Ordering::Release);
-        published.applied.store(self.core.applied(), Ordering::Release);
-        published.oldest_snapshot.store(self.core.oldest_snapshot(), Ordering::Release);
-        published.wal_bytes.store(self.core.wal_bytes(), Ordering::Relaxed);
-        published.disk_bytes.store(self.core.disk_bytes(), Ordering::Relaxed);
-
-        let conf = self.core.conf_state();
-        published.is_learner.store(!conf.voters.contains(&self.core.id()), Ordering::Release);
-        let ready = conf.learners.iter().copied().find(|id| self.core.is_leader() && self.core.learner_is_ready(*id));
-        published.ready_learner.store(ready.unwrap_or(0), Ordering::Release);
+        self.published.update(&self.core);
         if self.core.members_changed() {
-            published.members.write().unwrap_or_else(PoisonError::into_inner).clone_from(self.core.members());
+            self.published.set_members(self.core.members());
             let members = self.core.members().list();
             if members != self.members_sent {
                 self.transport.members(members.clone());
@@ -637,7 +707,7 @@ impl<M: Machine> Runner<M> {
         tracing::info!(?ended, "the replica has ended");
         let transport = Arc::clone(&self.transport);
         let mut out = TransportSink(&*transport);
-        self.published.is_only_voter_and_current.store(false, Ordering::Release);
+        self.published.mark_ended(ended);
         for input in self.inbox.close() {
             if let Input::Propose(_, waiter)
             | Input::Read(waiter)

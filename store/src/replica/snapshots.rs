@@ -9,9 +9,10 @@ use super::error::ReplicaError;
 use crate::machine::Machine;
 use crate::records::SnapshotMeta;
 use crate::snapshot::{SnapshotError, Snapshots};
-use crate::wal::SnapshotMarker;
+use crate::wal::{LogFile, SnapshotMarker};
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Snapshot, SnapshotMetadata};
+use std::path::PathBuf;
 
 /// A snapshot is due after `snapshot_entries` new log entries, or after this many bytes of them. In both cases the new
 /// entries must also reach half the size of the last snapshot, so that a large state is not written repeatedly.
@@ -35,6 +36,15 @@ pub struct SnapshotDone {
     meta: SnapshotMeta,
     /// The size of its file.
     pub bytes: u64,
+}
+
+/// The files that a replica needs for its next start.
+#[derive(Debug)]
+pub struct StoredFiles {
+    /// The files of the log.
+    pub log: Vec<LogFile>,
+    /// The snapshots.
+    pub snapshots: Vec<PathBuf>,
 }
 
 impl SnapshotJob {
@@ -66,6 +76,23 @@ impl<M: Machine, W> Core<M, W> {
         Ok(self.rewrite_until_index)
     }
 
+    /// The files that the next start needs.
+    pub fn stored_files(&self) -> StoredFiles {
+        let snapshots = self.wal.snapshots().iter().map(|marker| self.snapshots.path(marker.index, marker.term));
+
+        StoredFiles { log: self.wal.files(), snapshots: snapshots.collect() }
+    }
+
+    /// Makes a snapshot due before the log is long, so that a quiet datastore does not depend on every record since its
+    /// first day, or on a single snapshot. The snapshots write at most about twice as much as the log.
+    pub fn request_checkpoint(&mut self) {
+        self.wants_checkpoint = self.wal.snapshots().len() < 2 || self.has_grown_by_half();
+    }
+
+    fn has_grown_by_half(&self) -> bool {
+        self.log_bytes >= self.snapshot_bytes / 2
+    }
+
     /// The index of the oldest snapshot on disk.
     pub fn oldest_snapshot(&self) -> u64 {
         self.wal.snapshots().first().map_or(0, |marker| marker.index)
@@ -79,7 +106,7 @@ impl<M: Machine, W> Core<M, W> {
         let wanted = (renews || self.node.store().snapshot_wanted()) && self.snapshot_backoff_ticks == 0;
         let many = self.applied >= self.snapshot_index + self.settings.snapshot_entries
             || self.log_bytes >= SNAPSHOT_LOG_BYTES;
-        let due = many && self.log_bytes >= self.snapshot_bytes / 2 && self.applied > self.snapshot_index;
+        let due = (self.wants_checkpoint || (many && self.has_grown_by_half())) && self.applied > self.snapshot_index;
 
         // If the newest snapshot was corrupt at startup, the replica has recovered from an older snapshot. It must not
         // write a snapshot with an index between the two. The log would then keep only the entries after the corrupt
@@ -91,6 +118,7 @@ impl<M: Machine, W> Core<M, W> {
 
         let term = self.node.store().term_of(self.applied)?;
         self.snapshot_running = true;
+        self.wants_checkpoint = false;
         self.log_bytes = 0;
         let meta = self.meta(term);
         Some(SnapshotJob {

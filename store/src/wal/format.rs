@@ -16,6 +16,8 @@
 //! a record.
 
 use raft::eraftpb::{Entry, HardState};
+use std::io::{self, Read};
+use std::ops::Range;
 
 /// The format version that this code writes and reads.
 pub const VERSION: u32 = 1;
@@ -207,19 +209,50 @@ fn record_crc(nonce: u64, offset: u64, length: u32, payload: &[u8]) -> u32 {
 /// The payload of the record at `offset`, and the offset after the record; `None` if there is no valid record.
 #[must_use]
 pub fn record_at(segment: &[u8], nonce: u64, offset: u64) -> Option<(&[u8], u64)> {
-    let start = usize::try_from(offset).ok()?;
-    let header = segment.get(start..start.checked_add(RECORD_HEADER)?)?;
-    let mut fields = Fields(header);
+    first_record(segment.get(usize::try_from(offset).ok()?..)?, nonce, offset)
+}
+
+/// Like [`record_at`], for `bytes` that begin at `offset`.
+fn first_record(bytes: &[u8], nonce: u64, offset: u64) -> Option<(&[u8], u64)> {
+    let (length, crc) = record_header(bytes)?;
+    let payload = bytes.get(RECORD_HEADER..)?.get(..usize::try_from(length).ok()?)?;
+
+    (record_crc(nonce, offset, length, payload) == crc)
+        .then(|| (payload, offset + aligned((RECORD_HEADER + payload.len()) as u64)))
+}
+
+/// The length and the CRC in a record's header.
+fn record_header(bytes: &[u8]) -> Option<(u32, u32)> {
+    let mut fields = Fields(bytes);
     if fields.take(4)? != RECORD_MAGIC {
         return None;
     }
 
-    let length = fields.u32()?;
-    let crc = fields.u32()?;
-    let from = start + RECORD_HEADER;
-    let payload = segment.get(from..from.checked_add(usize::try_from(length).ok()?)?)?;
-    (record_crc(nonce, offset, length, payload) == crc)
-        .then(|| (payload, offset + aligned((RECORD_HEADER + payload.len()) as u64)))
+    Some((fields.u32()?, fields.u32()?))
+}
+
+/// Reads the first record of the part `range` of a segment into `buffer`, and returns the offset after it; `None` if
+/// there is no valid record.
+///
+/// # Errors
+/// When `source` cannot be read.
+pub fn read_record(
+    source: &mut impl Read,
+    nonce: u64,
+    range: Range<u64>,
+    buffer: &mut Vec<u8>,
+) -> io::Result<Option<u64>> {
+    buffer.clear();
+    source.by_ref().take(RECORD_HEADER as u64).read_to_end(buffer)?;
+    let Some((length, _)) = record_header(buffer) else { return Ok(None) };
+
+    let padded = aligned(length.into());
+    if range.start + padded > range.end {
+        return Ok(None);
+    }
+
+    source.by_ref().take(padded).read_to_end(buffer)?;
+    Ok(first_record(buffer, nonce, range.start).map(|(_, next)| next))
 }
 
 /// The offset of the first valid record after `offset`.

@@ -3,18 +3,26 @@
 //! which states that a snapshot exists at some index. An *installed* snapshot is one that came from the leader.
 //!
 //! Every record is durable before the next one is written. So a crash can tear only the last record, and recovery at
-//! startup removes that record. An invalid record that is followed by a valid record means that the file is corrupt,
-//! and recovery fails.
+//! startup removes that record. Any other invalid record is damage, and so is a log that ends before its *end mark*.
+//! Recovery then fails, unless nothing is lost, for example because a snapshot contains the damaged entries.
 
+mod check;
 mod dump;
+mod end_mark;
 pub mod format;
 mod recover;
+mod replay;
+mod scan;
 
+pub use check::LogFile;
 pub use dump::{DumpedRecord, dump};
+pub use end_mark::END_MARK_FILE;
 pub use format::{Identity, SnapshotMarker, State};
-pub use recover::{RecoveredLog, Repair, identity};
+pub use recover::identity;
+pub use replay::{RecoveredLog, Repair};
 
-use crate::disk::{Disk, DiskError, DiskFile};
+use crate::disk::{Disk, DiskError, DiskFile, remove_if_present};
+use end_mark::EndMark;
 use format::{FIRST_RECORD, Header};
 use minipod_component_base::metrics::Histogram;
 use raft::eraftpb::Entry;
@@ -30,10 +38,7 @@ pub enum WalError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// A file is corrupt in a way that no crash can explain.
-    #[error(
-        "{} is damaged at offset {offset}: {what}; nothing was changed. Restore the file from a backup, or, in a cluster, remove this \
-         member, empty its data directory and join it again; `minipod-store restore` brings back a saved snapshot", file.display()
-    )]
+    #[error("{} is damaged at offset {offset}: {what}; nothing was changed", file.display())]
     Damaged {
         /// The file.
         file: PathBuf,
@@ -52,15 +57,11 @@ pub enum WalError {
         /// The version that this binary reads.
         known: u32,
     },
-    /// There is a gap in the segment sequence.
-    #[error("{} is missing: the log has {before:?} and {after:?} around it; restore the file from a backup", file.display())]
+    /// A segment with acknowledged writes does not exist.
+    #[error("{} is missing from the log; nothing was changed", file.display())]
     Missing {
         /// The file that should be there.
         file: PathBuf,
-        /// The name of the segment before the gap.
-        before: String,
-        /// The name of the segment after the gap.
-        after: String,
     },
     /// An earlier write has failed, so the log accepts no more writes.
     #[error("the log in {} failed before and is not written any more", dir.display())]
@@ -100,7 +101,9 @@ impl Default for Options {
 /// A closed segment, which receives no more writes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SealedSegment {
-    pub(crate) sequence: u64,
+    pub(crate) header: Header,
+    /// The offset after its last record.
+    pub(crate) end: u64,
     /// The highest index of an entry in this segment or an earlier one.
     pub(crate) last_index: u64,
 }
@@ -122,6 +125,8 @@ pub struct Wal {
     offset: u64,
     last_index: u64,
     buffer: Vec<u8>,
+    /// The file of the [`EndMark`]; `None` if the disk was too full to create it.
+    end_mark: Option<Box<dyn DiskFile>>,
     /// Receives the result of the thread that preallocates the next segment (the *spare*); `None` without such a
     /// thread.
     spare: Option<mpsc::Receiver<Result<(), DiskError>>>,
@@ -159,6 +164,7 @@ impl Wal {
         let len = options.segment_len.min(FIRST_SEGMENT_LEN);
         let file = new_segment(&*disk, dir, &header, len)?;
         let mut wal = Self {
+            end_mark: end_mark::open_for_writing(&*disk, dir)?,
             disk,
             dir: dir.to_owned(),
             identity,
@@ -198,6 +204,31 @@ impl Wal {
     #[must_use]
     pub const fn state(&self) -> &State {
         &self.state
+    }
+
+    /// The files that the next start needs, with what they must contain.
+    #[must_use]
+    pub fn files(&self) -> Vec<LogFile> {
+        let sealed = self.sealed.iter().map(|segment| LogFile::segment(&self.dir, segment.header, segment.end, true));
+
+        let mut files: Vec<LogFile> = sealed.collect();
+        files.push(LogFile::segment(&self.dir, self.header, self.offset, false));
+        if self.end_mark.is_some() {
+            files.push(LogFile::end_mark(&self.dir));
+        }
+
+        files
+    }
+
+    /// Detects a file system that has become read-only, without writing to it.
+    ///
+    /// # Errors
+    /// When the disk has failed.
+    pub fn check_writable(&self) -> Result<(), WalError> {
+        match self.disk.open(&self.dir.join(segment_name(self.header.sequence))) {
+            Err(error) if error.is_disk_failure() => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Appends one record and makes it durable. After this call the record survives any crash.
@@ -277,6 +308,10 @@ impl Wal {
         }
 
         self.offset += self.buffer.len() as u64;
+        if let Some(end_mark) = &self.end_mark {
+            end_mark.write_at(0, &EndMark { header: self.header, offset: self.offset }.encode())?;
+        }
+
         // Frees the memory after an unusually large batch.
         if self.buffer.capacity() > 8 << 20 {
             self.buffer = Vec::new();
@@ -306,7 +341,8 @@ impl Wal {
             new_segment(&*self.disk, &self.dir, &header, len)?
         };
 
-        self.sealed.push_back(SealedSegment { sequence: self.header.sequence, last_index: self.last_index });
+        self.end_mark = end_mark::open_for_writing(&*self.disk, &self.dir)?;
+        self.sealed.push_back(SealedSegment { header: self.header, end: self.offset, last_index: self.last_index });
         (self.file, self.header, self.len, self.offset) = (file, header, len, FIRST_RECORD);
         let state = self.state.clone();
 
@@ -314,6 +350,10 @@ impl Wal {
         // recovery would drop the entries between the two markers.
         let repeated: Vec<_> = markers.iter().map(|marker| SnapshotMarker { installed: false, ..*marker }).collect();
         self.write_record(&state, &repeated, &[])?;
+        if let Some(end_mark) = &self.end_mark {
+            end_mark.sync()?;
+        }
+
         self.markers = markers;
         self.prepare_spare();
         Ok(())
@@ -357,7 +397,7 @@ impl Wal {
             if segment.last_index > oldest {
                 break;
             }
-            self.disk.remove(&self.dir.join(segment_name(segment.sequence)))?;
+            remove_if_present(&*self.disk, &self.dir.join(segment_name(segment.header.sequence)))?;
             self.disk.sync_dir(&self.dir)?;
             self.sealed.pop_front();
         }
@@ -368,7 +408,11 @@ impl Wal {
     /// Waits for the thread that preallocates the next segment, and returns whether it has succeeded. If it has not, or
     /// if there is no such thread, the log creates the segment itself, and reports an error only if that fails too.
     fn take_spare(&mut self) -> bool {
-        self.spare.take().is_some_and(|spare| matches!(spare.recv(), Ok(Ok(()))))
+        let was_created = self.spare.take().is_some_and(|spare| matches!(spare.recv(), Ok(Ok(()))));
+
+        // The file may have been deleted or truncated since.
+        let len = self.disk.open_to_read(&self.dir.join(SPARE)).and_then(|file| file.len());
+        was_created && len.is_ok_and(|len| len == self.options.segment_len)
     }
 
     fn prepare_spare(&mut self) {

@@ -78,6 +78,7 @@ fn a_taken_name_and_a_damaged_datastore_do_not_end_the_cluster() {
     one.run(
         "systemctl stop minipod-apiserver
          LC_ALL=C sed -i s/precious/qrecious/ /var/lib/minipod/store/wal/*.wal
+         rm /var/lib/minipod/store/snap/*
          systemctl start minipod-apiserver",
     );
     let printed = one.until("journalctl -o cat -u minipod-apiserver | grep '^ *minictl init --restore'");

@@ -119,6 +119,25 @@ fn a_server_that_restarts_to_reconnect_to_its_store_resolves_the_alert() {
 }
 
 #[test]
+fn a_failed_disk_is_reported_at_once_and_only_once() {
+    let mut world = World::new(1);
+    world.run(20);
+    world.servers[0].is_cut_off = true;
+    world.servers[0].disk_failure = Some("the disk has failed");
+
+    assert_eq!(world.run(20), ["+server1"]);
+    assert_eq!(world.received[0].1.alarms[0].cause, "the disk has failed");
+
+    world.restart(0);
+    world.servers[0].is_cut_off = true;
+    world.servers[0].disk_failure = Some("the disk has failed again");
+    assert_eq!(world.run(600), SILENCE);
+
+    world.restart(0);
+    assert_eq!(world.run(600), ["-server1"]);
+}
+
+#[test]
 fn clearing_the_status_resends_open_problems_to_a_new_receiver() {
     let mut world = World::new(3);
     assert_eq!(world.have(&[problem("NodeLost", "a")], 20), ["+a"]);

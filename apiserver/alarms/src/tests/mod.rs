@@ -87,6 +87,7 @@ struct Server {
     /// The inputs whose change wakes the server.
     woken_by: (AlarmTarget, u64),
     is_cut_off: bool,
+    disk_failure: Option<&'static str>,
     is_frozen: bool,
 }
 
@@ -166,6 +167,7 @@ impl World {
             wakes_at: Duration::ZERO,
             woken_by: Default::default(),
             is_cut_off: false,
+            disk_failure: None,
             is_frozen: false,
         }
     }
@@ -248,6 +250,7 @@ impl World {
                 findings: &self.findings,
                 secret: self.secret,
                 lacks_store: server.is_cut_off,
+                disk_failure: server.disk_failure,
                 is_store_full: self.is_full,
                 sender_heartbeat_age,
                 own_heartbeat_age,

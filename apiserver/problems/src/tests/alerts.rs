@@ -42,6 +42,7 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
                 findings,
                 secret: Ok(1),
                 lacks_store: false,
+                disk_failure: None,
                 is_store_full: false,
                 sender_heartbeat_age: None,
                 own_heartbeat_age: None,

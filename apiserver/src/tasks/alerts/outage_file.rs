@@ -1,46 +1,74 @@
 //! Persists the alert (`Alarm`) about a datastore outage in a local file, since it cannot be written to the datastore.
 //!
-//! Administrators often restart the server to fix an outage. The file lets the new process send the resolved
-//! notification.
+//! Administrators often restart the server to fix an outage. With the file, the new process does not repeat the alert,
+//! and sends the resolved notification. The disk may be what has failed, so there is a copy in a file system in memory.
 
 use std::{
+    io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
+use minipod_fs::replace::Fsync;
 use minipod_proto::alarms::Alarm;
-use tokio::{fs, time::timeout};
+use minipod_scrub::protected::ProtectedFile;
+use tokio::{task::spawn_blocking, time::timeout};
 
 /// The disk may be the cause of the outage, and the alert must not wait for it.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The directory below `/run` that systemd provides for the service; empty without one.
+pub(super) fn runtime_dir() -> PathBuf {
+    std::env::var_os("RUNTIME_DIRECTORY").unwrap_or_default().into()
+}
+
 /// The file for one alert receiver. It is deleted once the receiver has been notified that the outage is resolved.
 pub(super) struct OutageFile {
-    path: Option<PathBuf>,
+    /// One in each directory.
+    files: Vec<ProtectedFile>,
     pub alarms: Vec<Alarm>,
 }
 
 impl OutageFile {
-    /// `dir` is empty if the server has no directory. A damaged file counts as missing.
-    pub async fn read(dir: &Path, target_uid: &str) -> OutageFile {
-        if dir.as_os_str().is_empty() {
-            return OutageFile { path: None, alarms: Vec::new() };
-        }
-        let path = dir.join(format!("store-alarm-{target_uid}.json"));
-        let alerts = fs::read(&path).await.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        OutageFile { path: Some(path), alarms: alerts.unwrap_or_default() }
+    /// Reads the first intact file in `dirs`. An empty path stands for a directory that the server does not have.
+    pub async fn read(dirs: &[PathBuf], target_uid: &str) -> OutageFile {
+        let dirs = dirs.iter().filter(|dir| !dir.as_os_str().is_empty());
+        let files: Vec<ProtectedFile> = dirs.map(|dir| file_in(dir, target_uid)).collect();
+
+        let candidates = files.clone();
+        let read = spawn_blocking(move || candidates.iter().find_map(|file| parse(&file.read().ok()?)));
+        OutageFile { files, alarms: read.await.ok().flatten().unwrap_or_default() }
     }
 
     /// Touches the disk only after a change.
     pub async fn keep(&mut self, alerts: &[Alarm]) {
-        let Some(path) = self.path.as_ref().filter(|_| self.alarms != alerts) else { return };
+        if self.alarms == alerts {
+            return;
+        }
+
         self.alarms = alerts.to_vec();
-        let written = match alerts {
-            [] => timeout(DISK_TIMEOUT, fs::remove_file(path)).await,
-            _ => timeout(DISK_TIMEOUT, fs::write(path, serde_json::json!(alerts).to_string())).await,
-        };
-        if let Ok(Err(error)) = written {
-            tracing::debug!(path = %path.display(), %error, "the alert about the datastore is only in memory");
+        for file in self.files.clone() {
+            let alerts = alerts.to_vec();
+            if let Ok(Ok(Err(error))) = timeout(DISK_TIMEOUT, spawn_blocking(move || save(&file, &alerts))).await {
+                tracing::debug!(%error, "a file about the datastore's alert is not saved");
+            }
         }
     }
+}
+
+/// Earlier releases rewrite and delete the file without its copy.
+fn file_in(dir: &Path, target_uid: &str) -> ProtectedFile {
+    ProtectedFile::new(dir.join(format!("store-alarm-{target_uid}.json")))
+        .with_fsync(Fsync::Nothing)
+        .validated_by(|bytes| parse(bytes).is_some())
+        .editable()
+        .deletable()
+}
+
+fn parse(bytes: &[u8]) -> Option<Vec<Alarm>> {
+    serde_json::from_slice(bytes).ok()
+}
+
+fn save(file: &ProtectedFile, alerts: &[Alarm]) -> io::Result<()> {
+    if alerts.is_empty() { file.remove() } else { file.write(&serde_json::to_vec(alerts)?) }
 }

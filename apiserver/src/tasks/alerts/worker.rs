@@ -21,7 +21,11 @@ use minipod_proto::{
 };
 use tokio::sync::watch;
 
-use super::{AlertsTask, outage_file::OutageFile, read_receiver};
+use super::{
+    AlertsTask,
+    outage_file::{OutageFile, runtime_dir},
+    read_receiver,
+};
 use crate::{
     problems::{FoundProblems, in_namespace},
     tasks::writes::write_unless_changed,
@@ -89,7 +93,7 @@ pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut ta
     let mut view = TargetView::default();
     let mut cached_courier = None;
     let mut logged = String::new();
-    let mut outage = OutageFile::read(&task.dir, &uid).await;
+    let mut outage = OutageFile::read(&[runtime_dir(), task.dir.clone()], &uid).await;
 
     while let Some(entry) = cache.get(Kind::AlarmTarget, &name).filter(|entry| entry.object.meta().uid == uid) {
         if entry.revision != view.revision && view.set_target(&task, &entry.object, entry.revision).is_none() {
@@ -108,6 +112,7 @@ pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut ta
         outage.keep(courier.outage()).await;
 
         let receiver = read_receiver(cache, &target.spec.secret_name);
+        let disk_failure = cache.disk_failure();
         let summaries = cache.replicas();
         let age_of = |id: &str| summaries.get(id).map(|seen| seen.at.elapsed());
         let step = courier.next(&NotifierInputs {
@@ -116,6 +121,7 @@ pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut ta
             findings: &view.findings,
             secret: receiver.as_ref().map(|(_, revision)| *revision).map_err(String::as_str),
             lacks_store: cache.unhealthy_reason().is_some(),
+            disk_failure,
             is_store_full: registry.space.unhealthy_reason().is_some(),
             sender_heartbeat_age: age_of(&target.status.sender),
             own_heartbeat_age: age_of(&identity.id),

@@ -11,6 +11,7 @@ use std::{
 
 use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
 use minipod_store::admin::verify_snapshot;
+use serde::{Deserialize, Serialize};
 
 use super::{
     content::sha256,
@@ -21,21 +22,40 @@ use super::{
 /// The temporary files (drafts). All attempts reuse them, so that crashes do not fill the disk.
 const DRAFT: &str = "draft";
 const SMALL_DRAFT: &str = "draft.keys";
-const METADATA: &str = ".json";
+pub(super) const METADATA: &str = ".json";
+
+/// The file `NAME.db.json`.
+#[derive(Serialize, Deserialize)]
+struct MetadataFile {
+    #[serde(flatten)]
+    metadata: Metadata,
+    /// Earlier versions wrote none.
+    checksum: Option<String>,
+}
+
+fn checksum(metadata: &Metadata) -> Option<String> {
+    serde_json::to_vec(metadata).ok().map(|json| sha256(&json))
+}
+
+/// Parses `NAME.db.json`; `None` if it is damaged.
+pub(super) fn parse_metadata(bytes: &[u8]) -> Option<Metadata> {
+    let file: MetadataFile = serde_json::from_slice(bytes).ok()?;
+
+    (file.checksum.is_none() || file.checksum == checksum(&file.metadata)).then_some(file.metadata)
+}
 
 /// The directory, which need not exist.
 pub(crate) struct SnapshotDir(pub PathBuf);
 
 impl SnapshotDir {
-    /// The newest snapshot that a restore can use. This reads whole files.
-    pub fn newest_valid(&self) -> Option<PathBuf> {
+    /// The newest snapshot that a restore can use, and its revision. This reads whole files.
+    pub fn newest_valid(&self) -> Option<(PathBuf, i64)> {
         let snapshots = self.list().ok()?;
-        let newest = snapshots.iter().rev().find(|snapshot| self.is_valid(snapshot))?;
 
-        Some(self.0.join(&newest.name))
+        snapshots.iter().rev().find_map(|snapshot| Some((self.0.join(&snapshot.name), self.valid_revision(snapshot)?)))
     }
 
-    fn is_valid(&self, snapshot: &Snapshot) -> bool {
+    fn valid_revision(&self, snapshot: &Snapshot) -> Option<i64> {
         let has_usable_keys = match (self.read_keys(&snapshot.name), &snapshot.metadata) {
             (Ok(keys), Some(metadata)) => sha256(&keys) == metadata.keys_digest,
             (Ok(_), None) => true,
@@ -43,7 +63,8 @@ impl SnapshotDir {
             (Err(error), _) => error.kind() == ErrorKind::NotFound,
         };
 
-        has_usable_keys && verify_snapshot(&self.0.join(&snapshot.name)).is_ok_and(|report| report.is_checked)
+        let report = verify_snapshot(&self.0.join(&snapshot.name)).ok()?;
+        (has_usable_keys && report.is_checked).then_some(report.revision)
     }
 
     /// The snapshots that an API server has saved here, oldest first.
@@ -66,7 +87,8 @@ impl SnapshotDir {
     /// revision will catch up.
     pub(super) fn compare_with(&self, now: &Position) -> io::Result<(Vec<Snapshot>, Continuity)> {
         let snapshots = self.list()?;
-        let newest = snapshots.last().and_then(|newest| newest.metadata.clone().or_else(|| self.infer(newest, now)));
+        let newest =
+            snapshots.last().and_then(|newest| newest.metadata.clone().or_else(|| self.infer(&newest.name, now)));
         let Some(newest) = newest else { return Ok((snapshots, Continuity::Continues)) };
 
         let continuity = policy::continuity(&newest, now);
@@ -77,13 +99,20 @@ impl SnapshotDir {
         Ok((snapshots, continuity))
     }
 
-    /// The metadata for a snapshot of an earlier version, of which only the revision is known.
-    fn infer(&self, snapshot: &Snapshot, now: &Position) -> Option<Metadata> {
-        let revision = verify_snapshot(&self.0.join(&snapshot.name)).ok()?.revision;
-        let keys = self.read_keys(&snapshot.name).unwrap_or_default();
+    /// Replaces damaged metadata with what the snapshot itself shows. The snapshot then counts as the oldest.
+    pub(super) fn rebuild_metadata(&self, name: &str, now: &Position) -> io::Result<()> {
+        let metadata = self.infer(name, now).ok_or_else(|| io::Error::other(format!("{name} is damaged too")))?;
+
+        self.write_metadata(&metadata)
+    }
+
+    /// The metadata for a snapshot that has none, as in earlier versions. Only its revision is known.
+    fn infer(&self, name: &str, now: &Position) -> Option<Metadata> {
+        let revision = verify_snapshot(&self.0.join(name)).ok()?.revision;
+        let keys = self.read_keys(name).unwrap_or_default();
 
         Some(Metadata {
-            name: snapshot.name.clone(),
+            name: name.to_owned(),
             position: Position { revision, ..now.clone() },
             keys_digest: sha256(&keys),
             ..Metadata::default()
@@ -151,7 +180,7 @@ impl SnapshotDir {
     }
 
     /// The names of the regular files.
-    fn file_names(&self) -> io::Result<Vec<String>> {
+    pub(super) fn file_names(&self) -> io::Result<Vec<String>> {
         let entries = match fs::read_dir(&self.0) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
                 return Ok(Vec::new());
@@ -186,18 +215,20 @@ impl SnapshotDir {
     fn read_metadata(&self, name: &str) -> Option<Metadata> {
         let bytes = fs::read(self.beside(name, METADATA)).ok()?;
 
-        serde_json::from_slice::<Metadata>(&bytes).ok().filter(|metadata| metadata.name == name)
+        parse_metadata(&bytes).filter(|metadata| metadata.name == name)
     }
 
     fn write_metadata(&self, metadata: &Metadata) -> io::Result<()> {
-        self.write_private(&self.beside(&metadata.name, METADATA), &serde_json::to_vec(metadata)?)
+        let file = MetadataFile { metadata: metadata.clone(), checksum: checksum(metadata) };
+
+        self.write_private(&self.beside(&metadata.name, METADATA), &serde_json::to_vec(&file)?)
     }
 
     fn write_private(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         replace(path, &self.0.join(SMALL_DRAFT), bytes, ReadableBy::Owner, Fsync::ContentAndName)
     }
 
-    fn beside(&self, name: &str, suffix: &str) -> PathBuf {
+    pub(super) fn beside(&self, name: &str, suffix: &str) -> PathBuf {
         self.0.join(format!("{name}{suffix}"))
     }
 }

@@ -6,11 +6,14 @@
 //! | `files.rs` | the snapshot directory |
 //! | `keys.rs` | chooses the keys that are saved with a snapshot |
 //! | `content.rs` | distinguishes real changes from the writes of an idle cluster |
+//! | `damage.rs`, `scrub.rs` | find damaged snapshots, and replace them |
 
 mod content;
+mod damage;
 mod files;
 mod keys;
 mod policy;
+mod scrub;
 #[cfg(test)]
 mod tests;
 
@@ -58,6 +61,8 @@ enum SnapshotError {
     Stopped { reason: &'static str, newest: String },
     #[error("its {0} bytes would leave too little free disk space; free some, or choose another --snapshot-dir")]
     NoRoom(u64),
+    #[error("it belongs to another cluster, or needs a key that this server lacks")]
+    Irreplaceable,
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
@@ -150,11 +155,15 @@ impl Snapshotter {
             return Ok(());
         }
 
-        let inventory = self.take_inventory(&mut progress).await?;
-        let content = self.content_digest(&mut progress, inventory.position.revision).await?;
-        self.save(inventory, content).await?;
+        self.replace(&mut progress, outdated.into_iter().map(|old| old.name).collect()).await
+    }
 
-        self.in_dir(move |dir| outdated.iter().try_for_each(|old| dir.remove(&old.name))).await
+    /// Saves a snapshot, and then deletes those with these names.
+    async fn replace(&self, progress: &mut Progress, names: Vec<String>) -> Result<(), SnapshotError> {
+        let inventory = self.take_inventory(progress).await?;
+        let content = self.content_digest(progress, inventory.position.revision).await?;
+
+        self.save(inventory, content, names).await.map(drop)
     }
 
     async fn initial_delay(&self) -> Duration {
@@ -186,21 +195,16 @@ impl Snapshotter {
             return Ok(timing.idle_interval(newest));
         }
 
-        let saved = self.save(inventory, content).await?;
+        let saved = self.save(inventory, content, Vec::new()).await?;
         Ok(timing.interval_after(&saved))
     }
 
     /// Fails if new snapshots would displace better ones.
     async fn take_inventory(&self, progress: &mut Progress) -> Result<Inventory, SnapshotError> {
-        // This read fails on a member that is cut off from the others, and whose data may be outdated.
-        let revision = self.key_manager.storage.revision().await?;
-        let earliest = Position {
-            revision: revision.min(*progress.unchecked_revision.get_or_insert(revision)),
-            cluster: self.key_manager.storage.cluster().await?.unwrap_or_default(),
-            raft_cluster: self.replica.as_ref().map_or(0, |replica| replica.identity().cluster_id),
-        };
+        let position = self.position().await?;
+        let unchecked_revision = *progress.unchecked_revision.get_or_insert(position.revision);
+        let earliest = Position { revision: position.revision.min(unchecked_revision), ..position.clone() };
 
-        let position = Position { revision, ..earliest.clone() };
         let (snapshots, continuity) = self.in_dir(move |dir| dir.compare_with(&earliest)).await?;
         progress.unchecked_revision = None;
 
@@ -211,6 +215,15 @@ impl Snapshotter {
         };
         let newest = snapshots.last().map(|newest| newest.name.clone()).unwrap_or_default();
         Err(SnapshotError::Stopped { reason, newest })
+    }
+
+    async fn position(&self) -> Result<Position, StoreError> {
+        Ok(Position {
+            // This read fails on a member that is cut off from the others, and whose data may be outdated.
+            revision: self.key_manager.storage.revision().await?,
+            cluster: self.key_manager.storage.cluster().await?.unwrap_or_default(),
+            raft_cluster: self.replica.as_ref().map_or(0, |replica| replica.identity().cluster_id),
+        })
     }
 
     async fn content_digest(&self, progress: &mut Progress, revision: i64) -> Result<String, StoreError> {
@@ -228,7 +241,13 @@ impl Snapshotter {
         Ok(digest)
     }
 
-    async fn save(&self, inventory: Inventory, content: String) -> Result<Snapshot, SnapshotError> {
+    /// The `replaced` snapshots are deleted before the rotation, so that they displace no other one.
+    async fn save(
+        &self,
+        inventory: Inventory,
+        content: String,
+        replaced: Vec<String>,
+    ) -> Result<Snapshot, SnapshotError> {
         // Without the keys, the download would be useless.
         KeyFile::export(&self.key_manager, self.schedule.timing)?;
         let (encryption, _) = self.key_manager.storage.encryption().await?;
@@ -253,6 +272,7 @@ impl Snapshotter {
         let saved = self.in_dir(move |dir| dir.commit_draft(metadata, &keys)).await?;
         tracing::info!(file = %self.schedule.dir.join(&saved.name).display(), "the server has saved a snapshot");
 
+        self.in_dir(move |dir| replaced.iter().try_for_each(|name| dir.remove(name))).await?;
         self.in_dir(move |dir| dir.rotate(timing, keep)).await?;
         Ok(saved)
     }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 const AUTOMATIC_PREFIX: &str = "auto-";
 const SCHEDULED_PREFIX: &str = "scheduled-";
-/// The rest of a scheduled snapshot's name. Each 0 stands for a digit.
-const SCHEDULED_PATTERN: &str = "0000-00-00T000000Z.db";
+/// The end of a snapshot's name. Each 0 stands for a digit.
+const TIME_PATTERN: &str = "0000-00-00T000000Z.db";
 
 /// Gives a new cluster time to create its built-in objects.
 const FIRST_DELAY: Duration = Duration::from_secs(5);
@@ -47,7 +47,8 @@ pub(super) struct Position {
     pub revision: i64,
 }
 
-/// The content of `NAME.db.json`, which also marks a snapshot as the server's own.
+/// The content of `NAME.db.json`, which also marks a snapshot as the server's own. The file's checksum covers
+/// this struct as JSON, so a new field must not be serialized while it has its default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Metadata {
@@ -173,8 +174,18 @@ pub(super) fn file_name(timing: Timing, sequence: u64, now: Time) -> String {
 
 /// Whether a name has exactly the form that [`file_name`] gives to a scheduled snapshot.
 pub(super) fn is_scheduled_name(name: &str) -> bool {
-    name.strip_prefix(SCHEDULED_PREFIX)
-        .is_some_and(|rest| rest.replace(|letter: char| letter.is_ascii_digit(), "0") == SCHEDULED_PATTERN)
+    name.strip_prefix(SCHEDULED_PREFIX).is_some_and(is_time_and_suffix)
+}
+
+/// Whether a name has the form that [`file_name`] gives to any snapshot.
+pub(super) fn is_server_name(name: &str) -> bool {
+    let Some(rest) = name.strip_prefix(AUTOMATIC_PREFIX) else { return is_scheduled_name(name) };
+
+    rest.split_once('-').is_some_and(|(sequence, time)| sequence.parse::<u64>().is_ok() && is_time_and_suffix(time))
+}
+
+fn is_time_and_suffix(text: &str) -> bool {
+    text.replace(|letter: char| letter.is_ascii_digit(), "0") == TIME_PATTERN
 }
 
 /// How the datastore relates to its newest snapshot.
@@ -254,8 +265,10 @@ pub(super) fn expired(all: &[Snapshot], timing: Timing, keep: usize, space: Disk
 pub(super) fn is_purged(old: &Snapshot, cluster: &str, purge_revision: i64, has_key: impl Fn(u64) -> bool) -> bool {
     let Some(metadata) = &old.metadata else { return false };
 
-    old.is_automatic()
-        && metadata.position.cluster == cluster
-        && metadata.purge_revision < purge_revision
-        && metadata.secrets_key.is_none_or(has_key)
+    old.is_automatic() && metadata.purge_revision < purge_revision && is_replaceable(metadata, cluster, has_key)
+}
+
+/// Whether a new snapshot of `cluster` can take the place of this one.
+pub(super) fn is_replaceable(old: &Metadata, cluster: &str, has_key: impl Fn(u64) -> bool) -> bool {
+    old.position.cluster == cluster && old.secrets_key.is_none_or(has_key)
 }

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    path::PathBuf,
     time::{Duration, SystemTime},
 };
 
@@ -11,6 +12,7 @@ use minipod_proto::{
     Kind, Resource as _,
     v1::{Node, Time},
 };
+use minipod_scrub::Pass;
 use prost::Message as _;
 
 use super::{
@@ -196,6 +198,69 @@ fn a_key_rotation_deletes_only_earlier_automatic_snapshots_whose_key_is_known() 
         (AUTOMATIC, "ours", 200, 8, false),
     ] {
         assert_eq!(policy::is_purged(&snapshot(timing, 1, 1), cluster, purge_revision, |id| id == known_key), expected);
+    }
+}
+
+/// Saves a snapshot whose data ends with its digest.
+fn save_with_digest(dir: &SnapshotDir) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, b"data");
+    let name = save(dir, Metadata { keys_digest: content::sha256(b"keys"), ..metadata(AUTOMATIC, 1, 0) });
+
+    fs::write(dir.0.join(&name), [b"data", digest.as_ref()].concat()).expect("written");
+    name
+}
+
+fn damaged_files(dir: &SnapshotDir) -> Vec<PathBuf> {
+    let names = dir.names_to_check().expect("listed");
+    let damage = names.iter().filter_map(|name| dir.find_damage(name, &Pass::unlimited()).expect("read"));
+
+    damage.map(|damage| damage.path).collect()
+}
+
+#[test]
+fn damage_to_any_file_of_a_snapshot_is_found_or_changes_nothing() {
+    let root = tempfile::tempdir().expect("a directory");
+    let dir = SnapshotDir(root.path().to_owned());
+    let name = save_with_digest(&dir);
+    let intact = dir.list().expect("listed").remove(0).metadata;
+    assert!(damaged_files(&dir).is_empty());
+
+    for suffix in ["", ".keys", ".json"] {
+        let path = dir.beside(&name, suffix);
+        let good = fs::read(&path).expect("the file");
+
+        for offset in 0..good.len() {
+            let mut flipped = good.clone();
+            flipped[offset] ^= 1;
+
+            for bytes in [&flipped[..], &good[..offset]] {
+                fs::write(&path, bytes).expect("written");
+                if damaged_files(&dir) != [path.clone()] {
+                    // The bit was in the name of an optional field.
+                    assert_eq!((suffix, &dir.list().expect("listed")[0].metadata), (".json", &intact));
+                }
+            }
+        }
+
+        // Without its metadata, a file is the user's.
+        fs::remove_file(&path).expect("removed");
+        assert_eq!(damaged_files(&dir), Vec::from_iter((suffix != ".json").then(|| path.clone())));
+        fs::write(&path, good).expect("written");
+    }
+}
+
+#[test]
+fn the_scrubber_leaves_the_users_copies_alone() {
+    let root = tempfile::tempdir().expect("a directory");
+    let dir = SnapshotDir(root.path().to_owned());
+    let name = save_with_digest(&dir);
+
+    for copy in ["auto-copy.db", "auto-000009-2020-01-01T000000Z.db", "scheduled-mine.db"] {
+        fs::write(dir.0.join(copy), "no digest").expect("written");
+        assert!(damaged_files(&dir).is_empty(), "{copy}");
+
+        fs::copy(dir.beside(&name, ".json"), dir.beside(copy, ".json")).expect("copied");
+        assert!(damaged_files(&dir).is_empty(), "{copy}");
     }
 }
 

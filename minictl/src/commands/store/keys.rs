@@ -14,6 +14,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use minipod_identity::cluster_keys::{self, BACKUP, SECRETS_KEYS};
+use minipod_store::admin::salvage_dir;
 
 use crate::connection::{self, ConnectionArgs};
 use crate::console::{print_stderr, print_warning};
@@ -97,6 +98,8 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
             "this snapshot has no copy of the keys from flags: the API server needs the same --ca-cert, --ca-key and \
              --secrets-key as before"
         );
+    } else if is_salvaged_from(snapshot, data_dir) {
+        print_stderr!("the snapshot comes from this data directory, so the cluster's keys stay as they are");
     } else if contains(snapshot, CA_STORE_KEY)? {
         let file = file.display();
         let target = target.display();
@@ -107,6 +110,12 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
         );
     }
     Ok(())
+}
+
+fn is_salvaged_from(snapshot: &Path, data_dir: &Path) -> bool {
+    let snapshot = snapshot.canonicalize().unwrap_or_default();
+
+    data_dir.canonicalize().is_ok_and(|data_dir| snapshot.starts_with(salvage_dir(&data_dir)))
 }
 
 /// Adds the keys in `file` to `secrets.key` in `dir`. Existing keys are kept, because newer snapshots may need them.

@@ -15,7 +15,7 @@ use crate::error::CliError;
 
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// Data directory of a stopped datastore, or a snapshot file.
+    /// Data directory of a running or stopped datastore, or a snapshot file.
     path: PathBuf,
     /// Compare the hash with a running member (HOST:PORT) at the same revision.
     #[arg(long, value_name = "ENDPOINT")]
