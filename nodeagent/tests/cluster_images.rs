@@ -157,3 +157,25 @@ fn a_pod_waits_for_a_replica_holder_and_gets_the_requested_version() {
         assert!(entries(&node.data_dir().join("images/blobs")).is_empty(), "only a keeper has blobs");
     });
 }
+
+#[test]
+fn a_failed_start_has_the_layer_repaired_from_the_local_blob() {
+    on_a_node(|| async {
+        let node = Node::with_agent().await;
+        let archive = rootfs("first\n");
+        let version = upload(&node, &archive, 1).await;
+        put_table(&node, "node-a", &[&version]).await;
+        send_request(&node, ImageWork::Provide { image: NAME.into(), version }.to_request(), &[]).await;
+
+        let layer = node.data_dir().join("layers").join(archive.1.digest.trim_start_matches("sha256:"));
+        let program = layer.join("fs/busybox");
+        std::fs::write(&program, "").expect("emptied");
+        put_pod(&node, "uid-failing", NAME, "Never").await;
+        node.wait("uid-failing", "its failure", |status| status.phase == "Failed").await;
+
+        let is_repaired = || program.metadata().is_ok_and(|file| file.len() > 0).then_some(());
+        node.api.wait_for("the repair", is_repaired, || node.agent_log()).await;
+        put_pod(&node, "uid-next", NAME, "Never").await;
+        node.wait_log("uid-next", "app", "first").await;
+    });
+}

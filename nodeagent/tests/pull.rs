@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use minipod_nodeagent::image::pull::{Address, Credentials, Progress, PullError, Puller, Registries};
-use minipod_nodeagent::image::{ImageRecord, ImageStore, Keyring, LoadOptions, StoreOptions};
+use minipod_nodeagent::image::{ImageRecord, ImageStore, Keyring, LayerHealth, LoadOptions, StoreOptions};
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{ImagePruneRequest, ObjectMeta, PodStatus, Secret, server_message::Message as ToAgent};
+use minipod_scrub::Pass;
 use tokio::net::TcpSocket;
 
 use crate::support;
@@ -632,6 +633,36 @@ async fn a_layer_that_a_pull_reuses_is_pinned_until_the_pull_finishes() {
         }
         assert_no_leftovers(dir.path(), &store);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_layer_is_repaired_by_digest_or_by_the_next_pull() {
+    let (replies, manifest, _) = image(b"good");
+    let fake_registry = FakeRegistry::start(replies);
+    let dir = tempfile::tempdir().expect("a directory");
+    let (store, puller) = puller(dir.path(), &fake_registry.host);
+    let tag = format!("{}/a/b:1", fake_registry.host);
+    let image = pull(&puller, &tag).await.expect("pulled");
+
+    let layer = &image.layers[0];
+    let file = store.lower_dirs(&image)[0].join("file");
+    let health = || store.check_layer(layer, &Pass::unlimited()).expect("checked");
+    let by_digest = format!("{}/a/b@{}", fake_registry.host, digest(&manifest));
+    assert_eq!(Vec::from_iter(image.registry_references()), std::slice::from_ref(&by_digest));
+
+    std::fs::write(&file, "goad").expect("written");
+    assert_eq!(health(), LayerHealth::Damaged);
+    puller.repair_layer(layer, &by_digest, &Keyring::default(), u64::MAX).await.expect("repaired");
+    assert_eq!((health(), store.list()), (LayerHealth::Intact, vec![image.clone()]));
+
+    std::fs::remove_file(&file).expect("removed");
+    assert_eq!(health(), LayerHealth::Damaged);
+    let refusal = store.refuse_if_damaged(&image).expect_err("damaged").to_string();
+    assert!(refusal.contains(&format!("`minictl image pull {tag} ")), "{refusal}");
+
+    pull(&puller, &tag).await.expect("pulled again");
+    assert_eq!((health(), std::fs::read(&file).expect("read")), (LayerHealth::Intact, b"good".to_vec()));
+    assert_no_leftovers(dir.path(), &store);
 }
 
 /// The registry replies for the image in an archive, as the repository `a/b`, and the image's manifest.

@@ -3,6 +3,7 @@
 //! and writes a JSON file.
 
 mod compose;
+mod endurance;
 mod failover;
 mod gateway;
 mod image_update;
@@ -131,6 +132,8 @@ enum Bench {
     Gateway(gateway::Flags),
     /// Moves, imports and backups compared with rsync and restic, and the costs of a standby copy.
     Volumes(volumes::Flags),
+    /// The bytes that idle machines write in a day, and what 10,000 short pods leave behind.
+    Endurance(endurance::Flags),
 }
 
 #[derive(Debug, Args)]
@@ -189,6 +192,7 @@ async fn main() -> ExitCode {
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),
         Bench::Volumes(flags) => ("volumes", volumes::run(&flags).await),
+        Bench::Endurance(flags) => ("endurance", endurance::run(&flags).await.map_err(|error| error.to_string())),
         Bench::Access => ("access", access().await),
         Bench::Scrape => ("scrape", scrape::run().await),
         Bench::ScheduleE2e(flags) => ("schedule-e2e", schedule_e2e(&flags).await),

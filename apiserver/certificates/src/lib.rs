@@ -8,6 +8,7 @@
 //! | `credentials` | the keys and passwords that go with the settings |
 //! | `record` | the contents of one host's Secret |
 //! | `decide` | the next step for a host: issue, order, wait or delete |
+//! | `limit` | which unused certificates exceed their namespace's limit of hosts |
 //! | `schedule` | when to place orders, and when to poll for renewal information (ARI) |
 //! | `site_ca` | the CA for private hostnames, and its encrypted keys |
 //! | `leaf` | creates and parses host certificates |
@@ -24,6 +25,7 @@ mod credentials;
 mod decide;
 pub mod http;
 mod leaf;
+mod limit;
 mod record;
 mod schedule;
 mod settings;
@@ -32,6 +34,7 @@ mod text;
 
 pub use decide::{CertificatePlanner, CertificateStep, retire};
 pub use leaf::{CertificatePair, Validity};
+pub use limit::HostLimit;
 pub use record::{CertificateRecord, Order};
 pub use settings::{AcmeSettings, ChallengeType, Settings, machine_roots};
 pub use site_ca::SiteCa;

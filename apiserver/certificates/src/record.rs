@@ -41,6 +41,9 @@ pub(crate) struct IssuanceState {
     pub signer: Signer,
     /// Since when no route has needed the certificate.
     pub unused_since: Option<i64>,
+    /// The namespace whose routes needed the certificate when it was last written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     pub attempt: Option<Attempt>,
     pub advice: Option<RenewalAdvice>,
 }
@@ -156,6 +159,11 @@ impl CertificateRecord {
             (PROBLEM_ANNOTATION, self.problem.as_deref()),
             (RENEW_ANNOTATION, self.is_requested.then_some("now")),
         ]
+    }
+
+    /// Counts the certificate toward this namespace's limit of hosts.
+    pub fn set_namespace(&mut self, namespace: &str) {
+        self.notes.namespace = Some(namespace.to_owned());
     }
 
     /// The record after the CA has accepted an order.

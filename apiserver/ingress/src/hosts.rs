@@ -23,7 +23,7 @@ use crate::{
 /// A record stays for this long after its last use.
 pub const RETENTION_S: i64 = 24 * 3_600;
 /// The size limit for one namespace's records: about 2,000 typical names.
-const NAMESPACE_BYTES: usize = 128 << 10;
+pub const NAMESPACE_BYTES: usize = 128 << 10;
 /// The size limit for all records. A ConfigMap holds 1 MiB, and the administrator needs space for grants.
 const ALL_BYTES: usize = 896 << 10;
 /// The bytes of ` until 2026-01-01T00:00:00Z`, and those that the datastore adds to a key and its value.
@@ -292,7 +292,9 @@ struct NamespaceRecords {
     unused: Vec<(i64, String)>,
 }
 
-fn bytes_of(namespace: &str, host: &str) -> usize {
+/// What a host counts toward its namespace's limit.
+#[must_use]
+pub fn bytes_of(namespace: &str, host: &str) -> usize {
     host.len() + namespace.len() + RECORD_BYTES
 }
 

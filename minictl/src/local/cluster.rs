@@ -322,6 +322,13 @@ impl LocalCluster {
         let listed = self.client.list::<Node>(&Query::all()).await?.items;
         let mut missing: Vec<String> = self.options.nodes.iter().map(|node| node.name.clone()).collect();
         missing.retain(|name| !listed.iter().any(|node| node.name() == name && node.is_ready()));
+        for name in &mut missing {
+            let node = listed.iter().find(|node| node.name() == name);
+            if let Some(ready) = node.and_then(|node| node.condition("Ready")) {
+                *name = format!("{name} ({})", ready.message);
+            }
+        }
+
         if missing.is_empty() && self.options.keeps_data {
             // A node is still stored as ready from the last run. Only a response shows that its agent has connected.
             let responses = self.client.list_images(Vec::new()).await?.nodes.into_iter();

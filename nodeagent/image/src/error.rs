@@ -105,6 +105,16 @@ pub enum ImageError {
         /// How the corruption was detected.
         why: String,
     },
+    /// An unpacked layer has changed on the node's disk, and could not be repaired.
+    #[error("image {image} is damaged on this node, at {}: {remedy}", path.display())]
+    LayerDamaged {
+        /// The image's name or id.
+        image: String,
+        /// The first damaged file or directory.
+        path: PathBuf,
+        /// What the user can do.
+        remedy: String,
+    },
     /// None of the nodes that store a cluster image delivered one of its blobs.
     #[error("{0}")]
     NotFetched(String),

@@ -116,14 +116,23 @@ impl Layers {
             return Ok(());
         }
 
-        let open = File::open(&self.dir).map_err(io_error("open", &self.dir))?;
-        nix::unistd::syncfs(&open).map_err(|errno| io_error("flush", &self.dir)(errno.into()))?;
+        self.flush_all()?;
         let mut unflushed = lock(&self.unflushed);
         for layer in layers {
             unflushed.remove(layer);
         }
 
         Ok(())
+    }
+
+    /// Flushes the whole file system, unless `durable` is off.
+    pub(super) fn flush_all(&self) -> Result<(), ImageError> {
+        if !self.durable {
+            return Ok(());
+        }
+
+        let open = File::open(&self.dir).map_err(io_error("open", &self.dir))?;
+        nix::unistd::syncfs(&open).map_err(|errno| io_error("flush", &self.dir)(errno.into()))
     }
 
     fn has_unflushed(&self, layers: &[Digest]) -> bool {

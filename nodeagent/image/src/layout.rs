@@ -50,7 +50,7 @@ impl Layout {
     }
 
     /// Pins a layer, and records it in `reused` if the pull need not fetch it. That is the case if the layer is on the
-    /// node and the pulling pod may use it in an image of `repository`. Returns whether the layer is reused. A pinned
+    /// node, is not damaged, and the pulling pod may use it in an image of `repository`. Returns whether the layer is reused. A pinned
     /// layer stays until this value is dropped, even if all images that have the layer are removed.
     pub(super) fn reuse_layer(
         &mut self,
@@ -60,8 +60,8 @@ impl Layout {
     ) -> bool {
         self.store.layers().pin(layer);
         self.pinned.push(layer.clone());
-        let access =
-            self.store.layers().bytes(layer).and_then(|_| self.store.layer_access(layer, repository, pod_credentials));
+        let is_usable = self.store.layers().bytes(layer).is_some() && !self.store.is_damaged(layer);
+        let access = if is_usable { self.store.layer_access(layer, repository, pod_credentials) } else { None };
         if let Some(access) = access {
             self.reused.layers.insert(layer.clone());
             self.reused.need_same_credentials |= access == LayerAccess::SameCredentials;

@@ -21,6 +21,7 @@
 //! | `registry`, `layout`, `progress` | a pull's HTTP client, download directory and progress |
 //! | `archive`, `tarball`, `zstd`, `save` | reading and writing archives |
 //! | `unpack`, `tree`, `implied` | unpacking untrusted layers safely |
+//! | `integrity`, `suspects` | checksums of unpacked layers, their repair, and when they are checked |
 //! | `view`, `user` | reading an image's files, to resolve users and groups |
 //!
 //! # Tasks
@@ -35,8 +36,8 @@
 //! # Files
 //!
 //! The store keeps one JSON record per image in `<data-dir>/images`. It keeps each layer once, unpacked, in
-//! `<data-dir>/layers/<diff id>/fs`, ready to be a lower directory of an overlayfs mount. If there are cluster images,
-//! their table is in `<data-dir>/images/cluster-table`. A *replica holder*, a node that serves such an image to the
+//! `<data-dir>/layers/<diff id>/fs`, ready to be a lower directory of an overlayfs mount, with its checksums beside
+//! it. If there are cluster images, their table is in `<data-dir>/images/cluster-table`. A *replica holder*, a node that serves such an image to the
 //! others, also has the original blobs in `<data-dir>/images/blobs`, because a tar rebuilt from an unpacked layer has a
 //! different digest.
 //!
@@ -57,6 +58,7 @@ pub mod cluster;
 mod error;
 pub mod gc;
 mod implied;
+mod integrity;
 mod keyring;
 mod layers;
 mod layout;
@@ -72,6 +74,7 @@ mod registry;
 mod save;
 pub mod secrets;
 mod store;
+mod suspects;
 mod tarball;
 mod tree;
 mod unpack;
@@ -79,6 +82,8 @@ mod user;
 mod view;
 mod zstd;
 
+#[cfg(test)]
+mod damage_tests;
 #[cfg(test)]
 mod hostile_tests;
 #[cfg(test)]
@@ -93,5 +98,6 @@ pub use keyring::Keyring;
 pub use recent_set::RecentSet;
 pub use record::{Digest, ImageConfig, ImageRecord};
 pub use reference::Reference;
-pub use store::{ImageStore, Limits, LoadKind, LoadOptions, ReusedLayers, StoreOptions};
+pub use store::{ImageStore, LayerHealth, Limits, LoadKind, LoadOptions, ReusedLayers, StoreOptions};
+pub use suspects::{SuspectLayers, Suspicion};
 pub use user::{ResolvedUser, resolve as resolve_user};

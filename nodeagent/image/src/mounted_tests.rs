@@ -11,10 +11,10 @@ use super::tests::{DIR, FILE, Item, SYMLINK, header, load, names, no_change, oci
 use super::*;
 
 /// A mounted image. Dropping it unmounts the image.
-struct MountedImage(PathBuf);
+pub(super) struct MountedImage(pub(super) PathBuf);
 
 impl MountedImage {
-    fn new(store: &ImageStore, image: &ImageRecord, at: &Path) -> Self {
+    pub(super) fn new(store: &ImageStore, image: &ImageRecord, at: &Path) -> Self {
         use nix::mount::{MsFlags, mount};
         fs::create_dir(at).expect("make");
         let lowers: Vec<String> = store.lower_dirs(image).iter().map(|lower| lower.display().to_string()).collect();

@@ -241,6 +241,40 @@ impl ImageRecord {
         platform_warning(&self.foreign_architecture)
     }
 
+    /// The `repository@digest` references under which registries have delivered the image.
+    #[must_use]
+    pub fn registry_references(&self) -> BTreeSet<String> {
+        let mut references: BTreeSet<String> = self.names.iter().filter_map(|name| self.pulled_as(name)).collect();
+        if self.was_pulled {
+            for (repository, digests) in &self.digests {
+                references.extend(digests.values().iter().map(|digest| format!("{repository}@{digest}")));
+            }
+        }
+        references
+    }
+
+    /// The image's first name, or its id.
+    pub(super) fn display_name(&self) -> String {
+        self.names.first().cloned().unwrap_or_else(|| self.id.to_string())
+    }
+
+    /// How a user repairs the image on the node `node`.
+    pub(super) fn remedy(&self, node: &str) -> String {
+        if let Some(reference) = self.names.iter().find(|name| self.pulled_as(name).is_some()) {
+            return format!(
+                "pull it again with `minictl image pull {reference} --node {node}`, and `--secret` if it is private"
+            );
+        }
+
+        if self.names.is_empty() {
+            return format!("remove it with `minictl image rm {} --node {node}` once no pod uses it", self.id);
+        }
+
+        let is_from_cluster = self.name_origins.values().any(|origin| *origin == NameOrigin::Cluster);
+        let target = if is_from_cluster { String::new() } else { format!(" --node {node}") };
+        format!("load the archive of {} again with `minictl image load ARCHIVE{target}`", self.display_name())
+    }
+
     /// Whether a pod without credentials may use the image.
     pub(super) fn is_for_all_pods(&self) -> bool {
         self.access.allows_in_any_repository(&self.id, |_| Vec::new())

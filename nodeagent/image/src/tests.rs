@@ -666,8 +666,8 @@ fn crash_leftovers_are_removed_at_the_next_start() {
 
     drop(store);
     fs::remove_dir_all(layers.join(image.layers[0].hex())).expect("remove");
-    assert_eq!(super::tests::store(dir.path()).list(), [], "an image without its layer is none");
-    assert!(!dir.path().join(format!("images/{}.json", image.id.hex())).exists(), "nor when the layer comes again");
+    let refused = super::tests::store(dir.path()).refuse_if_damaged(&image);
+    assert!(matches!(refused, Err(ImageError::LayerDamaged { .. })), "an image without its layer awaits its repair");
 }
 
 #[tokio::test]

@@ -22,6 +22,8 @@ use xattr::FileExt as _;
 
 /// Maximum number of symlinks followed while resolving one path, as in the kernel.
 const MAX_LINKS: u64 = 40;
+/// The extended attribute that makes a directory opaque.
+const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 
 /// Owner, permissions, modification time and extended attributes of a file.
 #[derive(Debug)]
@@ -46,6 +48,13 @@ pub(super) struct Attributes {
 }
 
 impl Attributes {
+    fn of(file: &File) -> io::Result<Self> {
+        let metadata = file.metadata()?;
+        let mtime = (metadata.mtime(), metadata.mtime_nsec());
+        let xattrs = layer_xattrs(file)?;
+        Ok(Self { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() & 0o7777, mtime, xattrs })
+    }
+
     /// The same attributes, to set them on another directory.
     pub(super) fn meta(&self) -> Meta<'_> {
         let xattrs = self.xattrs.iter().map(|(name, value)| (name.as_os_str(), value.as_slice())).collect();
@@ -68,6 +77,29 @@ impl Attributes {
 /// machine, and the markers of overlayfs, which a layer must not be able to forge.
 pub(super) fn is_image_xattr(xattr: &[u8]) -> bool {
     xattr == b"security.capability" || xattr.starts_with(b"user.")
+}
+
+/// The extended attributes that unpacking can give a file, sorted by name.
+pub(super) fn layer_xattrs(file: &File) -> io::Result<Vec<(OsString, Vec<u8>)>> {
+    let names = match file.list_xattr() {
+        Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => return Ok(Vec::new()),
+        names => names?,
+    };
+
+    let mut xattrs = Vec::new();
+    for name in names.filter(|name| is_image_xattr(name.as_bytes()) || name == OPAQUE_XATTR) {
+        if let Some(value) = file.get_xattr(&name)? {
+            xattrs.push((name, value));
+        }
+    }
+
+    xattrs.sort();
+    Ok(xattrs)
+}
+
+/// The type bits of a file's mode.
+pub(super) fn file_type(stat: &FileStat) -> SFlag {
+    SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT
 }
 
 /// The path of `name` in the directory `parent`.
@@ -108,6 +140,25 @@ impl Dir {
             .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
         let path = if path.is_empty() { b"." } else { path };
         Ok(Self(open_within(&self.0, path, how)?))
+    }
+
+    /// Like [`Dir::open`], also for an unpacked directory whose last component makes its path too long for the kernel.
+    pub(super) fn open_any_depth(&self, path: &[u8]) -> io::Result<Self> {
+        let (parent, name) = parent_and_name(path);
+        self.open(parent)?.open(name)
+    }
+
+    /// The names in this directory. Listing them does not write an access time.
+    pub(super) fn names(&self) -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>> + use<>> {
+        let flags = OFlag::O_DIRECTORY | OFlag::O_NOATIME | OFlag::O_CLOEXEC;
+        let entries = nix::dir::Dir::openat(&self.0, ".", flags, Mode::empty())?.into_iter();
+        let names = entries.map(|entry| Ok(entry?.file_name().to_bytes().to_vec()));
+        Ok(names.filter(|name| !matches!(name.as_deref(), Ok(b"." | b".."))))
+    }
+
+    /// The directory as a file, for its attributes.
+    pub(super) fn to_file(&self) -> io::Result<File> {
+        self.0.try_clone().map(File::from)
     }
 
     /// Like [`Dir::open`], but creates missing directories (mode 0755, owned by root). Also returns how many
@@ -189,7 +240,7 @@ impl Dir {
     pub(super) fn kind_of(&self, name: &[u8]) -> io::Result<EntryKind> {
         Ok(match self.stat(name)? {
             None => EntryKind::Nothing,
-            Some(stat) => match SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT {
+            Some(stat) => match file_type(&stat) {
                 SFlag::S_IFDIR => EntryKind::Dir,
                 SFlag::S_IFCHR if stat.st_rdev == 0 => EntryKind::Whiteout,
                 _ => EntryKind::Other,
@@ -204,6 +255,11 @@ impl Dir {
             Err(Errno::ENOENT) => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// `lstat` of a name that must exist.
+    pub(super) fn stat_existing(&self, name: &[u8]) -> io::Result<FileStat> {
+        Ok(fstatat(&self.0, name, AtFlags::AT_SYMLINK_NOFOLLOW)?)
     }
 
     /// Creates an empty directory, mode 0755.
@@ -227,6 +283,12 @@ impl Dir {
         Ok(File::from(openat(&self.0, name, flags, Mode::empty())?))
     }
 
+    /// Opens an existing regular file for writing, and keeps its content.
+    pub(super) fn open_file_for_writing(&self, name: &[u8]) -> io::Result<File> {
+        let flags = OFlag::O_WRONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+        Ok(File::from(openat(&self.0, name, flags, Mode::empty())?))
+    }
+
     /// The target of a symlink; `None` for any other file.
     pub(super) fn read_link(&self, name: &[u8]) -> io::Result<Option<OsString>> {
         match readlinkat(&self.0, name) {
@@ -238,24 +300,15 @@ impl Dir {
 
     /// Whether this directory hides the content that the layers below have in it.
     pub(super) fn is_opaque(&self) -> bool {
-        let mark = self.0.try_clone().and_then(|fd| File::from(fd).get_xattr("trusted.overlay.opaque"));
+        let mark = self.to_file().and_then(|file| file.get_xattr(OPAQUE_XATTR));
         mark.is_ok_and(|mark| mark.is_some())
     }
 
     /// The attributes of this directory that belong to the image.
     pub(super) fn attributes(&self) -> io::Result<Attributes> {
-        let file = File::from(self.0.try_clone()?);
-        let metadata = file.metadata()?;
-        let mut xattrs = Vec::new();
-        for name in file.list_xattr()?.filter(|name| is_image_xattr(name.as_bytes())) {
-            if let Some(value) = file.get_xattr(&name)? {
-                xattrs.push((name, value));
-            }
-        }
-
-        xattrs.sort();
-        let mtime = (metadata.mtime(), metadata.mtime_nsec());
-        Ok(Attributes { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() & 0o7777, mtime, xattrs })
+        let mut attributes = Attributes::of(&self.to_file()?)?;
+        attributes.xattrs.retain(|(name, _)| name != OPAQUE_XATTR);
+        Ok(attributes)
     }
 
     /// Creates a symlink. Its target is not checked.
@@ -280,7 +333,7 @@ impl Dir {
 
     /// Makes this directory opaque: it hides the content that the layers below have in it.
     pub(super) fn make_opaque(&self) -> io::Result<()> {
-        File::from(self.0.try_clone()?).set_xattr("trusted.overlay.opaque", b"y")
+        self.to_file()?.set_xattr(OPAQUE_XATTR, b"y")
     }
 
     /// Removes a file, or a directory with everything in it.
@@ -298,7 +351,7 @@ impl Dir {
     /// Sets the owner, permissions and attributes of this directory. The caller sets the modification time later,
     /// because each new file in the directory changes that time.
     pub(super) fn set_meta(&self, meta: &Meta<'_>) -> io::Result<()> {
-        set_meta(&File::from(self.0.try_clone()?), meta)
+        set_meta(&self.to_file()?, meta)
     }
 
     /// Sets the modification and access time of this directory.
@@ -338,6 +391,17 @@ fn is_missing_or_no_dir(error: &io::Error) -> bool {
 pub(super) fn set_file_meta(file: &File, meta: &Meta<'_>) -> io::Result<()> {
     set_meta(file, meta)?;
     Ok(futimens(file, &meta.mtime, &meta.mtime)?)
+}
+
+/// Gives `to` the metadata of `from`.
+pub(super) fn copy_meta(from: &File, to: &File) -> io::Result<()> {
+    let attributes = Attributes::of(from)?;
+    for (name, _) in layer_xattrs(to)? {
+        if !attributes.xattrs.iter().any(|(wanted, _)| *wanted == name) {
+            to.remove_xattr(name)?;
+        }
+    }
+    set_file_meta(to, &attributes.meta())
 }
 
 fn set_meta(file: &File, meta: &Meta<'_>) -> io::Result<()> {

@@ -20,6 +20,7 @@ use nix::sys::time::TimeSpec;
 use sha2::{Digest as _, Sha256};
 
 use super::error::{io_error, too_big};
+use super::integrity::{ContentChecksums, copy_with_checksum};
 use super::store::Limits;
 use super::tarball::{Entry, Tar, from_io};
 use super::tree::{Dir, EntryKind, Meta, is_blocked, is_image_xattr, join, parent_and_name, set_file_meta};
@@ -74,6 +75,8 @@ pub(super) struct Unpacked {
     /// Directories without an entry of their own. The layer only implies them, because it has entries for files below
     /// them.
     pub(super) implied: BTreeSet<Vec<u8>>,
+    /// The checksums of its regular files.
+    pub(super) contents: ContentChecksums,
     /// Whether the tar has its end marker. A layer without one may be truncated, which only a digest from the manifest
     /// can show.
     pub(super) is_complete: bool,
@@ -91,8 +94,9 @@ pub(super) fn unpack(
     let max_header = stream.budget.limits.metadata_bytes;
     let mut tar = Tar::new(&mut stream, max_header);
     let free_directory_bytes = tar.inner_mut().budget.limits.directory_bytes;
-    let (dir_times, implied) = Default::default();
-    let mut writer = Writer { top, layer: label, bytes: 0, dir_times, implied, free_directory_bytes, lookups: 0 };
+    let (dir_times, implied, contents) = Default::default();
+    let mut writer =
+        Writer { top, layer: label, bytes: 0, contents, dir_times, implied, free_directory_bytes, lookups: 0 };
 
     while let Some(entry) = tar.next()? {
         tar.inner_mut().budget.entries(label, 1)?;
@@ -104,9 +108,9 @@ pub(super) fn unpack(
 
     let is_complete = tar.is_complete();
     writer.finish()?;
-    let Writer { bytes, implied, .. } = writer;
+    let Writer { bytes, implied, contents, .. } = writer;
     let (blob, diff) = stream.finish()?;
-    Ok(Unpacked { blob, diff, bytes, implied, is_complete })
+    Ok(Unpacked { blob, diff, bytes, implied, contents, is_complete })
 }
 
 // ------------------------------------------------------------------------------------------------------- the stream
@@ -243,6 +247,7 @@ struct Writer<'a> {
     top: Dir,
     layer: &'a str,
     bytes: u64,
+    contents: ContentChecksums,
     /// Paths and modification times of directories. The times are set at the end, because each new file in a directory
     /// changes the directory's time. Each tar entry adds at most one element.
     dir_times: Vec<(Vec<u8>, TimeSpec)>,
@@ -377,8 +382,9 @@ impl Writer<'_> {
             self.implied.remove(&path);
             self.record_time(path, meta.mtime)?;
         } else if entry.kind.is_file() || entry.kind.is_contiguous() {
-            let mut file = dir.make_file(name).map_err(failed)?;
-            self.bytes += io::copy(content, &mut file).map_err(self.failed(entry, "write"))?;
+            let file = dir.make_file(name).map_err(failed)?;
+            self.bytes +=
+                copy_with_checksum(content, &file, &mut self.contents).map_err(self.failed(entry, "write"))?;
             set_file_meta(&file, &meta).map_err(self.failed(entry, "set metadata of"))?;
         } else if entry.kind.is_symlink() {
             if entry.link.is_empty() || entry.link.contains(&0) {

@@ -15,8 +15,7 @@ use crate::image::{ImageError, ImageRecord};
 use crate::node::machine::FileSystem;
 use crate::node::pressure::thresholds::Signal;
 
-/// The longest interval between maintenance passes on a node that has blobs. Each pass verifies at most one blob, and
-/// reports any loss again.
+/// The longest interval between maintenance passes on a node that has blobs. Each pass reports any loss again.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Images {
@@ -40,7 +39,10 @@ impl Images {
     /// # Errors
     /// When no replica holder provides it, or the node cannot unpack it.
     pub async fn fetch(&self, wanted: &NamedVersion, progress: &Progress) -> Result<Arc<ImageRecord>, ImageError> {
-        self.cluster.fetch(wanted, &self.blob_client, progress).await.inspect(|_| self.notify_loaded())
+        let image = self.cluster.fetch(wanted, &self.blob_client, progress).await?;
+        self.notify_loaded();
+        self.suspect_reused_layers(&image);
+        Ok(image)
     }
 
     /// How many more bytes of blobs fit on the disk before the node evicts pods. Blocks.
@@ -53,24 +55,18 @@ impl Images {
         disk.available_bytes.saturating_sub(reserved_bytes.unwrap_or(0))
     }
 
-    /// Reconciles the disk with the image table, verifies the local blobs, and reports lost ones. Returns only when the
-    /// runtime shuts down.
+    /// Reconciles the disk with the image table, and reports lost blobs. Returns only when the runtime shuts down.
     pub async fn maintain_cluster_images(&self) {
         let mut is_idle = true;
         loop {
-            let is_due = tokio::select! {
+            tokio::select! {
                 // Cancel safe, as its documentation says.
-                () = self.cluster.changed() => false,
-                () = tokio::time::sleep(MAINTENANCE_INTERVAL), if !is_idle => true,
-            };
+                () = self.cluster.changed() => {}
+                () = tokio::time::sleep(MAINTENANCE_INTERVAL), if !is_idle => {}
+            }
 
             let cluster = self.cluster.clone();
-            let round = tokio::task::spawn_blocking(move || {
-                if is_due {
-                    cluster.scrub(boot_ms());
-                }
-                cluster.reconcile(boot_ms())
-            });
+            let round = tokio::task::spawn_blocking(move || cluster.reconcile(boot_ms()));
             let Ok(findings) = round.await else { return };
             is_idle = findings.is_idle;
             if findings.has_renamed {

@@ -12,6 +12,7 @@ use minipod_proto::v1::EventReport;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use super::image_repair::ImageRepairs;
 use super::state::{PodStates, STATE_TIMEOUT};
 use crate::api::image_blobs::BlobClient;
 use crate::image::cluster::ClusterImageStore;
@@ -44,6 +45,8 @@ pub struct Images {
     pub cluster: Arc<ClusterImageStore>,
     /// Reads image blobs from other nodes.
     pub blob_client: BlobClient,
+    /// The checks and repairs of layers.
+    pub repairs: ImageRepairs,
     /// Blob replicas are never deleted to free disk space, so the node accepts none beyond these thresholds.
     pub eviction_thresholds: Vec<Threshold>,
     /// The directory of the image store.

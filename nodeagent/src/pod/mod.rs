@@ -20,6 +20,7 @@ pub mod failpoints;
 #[cfg(test)]
 mod handover_tests;
 pub mod host;
+pub mod image_repair;
 pub mod images;
 pub mod log_retention;
 mod mirrors;

@@ -199,11 +199,13 @@ pub(super) async fn obtain(
             let pulled = Box::pin(images.puller.pull_ahead(&reference, &keys, progress)).await;
             let image = pulled.map_err(|source| images.pull_error(&reference, &wanted.policy, source))?;
             images.notify_loaded();
+            images.suspect_reused_layers(&image);
             Arc::new(image)
         }
     };
 
     images.check_pin(request, &image)?;
+    images.repair_known_damage(&image, &keys).await.map_err(StepError::ImageDamaged)?;
     images.store.reserve(&image.id);
     Ok(image)
 }

@@ -15,8 +15,9 @@ use tonic::Status;
 
 use super::images::{info, load_status, send_written};
 use super::tunnel::{Tunnel, blocking};
-use crate::image::LoadOptions;
 use crate::image::cluster::NamedVersion;
+use crate::image::{ImageError, ImageRecord, Keyring, LoadOptions};
+use crate::pod::image_repair::Comparison;
 use crate::pod::images::Images;
 
 /// The number of frames queued for writing to disk: 2 MiB in total.
@@ -45,7 +46,7 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
         ImageWork::Provide { image, version } => {
             let wanted = NamedVersion { image, version };
             let record = tokio::select! {
-                record = images.cluster.provide(&wanted, &images.blob_client) => record,
+                record = Box::pin(provide(images, &wanted)) => record,
                 // The API server sends nothing more, so this arm only notices a disconnect.
                 _ = tunnel.incoming.message() => return Err(Status::cancelled("the API server has ended the work")),
             };
@@ -54,6 +55,19 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
             tunnel.send(Frame::ImageLoaded(ImageLoadResponse { images: vec![info(&record)] })).await
         }
     }
+}
+
+/// Unpacks a version at the end of a load. Loading the same image again is how users repair it, so that reads its layers.
+async fn provide(images: &Images, wanted: &NamedVersion) -> Result<Arc<ImageRecord>, ImageError> {
+    let was_present = images.store.get(&wanted.version.id).is_some();
+    let record = images.cluster.provide(wanted, &images.blob_client).await?;
+
+    if was_present {
+        images.verify(&record, &Keyring::default(), Comparison::WithinCluster).await?;
+    } else {
+        images.suspect_reused_layers(&record);
+    }
+    Ok(record)
 }
 
 async fn missing_blobs_and_free_space(

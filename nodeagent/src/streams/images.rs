@@ -21,7 +21,8 @@ use tonic::{Code, Status};
 
 use super::tunnel::{FRAME_QUEUE, Tunnel};
 use crate::image::pull::{Fetched, Progress, PullError};
-use crate::image::{ImageError, ImageRecord, LoadOptions, gc, secrets};
+use crate::image::{ImageError, ImageRecord, Keyring, LoadOptions, gc, secrets};
+use crate::pod::image_repair::Comparison;
 use crate::pod::images::{Images, RemovalCause};
 use crate::pod::referenced_images::{needed_references, protected_ids};
 use crate::report::chain;
@@ -82,7 +83,7 @@ pub(super) fn load_status(error: &ImageError) -> Status {
         ImageError::Io { .. } | ImageError::Locked(_) => Status::internal(text),
         ImageError::TooBig { .. } => Status::resource_exhausted(text),
         ImageError::NotFound(_) | ImageError::BlobAbsent(_) => Status::not_found(text),
-        ImageError::BlobDamaged { .. } => Status::data_loss(text),
+        ImageError::BlobDamaged { .. } | ImageError::LayerDamaged { .. } => Status::data_loss(text),
         ImageError::NotFetched(_) => Status::unavailable(text),
         ImageError::InUse(image) | ImageError::Needed(image) => {
             ErrorReason::ImageInUse { image: image.clone() }.attach(Status::failed_precondition(text))
@@ -173,7 +174,11 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
     let task_images = images.clone();
     let task_progress = progress.clone();
     let image = request.image;
-    pulling.spawn(async move { task_images.puller.pull(&image, &credentials, &task_progress).await });
+    pulling.spawn(async move {
+        let record = task_images.puller.pull(&image, &credentials, &task_progress).await?;
+        task_images.verify(&record, &credentials, Comparison::WithRegistry).await?;
+        Ok::<_, PullError>(record)
+    });
 
     let mut reported = Fetched::default();
     let mut reported_at = tokio::time::Instant::now();
@@ -232,10 +237,15 @@ fn pull_status(error: &PullError) -> Status {
     }
 }
 
-/// Sends images as one tar file.
+/// Verifies images, and sends them as one tar file.
 pub async fn save(images: &Images, tunnel: &mut Tunnel, request: ImageSaveRequest) -> Result<(), Status> {
     let store = images.store.clone();
     let wanted = if request.images.is_empty() { vec![request.image] } else { request.images };
+    for image in wanted.iter().filter_map(|reference| store.get(reference)) {
+        let verified = Box::pin(images.verify(&image, &Keyring::default(), Comparison::WithinCluster)).await;
+        verified.map_err(|error| load_status(&error))?;
+    }
+
     send_written(tunnel, move |out| store.save(&wanted, &mut std::io::BufWriter::with_capacity(CHUNK_BYTES, out))).await
 }
 

@@ -22,8 +22,9 @@ use std::{
 
 use futures_util::future::join_all;
 use minipod_apiserver_cache::{ChangeListener, States};
-use minipod_apiserver_certificates::{CertificateStep, retire};
+use minipod_apiserver_certificates::{CertificateStep, HostLimit, retire};
 use minipod_apiserver_claim_data::runner::LeaderElection;
+use minipod_apiserver_ingress::hosts;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_storage::error::ApiError;
@@ -50,6 +51,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const LONG_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The maximum number of writes in one plan. They run concurrently.
 const WRITES_AT_ONCE: usize = 32;
+/// Unused certificates count toward the same limit as the host records of their namespace.
+const HOST_LIMIT: HostLimit = HostLimit { max_bytes: hosts::NAMESPACE_BYTES, bytes_of: hosts::bytes_of };
 
 /// Manages the certificates. It watches nothing and writes nothing in a cluster that has never had a route.
 ///
@@ -204,7 +207,9 @@ impl CertificateManager {
             plan.warnings.insert(Warning { kind: Kind::ConfigMap, key, reason: "InvalidSetting", message });
         }
 
-        let unused = self.secrets.hosts().filter(|host| !required.hosts.contains_key(*host));
+        let is_used = |host: &str| required.hosts.contains_key(host);
+        let surplus = HOST_LIMIT.surplus(self.secrets.records(), is_used);
+        let unused = self.secrets.records().map(|record| record.host.as_str()).filter(|host| !is_used(host));
         for host in required.hosts.keys().map(String::as_str).chain(unused) {
             let ingresses = required.hosts.get(host);
             let managed = match self.secrets.find(host) {
@@ -224,6 +229,7 @@ impl CertificateManager {
 
             let step = match (inputs.filter(|_| ingresses.is_some()), &managed) {
                 (Some(inputs), _) => inputs.planner(now).decide(managed.as_ref().map(|managed| &managed.record)),
+                (None, Some(_)) if surplus.contains(host) => CertificateStep::Delete,
                 (None, Some(managed)) => retire(&managed.record, minipod_clock::Timers::now()),
                 (None, None) => continue,
             };
@@ -238,6 +244,8 @@ impl CertificateManager {
             }
         }
 
+        // Deletions come first, or a steady stream of new hosts would postpone them forever.
+        plan.writes.sort_by_key(|(_, _, step)| *step != CertificateStep::Delete);
         plan
     }
 }

@@ -85,9 +85,9 @@ impl Secrets {
         self.named = entries.map(|tls| tls.secret_name.clone()).collect();
     }
 
-    /// The hosts that have a managed Secret.
-    pub fn hosts(&self) -> impl Iterator<Item = &str> {
-        self.read.values().filter_map(|(_, own)| Some(own.as_ref()?.record.host.as_str()))
+    /// The contents of the managed Secrets.
+    pub fn records(&self) -> impl Iterator<Item = &CertificateRecord> {
+        self.read.values().filter_map(|(_, own)| Some(&own.as_ref()?.record))
     }
 
     /// The Secret of a host, if it exists. The error says why this task must not write it.
@@ -116,8 +116,12 @@ impl Site {
         &self,
         chain: &WriteChain,
         old: Option<&ManagedSecret>,
-        record: CertificateRecord,
+        mut record: CertificateRecord,
     ) -> Result<ManagedSecret, ApiError> {
+        if let Some((namespace, _)) = self.ingresses.first().and_then(|key| key.split_once('/')) {
+            record.set_namespace(namespace);
+        }
+
         let mut secret = old.map_or_else(|| empty_secret(&self.host), |old| old.secret.clone());
         secret.data = record.data().into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
         for (key, value) in record.annotations() {

@@ -4,7 +4,7 @@
 //! A file is renamed to its digest only after its content is verified and flushed. Every later read of a whole blob
 //! verifies it again, and deletes the blob if it is corrupt.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs::{DirBuilder, File};
 use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -16,6 +16,7 @@ use minipod_cluster_images::{BLOB_FRAME_BYTES, ImageBlob};
 use minipod_component_base::clock::boot_ms;
 use minipod_component_base::lock;
 use minipod_fs::replace::sync_parent;
+use minipod_scrub::{Pass, is_damage};
 use tokio::sync::Notify;
 
 use super::retention::BlobRetention;
@@ -38,6 +39,8 @@ pub struct BlobStore {
     /// and this may be the last copy. The lock is also held while a file is renamed or removed, and while a blob is
     /// looked up and pinned.
     unreadable: Mutex<HashSet<String>>,
+    /// The blobs that were found damaged and are not replaced yet, and whether the scrubber knows that.
+    pub(super) found_damaged: Mutex<HashMap<String, bool>>,
     /// Never held during disk I/O, because the task that serves the node agent's control stream to the API server takes
     /// this lock.
     pub(super) retention: Mutex<BlobRetention>,
@@ -83,10 +86,10 @@ pub(super) fn check_content(expected: &ImageBlob, actual: &ImageBlob) -> Result<
 impl BlobStore {
     /// Removes the incomplete files left by an earlier agent process.
     pub(super) fn open(dir: PathBuf, durable: bool, max_bytes: u64) -> Result<Self, ImageError> {
-        let (next_part, unreadable, retention, changed) = Default::default();
-        let store = Self { dir, durable, max_bytes, next_part, unreadable, retention, changed };
+        let (next_part, unreadable, found_damaged, retention, changed) = Default::default();
+        let store = Self { dir, durable, max_bytes, next_part, unreadable, found_damaged, retention, changed };
         for part in store.file_names()?.iter().filter(|name| name.starts_with(PART_PREFIX)) {
-            minipod_fs::remove::file(&store.dir.join(part))?;
+            minipod_fs::ignore_disk_failure(minipod_fs::remove::file(&store.dir.join(part)))?;
         }
         Ok(store)
     }
@@ -192,7 +195,7 @@ impl BlobStore {
         }
 
         let _transfer = self.begin_transfer();
-        blobs.iter().try_for_each(|blob| self.send_one(&blob.digest, out))
+        blobs.iter().try_for_each(|blob| self.send_one(&blob.digest, out, None))
     }
 
     /// Reads a blob and verifies it against its digest. The errors are those of [`Self::send`].
@@ -200,10 +203,33 @@ impl BlobStore {
         self.send(std::slice::from_ref(blob), &mut io::sink())
     }
 
-    fn send_one(&self, digest: &str, out: &mut dyn Write) -> Result<(), ImageError> {
+    /// Reads a blob from the disk, and returns whether it is intact. One that was unreadable gets another chance.
+    pub(super) fn scrub(&self, blob: &ImageBlob, pass: &Pass) -> Result<bool, ImageError> {
+        match self.send_one(&blob.digest, &mut io::sink(), Some(pass)) {
+            Ok(()) => {
+                lock(&self.unreadable).remove(&blob.digest);
+                Ok(true)
+            }
+            Err(ImageError::BlobDamaged { .. }) => Ok(false),
+            Err(ImageError::Io(error)) if is_damage(&error.source) => {
+                self.report_damage(&blob.digest, &error.source.to_string());
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// With a `pass`, the blob is read from the disk and not from the page cache.
+    fn send_one(&self, digest: &str, out: &mut dyn Write, pass: Option<&Pass>) -> Result<(), ImageError> {
         let path = self.path(digest)?;
         let file = File::open(&path).map_err(io_error("open", &path))?;
-        let mut hashing = Hashing::new(&file);
+        let inode = file.metadata().map_err(io_error("look at", &path))?.ino();
+        let content: Box<dyn Read + '_> = match pass {
+            Some(pass) => Box::new(pass.reader(file)),
+            None => Box::new(file),
+        };
+
+        let mut hashing = Hashing::new(content);
         let mut buffer = vec![0; BLOB_FRAME_BYTES];
         loop {
             match hashing.read(&mut buffer) {
@@ -221,16 +247,17 @@ impl BlobStore {
             return Ok(());
         }
 
-        let _names_guard = lock(&self.unreadable);
-        // A repair may have replaced the file meanwhile.
-        if path.metadata().is_ok_and(|named| file.metadata().is_ok_and(|read| read.ino() == named.ino())) {
-            minipod_fs::remove::file(&path)?;
+        let mut unreadable = lock(&self.unreadable);
+        // A repair may have replaced the file meanwhile. One that cannot be deleted must count as missing too.
+        if path.metadata().is_ok_and(|named| named.ino() == inode) && minipod_fs::remove::file(&path).is_err() {
+            unreadable.insert(digest.to_owned());
         }
         Err(self.report_damage(digest, "its content has changed"))
     }
 
     fn report_damage(&self, digest: &str, why: &str) -> ImageError {
         tracing::error!(digest, why, "a blob of an image is damaged: check this node's disk");
+        lock(&self.found_damaged).entry(digest.to_owned()).or_default();
         self.changed.notify_one();
         ImageError::BlobDamaged { digest: digest.to_owned(), why: why.to_owned() }
     }

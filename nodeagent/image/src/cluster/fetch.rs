@@ -178,7 +178,7 @@ impl ClusterImageStore {
     }
 
     /// Collects verified blobs in the temporary directory (an OCI layout).
-    async fn collect(
+    pub(super) async fn collect(
         self: &Arc<Self>,
         layout: &Layout,
         blobs: BTreeSet<ImageBlob>,

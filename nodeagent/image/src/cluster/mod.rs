@@ -10,6 +10,7 @@ mod blobs;
 mod describe;
 mod fetch;
 mod maintenance;
+mod repair;
 mod retention;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use minipod_cluster_images::{ImageTable, ImageVersion, is_digest};
 use minipod_component_base::clock::boot_ms;
 use minipod_component_base::lock;
 use minipod_proto::v1::ClusterImageChanges;
+use minipod_scrub::protected::ProtectedFile;
 
 pub use self::blobs::BlobStore;
 pub use self::fetch::BlobSource;
@@ -38,14 +40,15 @@ pub struct ClusterImageStore {
     node: String,
     store: Arc<ImageStore>,
     /// The saved table, for when the agent starts while no API server is reachable.
-    table_file: PathBuf,
+    table_file: ProtectedFile,
     table: Mutex<Arc<ImageTable>>,
     /// A table whose last message has not arrived yet, and whether it is a full snapshot rather than an incremental
     /// update.
     incoming_table: Mutex<Option<(ImageTable, bool)>>,
     /// Per-fetch locks, keyed by image or layer id.
     fetch_locks: Mutex<HashMap<String, fetch::WeakFetchLock>>,
-    maintenance: Mutex<maintenance::MaintenanceState>,
+    /// The table that was last saved to disk and applied to the image names.
+    applied_table: Mutex<Arc<ImageTable>>,
     /// Keeps the layers of recently read archives unpacked, by the layout's directory.
     described_layouts: Mutex<HashMap<PathBuf, Layout>>,
 }
@@ -60,18 +63,22 @@ pub struct NamedVersion {
 }
 
 impl ClusterImageStore {
-    /// Reads the table that an earlier agent process has saved. Creates no file.
+    /// Reads the table that an earlier agent process has saved.
     ///
     /// # Errors
     /// When the blob directory cannot be used.
     pub fn open(store: Arc<ImageStore>, node: String) -> Result<Arc<Self>, ImageError> {
         let dir = store.records_dir();
         let blobs = BlobStore::open(dir.join("blobs"), store.is_durable(), store.limits().archive_bytes)?;
-        let table_file = dir.join("cluster-table");
+        let table_file = ProtectedFile::new(dir.join("cluster-table"))
+            .validated_by(|json| serde_json::from_slice::<ImageTable>(json).is_ok())
+            .editable()
+            .with_fsync(store.fsync());
+
         // The next session replaces a table that cannot be read.
-        let saved = std::fs::read(&table_file).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let saved = table_file.read().ok().and_then(|json| serde_json::from_slice(&json).ok());
         let table = Arc::new(saved.unwrap_or_default());
-        let maintenance = Mutex::new(maintenance::MaintenanceState::new(Arc::clone(&table), boot_ms()));
+        let applied_table = Mutex::new(Arc::clone(&table));
         let (incoming_table, fetch_locks) = Default::default();
         Ok(Arc::new(Self {
             blobs,
@@ -81,7 +88,7 @@ impl ClusterImageStore {
             table: Mutex::new(table),
             incoming_table,
             fetch_locks,
-            maintenance,
+            applied_table,
             described_layouts: Mutex::default(),
         }))
     }

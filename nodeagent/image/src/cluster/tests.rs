@@ -14,16 +14,16 @@ use minipod_cluster_images::{ArchiveFile, DescribedImage, ImageBlob, ImageRow, I
 use minipod_component_base::clock::boot_ms;
 use minipod_component_base::lock;
 use minipod_proto::v1::ClusterImageChanges;
+use minipod_scrub::{Outcome, Pass};
 use serde_json::json;
 
-use super::maintenance::FIRST_SCRUB_MS;
 use super::retention::{PIN_MS, SHORT_PIN_MS, UNREFERENCED_MS};
 use super::{BlobSource, ClusterImageStore, NamedVersion};
 use crate::access::PodCredentials;
 use crate::pull::{Credentials, Progress};
 use crate::record::architecture;
 use crate::tests::{FILE, SYMLINK, gzip, names, no_change, oci, sha, store, tarball};
-use crate::{Digest, ImageError, ImageRecord, LoadOptions, Reference, platform_tests};
+use crate::{Digest, ImageError, ImageRecord, LayerHealth, LoadOptions, Reference, platform_tests};
 
 const NAME: &str = "minipod.local/x:1";
 
@@ -384,9 +384,8 @@ async fn a_holder_detects_corruption_and_keeps_blobs_until_they_are_unassigned()
     let corrupt = || fs::write(holder.blob_file(&blobs[0].digest), vec![0; blobs[0].bytes as usize]).expect("write");
     holder.receive_table(&[&version], true);
     corrupt();
-    cluster.scrub(boot_ms());
     assert!(!cluster.reconcile(boot_ms()).has_missing_blobs);
-    blobs.iter().for_each(|_| cluster.scrub(boot_ms() + FIRST_SCRUB_MS));
+    assert_eq!(cluster.find_lost_blobs(&Pass::unlimited()).expect("read"), blobs[..1]);
     assert!(cluster.reconcile(boot_ms()).has_missing_blobs);
     assert!(matches!(cluster.blobs.send(&blobs, &mut Vec::new()), Err(ImageError::BlobAbsent(_))));
     holder.keep_layers(&[layer("a")], 1).await;
@@ -403,6 +402,51 @@ async fn a_holder_detects_corruption_and_keeps_blobs_until_they_are_unassigned()
     holder.receive_table(&[&version], true);
     holder.receive_table(&[], false);
     assert!(cluster.reconcile(boot_ms()).is_idle);
+}
+
+#[tokio::test]
+async fn a_lost_blob_comes_from_the_other_holder_or_is_reported_with_its_image() {
+    let [holder, other, empty] = [(); 3].map(|()| TestNode::new());
+    let version = holder.keep_layers(&[layer("a")], 1).await;
+    other.keep_layers(&[layer("a")], 1).await;
+    holder.receive_table(&[&version], true);
+
+    let blob = version.layers[0].blob();
+    fs::remove_file(holder.blob_file(&blob.digest)).expect("removed");
+    let pass = Pass::unlimited();
+    assert_eq!(holder.cluster.find_lost_blobs(&pass).expect("read"), std::slice::from_ref(&blob));
+
+    holder.cluster.repair_blob(&blob, &empty, &pass).await;
+    let [finding] = &pass.findings()[..] else { panic!("{:?}", pass.findings()) };
+    assert!(finding.damage.contains(NAME) && matches!(finding.outcome, Outcome::Unrepaired { .. }), "{finding:?}");
+
+    holder.cluster.repair_blob(&blob, &other, &pass).await;
+    assert_eq!(holder.cluster.find_lost_blobs(&pass).expect("read"), []);
+}
+
+#[tokio::test]
+async fn a_layer_is_repaired_from_the_local_blob_or_a_replica_but_not_from_a_wrong_blob() {
+    let [holder, node] = [(); 2].map(|()| TestNode::new());
+    let version = holder.keep_layers(&[layer("a")], 1).await;
+    let wrong = holder.keep_layers(&[layer("b")], 2).await.layers[0].blob();
+
+    for (node, reads) in [(&holder, 0), (&node, 1)] {
+        node.receive_table(&[&version], true);
+        let image = node.fetch(NAME, &holder).await.expect("fetched");
+        let store = &node.cluster.store;
+        let layer = &image.layers[0];
+        let health = || store.check_layer(layer, &Pass::unlimited()).expect("checked");
+
+        fs::write(store.lower_dirs(&image)[0].join("surplus"), "").expect("written");
+        assert_eq!(health(), LayerHealth::Damaged);
+        let refused = node.cluster.repair_layer(layer, &wrong, &holder, u64::MAX).await;
+        assert!(matches!(refused, Err(ImageError::DigestMismatch { .. })) && store.is_damaged(layer), "{refused:?}");
+
+        holder.take_reads();
+        let blobs = node.cluster.blobs_of_layer(layer);
+        node.cluster.repair_layer(layer, &blobs[0], &holder, u64::MAX).await.expect("repaired");
+        assert_eq!((health(), holder.take_reads().len()), (LayerHealth::Intact, reads));
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod blobs;
 mod error;
 mod inspect;
 mod rate_limits;
+mod repair;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};

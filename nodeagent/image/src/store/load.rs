@@ -6,7 +6,7 @@
 //! *blob*, the file as it arrives, and the *diff id* of its uncompressed tar. The store identifies layers by diff id.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -15,16 +15,19 @@ use std::sync::Arc;
 use futures_util::{Stream, StreamExt as _};
 use minipod_component_base::lock;
 use minipod_component_base::report::chain;
+use minipod_fs::replace::Fsync;
+use minipod_scrub::Pass;
 use tokio::io::AsyncWriteExt as _;
 
-use super::{ClusterName, ImageStore, LoadOptions};
+use super::{ClusterName, ImageStore, LayerHealth, LoadOptions};
 use crate::access::{Access, LayerAccess};
 use crate::archive::{self, Archive, PlannedImage, PlannedLayer};
 use crate::error::{io_error, too_big};
+use crate::integrity::{Checksums, ContentChecksums};
 use crate::layers::UnpackLock;
 use crate::layout::{Layout, run_blocking};
 use crate::record::{NameOrigin, architecture};
-use crate::unpack::{self, Budget};
+use crate::unpack::{self, Budget, Unpacked};
 use crate::{Digest, ImageError, ImageRecord, implied};
 
 /// How far a load can trust the digests of its layers' blobs.
@@ -241,7 +244,7 @@ impl ImageStore {
         }
 
         let id = image.id_with(&layers);
-        layers.extend(self.load_implied(load, &layers)?);
+        layers.extend(self.load_implied(load.work_dir, load.pinned, &layers)?);
         let mut record = ImageRecord {
             id,
             names: image.names,
@@ -270,13 +273,15 @@ impl ImageStore {
         if let (Some(diff), Some(blobs)) = (&layer.diff, &blobs)
             && let Some(bytes) = self.layers.bytes(diff)
             && self.can_reuse(load, layer, diff, blobs)
+            && !self.needs_repair(load, diff)
         {
+            load.usable_layers.insert(diff.clone());
             return Ok((diff.clone(), bytes));
         }
 
         let label = layer.diff.as_ref().map_or_else(|| "of the root file system".to_owned(), Digest::to_string);
         let (dir, fs) = new_layer(load.work_dir)?;
-        let unpacked = unpack::unpack(load.source.read(&layer.name)?, &label, &fs, &mut load.budget)?;
+        let mut unpacked = unpack::unpack(load.source.read(&layer.name)?, &label, &fs, &mut load.budget)?;
         if let Some(blob) = layer.blob.as_ref().filter(|blob| **blob != unpacked.blob) {
             return Err(archive::mismatch("layer blob", blob, &unpacked.blob));
         }
@@ -291,15 +296,77 @@ impl ImageStore {
             lock(&self.pin(load, &unpacked.diff)).insert(unpacked.blob.clone());
         }
 
-        implied::write(&dir, &unpacked.implied)?;
-        write_size(&dir, unpacked.bytes)?;
-        self.layers.commit_layer(&dir, &unpacked.diff)?;
+        let checksums = finish_unpacked(&dir, &mut unpacked)?;
+        self.add_layer(&unpacked.diff, &dir, &checksums, "a new load or pull of the image")?;
         if let Some(blobs) = &mut blobs {
             blobs.insert(unpacked.blob);
         }
 
         load.usable_layers.insert(unpacked.diff.clone());
         Ok((unpacked.diff, unpacked.bytes))
+    }
+
+    /// Whether a layer that is on the node must be compared with its blob. A user who loads an archive again may want just
+    /// that, and the blob is at hand only now, so such a load reads the layer. Pods do not wait for that in a pull.
+    fn needs_repair(&self, load: &Load<'_, '_>, diff: &Digest) -> bool {
+        if load.usable_layers.contains(diff) {
+            return false;
+        }
+
+        match load.trust {
+            BlobTrust::Claimed => !matches!(self.check_layer(diff, &Pass::unlimited()), Ok(LayerHealth::Intact)),
+            BlobTrust::Checked | BlobTrust::VerifyUnpack => self.is_damaged(diff),
+        }
+    }
+
+    /// Makes the node's copy of a layer equal to the blob `blob` in `layout`. `source` names the blob's origin.
+    pub(crate) async fn repair_layer(
+        self: &Arc<Self>,
+        layer: &Digest,
+        mut layout: Layout,
+        blob: &Digest,
+        source: String,
+        room_bytes: u64,
+    ) -> Result<(), ImageError> {
+        let store = self.clone();
+        let layer = layer.clone();
+        let blob_file = layout.blob_file(blob);
+        self.in_load_slot(move || {
+            store.layers.pin(&layer);
+            layout.pinned.push(layer.clone());
+
+            let mut budget = Budget::new(store.limits());
+            budget.room_bytes = Some(room_bytes);
+            let (dir, fs) = new_layer(&layout.dir)?;
+            let blob = File::open(&blob_file).map_err(io_error("open", &blob_file))?;
+            let mut unpacked = unpack::unpack(blob, layer.as_str(), &fs, &mut budget)?;
+            if unpacked.diff != layer {
+                return Err(archive::mismatch("unpacked layer", &layer, &unpacked.diff));
+            }
+
+            let checksums = finish_unpacked(&dir, &mut unpacked)?;
+            store.add_layer(&layer, &dir, &checksums, &source)
+        })
+        .await
+    }
+
+    /// Repairs `layer` if it is the image's generated top layer, and the layers below it are not damaged.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub async fn regenerate_layer(self: &Arc<Self>, image: &ImageRecord, layer: &Digest) -> Result<(), ImageError> {
+        let Some((top, lower)) = image.layers.split_last() else { return Ok(()) };
+        if top != layer || lower.iter().any(|layer| self.is_damaged(layer)) {
+            return Ok(());
+        }
+
+        let store = self.clone();
+        let lower = lower.to_vec();
+        self.in_load_slot(move || {
+            let mut layout = Layout::create(&store)?;
+            store.load_implied(&layout.dir, &mut layout.pinned, &lower).map(drop)
+        })
+        .await
     }
 
     /// Whether the image may use a layer that is on the node, although this load does not unpack it from the archive.
@@ -322,20 +389,24 @@ impl ImageStore {
     }
 
     /// Creates the extra layer for an image whose layers lack entries for some of their directories (see `implied.rs`).
-    fn load_implied(&self, load: &mut Load<'_, '_>, layers: &[Digest]) -> Result<Option<Digest>, ImageError> {
+    fn load_implied(
+        &self,
+        work_dir: &Path,
+        pinned: &mut Vec<Digest>,
+        layers: &[Digest],
+    ) -> Result<Option<Digest>, ImageError> {
         let layer_dirs: Vec<PathBuf> = layers.iter().rev().map(|layer| self.layers.layer_dir(layer)).collect();
         let Some(corrected) = implied::corrected_dirs(&layer_dirs, self.options.limits.directory_bytes)? else {
             return Ok(None);
         };
 
-        let (dir, fs) = new_layer(load.work_dir)?;
+        let (dir, fs) = new_layer(work_dir)?;
         let diff = corrected.create_in(&fs)?;
-        self.pin(load, &diff);
-        if self.layers.bytes(&diff).is_none() {
-            write_size(&dir, 0)?;
-            self.layers.commit_layer(&dir, &diff)?;
-        }
+        self.layers.pin(&diff);
+        pinned.push(diff.clone());
 
+        let checksums = finish_layer(&dir, 0, ContentChecksums::new())?;
+        self.add_layer(&diff, &dir, &checksums, "the layers below it")?;
         Ok(Some(diff))
     }
 
@@ -458,7 +529,17 @@ fn new_layer(work_dir: &Path) -> Result<(PathBuf, PathBuf), ImageError> {
     Ok((dir, fs))
 }
 
-fn write_size(layer: &Path, bytes: u64) -> Result<(), ImageError> {
+fn finish_unpacked(layer: &Path, unpacked: &mut Unpacked) -> Result<Checksums, ImageError> {
+    implied::write(layer, &unpacked.implied)?;
+    finish_layer(layer, unpacked.bytes, std::mem::take(&mut unpacked.contents))
+}
+
+/// Writes a new layer's size and checksums.
+fn finish_layer(layer: &Path, bytes: u64, contents: ContentChecksums) -> Result<Checksums, ImageError> {
     let file = layer.join("bytes");
-    std::fs::write(&file, bytes.to_string()).map_err(io_error("write", &file))
+    std::fs::write(&file, bytes.to_string()).map_err(io_error("write", &file))?;
+
+    let checksums = Checksums::of_unpacked(layer, contents)?;
+    checksums.write(layer, Fsync::Nothing)?;
+    Ok(checksums)
 }

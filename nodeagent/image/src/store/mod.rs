@@ -4,7 +4,9 @@
 //! images share. A *load* adds the images of an archive. A *pull* downloads an image from a registry and then loads it.
 
 mod cluster_names;
+mod health;
 mod load;
+mod records;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::File;
@@ -15,10 +17,16 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use minipod_cluster_images::ImageTable;
 use minipod_component_base::clock::{boot_ms, wall_ms};
 use minipod_component_base::lock;
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_fs::replace::Fsync;
+use minipod_fs::{ignore_disk_failure, is_disk_failure};
+use minipod_scrub::Scrubber;
+use minipod_scrub::protected::ProtectedFile;
 use tokio::sync::Semaphore;
 
 pub(super) use self::cluster_names::ClusterName;
+use self::health::DamagedLayers;
+pub use self::health::LayerHealth;
+use self::records::read_records;
 use super::access::{LayerAccess, PodCredentials};
 use super::error::io_error;
 use super::layers::{Layers, RemovedLayers};
@@ -139,7 +147,13 @@ pub struct LoadOptions {
 pub struct ImageStore {
     root: PathBuf,
     options: StoreOptions,
+    /// The node's name, for the commands in findings.
+    node: String,
+    scrubber: Arc<Scrubber>,
     layers: Layers,
+    damaged_layers: Mutex<DamagedLayers>,
+    /// Locked while a layer is repaired, or is judged to be damaged or intact again.
+    repair_lock: Mutex<()>,
     images: RwLock<BTreeMap<Digest, Arc<ImageRecord>>>,
     /// Locked while records change. Nothing slow may happen under this lock: starting pods wait for it, and so does the
     /// removal of images from a full disk.
@@ -183,6 +197,19 @@ impl ImageStore {
     /// # Errors
     /// When the directory cannot be used, or another process has locked it ([`ImageError::Locked`]).
     pub fn open(data_dir: &Path, options: StoreOptions) -> Result<Arc<Self>, ImageError> {
+        Self::open_on_node(data_dir, options, "NODE", Scrubber::load(None))
+    }
+
+    /// Like [`Self::open`], for a store that reports damage to the node's scrubber.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_on_node(
+        data_dir: &Path,
+        options: StoreOptions,
+        node: &str,
+        scrubber: Arc<Scrubber>,
+    ) -> Result<Arc<Self>, ImageError> {
         for dir in ["images", "layers"] {
             let dir = data_dir.join(dir);
             std::fs::create_dir_all(&dir).map_err(io_error("create", &dir))?;
@@ -199,7 +226,11 @@ impl ImageStore {
         let store = Self {
             root,
             options,
+            node: node.to_owned(),
+            scrubber,
             layers,
+            damaged_layers: Mutex::default(),
+            repair_lock: Mutex::default(),
             images,
             records_lock,
             load_slots,
@@ -210,7 +241,8 @@ impl ImageStore {
             opened_boot_ms,
             lock,
         };
-        store.layers.remove_leftovers(&store.layers_of_images())?;
+        ignore_disk_failure(store.layers.remove_leftovers(&store.layers_of_images()))?;
+        store.load_damaged_layers();
         Ok(Arc::new(store))
     }
 
@@ -366,10 +398,10 @@ impl ImageStore {
             let _records_guard = lock(&self.records_lock);
             let Some(record) = self.hide(id, seen_ms) else { return Ok(None) };
             let file = self.record_file(id);
-            if let Err(error) = std::fs::remove_file(&file) {
+            if let Err(error) = file.remove() {
                 let mut images = self.images.write().unwrap_or_else(PoisonError::into_inner);
                 images.insert(id.clone(), record);
-                return Err(io_error("remove", &file)(error));
+                return Err(io_error("remove", file.path())(error));
             }
             record
         };
@@ -411,12 +443,13 @@ impl ImageStore {
     /// repository, an image id all names. Blocks.
     ///
     /// # Errors
-    /// [`ImageError::NotFound`], or an error while reading the layers or writing the archive. One cause is that
-    /// somebody removed the image meanwhile.
+    /// [`ImageError::NotFound`], [`ImageError::LayerDamaged`] for known damage, or an error while reading the layers or
+    /// writing the archive. One cause is that somebody removed the image meanwhile.
     pub fn save(&self, references: &[impl AsRef<str>], out: &mut impl io::Write) -> Result<(), ImageError> {
         let mut found: Vec<(Arc<ImageRecord>, BTreeSet<String>)> = Vec::new();
         for reference in references.iter().map(AsRef::as_ref) {
             let record = self.find(reference).ok_or_else(|| ImageError::NotFound(reference.to_owned()))?;
+            self.refuse_if_damaged(&record)?;
             let names = save::names_for(&record, reference);
             match found.iter_mut().find(|(other, _)| other.id == record.id) {
                 Some((_, known)) => known.extend(names),
@@ -490,6 +523,11 @@ impl ImageStore {
         self.options.durable
     }
 
+    /// How the store's small files are flushed.
+    pub(super) fn fsync(&self) -> Fsync {
+        if self.options.durable { Fsync::ContentAndName } else { Fsync::Nothing }
+    }
+
     pub(super) fn records_dir(&self) -> PathBuf {
         self.root.join("images")
     }
@@ -500,7 +538,9 @@ impl ImageStore {
 
     /// Moves each layer in `layers` that is no longer needed to the directory `to`.
     pub(super) fn move_unused_layers(&self, layers: &[Digest], to: &Path) -> Result<RemovedLayers, ImageError> {
-        self.layers.move_unused_layers(layers, || self.layers_of_images(), to)
+        let moved = self.layers.move_unused_layers(layers, || self.layers_of_images(), to);
+        self.forget_removed_layers();
+        moved
     }
 
     /// Removes each layer in `layers` that is no longer needed.
@@ -511,17 +551,15 @@ impl ImageStore {
         moved
     }
 
-    fn record_file(&self, id: &Digest) -> PathBuf {
-        self.records_dir().join(format!("{}.json", id.hex()))
+    fn record_file(&self, id: &Digest) -> ProtectedFile {
+        records::record_file(self.records_dir().join(format!("{}.json", id.hex()))).with_fsync(self.fsync())
     }
 
     fn write_record(&self, record: &ImageRecord) -> Result<(), ImageError> {
         let bytes = serde_json::to_vec(record).unwrap_or_default();
-        let path = self.record_file(&record.id);
-        let fsync = if self.options.durable { Fsync::ContentAndName } else { Fsync::Nothing };
-        // Records contain hashes of credentials, so other users of the node must not read them.
-        replace(&path, &path.with_extension("new"), &bytes, ReadableBy::Owner, fsync)
-            .map_err(io_error("write", &path))?;
+        let file = self.record_file(&record.id);
+        file.write(&bytes).map_err(io_error("write", file.path()))?;
+
         let mut images = self.images.write().unwrap_or_else(PoisonError::into_inner);
         images.insert(record.id.clone(), Arc::new(record.clone()));
         Ok(())
@@ -542,48 +580,15 @@ impl ImageStore {
 
 fn lock_dir(data_dir: &Path) -> Result<File, ImageError> {
     let path = data_dir.join("images").join(".lock");
-    let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(io_error("open", &path))?;
+    let opened = match File::options().create(true).truncate(false).write(true).open(&path) {
+        Err(error) if is_disk_failure(&error) => File::open(&path),
+        opened => opened,
+    };
+
+    let file = opened.map_err(io_error("open", &path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(std::fs::TryLockError::WouldBlock) => Err(ImageError::Locked(data_dir.to_owned())),
         Err(std::fs::TryLockError::Error(source)) => Err(io_error("lock", &path)(source)),
     }
-}
-
-/// Reads the records. Logs and skips a record that cannot be parsed. Logs and deletes a record that refers to a missing
-/// layer.
-fn read_records(dir: &Path) -> Result<BTreeMap<Digest, Arc<ImageRecord>>, ImageError> {
-    let mut out = BTreeMap::new();
-    for entry in std::fs::read_dir(dir).map_err(io_error("list", dir))? {
-        let path = entry.map_err(io_error("list", dir))?.path();
-        if path.extension().is_none_or(|extension| extension != "json") {
-            continue;
-        }
-
-        let bytes = std::fs::read(&path).map_err(io_error("read", &path))?;
-        let mut record: ImageRecord = match serde_json::from_slice(&bytes) {
-            Ok(record) => record,
-            Err(error) => {
-                tracing::error!(path = %path.display(), %error, "an image's record is unreadable: load the image again");
-                continue;
-            }
-        };
-
-        let layers = dir.with_file_name("layers");
-        if let Some(gone) = record.layers.iter().find(|layer| !layers.join(layer.hex()).join("bytes").is_file()) {
-            tracing::error!(names = ?record.names, %gone, "a layer of an image is gone: load the image again");
-            // If the record stayed, a later load of this layer would make the record valid again before the layer is
-            // flushed to disk.
-            std::fs::remove_file(&path).map_err(io_error("remove", &path))?;
-            continue;
-        }
-
-        if let Some(manifest) = record.manifest_digest.clone().filter(|_| record.digests.is_empty()) {
-            // Older agents kept a single manifest digest for all repositories.
-            record.record_digests(&[manifest]);
-        }
-        out.insert(record.id.clone(), Arc::new(record));
-    }
-
-    Ok(out)
 }

@@ -86,8 +86,10 @@ pub(super) fn prepare_run(
     let pod_context = pod_context_for_container(context, name, devices)?;
 
     let images = &context.host.images.store;
+    images.refuse_if_damaged(image).map_err(StepError::ImageDamaged)?;
     let user = images
         .resolve_user(image, &spec::user_text(&context.pod, &container, &image.config))
+        .inspect_err(|_| context.host.images.suspect_after_failure(image.id.as_str()))
         .map_err(|error: ImageError| StepError::Config(crate::report::chain(&error)))?;
 
     let pod_paths = context.paths();

@@ -112,6 +112,9 @@ pub enum StepError {
         #[source]
         source: ImageError,
     },
+    /// A layer of the image is damaged on this node, and could not be repaired.
+    #[error(transparent)]
+    ImageDamaged(ImageError),
     /// A pod network error.
     #[error("attach network")]
     Network(#[source] NetError),
@@ -156,7 +159,7 @@ impl StepError {
     #[must_use]
     pub fn waiting_reason(&self) -> Option<WaitingReason> {
         match self {
-            Self::Config(_) => Some(WaitingReason::CreateContainerConfigError),
+            Self::Config(_) | Self::ImageDamaged(_) => Some(WaitingReason::CreateContainerConfigError),
             Self::ImageAbsent { .. } | Self::ImageNeedsCredentials { .. } => Some(WaitingReason::ErrImageNeverPull),
             Self::Pull { source, .. }
             | Self::Unconfirmed { source, .. }

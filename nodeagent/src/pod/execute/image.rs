@@ -86,6 +86,7 @@ pub(super) async fn obtain_image(
     };
 
     images.check_pin(request, &record)?;
+    images.repair_known_damage(&record, &keys).await.map_err(StepError::ImageDamaged)?;
     images.store.end_reservation(&record.id);
     Ok((record, origin))
 }
@@ -130,6 +131,7 @@ async fn pull(
 
     let record = pulled.map_err(|source| images.pull_error(image, request.policy, source))?;
     images.notify_loaded();
+    images.suspect_reused_layers(&record);
 
     // `get_for_use` marks the image as used now. The image may have been on the node before, under another name, and
     // unused for a long time.

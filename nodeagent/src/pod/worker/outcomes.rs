@@ -286,6 +286,7 @@ impl Worker {
         let max_backoff_ms = self.host.settings.max_restart_backoff_ms;
         let docker_delay_ms = exits::next_delay_ms(observed.backoff_ms, ended.ran_ms(), max_backoff_ms);
         let stays_exited = ended.stays_exited;
+        let has_failed = ended.exit_code != 0 && !is_ending && !ended.is_stopped;
         if !record_exit(observed, (attempt, sandbox), ended, (now_ms, max_backoff_ms)) {
             return;
         }
@@ -299,6 +300,10 @@ impl Worker {
 
         let backs_off = observed.backoff_ms > 0;
         self.count_container_exit(name);
+        if has_failed && let Some(container) = self.record.containers.get(name) {
+            self.host.images.suspect_after_failure(&container.image_id);
+        }
+
         if is_expired {
             let message = format!("container {name} was ended, because no API server confirmed the node's heartbeats");
             return self.container_event(name, Severity::Warning, LEASE_EXPIRED, message);
