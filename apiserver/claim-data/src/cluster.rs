@@ -26,6 +26,7 @@ use minipod_proto::{
     claim_data::DataRecord,
     claim_work::{CopyName, Inspection},
     node_loss::{MOVE_AFTER_GRACE, is_marked_silent},
+    unwritable,
     v1::{Node, Object, ObjectMeta, PersistentVolumeClaim as Claim},
 };
 use serde::Serialize;
@@ -144,6 +145,14 @@ impl Cluster {
             }
             Some(_) => Ok(()),
         }
+    }
+
+    /// As [`Cluster::check_node`], for a node that must store data.
+    pub(crate) fn check_writable_node(&self, name: &str) -> JobResult<()> {
+        self.check_node(name)?;
+
+        let node = self.node_state(name).node.unwrap_or_default();
+        unwritable::of_node(&node).map_or(Ok(()), |disk| Err(JobError::wait(format!("node {name} {disk}"))))
     }
 
     /// Runs `work`, and fails as soon as one of these nodes is lost. Their connections might take longer to break.

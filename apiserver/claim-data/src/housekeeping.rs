@@ -20,9 +20,8 @@ use minipod_proto::{
     Kind, Resource,
     claim_data::{DataRecord, Role, Spare, StandbyProblem},
     claim_work::{CopyName, Work},
-    claims::Directory,
     data_kinds::{self, MoveSpec, VolumeMove},
-    node_loss, scheduling,
+    node_loss, scheduling, unwritable,
     v1::{ObjectMeta, PersistentVolumeClaim as Claim},
 };
 
@@ -30,9 +29,10 @@ use crate::{
     Cluster,
     cluster::{MOVE, PROMOTION, change_lock_names, request_lock_name, uids},
     decide::{
-        agenda::{cleanup_at_ms, is_reachable},
-        fencing::{FencingProof, check_loss, fencing_proof},
+        agenda::{can_write, cleanup_at_ms, has_sound_directory, is_reachable},
+        fencing::{FencingProof, check_loss, fencing_proof, last_possible_write},
         group::{ClaimGroup, has_standby},
+        health::why_unfit_for_failover,
         record::{count_down, is_expired, may_be_only_remaining_copy, needs_retiring, surplus, surplus_of_replaced},
         target::NodeSearch,
     },
@@ -116,10 +116,9 @@ pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: 
     let _guard = cluster.locks.take(uids(claims)).await;
     for seen in claims {
         let claim = cluster.claim(seen.namespace(), seen.name())?;
-        let has_directory = matches!(claim.directory(), Directory::At(_)) && !claim.is_lost();
-        let has_live_directory = has_directory && claim.node().is_some_and(|node| is_reachable(cluster.cache(), node));
+        let has_live_directory = has_sound_directory(cluster.cache(), &claim);
         for spare in surplus(&claim.data(), target, has_live_directory) {
-            if is_reachable(cluster.cache(), &spare.node) {
+            if can_write(cluster.cache(), &spare.node) {
                 remove(cluster, &claim, &spare).await.map_err(|error| error.context("delete an older copy"))?;
             }
         }
@@ -185,8 +184,9 @@ async fn record_path(cluster: &Cluster, claim: &Claim, spare: &Spare, path: Opti
     cluster.change_records(std::slice::from_ref(claim), record).await
 }
 
-/// Has the nodes delete the extra copies of a deleted PVC. An unreachable node keeps its copies. If the PVC's data is
-/// retained, so are the copies that a promotion set aside, and all copies if the PVC is lost.
+/// Has the nodes delete the extra copies of a deleted PVC. A node that is unreachable or cannot write keeps its
+/// copies. If the PVC's data is retained, so are the copies that a promotion set aside, and all copies if the PVC is
+/// lost.
 ///
 /// # Errors
 /// When a reachable node fails to delete a copy.
@@ -200,8 +200,7 @@ pub async fn remove_spares_of_deleted(
     let standby =
         data.standby.map(|it| Spare { node: it.node, epoch: data.epoch, role: Role::Standby, ..Spare::default() });
     let stays = |spare: &Spare| is_retained && (spare.role == Role::SetAside || claim.is_lost());
-    for spare in
-        data.spares.into_iter().chain(standby).filter(|it| !stays(it) && is_reachable(&*registry.cache, &it.node))
+    for spare in data.spares.into_iter().chain(standby).filter(|it| !stays(it) && can_write(&*registry.cache, &it.node))
     {
         let work = Work::Remove { claim: CopyName::of(claim).at(spare.epoch), role: spare.role, present_epoch: None };
         NodeTask::ask(tunnels, &spare.node, &work)
@@ -223,9 +222,13 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Dur
         return Ok(SLOW_POLL_INTERVAL);
     }
 
+    let has_failed_disk = state
+        .node
+        .as_ref()
+        .is_some_and(|node| group.claims.iter().any(|claim| unwritable::affecting(node, claim).is_some()));
     match fencing_proof(state.node.as_ref(), state.has_lease_ended, &group) {
         FencingProof::Fenced => {}
-        FencingProof::FromAgent if claim.is_lost() => {}
+        FencingProof::FromAgent if claim.is_lost() || (has_failed_disk && data.no_failover.is_empty()) => {}
         FencingProof::AfterLease => return Ok(POLL_INTERVAL),
         FencingProof::FromAgent | FencingProof::Missing => return Ok(SLOW_POLL_INTERVAL),
     }
@@ -237,11 +240,17 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Dur
         Some(format!("no automatic failover: only {heard} of {} nodes are heard", nodes.len()))
     } else if !is_reachable(cluster.cache(), &copy.node) {
         Some(format!("no automatic failover: node {}, which has the copy, is not heard", copy.node))
+    } else if !can_write(cluster.cache(), &copy.node) {
+        Some(format!("no automatic failover: node {}, which has the copy, cannot write to its disk", copy.node))
+    } else if let Some(refusal) = why_unfit_for_failover(&group.claims) {
+        Some(refusal)
     } else if let Some(why) = ClaimGroup::moving(cluster.cache(), claim).host_path_blocker(&copy.node) {
         Some(format!("no automatic failover: {why}"))
     } else {
         let oldest = idle::oldest_copy(cluster, &group.claims, &copy.node).await?;
-        check_loss(policy, oldest.as_ref().unwrap_or(&copy), state.node.as_ref(), now, cluster.node_grace).err()
+        let last_write = state.node.as_ref().and_then(|node| last_possible_write(node, &group));
+        check_loss(policy, oldest.as_ref().unwrap_or(&copy), state.node.as_ref(), last_write, now, cluster.node_grace)
+            .err()
     };
     let Some(refusal) = refusal else {
         let name = format!("failover-{}-{}", claim.uid(), copy.snapshot);

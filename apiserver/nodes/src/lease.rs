@@ -19,6 +19,7 @@ use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
     Kind,
     node_loss::{KILL_AFTER_GRACE, MOVE_AFTER_GRACE, TERM_AFTER_GRACE},
+    unwritable,
     v1::{LeaseGrant, LeaseRequest, ServerMessage, server_message},
 };
 use prost::Message;
@@ -94,14 +95,24 @@ async fn renew(
     mut pods: Vec<String>,
 ) -> Result<Vec<String>, ApiError> {
     let cache = &registry.cache;
+    let Some(entry) = cache.get(Kind::Node, node) else { return Ok(Vec::new()) };
     let previous_lease = cache.lease_of(node);
 
     // Only one machine may hold a node's lease at a time. A lease with another boot id must expire first, because its
     // machine may only be cut off from the network and still run the pods.
     let is_leased_to_other_machine =
         previous_lease.as_ref().is_some_and(|lease| lease.boot_id != boot_id && !lease.rest().is_zero());
-    if is_leased_to_other_machine || cache.get(Kind::Node, node).is_none() {
+    if is_leased_to_other_machine {
         return Ok(Vec::new());
+    }
+
+    // The lease of a node that cannot write runs out, so that its pods can move. A missing one is stored once more,
+    // because only its expiry proves that the pods have stopped.
+    if entry.object.as_node().and_then(unwritable::of_node).is_some() {
+        pods.clear();
+        if previous_lease.is_some() {
+            return Ok(pods);
+        }
     }
 
     // A renewal must never shorten the stored lease. An API server with a longer `grace` may have granted the previous

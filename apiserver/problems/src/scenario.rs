@@ -106,6 +106,20 @@ fn add_probe_status(object: &mut Object) {
     });
 }
 
+/// The annotation `unwritable` has the content of a disk that the node cannot write to, or is `none`.
+fn add_disk_status(object: &mut Object) {
+    use minipod_proto::v1::{UnwritableDisk, object, unwritable_disk::Content};
+
+    let content = object.meta().annotations.get("unwritable").and_then(|name| Content::from_str_name(name));
+    let (Some(content), Some(object::Kind::Node(node))) = (content, &mut object.kind) else { return };
+    node.status_mut().warnings.get_or_insert_default().unwritable_disks.push(UnwritableDisk {
+        content: content.into(),
+        path: "/data".to_owned(),
+        error: "Read-only file system".to_owned(),
+        ..UnwritableDisk::default()
+    });
+}
+
 /// The annotation `copy` stands for `status.duplicateMachine`. It has the copy's address, or is `gone`.
 fn add_copy_status(object: &mut Object) {
     use minipod_proto::v1::{DuplicateMachine, object};
@@ -363,6 +377,7 @@ impl Scenario {
 
         add_daemon_status(&mut object);
         add_copy_status(&mut object);
+        add_disk_status(&mut object);
         add_probe_status(&mut object);
         self.tracker.note(kind, &key.1, Some(&object));
         self.objects.0.insert(key, object.into());

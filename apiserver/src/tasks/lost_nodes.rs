@@ -4,7 +4,7 @@
 //! enabled) only while it holds a
 //! *lease*, which `minipod_apiserver_nodes` renews. A node is *lost* when it is unreachable and its lease has expired.
 //! A pod that is not movable but has a controller to replace it is simply removed. Pods leave lost nodes only while at
-//! least half of all nodes are reachable.
+//! least half of all nodes are reachable. They also leave a node that is reachable but cannot write to its disk.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -20,10 +20,32 @@ use minipod_clock::Timers;
 use minipod_proto::{
     Kind, Resource,
     node_loss::{self, MOVE_AFTER_GRACE},
-    v1::Pod,
+    unwritable,
+    v1::{Node, Pod, Taint},
 };
 
 use super::{node_monitor::NodeMonitor, taints::tolerance_left};
+
+/// The state of a node that pods leave.
+struct NodeFailure {
+    /// What a pod must tolerate to stay.
+    taint: Taint,
+    /// They make a move fail if the state changes meanwhile.
+    guards: [Guard; 2],
+    has_lease_ended: bool,
+    replaces: Replaced,
+    /// The end of a sentence about the node.
+    why: &'static str,
+}
+
+/// Which of the pods that may run twice are left to their controllers to replace.
+#[derive(Clone, Copy)]
+enum Replaced {
+    None,
+    /// A node that cannot write starts no container, but those that run may still serve.
+    Unready,
+    All,
+}
 
 /// Moves or deletes the pods that must leave their nodes.
 pub(super) struct LostPodRemover<'a> {
@@ -42,31 +64,19 @@ impl<'a> LostPodRemover<'a> {
 
     /// Moves or deletes the pods that must leave lost nodes now. The next call retries after a failure.
     pub(super) async fn evict_from_lost_nodes(&mut self) -> Result<(), ApiError> {
-        let NodeMonitor { registry, sessions, recorder, grace, .. } = self.task;
+        let NodeMonitor { registry, recorder, .. } = self.task;
         let nodes = &registry.cache.evicting_nodes();
         let already_reported = std::mem::take(&mut self.blocked_nodes);
         let mut heard = None;
         for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node()?))) {
-            let Some(taint) = node_loss::unreachable(node) else { continue };
-            let silence = sessions.silence(&entry.key, Instant::now());
-            let Some(guards) = self.guards_if_lost(&entry.key, entry.revision, silence) else { continue };
-            let timers = Timers::now();
-            let is_due = |pod: &Pod| {
-                let is_replaced = silence >= *grace + MOVE_AFTER_GRACE && self.is_replaceable(pod);
-                let due = if is_replaced {
-                    node_loss::replaced_at(pod, taint)
-                } else {
-                    node_loss::leaves_at(pod, node, taint)
-                };
-                due.is_ok() && tolerance_left(pod, taint, timers) == Some(Duration::ZERO)
-            };
-
+            let Some(failure) = self.failure_of(entry, node) else { continue };
             let mut pods = registry.cache.pods_of(&entry.key);
-            pods.retain(|pod| pod.object.as_pod().is_some_and(is_due));
+            pods.retain(|pod| pod.object.as_pod().is_some_and(|pod| self.must_leave(pod, node, &failure)));
+
             let (heard, all) = *heard.get_or_insert_with(|| self.count_reachable(nodes));
             for pod in pods {
                 if node_loss::are_enough_heard(heard, all) {
-                    self.move_pod(&pod, &guards, "is lost").await?;
+                    self.move_pod(&pod, &failure.guards, failure.why).await?;
                     continue;
                 }
                 self.blocked_nodes.insert(entry.key.clone());
@@ -78,6 +88,46 @@ impl<'a> LostPodRemover<'a> {
         }
 
         Ok(())
+    }
+
+    /// `None` while all pods stay on the node.
+    fn failure_of(&self, entry: &CachedObject, node: &Node) -> Option<NodeFailure> {
+        if let Some(taint) = node_loss::unreachable(node) {
+            let silence = self.task.sessions.silence(&entry.key, Instant::now());
+            let is_long = silence >= self.task.grace + MOVE_AFTER_GRACE;
+            return Some(NodeFailure {
+                taint: taint.clone(),
+                guards: self.guards_if_lost(&entry.key, entry.revision, silence)?,
+                has_lease_ended: true,
+                replaces: if is_long { Replaced::All } else { Replaced::None },
+                why: "is lost",
+            });
+        }
+
+        let taint = unwritable::as_unreachable(node)?;
+        let lease = self.task.registry.cache.lease_of(&entry.key);
+        Some(NodeFailure {
+            taint,
+            guards: unchanged(&entry.key, entry.revision, lease.as_ref().map_or(0, |lease| lease.revision)),
+            has_lease_ended: lease.is_some_and(|lease| lease.rest().is_zero()),
+            replaces: Replaced::Unready,
+            why: "cannot write to its disk",
+        })
+    }
+
+    fn must_leave(&self, pod: &Pod, node: &Node, failure: &NodeFailure) -> bool {
+        let is_affected = match failure.replaces {
+            Replaced::None => false,
+            Replaced::Unready => !pod.condition_true("Ready") && !pod.is_terminating(),
+            Replaced::All => true,
+        };
+        let may_leave = if is_affected && self.is_replaceable(pod) {
+            node_loss::replaced_at(pod, &failure.taint).is_ok()
+        } else {
+            failure.has_lease_ended && node_loss::leaves_at(pod, node, &failure.taint).is_ok()
+        };
+
+        may_leave && tolerance_left(pod, &failure.taint, Timers::now()) == Some(Duration::ZERO)
     }
 
     /// Whether the pod may be removed although it may still be running: it is not movable, and either its controller
@@ -116,10 +166,8 @@ impl<'a> LostPodRemover<'a> {
         let lease = self.task.registry.cache.lease_of(node);
         let rest =
             lease.as_ref().map(|seen| if Bug::MoveBeforeDeadline.is_injected() { Duration::ZERO } else { seen.rest() });
-        is_lost(rest, silence, self.task.grace).then(|| {
-            let no_new_lease = Guard::new(keys::node_lease(node), lease.map_or(0, |seen| seen.revision));
-            [no_new_lease, Guard::new(keys::object(Kind::Node, node), revision)]
-        })
+        is_lost(rest, silence, self.task.grace)
+            .then(|| unchanged(node, revision, lease.map_or(0, |seen| seen.revision)))
     }
 
     async fn move_pod(&self, pod: &Arc<CachedObject>, guards: &[Guard], why: &str) -> Result<(), ApiError> {
@@ -174,6 +222,11 @@ impl<'a> LostPodRemover<'a> {
         }
         Ok(())
     }
+}
+
+/// The preconditions that a node has neither changed nor got a new lease.
+fn unchanged(node: &str, node_revision: i64, lease_revision: i64) -> [Guard; 2] {
+    [Guard::new(keys::node_lease(node), lease_revision), Guard::new(keys::object(Kind::Node, node), node_revision)]
 }
 
 /// Whether a node is unreachable and its lease has expired. `lease` is the stored lease's remaining time, and `silence`

@@ -30,7 +30,8 @@ const UNFINISHED: Digest = [0; 32];
 #[derive(Debug)]
 pub struct Memory {
     directory: PathBuf,
-    name: String,
+    /// `None` if nothing is remembered.
+    name: Option<String>,
 }
 
 /// What a tree contains, as seen by a copy from some origin.
@@ -60,13 +61,18 @@ impl Memory {
             }
         }
 
-        Ok(Memory { directory: directory.to_owned(), name: blake3::hash(key.as_bytes()).to_hex().to_string() })
+        Ok(Memory { directory: directory.to_owned(), name: Some(blake3::hash(key.as_bytes()).to_hex().to_string()) })
+    }
+
+    /// A memory that keeps nothing, for a machine that cannot write. It uses only anonymous files in `scratch`.
+    pub fn transient(scratch: &Path) -> Memory {
+        Memory { directory: scratch.to_owned(), name: None }
     }
 
     /// Compares the tree at `root` with the result of the last copy. It reads only the files that may have changed.
     pub fn examine(&self, root: &Path, origin: &str) -> Result<Content, Error> {
         let root = handle::open_root(root)?;
-        let saved = fs::read(self.path(ORIGIN)).unwrap_or_default();
+        let saved = self.path(ORIGIN).and_then(|path| fs::read(path).ok()).unwrap_or_default();
         let digest = saved.strip_prefix(blake3::hash(origin.as_bytes()).as_bytes());
         if digest == Some(&UNFINISHED[..]) {
             return Ok(Content::Unfinished);
@@ -92,7 +98,7 @@ impl Memory {
 
     /// `None` if the index is missing or damaged.
     pub(crate) fn index(&self) -> Option<Index> {
-        Index::load(File::open(self.path(INDEX)).ok()?, &self.directory).ok()
+        Index::load(File::open(self.path(INDEX)?).ok()?, &self.directory).ok()
     }
 
     pub(crate) fn save_index(&self, index: Index) -> Result<(), Error> {
@@ -104,13 +110,13 @@ impl Memory {
         self.replace(ORIGIN, |file| file.write_all(content.as_flattened()))
     }
 
-    fn path(&self, extension: &str) -> PathBuf {
-        self.directory.join(format!("{}.{extension}", self.name))
+    fn path(&self, extension: &str) -> Option<PathBuf> {
+        Some(self.directory.join(format!("{}.{extension}", self.name.as_ref()?)))
     }
 
     fn replace(&self, extension: &str, write: impl FnOnce(&mut File) -> io::Result<()>) -> Result<(), Error> {
-        let path = self.path(extension);
-        let new_path = self.path(&format!("{extension}.{}.{:?}", std::process::id(), std::thread::current().id()));
+        let Some(path) = self.path(extension) else { return Ok(()) };
+        let new_path = path.with_added_extension(format!("{}.{:?}", std::process::id(), std::thread::current().id()));
 
         let replaced = File::create(&new_path).and_then(|mut file| {
             write(&mut file)?;

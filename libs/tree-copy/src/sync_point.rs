@@ -6,6 +6,7 @@
 use crate::entry::Timestamp;
 use crate::error::{Context, Error};
 use crate::handle;
+use minipod_fs::ignore_disk_failure;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -36,7 +37,10 @@ impl SyncPoint {
     pub(crate) fn make_at(root: &OwnedFd) -> Result<SyncPoint, Error> {
         // A page that becomes dirty during the sync may stay dirty, so use the time at which the sync starts.
         let start = SyncPoint::now();
-        handle::sync_file_system(root)?;
+
+        // A failed disk can still be read. It may hide a write through mmap, which a power failure would lose as well.
+        ignore_disk_failure(handle::sync_file_system(root))?;
+
         let magic = rustix::fs::fstatfs(root).during("inspect the file system")?.f_type as u32;
         Ok(if UNRELIABLE_FILE_SYSTEMS.contains(&magic) { SyncPoint::TRUST_NO_CTIME } else { start })
     }

@@ -18,6 +18,8 @@ pub struct Usage {
     pub bytes: u64,
     /// The number of non-directory entries.
     pub files: u64,
+    /// The newest modification time of an entry, in seconds since the Unix epoch. 0 if there is none.
+    pub modified_seconds: i64,
     /// False if the time ran out or the tree is too deep. The totals are then lower bounds.
     pub is_complete: bool,
 }
@@ -53,6 +55,7 @@ fn count(root: Dir, limit: Duration) -> io::Result<Usage> {
             Err(Errno::NOENT) => continue,
             other => other?,
         };
+        usage.modified_seconds = usage.modified_seconds.max(stat.st_mtime);
         if handle::file_type(&stat) != FileType::Directory {
             usage.files += 1;
             if stat.st_nlink < 2 || linked_inodes.insert(stat.st_ino) {

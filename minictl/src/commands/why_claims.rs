@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minipod_client::Query;
 use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod, measured_claims::Claim as Measured};
-use minipod_proto::{Resource, claims, node_loss};
+use minipod_proto::{Resource, claims, node_loss, unwritable};
 
 use crate::connection::Connection;
 use crate::view::claim_data::{self, NodeState};
@@ -18,6 +18,7 @@ async fn node_state(connection: &Connection, claim: &PersistentVolumeClaim) -> N
     let Some(name) = claim.node() else { return NodeState::Reachable };
     match connection.client.get::<Node>("", name).await {
         Ok(node) if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) => NodeState::Unreachable,
+        Ok(node) if unwritable::affecting(&node, claim).is_some() => NodeState::Unwritable,
         Err(error) if error.is_not_found() => NodeState::Deleted,
         _ => NodeState::Reachable,
     }

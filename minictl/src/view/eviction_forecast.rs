@@ -4,7 +4,7 @@
 
 use minipod_proto::node_loss::{self, MOVE_AFTER_GRACE, Stays};
 use minipod_proto::v1::{Node, Pod, Taint, Time};
-use minipod_proto::{Kind, Resource, claims};
+use minipod_proto::{Kind, Resource, claims, unwritable};
 
 /// The prediction as lines of text; empty if nothing will happen. `all` has all nodes of the cluster, because pods move
 /// only while at least half of the nodes are reachable. `all` is empty if the caller does not know the nodes.
@@ -13,6 +13,7 @@ pub fn forecast(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
         .map(|(taint, due)| format!("the taint {}:NoExecute of its node ends the pod {}", taint.key, when(due, now)));
     let loss = node_loss::unreachable(node).map(|taint| after_loss(pod, (node, taint), all, now));
     let loss = loss.or_else(|| node_loss::is_shut_down(node).then(|| at_shutdown(pod, node, now)));
+    let loss = loss.or_else(|| after_disk_failure(pod, node));
     eviction.into_iter().chain(loss).map(|line| line + "\n").collect()
 }
 
@@ -29,6 +30,22 @@ fn at_shutdown(pod: &Pod, node: &Node, now: Time) -> String {
         Ok(false) => "the pod waits for its node as long as it tolerates node.kubernetes.io/unreachable".to_owned(),
         Err(why) => waits(pod, node, why),
     }
+}
+
+fn after_disk_failure(pod: &Pod, node: &Node) -> Option<String> {
+    let taint = unwritable::as_unreachable(node)?;
+    let is_movable = node_loss::is_movable(pod);
+    let is_replaced = node_loss::replacer(pod).is_some() && node_loss::replaced_at(pod, &taint).is_ok();
+
+    Some(match node_loss::leaves_at(pod, node, &taint) {
+        Err(Stays::Ended) => return None,
+        Ok(_) => "the pod ends with its lease, and is then made anew for another node".to_owned(),
+        Err(why) if is_movable => waits(pod, node, why),
+        Err(_) if is_replaced => {
+            "no container starts on that node: the pod is replaced when it is not ready".to_owned()
+        }
+        Err(_) => "no container starts on that node: the pod stays until you drain the node".to_owned(),
+    })
 }
 
 fn waits(pod: &Pod, node: &Node, why: Stays) -> String {

@@ -7,7 +7,7 @@ use minipod_diagnosis::{Cause, Context, Diagnosis, Exit, State, diagnose, last_c
 use minipod_proto::encryption::NETWORK_UNAVAILABLE;
 use minipod_proto::sleep::POD_CONDITION;
 use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodHelper, Time};
-use minipod_proto::{Resource, resize};
+use minipod_proto::{Resource, resize, unwritable};
 
 use super::pod_status::summary;
 use super::{age, columns, injected_sidecars, text, why_sleep};
@@ -141,6 +141,15 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
     {
         // A node that was not ready before it became unreachable keeps its reason.
         line(&mut out, 1, "that is what it said last: it is unreachable now");
+    }
+
+    // The Ready condition has the failure of the whole node.
+    if let Some(disk) = unwritable::of_node(node) {
+        line(&mut out, 1, &format!("fix: {}", disk.remedy(name)));
+    }
+    for volume in unwritable::disks(node).iter().filter(|disk| !disk.affects_node()) {
+        line(&mut out, 0, &format!("node {name} {volume}"));
+        line(&mut out, 1, &format!("fix: {}", volume.remedy(name)));
     }
 
     for problem in network_problems(name, node, now) {

@@ -4,7 +4,8 @@
 //! The address is the file's name, and the pod's uid is its content. The agent writes the file under a temporary name
 //! and then hard-links it to the final name, which fails if the address is taken. So no file is ever incomplete, even
 //! if another process uses the same directory. The agent does not flush the files to disk: after a power failure no pod
-//! of this node runs, and an empty or unreadable file means a free address.
+//! of this node runs, and an empty or unreadable file means a free address. Each file has a second copy, because
+//! damage must not free the address of a running pod.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
@@ -12,7 +13,9 @@ use std::io::{ErrorKind, Write};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use minipod_fs::{file_error, remove};
+use minipod_fs::replace::Fsync;
+use minipod_fs::{file_error, ignore_disk_failure, remove};
+use minipod_scrub::protected::ProtectedFile;
 
 use super::{Cidr, NetError};
 
@@ -90,7 +93,9 @@ impl Ipam {
     /// Frees the pod's address, if it has one.
     pub(super) fn release(&mut self, uid: &str) -> Result<(), NetError> {
         let Some(ip) = self.get(uid) else { return Ok(()) };
-        remove::file(&self.dir.join(ip.to_string()))?;
+        // A file that stays only keeps the address unused until the agent restarts.
+        let path = self.dir.join(ip.to_string());
+        ignore_disk_failure(protected(&path).remove()).map_err(file_error("remove", &path))?;
         self.by_uid.remove(uid);
         self.in_use.remove(&ip);
         Ok(())
@@ -120,6 +125,8 @@ impl Ipam {
         remove::file(temp_path)?;
         self.in_use.insert(ip);
         if linked {
+            // The first read makes the copy.
+            let _ = protected(&file).read();
             self.by_uid.insert(uid.to_owned(), ip);
         }
         Ok(linked)
@@ -127,28 +134,31 @@ impl Ipam {
 
     fn read(&mut self) -> Result<(), NetError> {
         let mut newest = None;
-        for entry in fs::read_dir(&self.dir).map_err(file_error("list", &self.dir))? {
-            let entry = entry.map_err(file_error("list", &self.dir))?;
-            let path = entry.path();
-            let number =
-                entry.file_name().to_str().and_then(|n| n.parse().ok()).and_then(|ip| self.cidr.pod_number(ip));
-            let uid = fs::read_to_string(&path).unwrap_or_default();
+        for path in ProtectedFile::list(&self.dir).map_err(file_error("list", &self.dir))? {
+            let address = path.file_name().and_then(|name| name.to_str()?.parse().ok());
+            let number = address.and_then(|ip| self.cidr.pod_number(ip));
+            let uid = String::from_utf8(protected(&path).read().unwrap_or_default()).unwrap_or_default();
             let Some(number) = number.filter(|_| check_uid(&uid).is_ok() && !self.by_uid.contains_key(&uid)) else {
                 tracing::warn!(path = %path.display(), "remove a broken entry of the address book");
-                remove::file(&path)?;
+                ignore_disk_failure(protected(&path).remove()).map_err(file_error("remove", &path))?;
                 continue;
             };
 
             let ip = self.cidr.pod_address(number);
             self.by_uid.insert(uid, ip);
             self.in_use.insert(ip);
-            let mtime = entry.metadata().and_then(|m| m.modified()).ok();
+            let mtime = path.metadata().and_then(|m| m.modified()).ok();
             newest = newest.max(Some((mtime, number)));
         }
 
         self.cursor = newest.map_or(0, |(_, number)| number + 1);
         Ok(())
     }
+}
+
+/// The file of a pod's address or ports. An earlier release deletes the copies as broken entries, so none is outdated.
+pub(super) fn protected(path: &Path) -> ProtectedFile {
+    ProtectedFile::new(path).with_fsync(Fsync::Nothing)
 }
 
 /// Checks that a uid can be part of a file name and of a network interface's alias.
@@ -168,12 +178,8 @@ mod tests {
     }
 
     fn files(ipam: &Ipam) -> Vec<String> {
-        let mut names: Vec<String> = fs::read_dir(&ipam.dir)
-            .expect("the book's directory")
-            .map(|entry| entry.expect("an entry").file_name().into_string().expect("text"))
-            .collect();
-        names.sort();
-        names
+        let paths = ProtectedFile::list(&ipam.dir).expect("the book's directory");
+        paths.iter().map(|path| path.file_name().expect("a name").to_string_lossy().into_owned()).collect()
     }
 
     #[test]
@@ -190,6 +196,19 @@ mod tests {
         assert_eq!(ipam.reserve("b").expect("again"), b);
         assert_eq!(ipam.get("a"), Some(a));
         assert_eq!(files(&ipam), ["10.9.0.2", "10.9.0.3"]);
+    }
+
+    #[test]
+    fn damage_does_not_free_an_address() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let open = || Ipam::open(dir.path(), cidr("10.9.0.0/24")).expect("open");
+        let address = open().reserve("a").expect("reserve");
+        let file = open().dir.join(address.to_string());
+
+        fs::write(&file, "c").expect("a changed bit");
+        assert_eq!(open().holder(address), Some("a"));
+        fs::remove_file(&file).expect("removed");
+        assert_eq!(open().holder(address), Some("a"));
     }
 
     #[test]

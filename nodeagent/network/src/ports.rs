@@ -7,9 +7,10 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use minipod_fs::{file_error, remove};
+use minipod_fs::{file_error, ignore_disk_failure};
+use minipod_scrub::protected::ProtectedFile;
 
-use super::ipam::check_uid;
+use super::ipam::{check_uid, protected};
 use super::{NetError, conntrack};
 
 /// A transport protocol with ports.
@@ -101,10 +102,9 @@ impl PortForwards {
         let dir = data_dir.join("ports");
         fs::create_dir_all(&dir).map_err(file_error("create directory", &dir))?;
         let mut by_uid = BTreeMap::new();
-        for entry in fs::read_dir(&dir).map_err(file_error("list", &dir))? {
-            let path = entry.map_err(file_error("list", &dir))?.path();
+        for path in ProtectedFile::list(&dir).map_err(file_error("list", &dir))? {
             let uid = path.file_name().and_then(|name| name.to_str()).filter(|uid| check_uid(uid).is_ok());
-            let text = fs::read_to_string(&path).unwrap_or_default();
+            let text = String::from_utf8(protected(&path).read().unwrap_or_default()).unwrap_or_default();
             let forwards: Option<Vec<PortForward>> = text.lines().map(parse_line).collect();
             match (uid, forwards) {
                 (Some(uid), Some(forwards)) if !forwards.is_empty() => {
@@ -112,7 +112,7 @@ impl PortForwards {
                 }
                 _ => {
                     tracing::warn!(path = %path.display(), "remove a broken entry of the book of ports");
-                    remove::file(&path)?;
+                    ignore_disk_failure(protected(&path).remove()).map_err(file_error("remove", &path))?;
                 }
             }
         }
@@ -138,15 +138,14 @@ impl PortForwards {
 
         let path = self.dir.join(uid);
         if forwards.is_empty() {
-            remove::file(&path)?;
+            // If the file stays, the next agent removes it when it learns that the pod is gone.
+            ignore_disk_failure(protected(&path).remove()).map_err(file_error("remove", &path))?;
             self.by_uid.remove(uid);
             return Ok(true);
         }
 
         let text: String = forwards.iter().map(format_line).collect();
-        // The write need not be atomic. A crash may leave an incomplete file, but the agent then sets up the pod's
-        // network again, which replaces the file: either that setup was not finished, or the machine has restarted.
-        fs::write(&path, text).map_err(file_error("write", &path))?;
+        protected(&path).write(text.as_bytes()).map_err(file_error("write", &path))?;
         self.by_uid.insert(uid.to_owned(), forwards);
         Ok(true)
     }

@@ -3,8 +3,8 @@
 //!
 //! A plain directory is saved in two passes: first while its pods run, and then as of the moment when they are frozen.
 //! The freeze lasts only as long as a local copy of the files that changed in between. A volume in a btrfs image (a
-//! *disk*) needs only a snapshot. The host paths that a PVC stands for are saved like a directory, and the PVC's own
-//! directory then only shows which pods to freeze.
+//! *disk*) needs only a snapshot, and is saved like a directory if it can no longer be written. So are the host paths
+//! that a PVC stands for, and the PVC's own directory then only shows which pods to freeze.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use minipod_backup::{PreCopy, Repository, SavedVolume, SourceVolume};
 use minipod_component_base::blocking_pipe::Reader;
-use minipod_fs::file_error;
 use minipod_proto::claim_work::{BackupSource, CopyName, Password, Report, SavedClaim};
 use minipod_proto::host_paths::RESTORE_DIRECTORY;
 use minipod_proto::v1::Time;
@@ -21,14 +20,14 @@ use minipod_tree_copy::SyncPoint;
 use tonic::Status;
 
 use super::channel::{OperationChannel, Output, failed, report};
-use super::copies::{ClaimCopies, rename_new};
+use super::copies::ClaimCopies;
 use super::host_paths::{ExistingPaths, HostRestore};
 use super::pause::ClaimPause;
 use crate::freezer::Freezer;
 use crate::volumes::backup_snapshot::BackupSnapshot;
 use crate::volumes::disk::BtrfsDisk;
+use crate::volumes::failed_disk::ReadableVolume;
 use crate::volumes::host_restore::JournalName;
-use crate::volumes::{claims, quota};
 
 const PAUSE_ADVICE: &str = "while the changed files are copied: raise spec.maxPauseSeconds, or use a class with a \
                             standby copy, whose backups need no pause";
@@ -72,9 +71,12 @@ impl BackupJob<'_> {
         let dirs = sources.iter().map(|source| self.directory(source)).collect::<Result<Vec<_>, _>>()?;
         let mut prepared = Vec::new();
         let mut saved_paths = Vec::new();
+        let mut volumes = Vec::new();
         for (source, dir) in sources.iter().zip(&dirs) {
             let Some(wanted) = &source.host_paths else {
-                prepared.push(self.prepare(&repository, source, dir, &progress, &stop)?);
+                let volume = ReadableVolume::open(dir).map_err(failed)?;
+                prepared.push(self.prepare(&repository, source, &volume, &progress, &stop)?);
+                volumes.push(volume);
                 saved_paths.push(None);
                 continue;
             };
@@ -87,7 +89,9 @@ impl BackupJob<'_> {
             saved_paths.push(Some(existing.paths));
         }
 
-        let (time_ms, captured) = self.capture(prepared, &dirs)?;
+        let (captured_ms, captured) = self.capture(prepared, &dirs)?;
+        let time_ms = volumes.iter().filter_map(|volume| volume.complete_until_ms).fold(captured_ms, i64::min);
+
         let mut snapshots = Vec::new();
         for ((source, captured), host_paths) in sources.iter().zip(captured).zip(saved_paths) {
             let saved = match captured {
@@ -120,7 +124,7 @@ impl BackupJob<'_> {
             claim,
             backup: self.name.clone(),
             host: self.node.to_owned(),
-            scratch: self.claim_copies.claims(),
+            scratch: self.claim_copies.writable_directory(),
             sync,
             exclude: source.exclude.clone(),
             stop: stop.clone(),
@@ -131,11 +135,13 @@ impl BackupJob<'_> {
         &self,
         repository: &Repository,
         source: &BackupSource,
-        dir: &Path,
+        volume: &ReadableVolume,
         progress: &Arc<AtomicU64>,
         stop: &Arc<AtomicBool>,
     ) -> Result<PreparedVolume, Status> {
-        let Some(disk) = BtrfsDisk::of_directory(dir) else {
+        let dir = &volume.root;
+        let takes_snapshots = |disk: &BtrfsDisk| !disk.is_read_only() && !disk.is_on_failed_disk();
+        let Some(disk) = BtrfsDisk::of_directory(dir).filter(takes_snapshots) else {
             let tree = self.tree(source, dir.to_owned(), SyncPoint::make(dir).map_err(failed)?, stop);
             return pre_copy(repository, source, &tree, progress);
         };
@@ -205,19 +211,12 @@ pub(super) fn restore(
 ) -> Result<(), Status> {
     let OperationChannel { input, output, mut orders, progress, .. } = link;
     let repository = open(input, output.clone(), &from.password)?;
-    let partial = claim_copies.partial(claim)?;
-    let disk = claim_copies.partial_disk(claim)?;
-    let discard = || claims::discard(&partial).and_then(|()| disk.delete()).map_err(failed);
-    discard()?;
-
-    let into = match claim.disk_bytes {
-        Some(size) => disk.provide(size).and_then(|()| disk.create_subvolume(claims::LIVE)),
-        None => std::fs::create_dir(&partial).map(|()| partial.clone()).map_err(file_error("create", &partial)),
-    };
-    let restored = repository.restore_tree(&from.snapshot, &from.source, &into.map_err(failed)?, progress);
+    claim_copies.discard_partial(claim)?;
+    let into = claim_copies.provide_partial(claim)?;
+    let restored = repository.restore_tree(&from.snapshot, &from.source, &into, progress);
 
     if let Err(error) = restored {
-        discard()?;
+        claim_copies.discard_partial(claim)?;
         if error.is_damage() {
             report(&output, &Report::Damaged { part: error.suspect_id_prefix() })?;
         }
@@ -226,17 +225,7 @@ pub(super) fn restore(
     }
 
     report(&output, &Report::Passed { sent_bytes: 0 })?;
-    let next = claim.at(orders.seal().map_err(failed)?);
-    let dir = claim_copies.directory(&next)?;
-    let sealed = match claim.disk_bytes {
-        Some(size) => {
-            let own = claim_copies.standby_disk(&next)?;
-            let named = disk.rename(&own).and_then(|()| quota::enforce(&own, &own.top.join(claims::LIVE), size));
-            named.and_then(|()| own.link(claims::LIVE, &dir))
-        }
-        None => rename_new(&partial, &dir),
-    };
-    sealed.map_err(failed)?;
+    let dir = claim_copies.seal_partial(claim, orders.seal().map_err(failed)?)?;
     report(&output, &Report::Sealed { path: dir.to_string_lossy().into_owned() })
 }
 

@@ -19,25 +19,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_fs::replace::sync_parent;
-use minipod_fs::{FileError, file_error};
+use minipod_fs::{FileError, file_error, is_disk_failure};
 use minipod_proto::claim_data::{Role, split_copy_id};
 use minipod_proto::claim_work::{CopyName, InspectedClaim, Inspection};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{CWD, Mode, OFlags, RenameFlags, renameat_with};
 use tonic::Status;
 
 use super::channel::failed;
 use crate::manifest::Uid;
 use crate::node::machine::FileSystem;
 use crate::paths::Paths;
-use crate::pod::state::{PodState, PodStates};
+use crate::pod::state::PodStates;
 use crate::volumes::claims;
 use crate::volumes::disk::{self, BtrfsDisk};
+use crate::volumes::failed_disk::is_failed_volume;
 use crate::volumes::host_restore::{JournalName, Journals};
-use crate::volumes::quota::Quota;
+use crate::volumes::quota::{self, Quota};
 
 /// With less free space, a transfer's temporary index files go to the run directory. A full disk is a common reason for
 /// a move.
 const MIN_SCRATCH_BYTES: u64 = 512 << 20;
+/// Begins the directory name of a copy that was replaced or set aside.
+pub(super) const FORMER_PREFIX: &str = ".former-";
+/// Begins the id of a disk that a move or a restore is filling.
+pub(super) const PARTIAL_DISK_PREFIX: &str = "partial-";
 
 #[derive(Debug)]
 pub(super) struct ClaimCopies {
@@ -59,7 +64,11 @@ impl ClaimCopies {
     /// Like [`ClaimCopies::directory`], for a copy that must exist.
     pub fn existing(&self, copy: &CopyName) -> Result<PathBuf, Status> {
         let dir = self.directory(copy)?;
-        if dir.is_dir() { Ok(dir) } else { Err(Status::not_found(format!("{} does not exist", dir.display()))) }
+        if dir.is_dir() || is_failed_volume(&dir) {
+            Ok(dir)
+        } else {
+            Err(Status::not_found(format!("{} does not exist", dir.display())))
+        }
     }
 
     pub fn partial(&self, copy: &CopyName) -> Result<PathBuf, Status> {
@@ -68,7 +77,7 @@ impl ClaimCopies {
 
     pub fn partial_disk(&self, copy: &CopyName) -> Result<BtrfsDisk, Status> {
         self.directory(copy)?;
-        Ok(BtrfsDisk::at(&self.claims(), &format!("partial-{}", copy.uid)))
+        Ok(BtrfsDisk::at(&self.claims(), &format!("{PARTIAL_DISK_PREFIX}{}", copy.uid)))
     }
 
     /// The disk that receives the snapshots of this epoch.
@@ -85,7 +94,7 @@ impl ClaimCopies {
 
     fn former(&self, copy: &CopyName) -> Result<PathBuf, Status> {
         let dir = self.directory(copy)?;
-        Ok(dir.with_file_name(format!(".former-{}", dir.file_name().unwrap_or_default().display())))
+        Ok(dir.with_file_name(format!("{FORMER_PREFIX}{}", dir.file_name().unwrap_or_default().display())))
     }
 
     fn free_bytes(&self) -> u64 {
@@ -94,16 +103,67 @@ impl ClaimCopies {
 
     /// A directory for a transfer's temporary index files.
     pub fn scratch(&self) -> PathBuf {
-        if self.free_bytes() < MIN_SCRATCH_BYTES { self.paths.pods_run() } else { self.claims() }
+        if self.free_bytes() < MIN_SCRATCH_BYTES { self.paths.pods_run() } else { self.writable_directory() }
+    }
+
+    /// The directory of the PVCs, or one in memory if their disk has failed. Only anonymous files may go there.
+    pub fn writable_directory(&self) -> PathBuf {
+        if self.has_failed_disk() { self.paths.pods_run() } else { self.claims() }
+    }
+
+    /// Whether the file system of the PVCs refuses new files.
+    pub fn has_failed_disk(&self) -> bool {
+        let created = rustix::fs::open(self.claims(), OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::empty());
+        created.is_err_and(|errno| is_disk_failure(&io::Error::from(errno)))
+    }
+
+    /// The directory of the partial copy, with whatever an earlier attempt has left in it.
+    pub fn provide_partial(&self, copy: &CopyName) -> Result<PathBuf, Status> {
+        let partial = self.partial(copy)?;
+        let disk = self.partial_disk(copy)?;
+
+        let provided = match copy.disk_bytes {
+            Some(size) => disk.provide(size).and_then(|()| disk.create_subvolume(claims::LIVE)),
+            None => std::fs::create_dir_all(&partial).map_err(file_error("create", &partial)).map(|()| partial),
+        };
+        provided.map_err(failed)
+    }
+
+    pub fn discard_partial(&self, copy: &CopyName) -> Result<(), Status> {
+        claims::discard(&self.partial(copy)?).map_err(failed)?;
+        self.partial_disk(copy)?.delete().map_err(failed)
+    }
+
+    /// Makes the partial copy the directory of `epoch`, and returns that directory.
+    pub fn seal_partial(&self, copy: &CopyName, epoch: u64) -> Result<PathBuf, Status> {
+        let next = copy.at(epoch);
+        let dir = self.directory(&next)?;
+
+        if let Some(size) = copy.disk_bytes {
+            let disk = self.standby_disk(&next)?;
+            self.partial_disk(copy)?.rename(&disk).map_err(failed)?;
+            quota::enforce(&disk, &disk.top.join(claims::LIVE), size).map_err(failed)?;
+            disk.link(claims::LIVE, &dir).map_err(failed)?;
+        } else {
+            rename_new(&self.partial(copy)?, &dir).map_err(failed)?;
+        }
+
+        Ok(dir)
     }
 
     /// The uids of the pods that use this directory and may still have a process.
     pub fn users(&self, dir: &Path) -> Vec<String> {
-        let has_ended =
-            |pod: PodState| pod.is_known && pod.pod.is_terminal() && pod.runs.values().all(|it| !it.running);
         let mut users = claims::pods_linked_to(&self.paths, |target| target.file_name() == dir.file_name());
-        users.retain(|uid| !Uid::parse(uid).and_then(|uid| self.pods.get(&uid)).is_some_and(has_ended));
+        users.retain(|uid| !Uid::parse(uid).is_some_and(|uid| self.has_ended(&uid)));
         users
+    }
+
+    fn has_ended(&self, uid: &Uid) -> bool {
+        match self.pods.get(uid) {
+            Some(pod) => pod.is_known && pod.pod.is_terminal() && pod.runs.values().all(|run| !run.running),
+            // A failed disk keeps the links of deleted pods. Their run directory, in memory, is removed last.
+            None => self.pods.has_snapshot() && !self.paths.pod(uid).run.exists(),
+        }
     }
 
     pub fn check_unused(&self, dir: &Path) -> Result<(), Status> {
@@ -131,6 +191,13 @@ impl ClaimCopies {
         let mut claims = Vec::new();
         for copy in copies {
             let dir = self.directory(copy)?;
+            let is_used = !self.users(&dir).is_empty();
+            if is_failed_volume(&dir) {
+                // Measuring it would end in I/O errors.
+                claims.push(InspectedClaim { exists: true, is_used, ..InspectedClaim::default() });
+                continue;
+            }
+
             let exists = dir.is_dir();
             let measured = if exists { dir.clone() } else { self.partial(copy)? };
             let mut usage = minipod_tree_copy::Usage::default();
@@ -139,7 +206,6 @@ impl ClaimCopies {
             }
 
             let bytes = if exists { usage.bytes } else { usage.bytes.max(self.standby_disk(copy)?.file_bytes()) };
-            let is_used = !self.users(&dir).is_empty();
 
             // A second walk is cheap if the first one finished in time.
             let quota = if usage.is_complete { Quota::measure(&dir) } else { Quota::of_directory(&dir) };

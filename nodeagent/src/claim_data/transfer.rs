@@ -1,22 +1,28 @@
-//! Moves a volume that is a plain directory between nodes: sends it in incremental passes, and receives those passes.
-//! The finished copy is *sealed*: renamed to the directory of the volume's next epoch (generation number).
+//! Moves the files of a volume between nodes: sends them in incremental passes, and receives those passes. The finished
+//! copy is *sealed*: renamed to the directory of the volume's next epoch (generation number).
+//!
+//! The sender only reads. So a volume with a standby copy also goes this way if its node cannot take snapshots.
 
-use std::io;
-use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use minipod_fs::file_error;
 use minipod_proto::claim_work::{CopyName, Order, Report};
 use minipod_tree_copy::{Pass, Sender, Totals};
 use tonic::Status;
 
 use super::channel::{OperationChannel, failed, report};
-use super::copies::{ClaimCopies, rename_new};
+use super::copies::ClaimCopies;
+use crate::volumes::failed_disk::ReadableVolume;
 
 pub(super) fn send(claim_copies: &ClaimCopies, claim: &CopyName, link: OperationChannel) -> Result<(), Status> {
     let OperationChannel { input, output, mut orders, progress, .. } = link;
     let dir = claim_copies.existing(claim)?;
-    let mut sender = Sender::start(&dir, &claim_copies.scratch(), input, output.clone()).map_err(failed)?;
+    let volume = ReadableVolume::open(&dir).map_err(failed)?;
+    if claim.disk_bytes.is_some() {
+        let complete = Report::Passed { sent_bytes: 0 };
+        report(&output, &volume.complete_until_ms.map_or(complete, |time_ms| Report::OlderData { time_ms }))?;
+    }
+
+    let mut sender = Sender::start(&volume.root, &claim_copies.scratch(), input, output.clone()).map_err(failed)?;
     while let Order::Pass { is_last } = orders.next().map_err(failed)? {
         let check_unused = || if is_last { claim_copies.check_unused(&dir) } else { Ok(()) };
         check_unused()?;
@@ -37,19 +43,19 @@ pub(super) fn send(claim_copies: &ClaimCopies, claim: &CopyName, link: Operation
 
 pub(super) fn receive(claim_copies: &ClaimCopies, claim: &CopyName, link: OperationChannel) -> Result<(), Status> {
     let OperationChannel { input, output, mut orders, .. } = link;
-    let partial = claim_copies.partial(claim)?;
-    std::fs::create_dir_all(&partial).map_err(file_error("create", &partial)).map_err(failed)?;
-    let mut sealed = PathBuf::new();
-    let seal = || {
-        sealed = claim_copies.directory(&claim.at(orders.seal()?)).map_err(io::Error::other)?;
-        rename_new(&partial, &sealed).map_err(|error| error.source)
-    };
+    let partial = claim_copies.provide_partial(claim)?;
 
-    match minipod_tree_copy::receive(&partial, &claim_copies.scratch(), input, output.clone(), seal) {
-        Ok(()) => report(&output, &Report::Sealed { path: sealed.to_string_lossy().into_owned() }),
+    let mut epoch = 0;
+    let await_order = || orders.seal().map(|ordered| epoch = ordered);
+
+    match minipod_tree_copy::receive(&partial, &claim_copies.scratch(), input, output.clone(), await_order) {
+        Ok(()) => {
+            let sealed = claim_copies.seal_partial(claim, epoch)?;
+            report(&output, &Report::Sealed { path: sealed.to_string_lossy().into_owned() })
+        }
         Err(error) if error.is_disk_full() => {
             // The node's own pods need the space more than a retry does.
-            crate::volumes::claims::discard(&partial).map_err(failed)?;
+            claim_copies.discard_partial(claim)?;
             Err(Status::resource_exhausted(crate::report::chain(&error)))
         }
         Err(error) => Err(failed(error)),

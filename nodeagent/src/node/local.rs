@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 
 use minipod_client::Servers;
 use minipod_component_base::ip::default_addresses;
-use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{IPV6_EGRESS, NETWORK_BOUNDARY};
 use minipod_proto::v1::{
     DaemonEndpoint, EventReport, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, NodeWarnings,
@@ -23,6 +22,7 @@ use super::lock;
 use super::machine::Machine;
 use super::network::NodeNetwork;
 use super::pressure::eviction::PressureConditions;
+use super::pressure::reports::ResourceReports;
 use super::status::{self, NodeMeasurements};
 use crate::api::cluster::Membership;
 use crate::api::outbox::Outbox;
@@ -112,6 +112,8 @@ pub struct DeviceCount {
 pub struct NodeObservations {
     /// The conditions for memory, disk and process ids.
     pub conditions: PressureConditions,
+    /// The details of these conditions, and whether the node is overcommitted.
+    pub reports: ResourceReports,
     /// The ports that Services request but may not use on this node.
     pub refused_ports: Vec<RefusedPort>,
     /// The state of the gateway (the node's ingress proxy); `None` if the cluster has no routes.
@@ -124,6 +126,8 @@ pub struct NodeObservations {
     pub host_firewall: FirewallSummary,
     /// The devices from device plugins, by resource name.
     pub devices: BTreeMap<String, DeviceCount>,
+    /// When the scrubber last read all images, and found them intact.
+    pub images_verified_at: Option<minipod_proto::v1::Time>,
     is_shutting_down: bool,
 }
 
@@ -257,9 +261,9 @@ impl LocalNode {
         self.inputs.outbox.event(event);
     }
 
-    /// Whether the connected API server belongs to a different cluster than the node's pods.
-    pub fn is_connected_to_other_cluster(&self) -> bool {
-        self.inputs.cluster.is_connected_to_other_cluster()
+    /// False if the connected API server does not have the datastore that the node's pods come from.
+    pub fn follows_datastore(&self) -> bool {
+        self.inputs.cluster.mismatch().is_none()
     }
 
     /// The node's conditions for memory, disk and process ids.
@@ -289,13 +293,14 @@ impl LocalNode {
         let StatusInputs { network, cluster, images, .. } = &self.inputs;
         let warnings = lock(&self.observations).warnings.clone();
         let reachability = network.reachability_with(warnings.as_ref());
-        let is_other_cluster = cluster.is_connected_to_other_cluster();
-        let other_cluster = if is_other_cluster { of_other_cluster(&self.name) } else { String::new() };
+        let datastore_mismatch = cluster.not_ready_reason(&self.name);
         let measured =
             NodeMeasurements::now(&self.settings.data_dir, (network.is_set_up(), &reachability), self.conditions());
         let mut last = lock(&self.last_status);
         let NodeObservations {
+            reports,
             refused_ports,
+            images_verified_at,
             gateway,
             moving_addresses,
             warnings,
@@ -306,7 +311,8 @@ impl LocalNode {
         } = lock(&self.observations).clone();
         let not_ready_reason = network.problems.not_ready_reason();
         let measured = NodeMeasurements {
-            other_cluster: &other_cluster,
+            datastore_mismatch: datastore_mismatch.as_ref(),
+            reports: Some(&reports),
             not_ready_reason: not_ready_reason.as_ref(),
             is_shutting_down,
             ..measured
@@ -322,6 +328,7 @@ impl LocalNode {
         status.daemon_endpoints = self.settings.kubelet_port.map(endpoints);
         status.declared_features.clone_from(&self.settings.features);
         status.refused_ports = refused_ports;
+        status.images_verified_at = images_verified_at;
         status.gateway = gateway.map(Box::new);
         status.moving_addresses = moving_addresses.map(Box::new);
         status.warnings = warnings.map(Box::new);

@@ -20,6 +20,8 @@ const MAX_CAUSE_CHARS: usize = 300;
 /// A subsystem that pods need. The `Ready` message lists them in this order: causes come before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subsystem {
+    /// The file systems of the data directory and of the volumes.
+    Disk,
     /// The system calls and the file system that containers need.
     Kernel,
     /// The cgroups of pods.
@@ -40,6 +42,7 @@ impl Subsystem {
     /// The reason of the `Ready` condition, and the start of its message.
     fn words(self) -> (&'static str, &'static str) {
         match self {
+            Self::Disk => (minipod_proto::unwritable::REASON, "a disk has failed"),
             Self::Kernel => ("KernelUnusable", "containers cannot start"),
             Self::Cgroups => ("CgroupsUnusable", "pods cannot get cgroups"),
             Self::Firewall => ("PacketRulesFailed", "the pod network lacks its firewall rules"),
@@ -79,11 +82,13 @@ impl State {
         match before {
             Some(Self::Healthy) => Self::Failing { since_ms: now_ms },
             Some(&Self::Failing { since_ms }) if now_ms < since_ms + FAILURE_TOLERANCE_MS => Self::Failing { since_ms },
-            _ => {
-                let plain = cause.chars().map(|it| if it.is_control() { ' ' } else { it });
-                Self::Broken { cause: plain.take(MAX_CAUSE_CHARS).collect() }
-            }
+            _ => Self::broken(&cause),
         }
+    }
+
+    fn broken(cause: &str) -> Self {
+        let plain = cause.chars().map(|character| if character.is_control() { ' ' } else { character });
+        Self::Broken { cause: plain.take(MAX_CAUSE_CHARS).collect() }
     }
 
     fn is_broken(&self) -> bool {
@@ -102,9 +107,20 @@ impl ReadinessProblems {
     /// Records the outcome of an attempt, and logs when a subsystem breaks or recovers. The caller must retry a failing
     /// subsystem every few seconds, and record each outcome.
     pub fn record(&self, part: Subsystem, outcome: Result<(), String>) {
-        let mut parts = lock(&self.parts);
         let error = outcome.as_ref().err().cloned();
-        let now = State::after(parts.get(&part), outcome, boot_ms());
+        self.change(part, error, |before| State::after(before, outcome, boot_ms()));
+    }
+
+    /// As [`ReadinessProblems::record`], for a caller that has already ruled out a transient failure. `None` means that
+    /// the subsystem works.
+    pub fn set_broken(&self, part: Subsystem, cause: Option<String>) {
+        let state = cause.as_deref().map_or(State::Healthy, State::broken);
+        self.change(part, cause, |_| state);
+    }
+
+    fn change(&self, part: Subsystem, error: Option<String>, next: impl FnOnce(Option<&State>) -> State) {
+        let mut parts = lock(&self.parts);
+        let now = next(parts.get(&part));
         let before = parts.insert(part, now.clone()).unwrap_or(State::Healthy);
         if before == now {
             return;

@@ -9,12 +9,14 @@
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use minipod_podshim::protocol::IdRange;
 
+use minipod_fs::replace::Fsync;
 use minipod_fs::{FileError, file_error, remove};
+use minipod_scrub::protected::ProtectedFile;
 
 /// Number of ids that each pod gets, as in Kubernetes: the ids that fit into 16 bits.
 pub const IDS_PER_POD: u32 = 65_536;
@@ -125,19 +127,17 @@ impl UserRanges {
         fs::create_dir_all(&dir).map_err(file_error("create directory", &dir))?;
         let mut ranges = Self { owners: BTreeMap::new(), cursor: 0, dir, span };
         let mut newest = None;
-        for entry in fs::read_dir(&ranges.dir).map_err(file_error("list", &ranges.dir))? {
-            let entry = entry.map_err(file_error("list", &ranges.dir))?;
-            let path = entry.path();
-            let first = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok());
-            let uid = fs::read_to_string(&path).unwrap_or_default();
+        for path in ProtectedFile::list(&ranges.dir).map_err(file_error("list", &ranges.dir))? {
+            let first = path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok());
+            let uid = String::from_utf8(protected(&path).read().unwrap_or_default()).unwrap_or_default();
             let known = |uid: &String| ranges.owners.values().any(|other| other == uid);
             let Some(first) = first.filter(|_| !uid.is_empty() && !known(&uid)) else {
                 tracing::warn!(path = %path.display(), "remove a broken entry of the book of user ids");
-                remove::file(&path)?;
+                minipod_fs::ignore_disk_failure(protected(&path).remove()).map_err(file_error("remove", &path))?;
                 continue;
             };
             ranges.owners.insert(first, uid);
-            newest = newest.max(Some((entry.metadata().and_then(|meta| meta.modified()).ok(), first)));
+            newest = newest.max(Some((path.metadata().and_then(|meta| meta.modified()).ok(), first)));
         }
 
         let after = newest.and_then(|(_, first)| first.checked_sub(span.first));
@@ -170,6 +170,9 @@ impl UserRanges {
         // This fails if the file exists. Only a second agent with the same directory could have created it.
         fs::hard_link(&temp_path, &range_file).map_err(file_error("create", &range_file))?;
         remove::file(&temp_path)?;
+
+        // The first read makes the copy.
+        let _ = protected(&range_file).read();
         self.owners.insert(first, uid.to_owned());
         self.cursor = (first - self.span.first) / IDS_PER_POD + 1;
         Ok(IdRange { first, count: IDS_PER_POD })
@@ -181,7 +184,8 @@ impl UserRanges {
     /// When a file cannot be removed.
     pub fn release(&mut self, uid: &str) -> Result<(), UsersError> {
         let Some(IdRange { first, .. }) = self.get(uid) else { return Ok(()) };
-        remove::file(&self.dir.join(first.to_string()))?;
+        let path = self.dir.join(first.to_string());
+        protected(&path).remove().map_err(file_error("remove", &path))?;
         self.owners.remove(&first);
         Ok(())
     }
@@ -195,6 +199,11 @@ impl UserRanges {
         stale.iter().try_for_each(|uid| self.release(uid))?;
         Ok(stale)
     }
+}
+
+/// The file of a range. An earlier release deletes the copies as broken entries, so none is outdated.
+fn protected(path: &Path) -> ProtectedFile {
+    ProtectedFile::new(path).with_fsync(Fsync::Nothing)
 }
 
 #[cfg(test)]

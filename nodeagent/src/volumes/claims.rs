@@ -26,6 +26,7 @@ use nix::sys::stat::{Mode, SFlag, fstat};
 use nix::unistd::{Gid, fchownat};
 
 use super::disk::BtrfsDisk;
+use super::failed_disk::is_failed_volume;
 use super::removal::remove_tree;
 use super::{make_on_disk, memory_owner, open_mode, own};
 use crate::api::sources::{CLAIM_DISK_BYTES, CLAIM_HAD_DIRECTORY, CLAIM_LOCKED, CLAIM_OWNER, CLAIM_UID};
@@ -168,6 +169,12 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
     if std::fs::read_link(link).is_ok_and(|link_target| link_target == dir) {
         return Ok(());
     }
+
+    // The pod waits, because the agent can mount the volume again only while no pod has it.
+    if is_failed_volume(dir) {
+        return Err(file_error("write to", dir)(io::ErrorKind::ReadOnlyFilesystem.into()));
+    }
+
     if let Some(group) = group.filter(|group| existing_gid.is_some_and(|existing_gid| existing_gid != *group)) {
         change_group_of_tree(&dir.join("."), group, Files::All, &AtomicBool::new(false))
             .map_err(file_error("give to the pod's group", dir))?;

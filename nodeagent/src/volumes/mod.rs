@@ -7,6 +7,7 @@ pub mod backup_snapshot;
 pub mod claims;
 pub mod disk;
 pub mod external;
+pub mod failed_disk;
 pub mod fill;
 pub mod generated;
 pub(crate) mod host_restore;

@@ -11,11 +11,15 @@ const CONSECUTIVE_SAMPLES: u8 = 3;
 pub(super) struct ClockComparison {
     /// The number of consecutive samples that contradict the current warning, or its absence.
     contradictions: u8,
+    /// The last sample.
+    pub ahead_seconds: Option<i64>,
 }
 
 impl ClockComparison {
     /// Updates the warning after a response from `server`. The node's clock is `ahead_seconds` ahead of its timestamp.
     pub fn record_sample(&mut self, warning: &mut Option<ClockOffset>, server: &str, time: Time, ahead_seconds: i64) {
+        self.ahead_seconds = Some(ahead_seconds);
+
         let limit = if warning.is_some() { SKEW_THRESHOLD_SECONDS / 2 } else { SKEW_THRESHOLD_SECONDS };
         let is_off = ahead_seconds.saturating_abs() >= limit;
         let is_known = match warning {

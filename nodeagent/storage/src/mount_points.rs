@@ -45,7 +45,7 @@ pub(crate) fn remove(path: &Path) -> Result<(), MountError> {
         false => std::fs::remove_file(path),
     });
 
-    match removed {
+    match minipod_fs::ignore_disk_failure(removed) {
         Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => {
             tracing::warn!(path = %path.display(), "a former mount point has data, and stays");
             Ok(())

@@ -9,9 +9,10 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use minipod_component_base::lock;
-use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
-use minipod_fs::{FileError, file_error, ignore_absence};
+use minipod_fs::replace::sync_parent;
+use minipod_fs::{FileError, file_error, ignore_disk_failure};
 use minipod_proto::v1::PodVolumeName;
+use minipod_scrub::protected::ProtectedFile;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{MountError, blocking};
@@ -92,23 +93,24 @@ pub(crate) struct MountRecords {
 }
 
 impl MountRecords {
-    /// Reads the records from before the agent's restart. A corrupt one is an error: without it, its volume could be
-    /// detached while a pod writes to it.
+    /// Reads the records from before the agent's restart. One that cannot be repaired is an error: without it, its
+    /// volume could be detached while a pod writes to it.
     pub(crate) fn load(dir: PathBuf) -> Result<MountRecords, FileError> {
-        let files = match std::fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+        let files = match ProtectedFile::list(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(file_error("list", &dir))?,
         };
 
         let mut entries = BTreeMap::new();
-        for path in files.iter().map(std::fs::DirEntry::path) {
-            if path.extension().is_some_and(|extension| extension == "json") {
-                let read = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<MountRecord>(&bytes)?));
-                let record = read.map_err(file_error("read the record of a mounted volume", &path))?;
-                entries.insert(record.target.clone(), Entry { record, check_at: Some(Instant::now()) });
-            } else if path.extension().is_some_and(|extension| extension == "new") {
-                std::fs::remove_file(&path).map_err(file_error("remove", &path))?;
+        for path in files.iter().filter(|path| path.extension().is_some_and(|extension| extension == "json")) {
+            if is_leftover(path, &dir.with_file_name("pods")) {
+                ignore_disk_failure(protected(path).remove()).map_err(file_error("remove", path))?;
+                continue;
             }
+
+            let read = protected(path).read().and_then(|bytes| Ok(serde_json::from_slice::<MountRecord>(&bytes)?));
+            let record = read.map_err(file_error("read the record of a mounted volume", path))?;
+            entries.insert(record.target.clone(), Entry { record, check_at: Some(Instant::now()) });
         }
 
         Ok(MountRecords { dir, entries: Mutex::new(entries) })
@@ -175,8 +177,10 @@ impl MountRecords {
     pub(crate) async fn remove(&self, record: &MountRecord) -> Result<(), MountError> {
         let path = self.path(record);
         blocking(move || {
-            let removed = std::fs::remove_file(&path).and_then(|()| sync_parent(&path));
-            Ok(ignore_absence(removed).map_err(file_error("remove", &path))?)
+            let removed = protected(&path).remove();
+
+            // A record that a failed disk keeps only makes the next agent repeat the unmount.
+            Ok(ignore_disk_failure(removed).map_err(file_error("remove", &path))?)
         })
         .await?;
         lock(&self.entries).remove(&record.target);
@@ -194,7 +198,19 @@ fn write(path: &Path, record: &MountRecord) -> io::Result<()> {
         std::fs::create_dir_all(dir)?;
         sync_parent(dir)?;
     }
-    replace(path, &path.with_extension("new"), &serde_json::to_vec(record)?, ReadableBy::Umask, Fsync::ContentAndName)
+    protected(path).write(&serde_json::to_vec(record)?)
+}
+
+fn protected(path: &Path) -> ProtectedFile {
+    let remedy = format!("reboot the node, which ends the mount, and then run `rm {}*`", path.display());
+    let is_valid = |bytes: &[u8]| serde_json::from_slice::<MountRecord>(bytes).is_ok();
+    ProtectedFile::new(path).validated_by(is_valid).editable().with_remedy(remedy)
+}
+
+/// Whether only the copy of a record is left, and its pod is gone. An earlier release leaves that after an unmount.
+fn is_leftover(path: &Path, pods_dir: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    !path.exists() && name.split_once('_').is_some_and(|(pod_uid, _)| !pods_dir.join(pod_uid).exists())
 }
 
 #[cfg(test)]
@@ -224,5 +240,21 @@ mod tests {
         assert!(load().expect("loaded").in_use().is_empty());
         std::fs::write(dir.path().join("mounts/damaged.json"), "{").expect("written");
         assert!(load().expect_err("damaged").to_string().contains("damaged.json"));
+    }
+
+    #[tokio::test]
+    async fn a_missing_record_returns_only_while_its_pod_exists() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let load = || MountRecords::load(dir.path().join("mounts")).expect("loaded");
+        let record = MountRecord { target: "/a".into(), pod_uid: "u".into(), ..MountRecord::default() };
+        let path = load().path(&record);
+        load().save(&record).await.expect("saved");
+
+        std::fs::create_dir_all(dir.path().join("pods/u")).expect("the pod's directory");
+        std::fs::remove_file(&path).expect("removed");
+        assert_eq!(load().get(&record.target).as_ref(), Some(&record));
+
+        std::fs::remove_dir(dir.path().join("pods/u")).and_then(|()| std::fs::remove_file(&path)).expect("removed");
+        assert_eq!(load().get(&record.target), None);
     }
 }

@@ -9,6 +9,7 @@ use minipod_proto::{
     references::{Reference, references},
     resize,
     scheduling::NO_EXECUTE,
+    unwritable,
     v1::{Node, Object, Pod, Time},
 };
 
@@ -121,5 +122,7 @@ impl ObjectSummary {
 }
 
 fn may_evict_pods(node: &Node) -> bool {
-    is_marked_silent(node) || node.spec().taints.iter().any(|taint| taint.effect == NO_EXECUTE)
+    is_marked_silent(node)
+        || unwritable::of_node(node).is_some()
+        || node.spec().taints.iter().any(|taint| taint.effect == NO_EXECUTE)
 }

@@ -9,7 +9,7 @@ use minipod_proto::{
     claims::Directory,
     data_kinds::{self, MoveSpec, RestoreSpec},
     error_reason::ErrorReason,
-    features,
+    features, unwritable,
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
@@ -25,7 +25,7 @@ use crate::{
         restore::replaced_together,
     },
     error::{JobError, JobResult},
-    future_pods,
+    future_pods, health,
     housekeeping::PROMOTED,
     idle,
     node_task::NodeTask,
@@ -248,6 +248,16 @@ impl ChangePlanner<'_> {
             self.choose(self.rank(&spec.node, &from, &[])?, &data_bytes, MissingImagePolicy::Refuse).await?.name;
         self.announce(&target, data_bytes.iter().sum()).await?;
         let source = Source::from_node(cluster, &self.group, &target).await?;
+        if let Some(since) = source.complete_until() {
+            status.change(|progress| progress.data_time = Some(since));
+            let message = format!(
+                "the data has moved from the failed disk of node {from} to node {target}: writes on node {from} since \
+                 {since} may be missing"
+            );
+            let change = self.change(target, source, (PROMOTED, message));
+            return Ok(BeginOutcome::Change(Box::new(Change { slot, former: Role::SetAside, ..change })));
+        }
+
         let event = ("Moved", format!("the data has moved from node {from} to node {target}"));
         Ok(BeginOutcome::Change(Box::new(Change { slot, ..self.change(target, source, event) })))
     }
@@ -300,6 +310,8 @@ impl ChangePlanner<'_> {
         // A node may be down without being marked unreachable yet. Finding that out after locking the PVCs would use up
         // an attempt.
         let found = cluster.inspect(&copy.node, &self.copies(), 0).await?;
+        let verification = Verification { cluster, group: &self.group, target: &copy.node, holds_lock: true };
+        let warning = verification.run_before_promotion(status.has_cause(data_kinds::FAILOVER)).await?;
         let copies = idle::copies_to_promote(cluster, &self.group.claims).await?;
 
         // A datastore restored from a backup refers to a snapshot that the node has since replaced.
@@ -309,7 +321,7 @@ impl ChangePlanner<'_> {
         status.change(|progress| progress.data_time = Some(since));
 
         let message = format!(
-            "the standby copy on node {} is now the claim's data: writes on node {from} since {since} are missing",
+            "the standby copy on node {} is now the claim's data: writes on node {from} since {since} are missing{warning}",
             copy.node
         );
 
@@ -318,12 +330,25 @@ impl ChangePlanner<'_> {
         Ok(BeginOutcome::Change(Box::new(Change { ended, former: Role::SetAside, ..change })))
     }
 
-    /// The PVCs whose directories still exist on their node.
+    /// The PVCs whose directories still exist on their node, can be written, and are not damaged.
     async fn claims_with_data(&self) -> JobResult<Vec<Claim>> {
+        let node = self.cluster.node_state(self.node()).node.unwrap_or_default();
         let inspection = NodeTask::inspect(&self.cluster.tunnels, self.node(), &self.copies(), 0).await?;
         let claims = self.group.claims.iter().zip(inspection.claims);
+        let claims = claims.filter(|(claim, _)| unwritable::affecting(&node, claim).is_none());
 
-        Ok(claims.filter(|(_, found)| found.exists).map(|(claim, _)| claim.clone()).collect())
+        let existing: Vec<&Claim> = claims.filter(|(_, found)| found.exists).map(|(claim, _)| claim).collect();
+
+        let mut intact = Vec::new();
+        for claim in existing {
+            // The user may be reacting to damage that the node has found only now.
+            health::check_volume(self.cluster, claim).await?;
+            if self.cluster.claim(claim.namespace(), claim.name())?.data().volume_damage.is_empty() {
+                intact.push(claim.clone());
+            }
+        }
+
+        Ok(intact)
     }
 
     /// Converts a snapshot number, which is a timestamp from its node's clock. Returns 0 if the time is implausible.

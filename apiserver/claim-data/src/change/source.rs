@@ -15,9 +15,10 @@ use minipod_apiserver_storage::injected_bugs::Bug;
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Resource,
-    claim_work::{CopyName, HostPathWork, Order, Work},
+    claim_work::{CopyName, HostPathWork, Order, Report, Work},
     host_paths::HostPaths,
-    v1::PersistentVolumeClaim as Claim,
+    unwritable,
+    v1::{PersistentVolumeClaim as Claim, Time},
 };
 
 use super::host_paths;
@@ -47,9 +48,9 @@ pub enum Source {
 }
 
 pub struct FromNode {
-    /// `None` for a PVC with a standby copy, which is transferred as snapshots.
+    /// `None` for a PVC that is transferred as snapshots.
     pipes: Vec<Option<Pipe>>,
-    /// The PVCs with a standby copy.
+    /// Those PVCs: the ones with a standby copy, unless their disk has failed.
     disks: ClaimGroup,
     disk_progress: Arc<AtomicU64>,
 }
@@ -60,13 +61,40 @@ pub struct FromBackup {
     destination: Option<Box<DestinationClient>>,
 }
 
-/// The sending and receiving tasks that copy an ordinary directory.
+/// The sending and receiving tasks that copy a PVC file by file.
 struct Pipe {
     sender: NodeTask,
     receiver: NodeTask,
+    /// `Some` if the sender cannot read the writes after this time.
+    complete_until_ms: Option<i64>,
 }
 
 impl Pipe {
+    async fn open(cluster: &Cluster, claim: &Claim, target: &str) -> JobResult<Pipe> {
+        let from = claim.node().unwrap_or_default();
+        let copy = CopyName::of(claim);
+        let receive = if has_standby(claim) {
+            Work::ReceiveIntoDisk { claim: copy.clone() }
+        } else {
+            Work::Receive { claim: copy.clone() }
+        };
+
+        let mut receiver = NodeTask::start(&cluster.tunnels, target, &receive).await?;
+        let mut sender = NodeTask::start(&cluster.tunnels, from, &Work::Send { claim: copy }).await?;
+        sender.connect(&mut receiver);
+
+        // The sender of a btrfs volume first reports how much of it is readable. That includes its last snapshot.
+        let mut complete_until_ms = None;
+        if has_standby(claim)
+            && let Some(Report::OlderData { time_ms }) = sender.next().await?
+        {
+            let copied_ms = claim.data().standby.map_or(0, |copy| copy.time_ms());
+            complete_until_ms = Some(time_ms.max(copied_ms).min(cluster.now_ms()));
+        }
+
+        Ok(Pipe { sender, receiver, complete_until_ms })
+    }
+
     /// Runs one copy pass while the pods may still be running.
     async fn pass(&mut self) -> JobResult<()> {
         self.sender.order(Order::Pass { is_last: false }).await;
@@ -87,26 +115,20 @@ impl Pipe {
 
 impl Source {
     pub async fn from_node(cluster: &Cluster, group: &ClaimGroup, target: &str) -> JobResult<Source> {
-        let mut pipes = Vec::new();
-        for claim in &group.claims {
-            if has_standby(claim) {
-                pipes.push(None);
-                continue;
-            }
+        let from = group.claims.first().and_then(Claim::node).unwrap_or_default();
+        let node = cluster.node_state(from).node.unwrap_or_default();
 
-            let from = claim.node().unwrap_or_default();
-            let mut receiver =
-                NodeTask::start(&cluster.tunnels, target, &Work::Receive { claim: CopyName::of(claim) }).await?;
-            let mut sender =
-                NodeTask::start(&cluster.tunnels, from, &Work::Send { claim: CopyName::of(claim) }).await?;
-            sender.connect(&mut receiver);
-            pipes.push(Some(Pipe { sender, receiver }));
+        let mut pipes = Vec::new();
+        let mut disks = ClaimGroup { claims: Vec::new(), pods: Vec::new() };
+        for claim in &group.claims {
+            if has_standby(claim) && unwritable::of_claim(&node, claim).is_none() {
+                disks.claims.push(claim.clone());
+                pipes.push(None);
+            } else {
+                pipes.push(Some(Pipe::open(cluster, claim, target).await?));
+            }
         }
 
-        let disks = ClaimGroup {
-            claims: group.claims.iter().filter(|it| has_standby(it)).cloned().collect(),
-            pods: Vec::new(),
-        };
         Ok(Source::Node(Box::new(FromNode { pipes, disks, disk_progress: Arc::default() })))
     }
 
@@ -163,7 +185,16 @@ impl Source {
 
     /// Whether this PVC's new directory is created from its standby copy.
     pub fn takes_standby(&self, claim: &Claim) -> bool {
-        has_standby(claim) && !self.is_restore()
+        match self {
+            Source::Node(from) => from.disks.claims.iter().any(|member| member.uid() == claim.uid()),
+            _ => has_standby(claim) && !self.is_restore(),
+        }
+    }
+
+    /// For a move from a failed disk, the time after which writes may be missing.
+    pub fn complete_until(&self) -> Option<Time> {
+        let Source::Node(from) = self else { return None };
+        from.pipes.iter().flatten().filter_map(|pipe| pipe.complete_until_ms).min().map(Time::from_unix_ms)
     }
 
     /// Whether the PVCs' content is replaced, rather than just relocated.

@@ -11,6 +11,7 @@ use minipod_proto::{
     claim_data::{Standby, StandbyPolicy},
     claims,
     node_loss::{self, DEADLINES},
+    unwritable,
     v1::{Node, Pod, Time},
 };
 
@@ -36,18 +37,20 @@ pub enum FencingProof {
 pub fn fencing_proof(node: Option<&Node>, has_lease_ended: bool, group: &ClaimGroup) -> FencingProof {
     let by_lease = if has_lease_ended { FencingProof::Fenced } else { FencingProof::AfterLease };
     let Some(node) = node else { return by_lease };
-    if !node_loss::is_marked_silent(node) {
-        return FencingProof::FromAgent;
-    }
 
     // The PVC's replication state also remembers a pod without a lease that has since been force-deleted.
     let is_leased =
         group.claims.iter().map(|claim| claim.data()).all(|it| it.fails_over() && it.no_failover.is_empty());
-    if is_out_of_service(node) || (is_leased && pod_without_lease(node, group).is_none()) {
-        by_lease
-    } else {
-        FencingProof::Missing
+    let is_leased = is_leased && pod_without_lease(node, group).is_none();
+
+    if node_loss::is_marked_silent(node) {
+        return if is_leased || is_out_of_service(node) { by_lease } else { FencingProof::Missing };
     }
+
+    // The lease of a node that cannot write runs out, even if a hanging disk keeps its agent from confirming a stop.
+    // Without pods there may be no lease to wait for.
+    let has_lease = has_lease_ended || group.bound_pods().next().is_some();
+    if unwritable::of_node(node).is_some() && is_leased && has_lease { by_lease } else { FencingProof::FromAgent }
 }
 
 /// The reason why the PVCs of a group on `node` must not fail over.
@@ -86,12 +89,21 @@ pub fn why_missing(node: &str) -> String {
     )
 }
 
+/// The time after which none of the group's PVCs can have stored a write, if their disk has failed in that way.
+pub fn last_possible_write(node: &Node, group: &ClaimGroup) -> Option<Time> {
+    let failed_at = |claim| unwritable::of_claim(node, claim).filter(|disk| disk.blocks_all_writes())?.since;
+    let times: Option<Vec<Time>> = group.claims.iter().map(failed_at).collect();
+
+    times?.into_iter().max_by_key(Time::unix_ms)
+}
+
 /// Checks that a copy is recent enough for automatic promotion. `grace` is the time after which a node counts as
-/// unreachable.
+/// unreachable, and `last_write` is the [`last_possible_write`].
 pub fn check_loss(
     policy: StandbyPolicy,
     copy: &Standby,
     node: Option<&Node>,
+    last_write: Option<Time>,
     now: Time,
     grace: Duration,
 ) -> Result<(), String> {
@@ -111,7 +123,8 @@ pub fn check_loss(
     }
 
     let last_heard_ms = noticed_ms - unreachable_since.map_or(0, |_| i64::try_from(grace.as_millis()).unwrap_or(0));
-    let age_seconds = (last_heard_ms - copy.time_ms()) / 1_000;
+    let lost_ms = last_write.map_or(last_heard_ms, |time| time.unix_ms().min(last_heard_ms));
+    let age_seconds = (lost_ms - copy.time_ms()) / 1_000;
     if age_seconds > i64::from(policy.max_loss_seconds) {
         return Err(format!(
             "no automatic failover: the copy was {age_seconds} s old when the data was lost, and maxLossSeconds is {}",

@@ -6,8 +6,8 @@
 use super::{StepContext, StepError, set_mode};
 use crate::pod::failpoints::failpoint;
 use crate::pod::{log_retention, mirrors, record};
-use crate::volumes::removal::{remove_pod_data, remove_tree};
-use minipod_fs::file_error;
+use crate::volumes::removal::{remove_pod_data, remove_tree, unmount_below};
+use minipod_fs::{file_error, ignore_disk_failure, is_disk_failure};
 
 pub(super) fn create_pod_dirs(context: &StepContext) -> Result<(), StepError> {
     let paths = context.paths();
@@ -45,7 +45,7 @@ pub(super) fn free_resources(context: &StepContext) -> Result<(), StepError> {
     let _lock = mirrors::remove(&context.host, &context.uid)?;
     let paths = context.paths();
     for dir in crate::volumes::empty_dirs(&context.pod, &paths).into_values().chain([paths.roots()]) {
-        remove_tree(&dir)?;
+        ignore_disk_failure(remove_tree(&dir))?;
     }
 
     Ok(())
@@ -57,11 +57,15 @@ fn remove_data(context: &StepContext) -> Result<(), StepError> {
 
     failpoint("remove-pod-data:before-files");
     let _lock = mirrors::remove(&context.host, &context.uid)?;
-    remove_pod_data(&context.paths())?;
     crate::volumes::account::remove(&context.paths())?;
 
-    // No process, mount or file uses the pod's user ids any more.
-    Ok(context.host.security.release_users(&context.uid)?)
+    match remove_pod_data(&context.paths()) {
+        // No process, mount or file uses the pod's user ids any more.
+        Ok(()) => Ok(ignore_disk_failure(context.host.security.release_users(&context.uid))?),
+        // The pod must not wait for a repair. `remove_strays` takes its files and user ids when the disk works again.
+        Err(error) if is_disk_failure(&error) => Ok(ignore_disk_failure(unmount_below(&context.paths().data))?),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Removes the data of a finished pod. Its logs stay.
@@ -76,7 +80,7 @@ pub(super) fn remove_all(context: &StepContext) -> Result<(), StepError> {
 
     failpoint("remove-pod-dir:before-logs");
     let logs = context.host.paths.logs_of(&context.pod, &context.uid);
-    remove_tree(&logs)?;
+    ignore_disk_failure(remove_tree(&logs))?;
     context.host.kubelet_dirs.prune_log_links(Some(&logs));
 
     failpoint("remove-pod-dir:before-run");
