@@ -5,6 +5,7 @@
 //! - [`hollow`] simulates nodes, like the "hollow" nodes of Kubernetes' kubemark.
 //! - [`world`] runs an encrypted cluster across a simulated internet with NAT.
 //! - [`faults`] cuts node links and waits for failover. `standby_disks` inspects and corrupts volume replicas.
+//! - [`failing_disk`] puts a daemon's directory on a disk that turns read-only or loses its page cache.
 //!
 //! Clients:
 //! - [`target`] connects to an API server, with or without credentials.
@@ -39,6 +40,7 @@ pub mod cluster;
 pub mod databases;
 pub mod docker;
 pub mod e2e;
+pub mod failing_disk;
 pub mod faults;
 pub mod hollow;
 pub mod kernel;

@@ -31,6 +31,14 @@ pub fn disk_file(node_data_dir: &Path, claim: &PersistentVolumeClaim) -> PathBuf
     node_data_dir.join(format!("claims/.disks/{}.img", claim.copy_id()))
 }
 
+/// The disk image with a PVC's live data. After a promotion, its name has an earlier epoch.
+pub fn live_disk_file(claim: &PersistentVolumeClaim) -> PathBuf {
+    let Directory::At(dir) = claim.directory() else { panic!("the claim has no directory") };
+    let subvolume = fs::canonicalize(dir).expect("a link into a disk");
+
+    subvolume.parent().expect("a mount point").with_added_extension("img")
+}
+
 /// Reads the counters of the loop device of a mounted disk.
 pub fn device_writes(file: &Path) -> DeviceWrites {
     let found = Command::new("losetup").args(["-nO", "NAME", "-j"]).arg(file).output().expect("losetup runs");

@@ -12,6 +12,8 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`service`], `maintenance_service`, `image_recovery`, `host_path_locator` | gRPC services |
+//! | [`orphans`] | finds and deletes volume data that no PVC owns |
+//! | [`recoverability`], `survey` | the gRPC service behind `minictl backup status`, and what it reads from destinations |
 //! | [`metrics`] | metrics |
 //! | `transfer` | the gRPC service that imports and exports volumes |
 //! | [`runner`] | starts and cancels jobs |
@@ -21,6 +23,7 @@
 //! | [`protect`] | the backup, retention and verification logic behind them |
 //! | `standby`, `size` | sync standby copies, and expand their disks |
 //! | `idle`, `idle_check`, `confirmations` | check the standby copies of volumes that do not change |
+//! | `health` | records damage in volumes and their standby copies |
 //! | `cluster_destination`, `destination`, `lock` | open and lock the repositories of a BackupDestination |
 //! | `cluster`, `node_task`, `error` | access to the datastore and to nodes, and the error type |
 //! | [`slots`], [`named_locks`] | concurrency limits and mutual exclusion for jobs |
@@ -39,6 +42,7 @@ pub mod decide;
 mod destination;
 mod error;
 mod future_pods;
+mod health;
 mod host_path_locator;
 mod host_paths;
 mod housekeeping;
@@ -51,12 +55,15 @@ mod maintenance_service;
 pub mod metrics;
 pub mod named_locks;
 mod node_task;
+pub mod orphans;
 pub mod protect;
+pub mod recoverability;
 pub mod runner;
 pub mod service;
 mod size;
 pub mod slots;
 mod standby;
+mod survey;
 mod transfer;
 
 pub use cluster::Cluster;

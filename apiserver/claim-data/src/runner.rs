@@ -16,7 +16,7 @@ use crate::{
     Cluster, backup, change,
     decide::agenda::{Action, Job, KINDS, ScheduledJob, agenda, is_read_only_check},
     error::JobResult,
-    housekeeping, idle_check, maintenance, standby,
+    health, housekeeping, idle_check, maintenance, standby,
 };
 
 /// Changes within this time are handled in a single pass.
@@ -174,6 +174,8 @@ async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<CachedObject>) -
         Action::ReportOverdue => return Ok(backup::report_overdue(cluster, object)),
         Action::RenewStandby => return standby::renew(cluster, &claim).await,
         Action::CheckIdle | Action::EndIdle => return idle_check::check(cluster, &claim).await,
+        Action::CheckHealth => return health::check(cluster, &claim).await,
+        Action::RepairStandby => return change::repair_standby(cluster, &claim).await,
         Action::TellLosses => return housekeeping::report_lost_writes(cluster, &claim).await.map(|()| Duration::ZERO),
         Action::Tidy => return housekeeping::clean_up(cluster, &claim).await,
         Action::FailOver => return housekeeping::fail_over(cluster, &claim).await,

@@ -42,6 +42,8 @@ const UNREACHABLE_GRACE_MS: i64 = 300_000;
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The status message for a copy that is stale although no round has failed.
 const SLOW: &str = "its renewal is slow, or waits for other copies";
+/// Retry delay for a damaged volume. Each attempt may send everything up to the damaged block.
+const DAMAGED_RETRY_DELAY: Duration = Duration::from_mins(1);
 /// A failed round is retried within this time.
 const RETRIED_WITHIN_MS: i64 = 5_000;
 
@@ -81,7 +83,7 @@ async fn report_if_stale(cluster: &Cluster, seen: &Claim, begun: Instant) {
 }
 
 /// The current state of the PVCs whose copies are synced together.
-fn group_of(cluster: &Cluster, seen: &Claim) -> JobResult<ClaimGroup> {
+pub fn group_of(cluster: &Cluster, seen: &Claim) -> JobResult<ClaimGroup> {
     let claim = cluster.claim(seen.namespace(), seen.name())?;
     Ok(ClaimGroup::around(cluster.cache(), &claim, |other| has_standby(other) && !other.is_lost()))
 }
@@ -126,6 +128,9 @@ async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duratio
         size::warn_if_full(cluster, claim, previous_ms, sent_bytes.load(Ordering::Relaxed)).await;
     }
 
+    if renewed.is_err() && group.claims.iter().any(|claim| !claim.data().volume_damage.is_empty()) {
+        return Ok(DAMAGED_RETRY_DELAY);
+    }
     renewed.map(|()| delay)
 }
 
@@ -145,7 +150,7 @@ async fn choose_node(cluster: &Cluster, group: &ClaimGroup) -> JobResult<String>
         let is_recent = records.iter().any(|data| data.standby_idle)
             || (cluster.now_ms() - copy.time_ms()).abs() < UNREACHABLE_GRACE_MS;
         let exists = cluster.cache().has(Kind::Node, &copy.node);
-        match cluster.check_node(&copy.node) {
+        match cluster.check_writable_node(&copy.node) {
             Ok(()) => return Ok(copy.node.clone()),
             Err(silent) if exists && is_recent => return Err(silent),
             Err(_) => {}
@@ -221,7 +226,7 @@ pub async fn replicate_to(
     for (claim, data) in group.claims.iter().zip(records) {
         let is_skipped =
             scope == RoundScope::ChangedClaims && data.standby.as_ref().is_some_and(|copy| copy.node == target);
-        members.push(Member { claim, recorded: data.standby.unwrap_or_default(), is_skipped });
+        members.push(Member { claim, recorded: data.standby.unwrap_or_default(), is_skipped, is_sent_whole: false });
     }
 
     let mut round = Round { cluster, source, target, scope, progress, members };
@@ -269,6 +274,8 @@ struct Member<'a> {
     recorded: Standby,
     /// Whether that copy is current, as far as the round has checked.
     is_skipped: bool,
+    /// Whether the round has sent all data, so that no block of an earlier copy is left.
+    is_sent_whole: bool,
 }
 
 impl Member<'_> {
@@ -288,6 +295,9 @@ impl Member<'_> {
 
         claim.change_data(|data| {
             record::renew_standby(data, &copy, cluster.registry().now());
+            if self.is_sent_whole {
+                data.standby_verified_at = None;
+            }
             data.no_failover = if data.fails_over() { no_failover.to_owned() } else { String::new() };
         });
 
@@ -326,7 +336,7 @@ impl Round<'_> {
             snapshot = take_snapshots(cluster, source, self.included(), newest).await?;
         }
 
-        for member in &self.members {
+        for member in &mut self.members {
             if member.is_skipped {
                 continue;
             }
@@ -337,7 +347,13 @@ impl Round<'_> {
             let claim = &CopyName::of(member.claim);
             let work = Work::ReceiveSnapshot { claim: claim.clone(), snapshot, recorded: member.recorded.snapshot };
             let receiver = NodeTask::start(&cluster.tunnels, target, &work).await?;
-            Transfer { cluster, source, claim, snapshot, scope, progress }.run(receiver).await?;
+            let bases = Transfer { cluster, source, claim, snapshot, scope, progress }.run(receiver).await?;
+
+            member.is_sent_whole = bases.is_empty();
+            if member.is_sent_whole && member.recorded.node == target && scope != RoundScope::AllData {
+                let message = format!("the standby copy on node {target} was missing and has been sent again");
+                cluster.warn(Kind::PersistentVolumeClaim, member.claim.meta(), "StandbyDamaged", message);
+            }
         }
 
         Ok(snapshot)
@@ -372,10 +388,11 @@ struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
-    async fn run(&self, mut receiver: NodeTask) -> JobResult<()> {
+    /// Returns the snapshots that the receiver has offered as a base for the changes.
+    async fn run(&self, mut receiver: NodeTask) -> JobResult<Vec<u64>> {
         let Some(Report::Snapshots(bases)) = receiver.next().await? else { return Err(receiver.failure().await) };
         let bases = if self.scope == RoundScope::AllData { Vec::new() } else { bases };
-        let work = Work::SendSnapshot { claim: self.claim.clone(), snapshot: self.snapshot, bases };
+        let work = Work::SendSnapshot { claim: self.claim.clone(), snapshot: self.snapshot, bases: bases.clone() };
         let mut sender = NodeTask::start(&self.cluster.tunnels, self.source, &work).await?;
         let before = self.progress.load(Ordering::Relaxed);
         let bytes = sender.bytes_to(&receiver);
@@ -396,6 +413,8 @@ impl Transfer<'_> {
         // The receiver must not mistake a truncated stream for a complete one.
         self.progress.store(before + sender.passed().await?, Ordering::Relaxed);
         receiver.order(Order::EndOfData).await;
-        receiver.next().await.map(drop)
+        receiver.next().await?;
+
+        Ok(bases)
     }
 }

@@ -20,6 +20,8 @@ pub enum NodeState {
     Reachable,
     /// The node sends no heartbeats.
     Unreachable,
+    /// The node sends heartbeats, but cannot write to a disk that the PVC's pods need.
+    Unwritable,
     /// The Node is deleted.
     Deleted,
 }
@@ -47,6 +49,7 @@ pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layou
         let data = claim.data();
         let size = measured.iter().find(|it| it.namespace == claim.namespace() && it.name == claim.name());
         let standby = match (&data.standby, data.standby_policy()) {
+            (Some(standby), _) if data.is_standby_damaged() => format!("{} (damaged)", standby.node),
             (Some(standby), _) if data.standby_idle => format!("{} (current)", standby.node),
             (Some(standby), _) => format!("{} ({})", standby.node, standby_age(standby, now)),
             (None, Some(_)) => "<missing>".to_owned(),
@@ -130,6 +133,30 @@ fn spare(claim: &PersistentVolumeClaim, spare: &Spare) -> String {
     }
 }
 
+/// What is damaged in the data that a PVC's pods use, and the way out.
+pub fn volume_damage(claim: &PersistentVolumeClaim) -> Option<String> {
+    let data = claim.data();
+    if data.volume_damage.is_empty() {
+        return None;
+    }
+
+    let words = format!("{} -n {}", claim.name(), claim.namespace());
+    let remedy = match &data.backup {
+        _ if data.standby.is_some() && !data.is_standby_damaged() => {
+            format!("To switch to the standby copy: minictl volume promote {words}")
+        }
+        Some(backup) => {
+            format!(
+                "To restore it: minictl backup restore {} --from {} --claim {words}",
+                backup.name, backup.destination
+            )
+        }
+        None => "It has no intact copy. Replace or delete the unreadable files, and then: minictl scrub".to_owned(),
+    };
+
+    Some(format!("{}. {remedy}", data.volume_damage))
+}
+
 /// Labelled details on the size and copies of a PVC's node-local directory. Empty for any other kind of PVC.
 pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Time) -> Vec<(&'static str, String)> {
     if !claim.is_directory() {
@@ -149,12 +176,16 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
     facts.extend(claim.resize_problem().map(|why| ("Size problem", why.to_owned())));
     facts.extend(data.why_held(claim.name()).map(|why| ("Held", why)));
     let standby = match (&data.standby, data.standby_policy()) {
+        (Some(standby), _) if data.is_standby_damaged() => format!("on node {}, damaged", standby.node),
         (Some(standby), _) if data.standby_idle => format!("on node {}, current (the volume is idle)", standby.node),
         (Some(standby), _) => format!("on node {}, {} old", standby.node, standby_age(standby, now)),
         (None, Some(_)) => "none yet".to_owned(),
         (None, None) => "none".to_owned(),
     };
     facts.push(("Standby copy", standby));
+    facts
+        .extend(data.standby_verified_at.map(|time| ("Copy verified", format!("{} ago", age::since(Some(time), now)))));
+    facts.extend(volume_damage(claim).map(|damage| ("Damage", damage)));
 
     let problems = [("Standby problem", &data.standby_problem), ("No failover", &data.no_failover)];
     facts.extend(problems.into_iter().filter(|(_, why)| !why.is_empty()).map(|(title, why)| (title, why.clone())));
@@ -175,6 +206,7 @@ pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: 
         (Some(node), NodeState::Deleted) => format!("its data was on node {node}, which is deleted"),
         (Some(node), _) if claim.is_lost() => format!("node {node} no longer has its directory"),
         (Some(node), NodeState::Unreachable) => format!("its data is on node {node}, which does not respond"),
+        (Some(node), NodeState::Unwritable) => format!("its data is on node {node}, which cannot write to its disk"),
         (Some(node), NodeState::Reachable) => {
             format!("its data is on node {node}, in {}", why_placement::directory(claim))
         }
@@ -200,11 +232,18 @@ fn recovery_commands(claim: &PersistentVolumeClaim, state: NodeState, now: Time)
     let data = claim.data();
     let node = claim.node().unwrap_or_default();
     let words = format!("{} -n {}", claim.name(), claim.namespace());
-    let is_automatic = data.standby.is_some() && data.fails_over() && data.no_failover.is_empty();
+    let is_automatic =
+        data.standby.is_some() && data.fails_over() && data.no_failover.is_empty() && !data.is_standby_damaged();
     let mut lines = Vec::new();
 
+    if state == NodeState::Unwritable && !claim.is_lost() {
+        lines.push(format!("  to take the data to another node: minictl volume move {words}"));
+    }
+
     if let Some(standby) = &data.standby {
-        let state = if data.standby_idle {
+        let state = if data.is_standby_damaged() {
+            "is damaged".to_owned()
+        } else if data.standby_idle {
             "was current at its last check".to_owned()
         } else {
             format!("is {} old", standby_age(standby, now))

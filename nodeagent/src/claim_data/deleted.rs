@@ -58,7 +58,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let paths = Paths::new(dir.path(), dir.path());
         std::fs::create_dir_all(paths.claims()).expect("created");
-        let data = ClaimData::new("node".into(), paths.clone(), Arc::default(), Freezer::new("unused"));
+        let scrubber = minipod_scrub::Scrubber::load(None);
+        let data = ClaimData::new("node".into(), paths.clone(), Arc::default(), Freezer::new("unused"), scrubber);
 
         for (uid, present_epoch) in [("deleted", None), ("existing", Some(0))] {
             perform(&data, Work::Remove { claim: claim(uid), role: Role::Standby, present_epoch }).expect("removed");

@@ -13,8 +13,11 @@
 //! | `import_export.rs` | this node's end of `minictl volume import` and `export` |
 //! | `standby.rs` | sends and receives btrfs snapshots, and promotes them |
 //! | `idle.rs` | checks, without writing, that a standby copy is still up to date |
-//! | `verify.rs` | scrubs a standby copy to detect corruption |
+//! | `health.rs` | decides when to verify each btrfs image, and reports the results |
+//! | `symptoms.rs`, `verify.rs` | detect corruption in a btrfs image: without reading it, and with a scrub |
+//! | `disk_use.rs`, `damaged_files.rs` | tell whose data is damaged, and what to do about it |
 //! | `deleted.rs` | remembers deleted PVCs, so that a late transfer creates no copy |
+//! | `survey.rs` | lists all copies, and deletes one that no PVC owns |
 //! | `pause.rs` | freezes the pods that use some PVCs, for a limited time |
 //! | `backup.rs` | backs up and restores |
 //! | `file_system.rs` | identifies the file system of a backup destination |
@@ -23,8 +26,11 @@
 mod backup;
 pub mod channel;
 mod copies;
+mod damaged_files;
 mod deleted;
+mod disk_use;
 mod file_system;
+mod health;
 mod host_paths;
 mod idle;
 mod import_export;
@@ -32,6 +38,8 @@ mod pause;
 mod standby;
 #[cfg(test)]
 mod standby_tests;
+mod survey;
+mod symptoms;
 mod transfer;
 mod verify;
 
@@ -43,18 +51,22 @@ use std::time::{Duration, Instant};
 use minipod_proto::claim_data::{Role, split_copy_id};
 use minipod_proto::claim_work::{CopyName, HostPathWork, Report, Work};
 use minipod_proto::v1::ClaimRemoveRequest;
+use minipod_scrub::{ScrubTarget, Scrubber};
 use tonic::Status;
 
 use self::channel::OperationChannel;
 use self::copies::ClaimCopies;
 use self::deleted::DeletedClaims;
+use self::health::DiskMonitor;
 use self::host_paths::{ExistingPaths, HostRestore};
 use self::idle::Confirmations;
 use crate::freezer::Freezer;
 use crate::paths::Paths;
 use crate::pod::state::PodStates;
 use crate::volumes::claims;
+use crate::volumes::disk::BtrfsDisk;
 use crate::volumes::host_restore::Journals;
+use crate::volumes::quota;
 
 /// How long an operation waits for an earlier one on the same PVC. One that has lost its API server stops within 9 s.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(12);
@@ -70,6 +82,7 @@ pub struct ClaimData {
     freed: Condvar,
     confirmations: Confirmations,
     deleted: DeletedClaims,
+    monitor: Arc<DiskMonitor>,
 }
 
 /// An exclusive lock on a PVC's copies.
@@ -88,10 +101,12 @@ impl Drop for ClaimLock<'_> {
 impl ClaimData {
     /// `node` is this node's name.
     #[must_use]
-    pub fn new(node: String, paths: Paths, pods: Arc<PodStates>, freezer: Freezer) -> Self {
+    pub fn new(node: String, paths: Paths, pods: Arc<PodStates>, freezer: Freezer, scrubber: Arc<Scrubber>) -> Self {
+        let claim_copies = ClaimCopies { paths, pods };
         Self {
             node,
-            claim_copies: ClaimCopies { paths, pods },
+            monitor: Arc::new(DiskMonitor::new(claim_copies.claims(), scrubber)),
+            claim_copies,
             freezer,
             busy: Mutex::default(),
             freed: Condvar::new(),
@@ -100,11 +115,28 @@ impl ClaimData {
         }
     }
 
+    /// The volumes that have a standby copy, and the standby copies on this node.
+    #[must_use]
+    pub fn scrub_target(&self) -> Arc<dyn ScrubTarget> {
+        self.monitor.clone()
+    }
+
     /// Performs an operation.
     ///
     /// # Errors
     /// UNAVAILABLE if a retry may succeed. Any other code fails the user's operation.
     pub fn perform(&self, work: Work, link: OperationChannel) -> Result<(), Status> {
+        let changes_use_of_disk =
+            matches!(work, Work::Promote { .. } | Work::Retire { .. } | Work::Revive { .. } | Work::Remove { .. });
+        self.dispatch(work, link)?;
+
+        if changes_use_of_disk {
+            self.monitor.refresh_findings();
+        }
+        Ok(())
+    }
+
+    fn dispatch(&self, work: Work, link: OperationChannel) -> Result<(), Status> {
         let claim_copies = &self.claim_copies;
         match work {
             Work::Inspect { claims, measure_ms } => {
@@ -127,13 +159,10 @@ impl ClaimData {
             }
             Work::ReceiveSnapshot { claim, snapshot, recorded } => self.with_lock(&claim, || {
                 self.check_not_deleted(&claim)?;
-                standby::receive(claim_copies, &claim, snapshot, recorded, link)
+                let disk = claim_copies.standby_disk(&claim)?;
+                self.monitor.track_receive(&disk, || standby::receive(claim_copies, &claim, snapshot, recorded, link))
             }),
-            Work::CompareSnapshot { claim, snapshot } => {
-                let is_unchanged =
-                    self.with_lock(&claim, || idle::compare(&claim_copies.existing(&claim)?, snapshot))?;
-                link.report(&Report::Compared { is_unchanged })
-            }
+            Work::CompareSnapshot { claim, snapshot } => link.report(&self.compare(&claim, snapshot)?),
             Work::CheckStandby { claim, snapshot, current_at_ms } => {
                 if let Some(time_ms) = current_at_ms {
                     self.with_lock(&claim, || self.confirmations.confirm(claim_copies, &claim, snapshot, time_ms))?;
@@ -142,9 +171,10 @@ impl ClaimData {
             }
             Work::VerifyStandby { claim } => {
                 let disk = claim_copies.standby_disk(&claim)?;
-                link.report(&Report::Verified { is_intact: verify::is_intact(&disk, &link.stop)? })
+                let is_intact = self.monitor.verify_now(&disk, &claim, &link.stop).map_err(channel::failed)?;
+                link.report(&Report::Verified { is_intact })
             }
-            Work::CheckHealth { .. } => link.report(&Report::Health(None)),
+            Work::CheckHealth { claim } => link.report(&self.check_health(&claim)?),
             Work::Promote { claim, snapshot, next_epoch } => link.report(&sealed(
                 self.with_lock(&claim, || standby::promote(claim_copies, &claim, snapshot, next_epoch))?,
             )),
@@ -185,6 +215,27 @@ impl ClaimData {
             Work::ProvideImage(_) => Err(Status::invalid_argument("an image is no copy of a claim")),
             Work::HostPaths(work) => self.perform_on_host_paths(work, link),
         }
+    }
+
+    fn compare(&self, claim: &CopyName, snapshot: u64) -> Result<Report, Status> {
+        let _guard = self.lock_claim(claim)?;
+        let dir = self.claim_copies.existing(claim)?;
+        let is_unchanged = idle::compare(&dir, snapshot)?;
+
+        if is_unchanged && let Some(size_bytes) = claim.disk_bytes {
+            // This writes only if the stored limit is lost. For a busy volume, each snapshot does the same.
+            quota::enforce(&standby::disk_of(&dir)?, &dir, size_bytes).map_err(channel::failed)?;
+        }
+        Ok(Report::Compared { is_unchanged })
+    }
+
+    fn check_health(&self, claim: &CopyName) -> Result<Report, Status> {
+        let disk = match BtrfsDisk::of_directory(&self.claim_copies.directory(claim)?) {
+            Some(disk) => disk,
+            None => self.claim_copies.standby_disk(claim)?,
+        };
+
+        self.monitor.check(&disk, claim).map(Report::Health).map_err(channel::failed)
     }
 
     fn receive(&self, claim: &CopyName, link: OperationChannel) -> Result<(), Status> {
@@ -236,6 +287,7 @@ impl ClaimData {
         // This also validates the uid.
         claims::remove(&self.claim_copies.paths, request).map_err(channel::refused)?;
         Journals::of(&self.claim_copies.claims(), uid).discard_all();
+        self.monitor.refresh_findings();
         Ok(())
     }
 

@@ -6,10 +6,14 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
 
+use minipod_scrub::{Finding, Outcome, Pass, ScrubTarget, Scrubber};
+
+use super::health::DiskMonitor;
+use super::verify::{Damage, Repair, Verification};
 use super::{idle, standby, verify};
-use crate::volumes::disk::{BtrfsDisk, run};
+use crate::volumes::disk::{BtrfsDisk, btrfs, run};
 
 const BLOCK_BYTES: usize = 4096;
 const SUPERBLOCK_MAGIC_OFFSET: u64 = 0x1_0040;
@@ -23,7 +27,7 @@ struct Volume {
 
 impl Volume {
     fn create(claims: &Path, size_bytes: u64) -> Volume {
-        let volume = Volume { disk: BtrfsDisk::at(claims, "id"), dir: claims.join("claim"), snapshot: 0 };
+        let volume = Volume { disk: BtrfsDisk::at(claims, "id"), dir: claims.join("shop_db_id"), snapshot: 0 };
         volume.disk.provide(size_bytes).expect("a disk (needs root)");
         volume.disk.create_subvolume("live").expect("created");
         volume.disk.link("live", &volume.dir).expect("linked");
@@ -48,8 +52,25 @@ impl Volume {
         idle::compare(&self.dir, self.snapshot).expect("compared")
     }
 
+    fn verify(&self) -> Verification {
+        verify::verify(&self.disk, &|| None).expect("verified").expect("the disk stays")
+    }
+
     fn is_intact(&self) -> bool {
-        verify::is_intact(&self.disk, &AtomicBool::new(false)).expect("verified")
+        self.verify().damage.is_none()
+    }
+
+    fn truncate(&self, bytes: u64) {
+        fs::File::options().write(true).open(self.disk.file()).and_then(|file| file.set_len(bytes)).expect("truncated");
+    }
+
+    /// The findings of a pass over the volume's `claims` directory.
+    fn scrub(&self) -> Vec<Finding> {
+        let monitor = DiskMonitor::new(self.dir.parent().expect("a parent").to_owned(), Scrubber::load(None));
+        let pass = Pass::unlimited();
+        monitor.scrub(&pass).expect("scrubbed");
+
+        pass.findings()
     }
 
     /// The offset of the first block that `yes LINE` has filled. Metadata can contain shorter runs, from freed memory.
@@ -185,8 +206,78 @@ fn a_disk_that_is_not_mounted_counts_as_damaged_only_if_it_is() {
     let volume = Volume::create(claims.path(), 1 << 20);
     volume.disk.unmount().expect("unmounted");
     fs::create_dir(&volume.disk.top).expect("created");
-    assert!(verify::is_intact(&volume.disk, &AtomicBool::new(false)).is_err());
+    assert!(verify::verify(&volume.disk, &|| None).is_err());
 
     volume.damage(SUPERBLOCK_MAGIC_OFFSET);
-    assert!(!volume.is_intact());
+    assert_eq!(volume.verify().damage, Some(Damage::Metadata));
+}
+
+#[test]
+fn damage_that_would_only_prevent_the_next_mount_is_repaired() {
+    let claims = tempfile::tempdir().expect("a directory");
+    let volume = Volume::create(claims.path(), 1 << 20);
+    volume.shell("echo kept >file; sync -f .");
+
+    volume.damage(SUPERBLOCK_MAGIC_OFFSET);
+    assert_eq!(volume.verify().repair, Some(Repair::Superblock));
+
+    volume.truncate(volume.disk.file_bytes() / 2);
+    volume.disk.provide_or_keep(1 << 20).expect("still mounted");
+    assert_eq!(volume.verify().repair, Some(Repair::Length));
+
+    volume.disk.unmount().expect("unmounted");
+    volume.disk.provide(1 << 20).expect("mounted again");
+    assert_eq!(fs::read_to_string(volume.dir.join("file")).expect("read"), "kept\n");
+    assert_eq!(volume.scrub(), []);
+}
+
+#[test]
+fn a_finding_names_the_claim_the_file_and_the_remedy_for_the_use_of_the_disk() {
+    let claims = tempfile::tempdir().expect("a directory");
+    let mut volume = Volume::create(claims.path(), 1 << 20);
+    volume.shell("mkdir a; yes PRECIOUS | head -c 200000 >a/table; seq 5000 >other; sync -f .");
+    volume.damage(volume.find_block("PRECIOUS"));
+
+    let assert_finding = |volume: &Volume, words: &str, command: &str| {
+        let [Finding { path, damage, outcome: Outcome::Unrepaired { remedy } }] = &volume.scrub()[..] else {
+            panic!("want one finding with {words}");
+        };
+        assert_eq!(*path, volume.disk.file());
+        assert!(damage.contains("claim shop/db") && damage.ends_with(words), "{damage}");
+        assert!(remedy.contains(command), "{remedy}");
+    };
+    assert_finding(&volume, "in the volume's file \"a/table\"", "`minictl volume promote db -n shop`");
+
+    let former = claims.path().join(".former-shop_db_id");
+    fs::rename(std::mem::replace(&mut volume.dir, former), &volume.dir).expect("renamed");
+    assert_finding(&volume, "their checksums", "`minictl volume discard db -n shop`");
+
+    // A new, empty image must not hide the loss.
+    fs::remove_file(volume.disk.file()).expect("deleted");
+    volume.disk.provide_or_keep(1 << 20).expect("still mounted");
+    assert!(!volume.disk.file().exists());
+    assert_finding(&volume, "has been deleted", "discard");
+}
+
+#[test]
+fn a_scrub_keeps_to_its_rate_limit_and_stops_when_its_disk_is_deleted() {
+    const BYTES_PER_SECOND: u64 = 4096;
+    let claims = tempfile::tempdir().expect("a directory");
+    let volume = Volume::create(claims.path(), 64 << 20);
+    volume.shell("head -c 32M /dev/zero >file; sync -f .");
+    let limit_file = volume.disk.sysfs_dir().expect("in sysfs").join("devinfo/1/scrub_speed_max");
+
+    std::thread::scope(|scope| {
+        let scrub = scope.spawn(|| verify::verify(&volume.disk, &|| Some(BYTES_PER_SECOND)));
+
+        let started = Instant::now();
+        while !btrfs("scrub status", &[&volume.disk.top]).is_ok_and(|status| status.contains("running")) {
+            assert!(!scrub.is_finished() && started.elapsed() < Duration::from_mins(2), "no scrub is running");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        assert_eq!(fs::read_to_string(&limit_file).expect("read").trim(), BYTES_PER_SECOND.to_string());
+
+        volume.disk.delete().expect("deleted");
+        assert_eq!(scrub.join().expect("no panic").expect("no error"), None);
+    });
 }

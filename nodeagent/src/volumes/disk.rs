@@ -10,6 +10,7 @@
 //!
 //! While a disk is not mounted, the link dangles, and the claim's pods wait.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
@@ -29,6 +30,8 @@ use super::is_mount_point;
 pub const DISKS: &str = ".disks";
 /// Discards would give the file's reserved blocks back to the node.
 const MOUNT_OPTIONS: &str = "loop,noatime,nodiscard";
+/// For an image that cannot be written. Replaying the log of synced writes would need to write.
+const READ_ONLY_MOUNT_OPTIONS: &str = "loop,ro,rescue=nologreplay";
 
 /// A handle to a btrfs disk image, which need not exist yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,12 +106,15 @@ impl BtrfsDisk {
         Some(BtrfsDisk::at(dir.parent()?, id.to_str()?))
     }
 
-    /// The disks that exist.
+    /// The disks that exist, including one that is still mounted although its image file is gone.
     #[must_use]
     pub fn all(claims: &Path) -> Vec<BtrfsDisk> {
         let entries = std::fs::read_dir(claims.join(DISKS)).into_iter().flatten().flatten();
-        let disk = |name: &OsStr| Some(BtrfsDisk::at(claims, name.to_str()?.strip_suffix(".img")?));
-        entries.filter_map(|entry| disk(&entry.file_name())).collect()
+        let names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        let ids: BTreeSet<&str> = names.iter().map(|name| name.trim_end_matches(".img")).collect();
+
+        let disks = ids.into_iter().map(|id| BtrfsDisk::at(claims, id));
+        disks.filter(|disk| disk.file().exists() || disk.is_mounted()).collect()
     }
 
     /// The disk's id.
@@ -138,12 +144,42 @@ impl BtrfsDisk {
         Ok(run(findmnt.args(["--noheadings", "--first-only", "--output=SOURCE"]).arg(&self.top))?.trim().into())
     }
 
+    /// The directory of a mounted disk in sysfs, see btrfs(5). Its name is the id of the file system.
+    pub(crate) fn sysfs_dir(&self) -> io::Result<PathBuf> {
+        let device = Path::new("devices").join(self.device()?.file_name().unwrap_or_default());
+        let mut all = std::fs::read_dir("/sys/fs/btrfs")?.flatten().map(|entry| entry.path());
+
+        let own = all.find(|file_system| file_system.join(&device).exists());
+        own.ok_or_else(|| io::Error::other("/sys/fs/btrfs does not have the disk"))
+    }
+
+    pub(crate) fn is_mounted(&self) -> bool {
+        is_mount_point(&self.top).unwrap_or(false)
+    }
+
+    /// The size of the file system in a mounted disk.
+    pub(crate) fn file_system_bytes(&self) -> io::Result<u64> {
+        let size = nix::sys::statvfs::statvfs(&self.top)?;
+        Ok(size.blocks().saturating_mul(size.fragment_size()))
+    }
+
+    /// Extends an image file that has been truncated while it was mounted.
+    pub(crate) fn restore_length(&self) -> io::Result<()> {
+        let file = File::options().write(true).open(self.file())?;
+        file.lock()?;
+        reserve(&file, self.file_system_bytes()?)?;
+        file.sync_all()
+    }
+
     /// Like [`BtrfsDisk::provide`], but an existing disk that cannot grow keeps its size.
     ///
     /// # Errors
     /// When the disk cannot be created or mounted.
     pub fn provide_or_keep(&self, claim_bytes: u64) -> Result<(), FileError> {
-        self.provide(claim_bytes).or_else(|error| if self.file().exists() { self.mount() } else { Err(error) })
+        match self.provide(claim_bytes) {
+            Err(_) if self.file().exists() || self.is_mounted() => self.mount(),
+            provided => provided,
+        }
     }
 
     /// Creates or expands the disk, so that it fits a claim of this size, and mounts it.
@@ -152,7 +188,8 @@ impl BtrfsDisk {
     /// When the node lacks the free space or the btrfs tools.
     pub fn provide(&self, claim_bytes: u64) -> Result<(), FileError> {
         let file = self.file();
-        if !file.exists() {
+        // An empty image must not take the place of a deleted one that is still in use.
+        if !file.exists() && !self.is_mounted() {
             let temp_path = self.top.with_added_extension("new");
             let made =
                 format(&temp_path, disk_file_bytes(claim_bytes)).and_then(|()| std::fs::rename(&temp_path, &file));
@@ -186,11 +223,15 @@ impl BtrfsDisk {
 
     fn grow(&self, claim_bytes: u64) -> io::Result<()> {
         let wanted_bytes = disk_file_bytes(claim_bytes);
-        let size = nix::sys::statvfs::statvfs(&self.top)?;
+        let present_bytes = self.file_system_bytes()?;
 
         // btrfs rounds its size down to whole sectors.
-        if size.blocks() * size.fragment_size() + (1 << 20) >= wanted_bytes && self.file_bytes() >= wanted_bytes {
+        if present_bytes + (1 << 20) >= wanted_bytes && self.file_bytes() >= wanted_bytes {
             return Ok(());
+        }
+        if self.file_bytes() < present_bytes {
+            // Filling it up would hide the damage until the next scrub.
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it is truncated or deleted"));
         }
 
         let file = File::options().write(true).open(self.file())?;
@@ -201,13 +242,15 @@ impl BtrfsDisk {
         btrfs("filesystem resize max", &[&self.top]).map(drop)
     }
 
-    fn mount(&self) -> Result<(), FileError> {
+    pub(super) fn mount(&self) -> Result<(), FileError> {
         std::fs::create_dir_all(&self.top).map_err(file_error("create", &self.top))?;
         if is_mount_point(&self.top)? {
             return Ok(());
         }
+
+        let options = if self.is_on_failed_disk() { READ_ONLY_MOUNT_OPTIONS } else { MOUNT_OPTIONS };
         let mut mount = Command::new("mount");
-        mount.args(["-t", "btrfs", "-o", MOUNT_OPTIONS]).arg(self.file()).arg(&self.top);
+        mount.args(["-t", "btrfs", "-o", options]).arg(self.file()).arg(&self.top);
         run(&mut mount).map(drop).map_err(file_error("mount the disk", &self.file()))
     }
 

@@ -227,11 +227,7 @@ struct QuotaGroup(PathBuf);
 impl QuotaGroup {
     fn of(disk: &BtrfsDisk, subvolume: &Path) -> io::Result<QuotaGroup> {
         let id = btrfs("inspect-internal rootid", &[subvolume])?;
-        let device = Path::new("devices").join(disk.device()?.file_name().unwrap_or_default());
-        let mut all = std::fs::read_dir("/sys/fs/btrfs")?.flatten().map(|entry| entry.path());
-        let own = all.find(|file_system| file_system.join(&device).exists());
-        let own = own.ok_or_else(|| io::Error::other("/sys/fs/btrfs does not have the disk"))?;
-        Ok(QuotaGroup(own.join(format!("qgroups/0_{}", id.trim()))))
+        Ok(QuotaGroup(disk.sysfs_dir()?.join(format!("qgroups/0_{}", id.trim()))))
     }
 
     fn read(&self, counter: &str) -> io::Result<u64> {

@@ -35,8 +35,12 @@ pub enum Disruption {
     HalfOpen(String),
     SlowSyncs(String),
     FailSyncs(String),
-    /// The node loses power.
+    /// The node loses power, but keeps its unsynced writes.
     PowerOff(String),
+    /// A machine with a failing disk loses power, and with it its unsynced writes.
+    PowerCut(String),
+    /// A node's failing disk turns read-only. Healing reboots the node.
+    ReadOnlyDisk(String),
     /// SIGKILL for a process of the test pod that is pinned to the node (named `keeper-…`).
     KillInKeeper(String, PodProcess),
 }
@@ -55,6 +59,9 @@ pub struct Damage {
     /// Daemons that have exited or will exit, as the test intends.
     pub down: BTreeSet<String>,
     stopped: BTreeSet<String>,
+    read_only_nodes: BTreeSet<String>,
+    /// Machines whose disk must be checked and mounted again.
+    failed_disks: BTreeSet<String>,
     drops_packets: bool,
     slow_links: Vec<SlowLink>,
     tracers: Vec<ChildGuard>,
@@ -103,6 +110,12 @@ impl Run {
                 self.damage.down.insert(node.clone());
                 self.baseline.disturbed.insert(node.clone());
             }
+            Disruption::PowerCut(machine) => self.cut_power(machine),
+            Disruption::ReadOnlyDisk(node) => {
+                self.failing_disks[node].make_read_only();
+                self.damage.read_only_nodes.insert(node.clone());
+                self.damage.failed_disks.insert(node.clone());
+            }
             Disruption::KillInKeeper(node, part) => {
                 let pinned_pod = self.baseline.pod(&pods::pinned_pod_of(node));
                 kernel::kill(
@@ -117,6 +130,17 @@ impl Run {
     /// renews a lease, which may be impossible for a long time.
     pub fn allow_lost_leases(&mut self) {
         self.baseline.out_of_contact.extend(self.nodes.iter().cloned());
+    }
+
+    /// The daemon is killed first, because it could not report the errors of a disk without power.
+    fn cut_power(&mut self, machine: &str) {
+        self.inject(&Disruption::Kill(machine.to_owned()));
+        self.failing_disks[machine].lose_unsynced_writes();
+        self.damage.failed_disks.insert(machine.to_owned());
+
+        if self.nodes.iter().any(|node| node == machine) {
+            self.inject(&Disruption::PowerOff(machine.to_owned()));
+        }
     }
 
     fn drop_packets(&mut self, name: &str, directions: &[Direction], condition: &str) {
@@ -138,8 +162,14 @@ impl Run {
 
     /// Undoes all disruptions, and starts the daemons that are down.
     pub fn heal(&mut self) {
-        let Damage { down, stopped, drops_packets, slow_links, tracers } = std::mem::take(&mut self.damage);
+        for node in std::mem::take(&mut self.damage.read_only_nodes) {
+            self.inject(&Disruption::PowerOff(node));
+        }
+
+        let Damage { down, stopped, failed_disks, drops_packets, slow_links, tracers, .. } =
+            std::mem::take(&mut self.damage);
         self.journal.note("healing");
+        failed_disks.iter().for_each(|machine| self.failing_disks[machine].reboot());
         drop(tracers);
         if drops_packets {
             network::stop_dropping_packets(self.slot());

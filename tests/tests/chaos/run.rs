@@ -12,6 +12,7 @@ use minipod_client::{Client, DeleteOptions, Query};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Resource, node_loss};
 use minipod_tests::cluster::{self, Cluster, bin_dir, text};
+use minipod_tests::failing_disk::FailingDisk;
 use minipod_tests::port::free_port;
 use minipod_tests::wait;
 use tempfile::TempDir;
@@ -87,6 +88,8 @@ pub struct Run {
     pub steps_dir: TempDir,
     /// The disk space that the test's PVCs may reserve.
     pub reserved_kb: u64,
+    /// The machines that have a disk of their own, by name.
+    pub failing_disks: BTreeMap<String, FailingDisk>,
     has_long_lived_pods: bool,
     last_number: usize,
 }
@@ -144,6 +147,7 @@ impl Run {
             baseline: Baseline::default(),
             steps_dir,
             reserved_kb: 0,
+            failing_disks: BTreeMap::new(),
             has_long_lived_pods: !setup.is_for_claims,
             last_number: 0,
         };

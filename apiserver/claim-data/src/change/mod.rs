@@ -16,6 +16,7 @@
 //! | `source.rs` | fills the new directories from a node, a standby copy, a backup or a replaced copy |
 //! | `host_paths.rs` | checks and completes the restore of host paths |
 //! | `verify.rs` | verifies a standby copy (a replica on a second node) before it replaces good data |
+//! | `repair.rs` | does the same outside a change, for a copy that is known to be damaged |
 //! | `switch.rs` | the cutover, from the lock to the commit |
 //! | `placement.rs` | warns if the data ends up on the same node as its backups |
 //! | `status.rs` | reports progress |
@@ -25,6 +26,7 @@ mod host_paths;
 mod images;
 mod node_selection;
 mod placement;
+mod repair;
 mod restore;
 mod source;
 mod status;
@@ -43,6 +45,7 @@ use minipod_proto::{
     v1::{Object, PersistentVolumeClaim as Claim, Pod},
 };
 
+pub use self::repair::repair_standby;
 use self::{
     begin::{BeginOutcome, ChangeRequest},
     status::ChangeStatus,

@@ -4,13 +4,16 @@
 //! A PVC's replication state (`claim.data()`) may include a *standby copy*, a replica on a second node. *Promoting*
 //! that copy to primary uses the same cutover.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::AtomicU64,
+    time::{Duration, Instant},
+};
 
 use minipod_apiserver_storage::{Guard, error::ApiError, injected_bugs::Bug};
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{Hold, Role, copy_id},
+    claim_data::{DataRecord, Hold, Role, copy_id},
     claim_work::{CopyName, Work},
     claims,
     data_kinds::{self, Phase},
@@ -28,16 +31,12 @@ use super::{
 use crate::{
     Cluster,
     cluster::{POLL, backup_lock_names, pause_at_failpoint, uids},
-    decide::{
-        agenda::is_drained,
-        group::{ClaimGroup, has_standby},
-        images::wanted_by,
-        record,
-    },
+    decide::{agenda::is_drained, group::ClaimGroup, images::wanted_by, record},
     error::{JobError, JobResult},
     housekeeping,
     named_locks::NamedLockGuard,
     node_task::{NodeTask, unexpected_response},
+    standby,
 };
 
 /// How long backups are blocked while pods terminate. A tenant can make its pods take days.
@@ -109,6 +108,7 @@ impl Switch<'_> {
 
         let pods = self.stop_pods().await?;
         let _reading = self.wait_for_stopped_pods(reading).await?;
+        Box::pin(self.rescue_last_writes()).await?;
         if Bug::OldCopyDeletedEarly.is_injected() {
             self.delete_old_copies().await?;
         }
@@ -184,7 +184,7 @@ impl Switch<'_> {
     /// Brings the standby copies on the target up to date, and verifies them.
     async fn verify_standby_copies(&mut self) -> JobResult<()> {
         let Change { group, target, source, .. } = &mut *self.change;
-        let claims: Vec<Claim> = group.claims.iter().filter(|claim| has_standby(claim)).cloned().collect();
+        let claims: Vec<Claim> = group.claims.iter().filter(|claim| source.takes_standby(claim)).cloned().collect();
         if claims.is_empty() || self.verified_at.is_some_and(|time| time.elapsed() < VERIFICATION_LIFETIME) {
             return Ok(());
         }
@@ -274,6 +274,12 @@ impl Switch<'_> {
         let now = cluster.registry().now();
         let set = |_, claim: &mut Claim| {
             let data = claim.data();
+            if matches!(change.source, Source::Node(_))
+                && change.source.takes_standby(claim)
+                && data.is_standby_damaged()
+            {
+                return Err(JobError::wait(format!("the standby copy of claim {} is damaged", claim.name())));
+            }
             if data.hold.is_some() || data.last_epoch >= hold.epoch || claim.meta().deletion_timestamp.is_some() {
                 return Err(JobError::wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
             }
@@ -343,6 +349,30 @@ impl Switch<'_> {
         }
 
         Ok(reading.or_else(|| self.cluster.locks.try_take(backup_lock_names(&self.change.group.claims))))
+    }
+
+    /// A damaged volume can usually still send its latest changes. Its promotion then loses nothing, like a move.
+    async fn rescue_last_writes(&mut self) -> JobResult<()> {
+        let cluster = self.cluster;
+        let Change { group, target, source, ended, former, event, .. } = &mut *self.change;
+        let records = || group.claims.iter().map(|seen| Ok(cluster.claim(seen.namespace(), seen.name())?.data()));
+
+        let before = records().collect::<JobResult<Vec<_>>>()?;
+        let can_rescue = matches!(source, Source::Standby(_))
+            && ended.is_none()
+            && before.iter().any(|data| !data.volume_damage.is_empty())
+            && !before.iter().any(DataRecord::is_standby_damaged);
+        if !can_rescue || standby::round(cluster, group, target, &AtomicU64::default()).await.is_err() {
+            return Ok(());
+        }
+
+        let after = records().collect::<JobResult<Vec<_>>>()?;
+        *source = Source::Standby(after.into_iter().map(|data| data.standby.unwrap_or_default().snapshot).collect());
+        *former = Role::Replaced;
+        *event = ("Moved", format!("the standby copy on node {target} is now the claim's data: no write is missing"));
+        self.status.change(|progress| progress.data_time = None);
+
+        Ok(())
     }
 
     /// Asks the PVCs' node, because a force-deleted pod keeps running briefly without its object.

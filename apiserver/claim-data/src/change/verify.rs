@@ -1,8 +1,9 @@
 //! Verifies standby copies (PVC replicas on a second node) before they replace good data, and resends corrupt ones. The
 //! pods keep running.
 
-use std::sync::atomic::AtomicU64;
+use std::{sync::atomic::AtomicU64, time::Duration};
 
+use futures_util::future::join_all;
 use minipod_proto::{
     Kind, Resource,
     claim_data::Role,
@@ -13,12 +14,20 @@ use minipod_proto::{
 use crate::{
     Cluster,
     cluster::uids,
-    decide::{group::ClaimGroup, idle::supports_checks, record},
+    decide::{
+        group::ClaimGroup,
+        health::{forget_standby_health, record_standby_health, why_unfit_for_failover},
+        idle::supports_checks,
+        record,
+    },
     error::{JobError, JobErrorKind, JobResult},
     named_locks::NamedLockGuard,
     node_task::{NodeTask, unexpected_response},
     standby::{self, RoundScope},
 };
+
+/// How long a promotion, whose app is down, waits for the verification. The node finishes it afterwards.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Verifies the standby copies of a PVC group on node `target`.
 pub struct Verification<'a> {
@@ -54,6 +63,26 @@ impl Verification<'_> {
         if damaged.is_empty() { Ok(()) } else { self.replace(&damaged).await }
     }
 
+    /// Verifies copies that cannot be sent again, as far as time allows. Fails if an automatic failover would promote
+    /// a damaged one. Returns what the promotion's message must add.
+    pub async fn run_before_promotion(&self, is_automatic: bool) -> JobResult<&'static str> {
+        let Verification { cluster, group, target, .. } = *self;
+        let mut is_verified = false;
+        if supports_checks(cluster.cache(), target) {
+            let verifications = join_all(group.claims.iter().map(|claim| self.is_intact(claim)));
+            let results = tokio::time::timeout(PROMOTION_TIMEOUT, verifications).await;
+            is_verified = results.is_ok_and(|results| results.iter().all(Result::is_ok));
+        }
+
+        let present = group.claims.iter().map(|seen| cluster.claim(seen.namespace(), seen.name()));
+        match why_unfit_for_failover(&present.collect::<JobResult<Vec<Claim>>>()?) {
+            Some(refusal) if is_automatic => Err(JobError::fail(refusal)),
+            Some(_) => Ok("; the copy is damaged, and some files may be unreadable"),
+            None if is_verified => Ok(""),
+            None => Ok("; the promotion has not waited for a verification of the copy"),
+        }
+    }
+
     async fn acquire_lock(&self) -> Option<NamedLockGuard> {
         if self.holds_lock { None } else { Some(self.cluster.locks.take(uids(&self.group.claims)).await) }
     }
@@ -71,18 +100,28 @@ impl Verification<'_> {
     async fn find_damaged(&self) -> JobResult<Vec<Claim>> {
         let mut damaged = Vec::new();
         for claim in &self.group.claims {
-            // This reads all data, and so has no timeout.
-            let work = Work::VerifyStandby { claim: CopyName::of(claim) };
-            let mut agent = NodeTask::start(&self.cluster.tunnels, self.target, &work).await?;
-
-            match agent.next().await.map_err(|error| error.context("verify the standby copy"))? {
-                Some(Report::Verified { is_intact: true }) => {}
-                Some(Report::Verified { is_intact: false }) => damaged.push(claim.clone()),
-                _ => return Err(unexpected_response(self.target)),
+            if !self.is_intact(claim).await? {
+                damaged.push(claim.clone());
             }
         }
 
         Ok(damaged)
+    }
+
+    /// Verifies one copy, and records the result. This reads all data, and so has no timeout.
+    async fn is_intact(&self, claim: &Claim) -> JobResult<bool> {
+        let Verification { cluster, target, .. } = *self;
+        let work = Work::VerifyStandby { claim: CopyName::of(claim) };
+        let mut agent = NodeTask::start(&cluster.tunnels, target, &work).await?;
+
+        let report = agent.next().await.map_err(|error| error.context("verify the standby copy"))?;
+        let Some(Report::Verified { is_intact }) = report else { return Err(unexpected_response(target)) };
+
+        let intact_at = is_intact.then(|| cluster.registry().now());
+        let own = std::slice::from_ref(claim);
+        cluster.change_records(own, |data| record_standby_health(data, target, intact_at)).await?;
+
+        Ok(is_intact)
     }
 
     async fn replace(&self, damaged: &[Claim]) -> JobResult<()> {
@@ -109,6 +148,7 @@ impl Verification<'_> {
             let work = Work::Remove { present_epoch: Some(claim.epoch), claim, role: Role::Standby };
             NodeTask::ask(&cluster.tunnels, target, &work).await?;
         }
+        cluster.change_records(damaged, forget_standby_health).await?;
 
         standby::round(cluster, self.group, target, &AtomicU64::default()).await?;
         drop(guard);

@@ -17,12 +17,14 @@ use minipod_proto::{
     claims::Directory,
     data_kinds::{self, BackupDestination, BackupPlan, Phase, Progress, Typed},
     node_loss::is_marked_silent,
-    v1::{PersistentVolumeClaim as Claim, Time},
+    unwritable,
+    v1::{Node, PersistentVolumeClaim as Claim, Time},
 };
 use minipod_volume_binding::LEAVE_CLAIMS;
 use serde::de::IgnoredAny;
 
 use super::{
+    health::{node_to_repair, reports_health, standby_node},
     idle::may_be_idle,
     location::is_used,
     plan,
@@ -85,6 +87,10 @@ pub enum Action {
     /// Records when a standby copy was last current, once it stops qualifying as idle, without waiting for the next
     /// check.
     EndIdle,
+    /// Fetches the results of the nodes' verifications of a volume and its standby copy.
+    CheckHealth,
+    /// Replaces a damaged standby copy.
+    RepairStandby,
     /// Cleanup: releases a stale PVC lock, and retires (renames) or deletes spare copies.
     Tidy,
     /// Records events about writes that promotions have lost.
@@ -100,7 +106,7 @@ pub type ScheduledJob = (Job, i64);
 
 /// Whether the job can be cancelled at any point without side effects, and so needs no leadership until it finds work.
 pub fn is_read_only_check(action: Action) -> bool {
-    matches!(action, Action::Drain | Action::FailOver | Action::CheckIdle)
+    matches!(action, Action::Drain | Action::FailOver | Action::CheckIdle | Action::CheckHealth)
 }
 
 /// All jobs that the cluster's objects need, now or later.
@@ -195,6 +201,28 @@ pub fn is_reachable(view: &dyn ClusterView, node: &str) -> bool {
     view.get(Kind::Node, node).is_some_and(|it| it.as_node().is_some_and(|node| !is_marked_silent(node)))
 }
 
+/// Whether a node is reachable, and has not reported that it cannot write. Only then can it store or delete a copy.
+pub fn can_write(view: &dyn ClusterView, node: &str) -> bool {
+    is_reachable(view, node) && !has_failed_disk(view, node, |node| unwritable::of_node(node).is_some())
+}
+
+/// Whether the PVC's directory exists on a reachable node, and its disk has not failed.
+pub fn has_sound_directory(view: &dyn ClusterView, claim: &Claim) -> bool {
+    let name = claim.node().unwrap_or_default();
+    has_reachable_directory(view, claim)
+        && !has_failed_disk(view, name, |node| unwritable::of_claim(node, claim).is_some())
+}
+
+fn has_reachable_directory(view: &dyn ClusterView, claim: &Claim) -> bool {
+    matches!(claim.directory(), Directory::At(_))
+        && !claim.is_lost()
+        && claim.node().is_some_and(|node| is_reachable(view, node))
+}
+
+fn has_failed_disk(view: &dyn ClusterView, node: &str, is_failed: impl Fn(&Node) -> bool) -> bool {
+    view.get(Kind::Node, node).is_some_and(|stored| stored.as_node().is_some_and(is_failed))
+}
+
 /// Whether a node is cordoned, and its PVCs may follow their pods.
 pub fn is_drained(view: &dyn ClusterView, node: &str) -> bool {
     let node = view.get(Kind::Node, node).filter(|it| !it.meta().annotations.contains_key(LEAVE_CLAIMS));
@@ -212,21 +240,32 @@ fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, t
         return Vec::new();
     }
 
-    let has_directory = matches!(claim.directory(), Directory::At(_));
-    let has_live_directory =
-        has_directory && !claim.is_lost() && claim.node().is_some_and(|node| is_reachable(view, node));
-    let cleanup_ms =
-        data.spares.iter().filter_map(|spare| cleanup_at_ms(view, spare, has_live_directory, timers)).min();
+    let has_live_directory = has_sound_directory(view, claim);
+    // An old copy may have the files that a damaged volume has lost.
+    let is_intact = has_live_directory && data.volume_damage.is_empty();
+    let cleanup_ms = data.spares.iter().filter_map(|spare| cleanup_at_ms(view, spare, is_intact, timers)).min();
     let mut jobs = Vec::from_iter(cleanup_ms.map(|due_ms| (Action::Tidy, due_ms)));
     jobs.extend((!data.untold_losses.is_empty()).then_some((Action::TellLosses, 0)));
 
+    let mut nodes = claim.node().into_iter().chain(standby_node(&data));
+    if data.standby_policy().is_some() && nodes.any(|node| reports_health(view, node)) {
+        jobs.push((Action::CheckHealth, 0));
+    }
+    if has_live_directory && node_to_repair(&data).is_some_and(|node| can_write(view, node)) {
+        jobs.push((Action::RepairStandby, 0));
+    }
+
     if has_live_directory {
         jobs.extend(renew_at_ms(claim, &data, timers.now_ms).map(|due_ms| (Action::RenewStandby, due_ms)));
-        if data.policy.is_some_and(|policy| policy.move_on_drain) && is_drained(view, claim.node().unwrap_or_default())
-        {
-            jobs.push((Action::Drain, 0));
-        }
-    } else if data.fails_over() && data.standby.is_some() {
+    }
+
+    let node = claim.node().unwrap_or_default();
+    let moves_on_drain = data.policy.is_some_and(|policy| policy.move_on_drain);
+    if moves_on_drain && has_reachable_directory(view, claim) && is_drained(view, node) {
+        jobs.push((Action::Drain, 0));
+    }
+
+    if data.fails_over() && data.standby.is_some() && !(has_live_directory && can_write(view, node)) {
         jobs.push((Action::FailOver, 0));
     }
 
@@ -247,10 +286,10 @@ fn renew_at_ms(claim: &Claim, data: &DataRecord, now_ms: i64) -> Option<i64> {
 
 /// When a spare copy is due for its next cleanup step. `has_live_directory`: the PVC's own directory is known to exist.
 pub fn cleanup_at_ms(view: &dyn ClusterView, spare: &Spare, has_live_directory: bool, timers: Timers) -> Option<i64> {
-    let is_node_reachable = is_reachable(view, &spare.node);
-    if is_node_reachable && needs_retiring(spare) {
+    let is_node_usable = can_write(view, &spare.node);
+    if is_node_usable && needs_retiring(spare) {
         return Some(0);
     }
-    let can_remove = is_node_reachable || view.get(Kind::Node, &spare.node).is_none();
+    let can_remove = is_node_usable || view.get(Kind::Node, &spare.node).is_none();
     next_step_ms(spare, timers).filter(|_| can_remove && (has_live_directory || !may_be_only_remaining_copy(spare)))
 }

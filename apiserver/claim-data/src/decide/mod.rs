@@ -3,16 +3,17 @@
 
 pub mod agenda;
 pub mod author;
-pub mod backup_nodes;
 pub mod content;
 pub mod disk;
 pub mod fencing;
 pub mod group;
+pub mod health;
 pub mod host_paths;
 pub mod idle;
 pub mod images;
 pub mod import;
 pub mod location;
+pub mod ownership;
 pub mod plan;
 pub mod record;
 pub mod restore;

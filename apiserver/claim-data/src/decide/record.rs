@@ -11,6 +11,8 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
+use super::health::{forget_standby_health, standby_node};
+
 /// Maximum number of replaced copies that a PVC keeps after a change. No quota counts them.
 const MAX_REPLACED: usize = 2;
 /// A spare copy's retention time is counted down in steps of this length. A restart or a clock jump restarts the step.
@@ -136,6 +138,10 @@ pub fn is_expired(spare: &Spare) -> bool {
 
 /// Records a complete standby copy. A previous one on another node becomes a spare.
 pub fn renew_standby(data: &mut DataRecord, copy: &Standby, now: Time) {
+    if standby_node(data) != Some(&copy.node) {
+        forget_standby_health(data);
+    }
+
     let epoch = data.epoch;
     data.spares.retain(|it| !(it.role == Role::Standby && it.node == copy.node && it.epoch == epoch));
     if let Some(former) = data.standby.replace(copy.clone()).filter(|former| former.node != copy.node) {
@@ -158,6 +164,7 @@ pub fn has_standby_disk(data: &DataRecord, node: &str) -> bool {
 pub fn withdraw_standby(data: &mut DataRecord, node: &str, now: Time) {
     if data.standby.take_if(|copy| copy.node == node).is_some() {
         data.standby_idle = false;
+        data.standby_verified_at = None;
     }
 
     announce_copy(data, node, Role::Standby, now);
@@ -177,6 +184,14 @@ pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
                 ..spare(node, data.epoch, former, seconds, now)
             });
         }
+
+        // The node's own report replaces this message.
+        data.volume_damage = if takes_standby && data.is_standby_damaged() {
+            "the standby copy was damaged when it was promoted".to_owned()
+        } else {
+            String::new()
+        };
+        forget_standby_health(data);
 
         if let Some(standby) = data.standby.take().filter(|_| !takes_standby) {
             data.add_spare(spare(&standby.node, data.epoch, Role::Standby, Some(KEEP_SECONDS), now));

@@ -22,6 +22,7 @@ pub struct Volume<'a> {
     used_bytes: Option<u64>,
     /// False if the volume may use more than `used_bytes`.
     measurement_complete: bool,
+    damage: Option<String>,
     standby_wanted: bool,
     standby: Option<Standby>,
     last_backup: Option<LastBackup>,
@@ -35,6 +36,8 @@ struct Standby {
     synced_at: Time,
     /// Whether the volume has been idle since then.
     current: bool,
+    damaged: bool,
+    verified_at: Option<Time>,
 }
 
 #[derive(Serialize)]
@@ -62,11 +65,14 @@ fn volume<'a>(claim: &'a PersistentVolumeClaim, measured: Option<&Measured>) -> 
         capacity_bytes: claim.capacity().is_some().then(|| claim.capacity_bytes()),
         used_bytes: measured.map(|measured| measured.bytes),
         measurement_complete: measured.is_some_and(|measured| measured.is_complete),
+        damage: non_empty(&data.volume_damage).map(str::to_owned),
         standby_wanted: data.standby_policy().is_some(),
         standby: data.standby.as_ref().map(|standby| Standby {
             node: standby.node.clone(),
             synced_at: Time::from_unix_ms(standby.time_ms()),
             current: data.standby_idle,
+            damaged: data.is_standby_damaged(),
+            verified_at: data.standby_verified_at,
         }),
         last_backup: data.backup.clone(),
         spare_copies: spares

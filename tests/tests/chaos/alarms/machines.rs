@@ -8,6 +8,7 @@ use minipod_clock::SHIFTS_VARIABLE;
 use super::UNTIL_END;
 use super::app::{AGENT, App};
 use super::round::Round;
+use crate::claims::failing_disks::give_failing_disks;
 use crate::disruptions::Disruption;
 use crate::faults::{certificates, disks};
 use crate::network::Direction;
@@ -56,6 +57,19 @@ pub async fn break_each_node(run: &mut Run) {
     // Notifications about one kind back off. When an alert of another kind resolves, its notification also carries the
     // last resolved node alerts.
     shift_clock(&shifts, 0);
+    round.until_ended(run).await;
+}
+
+/// The node is not ready either, but that must not raise a second alert.
+pub async fn break_disk(run: &mut Run) {
+    let node = "node-b".to_owned();
+    give_failing_disks(run, std::slice::from_ref(&node));
+    AGENT.start(run).await;
+
+    let round = Round::begin(run, "read-only-disk").await;
+    run.inject(&Disruption::ReadOnlyDisk(node));
+    round.until_firing(run, Duration::from_secs(30)).await;
+    run.heal();
     round.until_ended(run).await;
 }
 

@@ -96,6 +96,11 @@ mod long {
     }
 
     #[test]
+    fn a_read_only_disk_raises_an_alert() {
+        passes("a_read_only_disk_raises_an_alert", &ONE_SERVER, machines::break_disk);
+    }
+
+    #[test]
     fn broken_apps_raise_alerts() {
         passes("broken_apps_raise_alerts", &ONE_SERVER, work::break_apps);
     }

@@ -5,6 +5,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `moves.rs`, `backups.rs`, `promotions.rs` | the rounds; `backups.rs` checks that backups restore (L) |
+//! | `failing_disks.rs` | the rounds in which a disk turns read-only or loses its page cache |
 //! | `victims.rs` | the disruptions, with `disk.rs` |
 //! | `operations.rs`, `steps.rs` | start operations, and pause them at a step |
 //! | `writers.rs` | the PVCs and their pods, which run `writer.sh` |
@@ -14,6 +15,7 @@
 pub mod backups;
 mod copies;
 mod disk;
+pub mod failing_disks;
 pub mod moves;
 mod operations;
 pub mod promotions;

@@ -24,7 +24,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
 }
 
 /// Each round moves all volumes to the next node. Later rounds encounter the copies that earlier ones left behind.
-async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
+pub(super) async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
     let first_node = run.nodes[0].clone();
     let writers = Writers::start(run, claims, &first_node).await;
     for (round, &victim) in victims.iter().enumerate() {

@@ -65,12 +65,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
 
         moves::move_volumes_to(run, &writers.claims, &route.receiver).await;
         writers.until_all_write(run, &route.receiver).await;
-        for claim in &writers.claims {
-            let has_lost = writers.history(claim, |history| history.announced_ms.take().is_none());
-            if let Some(loss) = writers.history(claim, |history| history.losses.last().cloned()).filter(|_| has_lost) {
-                until_reported(run, claim, &loss).await;
-            }
-        }
+        until_losses_reported(run, &writers).await;
     }
 
     writers.remove(run).await;
@@ -79,25 +74,42 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
 /// Cuts off the sender once all PVCs have a standby copy. Its pods keep writing. The copy's timestamp, recorded in each
 /// PVC, determines which writes a promotion may lose.
 async fn lose_sender(run: &Run, writers: &Writers, route: &Route) {
-    let began_ms = now_ms();
-    let time_of_copy = async |claim: &Claim| {
-        wait::until(&format!("a new standby copy of {}", claim.name), || async {
-            let data = claim.read(run).await.data();
-            let copy = data.standby.as_ref().filter(|copy| copy.node == route.receiver && copy.time_ms() > began_ms);
-            copy.map(|copy| copy.time_ms()).ok_or_else(|| format!("{data:?}"))
-        })
-        .await
-    };
-    for claim in &writers.claims {
-        time_of_copy(claim).await;
-    }
+    until_new_copies(run, &writers.claims, &route.receiver).await;
 
     run.journal.note(format_args!("STRIKE {} is cut off", route.sender));
     run.cluster.cut_link(&route.sender, true);
     until_node_unreachable(run, &route.sender).await;
-    for claim in &writers.claims {
-        let time_ms = time_of_copy(claim).await;
+    announce_standby_times(run, writers, &writers.claims).await;
+}
+
+/// Waits until `node` has a standby copy of each PVC with all writes so far.
+pub(super) async fn until_new_copies(run: &Run, claims: &[Claim], node: &str) {
+    let began_ms = now_ms();
+    for claim in claims {
+        wait::until(&format!("a new standby copy of {}", claim.name), || async {
+            let data = claim.read(run).await.data();
+            let is_new = data.standby.as_ref().is_some_and(|copy| copy.node == node && copy.time_ms() > began_ms);
+            if is_new { Ok(()) } else { Err(format!("{data:?}")) }
+        })
+        .await;
+    }
+}
+
+/// Allows each PVC to lose the writes after the recorded time of its standby copy, once.
+pub(super) async fn announce_standby_times(run: &Run, writers: &Writers, claims: &[Claim]) {
+    for claim in claims {
+        let time_ms = claim.read(run).await.data().standby.expect("a standby copy").time_ms();
         writers.history(claim, |history| history.announced_ms = Some(time_ms));
+    }
+}
+
+/// Waits for an event about each announced loss that has happened, and allows no further one.
+pub(super) async fn until_losses_reported(run: &Run, writers: &Writers) {
+    for claim in &writers.claims {
+        let has_lost = writers.history(claim, |history| history.announced_ms.take().is_none());
+        if has_lost && let Some(loss) = writers.history(claim, |history| history.losses.last().cloned()) {
+            until_reported(run, claim, &loss).await;
+        }
     }
 }
 

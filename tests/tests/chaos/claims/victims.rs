@@ -26,6 +26,9 @@ pub enum Victim {
     ReceiverAgent,
     SenderPower,
     ReceiverPower,
+    /// Unlike `SenderPower`, this loses the page cache. The node needs a failing disk.
+    SenderPowerCut,
+    ReceiverPowerCut,
     SenderLink,
     ReceiverLink,
     SenderDisk,
@@ -120,6 +123,8 @@ impl Route {
             Victim::ReceiverAgent => Disruption::Kill(self.receiver.clone()),
             Victim::SenderPower => Disruption::PowerOff(self.sender.clone()),
             Victim::ReceiverPower => Disruption::PowerOff(self.receiver.clone()),
+            Victim::SenderPowerCut => Disruption::PowerCut(self.sender.clone()),
+            Victim::ReceiverPowerCut => Disruption::PowerCut(self.receiver.clone()),
             Victim::SenderLink => Disruption::Cut(self.sender.clone()),
             Victim::ReceiverLink => Disruption::Cut(self.receiver.clone()),
             Victim::Leader => Disruption::Kill(stops.leader(run)),

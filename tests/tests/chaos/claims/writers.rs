@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use minipod_client::DeleteOptions;
 use minipod_proto::v1::{PersistentVolumeClaim, Time};
 use minipod_proto::{Kind, Resource, claims};
+use minipod_tests::failing_disk::FailingDisk;
 use minipod_tests::wait;
 
 use super::copies::{self, Ballast};
@@ -136,13 +137,21 @@ impl Evidence {
     }
 
     /// Invariant K: some disk holds a complete copy with the last write. The same holds for any writes that the volume
-    /// has lost.
+    /// has lost. A failed disk is searched after its reboot.
     fn is_kept(&self, claim: &str, history: &WriteHistory) -> Result<(), String> {
         let places = || copies::places(&self.node_dirs, &self.uids[claim]);
         let is_found =
             |write| (0..SEARCHES).any(|_| places().iter().any(|path| self.ballast.has_complete_copy_at(path, write)));
+        let has_failed_disk = || self.node_dirs.iter().any(|dir| FailingDisk::has_failed(dir));
+        if has_failed_disk() {
+            return Ok(());
+        }
+
         let mut wanted = history.losses.iter().map(|loss| &loss.last).chain(history.last_write());
         let Some(Write { number, run, .. }) = wanted.find(|write| !is_found(*write)) else { return Ok(()) };
+        if has_failed_disk() {
+            return Ok(());
+        }
         Err(format!("K: no complete copy with line {number} of {run} is left in {:?}", places()))
     }
 }
@@ -159,6 +168,9 @@ impl Writers {
         let dir = run.slot().data().join("witness");
         fs::create_dir(&dir).expect("created");
         fs::write(dir.join("writer.sh"), include_str!("writer.sh")).expect("written");
+        if !run.failing_disks.is_empty() {
+            fs::write(dir.join("sync"), "").expect("written");
+        }
         let ballast = Ballast::create(&dir, &mut run.rng);
         let classes = [Class::Plain, Class::Standby, Class::Automatic].map(Class::manifest);
         let objects = claims.iter().map(|claim| claim.manifest(node, &dir, run.rng.bool()));

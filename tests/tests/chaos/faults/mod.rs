@@ -81,6 +81,8 @@ faults! {
     f40_faults_during_promotions: claims::promotions::disrupt_each_step, TWO_NODES;
     f41_full_disks_during_copies: claims::full_disks, ONE_SERVER;
     f42_faults_behind_the_gateway: gateway::disrupt_under_load, Setup { schedulers: 1, slowness: 4, ..USUAL };
+    f45_read_only_disk: claims::failing_disks::read_only_disk, ONE_SERVER;
+    f46_power_cuts_lose_the_page_cache: claims::failing_disks::power_cuts, ONE_SERVER;
     #[ignore = "takes ten minutes: cargo xtask chaos outage"]
     outage: long_outage, USUAL;
 }
