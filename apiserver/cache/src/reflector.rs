@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use minipod_apiserver_storage::{PREFIX, Storage, StoreError};
+use minipod_apiserver_storage::{PREFIX, Storage, StoreError, timelines::Continuity};
 use minipod_component_base::{backoff::Backoff, shutdown::Shutdown};
 
 use crate::{Cache, listing::ListDecoder};
@@ -41,9 +41,19 @@ pub async fn sync_with_store(cache: Arc<Cache>, storage: Storage, shutdown: Shut
 async fn run(cache: &Cache, storage: &Storage) {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
     let mut needs_list = true;
+    let mut was_out_of_contact = true;
     let mut keys = storage.keys().subscribe();
     loop {
-        let done = if needs_list {
+        let done = if was_out_of_contact {
+            match resume_contact(cache, storage).await {
+                Ok(is_cache_valid) => {
+                    was_out_of_contact = false;
+                    needs_list |= !is_cache_valid;
+                    continue;
+                }
+                Err(error) => Err(error),
+            }
+        } else if needs_list {
             keys.mark_unchanged();
             list(cache, storage).await
         } else {
@@ -72,10 +82,21 @@ async fn run(cache: &Cache, storage: &Storage) {
                     tracing::warn!(%error, "the datastore's changes cannot be followed; trying again");
                 }
                 cache.set_sync_error(Some(error.to_string()));
+                was_out_of_contact = true;
                 tokio::time::sleep(backoff.next_wait()).await;
             }
         }
     }
+}
+
+/// Begins a new timeline, because the datastore may have been exchanged while this server did not watch it. Returns
+/// whether the datastore still has everything that is in the cache.
+async fn resume_contact(cache: &Cache, storage: &Storage) -> Result<bool, StoreError> {
+    storage.cluster().await?;
+    let history = storage.history().await?;
+    storage.begin_timeline(&history).await;
+
+    Ok(cache.position().is_none_or(|cached| history.continuity(&cached) == Continuity::Continues))
 }
 
 async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {

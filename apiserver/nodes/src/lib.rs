@@ -11,6 +11,7 @@
 //! | [`labels`], [`duplicates`] | reject reserved labels, and a second machine with the same node name |
 //! | [`copies`] | recognizes such a machine as a running copy of the node, and reports it |
 //! | [`other_cluster`] | detects a node whose pods belong to another cluster |
+//! | `history` | detects a datastore that lacks changes that a node has seen |
 //! | [`control_plane`] | labels the nodes that run API servers |
 //! | [`peers`], [`encryption_stage`] | WireGuard peers, and the rollout of encryption between nodes |
 //!
@@ -47,6 +48,7 @@ pub mod duplicates;
 pub mod encryption_stage;
 mod extended_resources;
 pub mod gateway;
+mod history;
 pub mod image_queries;
 mod image_table;
 pub mod labels;

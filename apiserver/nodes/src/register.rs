@@ -19,9 +19,9 @@ use minipod_apiserver_write::{
 };
 use minipod_proto::{
     Kind, Resource,
-    conditions::{OTHER_CLUSTER, OUTSIDE_OF_RANGE, of_other_cluster},
+    conditions::{DATASTORE_WENT_BACK, OTHER_CLUSTER, OUTSIDE_OF_RANGE, of_other_cluster, went_back},
     error_reason::ErrorReason,
-    v1::{EncryptionStage, Node, NodeStatus, Object, RegisterRequest, RegisterResponse, Time},
+    v1::{EncryptionStage, HistoryPosition, Node, NodeStatus, Object, RegisterRequest, RegisterResponse, Time},
 };
 
 use crate::{
@@ -31,6 +31,7 @@ use crate::{
     copies::{Applicant, CopyTracker, Evidence},
     duplicates::{self, AgentContact},
     encryption_stage,
+    history::HistoryCheck,
     other_cluster::is_of_other_cluster,
     outage, peers,
     pressure::sync_pressure_taints,
@@ -40,6 +41,15 @@ use crate::{
 
 /// Maximum number of attempts to claim a range while other nodes register at the same time.
 const ATTEMPTS: u32 = 64;
+
+/// Why a node must not follow this API server's datastore.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Mismatch<'a> {
+    /// The node's pods belong to another cluster.
+    OtherCluster,
+    /// The datastore lacks changes up to this position, which the node has seen.
+    WentBack(&'a HistoryPosition),
+}
 
 /// Registers nodes. `chain` admits, validates and stores writes, and `sessions` tracks the agents' control streams.
 pub struct Registrar {
@@ -99,14 +109,17 @@ impl Registrar {
             )));
         }
 
-        let (node, is_of_other_cluster) =
-            self.create_or_refresh(&name, &request, source, cluster.as_deref(), cidr).await?;
+        let cluster_id = cluster.clone().unwrap_or_default();
+        let history = HistoryCheck::run(&self.registry, &cluster_id, request.history.as_ref()).await?;
+
+        let (node, mismatch) =
+            self.create_or_refresh(&name, &request, source, (cluster.as_deref(), &history), cidr).await?;
         let node = Node::try_from(node)
             .map_err(|_| ApiError::Unavailable("the datastore holds no node under the node's key".into()))?;
 
         // A restored datastore may predate network encryption. A node's report must not advance the cluster's
         // encryption stage (the phase of its WireGuard rollout).
-        if stage == EncryptionStage::Off && submitted.encryption_stage().sends_encrypted() && !is_of_other_cluster {
+        if stage == EncryptionStage::Off && submitted.encryption_stage().sends_encrypted() && mismatch.is_none() {
             let message = "the node has encrypted its packets, and now follows the cluster's stage Off; to encrypt \
                            again: minictl network encrypt";
             self.chain.recorder.of_node(node.meta(), ("Warning", "EncryptionOff", message.to_owned()));
@@ -119,23 +132,25 @@ impl Registrar {
             pod_cidr,
             heartbeat_interval_ms: self.heartbeat_interval_ms,
             cluster_cidr: cidr.to_string(),
-            cluster_id: cluster.unwrap_or_default(),
-            is_of_other_cluster,
+            cluster_id,
+            is_of_other_cluster: mismatch == Some(Mismatch::OtherCluster),
+            has_lost_history: matches!(mismatch, Some(Mismatch::WentBack(_))),
+            history: history.position,
             encryption: stage.into(),
         })
     }
 
-    /// Creates or refreshes the Node object. Returns it, and whether the node's pods belong to another cluster. The
+    /// Creates or refreshes the Node object. Returns it, and why the node must not follow this datastore. The
     /// node gets its former range back, unless another node has that range. So pods keep their addresses after the
     /// datastore was lost or restored.
-    async fn create_or_refresh(
+    async fn create_or_refresh<'a>(
         &self,
         name: &str,
         request: &RegisterRequest,
         source: Option<IpAddr>,
-        cluster: Option<&str>,
+        (cluster, history): (Option<&str>, &'a HistoryCheck),
         cidr: ClusterCidr,
-    ) -> Result<(Object, bool), ApiError> {
+    ) -> Result<(Object, Option<Mismatch<'a>>), ApiError> {
         let previous_index = cidr.index(&request.pod_cidr);
         for _ in 0..ATTEMPTS {
             let existing = self.registry.read(Kind::Node, name).await?;
@@ -147,23 +162,28 @@ impl Registrar {
 
             self.sessions.record_contact(name);
             self.copies.record_acceptance(name, &Applicant::of(request));
-            let is_other = is_of_other_cluster(cluster, stored, request);
-            let mut submitted = node_from_request(request, is_other, self.registry.now());
+            let mismatch = if is_of_other_cluster(cluster, stored, request) {
+                Some(Mismatch::OtherCluster)
+            } else {
+                history.lost_position(stored).map(Mismatch::WentBack)
+            };
+
+            let mut submitted = node_from_request(request, mismatch, self.registry.now());
             peers::record_registration(&mut submitted, stored, source, &self.sessions.running_servers());
             if let Some(node) = stored.filter(|node| !node.spec().pod_cidr.is_empty()) {
-                return Ok((self.refresh(name, &submitted, &node.spec().pod_cidr).await?, is_other));
+                return Ok((self.refresh(name, &submitted, &node.spec().pod_cidr).await?, mismatch));
             }
 
             let (range, claim) = self.claim_range(cidr, name, previous_index).await?;
             if existing.is_some() {
-                return Ok((self.refresh(name, &submitted, &range).await?, is_other));
+                return Ok((self.refresh(name, &submitted, &range).await?, mismatch));
             }
 
             match self.create(&submitted, &range, claim).await {
                 // Another call has created the node first, or another node has taken over the range because this node
                 // did not exist yet.
                 Err(ApiError::Exists { .. } | ApiError::Stale { .. }) => self.ranges.forget(),
-                done => return Ok((done?, is_other)),
+                done => return Ok((done?, mismatch)),
             }
         }
 
@@ -387,17 +407,21 @@ fn mark_if_outside(node: &mut Node, pods: ClusterCidr) {
     }
 }
 
-/// The node as its agent describes it, with the agent's id. With `is_other`, the node's pods belong to another cluster.
-/// The agent cannot know that yet, so this function marks the node as not ready.
-fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> Node {
+/// The node as its agent describes it, with the agent's id. The agent cannot know of a mismatch yet, so this
+/// function marks the node as not ready then.
+fn node_from_request(request: &RegisterRequest, mismatch: Option<Mismatch<'_>>, now: Time) -> Node {
     let mut node = request.node.clone().unwrap_or_default();
     crate::extended_resources::mark(&mut node);
     if !request.agent_id.is_empty() {
         node.meta_mut().annotations.insert(duplicates::AGENT.to_owned(), request.agent_id.clone());
     }
-    if is_other {
-        let message = of_other_cluster(&node.meta().name);
-        node.status_mut().set_condition("Ready", "False", OTHER_CLUSTER, &message, now);
+
+    if let Some(mismatch) = mismatch {
+        let (reason, message) = match mismatch {
+            Mismatch::OtherCluster => (OTHER_CLUSTER, of_other_cluster(node.name())),
+            Mismatch::WentBack(seen) => (DATASTORE_WENT_BACK, went_back(node.name(), seen, &[])),
+        };
+        node.status_mut().set_condition("Ready", "False", reason, &message, now);
     }
 
     node

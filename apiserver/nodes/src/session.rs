@@ -58,6 +58,7 @@ use tonic::Status;
 use crate::{
     RouteTable, RouteTables,
     gateway::{AgentGateway, GatewayTables},
+    history::AgentPosition,
     image_table::AgentImages,
     lease::LeaseRenewals,
     network::{AgentRules, RuleTables},
@@ -135,7 +136,7 @@ pub async fn open(
     mut inbound: InboundStream,
     is_node: bool,
 ) -> Result<MessageStream, ApiError> {
-    let hello = read_hello(&mut inbound).await?;
+    let mut hello = read_hello(&mut inbound).await?;
     let node = keys::object_key(Kind::Node, "", &hello.node)?;
 
     // The session first sends a snapshot: the list of all pods of the node. The agent stops every pod that is not in
@@ -143,6 +144,8 @@ pub async fn open(
     let revision = shared.registry.storage.revision().await?;
     shared.registry.cache.wait_for_revision(revision).await?;
 
+    let position =
+        hello.history.take().map(|registered| AgentPosition::new(&shared.registry, registered)).transpose()?;
     let revoked_before_us = is_node.then(|| shared.registry.cache.revoked_before_us(&node));
     if !shared.registry.cache.has(Kind::Node, &node) {
         return Err(ApiError::Precondition(format!("node {node} is not registered; call Register first")));
@@ -156,7 +159,7 @@ pub async fn open(
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
 
     let (out, receiver) = mpsc::channel(MAX_QUEUED_MESSAGES);
-    tokio::spawn(run(shared, slot, guard, inbound, pods, out, hello));
+    tokio::spawn(run(shared, slot, guard, inbound, pods, out, (hello, position)));
     Ok(ReceiverStream::new(receiver))
 }
 
@@ -200,7 +203,7 @@ async fn run(
     inbound: InboundStream,
     pods: Subscription,
     out: MessageSender,
-    hello: AgentHello,
+    (hello, position): (AgentHello, Option<AgentPosition>),
 ) {
     let node = slot.node.clone();
     // This fails only during shutdown.
@@ -235,6 +238,7 @@ async fn run(
         out: &out,
         has_sent_snapshot: AtomicBool::new(false),
         knows_additions: hello.knows_additions,
+        position: position.as_ref(),
     };
 
     let superseded_elsewhere = async {
@@ -276,6 +280,10 @@ async fn run(
     let delete_record = KeyWrite::Delete(guard.key.clone());
     if let Err(error) = shared.registry.storage.txn(vec![guard], vec![delete_record]).await {
         tracing::debug!(node, %error, "the session's end is not written");
+    }
+
+    if let Some(position) = &position {
+        Box::pin(position.end_timeline(&shared.registry)).await;
     }
 }
 
@@ -321,6 +329,8 @@ struct Session<'a> {
     has_sent_snapshot: AtomicBool,
     /// Whether the agent supports the pod field `spec.additions`.
     knows_additions: bool,
+    /// `None` if the agent does not follow the datastore's history.
+    position: Option<&'a AgentPosition>,
 }
 
 impl Session<'_> {
@@ -395,9 +405,18 @@ impl Session<'_> {
 
         if self.has_sent_snapshot.load(Relaxed) {
             let _ = self.out.try_send(Ok(EncodedMessage::Plain(echo)));
+            if let Ok(permit) = self.out.try_reserve()
+                && let Some(position) = self.new_position()
+            {
+                permit.send(Ok(position));
+            }
         } else {
             let _ = self.control.try_send(echo);
         }
+    }
+
+    fn new_position(&self) -> Option<EncodedMessage> {
+        self.position?.advance(&self.shared.registry)
     }
 
     /// Sends the node routes, Services and NetworkPolicies, then the snapshot of the node's pods, and then all changes.
@@ -597,8 +616,11 @@ impl Session<'_> {
         self.sent_revision.send_replace(deliveries.last().map_or(0, |last| last.revision));
 
         let origins_message = origins.and_then(|origins| origins.before(&deliveries, is_snapshot));
+        let has_new_pod = deliveries.iter().any(|delivery| delivery.kind == Type::Added);
+        let position_message = if has_new_pod { self.new_position() } else { None };
+
         let mut messages = pod_messages(sources, deliveries, is_snapshot)?;
-        messages.splice(..0, origins_message);
+        messages.splice(..0, position_message.into_iter().chain(origins_message));
 
         Ok(if self.knows_additions { messages } else { messages.into_iter().map(pod_compat::convert).collect() })
     }

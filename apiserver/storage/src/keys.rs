@@ -22,6 +22,9 @@ pub const SETTINGS: &str = "/minipod/settings";
 /// older API servers would drop it from that record.
 pub const ENCRYPTION_STAGE: &str = "/minipod/network/stage";
 
+/// Key that identifies the datastore's history, see [`crate::timelines`].
+pub const TIMELINES: &str = "/minipod/history/timelines";
+
 /// Every transaction that creates a VolumeAttachment compares and writes this key, which serializes them. Its value is
 /// empty.
 pub const ATTACHMENTS: &str = "/minipod/attachments";
@@ -53,6 +56,8 @@ pub enum ParsedKey<'a> {
     Leader,
     /// The rollout stage of node-to-node encryption.
     EncryptionStage,
+    /// The timelines of the datastore's history.
+    Timelines,
     /// A key that this version does not know.
     Unknown,
 }
@@ -198,6 +203,7 @@ pub fn parse(key: &[u8]) -> ParsedKey<'_> {
         "rules" if rest == "announced" => ParsedKey::RegisteredRules,
         "controllers" if rest == "leader" => ParsedKey::Leader,
         "network" if rest == "stage" => ParsedKey::EncryptionStage,
+        "history" if rest == "timelines" => ParsedKey::Timelines,
         "turns" => ParsedKey::ConflictKey(rest),
         DOCUMENTS => {
             let Some((group, (plural, key))) =
@@ -354,6 +360,7 @@ mod tests {
         assert_eq!(parse(&registered_rules()), ParsedKey::RegisteredRules);
         assert_eq!(parse(&conflict_key(7)), ParsedKey::ConflictKey("07"));
         assert_eq!(parse(ENCRYPTION_STAGE.as_bytes()), ParsedKey::EncryptionStage);
+        assert_eq!(parse(TIMELINES.as_bytes()), ParsedKey::Timelines);
         assert_eq!(parse(b"/minipod/rules/else"), ParsedKey::Unknown);
         assert_eq!(parse(b"/minipod/widgets/a"), ParsedKey::Unknown);
         assert_eq!(parse(b"/minipod/"), ParsedKey::Unknown);

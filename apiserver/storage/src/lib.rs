@@ -13,6 +13,7 @@
 //! | `encryption` | encryption of Secrets at rest |
 //! | `endpoints`, `etcd_access` | connections, failover, TLS and authentication |
 //! | `cluster` | the cluster id, which detects a replaced datastore |
+//! | `timelines` | identifies the history, which detects a datastore that has gone back in time |
 //! | `space` | rejects new objects when the quota is nearly used up |
 //! | `error`, `store_error` | API errors and datastore errors |
 //! | `injected_bugs` | deliberate bugs that the chaos tests must detect |
@@ -29,6 +30,7 @@ pub mod keys;
 pub mod ledger;
 pub mod space;
 mod store_error;
+pub mod timelines;
 mod transaction;
 mod watch;
 
@@ -99,6 +101,8 @@ pub struct Storage {
     max_ops: usize,
     /// The id of the cluster that the datastore held at the first call of [`Storage::cluster`].
     cluster: Arc<OnceLock<String>>,
+    /// See [`Storage::end_timeline`].
+    ending_timeline: Arc<tokio::sync::Mutex<()>>,
     /// The encryption keys for Secrets.
     keys: SharedKeyring,
 }
@@ -125,6 +129,7 @@ impl Storage {
             embedded: None,
             max_ops: max_ops.max(2),
             cluster: Arc::default(),
+            ending_timeline: Arc::default(),
             keys: SharedKeyring::default(),
         }
     }

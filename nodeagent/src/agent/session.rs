@@ -5,8 +5,10 @@
 //! permission to run until a deadline), and the configuration of the ingress gateway and of virtual IPs (moving
 //! addresses in the API).
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use minipod_clock::Timers;
 use minipod_proto::Resource;
@@ -20,8 +22,10 @@ use minipod_proto::v1::{
 use tokio::task::spawn_blocking;
 
 use super::Agent;
+use crate::api::history::Urgency;
 use crate::api::routes::{other_node, peer};
 use crate::api::session::SessionHandler;
+use crate::manifest::Uid;
 use crate::manifest::sidecars::use_versioned_names;
 use crate::net::encryption::Stage;
 use crate::node::network::{OtherNodes, PodCidrs};
@@ -45,6 +49,7 @@ impl SessionHandler for Agent {
             node_uid: own.node_uid,
             agent_id: self.starts.current.clone(),
             former_agents: self.starts.former.clone(),
+            history: self.sessions.cluster.history.position(),
         }
     }
 
@@ -83,12 +88,15 @@ impl SessionHandler for Agent {
             self.host.node.report_changed_status();
         } else {
             self.host.images.end_session();
+            self.sessions.cluster.history.hasten(Urgency::Important);
+            self.save_history_if_due();
         }
         self.is_connected.store(is_connected, Ordering::Relaxed);
         self.update_metrics();
     }
 
     async fn receive(&self, server: &str, message: ServerMessage) {
+        let is_rejected = self.sessions.cluster.mismatch().is_some();
         match message.message {
             Some(Message::OpenStream(open)) => self.streams.open(server, open),
             Some(Message::NodeDeleted(deleted)) => tracing::warn!(
@@ -96,9 +104,12 @@ impl SessionHandler for Agent {
                 pods_removed_after_s = deleted.pods_removed_after_seconds,
                 "this machine's Node object was deleted, and its pods are removed: restart this agent if the machine is to stay in the cluster"
             ),
-            // An API server of another cluster knows neither this node's pods nor all nodes that they talk to, so the
-            // agent ignores all other messages from such a server.
-            _ if self.sessions.cluster.is_connected_to_other_cluster() => {}
+            Some(Message::LeaseGrant(grant)) => self.host.leases.apply_grant(&grant),
+            // The wrong datastore knows neither all of this node's pods nor all nodes that they talk to, so the agent
+            // obeys no other message from its API server.
+            Some(Message::Snapshot(list)) if is_rejected => self.report_lost_pods(&list.items),
+            _ if is_rejected => {}
+            Some(Message::History(position)) => self.sessions.cluster.history.advance(position),
             Some(Message::Snapshot(list)) => self.apply_snapshot(list.items).await,
             Some(Message::PodUpsert(pod)) => self.apply_pod(pod).await,
             Some(Message::ConfigMap(map)) => {
@@ -124,7 +135,6 @@ impl SessionHandler for Agent {
                 self.host.retained_logs.forget_origin(&gone.uid);
                 self.pods.remove(&gone);
             }
-            Some(Message::LeaseGrant(grant)) => self.host.leases.apply_grant(&grant),
             Some(Message::PodStatusAck(ack)) => self.handle_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
             Some(Message::NetworkRules(mut rules)) => {
@@ -177,6 +187,7 @@ impl SessionHandler for Agent {
     }
 
     fn heartbeat(&self) {
+        self.save_history_if_due();
         self.streams.pages.close_unused_files();
         // Pod operations leave freed memory in the allocator. After such work the agent returns that memory to the
         // kernel, at most once per node status refresh.
@@ -191,6 +202,25 @@ impl Agent {
     fn update_metrics(&self) {
         let is_connected = self.is_connected.load(Ordering::Relaxed);
         self.host.metrics.set_gauges(self.pods.count(), is_connected, self.host.outbox.waiting());
+    }
+
+    fn save_history_if_due(&self) {
+        let cluster = Arc::clone(&self.sessions.cluster);
+        if cluster.history.take_due_write(Instant::now()) {
+            spawn_blocking(move || cluster.history.save());
+        }
+    }
+
+    /// Names the pods in the node's status that accepting a datastore with these `stored` pods would terminate.
+    fn report_lost_pods(&self, stored: &[Pod]) {
+        let stored_uids: HashSet<&str> = stored.iter().map(Pod::uid).collect();
+        let own = self.pods.uids().into_iter().filter_map(|uid| self.pods.get(&uid));
+        let lost = own.filter(|pod| !pod.is_terminal() && !stored_uids.contains(pod.uid()));
+
+        let mut names: Vec<String> = lost.map(|pod| pod.key()).collect();
+        names.sort();
+        self.sessions.cluster.set_lost_pods(names);
+        self.host.node.report_changed_status();
     }
 
     async fn apply_snapshot(&self, mut pods: Vec<Pod>) {
@@ -216,6 +246,10 @@ impl Agent {
 
     async fn apply_pod(&self, mut pod: Pod) {
         let uid = pod.uid().to_owned();
+        if !self.pods.has(&Uid(uid.clone())) {
+            self.sessions.cluster.history.hasten(Urgency::Important);
+        }
+
         self.host.policies.save().await;
         self.host.policies.update_pod(&pod);
         use_versioned_names(&mut pod);

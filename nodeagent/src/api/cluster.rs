@@ -1,17 +1,21 @@
-//! Tracks which cluster this node's pods belong to.
+//! Decides whether this node follows the datastore of the API server that it is connected to.
 //!
 //! Normally the agent terminates pods that the API server does not know. But an API server may be running on the wrong
-//! datastore, such as an empty one because a disk is not mounted, and then the pods must keep running. So the agent
-//! sends its cluster id when it registers, and the API server replies whether its datastore belongs to that cluster.
+//! datastore: an empty one because a disk is not mounted, or an outdated copy of the right one. Then the pods must keep
+//! running. So the agent sends its cluster id and its position in the history when it registers, and the API server
+//! replies whether its datastore matches them.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
 use minipod_component_base::lock;
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
-use minipod_proto::v1::RegisterResponse;
+use minipod_proto::conditions::{DATASTORE_WENT_BACK, OTHER_CLUSTER, of_other_cluster, went_back};
+use minipod_proto::v1::{HistoryPosition, RegisterResponse};
+use minipod_scrub::protected::ProtectedFile;
 use tokio::sync::Notify;
+
+use super::history::{SeenHistory, Urgency};
+use crate::node::problems::NotReadyReason;
 
 /// A cluster in which this node has registered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,29 +42,76 @@ impl Registration {
     }
 }
 
+/// Why the node does not follow a datastore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mismatch {
+    /// The node's pods belong to another cluster.
+    OtherCluster,
+    /// The datastore lacks changes that the node has seen.
+    WentBack,
+}
+
+/// A datastore that the node follows only if the operator accepts it.
+#[derive(Debug)]
+struct RejectedDatastore {
+    mismatch: Mismatch,
+    registration: Registration,
+    position: Option<HistoryPosition>,
+    /// What the node had seen, which the datastore lacks.
+    seen: HistoryPosition,
+    /// The node's pods that the datastore does not have, as `namespace/name`.
+    lost_pods: Vec<String>,
+    is_accepted: bool,
+}
+
 #[derive(Debug, Default)]
 struct State {
     /// The cluster of the node's pods. `None` until an API server has sent a cluster id.
     own: Option<Registration>,
-    /// The cluster of the current API server, if it is not the cluster of the node's pods.
-    other: Option<Registration>,
+    /// The datastore of the current API server, unless the node follows it.
+    rejected: Option<RejectedDatastore>,
+}
+
+impl State {
+    fn mismatch_in(&self, response: &RegisterResponse) -> Option<Mismatch> {
+        if response.is_of_other_cluster {
+            return Some(Mismatch::OtherCluster);
+        }
+
+        // An API server of an earlier release does not compare positions, so it cannot say that the loss is over.
+        let was_behind = self.rejected.as_ref().is_some_and(|rejected| {
+            rejected.mismatch == Mismatch::WentBack
+                && !rejected.is_accepted
+                && rejected.registration.cluster == response.cluster_id
+        });
+        (response.has_lost_history || (was_behind && response.history.is_none())).then_some(Mismatch::WentBack)
+    }
 }
 
 /// The node's membership in a cluster, which is saved on disk.
 #[derive(Debug)]
 pub struct Membership {
-    file: PathBuf,
+    /// How far the node has followed the cluster's datastore.
+    pub history: SeenHistory,
+    file: ProtectedFile,
     state: Mutex<State>,
-    /// Signals that the operator has let the node join the other cluster.
+    /// Signals that the operator has accepted the rejected datastore.
     accepted: Notify,
 }
 
 impl Membership {
-    /// Reads the membership that an earlier run of the agent has saved in `file`.
+    /// Reads the membership that an earlier run of the agent has saved in `file`, and beside it.
     #[must_use]
     pub fn load(file: PathBuf) -> Self {
-        let own = std::fs::read_to_string(&file).ok().and_then(|text| Registration::parse(&text));
-        Self { file, state: Mutex::new(State { own, other: None }), accepted: Notify::new() }
+        let history = SeenHistory::load(file.with_extension("position"));
+        let file = ProtectedFile::new(file)
+            .validated_by(|bytes| Registration::parse(&String::from_utf8_lossy(bytes)).is_some())
+            .editable()
+            .deletable()
+            .with_remedy("the agent writes it again when it reaches an API server: check with `minictl get nodes`");
+        let own = file.read().ok().and_then(|bytes| Registration::parse(&String::from_utf8_lossy(&bytes)));
+
+        Self { history, file, state: Mutex::new(State { own, rejected: None }), accepted: Notify::new() }
     }
 
     /// The cluster of the node's pods, if an API server has sent a cluster id.
@@ -69,56 +120,89 @@ impl Membership {
         lock(&self.state).own.clone()
     }
 
-    /// Records the API server's response to a registration. Returns whether the API server belongs to a different
-    /// cluster than the node's pods.
-    pub fn registered(&self, response: &RegisterResponse) -> bool {
+    /// Records the API server's response to a registration. Returns why the node must not follow its datastore.
+    pub fn registered(&self, response: &RegisterResponse) -> Option<Mismatch> {
         let registration = Registration::of(response);
         let mut state = lock(&self.state);
-        if response.is_of_other_cluster {
-            if state.other.as_ref() != Some(&registration) {
-                let own = state.own.as_ref().map(|own| own.cluster.as_str());
-                tracing::error!(
-                    cluster = registration.cluster,
-                    own,
-                    "the API server's datastore is of another cluster than this node's pods: they run on"
-                );
+
+        if let Some(mismatch) = state.mismatch_in(response) {
+            let before = state.rejected.take().filter(|before| before.mismatch == mismatch);
+            if before.is_none() {
+                let cluster = &registration.cluster;
+                tracing::error!(?mismatch, cluster, "the API server has the wrong datastore: the node's pods run on");
             }
 
-            state.other = Some(registration);
-            return true;
+            state.rejected = Some(RejectedDatastore {
+                mismatch,
+                registration,
+                position: response.history.clone(),
+                seen: self.history.position().unwrap_or_default(),
+                lost_pods: before.map(|before| before.lost_pods).unwrap_or_default(),
+                is_accepted: false,
+            });
+            return Some(mismatch);
         }
 
-        if state.other.take().is_some() {
-            tracing::info!(cluster = registration.cluster, "the API server's datastore is the one of this node's pods");
+        if state.rejected.take().is_some() {
+            tracing::info!(cluster = registration.cluster, "the node follows the API server's datastore");
         }
 
-        // API servers of version 0.1.0 send no cluster id. In that case the node keeps the id that it has.
+        // API servers of version 0.1.0 send no cluster id, and later ones may send no position. In that case the node
+        // keeps what it has.
+        if response.history.is_some() {
+            self.history.record(response.history.clone(), Urgency::Important);
+        }
         if !registration.cluster.is_empty() && state.own.as_ref() != Some(&registration) {
             self.save(&mut state, registration);
         }
-        false
+        None
     }
 
-    /// Whether the node's pods belong to a different cluster than the currently connected API server.
+    /// Why the node does not follow the datastore of the API server that it is connected to, if it does not.
     #[must_use]
-    pub fn is_connected_to_other_cluster(&self) -> bool {
-        lock(&self.state).other.is_some()
+    pub fn mismatch(&self) -> Option<Mismatch> {
+        lock(&self.state).rejected.as_ref().map(|rejected| rejected.mismatch)
     }
 
-    /// Lets the node join the cluster of the current API server, at the operator's request. Returns `false` if the node
-    /// belongs to this cluster already.
+    /// Describes [`Self::mismatch`] for the Ready condition of this node.
+    #[must_use]
+    pub fn not_ready_reason(&self, node: &str) -> Option<NotReadyReason> {
+        let state = lock(&self.state);
+        let rejected = state.rejected.as_ref()?;
+        let (reason, message) = match rejected.mismatch {
+            Mismatch::OtherCluster => (OTHER_CLUSTER, of_other_cluster(node)),
+            Mismatch::WentBack => (DATASTORE_WENT_BACK, went_back(node, &rejected.seen, &rejected.lost_pods)),
+        };
+
+        Some(NotReadyReason { reason, message })
+    }
+
+    /// Records the node's pods that the rejected datastore does not have.
+    pub fn set_lost_pods(&self, pods: Vec<String>) {
+        if let Some(rejected) = &mut lock(&self.state).rejected {
+            rejected.lost_pods = pods;
+        }
+    }
+
+    /// Lets the node follow the datastore of the current API server, at the operator's request. Returns `false` if it
+    /// does so already.
     pub fn accept(&self) -> bool {
         let mut state = lock(&self.state);
-        // `other` stays set until the node has registered again, as a member of the API server's cluster.
-        let Some(other) = state.other.clone() else { return false };
-        if state.own.as_ref() != Some(&other) {
-            tracing::warn!(
-                cluster = other.cluster,
-                "the operator lets this node join the cluster: pods that it does not have are ended"
-            );
-            self.save(&mut state, other);
-            self.accepted.notify_one();
+        // `rejected` stays set until the node has registered again.
+        let Some(rejected) = &mut state.rejected else { return false };
+        if std::mem::replace(&mut rejected.is_accepted, true) {
+            return true;
         }
+
+        let registration = rejected.registration.clone();
+        let cluster = &registration.cluster;
+        tracing::warn!(
+            cluster,
+            "the operator accepts the API server's datastore: pods that it does not have are ended"
+        );
+        self.history.record(rejected.position.clone(), Urgency::Immediate);
+        self.save(&mut state, registration);
+        self.accepted.notify_one();
 
         true
     }
@@ -129,15 +213,11 @@ impl Membership {
     }
 
     fn save(&self, state: &mut State, own: Registration) {
-        if let Err(error) = self.write(&own) {
-            tracing::warn!(file = %self.file.display(), %error, "the cluster's id is not kept for the next start");
+        let text = format!("{}\n{}\n", own.cluster, own.node_uid);
+        if let Err(error) = self.file.write(text.as_bytes()) {
+            tracing::warn!(file = %self.file.path().display(), %error, "the cluster's id is not kept for the next start");
         }
         state.own = Some(own);
-    }
-
-    fn write(&self, own: &Registration) -> io::Result<()> {
-        let text = format!("{}\n{}\n", own.cluster, own.node_uid);
-        replace(&self.file, &self.file.with_extension("draft"), text.as_bytes(), ReadableBy::Umask, Fsync::Nothing)
     }
 }
 
@@ -163,23 +243,43 @@ mod tests {
         let load = || Membership::load(dir.path().join("cluster"));
         let membership = load();
         assert_eq!(membership.own(), None);
-        assert!(!membership.registered(&response("", "u1", false)));
+        assert_eq!(membership.registered(&response("", "u1", false)), None);
         assert_eq!(membership.own(), None, "an API server without an id changes nothing");
         membership.registered(&response("a", "u1", false));
         assert_eq!(load().own(), registration("a", "u1"));
         assert!(!membership.accept(), "the node belongs to a already");
 
-        assert!(membership.registered(&response("b", "u2", true)));
-        assert!(membership.is_connected_to_other_cluster());
+        assert_eq!(membership.registered(&response("b", "u2", true)), Some(Mismatch::OtherCluster));
+        assert_eq!(membership.mismatch(), Some(Mismatch::OtherCluster));
         assert_eq!((membership.own(), load().own()), (registration("a", "u1"), registration("a", "u1")));
-        assert!(!membership.registered(&response("a", "u1", false)), "the right store is back");
-        assert!(!membership.is_connected_to_other_cluster());
+        assert_eq!(membership.registered(&response("a", "u1", false)), None, "the right store is back");
+        assert_eq!(membership.mismatch(), None);
 
         membership.registered(&response("b", "u2", true));
         assert!(membership.accept() && membership.accept());
         assert_eq!((membership.own(), load().own()), (registration("b", "u2"), registration("b", "u2")));
-        assert!(membership.is_connected_to_other_cluster(), "until it has registered");
-        assert!(!membership.registered(&response("b", "u2", false)) && !membership.is_connected_to_other_cluster());
+        assert!(membership.mismatch().is_some(), "until it has registered");
+        assert_eq!((membership.registered(&response("b", "u2", false)), membership.mismatch()), (None, None));
+    }
+
+    #[test]
+    fn a_lost_history_is_kept_until_the_operator_gives_it_up() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let membership = Membership::load(dir.path().join("cluster"));
+        let at = |revision| Some(HistoryPosition { cluster_id: "a".into(), revision, ..HistoryPosition::default() });
+        let of_earlier_release = response("a", "u1", false);
+        let behind = RegisterResponse { history: at(5), has_lost_history: true, ..of_earlier_release.clone() };
+
+        membership.registered(&RegisterResponse { history: at(9), ..of_earlier_release.clone() });
+        assert_eq!(membership.registered(&of_earlier_release), None);
+        assert_eq!(membership.registered(&behind), Some(Mismatch::WentBack));
+        assert_eq!(membership.registered(&of_earlier_release), Some(Mismatch::WentBack));
+        assert_eq!(membership.history.position(), at(9));
+
+        membership.registered(&behind);
+        assert!(membership.accept());
+        assert_eq!(membership.history.position(), at(5));
+        assert_eq!(membership.registered(&of_earlier_release), None);
     }
 
     /// The seed is fixed, so that a failure can be reproduced.

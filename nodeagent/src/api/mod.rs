@@ -6,6 +6,7 @@ pub mod dialer;
 pub mod events;
 mod forward;
 mod heartbeats;
+pub mod history;
 mod idle_timeout;
 pub mod image_blobs;
 pub mod leases;

@@ -16,14 +16,15 @@ use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::nodes_client::NodesClient;
 use minipod_proto::v1::{
-    AgentHello, AgentMessage, EncryptionStage, Heartbeat, RegisterRequest, RegisterResponse, ServerMessage,
+    AgentHello, AgentMessage, EncryptionStage, Heartbeat, HistoryPosition, RegisterRequest, RegisterResponse,
+    ServerMessage,
 };
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::cluster::Membership;
+use super::cluster::{Membership, Mismatch};
 use super::dialer::{DialError, Dialer};
 use super::leases::Leases;
 use super::outbox::Outbox;
@@ -42,9 +43,8 @@ const LONG_SESSION: Duration = Duration::from_secs(10);
 /// pods of the node, and finished pods stay until they are deleted. A node that runs jobs can have tens of thousands of
 /// them.
 const MAX_MESSAGE_BYTES: usize = usize::MAX;
-/// How long the agent stays with an API server of another cluster before it tries the next server. "Another cluster"
-/// means that the server's datastore is not the one from which this node got its pods.
-const OTHER_CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the agent stays with an API server whose datastore it does not follow before it tries the next server.
+const WRONG_DATASTORE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a session closed.
 #[derive(Debug, thiserror::Error)]
@@ -67,14 +67,14 @@ pub enum SessionError {
     /// `leases.rs`).
     #[error("the API server confirms no heartbeats, which the pods with minipod.dev/on-node-loss need")]
     NoLease,
-    /// The API server's datastore does not have this node's pods. Another API server may have the right datastore.
-    #[error("the API server's datastore is of another cluster than this node's pods")]
-    OtherCluster,
+    /// The node does not follow the API server's datastore. Another API server may have the right one.
+    #[error("the API server's datastore is not the one that this node's pods come from")]
+    WrongDatastore,
     /// The API server is too old to store this node's WireGuard key, so the other nodes would drop its packets.
     #[error("the API server is too old for the cluster's encrypted network: upgrade it")]
     WithoutEncryption,
-    /// The operator lets the node join the API server's cluster, so the node must register again.
-    #[error("the node joins another cluster")]
+    /// The operator has accepted the API server's datastore, so the node must register again.
+    #[error("the node follows another datastore")]
     Accepted,
     /// The registration has failed: the agent cannot use the address ranges that the API server has assigned.
     #[error("registration: {0}")]
@@ -103,7 +103,7 @@ pub trait SessionHandler {
     /// Builds the request that registers this node. `server` is the API server's URL if a new session is about to open.
     fn registration(&self, server: Option<&str>) -> RegisterRequest;
 
-    /// Applies the response of an API server that belongs to the node's cluster.
+    /// Applies the response of an API server whose datastore the node follows.
     ///
     /// # Errors
     /// When the node cannot use the address ranges in the response.
@@ -189,7 +189,7 @@ impl Sessions {
             match error {
                 SessionError::Accepted => continue,
                 // `Membership` has logged this already.
-                SessionError::OtherCluster => {}
+                SessionError::WrongDatastore => {}
                 _ if text == last_error => tracing::debug!(error = %text, "session ended"),
                 _ => {
                     tracing::warn!(error = %text, "no session with the API server: it is tried again, pods run on");
@@ -210,7 +210,7 @@ impl Sessions {
     }
 
     /// Runs one session with the current server of `rotation`, from connect to close. If all other servers have failed,
-    /// the agent stays with this one even if it belongs to another cluster, or is too old to encrypt.
+    /// the agent stays with this one even if it has the wrong datastore, or is too old to encrypt.
     async fn session(&self, handler: &impl SessionHandler, rotation: &Rotation) -> Result<Infallible, SessionError> {
         let server = rotation.current();
         let limit = rotation.response_timeout();
@@ -218,15 +218,15 @@ impl Sessions {
         let mut client = NodesClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let registered = self.register(handler, rotation, &mut client).await?;
 
-        let is_other_cluster = self.cluster.is_connected_to_other_cluster();
-        if is_other_cluster && !rotation.is_last() {
-            return Err(SessionError::OtherCluster);
+        let is_rejected = self.cluster.mismatch().is_some();
+        if is_rejected && !rotation.is_last() {
+            return Err(SessionError::WrongDatastore);
         }
 
         let heartbeat_ms = u64::try_from(registered.heartbeat_interval_ms).unwrap_or(0).clamp(100, 60_000);
 
         let (sender, receiver) = mpsc::channel(SEND_QUEUE);
-        let hello = self.hello();
+        let hello = self.hello(if is_rejected { None } else { registered.history });
 
         // The channel is new, so this send does not wait.
         let _ = sender.send(wrap(Message::Hello(hello))).await;
@@ -239,12 +239,12 @@ impl Sessions {
 
         handler.connected(true);
         let incoming = response.into_inner();
-        if is_other_cluster {
+        if is_rejected {
             // If there are several API servers, the agent tries the next one after a while. With a single server it
             // stays.
-            let time_limit = if self.servers.as_slice().len() > 1 { OTHER_CLUSTER_TIMEOUT } else { Duration::MAX };
+            let time_limit = if self.servers.as_slice().len() > 1 { WRONG_DATASTORE_TIMEOUT } else { Duration::MAX };
             let serving = self.serve(handler, server, incoming, sender, heartbeat_ms);
-            return timeout(time_limit, serving).await.unwrap_or(Err(SessionError::OtherCluster));
+            return timeout(time_limit, serving).await.unwrap_or(Err(SessionError::WrongDatastore));
         }
 
         self.tokens.use_session(Some(channel));
@@ -256,7 +256,7 @@ impl Sessions {
     }
 
     /// The first message of a session, which identifies the agent and its capabilities.
-    fn hello(&self) -> AgentHello {
+    fn hello(&self, history: Option<HistoryPosition>) -> AgentHello {
         AgentHello {
             node: self.node.clone(),
             boot_id: self.boot_id.clone(),
@@ -266,6 +266,7 @@ impl Sessions {
             selects_pods: true,
             knows_additions: true,
             runs_gateway: true,
+            history,
         }
     }
 
@@ -290,7 +291,7 @@ impl Sessions {
 
         // An API server of another cluster assigns a different pod CIDR. The node keeps its pods, and so it also keeps
         // its pod CIDR.
-        if !self.cluster.registered(&registered) {
+        if self.cluster.registered(&registered).is_none() {
             handler.use_registration(server, &registered).await.map_err(SessionError::Registration)?;
         }
 
@@ -332,9 +333,10 @@ impl Sessions {
                     Some((permit, message)) => permit.send(wrap(message)),
                     None => return Err(call("session")(tonic::Status::unavailable("the connection is gone"))),
                 },
+                // A datastore that has gone back still fences the pods that it knows, so those need not stop.
                 // Cancel safe: `due` keeps returning at once until `request` is called.
                 Ok(permit) = async { self.leases.due().await; sender.reserve().await },
-                    if !self.cluster.is_connected_to_other_cluster() =>
+                    if self.cluster.mismatch() != Some(Mismatch::OtherCluster) =>
                 {
                     permit.send(wrap(Message::LeaseRequest(self.leases.request(crate::clock::boot_ms()))));
                 }
@@ -363,15 +365,15 @@ impl Sessions {
     ) -> Option<(mpsc::Permit<'a, AgentMessage>, Message)> {
         loop {
             let permit = sender.reserve().await.ok()?;
-            // An API server of another cluster would refuse reports about the pods.
-            let is_other_cluster = self.cluster.is_connected_to_other_cluster();
-            let next = if is_other_cluster { self.outbox.next_node_status() } else { self.outbox.next() };
+            // Reports about the pods are for the datastore that the pods come from.
+            let is_rejected = self.cluster.mismatch().is_some();
+            let next = if is_rejected { self.outbox.next_node_status() } else { self.outbox.next() };
             if let Some(message) = next {
                 return Some((permit, message));
             }
 
             drop(permit);
-            if is_other_cluster {
+            if is_rejected {
                 self.outbox.added().await;
             } else {
                 self.outbox.changed().await;

@@ -90,7 +90,7 @@ impl ExistingPaths {
         for (directory, file_bytes) in self.directories.iter().zip(&self.file_bytes) {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let usage = match *file_bytes {
-                Some(bytes) => minipod_tree_copy::Usage { bytes, files: 1, is_complete: true },
+                Some(bytes) => minipod_tree_copy::Usage { bytes, files: 1, is_complete: true, ..Default::default() },
                 // The backup reports an obstacle such as a mount point, unless its plan excludes that path.
                 None => minipod_tree_copy::measure(&path_of_handle(directory), remaining).unwrap_or_default(),
             };

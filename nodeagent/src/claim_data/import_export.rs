@@ -21,8 +21,7 @@ use tonic::Status;
 
 use super::ClaimData;
 use super::channel::{OperationChannel, failed};
-use super::copies::rename_new;
-use crate::volumes::{claims, quota};
+use crate::volumes::failed_disk::ReadableVolume;
 
 /// The subdirectory of `claims` that remembers the trees of earlier transfers.
 const MEMORIES: &str = ".transfers";
@@ -51,7 +50,8 @@ impl ClaimData {
                     self.wait_until_unused(&dir)?;
                 }
 
-                let root = OpenDirectory::below(&dir, sub_path.as_ref()).map_err(copy_failed)?;
+                let volume = ReadableVolume::open(&dir).map_err(failed)?;
+                let root = OpenDirectory::below(&volume.root, sub_path.as_ref()).map_err(copy_failed)?;
                 let memory = self.memory(&format!("send claim {} {owner:?} {sub_path}", claim.uid))?;
                 let ending = if is_live { Ending::Complete } else { Ending::CompleteIfUnchanged };
                 send(&root, &memory, owner, ending, link)
@@ -61,7 +61,7 @@ impl ClaimData {
                     return Err(Status::invalid_argument(format!("{path} contains the node's volumes")));
                 }
 
-                let root = OpenDirectory::below("/".as_ref(), path.as_ref()).map_err(copy_failed)?;
+                let root = OpenDirectory::below("/".as_ref(), &self.source_of(&path, is_live)?).map_err(copy_failed)?;
                 let ending = if is_live { Ending::Incomplete } else { Ending::CompleteIfUnchanged };
                 send(&root, &self.memory(&format!("send path {path}"))?, None, ending, link)
             }
@@ -82,12 +82,28 @@ impl ClaimData {
     }
 
     fn memory(&self, key: &str) -> Result<Memory, Status> {
+        if self.claim_copies.has_failed_disk() {
+            return Ok(Memory::transient(&self.claim_copies.writable_directory()));
+        }
+
         Memory::open(&self.claim_copies.claims().join(MEMORIES), key).map_err(copy_failed)
     }
 
     /// The partial copy shares it with the directory that it becomes.
     fn memory_of_claim(&self, claim: &CopyName) -> Result<Memory, Status> {
         self.memory(&format!("receive claim {}", claim.uid))
+    }
+
+    /// The directory to read for a path of the node. A copy of a volume may be a link or an image file.
+    fn source_of(&self, path: &str, is_live: bool) -> Result<PathBuf, Status> {
+        let Some(copy) = self.find_copy(path.as_ref())? else { return Ok(path.into()) };
+        if !is_live {
+            self.wait_until_unused(&copy.path)?;
+        }
+
+        copy.content().ok_or_else(|| {
+            Status::failed_precondition(format!("{path} has no complete data, or its btrfs image cannot be mounted"))
+        })
     }
 
     fn wait_until_unused(&self, dir: &Path) -> Result<(), Status> {
@@ -133,7 +149,7 @@ impl ClaimData {
         let is_complete = match receive(&Incoming { root: &root, memory: &memory, origin, is_privileged }, link) {
             Err(full) if full.code() == tonic::Code::ResourceExhausted => {
                 // The node's own pods need the space more than a retry does.
-                self.discard_partial(claim)?;
+                self.claim_copies.discard_partial(claim)?;
                 return Err(full);
             }
             received => received?,
@@ -144,7 +160,7 @@ impl ClaimData {
     }
 
     fn stage_empty(&self, claim: &CopyName, link: &mut OperationChannel) -> Result<(), Status> {
-        self.discard_partial(claim)?;
+        self.claim_copies.discard_partial(claim)?;
         let root = self.provide_partial(claim)?;
         let opened = std::fs::set_permissions(&root, Permissions::from_mode(EMPTY_VOLUME_MODE));
         opened.map_err(file_error("set the mode of", &root)).map_err(failed)?;
@@ -156,37 +172,15 @@ impl ClaimData {
     /// The directory of the PVC's partial copy, with whatever an earlier attempt has left in it.
     fn provide_partial(&self, claim: &CopyName) -> Result<PathBuf, Status> {
         self.check_not_deleted(claim)?;
-        let partial = self.claim_copies.partial(claim)?;
-        let disk = self.claim_copies.partial_disk(claim)?;
-
-        let provided = match claim.disk_bytes {
-            Some(size) => disk.provide(size).and_then(|()| disk.create_subvolume(claims::LIVE)),
-            None => std::fs::create_dir_all(&partial).map_err(file_error("create", &partial)).map(|()| partial),
-        };
-        provided.map_err(failed)
-    }
-
-    fn discard_partial(&self, claim: &CopyName) -> Result<(), Status> {
-        claims::discard(&self.claim_copies.partial(claim)?).map_err(failed)?;
-        self.claim_copies.partial_disk(claim)?.delete().map_err(failed)
+        self.claim_copies.provide_partial(claim)
     }
 
     /// Waits for the order, and makes the partial copy the directory of the next epoch.
     fn seal(&self, claim: &CopyName, link: &mut OperationChannel) -> Result<(), Status> {
-        let copies = &self.claim_copies;
-        let next = claim.at(link.orders.seal().map_err(failed)?);
-        let dir = copies.directory(&next)?;
-        self.wait_until_unused(&copies.directory(claim)?)?;
+        let epoch = link.orders.seal().map_err(failed)?;
+        self.wait_until_unused(&self.claim_copies.directory(claim)?)?;
 
-        if let Some(size) = claim.disk_bytes {
-            let disk = copies.standby_disk(&next)?;
-            copies.partial_disk(claim)?.rename(&disk).map_err(failed)?;
-            quota::enforce(&disk, &disk.top.join(claims::LIVE), size).map_err(failed)?;
-            disk.link(claims::LIVE, &dir).map_err(failed)?;
-        } else {
-            rename_new(&copies.partial(claim)?, &dir).map_err(failed)?;
-        }
-
+        let dir = self.claim_copies.seal_partial(claim, epoch)?;
         report(link, &TransferReport::Sealed { path: dir.to_string_lossy().into_owned() })
     }
 

@@ -5,15 +5,19 @@ use crate::bootstrap;
 use crate::disk::{Disk, RealDisk};
 use crate::machine::Machine;
 use crate::mvcc::bolt;
-use crate::replica::{Settings, initialize, wal_dir};
-use crate::service::{Cluster, lock, random, restrict_permissions};
+use crate::replica::{Settings, initialize, restrict_permissions, wal_dir};
+use crate::service::{Cluster, lock, random};
 use crate::snapshot::Reader;
 use crate::state::StateMachine;
 use crate::wal::Wal;
+use crate::wire::{Put, Range};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
+
+/// The key that tells minipod's API servers that the datastore has gone back in time on purpose. They delete it.
+pub const RESTORED_KEY: &str = "/minipod/restored";
 
 /// A summary of a verified snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,6 +86,8 @@ pub fn verify_snapshot(file: &Path) -> Result<SnapshotReport, AdminError> {
 /// relist, instead of waiting for the store to reach their revision. If `bump_revision` is 0, the revision and the
 /// history stay as they are.
 ///
+/// The data of a minipod cluster gets one more write, of [`RESTORED_KEY`].
+///
 /// # Errors
 /// When the directory already contains a datastore, or when the snapshot is corrupt.
 pub fn restore(
@@ -100,8 +106,9 @@ pub fn restore(
     restrict_permissions(data_dir)?;
     let mut machine = StateMachine::new();
     read_snapshot(saved, &mut machine)?;
+    let is_marked = mark_restored(&machine);
     if bump_revision > 0 {
-        machine.shared().write().bump(bump_revision.into());
+        machine.shared().write().bump(i64::from(bump_revision) - i64::from(is_marked));
     }
 
     let (hash, revision) = {
@@ -114,6 +121,17 @@ pub fn restore(
     settings.wal.nonce_seed = random();
     initialize(&disk, data_dir, &settings, &boot, &machine)?;
     Ok(revision)
+}
+
+/// Writes [`RESTORED_KEY`] if the data is a minipod cluster's, and returns whether it did. The value is constant, because
+/// members that are restored from one snapshot must have the same data.
+fn mark_restored(machine: &StateMachine) -> bool {
+    let shared = machine.shared();
+    let mut store = shared.write();
+
+    let cluster_keys = Range { key: b"/minipod/", range_end: b"/minipod0", limit: 1, ..Range::default() };
+    let marker = Put { key: RESTORED_KEY.as_bytes(), value: b"true", ..Put::default() };
+    store.range(&cluster_keys).is_ok_and(|found| found.count > 0) && store.apply_put(&marker, &mut Vec::new()).is_ok()
 }
 
 /// The format of a saved snapshot.

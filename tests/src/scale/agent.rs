@@ -194,6 +194,7 @@ impl Agent {
             boot_id: format!("{:032x}", self.index),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             routes_version: Some(self.routes_version.clone()),
+            history: None,
         };
         send(&sender, Message::Hello(hello));
 

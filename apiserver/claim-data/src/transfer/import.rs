@@ -309,7 +309,10 @@ impl Import<'_> {
                 record::record_restore(claim, hold);
             }
             record::commit(claim, &commit);
-            claim.change_data(|data| data.awaits_restore = false);
+            claim.change_data(|data| {
+                data.awaits_restore = false;
+                data.orphans.clear();
+            });
             // A PVC that is created from this one's manifest must not wait for an import.
             claim.meta_mut().annotations.remove(AWAIT_RESTORE);
             Ok(())

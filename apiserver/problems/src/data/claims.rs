@@ -61,6 +61,7 @@ pub(super) fn find(evaluation: &mut Evaluation, claims: &[&Claim], protection: &
         } else {
             find_missing_backup(evaluation, claim, &data, &plans, protection);
             find_newer_data(evaluation, claim, &data);
+            find_earlier_data(evaluation, claim, &data);
         }
         find_old_standby(evaluation, claim, &data, change);
     }
@@ -140,6 +141,22 @@ fn find_newer_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord
     );
     let command = minictl(&["volume", "discard", claim.name()], claim.namespace());
     report(evaluation, None, Problem { command, ..problem(ProblemKind::RestoreIncomplete, claim, &cause) });
+}
+
+fn find_earlier_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord) {
+    let Some((node, path)) = data.orphans.first_key_value() else { return };
+    let cause = format!(
+        "the claim has started empty, but node {node} has the data of an earlier claim with its name in {path}"
+    );
+
+    let place = format!("{node}:{path}");
+    let import = minictl(&["volume", "import", claim.name(), "--from", &place, "--replace"], claim.namespace());
+    let removal = minictl(&["volume", "remove-orphan", &place], "");
+
+    let mut problem = problem(ProblemKind::ClaimStartedEmpty, claim, &cause);
+    problem.command = minictl(&["volume", "orphans"], "");
+    problem.remedy = format!("to use that data, stop the claim's pods and run: {import}; to delete it: {removal}");
+    report(evaluation, None, problem);
 }
 
 fn find_missing_backup(

@@ -4,13 +4,15 @@
 //!
 //! Only the API server that a node is connected to queries it. Every server handles the PVCs of deleted and unreachable
 //! nodes. This file schedules the checks, `check` runs them, and `decide` has the rules. `newer` finds directories that
-//! a restored datastore does not know about.
+//! a restored datastore does not know about, and `orphans` those of earlier PVCs with the name of a new one.
 
 mod check;
 mod decide;
 mod newer;
+mod orphans;
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -53,6 +55,8 @@ pub(crate) struct DirectoryController {
     pub sessions: Arc<Sessions>,
     /// The nodes whose agents have just connected to this server. [`Controller::signals`] takes the receiver.
     pub begun_sessions: Mutex<Option<mpsc::Receiver<String>>>,
+    /// The nodes that may have more than their PVCs' current directories. Only these are searched for a new PVC.
+    pub nodes_with_copies: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -61,6 +65,8 @@ pub(crate) enum DirectoryTask {
     Check(String),
     /// Searches this node for newer copies of any PVC.
     Search(String),
+    /// Searches this node for the data of earlier PVCs.
+    Orphans(String),
 }
 
 /// The parts of a Node object that matter here.
@@ -70,6 +76,7 @@ struct NodeState {
     agent: Option<String>,
     is_unreachable: bool,
     lists_directories: bool,
+    lists_orphans: bool,
 }
 
 impl NodeState {
@@ -80,6 +87,7 @@ impl NodeState {
             agent: node.meta().annotations.get(AGENT).cloned(),
             is_unreachable: is_marked_silent(node),
             lists_directories: node.declares(features::CLAIM_DIRECTORIES),
+            lists_orphans: node.declares(features::VOLUME_SURVEY),
         })
     }
 }
@@ -95,7 +103,8 @@ impl Controller for DirectoryController {
 
     fn signals(&self) -> BoxStream<'_, DirectoryTask> {
         let nodes = stream::iter(lock(&self.begun_sessions).take()).flat_map(ReceiverStream::new);
-        nodes.flat_map(|node| stream::iter([DirectoryTask::Check(node.clone()), DirectoryTask::Search(node)])).boxed()
+        let tasks = [DirectoryTask::Check, DirectoryTask::Search, DirectoryTask::Orphans];
+        nodes.flat_map(move |node| stream::iter(tasks.map(|task| task(node.clone())))).boxed()
     }
 
     fn max_running(&self) -> usize {
@@ -108,9 +117,13 @@ impl Controller for DirectoryController {
             if has_claims && NodeState::of(change.before) != NodeState::of(change.after) {
                 queue.push_after(DirectoryTask::Check(change.last.key.clone()), DEBOUNCE);
             }
+            if change.after.is_none() && lock(&self.nodes_with_copies).contains(&change.last.key) {
+                queue.push_after(DirectoryTask::Orphans(change.last.key.clone()), DEBOUNCE);
+            }
             return;
         }
 
+        self.queue_orphan_searches(change, queue);
         let [before, after] = [change.before, change.after].map(|state| state?.object.as_claim());
         if let Some(node) = after.and_then(PersistentVolumeClaim::node)
             && !before.zip(after).is_some_and(has_only_new_copies)
@@ -120,10 +133,17 @@ impl Controller for DirectoryController {
     }
 
     async fn reconcile(&self, task: &DirectoryTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
-        let (DirectoryTask::Check(node) | DirectoryTask::Search(node)) = task;
+        let (DirectoryTask::Check(node) | DirectoryTask::Search(node) | DirectoryTask::Orphans(node)) = task;
         let cache = &self.chain.registry.cache;
         let facts = NodeState::of(cache.get(Kind::Node, node).as_ref());
         let is_here = self.sessions.locate(node) == SessionLocation::Here;
+        if matches!(task, DirectoryTask::Orphans(_)) {
+            return match facts {
+                None => self.forget_orphans(node).await,
+                Some(facts) if is_here && facts.lists_orphans => self.search_orphans(node).await,
+                Some(_) => Ok(TaskOutcome::DONE),
+            };
+        }
         if matches!(task, DirectoryTask::Search(_)) {
             if is_here && facts.is_some_and(|facts| facts.lists_directories) {
                 self.search_newer_copies(node).await?;

@@ -49,6 +49,7 @@ pub(super) fn version(item: &Item) -> Option<Vec<u8>> {
         | ParsedKey::Ledger(_)
         | ParsedKey::ConflictKey(_)
         | ParsedKey::Leader
+        | ParsedKey::Timelines
         | ParsedKey::Object(Kind::Event | Kind::Lease, _) => None,
         ParsedKey::Object(Kind::Endpoints | Kind::EndpointSlice, key) if lists_api_servers(key) => None,
         ParsedKey::Unknown if item.key == compaction::mark_key() => None,

@@ -1,19 +1,58 @@
-//! `node accept`: lets a node join although it still has pods from another cluster.
+//! `node accept`: lets nodes follow a datastore that is not the one their pods come from: that of another cluster, or
+//! one that has gone back in time.
 
-use minipod_proto::Kind;
+use clap::Args;
+use minipod_client::Query;
+use minipod_proto::conditions::{DATASTORE_WENT_BACK, OTHER_CLUSTER};
 use minipod_proto::v1::Node;
+use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
-use crate::console::print;
+use crate::console::{print, print_note, print_stderr, report_all};
 use crate::error::CliError;
 use crate::targets;
 use crate::view::text;
 
-/// Accepts the node. `word` is `NAME` or `node/NAME`.
-pub async fn run(connection: &Connection, word: &str) -> Result<(), CliError> {
-    let name = targets::name_of(Kind::Node, word)?;
-    // Reads the node first, because for a missing node this gives a clearer error than `accept_node` does.
-    connection.client.get::<Node>("", name).await?;
-    connection.client.accept_node(name).await?;
-    print(&format!("node/{} accepted: it ends the pods that this cluster does not have\n", text::line(name)))
+#[derive(Debug, Args)]
+pub struct AcceptArgs {
+    /// Node to accept. Its Ready condition has the reason OtherCluster or DatastoreWentBack.
+    #[arg(required_unless_present = "all")]
+    node: Option<String>,
+    /// Accept all nodes with one of these reasons.
+    #[arg(long, conflicts_with = "node")]
+    all: bool,
+}
+
+fn is_waiting(node: &Node) -> bool {
+    node.condition("Ready").is_some_and(|ready| [OTHER_CLUSTER, DATASTORE_WENT_BACK].contains(&ready.reason.as_str()))
+}
+
+pub async fn run(connection: &Connection, options: &AcceptArgs) -> Result<(), CliError> {
+    let nodes = match &options.node {
+        // For a missing node, this gives a clearer error than `accept_node` does.
+        Some(word) => vec![connection.client.get::<Node>("", targets::name_of(Kind::Node, word)?).await?],
+        None => connection.client.list::<Node>(&Query::all()).await?.items.into_iter().filter(is_waiting).collect(),
+    };
+    if nodes.is_empty() {
+        print_stderr!("no node waits to be accepted");
+        return Ok(());
+    }
+
+    let mut errors = Vec::new();
+    for name in nodes.iter().map(Resource::name) {
+        match connection.client.accept_node(name).await {
+            Ok(()) => {
+                print(&format!(
+                    "node/{} accepted: it ends the pods that this cluster does not have\n",
+                    text::line(name)
+                ))?;
+            }
+            Err(error) => errors.push(error.into()),
+        }
+    }
+
+    if errors.len() < nodes.len() {
+        print_note!("volume data stays on the nodes: `minictl volume orphans` lists what no claim owns");
+    }
+    report_all(errors, nodes.len())
 }

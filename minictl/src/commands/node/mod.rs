@@ -32,12 +32,9 @@ pub enum NodeCommand {
     /// would lose quorum. PVC data remains on the machine's disk.
     #[command(visible_aliases = ["rm", "delete"])]
     Remove(remove::RemoveArgs),
-    /// Accept a node that still runs pods from another cluster. The node terminates the pods that this cluster does not
-    /// know.
-    Accept {
-        /// Node to accept. Its Ready condition has the reason OtherCluster.
-        node: String,
-    },
+    /// Accept a node that has pods from another cluster, or has seen a newer datastore. The node terminates the pods
+    /// that this cluster does not know.
+    Accept(accept::AcceptArgs),
 }
 
 /// Runs a subcommand of `node`.
@@ -51,6 +48,6 @@ pub async fn run(connection: &Connection, command: &NodeCommand) -> Result<(), C
         NodeCommand::Cordon(options) => cordon::run(connection, options, true).await,
         NodeCommand::Uncordon(options) => cordon::run(connection, options, false).await,
         NodeCommand::Remove(options) => remove::run(connection, options).await,
-        NodeCommand::Accept { node } => accept::run(connection, node).await,
+        NodeCommand::Accept(options) => accept::run(connection, options).await,
     }
 }

@@ -4,17 +4,18 @@
 use std::time::Duration;
 
 use clap::Args;
+use minipod_proto::claim_data::Role;
 use minipod_proto::data_kinds::{MoveSpec, Phase, Progress, VolumeMove, new_object};
 use minipod_proto::v1::{ObjectMeta, Time};
 use minipod_proto::{Kind, Resource, claims};
 
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
-use crate::console::{print, print_escaped};
+use crate::console::{print, print_escaped, print_warning};
 use crate::error::CliError;
 use crate::operations::{self, TimeLimit};
 use crate::targets;
-use crate::view::claim_data::standby_age;
+use crate::view::claim_data::{standby_age, volume_damage};
 
 #[derive(Debug, Args)]
 pub struct MoveArgs {
@@ -94,6 +95,17 @@ pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(
     let requested_at = minipod_clock::now().into();
     let spec = MoveSpec { claim: name.to_owned(), node: String::new(), promote: true };
     let status = perform(connection, &spec, options.timeout).await?;
+
+    let promoted = operations::directory_claim(connection, name).await?;
+    if let Some(damage) = volume_damage(&promoted) {
+        print_warning!("{damage}");
+    }
+
+    // A damaged volume that could still send its last writes is replaced, and not set aside.
+    let former_epoch = claim.data().epoch;
+    if promoted.data().spares.iter().any(|spare| spare.epoch == former_epoch && spare.role == Role::Replaced) {
+        return print_escaped(&format!("claim {name} promoted on node {}; no write is missing\n", status.to_node));
+    }
 
     // An idle volume's standby copy is more current than the time recorded on the PVC.
     if let Some(time) = status.data_time {

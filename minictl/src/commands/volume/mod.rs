@@ -4,6 +4,7 @@
 mod change;
 pub mod engine;
 mod import_export;
+mod orphans;
 pub mod transfer;
 mod undo;
 
@@ -22,6 +23,7 @@ use crate::view::json;
 use crate::view::text;
 use change::{MoveArgs, PromoteArgs};
 use import_export::{ExportArgs, ImportArgs};
+use orphans::{OrphansArgs, RemoveOrphanArgs};
 use undo::UndoArgs;
 
 #[derive(Debug, Subcommand)]
@@ -41,6 +43,10 @@ pub enum VolumeCommand {
     Undo(UndoArgs),
     /// Delete the old copies of a PVC left by a move, restore or promotion.
     Discard(DiscardArgs),
+    /// List the volume data on all nodes that no PVC owns, with the commands that import or delete it.
+    Orphans(OrphansArgs),
+    /// Delete volume data that no PVC owns.
+    RemoveOrphan(RemoveOrphanArgs),
 }
 
 #[derive(Debug, Args)]
@@ -69,6 +75,8 @@ pub async fn run(connection: &Connection, command: &VolumeCommand) -> Result<(),
         VolumeCommand::Promote(options) => change::promote(connection, options).await,
         VolumeCommand::Undo(options) => undo::run(connection, options).await,
         VolumeCommand::Discard(options) => discard(connection, options).await,
+        VolumeCommand::Orphans(options) => orphans::list(connection, options).await,
+        VolumeCommand::RemoveOrphan(options) => orphans::remove(connection, options).await,
     }
 }
 

@@ -1,0 +1,22 @@
+//! The cache's position in the datastore's history, see `minipod_apiserver_storage::timelines`.
+
+use minipod_apiserver_storage::timelines::Continuity;
+use minipod_proto::v1::HistoryPosition;
+
+use crate::Cache;
+
+impl Cache {
+    /// The position of the cache's content. `None` until the datastore has a timeline.
+    pub fn position(&self) -> Option<HistoryPosition> {
+        let state = self.read();
+        state.timelines.position(state.revision)
+    }
+
+    /// Like [`Cache::position`], but `None` unless the cache has all changes up to `seen`.
+    pub fn position_after(&self, seen: &HistoryPosition) -> Option<HistoryPosition> {
+        let state = self.read();
+        let continues = state.timelines.continuity(seen, state.revision) == Continuity::Continues;
+
+        if continues { state.timelines.position(state.revision) } else { None }
+    }
+}

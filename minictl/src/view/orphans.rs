@@ -1,0 +1,160 @@
+//! The output of `minictl volume orphans`. An *orphan* is volume data on a node that nothing owns.
+
+use std::collections::BTreeMap;
+
+use minipod_identity::rbac::shell_quote;
+use minipod_proto::Resource;
+use minipod_proto::v1::{PersistentVolumeClaim, Time, VolumeDirectory, VolumeDirectoryList, volume_directory::Form};
+use serde::Serialize;
+
+use super::table::Table;
+use super::{age, text};
+
+const UNKNOWN: &str = "<unknown>";
+const GIB: u64 = 1 << 30;
+
+fn modified(copy: &VolumeDirectory) -> Option<Time> {
+    (copy.modified_seconds > 0).then(|| Time::from_unix(copy.modified_seconds, 0))
+}
+
+fn form(copy: &VolumeDirectory) -> &'static str {
+    match copy.form() {
+        Form::Directory => "directory",
+        Form::Former => "replaced",
+        Form::Partial => "incomplete",
+        Form::Image => "image",
+    }
+}
+
+fn size(copy: &VolumeDirectory) -> String {
+    match copy.bytes {
+        bytes if copy.is_measured => text::size(bytes),
+        0 => UNKNOWN.to_owned(),
+        bytes => format!(">{}", text::size(bytes)),
+    }
+}
+
+/// With `has_kept`, a last column says why a copy is kept.
+pub fn table(copies: &[VolumeDirectory], has_kept: bool, now: Time) -> Table {
+    let mut titles = vec!["NODE", "NAMESPACE", "CLAIM", "TYPE", "SIZE", "CHANGED", "PATH"];
+    titles.extend(has_kept.then_some("KEPT AS"));
+
+    let mut table = Table::new(&titles);
+    for copy in copies {
+        let [namespace, name] = [&copy.namespace, &copy.name].map(|text| if text.is_empty() { UNKNOWN } else { text });
+        let mut cells = vec![
+            copy.node.clone(),
+            namespace.to_owned(),
+            name.to_owned(),
+            format!("{}{}", form(copy), if copy.is_used { ", in use" } else { "" }),
+            size(copy),
+            age::since(modified(copy), now),
+            copy.path.clone(),
+        ];
+
+        if has_kept {
+            cells.push(if copy.kept_as.is_empty() { "<orphan>".to_owned() } else { copy.kept_as.clone() });
+        }
+        table.row(cells);
+    }
+
+    table
+}
+
+fn place(copy: &VolumeDirectory) -> String {
+    shell_quote(&format!("{}:{}", copy.node, copy.path)).into_owned()
+}
+
+fn import_command(copy: &VolumeDirectory, claims: &[PersistentVolumeClaim]) -> Option<String> {
+    if !copy.is_importable {
+        return None;
+    }
+
+    let existing = claims.iter().find(|claim| claim.namespace() == copy.namespace && claim.name() == copy.name);
+    let (name, namespace) = match existing {
+        _ if copy.name.is_empty() => (format!("recovered-{}", copy.uid), "default"),
+        // Such a PVC takes no import, and deleting it would delete its recorded copies.
+        Some(claim) if claim.is_lost() => (format!("{}-recovered", copy.name), &*copy.namespace),
+        _ => (copy.name.clone(), &*copy.namespace),
+    };
+    let option = match existing {
+        Some(claim) if !claim.is_lost() => " --replace".to_owned(),
+        _ if copy.bytes > GIB / 2 => format!(" --size {}Gi", (copy.bytes * 2).div_ceil(GIB)),
+        _ => String::new(),
+    };
+
+    let [name, namespace] = [&name, namespace].map(shell_quote);
+    Some(format!("minictl volume import {name} -n {namespace} --from {}{option}", place(copy)))
+}
+
+fn remove_command(copy: &VolumeDirectory) -> Option<String> {
+    copy.kept_as.is_empty().then(|| format!("minictl volume remove-orphan {}", place(copy)))
+}
+
+/// The commands that import and delete the orphans among `copies`. `claims` are all PVCs.
+pub fn advice(copies: &[VolumeDirectory], claims: &[PersistentVolumeClaim]) -> String {
+    let orphans = copies.iter().filter(|copy| copy.kept_as.is_empty());
+    let imports: Vec<String> = orphans.filter_map(|copy| import_command(copy, claims)).collect();
+    let removals: Vec<String> = copies.iter().filter_map(remove_command).collect();
+
+    let mut advice = String::new();
+    for (title, commands) in
+        [("To copy the data into a claim, stop its pods and run", imports), ("To delete it", removals)]
+    {
+        if !commands.is_empty() {
+            advice += &format!("\n{title}:\n  {}\n", commands.join("\n  "));
+        }
+    }
+    advice
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct OrphanReport<'a> {
+    items: Vec<Item<'a>>,
+    /// The reason for each node that was not searched.
+    unchecked_nodes: BTreeMap<&'a String, &'a String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Item<'a> {
+    node: &'a str,
+    path: &'a str,
+    r#type: &'static str,
+    namespace: Option<&'a str>,
+    name: Option<&'a str>,
+    uid: &'a str,
+    used_bytes: u64,
+    /// False if the copy may use more than `used_bytes`.
+    measurement_complete: bool,
+    changed_at: Option<Time>,
+    in_use: bool,
+    kept_as: Option<&'a str>,
+    import_command: Option<String>,
+    remove_command: Option<String>,
+}
+
+pub fn json<'a>(found: &'a VolumeDirectoryList, claims: &[PersistentVolumeClaim]) -> OrphanReport<'a> {
+    let items = found.directories.iter().map(|copy| item(copy, claims)).collect();
+    OrphanReport { items, unchecked_nodes: found.unchecked_nodes.iter().collect() }
+}
+
+fn item<'a>(copy: &'a VolumeDirectory, claims: &[PersistentVolumeClaim]) -> Item<'a> {
+    let non_empty = |text: &'a String| Some(text.as_str()).filter(|text| !text.is_empty());
+    Item {
+        node: &copy.node,
+        path: &copy.path,
+        r#type: form(copy),
+        namespace: non_empty(&copy.namespace),
+        name: non_empty(&copy.name),
+        uid: &copy.uid,
+        used_bytes: copy.bytes,
+        measurement_complete: copy.is_measured,
+        changed_at: modified(copy),
+        in_use: copy.is_used,
+        kept_as: non_empty(&copy.kept_as),
+        import_command: import_command(copy, claims),
+        remove_command: remove_command(copy),
+    }
+}

@@ -1,0 +1,26 @@
+//! Serves the requests behind `minictl volume orphans`: lists all volume data on the node, and deletes one copy.
+
+use std::sync::Arc;
+
+use minipod_proto::v1::tunnel_frame::Frame;
+use minipod_proto::v1::{RemoveVolumeDirectoryRequest, SurveyVolumesRequest, VolumeDirectoryList};
+use tonic::Status;
+
+use super::tunnel::{Tunnel, blocking};
+use crate::claim_data::ClaimData;
+
+pub(super) async fn survey(
+    tunnel: &mut Tunnel,
+    claim_data: &Arc<ClaimData>,
+    request: SurveyVolumesRequest,
+) -> Result<(), Status> {
+    let claim_data = Arc::clone(claim_data);
+    let directories = blocking(move || claim_data.survey(&request.measured_paths)).await??;
+
+    tunnel.send(Frame::VolumeDirectories(VolumeDirectoryList { directories, ..VolumeDirectoryList::default() })).await
+}
+
+pub(super) async fn remove(claim_data: &Arc<ClaimData>, request: RemoveVolumeDirectoryRequest) -> Result<(), Status> {
+    let claim_data = Arc::clone(claim_data);
+    blocking(move || claim_data.remove_orphan(request.path.as_ref())).await?
+}
