@@ -18,8 +18,9 @@ use crate::image::gc;
 use crate::image::pull::{Address, DEFAULT_CERTS_DIR, Registries};
 use crate::kubelet_dirs::View;
 use crate::logs::retained::RetentionLimits;
+use crate::node::allocatable::LimitSettings;
 use crate::node::pressure::eviction;
-use crate::node::pressure::thresholds::{EvictionLimits, GracePeriods, thresholds};
+use crate::node::pressure::thresholds::{EvictionLimits, GracePeriods, Signal, thresholds};
 use crate::security::sysctls::SysctlPattern;
 use crate::security::users::IdPool;
 
@@ -44,8 +45,8 @@ pub struct Config {
     /// The node's name [default: the host name].
     #[arg(long, env = "MINIPOD_NODE_NAME")]
     pub name: Option<String>,
-    /// Resources that pods may use, such as cpu=2,memory=1.25Gi,pods=110 [default: the machine's resources less a
-    /// reserve].
+    /// Resources that pods may use, such as cpu=2,memory=1.25Gi,pods=110 [default: the resources of the
+    /// machine or container, less a reserve].
     #[arg(long, value_delimiter = ',', value_parser = parse_quantity)]
     pub allocatable: Vec<(String, Quantity)>,
     /// Directory for state that need not survive a reboot. Keep its path short, because it contains sockets, and their
@@ -145,7 +146,7 @@ pub struct Config {
     /// Sysctls that pods may set in addition to the safe ones, such as net.core.somaxconn,kernel.msg*.
     #[arg(long, value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
-    /// Maximum number of processes and threads in one pod [default: the node's maximum].
+    /// Maximum number of processes and threads in one pod [default: half of those that all pods may have].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub pod_pids_limit: Option<u64>,
     /// Which processes the node's allocatable resources limit. pods: all pods together; none: no processes.
@@ -164,18 +165,20 @@ pub struct Config {
     pub pod_user_ids: IdPool,
     /// Thresholds at which the agent evicts pods immediately, such as memory.available<100Mi,nodefs.available<10%. The
     /// signals are memory.available, nodefs.available, nodefs.inodesFree, imagefs.available, imagefs.inodesFree and
-    /// pid.available. Empty: never.
-    #[arg(long, default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%")]
-    pub eviction_hard: EvictionLimits,
-    /// Thresholds at which the agent evicts pods after a delay and with a grace period. Same format as --eviction-hard;
-    /// the delays are in --eviction-soft-grace-period.
+    /// pid.available. Empty: never [default:
+    /// memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,pid.available<2000, but at most 10% of the
+    /// memory and 20% of the process ids].
+    #[arg(long)]
+    pub eviction_hard: Option<EvictionLimits>,
+    /// Thresholds at which the agent evicts pods after a delay. Same format as --eviction-hard; the delays are in
+    /// --eviction-soft-grace-period.
     #[arg(long, default_value = "")]
     pub eviction_soft: EvictionLimits,
     /// How long each soft threshold has to be crossed before the agent evicts a pod, such as memory.available=1m30s.
     #[arg(long, default_value = "")]
     pub eviction_soft_grace_period: GracePeriods,
-    /// Longest grace period of a pod that is evicted because of a soft threshold, in seconds.
-    #[arg(long, default_value_t = 0)]
+    /// Longest grace period of an evicted pod, in seconds. A pod gets less if the resource would run out meanwhile.
+    #[arg(long, default_value_t = 30)]
     pub eviction_max_pod_grace_period: u64,
     /// How long the conditions MemoryPressure, DiskPressure and PIDPressure stay after the last threshold was crossed,
     /// such as 5m.
@@ -356,13 +359,27 @@ impl Config {
         }
     }
 
+    /// The settings for the limits on pods.
+    #[must_use]
+    pub fn limit_settings(&self) -> LimitSettings {
+        LimitSettings {
+            cgroup_root: self.cgroup_root.clone(),
+            is_enforced: self.enforce_node_allocatable == "pods",
+            pod_pids_limit: self.pod_pids_limit,
+        }
+    }
+
     /// The rules for evicting pods.
     ///
     /// # Errors
     /// When a soft threshold has no grace period.
     pub fn eviction_rules(&self) -> Result<eviction::Rules, String> {
+        let hard = self.eviction_hard.clone().unwrap_or_else(EvictionLimits::default_hard);
+        let mut configured = self.eviction_hard.iter().chain([&self.eviction_soft]).flat_map(|limits| &limits.0);
+
         Ok(eviction::Rules {
-            thresholds: thresholds(&self.eviction_hard, &self.eviction_soft, &self.eviction_soft_grace_period)?,
+            has_configured_pid_threshold: configured.any(|(signal, _)| *signal == Signal::PidAvailable),
+            thresholds: thresholds(&hard, &self.eviction_soft, &self.eviction_soft_grace_period)?,
             transition_ms: self.eviction_pressure_transition_period_ms,
             max_pod_grace_ms: self.eviction_max_pod_grace_period.saturating_mul(1000),
         })

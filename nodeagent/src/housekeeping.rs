@@ -6,6 +6,8 @@
 //! status shows. The modules [`disk_limits`] and [`eviction`] only decide; this task sets the conditions, removes the
 //! logs retained from deleted pods, deletes unused images, and evicts pods. To evict a pod, this task asks the pod's
 //! worker task to terminate it. [`crate::node::admission`] decides whether a node under pressure accepts a new pod.
+//!
+//! Each round also follows the node's capacity, and adjusts the [limits on all pods](crate::node::allocatable).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,12 +25,16 @@ use crate::clock::boot_ms;
 use crate::image::gc;
 use crate::manifest::{Uid, grace_ms};
 use crate::metrics::DISK_LIMIT_SIGNAL;
-use crate::node::machine::{FileSystem, memory, tasks};
+use crate::node::capacity::{NodeCgroup, Supply, machine_memory, machine_tasks};
+use crate::node::machine::FileSystem;
+use crate::node::overcommit;
+use crate::node::pressure::consumers::{self, Consumer, DiskSurvey};
 use crate::node::pressure::disk_limits::{self, PodDiskUsage};
-use crate::node::pressure::disk_usage::{Usage, measure};
+use crate::node::pressure::disk_usage::measure;
 use crate::node::pressure::eviction::{
-    self, CrossedThreshold, Eviction, PendingEvictions, PodUsage, ResourceUsage, SignalValue, ThresholdHistory,
+    self, CrossedThreshold, Eviction, PendingEvictions, PodUsage, ResourceUsage, Signals, ThresholdHistory,
 };
+use crate::node::pressure::reports::ShortageCause;
 use crate::node::pressure::thresholds::Signal;
 use crate::pod::host::PodHost;
 use crate::pod::images::RemovalCause;
@@ -56,6 +62,7 @@ pub struct Housekeeper {
     named_images: NamedImages,
     history: ThresholdHistory,
     pending: PendingEvictions,
+    disk_survey: DiskSurvey,
     cgroups: Option<Cgroups>,
 }
 
@@ -71,6 +78,7 @@ impl Housekeeper {
             pods,
             history: ThresholdHistory::default(),
             pending: PendingEvictions::default(),
+            disk_survey: DiskSurvey::default(),
             cgroups: Cgroups::detect().ok(),
         };
         housekeeper.measure();
@@ -79,6 +87,9 @@ impl Housekeeper {
 
     /// Measures and protects the node until the agent exits.
     pub async fn run(mut self) {
+        // The agent has adopted its pods by now, so a restart does not interrupt the condition `Overcommitted`.
+        self.follow_capacity();
+
         loop {
             tokio::time::sleep(self.settings.interval).await;
             // A round reads whole directory trees, so it runs on a blocking thread.
@@ -94,60 +105,122 @@ impl Housekeeper {
         }
     }
 
-    /// Measures the node and sets its conditions. Returns the threshold for which the node has to act, if any.
-    fn measure(&mut self) -> Option<CrossedThreshold> {
+    /// Measures the node and sets its conditions. Returns the crossed thresholds.
+    fn measure(&mut self) -> Vec<CrossedThreshold> {
         let rules = &self.settings.eviction;
         let retained_logs = &self.host.retained_logs;
-        let mut values = signals(&self.settings.data_dir);
+        let mut values = node_signals(&self.settings.data_dir);
 
         // Retained logs of deleted pods are removed first, and in the same round, so new ones cannot postpone an
         // eviction.
         if eviction::is_disk_low(rules, &values) && retained_logs.evict_all(Timers::now()) {
-            values = signals(&self.settings.data_dir);
+            values = node_signals(&self.settings.data_dir);
         }
 
         retained_logs.pause(eviction::is_disk_low(rules, &values));
         let (conditions, crossed) = eviction::observe(rules, &mut self.history, &values, boot_ms());
-        self.host.node.update_observations(|node| node.conditions = conditions);
+        self.host.node.update_observations(|node| {
+            node.conditions = conditions;
+            node.reports.set_crossed(&crossed, boot_ms());
+        });
         crossed
+    }
+
+    /// Adjusts the limits on all pods to the node's present capacity, and reports whether the pods exceed it.
+    fn follow_capacity(&self) {
+        let machine = &self.host.node.machine;
+        machine.refresh_capacity();
+        let used_bytes = self.host.limits.adjust(machine).unwrap_or_else(|error| {
+            // The agent has warned at its start, if this is more than a race with a pod that grows.
+            tracing::debug!(error = crate::report::chain(&error), "adjust the limits on all pods");
+            None
+        });
+
+        let pods = self.pods.evictable();
+        let message = overcommit::describe(pods.iter().map(|(_, pod)| &**pod), used_bytes, &machine.allocatable());
+        self.host.node.update_observations(|node| node.reports.overcommit = message);
     }
 
     fn round(&mut self) {
         self.host.retained_logs.prune(Timers::now());
+        self.follow_capacity();
         let crossed = self.measure();
         let pods = self.pods.evictable();
-        let mut evicted = false;
-        for (uid, pod) in pods.iter().filter(|(_, pod)| disk_limits::is_limited(pod)) {
-            if let Some(message) = disk_limits::eviction_reason(pod, &self.disk_use(uid, pod)) {
-                self.evict(&Eviction { uid: uid.clone(), message, grace_ms: 0 }, DISK_LIMIT_SIGNAL);
-                evicted = true;
-            }
+        self.evict_above_disk_limits(&pods);
+
+        // Unused images are removed before any pod is evicted. That may relieve the disk: either some images were just
+        // removed (`Some(true)`), or the agent does not know yet which images are unused (`None`).
+        let has_disk_pressure = crossed.iter().any(|crossed| crossed.is_due && crossed.signal().is_disk());
+        let may_disk_recover = self.remove_images(has_disk_pressure) != Some(false);
+
+        let is_disk_low = crossed.iter().any(|crossed| crossed.signal().is_disk());
+        if !is_disk_low {
+            self.disk_survey.forget();
         }
-
-        let has_disk_pressure = crossed.is_some_and(|crossed| crossed.signal().is_disk());
-        // Unused images are removed before any pod is evicted.
-        let freed = self.remove_images(has_disk_pressure);
-
-        // Evict no more pods while the shortage may resolve without another eviction. An eviction above may have
-        // resolved the shortage, which only the next round can measure. Removing images may also relieve disk pressure:
-        // either some images were just removed (`freed` is `Some(true)`), or the agent does not know yet which images
-        // are unused (`None`).
-        let Some(crossed) = crossed.filter(|_| !(evicted || has_disk_pressure && freed != Some(false))) else { return };
+        if crossed.is_empty() {
+            return;
+        }
 
         // The agent removes a pod's data directory after the pod's processes have exited. So an evicted pod without
         // this directory has freed its memory and its disk space.
         let paths = &self.host.paths;
         if self.pending.is_awaited(boot_ms(), |uid| paths.pod(uid).data.exists()) {
-            tracing::info!(signal = %crossed.signal(), "the node is short until a pod that was evicted has ended");
+            tracing::info!("the node is short until a pod that was evicted has ended");
             return;
         }
 
-        tracing::warn!(signal = %crossed.signal(), "the node runs short");
-        let uses = pods.iter().map(|(uid, pod)| (uid.clone(), self.pod_use(uid, pod, has_disk_pressure)));
-        match eviction::choose(&self.settings.eviction, &crossed, &uses.collect()) {
-            Some(eviction) => self.evict(&eviction, crossed.signal().as_str()),
-            None => tracing::warn!(signal = %crossed.signal(), "there is no pod that could be evicted"),
+        let uses = pods.iter().map(|(uid, pod)| (uid.clone(), self.pod_use(uid, pod, is_disk_low))).collect();
+        let machine = signals(machine_memory(), machine_tasks(), &self.settings.data_dir);
+        let mut has_evicted = false;
+        for crossed in &crossed {
+            let signal = crossed.signal();
+            let eviction = eviction::choose(&self.settings.eviction, crossed, &machine, &uses);
+            let must_wait = has_evicted || !crossed.is_due || (signal.is_disk() && may_disk_recover);
+            if let Some(eviction) = &eviction
+                && !must_wait
+            {
+                self.evict(eviction, signal.as_str());
+                has_evicted = true;
+            }
+
+            let cause = ShortageCause { largest: self.largest_consumer(crossed, &uses), can_evict: eviction.is_some() };
+            self.host.node.update_observations(|node| node.reports.explain(crossed, cause, boot_ms()));
         }
+    }
+
+    /// Evicts the pods that use more disk than their manifests allow.
+    fn evict_above_disk_limits(&mut self, pods: &[(Uid, Arc<Pod>)]) {
+        let safe_grace_ms = self.history.safe_grace_ms(Signal::NodefsAvailable);
+        let max_grace_ms = self.settings.eviction.max_pod_grace_ms.min(safe_grace_ms);
+
+        for (uid, pod) in pods.iter().filter(|(_, pod)| disk_limits::is_limited(pod)) {
+            if let Some(message) = disk_limits::eviction_reason(pod, &self.disk_use(uid, pod)) {
+                let grace_ms = own_grace_ms(pod).min(max_grace_ms);
+                self.evict(&Eviction { uid: uid.clone(), message, grace_ms }, DISK_LIMIT_SIGNAL);
+            }
+        }
+    }
+
+    /// Who holds the most of a resource that is short. `None` while the claims are being measured.
+    fn largest_consumer(
+        &mut self,
+        crossed: &CrossedThreshold,
+        pods: &BTreeMap<Uid, PodUsage>,
+    ) -> Option<(Consumer, u64)> {
+        let signal = crossed.signal();
+        let mut known: Vec<(Consumer, u64)> =
+            pods.values().map(|pod| (Consumer::Pod(pod.name.clone()), pod.of(signal).used)).collect();
+        if !signal.is_disk() {
+            return Some(consumers::largest(known, crossed.supply().used(), Consumer::OtherProcesses));
+        }
+
+        let disk = FileSystem::of(&self.settings.data_dir)?;
+        for (consumer, usage) in self.disk_survey.result(&self.host.paths, disk, boot_ms())? {
+            known.push((consumer.clone(), if signal.is_inodes() { usage.inodes } else { usage.bytes }));
+        }
+
+        let used = if signal.is_inodes() { disk.inodes_used } else { disk.used_bytes };
+        Some(consumers::largest(known, used, Consumer::OtherFiles))
     }
 
     fn evict(&mut self, eviction: &Eviction, signal: &'static str) {
@@ -199,7 +272,7 @@ impl Housekeeper {
         let group = self.cgroups.as_ref().map(|cgroups| cgroups.pod(self.host.cgroup_root(), &uid.0));
         let disk = if with_disk { self.disk_use(uid, pod) } else { PodDiskUsage::default() };
         let runs = self.host.states.get(uid).map(|state| state.runs).unwrap_or_default();
-        let used = CgroupHandle::working_set_bytes;
+        let used = CgroupHandle::unreclaimable_bytes;
         let container_use = |container: &Container| {
             let name = &container.name;
             let requests = container_requests(container).unwrap_or_default();
@@ -219,12 +292,14 @@ impl Housekeeper {
         PodUsage {
             name: pod.key(),
             priority: spec.priority.unwrap_or(0),
-            grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),
+            grace_ms: own_grace_ms(pod),
             memory: resource_usage(group.as_ref().map_or(0, used), requests.memory_bytes),
             disk: resource_usage(disk.total_bytes(), requests.ephemeral_bytes),
-            inodes: disk.inodes,
+            freed_disk_bytes: disk.without_logs.bytes,
+            inodes: disk.without_logs.inodes,
             tasks: group.as_ref().map_or(0, CgroupHandle::tasks),
             containers: spec.all_containers().map(container_use).collect(),
+            is_inherited: self.host.limits.is_inherited(uid),
         }
     }
 
@@ -232,50 +307,52 @@ impl Housekeeper {
     fn disk_use(&self, uid: &Uid, pod: &Pod) -> PodDiskUsage {
         let paths = self.host.paths.pod(uid);
         let logs = self.host.paths.logs_of(pod, uid);
-        let mut all = Usage::default();
-        let mut add_to_total = |usage: Usage| {
-            all = all.and(usage);
-            usage.bytes
-        };
+        let mut all = PodDiskUsage::default();
 
-        let spec = pod.spec();
-        let containers = spec.all_containers().map(|container| {
-            let name = &container.name;
-            (name.clone(), add_to_total(measure(&paths.attempts(name)).and(measure(&logs.join(name)))))
-        });
-        let containers = containers.collect();
-        let on_disk = spec.volumes.iter().filter(|volume| disk_limits::is_disk(volume));
-        let volumes =
-            on_disk.map(|volume| (volume.name.clone(), add_to_total(measure(&paths.volume(&volume.name))))).collect();
-        PodDiskUsage { containers, volumes, inodes: all.inodes }
+        for container in pod.spec().all_containers() {
+            let layers = measure(&paths.attempts(&container.name));
+            all.without_logs = all.without_logs.and(layers);
+            all.containers.insert(container.name.clone(), layers.and(measure(&logs.join(&container.name))).bytes);
+        }
+
+        for volume in pod.spec().volumes.iter().filter(|volume| disk_limits::is_disk(volume)) {
+            let usage = measure(&paths.volume(&volume.name));
+            all.without_logs = all.without_logs.and(usage);
+            all.volumes.insert(volume.name.clone(), usage.bytes);
+        }
+
+        all
     }
+}
+
+fn own_grace_ms(pod: &Pod) -> u64 {
+    grace_ms(pod.spec().termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS))
 }
 
 fn resource_usage(used: u64, requested: i64) -> ResourceUsage {
     ResourceUsage { used, requested: u64::try_from(requested).unwrap_or(0) }
 }
 
-/// The current value of every signal. A signal that cannot be measured is left out.
-fn signals(data_dir: &Path) -> BTreeMap<Signal, SignalValue> {
-    let mut all = BTreeMap::new();
-    let (total, available) = memory();
-    if total > 0 {
-        all.insert(Signal::MemoryAvailable, SignalValue { available, capacity: total });
-    }
+/// The current value of every signal, within the limits of the node's cgroup.
+fn node_signals(data_dir: &Path) -> Signals {
+    let cgroup = NodeCgroup::detect();
+    signals(cgroup.memory(), cgroup.tasks(), data_dir)
+}
 
-    if let Some((max_tasks, running)) = tasks() {
-        all.insert(
-            Signal::PidAvailable,
-            SignalValue { available: max_tasks.saturating_sub(running), capacity: max_tasks },
-        );
+/// Adds the signals of the disk to the other two. A signal that cannot be measured is left out.
+fn signals(memory: Supply, tasks: Option<Supply>, data_dir: &Path) -> Signals {
+    let mut all = Signals::new();
+    if memory.capacity > 0 {
+        all.insert(Signal::MemoryAvailable, memory);
     }
+    all.extend(tasks.map(|tasks| (Signal::PidAvailable, tasks)));
 
     if let Some(disk) = FileSystem::of(data_dir) {
-        let bytes = SignalValue { available: disk.available_bytes, capacity: disk.capacity_bytes };
+        let bytes = Supply { available: disk.available_bytes, capacity: disk.capacity_bytes };
         all.extend([(Signal::NodefsAvailable, bytes), (Signal::ImagefsAvailable, bytes)]);
         // Some file systems create inodes as needed and report a total of 0.
         if disk.inodes > 0 {
-            let inodes = SignalValue { available: disk.inodes_free, capacity: disk.inodes };
+            let inodes = Supply { available: disk.inodes_free, capacity: disk.inodes };
             all.extend([(Signal::NodefsInodesFree, inodes), (Signal::ImagefsInodesFree, inodes)]);
         }
     }

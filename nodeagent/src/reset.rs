@@ -136,8 +136,12 @@ fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
         Err(error) if error.source.kind() == std::io::ErrorKind::Unsupported => return Ok(()),
         found => found?.root(cgroup_root),
     };
-    all_pods.kill_until_empty()?;
-    Ok(all_pods.remove_when_empty()?)
+    for cgroup in gateway::cgroups(cgroup_root)?.into_iter().chain([all_pods]) {
+        cgroup.kill_until_empty()?;
+        cgroup.remove_when_empty()?;
+    }
+
+    Ok(())
 }
 
 /// Removes `entries`, the agent's files in `dir`, and then `dir` itself. If `dir` has other files too, it stays.

@@ -62,7 +62,7 @@ fn node_allocatable_and_per_pod_pid_limits_are_enforced() {
         };
         node.api.wait_for("no ceiling", limit_removed, || node.agent_log()).await;
 
-        // If a new limit is below the current usage, the agent must log a warning instead of applying it and killing
+        // If a new limit is below the current usage, the agent must report that instead of applying it and killing
         // processes.
         let tasks = |node: &Node| Cgroups::detect().expect("cgroups").root(&node.cgroup_root).tasks();
         let before = tasks(&node);
@@ -70,8 +70,11 @@ fn node_allocatable_and_per_pod_pid_limits_are_enforced() {
         node.flags.pop();
         node.flags.push("--allocatable=memory=256Ki".to_owned());
         node.start(&[]);
-        let has_warned = || node.agent_log().contains("enforce the node's allocatable on its pods").then_some(());
-        node.api.wait_for("a word of the ceiling", has_warned, || node.agent_log()).await;
+        let overcommitted =
+            || node.api.latest_node_status()?.conditions.into_iter().find(|found| found.r#type == "Overcommitted");
+        let condition = node.api.wait_for("the condition Overcommitted", overcommitted, || node.agent_log()).await;
+        assert_eq!(condition.message, "its pods use more than the 256Ki of memory that it has for them");
+        assert!(memory_limit_of_all_pods(&node).parse::<u64>().is_ok_and(|bytes| bytes < 96 << 20));
         assert_eq!(tasks(&node), before);
         for uid in ["uid-forks", "uid-eats"] {
             node.api.delete(uid, 0).await;

@@ -1,11 +1,18 @@
 //! Tests eviction: pods that exceed their disk limits, and nodes that run out of memory or disk. The tests check which
 //! pods the agent evicts or rejects, and the messages.
 
+mod container;
+mod small_nodes;
+
+use self::container::Container;
 use crate::support::*;
 use minipod_proto::v1::{NodeStatus, Pod, PodStatus, ResourceRequirements};
 use nix::sys::signal::Signal;
 
 const FAST_HOUSEKEEPING: &str = "--housekeeping-interval-ms=300";
+const NO_GRACE: &str = "--eviction-max-pod-grace-period=0";
+/// Keeps 20 MiB of memory in the background, and prints `holding` once it has them.
+const HOLD_MEMORY: &str = "dd if=/dev/zero bs=20M count=1 | (head -c 1 >/dev/null; echo holding; sleep 1000) &";
 
 async fn node(flags: &[&str]) -> Node {
     let mut node = Node::new().await;
@@ -47,7 +54,7 @@ fn set_disk_limit(pod: &mut Pod, container: usize, amount: &str) {
 #[test]
 fn only_pods_that_use_too_much_disk_are_evicted() {
     on_a_node(|| async {
-        let node = node(&[FAST_HOUSEKEEPING]).await;
+        let node = node(&[FAST_HOUSEKEEPING, NO_GRACE]).await;
         // Writes files until the pod is evicted. The pod `calm` below stops at 4 MiB.
         let fill =
             |prefix: &str| format!("i=0; while :; do head -c 1m /dev/zero > {prefix}.$i; i=$((i+1)); sleep 0.05; done");
@@ -107,9 +114,10 @@ fn only_pods_that_use_too_much_disk_are_evicted() {
 #[test]
 fn memory_pressure_evicts_pods_above_their_requests() {
     on_a_node(|| async {
+        let _container = Container::enter();
         let mut node = Node::with_agent().await;
         let with_request = |uid: &str, memory: &str, priority: i32| {
-            let mut pod = scripts(uid, "Always", 30, &[("a:app", "sleep 1000")]);
+            let mut pod = scripts(uid, "Always", 30, &[("a:app", &format!("{HOLD_MEMORY} wait"))]);
             pod.spec_mut().priority = Some(priority);
             let requests = [("memory".to_owned(), memory.to_owned())].into();
             let resources = ResourceRequirements { requests, ..ResourceRequirements::default() };
@@ -127,13 +135,15 @@ fn memory_pressure_evicts_pods_above_their_requests() {
         }
 
         for uid in ["uid-modest", "uid-over", "uid-critical"] {
-            node.wait_running(uid).await;
+            node.wait_log(uid, "app", "holding").await;
         }
 
         node.end(Signal::SIGTERM);
         // The interval is long, so that the new agent has adopted the pods before its first check.
         node.flags.push("--housekeeping-interval-ms=15000".to_owned());
-        make_memory_short(&mut node);
+        // The threshold leaves room for one of the three pods.
+        node.flags.retain(|flag| flag != "--eviction-hard=");
+        node.flags.extend(["--eviction-hard=memory.available<226Mi", NO_GRACE].map(str::to_owned));
         node.start(&[]);
 
         let first = wait_evicted(&node, "uid-over").await;
@@ -264,23 +274,25 @@ fn invalid_thresholds_are_rejected_at_startup() {
 #[test]
 fn no_pod_is_evicted_while_another_is_still_terminating() {
     on_a_node(|| async {
+        let _container = Container::enter();
         let mut node = Node::with_agent().await;
         // Runs until the end of its grace period, and logs the time at which it got the signal.
-        let slow = "trap 'echo told $(cut -d\" \" -f1 /proc/uptime)' TERM; echo up; while :; do sleep 0.05; done";
+        let slow = "trap 'echo told $(cut -d\" \" -f1 /proc/uptime)' TERM; while :; do sleep 0.05; done";
+        let slow = format!("{HOLD_MEMORY} {slow}");
         let uids = ["uid-ends-first", "uid-ends-second"];
         for (uid, priority) in uids.iter().zip([0, 100]) {
-            let mut pod = scripts(uid, "Always", 30, &[("a:app", slow)]);
+            let mut pod = scripts(uid, "Always", 30, &[("a:app", &slow)]);
             pod.spec_mut().priority = Some(priority);
             node.api.put(pod).await;
         }
 
         for uid in uids {
-            node.wait_log(uid, "app", "up").await;
+            node.wait_log(uid, "app", "holding").await;
         }
 
         node.end(Signal::SIGTERM);
-        // With this threshold the node is always under memory pressure, because some memory is always in use.
-        let soft = ["--eviction-soft=memory.available<100%", "--eviction-soft-grace-period=memory.available=0s"];
+        // This threshold leaves room for neither pod.
+        let soft = ["--eviction-soft=memory.available<246Mi", "--eviction-soft-grace-period=memory.available=0s"];
         node.flags
             .extend([FAST_HOUSEKEEPING, soft[0], soft[1], "--eviction-max-pod-grace-period=3"].map(str::to_owned));
         node.start(&[]);

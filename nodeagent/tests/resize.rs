@@ -152,7 +152,7 @@ fn only_containers_started_after_a_resize_get_the_new_oom_score() {
         let mut pod = scripts(uid, "Always", 0, &[("a:app", "sleep 1000")]);
 
         // The score depends on the container's share of the node's memory, so the requests are computed from that.
-        let total = minipod_nodeagent::node::machine::memory().0;
+        let total = minipod_nodeagent::node::capacity::NodeCgroup::detect().memory().capacity;
         let burstable = |tenths: u64| {
             let mut resources = requirements("100m", "8Gi").expect("some");
             resources.limits.clear();

@@ -7,8 +7,9 @@ use minipod_api_types::{ClusterView, SharedObject};
 use minipod_diagnosis::network::{NetworkDiagnosis, NetworkFault, failure_of, is_unusable, reports_failure};
 use minipod_proto::{
     Kind, Resource,
+    conditions::{DATASTORE_WENT_BACK, INSUFFICIENT_INODES},
     encryption::{NETWORK_UNAVAILABLE, is_absent},
-    node_loss, scheduling,
+    node_loss, scheduling, unwritable,
     v1::{Node, NodeCondition, Pod, Time},
 };
 
@@ -52,7 +53,7 @@ impl Impact {
     }
 
     /// A problem whose cause also lists the pods and PVCs that wait, and the workloads that are down.
-    fn problem(&self, id: ProblemId, cause: &str, claims: usize, view: &dyn ClusterView) -> Problem {
+    pub fn problem(&self, id: ProblemId, cause: &str, claims: usize, view: &dyn ClusterView) -> Problem {
         let pods: u32 = self.pods.values().sum();
         let counts = [(pods as usize, "pod"), (claims, "claim")].into_iter().filter(|(count, _)| *count > 0);
         let waiting: Vec<String> = counts.map(|(count, noun)| counted(count, noun)).collect();
@@ -94,7 +95,7 @@ fn is_out_of_service(node: &Node) -> bool {
 
 /// Whether these rules need to look at a node.
 pub(crate) fn is_suspect(node: &Node) -> bool {
-    is_out_of_service(node) || has_network_failure(node)
+    is_out_of_service(node) || has_network_failure(node) || !unwritable::disks(node).is_empty()
 }
 
 fn has_network_failure(node: &Node) -> bool {
@@ -179,10 +180,18 @@ impl<'a> SuspectNodes<'a> {
         }
 
         for (name, (stored, impact)) in &self.nodes {
-            match stored.as_node() {
-                Some(node) if node.is_ready() => report_pressures(node, impact, evaluation),
-                Some(node) => report_unready(node, impact, claims.get(*name).copied().unwrap_or(0), evaluation),
-                None => {}
+            let Some(node) = stored.as_node() else { continue };
+            let claims = claims.get(*name).copied().unwrap_or(0);
+            if node.is_ready() {
+                report_pressures(node, impact, evaluation);
+            } else {
+                report_unready(node, impact, claims, evaluation);
+            }
+
+            if is_out_of_contact(node) {
+                evaluation.hide(id_of(node, ProblemKind::DiskUnwritable));
+            } else {
+                crate::unwritable::report(node, impact, claims, evaluation);
             }
         }
 
@@ -289,13 +298,14 @@ fn misses_only(node: &Node, condition: &NodeCondition, away: &BTreeSet<&str>) ->
     is_complete && peers.nodes.iter().all(|peer| away.contains(peer.as_str()))
 }
 
-fn id_of(node: &Node, kind: ProblemKind) -> ProblemId {
+pub(crate) fn id_of(node: &Node, kind: ProblemKind) -> ProblemId {
     ProblemId { object: ProblemObject::of(Kind::Node, node.meta()), kind }
 }
 
 fn report_pressures(node: &Node, impact: &Impact, evaluation: &mut Evaluation) {
     for (name, kind, resource) in PRESSURES {
         if let Some(pressure) = condition_if_true(node, name) {
+            let resource = if pressure.reason == INSUFFICIENT_INODES { "inodes" } else { resource };
             let cause = format!("the node is short of {resource}, and takes no new pods: {}", pressure.message);
             let mut problem = impact.problem(id_of(node, kind), &cause, 0, evaluation.view);
             problem.command = minictl(&["describe", &format!("node/{}", node.name())], "");
@@ -326,11 +336,19 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
         Some(taint) => {
             (ProblemKind::NodeLost, format!("the node is unreachable, and said last: {message}"), taint.time_added)
         }
+        None if ready.is_some_and(|ready| ready.reason == DATASTORE_WENT_BACK) => {
+            return report_lost_history(node, message, changed, evaluation);
+        }
         None => (ProblemKind::NodeNotReady, format!("the node cannot run pods: {message}"), changed),
     };
 
     // It is unknown whether the node's other problems are resolved.
     PRESSURES.iter().for_each(|(_, other, _)| evaluation.hide(id_of(node, *other)));
+
+    // `DiskUnwritable` says it better.
+    if kind == ProblemKind::NodeNotReady && unwritable::of_node(node).is_some() {
+        return evaluation.hide(id_of(node, kind));
+    }
 
     // An administrator has drained this node for maintenance. DaemonSets stay on such a node.
     let is_idle = claims == 0 && impact.workloads.iter().all(|workload| workload.kind == Kind::DaemonSet.name());
@@ -343,6 +361,19 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
     if kind == ProblemKind::NodeLost && evaluation.may_recover(&id_of(node, kind)) {
         return evaluation.report_pending(since, problem);
     }
+    evaluation.report(since, problem);
+}
+
+fn report_lost_history(node: &Node, cause: &str, since: Option<Time>, evaluation: &mut Evaluation) {
+    let id = id_of(node, ProblemKind::DatastoreWentBack);
+    let command = id.object.command("why");
+
+    let mut problem = Problem::new(id.kind, id.object, cause, command);
+    problem.remedy =
+        "start the API server with the newer datastore, or restore the newest snapshot with `minictl init \
+        --restore FILE`. Otherwise run `minictl node accept --all`, which terminates the \
+        pods that the datastore lacks. `minictl volume orphans` then finds the data of lost claims"
+            .to_owned();
     evaluation.report(since, problem);
 }
 

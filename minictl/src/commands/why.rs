@@ -217,7 +217,7 @@ async fn object_report(connection: &Connection, object: &Object) -> Result<WhyRe
 
 async fn node_details(connection: &Connection, node: &Node) -> String {
     let name = node.name();
-    let ready = if node.is_ready() { joined(&[format!("node {name} is ready")]) } else { String::new() };
+    let ready = if node.is_ready() { joined(&super::why_nodes::state_of_ready_node(node)) } else { String::new() };
     let problems = why::node_problems(name, Some(node), minipod_clock::now().into());
     let affected = if node.is_ready() { Vec::new() } else { super::why_nodes::affected(connection, name).await };
     let mut cordon = Vec::new();

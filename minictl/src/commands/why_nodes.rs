@@ -1,8 +1,10 @@
-//! The part of `minictl why` about nodes that are not ready: the reasons, and the affected workloads.
+//! The part of `minictl why` about nodes that are not ready or lack resources: the reasons, and the affected workloads.
 
 use std::collections::BTreeMap;
 
 use minipod_client::Query;
+use minipod_proto::Resource;
+use minipod_proto::conditions::OVERCOMMITTED;
 use minipod_proto::v1::{Explanation, Node, Pod};
 
 use crate::connection::Connection;
@@ -12,6 +14,29 @@ use crate::view::{why, why_placement};
 const MAX_NODES: usize = 5;
 /// The maximum number of workloads listed per node.
 const MAX_WORKLOADS: usize = 10;
+
+/// The conditions of a ready node that keep new pods away, and how they are introduced.
+const SHORTAGES: [(&str, &str); 4] = [
+    ("MemoryPressure", "has memory pressure"),
+    ("DiskPressure", "has disk pressure"),
+    ("PIDPressure", "has PID pressure"),
+    (OVERCOMMITTED, "is overcommitted"),
+];
+
+/// A line for each resource that a ready node lacks, or else one that says that it is ready.
+pub fn state_of_ready_node(node: &Node) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (kind, state) in SHORTAGES {
+        if let Some(condition) = node.condition(kind).filter(|condition| condition.status == "True") {
+            lines.push(format!("node {} {state}: {}", node.name(), condition.message));
+        }
+    }
+
+    if lines.is_empty() {
+        lines.push(format!("node {} is ready", node.name()));
+    }
+    lines
+}
 
 /// A line for each node that says why it is not ready. A user who may not read nodes gets none.
 pub async fn not_ready_reasons(connection: &Connection, answer: Option<&Explanation>) -> String {

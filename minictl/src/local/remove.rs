@@ -67,7 +67,7 @@ pub fn remove(slot: &ClusterSlot) -> Result<(), LocalError> {
 pub(super) fn power_off(slot: &ClusterSlot, index: usize) -> Result<(), LocalError> {
     let run = slot.node_run_dir(index);
     let name = slot.node_cgroup(index);
-    let own_cgroups = || cgroups(slot).into_iter().filter(|dir| dir.ends_with(&name)).collect();
+    let own_cgroups = || cgroups(slot).into_iter().filter(|dir| node_of_cgroup(dir) == name).collect();
     kill_pods(&run, own_cgroups);
     let mut leftovers = remove_cgroups(own_cgroups());
     leftovers.extend(unmount(&[run.clone(), slot.node_data_dir(index)]));
@@ -158,15 +158,20 @@ fn kill_pods(run: &Path, cgroups: impl Fn() -> Vec<PathBuf>) {
     });
 }
 
-/// The top cgroup of each node's pods, in every hierarchy.
+/// The `--cgroup-root` of the node that a cgroup at the top of a hierarchy belongs to.
+fn node_of_cgroup(dir: &Path) -> &str {
+    let name = dir.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    name.strip_suffix("-gateway").unwrap_or(name)
+}
+
+/// The top cgroups of each node's pods and gateway, in every hierarchy.
 fn cgroups(slot: &ClusterSlot) -> Vec<PathBuf> {
     let mounts = fs::read(mountinfo::OF_PROCESS).unwrap_or_default();
     let prefix = slot.cgroup_prefix();
     let mut roots = Vec::new();
     for hierarchy in mountinfo::parse(&mounts).filter(|mount| mount.file_system.starts_with(b"cgroup")) {
         for entry in fs::read_dir(hierarchy.point()).into_iter().flatten().flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if network::is_numbered(&name, &prefix) {
+            if network::is_numbered(node_of_cgroup(&entry.path()), &prefix) {
                 roots.push(entry.path());
             }
         }

@@ -1,80 +1,296 @@
-//! Limits all pods together to the node's allocatable resources, like the kubelet's `--enforce-node-allocatable=pods`.
-//! So the system and the agent keep the resources that are reserved for them, even if pods without limits use a lot.
-//! The limits are set on the cgroup that contains all pods.
+//! Limits the pods, so that the system and the daemons keep the memory and the process ids that they need.
+//!
+//! All pods together get the node's allocatable memory, like with the kubelet's `--enforce-node-allocatable=pods`, and
+//! all process ids but a reserve. These limits are set on the cgroup that contains all pods. One pod gets half of those
+//! process ids. CPU gets only a weight, so that pods can use CPU time that nothing else needs.
+//!
+//! A limit never lands below the present usage, and leaves room for [inherited pods](super::inherited_pods).
 
-use std::collections::BTreeMap;
-use std::io;
-use std::path::PathBuf;
+use std::sync::Mutex;
 
 use minipod_fs::FileError;
 use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_podshim::protocol::Limits;
-use minipod_proto::quantity::Quantity;
 
+use super::capacity::{NodeCgroup, Supply};
+use super::inherited_pods::{InheritedNeed, InheritedPods, PodAmounts, PresentPod};
+use super::lock;
+use super::machine::Machine;
+use crate::clock::boot_ms;
+use crate::manifest::Uid;
 use crate::manifest::resources::Resources;
+use crate::paths::Paths;
 
-/// Sets the limits of the cgroup `root` to `allocatable`. `None` removes the limits. Memory gets a hard limit. CPU gets
-/// only a weight against the system's processes, so that pods can use CPU time that nothing else needs.
-///
-/// # Errors
-/// When there are no cgroups, or a limit cannot be set, for example because pods already use more memory.
-pub fn set(root: &str, allocatable: Option<&BTreeMap<String, Quantity>>) -> Result<(), FileError> {
-    let group = Cgroups::detect()?.root(root);
-    match allocatable {
-        Some(allocatable) => {
-            let limits = limits_of(allocatable);
-            group.create(&Limits::default())?;
-            match limit_below_usage_error(&group, &limits) {
-                Some(source) => {
-                    group.set_limits(&Limits { memory_limit_bytes: None, ..limits })?;
-                    Err(FileError { operation: "lower the memory limit of", path: PathBuf::from(root), source })
-                }
-                None => group.replace_limits(&limits),
-            }
-        }
-        // Remove the limits that a previous run of the agent set.
-        None if !group.directories().is_empty() => {
-            group.replace_limits(&Limits { cpu_shares: Some(1024), cpu_weight: Some(100), ..Limits::default() })
-        }
-        None => Ok(()),
+/// The share of the node's process ids that pods leave free, and its maximum. The daemons start their threads, the
+/// pods' supervisors and `nft` from this reserve. The default threshold of `pid.available` is a little higher.
+const RESERVED_TASKS_PERCENT: u64 = 15;
+const MAX_RESERVED_TASKS: u64 = 1500;
+
+/// The `oom_score_adj` of the agent and the processes that it starts. It is lower than that of any container.
+const DAEMON_OOM_SCORE_ADJ: &str = "-999";
+
+/// Makes the kernel kill containers before the agent, its daemons and its supervisors, as the systemd unit does. Keeps
+/// a score that the operator has chosen.
+pub fn protect_daemons() {
+    let path = "/proc/self/oom_score_adj";
+    if super::capacity::read(path) == "0"
+        && let Err(error) = std::fs::write(path, DAEMON_OOM_SCORE_ADJ)
+    {
+        // An unprivileged container may not lower a score. Pods without a memory limit still have a higher one.
+        tracing::debug!(%error, "the agent keeps its OOM score");
     }
 }
 
-/// An error if the pods already use more memory than the new limit allows. In cgroup v2 the kernel would kill processes
-/// until the pods are below the limit, but starting the agent must not kill a container. (In v1 the kernel refuses such
-/// a limit.)
-fn limit_below_usage_error(group: &CgroupHandle, limits: &Limits) -> Option<io::Error> {
-    let limit = limits.memory_limit_bytes?;
-    let used = group.working_set_bytes();
-    let is_lower = group.memory_limit_bytes().is_none_or(|present| limit < present);
-    (is_lower && used > limit).then(|| io::Error::other(format!("pods use {used} bytes, and may have {limit}")))
+/// The settings from the agent's flags.
+#[derive(Debug, Clone, Default)]
+pub struct LimitSettings {
+    /// The name of the cgroup that contains all pods.
+    pub cgroup_root: String,
+    /// Whether all pods together are limited.
+    pub is_enforced: bool,
+    /// Maximum number of processes and threads in one pod, if the operator has set it.
+    pub pod_pids_limit: Option<u64>,
 }
 
-fn limits_of(allocatable: &BTreeMap<String, Quantity>) -> Limits {
-    let positive = |amount: i64| u64::try_from(amount).ok().filter(|amount| *amount > 0);
-    let resources = Resources {
-        cpu_request_milli: allocatable.get("cpu").and_then(|cpu| positive(cpu.milli_value_ceil())),
-        memory_limit_bytes: allocatable.get("memory").and_then(|memory| positive(memory.value_ceil())),
-        ..Resources::default()
-    };
-    resources.parent_limits()
+/// The limits that the node sets for its pods.
+#[derive(Debug)]
+pub struct PodLimits {
+    settings: LimitSettings,
+    paths: Paths,
+    inherited: Mutex<InheritedPods>,
+}
+
+impl PodLimits {
+    /// Finds out which pods are inherited. Call this before any pod starts.
+    #[must_use]
+    pub fn load(paths: &Paths, settings: LimitSettings) -> Self {
+        let entries = std::fs::read_dir(paths.pods_data()).into_iter().flatten().flatten();
+        let uids = entries.filter_map(|entry| Uid::parse(entry.file_name().to_str()?));
+        let all_pods = Cgroups::detect().ok().map(|cgroups| cgroups.root(&settings.cgroup_root));
+        let present: Vec<PresentPod> = uids.map(|uid| measure_pod(all_pods.as_ref(), uid)).collect();
+
+        let saved = InheritedPods::read(&paths.inherited_pods());
+        let inherited = InheritedPods::at_start(saved.clone(), &present);
+        if saved.as_ref() != Some(&inherited) {
+            inherited.save(&paths.inherited_pods());
+        }
+
+        Self { settings, paths: paths.clone(), inherited: Mutex::new(inherited) }
+    }
+
+    /// Whether an earlier release has started the pod.
+    #[must_use]
+    pub fn is_inherited(&self, uid: &Uid) -> bool {
+        lock(&self.inherited).contains(uid)
+    }
+
+    /// The maximum number of processes and threads for a pod's new sandbox.
+    #[must_use]
+    pub fn pids_limit_of(&self, uid: &Uid, machine: &Machine) -> Option<u64> {
+        if self.settings.pod_pids_limit.is_some() || self.is_inherited(uid) {
+            return self.settings.pod_pids_limit;
+        }
+
+        machine.max_tasks().map(|max_tasks| (max_tasks - reserved_tasks(max_tasks)) / 2)
+    }
+
+    /// Creates the cgroup of all pods with its limits, or removes the limits of a previous run, depending on the flags.
+    ///
+    /// # Errors
+    /// When there are no cgroups, or a limit cannot be set.
+    pub fn set_up(&self, machine: &Machine) -> Result<(), FileError> {
+        let all_pods = Cgroups::detect()?.root(&self.settings.cgroup_root);
+        if self.settings.is_enforced {
+            all_pods.create(&Limits { pids_limit: all_pods.pids_limit(), ..Limits::default() })?;
+        } else if !all_pods.directories().is_empty() {
+            all_pods.replace_limits(&Limits { cpu_shares: Some(1024), cpu_weight: Some(100), ..Limits::default() })?;
+            all_pods.remove_pids_limit()?;
+        }
+
+        self.adjust(machine).map(drop)
+    }
+
+    /// Adjusts the limits on all pods to the node's capacity and usage. Returns the memory that the pods use, if it is
+    /// limited.
+    ///
+    /// # Errors
+    /// When there are no cgroups, or a limit cannot be set.
+    pub fn adjust(&self, machine: &Machine) -> Result<Option<u64>, FileError> {
+        let all_pods = Cgroups::detect()?.root(&self.settings.cgroup_root);
+        let inherited = self.inherited_need(&all_pods);
+        if !self.settings.is_enforced {
+            return Ok(None);
+        }
+
+        let state = LimitInputs {
+            allocatable_bytes: machine.allocatable_memory_bytes(),
+            machine_allocatable_bytes: machine.allocatable_memory_bytes_without_cgroup(),
+            node_tasks: NodeCgroup::detect().tasks(),
+            used: usage_of(&all_pods),
+            memory_limit_bytes: all_pods.memory_limit_bytes(),
+            pids_limit: all_pods.pids_limit(),
+            inherited,
+        };
+        let cpu_milli = machine.allocatable().get("cpu").and_then(|cpu| u64::try_from(cpu.milli_value_ceil()).ok());
+        let resources = Resources {
+            cpu_request_milli: cpu_milli.filter(|milli| *milli > 0),
+            memory_limit_bytes: state.next_memory_limit_bytes(),
+            ..Resources::default()
+        };
+
+        all_pods.replace_limits(&Limits { pids_limit: state.next_pids_limit(), ..resources.parent_limits() })?;
+        Ok(Some(state.used.memory_bytes))
+    }
+
+    fn inherited_need(&self, all_pods: &CgroupHandle) -> InheritedNeed {
+        // Pods that start meanwhile must not wait for the disk, so this works on a copy.
+        let mut inherited = lock(&self.inherited).clone();
+        let remaining = inherited.uids().filter(|uid| self.paths.pod(uid).data.exists());
+        let present: Vec<PresentPod> = remaining.map(|uid| measure_pod(Some(all_pods), uid)).collect();
+
+        if inherited.observe(&present, boot_ms()) {
+            inherited.save(&self.paths.inherited_pods());
+        }
+
+        let need = inherited.need();
+        *lock(&self.inherited) = inherited;
+        need
+    }
+}
+
+fn measure_pod(all_pods: Option<&CgroupHandle>, uid: Uid) -> PresentPod {
+    let group = all_pods.map(|all_pods| all_pods.child(&uid.0));
+    PresentPod {
+        uid,
+        used: group.as_ref().map(usage_of).unwrap_or_default(),
+        has_pids_limit: group.is_some_and(|group| group.pids_limit().is_some()),
+    }
+}
+
+fn usage_of(group: &CgroupHandle) -> PodAmounts {
+    PodAmounts { memory_bytes: group.unreclaimable_bytes(), tasks: group.tasks() }
+}
+
+fn reserved_tasks(max_tasks: u64) -> u64 {
+    (max_tasks * RESERVED_TASKS_PERCENT / 100).min(MAX_RESERVED_TASKS)
+}
+
+/// Everything that the limits on all pods depend on.
+#[derive(Debug, Clone, Copy)]
+struct LimitInputs {
+    allocatable_bytes: u64,
+    /// The memory limit of earlier releases, which ignored the node's cgroup.
+    machine_allocatable_bytes: u64,
+    node_tasks: Option<Supply>,
+    /// The usage of all pods.
+    used: PodAmounts,
+    /// The limits that are in force.
+    memory_limit_bytes: Option<u64>,
+    pids_limit: Option<u64>,
+    inherited: InheritedNeed,
+}
+
+impl LimitInputs {
+    fn next_memory_limit_bytes(&self) -> Option<u64> {
+        let for_inherited = match self.inherited {
+            InheritedNeed::Nothing => 0,
+            InheritedNeed::Unknown => self.machine_allocatable_bytes,
+            InheritedNeed::Measured(used) => with_room(used).memory_bytes.min(self.machine_allocatable_bytes),
+        };
+
+        let wanted = self.allocatable_bytes.max(for_inherited);
+        (wanted > 0).then(|| approach(wanted, self.memory_limit_bytes, with_room(self.used).memory_bytes))
+    }
+
+    fn next_pids_limit(&self) -> Option<u64> {
+        let for_inherited = match self.inherited {
+            InheritedNeed::Nothing => 0,
+            InheritedNeed::Unknown => return None,
+            InheritedNeed::Measured(used) => with_room(used).tasks,
+        };
+
+        // The supervisors, the daemons and the system keep the process ids that they have, on top of the reserve.
+        let node = self.node_tasks?;
+        let left = (self.used.tasks + node.available).saturating_sub(reserved_tasks(node.capacity));
+        Some(approach(left.max(for_inherited), self.pids_limit, with_room(self.used).tasks))
+    }
+}
+
+/// A usage plus room for its normal fluctuation.
+fn with_room(used: PodAmounts) -> PodAmounts {
+    PodAmounts {
+        memory_bytes: used.memory_bytes + (used.memory_bytes / 4).max(16 << 20),
+        tasks: used.tasks + (used.tasks / 10).max(16),
+    }
+}
+
+/// The next value of a limit on its way to `wanted`. It falls no further than to `needed`, and never rises to follow a
+/// usage that grows.
+fn approach(wanted: u64, present: Option<u64>, needed: u64) -> u64 {
+    wanted.max(present.map_or(needed, |present| present.min(needed)))
 }
 
 #[cfg(test)]
 mod tests {
+    use super::InheritedNeed::{Measured, Nothing, Unknown};
     use super::*;
 
+    const MIB: u64 = 1 << 20;
+
+    /// A container of 512 MiB and 500 process ids on a large machine. Processes outside of pods have 40 of the ids.
+    fn container(used_mib: u64, tasks: u64, inherited: InheritedNeed) -> LimitInputs {
+        LimitInputs {
+            allocatable_bytes: 384 * MIB,
+            machine_allocatable_bytes: 8000 * MIB,
+            node_tasks: Some(Supply { available: 460 - tasks, capacity: 500 }),
+            used: PodAmounts { memory_bytes: used_mib * MIB, tasks },
+            memory_limit_bytes: None,
+            pids_limit: None,
+            inherited,
+        }
+    }
+
     #[test]
-    fn memory_is_a_limit_and_cpu_a_weight() {
-        let quantity = |text: &str| text.parse::<Quantity>().expect("a quantity");
-        let allocatable =
-            BTreeMap::from([("cpu".to_owned(), quantity("1900m")), ("memory".to_owned(), quantity("1.5Gi"))]);
-        let limits = limits_of(&allocatable);
-        assert_eq!(
-            (limits.memory_limit_bytes, limits.cpu_shares, limits.cpu_quota_us),
-            (Some(3 << 29), Some(1945), None)
-        );
-        assert!(!limits.oom_group);
-        assert_eq!(limits_of(&BTreeMap::new()).memory_limit_bytes, None);
+    fn the_memory_limit_stays_above_the_usage_and_above_what_inherited_pods_need() {
+        let at_upgrade = Measured(PodAmounts { memory_bytes: 400 * MIB, tasks: 0 });
+
+        for (case, used, present, inherited, expected) in [
+            ("a new node", 0, None, Nothing, 384),
+            ("a hog", 384, Some(384), Nothing, 384),
+            ("a larger container", 200, Some(200), Nothing, 384),
+            ("a smaller container", 400, Some(900), Nothing, 500),
+            ("the usage grows again", 490, Some(500), Nothing, 500),
+            ("the usage falls", 320, Some(500), Nothing, 400),
+            ("the upgrade", 400, Some(8000), at_upgrade, 500),
+            ("a reboot after the upgrade", 0, None, at_upgrade, 500),
+            ("an upgrade by a reboot", 0, None, Unknown, 8000),
+        ] {
+            let memory_limit_bytes = present.map(|mib| mib * MIB);
+            let inputs = LimitInputs { memory_limit_bytes, ..container(used, 0, inherited) };
+            assert_eq!(inputs.next_memory_limit_bytes(), Some(expected * MIB), "{case}");
+        }
+
+        let own_machine = LimitInputs { machine_allocatable_bytes: 384 * MIB, ..container(0, 0, at_upgrade) };
+        assert_eq!(own_machine.next_memory_limit_bytes(), Some(384 * MIB), "inherited pods get no more than before");
+    }
+
+    #[test]
+    fn pods_leave_a_reserve_of_process_ids() {
+        let at_upgrade = Measured(PodAmounts { memory_bytes: 0, tasks: 400 });
+
+        for (case, used, pids_limit, inherited, expected) in [
+            ("a new node", 0, None, Nothing, Some(385)),
+            ("a fork bomb", 385, Some(385), Nothing, Some(385)),
+            ("the upgrade", 400, None, at_upgrade, Some(440)),
+            ("a reboot after the upgrade", 0, None, at_upgrade, Some(440)),
+            ("an upgrade by a reboot", 0, None, Unknown, None),
+        ] {
+            let inputs = LimitInputs { pids_limit, ..container(0, used, inherited) };
+            assert_eq!(inputs.next_pids_limit(), expected, "{case}");
+        }
+
+        let node_tasks = Some(Supply { available: 0, capacity: 500 });
+        let crowded_out = LimitInputs { node_tasks, pids_limit: Some(385), ..container(0, 100, Nothing) };
+        assert_eq!(crowded_out.next_pids_limit(), Some(116), "other processes have taken the rest");
     }
 }

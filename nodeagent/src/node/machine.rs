@@ -2,44 +2,59 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Mutex;
 
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::NodeSystemInfo;
 use serde::Serialize;
 
-use super::kernel_tables::numbers;
+use super::capacity::{NodeCgroup, machine_memory, read};
+use super::lock;
 
 /// Memory that is reserved for the system and the agent, so that pods cannot use it. `--allocatable` overrides it.
 const RESERVED_MEMORY_BYTES: u64 = 256 << 20;
-/// CPU that pods cannot use, in millicores.
-const RESERVED_CPU_MILLI: i64 = 100;
+/// A container has no kernel and few services of its own, so it reserves a quarter of its memory, but at least this.
+const MIN_RESERVED_MEMORY_BYTES: u64 = 64 << 20;
+/// CPU that pods cannot use, in millicores. A node with less than one CPU reserves a tenth.
+const RESERVED_CPU_MILLI: u64 = 100;
 /// Maximum number of pods on a node (Kubernetes' default).
 const DEFAULT_PODS: i64 = 110;
 /// Disk space that pods cannot use, in percent (Kubernetes' default threshold for nodefs).
 const RESERVED_DISK_PERCENT: u64 = 10;
 
-/// Properties of the machine that do not change while the agent runs.
-#[derive(Debug, Clone, Default)]
+/// The properties of the machine, and the resources that the node has of it.
+#[derive(Debug)]
 pub struct Machine {
     /// Kernel, operating system, and the machine's ids.
     pub info: NodeSystemInfo,
     /// The machine's host name.
     pub hostname: String,
-    /// The machine's resources.
-    pub capacity: BTreeMap<String, Quantity>,
-    /// The resources that pods may use.
-    pub allocatable: BTreeMap<String, Quantity>,
+    /// The machine's whole memory, and the size of the disk that pods use. They are read once, because they fluctuate
+    /// with a memory balloon or on ZFS.
+    total_memory_bytes: u64,
+    disk_bytes: u64,
+    /// The value of `--allocatable`.
+    configured_allocatable: BTreeMap<String, Quantity>,
+    share: Mutex<NodeShare>,
 }
 
-fn read(path: &str) -> String {
-    std::fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default()
+/// The part of the machine that the node's cgroup allows. It changes when a running container is resized.
+#[derive(Debug, Clone, Copy)]
+struct NodeShare {
+    memory_limit_bytes: Option<u64>,
+    cpu_milli: u64,
+    max_tasks: Option<u64>,
 }
 
-/// The machine's memory, and the part of it that is available without swapping, in bytes.
-#[must_use]
-pub fn memory() -> (u64, u64) {
-    let [total_kib, available_kib] = numbers(&read("/proc/meminfo"), ["MemTotal:", "MemAvailable:"]);
-    (total_kib << 10, available_kib << 10)
+impl NodeShare {
+    fn now() -> Self {
+        let cgroup = NodeCgroup::detect();
+        Self {
+            memory_limit_bytes: cgroup.limited_memory().map(|memory| memory.capacity),
+            cpu_milli: cgroup.cpu_milli(),
+            max_tasks: cgroup.tasks().map(|tasks| tasks.capacity),
+        }
+    }
 }
 
 /// The size and usage of a file system.
@@ -73,85 +88,89 @@ impl FileSystem {
     }
 }
 
-/// The machine's CPU times since boot, in clock ticks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct CpuTimes {
-    /// The number of processors.
-    pub processors: u64,
-    /// The time in which the processors were busy, summed over all processors.
-    pub busy: u64,
-    /// The total time, including idle time, summed over all processors.
-    pub all: u64,
-}
-
-impl CpuTimes {
-    /// Reads the current values.
-    #[must_use]
-    pub fn now() -> Self {
-        Self::parse(&read("/proc/stat"))
-    }
-
-    /// Reads /proc/stat. Its first line has these times: user, nice, system, idle, iowait, irq, softirq, steal.
-    fn parse(stat: &str) -> Self {
-        let words = stat.lines().next().unwrap_or_default().split_ascii_whitespace();
-        let times: Vec<u64> = words.skip(1).take(8).filter_map(|word| word.parse().ok()).collect();
-        Self {
-            processors: stat.lines().skip(1).take_while(|line| line.starts_with("cpu")).count() as u64,
-            busy: [0, 1, 2, 5, 6].into_iter().filter_map(|index| times.get(index)).sum(),
-            all: times.iter().sum(),
-        }
-    }
-
-    /// The average CPU usage between the sample `earlier` and this sample, in millionths of a CPU.
-    #[must_use]
-    pub fn micros_since(self, earlier: Self) -> u64 {
-        let busy = self.busy.saturating_sub(earlier.busy) * self.processors * 1_000_000;
-        busy.checked_div(self.all.saturating_sub(earlier.all)).unwrap_or(0)
-    }
-}
-
-/// Returns the maximum and the current number of processes and threads. The maximum is the lower of the kernel's
-/// `pid_max` and `threads-max`.
-#[must_use]
-pub fn tasks() -> Option<(u64, u64)> {
-    let limits = ["/proc/sys/kernel/pid_max", "/proc/sys/kernel/threads-max"].map(|path| read(path).parse().ok());
-    let max_tasks = limits.into_iter().flatten().min()?;
-    // An example is `0.20 0.18 0.12 1/80 11206`. The fourth field has the running threads and all threads (proc(5)).
-    let load = read("/proc/loadavg");
-    let (_, all) = load.split_ascii_whitespace().nth(3)?.split_once('/')?;
-    Some((max_tasks, all.parse().ok()?))
-}
-
 impl Machine {
     /// Reads the properties of this machine. `data_dir` is on the disk that pods use. `configured_allocatable` is the
     /// value of `--allocatable`.
     #[must_use]
     pub fn read(data_dir: &Path, configured_allocatable: BTreeMap<String, Quantity>) -> Self {
-        let cpus = std::thread::available_parallelism().map_or(1, |count| i64::try_from(count.get()).unwrap_or(1));
-        let (memory, _) = memory();
-        let disk = FileSystem::of(data_dir).unwrap_or_default().capacity_bytes;
-        let capacity = BTreeMap::from([
-            ("cpu".to_owned(), Quantity::from_units(cpus)),
-            ("memory".to_owned(), Quantity::from_size(memory)),
-            ("ephemeral-storage".to_owned(), Quantity::from_size(disk)),
-            ("pods".to_owned(), Quantity::from_units(DEFAULT_PODS)),
-        ]);
-        let mut allocatable = capacity.clone();
-        let cpu = Quantity::from_milli((cpus * 1000 - RESERVED_CPU_MILLI).max(0));
-        allocatable.insert("cpu".to_owned(), cpu);
-        allocatable.insert("memory".to_owned(), Quantity::from_size(memory.saturating_sub(RESERVED_MEMORY_BYTES)));
-        allocatable
-            .insert("ephemeral-storage".to_owned(), Quantity::from_size(disk / 100 * (100 - RESERVED_DISK_PERCENT)));
-        allocatable.extend(configured_allocatable);
-        let hostname = read("/proc/sys/kernel/hostname");
-        Self { info: system_info(), hostname, capacity, allocatable }
+        Self {
+            info: system_info(),
+            hostname: read("/proc/sys/kernel/hostname"),
+            total_memory_bytes: machine_memory().capacity,
+            disk_bytes: FileSystem::of(data_dir).unwrap_or_default().capacity_bytes,
+            configured_allocatable,
+            share: Mutex::new(NodeShare::now()),
+        }
     }
 
-    /// The machine's memory in bytes, for OOM scores.
+    /// Reads the limits of the node's cgroup again.
+    pub fn refresh_capacity(&self) {
+        let share = NodeShare::now();
+        *lock(&self.share) = share;
+    }
+
+    /// The node's resources.
+    #[must_use]
+    pub fn capacity(&self) -> BTreeMap<String, Quantity> {
+        let cpu_milli = lock(&self.share).cpu_milli;
+        resources(cpu_milli, self.memory_bytes(), self.disk_bytes)
+    }
+
+    /// The resources that pods may use.
+    #[must_use]
+    pub fn allocatable(&self) -> BTreeMap<String, Quantity> {
+        let cpu_milli = lock(&self.share).cpu_milli;
+        let mut allocatable = resources(
+            cpu_milli - RESERVED_CPU_MILLI.min(cpu_milli / 10),
+            self.allocatable_memory_bytes(),
+            self.disk_bytes / 100 * (100 - RESERVED_DISK_PERCENT),
+        );
+
+        allocatable.extend(self.configured_allocatable.clone());
+        allocatable
+    }
+
+    /// The node's memory.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        self.capacity.get("memory").map_or(0, |quantity| u64::try_from(quantity.value_ceil()).unwrap_or(0))
+        lock(&self.share).memory_limit_bytes.unwrap_or(self.total_memory_bytes)
     }
+
+    /// The memory that pods may use.
+    #[must_use]
+    pub fn allocatable_memory_bytes(&self) -> u64 {
+        let limit = lock(&self.share).memory_limit_bytes;
+        match limit {
+            Some(limit) if !self.configured_allocatable.contains_key("memory") => {
+                limit.saturating_sub((limit / 4).clamp(MIN_RESERVED_MEMORY_BYTES, RESERVED_MEMORY_BYTES))
+            }
+            _ => self.allocatable_memory_bytes_without_cgroup(),
+        }
+    }
+
+    /// The memory that pods could use if the node had the whole machine.
+    #[must_use]
+    pub fn allocatable_memory_bytes_without_cgroup(&self) -> u64 {
+        match self.configured_allocatable.get("memory") {
+            Some(configured) => u64::try_from(configured.value_ceil()).unwrap_or(0),
+            None => self.total_memory_bytes.saturating_sub(RESERVED_MEMORY_BYTES),
+        }
+    }
+
+    /// The maximum number of processes and threads on the node.
+    #[must_use]
+    pub fn max_tasks(&self) -> Option<u64> {
+        lock(&self.share).max_tasks
+    }
+}
+
+fn resources(cpu_milli: u64, memory_bytes: u64, disk_bytes: u64) -> BTreeMap<String, Quantity> {
+    BTreeMap::from([
+        ("cpu".to_owned(), Quantity::from_milli(cpu_milli.cast_signed())),
+        ("memory".to_owned(), Quantity::from_size(memory_bytes)),
+        ("ephemeral-storage".to_owned(), Quantity::from_size(disk_bytes)),
+        ("pods".to_owned(), Quantity::from_units(DEFAULT_PODS)),
+    ])
 }
 
 fn system_info() -> NodeSystemInfo {
@@ -185,13 +204,26 @@ fn system_info() -> NodeSystemInfo {
 
 #[cfg(test)]
 mod tests {
-    use super::CpuTimes;
+    use super::*;
 
     #[test]
-    fn idle_and_steal_time_do_not_count_as_cpu_usage() {
-        let times = |first_line: &str| CpuTimes::parse(&format!("cpu  {first_line}\ncpu0 1\ncpu1 1\nintr 5\n"));
-        let earlier = times("10 10 10 10 10 10 10 10 0 0");
-        assert_eq!(times("40 20 30 50 30 15 20 25 99 99").micros_since(earlier), 1_000_000);
-        assert_eq!(earlier.micros_since(earlier), 0);
+    fn the_reserve_shrinks_with_the_nodes_cgroup() {
+        let mut machine = Machine::read(Path::new("/"), BTreeMap::new());
+        machine.total_memory_bytes = 8 << 30;
+
+        for (limit_mib, cpu_milli, expected) in [
+            (None, 4000, ["4", "8Gi", "3900m", "7936Mi"]),
+            (Some(2048), 1000, ["1", "2Gi", "900m", "1792Mi"]),
+            (Some(512), 500, ["500m", "512Mi", "450m", "384Mi"]),
+            (Some(128), 100, ["100m", "128Mi", "90m", "64Mi"]),
+        ] {
+            let memory_limit_bytes = limit_mib.map(|mib: u64| mib << 20);
+            machine.share = Mutex::new(NodeShare { memory_limit_bytes, cpu_milli, max_tasks: None });
+
+            let capacity = machine.capacity();
+            let allocatable = machine.allocatable();
+            let found = [&capacity["cpu"], &capacity["memory"], &allocatable["cpu"], &allocatable["memory"]];
+            assert_eq!(found.map(ToString::to_string), expected);
+        }
     }
 }

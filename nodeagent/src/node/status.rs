@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
-use minipod_proto::conditions::OTHER_CLUSTER;
+use minipod_proto::conditions::{INSUFFICIENT_INODES, OVERCOMMITTED};
 use minipod_proto::encryption::NETWORK_UNAVAILABLE;
 use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::quantity::Quantity;
@@ -12,8 +12,10 @@ use minipod_proto::v1::{
     ContainerImage, Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, ObjectMeta, Taint, UnreachablePeers,
 };
 
-use super::machine::{FileSystem, Machine, memory, tasks};
-use super::pressure::eviction::PressureConditions;
+use super::capacity::NodeCgroup;
+use super::machine::{FileSystem, Machine};
+use super::pressure::eviction::{PressureConditions, Resource};
+use super::pressure::reports::{ResourceReports, Shortage};
 use super::problems::NotReadyReason;
 use crate::api::time;
 use crate::image::ImageRecord;
@@ -21,6 +23,9 @@ use crate::net::Reachability;
 
 /// Maximum number of images that a node lists (Kubernetes' default).
 const MAX_LISTED_IMAGES: usize = 50;
+
+/// The message of a pressure condition during `--eviction-pressure-transition-period`.
+const SHORTAGE_OVER: &str = "the shortage is over, and the condition clears if it does not return soon";
 
 /// The properties of the machine that change. The agent measures them for each status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,9 +42,10 @@ pub struct NodeMeasurements<'a> {
     pub reachability: &'a Reachability,
     /// The resources under pressure, according to the eviction thresholds.
     pub pressure_conditions: PressureConditions,
-    /// If the node's pods belong to a different cluster than the API server, the message that explains why the node is
-    /// not ready. Otherwise empty.
-    pub other_cluster: &'a str,
+    /// The details of the shortages.
+    pub reports: Option<&'a ResourceReports>,
+    /// Why the node does not follow the API server's datastore; `None` if it does.
+    pub datastore_mismatch: Option<&'a NotReadyReason>,
     /// The problems that keep the node from doing its work; `None` if it has none.
     pub not_ready_reason: Option<&'a NotReadyReason>,
     /// Whether the machine is shutting down.
@@ -47,7 +53,8 @@ pub struct NodeMeasurements<'a> {
 }
 
 impl<'a> NodeMeasurements<'a> {
-    /// Measures the current values. Leaves `other_cluster` and `not_ready_reason` empty, and `is_shutting_down` false.
+    /// Measures the current values. Leaves `reports`, `datastore_mismatch` and `not_ready_reason` empty, and
+    /// `is_shutting_down` false.
     #[must_use]
     pub fn now(
         data_dir: &Path,
@@ -55,15 +62,17 @@ impl<'a> NodeMeasurements<'a> {
         pressure_conditions: PressureConditions,
     ) -> Self {
         let disk = FileSystem::of(data_dir).unwrap_or_default();
+        let cgroup = NodeCgroup::detect();
+
         Self {
-            memory_available_bytes: memory().1,
+            memory_available_bytes: cgroup.memory().available,
             disk_free_percent: disk.available_bytes * 100 / disk.capacity_bytes.max(1),
-            pids_free_percent: tasks()
-                .map_or(100, |(max_tasks, all)| max_tasks.saturating_sub(all) * 10 / max_tasks.max(1) * 10),
+            pids_free_percent: cgroup.tasks().map_or(100, |tasks| tasks.available * 10 / tasks.capacity.max(1) * 10),
             network_ready,
             reachability,
             pressure_conditions,
-            other_cluster: "",
+            reports: None,
+            datastore_mismatch: None,
             not_ready_reason: None,
             is_shutting_down: false,
         }
@@ -82,8 +91,8 @@ pub fn node_status(
     let text = |map: &BTreeMap<String, Quantity>| map.iter().map(|(name, q)| (name.clone(), q.to_string())).collect();
     let address = |kind: &str, address: String| NodeAddress { r#type: kind.to_owned(), address };
     NodeStatus {
-        capacity: text(&machine.capacity),
-        allocatable: text(&machine.allocatable),
+        capacity: text(&machine.capacity()),
+        allocatable: text(&machine.allocatable()),
         unreachable_peers: unreachable_peers(measured.reachability),
         conditions: conditions(measured, previous, now_wall_ms),
         addresses: vec![address("InternalIP", node_ip.to_string()), address("Hostname", machine.hostname.clone())],
@@ -114,12 +123,13 @@ fn unreachable_peers(reachability: &Reachability) -> Option<Box<UnreachablePeers
 fn conditions(measured: NodeMeasurements<'_>, previous: Option<&NodeStatus>, now_wall_ms: u64) -> Vec<NodeCondition> {
     let PressureConditions { memory: low_memory, disk: low_disk, pids: low_pids } = measured.pressure_conditions;
     let memory = format!("{} MiB of memory available", measured.memory_available_bytes >> 20);
-    let advice = if low_disk { format!("; {}", minipod_proto::images::FREE_SPACE_HINT) } else { String::new() };
-    let disk = format!("{} % of the disk free{advice}", measured.disk_free_percent);
+    let disk = format!("{} % of the disk free", measured.disk_free_percent);
     let not_ready = match (measured.network_ready, measured.reachability) {
         // The Node object keeps this message while the machine is off, so the text covers both states.
         _ if measured.is_shutting_down => Some((SHUTDOWN, "the machine is shutting down or has shut down".to_owned())),
-        _ if !measured.other_cluster.is_empty() => Some((OTHER_CLUSTER, measured.other_cluster.to_owned())),
+        _ if measured.datastore_mismatch.is_some() => {
+            measured.datastore_mismatch.map(|mismatch| (mismatch.reason, mismatch.message.clone()))
+        }
         (true, _) => measured
             .not_ready_reason
             .map(|not_ready_reason| (not_ready_reason.reason, not_ready_reason.message.clone())),
@@ -130,13 +140,24 @@ fn conditions(measured: NodeMeasurements<'_>, previous: Option<&NodeStatus>, now
     let ready = not_ready.unwrap_or_else(|| ("AgentReady", "the agent is posting ready status".to_owned()));
     let status_text = |is_true: bool| if is_true { "True" } else { "False" };
     let pids = format!("{} % of the process ids free", measured.pids_free_percent);
-    let pressure = |kind, is_low: bool, [low, enough]: [&'static str; 2], message| {
-        (kind, status_text(is_low), if is_low { low } else { enough }, message)
+    let shortage = |resource| measured.reports.and_then(|reports| reports.shortage(resource));
+    let pressure = |kind, resource, is_low: bool, [low, enough]: [&'static str; 2], message| {
+        if is_low {
+            (kind, "True", low, shortage(resource).map_or_else(|| SHORTAGE_OVER.to_owned(), Shortage::message))
+        } else {
+            (kind, "False", enough, message)
+        }
     };
+    let lacks_inodes = shortage(Resource::Disk).is_some_and(Shortage::lacks_inodes);
+    let disk_reason = if lacks_inodes { INSUFFICIENT_INODES } else { "NodeHasDiskPressure" };
+    let overcommit = measured.reports.and_then(|reports| reports.overcommit.clone());
+    let overcommit = overcommit.map(|message| (OVERCOMMITTED, "True", "PodsExceedAllocatable", message));
+
+    let memory_reasons = ["NodeHasInsufficientMemory", "NodeHasSufficientMemory"];
     let entries = [
-        pressure("MemoryPressure", low_memory, ["NodeHasInsufficientMemory", "NodeHasSufficientMemory"], memory),
-        pressure("DiskPressure", low_disk, ["NodeHasDiskPressure", "NodeHasNoDiskPressure"], disk),
-        pressure("PIDPressure", low_pids, ["NodeHasInsufficientPID", "NodeHasSufficientPID"], pids),
+        pressure("MemoryPressure", Resource::Memory, low_memory, memory_reasons, memory),
+        pressure("DiskPressure", Resource::Disk, low_disk, [disk_reason, "NodeHasNoDiskPressure"], disk),
+        pressure("PIDPressure", Resource::Pids, low_pids, ["NodeHasInsufficientPID", "NodeHasSufficientPID"], pids),
         match measured.reachability {
             Reachability::Unknown => {
                 let message = "no other node has answered over the pod network yet".to_owned();
@@ -164,7 +185,7 @@ fn conditions(measured: NodeMeasurements<'_>, previous: Option<&NodeStatus>, now
             message,
         }
     };
-    entries.into_iter().map(condition).collect()
+    overcommit.into_iter().chain(entries).map(condition).collect()
 }
 
 /// The Node object to register. `labels` and `taints` come from the agent's flags.
@@ -193,9 +214,8 @@ pub fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
         let mut status = status.clone();
         for condition in &mut status.conditions {
             condition.last_heartbeat_time = None;
-            // The messages of the other conditions contain measured values, which change all the time. These two list
-            // the unreachable nodes and what the node lacks, so changes to them are reported.
-            if ![NETWORK_UNAVAILABLE, "Ready"].contains(&condition.r#type.as_str()) {
+            // Without pressure, the messages of the pressure conditions have values that change all the time.
+            if condition.status == "False" && ![NETWORK_UNAVAILABLE, "Ready"].contains(&condition.r#type.as_str()) {
                 condition.message.clear();
             }
         }
@@ -218,8 +238,8 @@ mod tests {
         assert_eq!(status.allocatable["memory"], "1280Mi");
         assert!(machine.memory_bytes() > 0);
 
-        let (max_tasks, all) = tasks().expect("counted");
-        assert!(0 < all && all <= max_tasks, "{all} of {max_tasks}");
+        let tasks = NodeCgroup::detect().tasks().expect("counted");
+        assert!(0 < tasks.available && tasks.available < tasks.capacity, "{tasks:?}");
         let info = status.node_info.as_ref().expect("info");
         assert!(!info.boot_id.is_empty() && !info.kernel_version.is_empty() && !info.os_image.is_empty());
 
@@ -259,7 +279,9 @@ mod tests {
             (&Reachability::Complete, "", "False", "True"),
             (&Reachability::Complete, "pods of another cluster", "False", "False"),
         ] {
-            let now = NodeMeasurements { reachability, other_cluster, ..measured };
+            let mismatch = NotReadyReason { reason: "OtherCluster", message: other_cluster.to_owned() };
+            let datastore_mismatch = (!other_cluster.is_empty()).then_some(&mismatch);
+            let now = NodeMeasurements { reachability, datastore_mismatch, ..measured };
             let now = node_status(&machine, "192.0.2.1".parse().expect("ip"), now, &[], (None, 9_000));
             let condition = ["NetworkUnavailable", "Ready"].map(|kind| {
                 let found = now.conditions.iter().find(|condition| condition.r#type == kind).expect("told");

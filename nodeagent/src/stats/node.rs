@@ -1,6 +1,7 @@
 //! Measures the whole machine, and the network interfaces of the machine and of its pods.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use minipod_podshim::protocol::Limits;
 
@@ -9,10 +10,10 @@ use super::pods::CgroupStats;
 use crate::clock::wall_ms;
 use crate::manifest::Uid;
 use crate::net::{is_veth_name, veth_names};
+use crate::node::capacity::{CpuTimes, NodeCgroup};
 use crate::node::kernel_tables::{Interface, interface, numbers};
-use crate::node::machine::CpuTimes;
 
-/// Resource usage of the whole machine.
+/// Resource usage of the whole machine, or of the node's cgroup where that allows less.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NodeStats {
     /// The time of the measurement.
@@ -47,15 +48,15 @@ impl NodeStats {
         }
     }
 
-    /// Measures the machine.
+    /// Measures the node.
     #[must_use]
     pub fn now() -> NodeStats {
         let names =
             ["MemTotal:", "MemFree:", "MemAvailable:", "AnonPages:", "Cached:", "Mapped:", "SwapTotal:", "SwapFree:"];
-        let [memory_bytes, free, available, rss_bytes, cache_bytes, mapped_bytes, swap_bytes, free_swap] =
+        let [mut memory_bytes, free, available, rss_bytes, cache_bytes, mapped_bytes, swap_bytes, free_swap] =
             numbers(&read("/proc/meminfo"), names).map(|kib| kib << 10);
         let [faults, major_faults] = numbers(&read("/proc/vmstat"), ["pgfault", "pgmajfault"]);
-        let memory = Memory {
+        let mut memory = Memory {
             usage_bytes: memory_bytes.saturating_sub(free.min(available)),
             working_set_bytes: memory_bytes.saturating_sub(available),
             rss_bytes,
@@ -66,14 +67,25 @@ impl NodeStats {
             major_faults,
         };
 
-        let times = CpuTimes::now();
+        let cgroup = NodeCgroup::detect();
+        if let Some(limited) = cgroup.limited_memory() {
+            memory_bytes = limited.capacity;
+            memory = Memory {
+                usage_bytes: limited.used(),
+                working_set_bytes: limited.used(),
+                rss_bytes: rss_bytes.min(limited.used()),
+                ..Memory::default()
+            };
+        }
+
+        let cpu = cgroup.limited_cpu_used_us().map_or_else(|| from_ticks(CpuTimes::now().busy), Duration::from_micros);
         NodeStats {
             wall_ms: wall_ms(),
             started_wall_ms: numbers(&read("/proc/stat"), ["btime"])[0] * 1000,
-            processors: times.processors,
+            processors: cgroup.cpu_milli().div_ceil(1000),
             memory_bytes,
             swap_bytes,
-            usage: Usage { cpu: from_ticks(times.busy), memory },
+            usage: Usage { cpu, memory },
         }
     }
 }

@@ -14,7 +14,8 @@ use tonic::Status;
 use super::tunnel::{Tunnel, blocking};
 use crate::manifest::Uid;
 use crate::manifest::sidecars::public_name;
-use crate::node::machine::{self, CpuTimes, FileSystem};
+use crate::node::capacity::{CpuTimes, NodeCgroup, machine_memory};
+use crate::node::machine::FileSystem;
 use crate::pod::host::PodHost;
 use crate::report::chain;
 
@@ -63,7 +64,10 @@ fn measure_disk(dir: &Path) -> Option<NodeDiskUsage> {
 }
 
 fn measure(containers: Vec<(ContainerUsage, CgroupHandle)>) -> NodeUsage {
+    let node = NodeCgroup::detect();
     let machine_before = CpuTimes::now();
+    let node_before_us = node.limited_cpu_used_us();
+    let began = Instant::now();
     let before: Vec<_> = containers.iter().map(|(_, group)| (group.cpu_used_us(), Instant::now())).collect();
     std::thread::sleep(WINDOW);
     let measured = containers.into_iter().zip(before).filter_map(|((container, group), (used_before_us, then))| {
@@ -79,11 +83,16 @@ fn measure(containers: Vec<(ContainerUsage, CgroupHandle)>) -> NodeUsage {
         })
     });
     let containers = measured.collect();
-    let (times, (memory_bytes, available_bytes)) = (CpuTimes::now(), machine::memory());
-    let cpu_micros = times.micros_since(machine_before);
+
+    let cpu_micros = match node.limited_cpu_used_us().zip(node_before_us) {
+        Some((now_us, before_us)) => (now_us.saturating_sub(before_us) as f64 / began.elapsed().as_secs_f64()) as u64,
+        None => CpuTimes::now().micros_since(machine_before),
+    };
+    let memory = node.limited_memory().unwrap_or_else(machine_memory);
+
     NodeUsage {
-        used: Some(Amounts { cpu_micros, memory_bytes: memory_bytes.saturating_sub(available_bytes) }),
-        capacity: Some(Amounts { cpu_micros: times.processors * 1_000_000, memory_bytes }),
+        used: Some(Amounts { cpu_micros, memory_bytes: memory.used() }),
+        capacity: Some(Amounts { cpu_micros: node.cpu_milli() * 1000, memory_bytes: memory.capacity }),
         containers,
         ..NodeUsage::default()
     }

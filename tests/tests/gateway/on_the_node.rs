@@ -69,7 +69,7 @@ async fn the_gateway_runs_without_root_and_only_while_there_are_routes() {
     }
     assert_eq!(fs::read_link(format!("/proc/{pid}/root")).expect("its root"), dir.canonicalize().expect("a path"));
     let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).expect("its cgroups");
-    assert!(cgroups.contains(&format!("{}/gateway", names.node_cgroup(0))), "{cgroups}");
+    assert!(cgroups.contains(&format!("{}-gateway", names.node_cgroup(0))), "{cgroups}");
     let read_as_nobody = format!("setpriv --reuid=65534 --regid=65534 --clear-groups cat {}/table", dir.display());
     assert!(shell.run(&read_as_nobody).is_err_and(|output| output.contains("Permission denied")));
     shell.output_of("minictl check");

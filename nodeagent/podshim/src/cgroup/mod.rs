@@ -10,6 +10,7 @@
 //! freezer only if pids is missing, because each hierarchy costs time: creating, joining and removing a cgroup take
 //! machine-wide kernel locks.
 
+mod capacity;
 mod dirs;
 mod hierarchies;
 mod limits;
@@ -25,6 +26,7 @@ use std::time::{Duration, Instant};
 
 use minipod_fs::{FileError, file_error};
 
+use self::capacity::UNLIMITED_BYTES;
 use self::dirs::{
     create_v1, create_v2, find_process, has_enabled_controllers, is_busy, pids, remove_dir, thaw, write_value,
 };
@@ -204,8 +206,7 @@ impl CgroupHandle {
     #[must_use]
     pub fn memory_limit_bytes(&self) -> Option<u64> {
         let text = self.read("memory", if self.v2 { "memory.max" } else { "memory.limit_in_bytes" })?;
-        // Cgroup v1 shows the largest possible number if there is no limit.
-        text.trim().parse::<u64>().ok().filter(|limit| *limit < 1 << 62)
+        text.trim().parse::<u64>().ok().filter(|limit| *limit < UNLIMITED_BYTES)
     }
 
     /// The CPU quota per period in microseconds, if there is one.
@@ -217,8 +218,11 @@ impl CgroupHandle {
 
     /// Reads a file of a controller. `None` if the cgroup lacks the controller or the file.
     fn read(&self, controller: &str, file: &str) -> Option<String> {
-        let (_, dir) = self.dirs.iter().find(|(known, _)| self.v2 || *known == controller)?;
-        fs::read_to_string(dir.join(file)).ok()
+        fs::read_to_string(self.dir_of(controller)?.join(file)).ok()
+    }
+
+    fn dir_of(&self, controller: &str) -> Option<&PathBuf> {
+        self.dirs.iter().find(|(known, _)| self.v2 || *known == controller).map(|(_, dir)| dir)
     }
 
     /// Opens the files that a new process needs to join this cgroup.

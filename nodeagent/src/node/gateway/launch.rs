@@ -10,6 +10,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use minipod_fs::FileError;
 use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_podshim::protocol::Limits;
 use minipod_proto::v1::daemon_failure::{Daemon, Reason};
@@ -179,7 +180,7 @@ impl Launcher {
         let netns = self.connect(network, address)?;
         let limits =
             Limits { memory_limit_bytes: Some(MEMORY_LIMIT_BYTES), pids_limit: Some(MAX_THREADS), ..Limits::default() };
-        let cgroup = self.cgroup()?;
+        let [cgroup, _] = cgroups(&self.cgroup_root)?;
         cgroup.create(&limits)?;
 
         let mut command = NodeDaemon::command(process::FLAG);
@@ -210,10 +211,12 @@ impl Launcher {
         }
 
         // The cgroup also contains previous gateways that are still draining connections.
-        let cgroup = self.cgroup()?;
-        cgroup.kill_until_empty()?;
-        self.node_daemon.collect_exit_codes();
-        cgroup.remove_when_empty()?;
+        for cgroup in cgroups(&self.cgroup_root)? {
+            cgroup.kill_until_empty()?;
+            self.node_daemon.collect_exit_codes();
+            cgroup.remove_when_empty()?;
+        }
+
         if let Some(network) = attached {
             self.policies.release(GATEWAY_UID);
             network.detach(GATEWAY_UID)?;
@@ -225,8 +228,14 @@ impl Launcher {
         self.failure = None;
         Ok(())
     }
+}
 
-    fn cgroup(&self) -> Outcome<CgroupHandle> {
-        Ok(Cgroups::detect()?.pod(&self.cgroup_root, GATEWAY_UID))
-    }
+/// The gateway's cgroup, and the one that earlier releases used. The gateway is outside of the pods' cgroup
+/// `cgroup_root`, so that it can still start threads when the pods have reached their limit.
+///
+/// # Errors
+/// When the machine has no cgroups.
+pub fn cgroups(cgroup_root: &str) -> Result<[CgroupHandle; 2], FileError> {
+    let cgroups = Cgroups::detect()?;
+    Ok([cgroups.root(&format!("{cgroup_root}-{GATEWAY_UID}")), cgroups.pod(cgroup_root, GATEWAY_UID)])
 }

@@ -26,8 +26,8 @@ use minipod_routing::control::GatewayQuery;
 use minipod_routing::traffic::FailureStreak;
 use tokio::sync::{Notify, watch};
 
-pub use self::launch::Launcher;
 pub(super) use self::launch::ports_of;
+pub use self::launch::{Launcher, cgroups};
 use self::table::Table;
 use super::control_socket;
 use super::daemon;

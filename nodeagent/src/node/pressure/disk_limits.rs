@@ -7,6 +7,7 @@ use minipod_proto::quantity::Quantity;
 use minipod_proto::resources::{EPHEMERAL_STORAGE, amount_text};
 use minipod_proto::v1::{Pod, PodSpec, Volume};
 
+use super::disk_usage::Usage;
 use crate::manifest::CRITICAL_PRIORITY;
 use crate::manifest::resources::pod_limit;
 use crate::manifest::sidecars::volumes_of;
@@ -18,8 +19,8 @@ pub struct PodDiskUsage {
     pub containers: BTreeMap<String, u64>,
     /// Bytes by volume, for emptyDir volumes on disk.
     pub volumes: BTreeMap<String, u64>,
-    /// Number of files in all containers and volumes together.
-    pub inodes: u64,
+    /// The part that an eviction frees. The logs stay until the pod is deleted.
+    pub without_logs: Usage,
 }
 
 impl PodDiskUsage {
@@ -124,7 +125,7 @@ mod tests {
 
     fn usage(containers: &[(&str, u64)], volumes: &[(&str, u64)]) -> PodDiskUsage {
         let map = |pairs: &[(&str, u64)]| pairs.iter().map(|(name, used)| ((*name).to_owned(), *used)).collect();
-        PodDiskUsage { containers: map(containers), volumes: map(volumes), inodes: 0 }
+        PodDiskUsage { containers: map(containers), volumes: map(volumes), ..PodDiskUsage::default() }
     }
 
     #[test]

@@ -5,13 +5,14 @@
 //! A "signal" is a measured free amount, such as `memory.available`. A threshold, such as `memory.available<100Mi`, is
 //! "crossed" while less than that is free.
 //!
-//! The rules are the kubelet's. A crossed threshold sets a condition, such as MemoryPressure, which persists for a
-//! while after the shortage. A hard threshold evicts a pod immediately. A soft threshold first has to stay crossed for
-//! its grace period.
+//! As with the kubelet, a crossed threshold sets a condition, such as MemoryPressure, which persists for a while after
+//! the shortage. A hard threshold evicts a pod immediately. A soft threshold first has to stay crossed for its grace
+//! period. Pods that use more than they requested are evicted first, then those with a lower priority, then those that
+//! exceed their request by the most. Only one pod is evicted at a time, because the effect can be measured only after
+//! the pod has terminated.
 //!
-//! Pods that use more than they requested are evicted first, then those with a lower priority, then those that exceed
-//! their request by the most. Only one pod is evicted at a time, because the effect can be measured only after the pod
-//! has terminated.
+//! Unlike the kubelet, the node evicts a pod only if that is needed and enough to end the shortage, alone or with other
+//! pods. And it gives the pod a grace period if the resource will last that long.
 
 use std::collections::BTreeMap;
 
@@ -20,18 +21,22 @@ use minipod_proto::quantity::Quantity;
 use super::thresholds::{Signal, Threshold};
 use crate::manifest::CRITICAL_PRIORITY;
 use crate::manifest::Uid;
+use crate::node::capacity::Supply;
 
 /// The reason in the status of a pod that the node has evicted or refuses because a resource is short.
 pub const EVICTED: &str = "Evicted";
 
-/// The measured value of a signal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SignalValue {
-    /// The amount that is free.
-    pub available: u64,
-    /// The total amount.
-    pub capacity: u64,
-}
+/// A shortage is acute when less than its threshold divided by this is free.
+const ACUTE_DIVISOR: u64 = 5;
+/// Evictions for the disk must free at least its threshold divided by this. Otherwise a claim that slowly fills the
+/// disk would cost one small pod after another at the moment when it crosses the threshold.
+const MIN_DISK_GAIN_DIVISOR: u64 = 10;
+/// Even a pod that writes nothing has some files, and the pod that replaces it would have them too.
+const NEGLIGIBLE_DISK_BYTES: u64 = 1 << 20;
+const NEGLIGIBLE_INODES: u64 = 100;
+
+/// The measured value of each signal.
+pub type Signals = BTreeMap<Signal, Supply>;
 
 /// The used and the requested amount of a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -55,12 +60,40 @@ pub struct PodUsage {
     pub memory: ResourceUsage,
     /// Disk space of writable layers, logs and emptyDirs, in bytes.
     pub disk: ResourceUsage,
-    /// Number of files.
+    /// The part of the disk space that an eviction frees.
+    pub freed_disk_bytes: u64,
+    /// Number of files, without logs.
     pub inodes: u64,
     /// Number of processes and threads.
     pub tasks: u64,
     /// The name, memory usage and disk usage of each container.
     pub containers: Vec<(String, ResourceUsage, ResourceUsage)>,
+    /// Whether an earlier release has started the pod, see [`crate::node::inherited_pods`].
+    pub is_inherited: bool,
+}
+
+impl PodUsage {
+    /// The pod's usage of the resource that a signal measures.
+    #[must_use]
+    pub fn of(&self, signal: Signal) -> ResourceUsage {
+        match signal {
+            Signal::MemoryAvailable => self.memory,
+            Signal::NodefsAvailable | Signal::ImagefsAvailable => self.disk,
+            Signal::NodefsInodesFree | Signal::ImagefsInodesFree => ResourceUsage { used: self.inodes, requested: 0 },
+            Signal::PidAvailable => ResourceUsage { used: self.tasks, requested: 0 },
+        }
+    }
+
+    /// How much the pod's eviction adds to a signal for good.
+    fn gain(&self, signal: Signal) -> u64 {
+        let (freed, negligible) = match signal {
+            Signal::NodefsAvailable | Signal::ImagefsAvailable => (self.freed_disk_bytes, NEGLIGIBLE_DISK_BYTES),
+            Signal::NodefsInodesFree | Signal::ImagefsInodesFree => (self.inodes, NEGLIGIBLE_INODES),
+            Signal::MemoryAvailable | Signal::PidAvailable => (self.of(signal).used, 0),
+        };
+
+        if freed > negligible { freed } else { 0 }
+    }
 }
 
 /// The state that [`observe`] keeps from one measurement to the next.
@@ -70,18 +103,47 @@ pub struct ThresholdHistory {
     crossed_since_ms: BTreeMap<usize, u64>,
     /// When any of each resource's thresholds was last crossed.
     last_crossed_ms: BTreeMap<Resource, u64>,
+    /// The latest measurement and its time.
+    latest: (Signals, u64),
+    /// How long each signal that has fallen since the measurement before will last at that rate.
+    time_left_ms: BTreeMap<Signal, u64>,
+}
+
+impl ThresholdHistory {
+    /// The longest grace period during which a pod is unlikely to exhaust a signal: half of the time that it will last.
+    #[must_use]
+    pub fn safe_grace_ms(&self, signal: Signal) -> u64 {
+        self.time_left_ms.get(&signal).map_or(u64::MAX, |time_left_ms| time_left_ms / 2)
+    }
+
+    fn record_trends(&mut self, values: &Signals, now_ms: u64) {
+        let (before, before_ms) = std::mem::replace(&mut self.latest, (values.clone(), now_ms));
+
+        self.time_left_ms.clear();
+        for (signal, value) in values {
+            let loss = before.get(signal).map_or(0, |before| before.available.saturating_sub(value.available));
+            if let Some(time_left_ms) = value.available.saturating_mul(now_ms - before_ms).checked_div(loss) {
+                self.time_left_ms.insert(*signal, time_left_ms);
+            }
+        }
+    }
 }
 
 /// A resource that the node can run short of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Resource {
+pub enum Resource {
+    /// Memory.
     Memory,
+    /// The disk's bytes or inodes.
     Disk,
+    /// Process ids.
     Pids,
 }
 
 impl Resource {
-    fn of(signal: Signal) -> Self {
+    /// The resource that a signal measures.
+    #[must_use]
+    pub fn of(signal: Signal) -> Self {
         match signal {
             Signal::MemoryAvailable => Self::Memory,
             Signal::PidAvailable => Self::Pids,
@@ -154,15 +216,21 @@ pub struct Rules {
     pub thresholds: Vec<Threshold>,
     /// How long a condition persists after the last measurement at which one of its thresholds was crossed.
     pub transition_ms: u64,
-    /// The longest grace period of a pod that is evicted because of a soft threshold.
+    /// The longest grace period of an evicted pod.
     pub max_pod_grace_ms: u64,
+    /// Whether the operator has set a threshold for process ids. Earlier releases had none by default.
+    pub has_configured_pid_threshold: bool,
 }
 
-/// A crossed threshold for which the node has to act.
+/// A threshold below which its signal has fallen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CrossedThreshold {
     threshold: Threshold,
-    value: SignalValue,
+    value: Supply,
+    /// Whether the node has to act. A soft threshold first waits for its grace period.
+    pub is_due: bool,
+    /// See [`ThresholdHistory::safe_grace_ms`].
+    safe_grace_ms: u64,
 }
 
 impl CrossedThreshold {
@@ -171,38 +239,66 @@ impl CrossedThreshold {
     pub fn signal(&self) -> Signal {
         self.threshold.signal
     }
+
+    /// The measured value of the signal.
+    #[must_use]
+    pub fn supply(&self) -> Supply {
+        self.value
+    }
+
+    /// The amount that should be free.
+    #[must_use]
+    pub fn threshold_amount(&self) -> u64 {
+        self.threshold.amount.of(self.value.capacity)
+    }
+
+    fn is_acute(&self) -> bool {
+        self.value.available < self.threshold_amount() / ACUTE_DIVISOR
+    }
+
+    /// Whether earlier releases would have seen this shortage too. They measured only the whole `machine`.
+    fn concerns_inherited_pods(&self, rules: &Rules, machine: &Signals) -> bool {
+        let was_watched = self.signal() != Signal::PidAvailable || rules.has_configured_pid_threshold;
+        was_watched && value_below(&self.threshold, machine).is_some()
+    }
 }
 
 /// The measured value of a threshold's signal, if the threshold is crossed.
-fn value_below(threshold: &Threshold, values: &BTreeMap<Signal, SignalValue>) -> Option<SignalValue> {
-    values.get(&threshold.signal).copied().filter(|value| value.available < threshold.amount.of(value.capacity))
+fn value_below(threshold: &Threshold, values: &Signals) -> Option<Supply> {
+    values.get(&threshold.signal).copied().filter(|value| threshold.is_crossed(*value))
 }
 
 /// Whether a disk threshold is crossed, even a soft one that is still in its grace period.
 #[must_use]
-pub fn is_disk_low(rules: &Rules, values: &BTreeMap<Signal, SignalValue>) -> bool {
+pub fn is_disk_low(rules: &Rules, values: &Signals) -> bool {
     rules.thresholds.iter().any(|threshold| threshold.signal.is_disk() && value_below(threshold, values).is_some())
 }
 
-/// Evaluates the measured values. Returns the node's conditions, and the threshold for which the node has to act, if
-/// any.
+/// Evaluates the measured values. Returns the node's conditions, and one crossed threshold for each signal that has
+/// any, the most urgent first.
 pub fn observe(
     rules: &Rules,
     history: &mut ThresholdHistory,
-    values: &BTreeMap<Signal, SignalValue>,
+    values: &Signals,
     now_ms: u64,
-) -> (PressureConditions, Option<CrossedThreshold>) {
-    let mut due: Vec<CrossedThreshold> = Vec::new();
+) -> (PressureConditions, Vec<CrossedThreshold>) {
+    history.record_trends(values, now_ms);
+
+    let mut crossed: Vec<CrossedThreshold> = Vec::new();
     for (index, threshold) in rules.thresholds.iter().enumerate() {
-        let Some(measured) = value_below(threshold, values) else {
+        let Some(value) = value_below(threshold, values) else {
             history.crossed_since_ms.remove(&index);
             continue;
         };
+
         let since_ms = *history.crossed_since_ms.entry(index).or_insert(now_ms);
         history.last_crossed_ms.insert(Resource::of(threshold.signal), now_ms);
-        if now_ms - since_ms >= threshold.grace_ms.unwrap_or(0) {
-            due.push(CrossedThreshold { threshold: *threshold, value: measured });
-        }
+        crossed.push(CrossedThreshold {
+            threshold: *threshold,
+            value,
+            is_due: now_ms - since_ms >= threshold.grace_ms.unwrap_or(0),
+            safe_grace_ms: history.safe_grace_ms(threshold.signal),
+        });
     }
 
     let last = |shortage| history.last_crossed_ms.get(&shortage);
@@ -214,49 +310,78 @@ pub fn observe(
     };
 
     // Memory comes first. For the same signal the hard threshold comes before the soft one.
-    due.sort_by_key(|crossed| (crossed.threshold.signal, crossed.threshold.grace_ms.is_some()));
-    (conditions, due.into_iter().next())
+    crossed.sort_by_key(|crossed| (crossed.signal(), crossed.threshold.grace_ms.is_some()));
+    crossed.dedup_by_key(|crossed| crossed.signal());
+    (conditions, crossed)
 }
 
-/// The pod to evict for a crossed threshold. `None` if `pods` is empty or has only critical pods.
+/// The next pod to evict for a crossed threshold. `None` if no evictions can end the shortage. `machine` has the
+/// signals without regard to the node's cgroup.
 #[must_use]
-pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, PodUsage>) -> Option<Eviction> {
-    let signal = crossed.threshold.signal;
-    let of = |pod: &PodUsage| match signal {
-        Signal::MemoryAvailable => pod.memory,
-        Signal::NodefsAvailable | Signal::ImagefsAvailable => pod.disk,
-        Signal::NodefsInodesFree | Signal::ImagefsInodesFree => ResourceUsage { used: pod.inodes, requested: 0 },
-        Signal::PidAvailable => ResourceUsage { used: pod.tasks, requested: 0 },
-    };
+pub fn choose(
+    rules: &Rules,
+    crossed: &CrossedThreshold,
+    machine: &Signals,
+    pods: &BTreeMap<Uid, PodUsage>,
+) -> Option<Eviction> {
+    let signal = crossed.signal();
+    let spares_inherited = !crossed.concerns_inherited_pods(rules, machine);
+    let is_spared = |pod: &PodUsage| pod.priority >= CRITICAL_PRIORITY || (pod.is_inherited && spares_inherited);
 
-    let mut candidates: Vec<(&Uid, &PodUsage)> =
-        pods.iter().filter(|(_, pod)| pod.priority < CRITICAL_PRIORITY).collect();
-    candidates.sort_by_key(|(_, pod)| {
-        let ResourceUsage { used, requested } = of(pod);
+    let mut ranked: Vec<(&Uid, &PodUsage)> = pods.iter().filter(|(_, pod)| !is_spared(pod)).collect();
+    ranked.sort_by_key(|(_, pod)| {
+        let ResourceUsage { used, requested } = pod.of(signal);
         // `false` sorts first, so pods above their request are evicted first. Pods cannot request inodes or process
         // ids, so for these only the priority and the usage decide.
         let is_within_request = used <= requested && !matches!(signal.resource(), "inodes" | "pids");
         (is_within_request, pod.priority, std::cmp::Reverse(i128::from(used) - i128::from(requested)), &pod.name)
     });
 
-    let (uid, pod) = candidates.first()?;
-    let grace_ms = match crossed.threshold.grace_ms {
-        None => 0,
-        Some(_) => pod.grace_ms.min(rules.max_pod_grace_ms),
-    };
-    Some(Eviction { uid: (*uid).clone(), message: message(crossed, pod), grace_ms })
+    let gains: Vec<u64> = ranked.iter().map(|(_, pod)| pod.gain(signal)).collect();
+    let (uid, pod) = ranked[first_victim(crossed, &gains)?];
+
+    let safe_grace_ms = if crossed.is_acute() { 0 } else { crossed.safe_grace_ms };
+    let grace_ms = pod.grace_ms.min(rules.max_pod_grace_ms).min(safe_grace_ms);
+    Some(Eviction { uid: uid.clone(), message: message(crossed, pod), grace_ms })
+}
+
+/// The index of the pod to evict, given what the eviction of each ranked pod gains.
+fn first_victim(crossed: &CrossedThreshold, gains: &[u64]) -> Option<usize> {
+    let threshold = crossed.threshold_amount();
+    let is_disk = crossed.signal().is_disk();
+    let min_gain = if is_disk { threshold / MIN_DISK_GAIN_DIVISOR } else { 0 };
+    let needed = (threshold - crossed.value.available).max(min_gain);
+
+    // Spares pods for as long as the others gain enough, beginning with the pod that is ranked last.
+    if let Some(mut surplus) = gains.iter().sum::<u64>().checked_sub(needed) {
+        let mut first = None;
+        for (index, gain) in gains.iter().enumerate().rev() {
+            match surplus.checked_sub(*gain) {
+                Some(left) => surplus = left,
+                None => first = Some(index),
+            }
+        }
+
+        return first;
+    }
+
+    // A disk that was low for other reasons stays low. But a pod must not fill the rest of it.
+    if is_disk && crossed.is_acute() {
+        return gains.iter().position(|gain| *gain >= threshold / ACUTE_DIVISOR);
+    }
+
+    None
 }
 
 /// The eviction message. It uses the kubelet's wording, because people search for it.
 fn message(crossed: &CrossedThreshold, pod: &PodUsage) -> String {
-    let CrossedThreshold { threshold, value } = crossed;
-    let resource = threshold.signal.resource();
+    let resource = crossed.signal().resource();
     let text = |amount: u64| match resource {
         "inodes" | "pids" => amount.to_string(),
         _ => Quantity::from_size(amount).to_string(),
     };
-    let limit = text(threshold.amount.of(value.capacity));
-    let left = text(value.available);
+    let limit = text(crossed.threshold_amount());
+    let left = text(crossed.value.available);
     let mut message =
         format!("The node was low on resource: {resource}. Threshold quantity: {limit}, available: {left}. ");
 
@@ -280,7 +405,7 @@ fn message(crossed: &CrossedThreshold, pod: &PodUsage) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::super::thresholds::{Amount, EvictionLimits, GracePeriods, thresholds};
     use super::*;
 
@@ -288,11 +413,11 @@ mod tests {
         let (hard, soft): (EvictionLimits, EvictionLimits) = (hard.parse().expect("hard"), soft.parse().expect("soft"));
         let graces: GracePeriods = graces.parse().expect("graces");
         let thresholds = thresholds(&hard, &soft, &graces).expect("complete");
-        Rules { thresholds, transition_ms: 300_000, max_pod_grace_ms: 20_000 }
+        Rules { thresholds, transition_ms: 300_000, max_pod_grace_ms: 20_000, has_configured_pid_threshold: false }
     }
 
-    fn values(memory: u64, disk: u64) -> BTreeMap<Signal, SignalValue> {
-        let of = |available| SignalValue { available, capacity: 1000 };
+    fn values(memory: u64, disk: u64) -> Signals {
+        let of = |available| Supply { available, capacity: 1000 };
         [(Signal::MemoryAvailable, of(memory)), (Signal::NodefsAvailable, of(disk))].into()
     }
 
@@ -322,7 +447,10 @@ mod tests {
             (450, 500, 100, false, false, None),
         ] {
             let (conditions, crossed) = observe(&rules, &mut history, &values(free, disk), at_s * 1000);
-            let got = crossed.map(|crossed| (crossed.signal(), crossed.threshold.grace_ms));
+            let got = crossed
+                .iter()
+                .find(|crossed| crossed.is_due)
+                .map(|crossed| (crossed.signal(), crossed.threshold.grace_ms));
             let found = (conditions.memory, conditions.disk, got);
             assert_eq!(found, (memory_pressure, disk_pressure, acts), "at {at_s} s");
         }
@@ -331,7 +459,7 @@ mod tests {
     #[test]
     fn each_shortage_has_a_condition_of_its_own() {
         let rules = rules("memory.available<100,pid.available<100,imagefs.inodesFree<100", "", "");
-        let of = |available| SignalValue { available, capacity: 1000 };
+        let of = |available| Supply { available, capacity: 1000 };
         for (signal, names) in [
             (Signal::MemoryAvailable, "MemoryPressure"),
             (Signal::PidAvailable, "PIDPressure"),
@@ -340,7 +468,7 @@ mod tests {
             let values = [(signal, of(99))].into();
             let (conditions, crossed) = observe(&rules, &mut ThresholdHistory::default(), &values, 0);
             assert_eq!(
-                (conditions.names().join(" ").as_str(), crossed.map(|crossed| crossed.signal())),
+                (conditions.names().join(" ").as_str(), crossed.first().map(CrossedThreshold::signal)),
                 (names, Some(signal))
             );
         }
@@ -350,69 +478,138 @@ mod tests {
     fn an_unmeasured_signal_causes_no_pressure() {
         let rules = rules("imagefs.available<100%", "", "");
         let (conditions, crossed) = observe(&rules, &mut ThresholdHistory::default(), &values(0, 0), 0);
-        assert_eq!((conditions, crossed), (PressureConditions::default(), None));
+        assert_eq!((conditions, crossed), (PressureConditions::default(), Vec::new()));
     }
 
-    fn pod(name: &str, priority: i32, memory: (u64, u64), disk: (u64, u64), inodes: u64) -> (Uid, PodUsage) {
-        let of = |(used, requested)| ResourceUsage { used, requested };
-        let memory = of(memory);
-        let disk = of(disk);
-        let containers = vec![("app".to_owned(), memory, disk)];
-        let tasks = 10 - inodes.min(10);
-        let pod = PodUsage { name: name.into(), priority, grace_ms: 30_000, memory, disk, inodes, tasks, containers };
+    const MIB: u64 = 1 << 20;
+
+    /// A hard threshold of a signal whose capacity is twenty times the threshold, and that does not fall.
+    pub(in super::super) fn crossed(signal: Signal, available: u64, threshold: u64) -> CrossedThreshold {
+        CrossedThreshold {
+            threshold: Threshold { signal, amount: Amount::Units(threshold), grace_ms: None },
+            value: Supply { available, capacity: threshold * 20 },
+            is_due: true,
+            safe_grace_ms: u64::MAX,
+        }
+    }
+
+    /// A pod that uses and requests the same amount of each resource.
+    fn pod(name: &str, priority: i32, used: u64, requested: u64) -> (Uid, PodUsage) {
+        let usage = ResourceUsage { used, requested };
+        let pod = PodUsage {
+            name: name.into(),
+            priority,
+            grace_ms: 30_000,
+            memory: usage,
+            disk: usage,
+            freed_disk_bytes: used,
+            inodes: used,
+            tasks: used,
+            containers: vec![("app".to_owned(), usage, usage)],
+            is_inherited: false,
+        };
         (Uid(name.into()), pod)
+    }
+
+    /// The pods that are evicted, one after another, until the shortage ends or no eviction helps.
+    fn evicted(mut crossed: CrossedThreshold, pods: &[(Uid, PodUsage)]) -> String {
+        let mut left: BTreeMap<Uid, PodUsage> = pods.iter().cloned().collect();
+        let mut order = Vec::new();
+        while crossed.threshold.is_crossed(crossed.value)
+            && let Some(eviction) = choose(&rules("", "", ""), &crossed, &Signals::new(), &left)
+        {
+            crossed.value.available += left.remove(&eviction.uid).expect("a pod").gain(crossed.signal());
+            order.push(eviction.uid.0);
+        }
+
+        order.join(" ")
     }
 
     #[test]
     fn eviction_ranks_by_exceeded_request_then_priority_then_usage() {
-        let rules = rules("memory.available<1000", "", "");
-        let crossed = |signal| CrossedThreshold {
-            threshold: Threshold { signal, amount: Amount::Units(900), grace_ms: None },
-            value: SignalValue { available: 5, capacity: 1000 },
-        };
+        let pods = [
+            pod("within-low", -5, 10 * MIB, 50 * MIB),
+            pod("over-high", 10, 80 * MIB, 50 * MIB),
+            pod("over-little", 0, 90 * MIB, 80 * MIB),
+            pod("over-much", 0, 70 * MIB, 20 * MIB),
+            pod("critical", CRITICAL_PRIORITY, 900 * MIB, 0),
+        ];
 
-        let pods: BTreeMap<Uid, PodUsage> = [
-            pod("within-low", -5, (10, 50), (70, 80), 9),
-            pod("over-high", 10, (80, 50), (10, 80), 1),
-            pod("over-little", 0, (60, 50), (0, 0), 7),
-            pod("over-much", 0, (90, 20), (90, 80), 3),
-            pod("critical", CRITICAL_PRIORITY, (900, 0), (900, 0), 900),
-        ]
-        .into();
-        let order = |signal| {
-            let mut left = pods.clone();
-            let mut order = Vec::new();
-            while let Some(eviction) = choose(&rules, &crossed(signal), &left) {
-                left.remove(&eviction.uid);
-                order.push(eviction.uid.0);
-            }
-            assert_eq!(left.len(), 1, "the critical one stays");
-            order.join(" ")
-        };
+        let order = |signal| evicted(crossed(signal, 750 * MIB, 1000 * MIB), &pods);
         assert_eq!(order(Signal::MemoryAvailable), "over-much over-little over-high within-low");
-        assert_eq!(order(Signal::NodefsAvailable), "over-much within-low over-little over-high");
-        assert_eq!(order(Signal::ImagefsInodesFree), "within-low over-little over-much over-high");
-        assert_eq!(order(Signal::PidAvailable), "within-low over-much over-little over-high");
+        assert_eq!(order(Signal::PidAvailable), "within-low over-little over-much over-high");
+    }
+
+    #[test]
+    fn only_pods_whose_eviction_ends_the_shortage_are_evicted() {
+        let pods = [pod("idle", -9, MIB, 0), pod("small", 0, 5 * MIB, 0), pod("large", 9, 30 * MIB, 0)];
+
+        for (case, signal, available, threshold, expected) in [
+            ("the lowest ranks suffice", Signal::MemoryAvailable, 94, 100, "idle small"),
+            ("the large pod must go anyway", Signal::MemoryAvailable, 80, 100, "large"),
+            ("other processes hold the memory", Signal::MemoryAvailable, 0, 100, ""),
+            ("other processes hold the process ids", Signal::PidAvailable, 63, 100, ""),
+            ("pods have filled the disk", Signal::NodefsAvailable, 65, 100, "small large"),
+            ("a claim has filled the disk", Signal::NodefsAvailable, 0, 1000, ""),
+            ("a claim has used up the inodes", Signal::NodefsInodesFree, 0, 1000, ""),
+            ("a claim is just crossing the threshold", Signal::NodefsAvailable, 999, 1000, ""),
+            ("a pod writes to a disk that was low", Signal::NodefsAvailable, 20, 100, ""),
+            ("that pod is about to fill it", Signal::NodefsAvailable, 19, 100, "large"),
+        ] {
+            assert_eq!(evicted(crossed(signal, available * MIB, threshold * MIB), &pods), expected, "{case}");
+        }
+
+        let idle = [pod("a", 0, 20, 0), pod("b", 0, 20, 0)];
+        assert_eq!(evicted(crossed(Signal::NodefsInodesFree, 99, 100), &idle), "", "their files are negligible");
+    }
+
+    #[test]
+    fn inherited_pods_are_evicted_only_for_shortages_that_the_earlier_release_saw() {
+        let (uid, usage) = pod("old", 0, 500, 0);
+        let pods = [(uid, PodUsage { is_inherited: true, ..usage })].into();
+
+        for (signal, available_on_machine, has_configured_pid_threshold, is_evicted) in [
+            (Signal::MemoryAvailable, 5000, false, false),
+            (Signal::MemoryAvailable, 50, false, true),
+            (Signal::PidAvailable, 50, false, false),
+            (Signal::PidAvailable, 50, true, true),
+        ] {
+            let rules = Rules { has_configured_pid_threshold, ..rules("", "", "") };
+            let machine = [(signal, Supply { available: available_on_machine, capacity: 9000 })].into();
+
+            let eviction = choose(&rules, &crossed(signal, 50, 100), &machine, &pods);
+            assert_eq!(eviction.is_some(), is_evicted, "{signal} {available_on_machine}");
+        }
+    }
+
+    #[test]
+    fn a_pod_gets_as_much_grace_as_the_resource_allows() {
+        let rules = rules("memory.available<100", "", "");
+        let pods = [pod("a", 0, 500, 0)].into();
+
+        for (case, before, now, grace_ms) in [
+            ("steady", 90, 90, 20_000),
+            ("a slow leak", 91, 90, 20_000),
+            ("empty in 10 s", 180, 90, 5_000),
+            ("nearly exhausted", 19, 19, 0),
+        ] {
+            let mut history = ThresholdHistory::default();
+            observe(&rules, &mut history, &values(before, 500), 0);
+            let (_, crossed) = observe(&rules, &mut history, &values(now, 500), 10_000);
+
+            let eviction = choose(&rules, &crossed[0], &Signals::new(), &pods).expect(case);
+            assert_eq!(eviction.grace_ms, grace_ms, "{case}");
+        }
     }
 
     #[test]
     fn the_eviction_message_reports_the_resource_and_its_consumers() {
-        let mut rules = rules("", "memory.available<10%", "memory.available=0s");
-        let (_, crossed) = observe(&rules, &mut ThresholdHistory::default(), &values(50, 500), 0);
-        let (uid, one) = pod("a", 0, (3 << 20, 1 << 20), (0, 0), 0);
-        let pods: BTreeMap<Uid, PodUsage> = [(uid, one)].into();
-        let eviction = choose(&rules, &crossed.expect("short"), &pods).expect("one");
+        let (_, usage) = pod("a", 0, 3 * MIB, MIB);
         assert_eq!(
-            eviction.message,
+            message(&crossed(Signal::MemoryAvailable, 50, 100), &usage),
             "The node was low on resource: memory. Threshold quantity: 100, available: 50. Container app was using 3Mi, \
              request is 1Mi, has larger consumption of memory. "
         );
-        assert_eq!(eviction.grace_ms, 20_000, "a soft threshold leaves the pod its grace, up to the node's");
-
-        rules.thresholds[0].grace_ms = None;
-        let (_, crossed) = observe(&rules, &mut ThresholdHistory::default(), &values(50, 500), 0);
-        assert_eq!(choose(&rules, &crossed.expect("short"), &pods).map(|eviction| eviction.grace_ms), Some(0));
-        assert_eq!(choose(&rules, &crossed.expect("short"), &BTreeMap::new()), None);
     }
 
     #[test]

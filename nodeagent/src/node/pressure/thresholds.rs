@@ -9,6 +9,8 @@ use std::str::FromStr;
 use minipod_proto::duration;
 use minipod_proto::quantity::Quantity;
 
+use crate::node::capacity::Supply;
+
 /// An eviction signal. Images are on the same file system as the other data, so `imagefs` and `nodefs` have the same
 /// values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -68,6 +70,12 @@ impl Signal {
         !matches!(self, Self::MemoryAvailable | Self::PidAvailable)
     }
 
+    /// Whether the signal counts the disk's inodes.
+    #[must_use]
+    pub fn is_inodes(self) -> bool {
+        matches!(self, Self::NodefsInodesFree | Self::ImagefsInodesFree)
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|signal| signal.as_str() == text);
         found.ok_or_else(|| format!("{text:?}: want one of {}", Self::ALL.map(Self::as_str).join(", ")))
@@ -87,6 +95,13 @@ pub enum Amount {
     Units(u64),
     /// A fraction of the total amount, in thousandths of a percent.
     MilliPercent(u64),
+    /// A fixed amount that shrinks on a small node.
+    Scaled {
+        /// Bytes, files, or processes.
+        units: u64,
+        /// The amount is at most this share of the total.
+        max_percent: u64,
+    },
 }
 
 impl Amount {
@@ -95,6 +110,7 @@ impl Amount {
     pub fn of(self, capacity: u64) -> u64 {
         match self {
             Self::Units(units) => units,
+            Self::Scaled { units, max_percent } => units.min(capacity.saturating_mul(max_percent) / 100),
             Self::MilliPercent(share) => {
                 u64::try_from(u128::from(capacity) * u128::from(share) / 100_000).unwrap_or(u64::MAX)
             }
@@ -105,6 +121,20 @@ impl Amount {
 /// Thresholds as `SIGNAL<AMOUNT`, separated by commas: `memory.available<100Mi,nodefs.available<10%`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EvictionLimits(pub Vec<(Signal, Amount)>);
+
+impl EvictionLimits {
+    /// The hard thresholds of an agent without `--eviction-hard`. That of the process ids is above the reserve that
+    /// pods leave free, so that pods which reach their common limit cross it.
+    #[must_use]
+    pub fn default_hard() -> Self {
+        Self(vec![
+            (Signal::MemoryAvailable, Amount::Scaled { units: 100 << 20, max_percent: 10 }),
+            (Signal::NodefsAvailable, Amount::MilliPercent(10_000)),
+            (Signal::NodefsInodesFree, Amount::MilliPercent(5_000)),
+            (Signal::PidAvailable, Amount::Scaled { units: 2000, max_percent: 20 }),
+        ])
+    }
+}
 
 impl FromStr for EvictionLimits {
     type Err = String;
@@ -175,8 +205,16 @@ pub struct Threshold {
     /// The threshold is crossed when less than this is free.
     pub amount: Amount,
     /// How long the threshold has to be crossed, in milliseconds. `None`: a hard threshold, for which pods are evicted
-    /// immediately and without a grace period.
+    /// immediately.
     pub grace_ms: Option<u64>,
+}
+
+impl Threshold {
+    /// Whether less is free than the threshold demands.
+    #[must_use]
+    pub fn is_crossed(&self, supply: Supply) -> bool {
+        supply.available < self.amount.of(supply.capacity)
+    }
 }
 
 /// Combines the hard and the soft thresholds.

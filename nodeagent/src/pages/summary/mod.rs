@@ -12,8 +12,8 @@ use super::KubeletPages;
 use super::cpu_rates::{CpuRates, MIN_WINDOW};
 use crate::api::time;
 use crate::clock::{boot_ms, wall_ms};
+use crate::node::capacity::NodeCgroup;
 use crate::node::kernel_tables::Interface;
-use crate::node::machine;
 use crate::stats::cgroup::Reader;
 use crate::stats::node::{Interfaces, NodeStats, POD_INTERFACE};
 use crate::stats::pods::{self, CgroupStats, PodStats};
@@ -60,8 +60,9 @@ pub(super) fn page(pages: &KubeletPages, reader: &mut Reader, only_cpu_and_memor
         for (shown, pod) in summary.pods.iter_mut().zip(&measured.pods) {
             shown.network = network(interfaces.of_pod(&pod.uid).map(|interface| (POD_INTERFACE, interface)));
         }
+        let tasks = NodeCgroup::detect().tasks();
         summary.node.rlimit =
-            machine::tasks().map(|(maxpid, curproc)| types::Rlimit { time: time(wall_ms()), maxpid, curproc });
+            tasks.map(|tasks| types::Rlimit { time: time(wall_ms()), maxpid: tasks.capacity, curproc: tasks.used() });
         storage::add(&mut summary, pages, &measured.pods);
     }
 

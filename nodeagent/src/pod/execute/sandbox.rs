@@ -39,7 +39,7 @@ pub(super) async fn create_sandbox(context: &StepContext, attempt: u32) -> Resul
         &names.uts,
         attempt,
         (shared_memory(context), users),
-        context.host.settings.pids_limit,
+        context.host.limits.pids_limit_of(&context.uid, &context.host.node.machine),
     );
     spec.has_deadline = context.host.leases.is_needed_by(&context.pod);
 
