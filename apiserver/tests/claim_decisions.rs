@@ -11,9 +11,8 @@ use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_claim_data::decide::{
     agenda::{Action, agenda},
     author::author_of,
-    backup_nodes::shared_node_warning,
     content::BackupContent,
-    fencing::{FencingProof, check_loss, fencing_proof, why_no_failover},
+    fencing::{FencingProof, check_loss, fencing_proof, last_possible_write, why_no_failover},
     group::ClaimGroup,
     host_paths::{check_unshared, to_restore},
     images::wanted_by,
@@ -21,6 +20,7 @@ use minipod_apiserver_claim_data::decide::{
     restore::{node_for_undo, replaced_together, saved_copy},
     target::{NodeSearch, check_disk},
 };
+use minipod_apiserver_recovery::placement::shared_node_warning;
 use minipod_apiserver_storage::ledger::Ledger;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_clock::Timers;
@@ -34,7 +34,8 @@ use minipod_proto::{
     host_paths::HostPaths,
     manifest, node_loss,
     selector::LabelSelector,
-    v1::{ContainerImage, Node, Object, ObjectMeta, PersistentVolumeClaim as Claim, Taint, Time},
+    v1::unwritable_disk::{Content, Failure},
+    v1::{ContainerImage, Node, Object, ObjectMeta, PersistentVolumeClaim as Claim, Taint, Time, UnwritableDisk},
 };
 
 const AUTOMATIC: StandbyPolicy = StandbyPolicy { max_age_seconds: 10, is_automatic: true, max_loss_seconds: 60 };
@@ -84,6 +85,18 @@ fn silent(name: &str) -> Node {
     let mut node = node(name);
     node.status_mut().set_condition("Ready", "Unknown", "", "", at(1_000));
     node_loss::set_unreachable(&mut node, at(1_000));
+    node
+}
+
+/// Its disk has failed at second 500.
+fn unwritable(mut node: Node, content: Content, failure: Failure) -> Node {
+    node.status_mut().warnings.get_or_insert_default().unwritable_disks.push(UnwritableDisk {
+        content: content.into(),
+        failure: failure.into(),
+        path: "/claims/n_data_data".into(),
+        since: Some(at(500)),
+        ..UnwritableDisk::default()
+    });
     node
 }
 
@@ -258,7 +271,15 @@ fn only_an_agent_a_lease_or_an_administrator_confirms_pod_termination() {
     deleted_by_force.claims[0].change_data(|data| data.no_failover = "pod p runs without a lease".into());
 
     let manual = ClaimGroup { pods: Vec::new(), claims: vec![claim("data", "a")] };
+    let without_pods = ClaimGroup { pods: Vec::new(), ..leased.clone() };
+    let read_only = |content| Some(unwritable(node("a"), content, Failure::ReadOnly));
     for (node, has_lease_ended, group, want) in [
+        (read_only(Content::Volumes), false, &leased, FencingProof::AfterLease),
+        (read_only(Content::Volumes), true, &leased, FencingProof::Fenced),
+        (read_only(Content::Volumes), true, &unleased, FencingProof::FromAgent),
+        (read_only(Content::Volumes), true, &manual, FencingProof::FromAgent),
+        (read_only(Content::Volumes), false, &without_pods, FencingProof::FromAgent),
+        (read_only(Content::OneVolume), true, &leased, FencingProof::FromAgent),
         (Some(node("a")), true, &leased, FencingProof::FromAgent),
         (Some(silent("a")), false, &leased, FencingProof::AfterLease),
         (Some(silent("a")), true, &leased, FencingProof::Fenced),
@@ -273,10 +294,47 @@ fn only_an_agent_a_lease_or_an_administrator_confirms_pod_termination() {
 }
 
 #[test]
+fn the_age_of_a_copy_counts_to_the_last_possible_write() {
+    let group = ClaimGroup { pods: Vec::new(), claims: vec![claim("data", "a")] };
+    for (content, failure, copied_at, is_promoted) in [
+        (Content::Volumes, Failure::ReadOnly, 440, true),
+        (Content::Volumes, Failure::ReadOnly, 439, false),
+        (Content::Volumes, Failure::Stalled, 497, true),
+        (Content::OneVolume, Failure::ReadOnly, 497, true),
+        (Content::Volumes, Failure::IoError, 497, false),
+        (Content::DataDirectory, Failure::ReadOnly, 497, false),
+    ] {
+        // The machine is turned off 500 s after the failure.
+        let node = unwritable(silent("a"), content, failure);
+        let copy = Standby { time: at(copied_at).into(), ..Standby::default() };
+        let last_write = last_possible_write(&node, &group);
+
+        let checked = check_loss(AUTOMATIC, &copy, Some(&node), last_write, at(9_999), Duration::from_secs(15));
+        assert_eq!(checked.is_ok(), is_promoted, "{content:?} {failure:?} {copied_at}");
+    }
+}
+
+#[test]
+fn a_claim_fails_over_from_a_failed_disk_and_is_copied_while_its_own_disk_works() {
+    for (content, expected) in [
+        (Content::DataDirectory, &[Action::RenewStandby, Action::FailOver][..]),
+        (Content::Volumes, &[Action::FailOver]),
+        (Content::OneVolume, &[Action::FailOver]),
+    ] {
+        let mut world = World::default();
+        world.put(unwritable(node("a"), content, Failure::ReadOnly)).put(node("b"));
+        world.put(with_standby(claim("data", "a"), 990));
+
+        let actions: Vec<Action> = world.actions().into_iter().map(|(action, _)| action).collect();
+        assert_eq!(actions, expected, "{content:?}");
+    }
+}
+
+#[test]
 fn the_age_of_a_copy_counts_from_the_last_heartbeat() {
     let is_promoted = |copied_at: i64| {
         let copy = Standby { time: at(copied_at).into(), ..Standby::default() };
-        check_loss(AUTOMATIC, &copy, Some(&silent("a")), at(9_999), Duration::from_secs(15)).is_ok()
+        check_loss(AUTOMATIC, &copy, Some(&silent("a")), None, at(9_999), Duration::from_secs(15)).is_ok()
     };
     assert!(is_promoted(925) && !is_promoted(924));
     assert!(is_promoted(1_005) && !is_promoted(1_011) && !is_promoted(99_999), "a clock was ahead");

@@ -8,9 +8,10 @@ use std::time::Duration;
 use minipod_proto::Kind;
 use minipod_proto::v1::backup_care_client::BackupCareClient;
 use minipod_proto::v1::claim_data_client::ClaimDataClient;
+use minipod_proto::v1::recoverability_client::RecoverabilityClient;
 use minipod_proto::v1::{
     BackupName, BackupObject, BackupSummary, DiscardCopiesRequest, MeasureClaimsRequest, PrunedRepository,
-    VerifiedBackups, VerifyBackupsRequest, destination_usage, measured_claims,
+    RecoveryReport, RecoveryRequest, VerifiedBackups, VerifyBackupsRequest, destination_usage, measured_claims,
 };
 
 use crate::calls::subject;
@@ -136,6 +137,27 @@ impl Client {
         let call = |channel| async move { maintenance_api(channel).usage(repository.clone()).await };
         let operation = Operation::new("measure", backup_subject(repository));
         Ok(self.call_for(READ_TIMEOUT, operation, Retry::Always, call).await?.repositories)
+    }
+
+    /// Whether the apps of a namespace, or of all if it is empty, would survive the loss of a machine. With
+    /// `reads_destinations`, the API server lists the backups first instead of using its records.
+    ///
+    /// # Errors
+    /// `NotFound` if the namespace does not exist.
+    pub async fn recovery_report(
+        &self,
+        namespace: &str,
+        reads_destinations: bool,
+    ) -> Result<RecoveryReport, ClientError> {
+        let request = &RecoveryRequest { namespace: namespace.to_owned(), reads_destinations };
+        let call = |channel| async move {
+            RecoverabilityClient::new(channel)
+                .max_decoding_message_size(MAX_MESSAGE_BYTES)
+                .report(request.clone())
+                .await
+        };
+        let operation = Operation::new("get", "the backup status");
+        self.call_for(READ_TIMEOUT, operation, Retry::Always, call).await.map_err(ClientError::or_unknown_call)
     }
 
     /// Verifies all backups in one repository, reading `percent` of its stored bytes.

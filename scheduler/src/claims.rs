@@ -5,15 +5,17 @@
 //! The planner, which chooses nodes, knows nothing about PVCs. This module therefore hands it a modified pod: with a
 //! node affinity for the node that has the data, or with a scheduling gate until the PVC is available. The planner also
 //! gets the names of PVCs that have no node yet, because members of a pod group (gang) that share one must run on the
-//! same node.
+//! same node. Such a pod also prefers the nodes that will not store the backups of these PVCs.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use minipod_client::cache::Delta;
-use minipod_proto::v1::{NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim, Pod, PodSchedulingGate};
-use minipod_proto::{Resource, claims, scheduling};
+use minipod_proto::v1::{
+    NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim, Pod, PodSchedulingGate, PreferredSchedulingTerm,
+};
+use minipod_proto::{Resource, claims, scheduling, templates};
 
 use crate::plan::requirements::{DATA_NODES, VOLUME_CONFLICTS, VolumeConflicts};
 use crate::volumes::{self, VolumeConstraints, Volumes};
@@ -36,8 +38,9 @@ pub struct Claims {
 /// The node that has a PVC's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum DataLocation {
-    /// No node has data yet. The data will be on the node of the first pod that is bound with the PVC.
-    Undecided,
+    /// No node has data yet. The data will be on the node of the first pod that is bound with the PVC. These nodes are
+    /// to store its backups.
+    Undecided(Vec<String>),
     /// The data is on this node.
     Node(String),
     /// The data was on this node, but the node has been deleted or lacks the data.
@@ -90,7 +93,7 @@ impl Claims {
                     (_, Some(why)) => DataLocation::Locked(why),
                     (Some(node), _) if claim.is_lost() => DataLocation::Lost(node.to_owned()),
                     (Some(node), _) => DataLocation::Node(node.to_owned()),
-                    (None, _) if claim.is_directory() => DataLocation::Undecided,
+                    (None, _) if claim.is_directory() => DataLocation::Undecided(claim.data().backup_nodes),
                     (None, _) => DataLocation::Volume,
                 };
                 (claim, Some(location))
@@ -170,6 +173,25 @@ impl Claims {
         Some(claims::taken(name, user))
     }
 
+    /// The nodes that should not get the data of the new PVC `key`. A StatefulSet's replicas still spread: the nodes of
+    /// the other replicas' PVCs are no better than those with the backups.
+    fn nodes_to_avoid(&self, pod: &Pod, key: &str, backup_nodes: &[String]) -> Vec<String> {
+        let mut nodes = backup_nodes.to_vec();
+        if nodes.is_empty() || !pod.meta().labels.contains_key(templates::POD_INDEX) {
+            return nodes;
+        }
+
+        let stem = key.trim_end_matches(|letter: char| letter.is_ascii_digit());
+        let siblings = self.locations.range(stem.to_owned()..).take_while(|(other, _)| other.starts_with(stem));
+        for (_, location) in siblings {
+            if let DataLocation::Node(node) = location {
+                nodes.push(node.clone());
+            }
+        }
+
+        nodes
+    }
+
     /// Returns the pod with the node affinity or the scheduling gate that its PVCs require. If the pod has PVCs and no
     /// node, also records it as waiting.
     pub fn for_planner<'a>(&mut self, pod: &'a Arc<Pod>) -> PlannerPod<'a> {
@@ -190,11 +212,12 @@ impl Claims {
         let mut in_use_problem = None;
         let mut locations_text = Vec::new();
         let mut open = Vec::new();
+        let mut avoided = BTreeSet::new();
 
         for name in &claims::all_of_pod(pod) {
             let key = format!("{}/{name}", pod.namespace());
             let location = self.locations.get(&key);
-            if matches!(location, Some(DataLocation::Undecided | DataLocation::Node(_) | DataLocation::Volume))
+            if matches!(location, Some(DataLocation::Undecided(_) | DataLocation::Node(_) | DataLocation::Volume))
                 && let Some(reason) = self.in_use_reason(&key, name)
             {
                 // A PVC that is missing or being deleted takes precedence over this reason.
@@ -203,7 +226,8 @@ impl Claims {
             }
 
             let problem = match location {
-                Some(DataLocation::Undecided) => {
+                Some(DataLocation::Undecided(backup_nodes)) => {
+                    avoided.extend(self.nodes_to_avoid(pod, &key, backup_nodes));
                     open.push(name.to_owned());
                     continue;
                 }
@@ -230,6 +254,7 @@ impl Claims {
             claim_problem = in_use_problem.or_else(|| constraints.wait.clone()).unwrap_or_default();
         }
 
+        avoid_nodes(&mut modified, avoided);
         refuse_nodes(&mut modified, &constraints.refusals);
         let had_reservation = self.pods.get(pod.uid()).is_some_and(|before| before.constraints.reservation.is_some());
         let ends_reservation = had_reservation && constraints.reservation.is_none();
@@ -325,6 +350,37 @@ fn require_node(pod: &mut Pod, node: &str) {
     stated.for_each(|term| term.match_fields.push(on_node.clone()));
 }
 
+/// Makes a pod prefer all other nodes. That would outrank its own preferences, so a pod with any stays as it is.
+fn avoid_nodes(pod: &mut Pod, nodes: BTreeSet<String>) {
+    if nodes.is_empty() || has_preferences(pod) {
+        return;
+    }
+
+    let match_fields = nodes.into_iter().map(|node| NodeSelectorRequirement {
+        key: scheduling::FIELD_NODE_NAME.to_owned(),
+        operator: "NotIn".to_owned(),
+        values: vec![node],
+    });
+    let preference = NodeSelectorTerm { match_fields: match_fields.collect(), ..NodeSelectorTerm::default() };
+
+    let affinity = pod.spec_mut().affinity.get_or_insert_default().node_affinity.get_or_insert_default();
+    let term = PreferredSchedulingTerm { weight: 1, preference: Some(preference) };
+    affinity.preferred_during_scheduling_ignored_during_execution.push(term);
+}
+
+fn has_preferences(pod: &Pod) -> bool {
+    let spreads = pod.spec().topology_spread_constraints.iter().any(|rule| rule.when_unsatisfiable == "ScheduleAnyway");
+    let Some(affinity) = &pod.spec().affinity else { return spreads };
+
+    spreads
+        || affinity.node_affinity.iter().any(|all| !all.preferred_during_scheduling_ignored_during_execution.is_empty())
+        || affinity.pod_affinity.iter().any(|all| !all.preferred_during_scheduling_ignored_during_execution.is_empty())
+        || affinity
+            .pod_anti_affinity
+            .iter()
+            .any(|all| !all.preferred_during_scheduling_ignored_during_execution.is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -361,6 +417,32 @@ mod tests {
         required.node_selector_terms.push(NodeSelectorTerm::default());
         require_node(&mut pod, "x");
         assert!(!scheduling::node_matches(pod.spec(), &BTreeMap::new(), "x"));
+    }
+
+    #[test]
+    fn the_first_pod_of_a_claim_prefers_nodes_without_its_backups() {
+        let mut new = PersistentVolumeClaim::clone(&claim("data-db-1", None));
+        new.change_data(|data| data.backup_nodes = vec!["z".to_owned()]);
+        let mut claims = Claims::default();
+        claims.apply(Delta::Added(Arc::new(new)));
+        claims.apply(Delta::Added(claim("data-db-0", Some("x"))));
+
+        let single = Pod::clone(&pod(&["data-db-1"]));
+        let mut replica = single.clone();
+        replica.meta_mut().labels.insert(templates::POD_INDEX.to_owned(), "1".to_owned());
+        let mut choosy = single.clone();
+        avoid_nodes(&mut choosy, ["y".to_owned()].into());
+
+        for (pod, want) in [(single, vec!["z"]), (replica, vec!["x", "z"]), (choosy, vec!["y"])] {
+            let pod = Arc::new(pod);
+            let modified = claims.for_planner(&pod);
+            let affinity = modified.pod.spec().affinity.as_ref().and_then(|all| all.node_affinity.as_ref());
+            let terms = &affinity.expect("an affinity").preferred_during_scheduling_ignored_during_execution;
+            let fields = terms.iter().flat_map(|term| &term.preference).flat_map(|term| &term.match_fields);
+
+            assert_eq!(Vec::from_iter(fields.map(|field| field.values[0].as_str())), want);
+            assert!(allows(&modified, "z"), "it is only a preference");
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use minipod_api_types::ClusterView;
+use minipod_apiserver_recovery::contents_of;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_backup::Manifest;
@@ -16,25 +17,34 @@ use minipod_component_base::lock;
 use minipod_proto::{
     Kind, Resource,
     claim_data::{DataRecord, LastBackup},
-    data_kinds::{BackupDestination, CARE, CareRecord},
+    claim_work::{Report, Work},
+    data_kinds::{BackupDestination, CARE, CareRecord, DestinationSpec, RepositoryContents},
     v1::{Object, PersistentVolumeClaim as Claim, Time},
 };
+use tokio::sync::OnceCell;
 
 use crate::{
     Cluster,
-    decide::{agenda::Action, location},
+    decide::agenda::Action,
     destination::DestinationClient,
     error::{JobError, JobResult},
     lock::RepositoryLock,
-    protect::{BackupProblem, Destination, LockedRepository},
+    node_task::NodeTask,
+    protect::{BackupProblem, Destination, LockedRepository, keep_checks},
     slots::WHY_WAITING,
 };
 
 const BUSY: &str = "another backup, check or prune uses the repository";
+/// A network share whose server is down can block its node's response.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct ClusterDestination {
     cluster: Arc<Cluster>,
     name: String,
+    /// The spec when the job began. What the job sees does not count for a later address.
+    spec: DestinationSpec,
+    /// The type of the directory's file system, if its node reports it.
+    file_system: OnceCell<Option<String>>,
     /// The job's current step in each repository. An entry expires when its step finishes.
     steps: Mutex<BTreeMap<String, Weak<str>>>,
 }
@@ -42,8 +52,69 @@ pub struct ClusterDestination {
 impl ClusterDestination {
     /// If the destination does not exist, every call fails with that error.
     pub fn new(cluster: &Arc<Cluster>, name: &str) -> ClusterDestination {
-        let name = DestinationClient::find(cluster, name).map_or_else(|_| name.to_owned(), |found| found.metadata.name);
-        ClusterDestination { cluster: Arc::clone(cluster), name, steps: Mutex::default() }
+        let mut stored = DestinationClient::find(cluster, name).unwrap_or_default();
+        if stored.metadata.name.is_empty() {
+            name.clone_into(&mut stored.metadata.name);
+        }
+
+        ClusterDestination::at(cluster, &stored)
+    }
+
+    pub fn at(cluster: &Arc<Cluster>, stored: &BackupDestination) -> ClusterDestination {
+        ClusterDestination {
+            cluster: Arc::clone(cluster),
+            name: stored.metadata.name.clone(),
+            spec: stored.spec.clone(),
+            file_system: OnceCell::new(),
+            steps: Mutex::default(),
+        }
+    }
+
+    /// Records what these repositories could restore, by namespace. `is_current` gets the present record of each, and
+    /// decides whether to replace it. A failure is ignored, because the next backup or check writes the record again.
+    pub async fn store_contents(
+        &self,
+        seen: BTreeMap<String, RepositoryContents>,
+        is_current: &(dyn Fn(&str, Option<&RepositoryContents>) -> bool + Sync),
+    ) {
+        if seen.is_empty() {
+            return;
+        }
+
+        let file_system = self.file_system.get_or_init(|| self.read_file_system()).await;
+        let cache = self.cluster.cache();
+        let update = |destination: &BackupDestination| {
+            if destination.spec.address() != self.spec.address() {
+                return destination.care();
+            }
+
+            let mut contents = contents_of(destination);
+            contents.file_system = file_system.clone().or(contents.file_system);
+            for (namespace, mut repository) in seen.clone() {
+                let before = contents.repositories.get(&namespace);
+                if is_current(&namespace, before) {
+                    keep_checks(&mut repository, &before.cloned().unwrap_or_default());
+                    contents.repositories.insert(namespace, repository);
+                }
+            }
+            contents.repositories.retain(|namespace, _| namespace.is_empty() || cache.has(Kind::Namespace, namespace));
+
+            CareRecord { contents: Some(contents), ..destination.care() }
+        };
+        let _ = write_record(&self.cluster, &self.name, update).await;
+    }
+
+    /// `None` for a bucket, and if the node is unavailable or has an older agent.
+    async fn read_file_system(&self) -> Option<String> {
+        let directory = self.spec.directory.as_ref()?;
+        self.cluster.check_node(&directory.node).ok()?;
+
+        let work = Work::DescribeDirectory { path: directory.path.clone() };
+        match tokio::time::timeout(DESCRIBE_TIMEOUT, NodeTask::ask(&self.cluster.tunnels, &directory.node, &work)).await
+        {
+            Ok(Ok(Some(Report::FileSystem { kind }))) => Some(kind),
+            _ => None,
+        }
     }
 
     /// Shows a step in [`ClusterDestination::steps`] until the result is dropped.
@@ -61,7 +132,7 @@ impl ClusterDestination {
 
     async fn open_locked(&self, namespace: &str, timeout: Duration) -> JobResult<LockedRepository> {
         let cluster = &self.cluster;
-        let address = location::address(&DestinationClient::find(cluster, &self.name)?.spec);
+        let address = DestinationClient::find(cluster, &self.name)?.spec.address();
         let wait = async {
             let _step = self.step(namespace, BUSY);
             let guard = cluster.locks.take(vec![format!("repository {namespace}/{address}")]).await;
@@ -72,7 +143,7 @@ impl ClusterDestination {
         };
         let (lock, slot) = tokio::time::timeout(timeout, wait).await.map_err(|_| JobError::wait(BUSY.to_owned()))?;
         let destination = DestinationClient::open(cluster, &self.name).await?;
-        if location::address(&destination.spec) != address {
+        if destination.spec.address() != address {
             return Err(JobError::wait(format!("backupdestination {} has got another place", self.name)));
         }
 
@@ -158,6 +229,10 @@ impl Destination for ClusterDestination {
             let _ = changed.await;
         })
     }
+
+    fn record_contents<'a>(&'a self, namespace: &'a str, contents: RepositoryContents) -> BoxFuture<'a, ()> {
+        Box::pin(self.store_contents(BTreeMap::from([(namespace.to_owned(), contents)]), &|_, _| true))
+    }
 }
 
 /// Updates a destination's maintenance status (`CareRecord`), and waits until the cache reflects the change.
@@ -166,9 +241,21 @@ pub async fn change_record(
     destination: &str,
     change: impl Fn(CareRecord) -> CareRecord + Sync,
 ) -> JobResult<()> {
+    write_record(cluster, destination, |stored| change(stored.care())).await
+}
+
+async fn write_record(
+    cluster: &Cluster,
+    destination: &str,
+    next_record: impl Fn(&BackupDestination) -> CareRecord + Sync,
+) -> JobResult<()> {
     let write = |stored: &Object| {
-        let record = change(BackupDestination::read(stored).unwrap_or_default().care());
-        let record = CareRecord { uid: stored.meta().uid.clone(), ..record };
+        let before = BackupDestination::read(stored).unwrap_or_default();
+        let record = CareRecord { uid: stored.meta().uid.clone(), ..next_record(&before) };
+        if record == before.care() {
+            return Ok(UpdateDecision::Keep);
+        }
+
         let mut next = stored.clone();
         if let Some(meta) = next.meta_mut() {
             meta.annotations.insert(CARE.to_owned(), serde_json::json!(record).to_string());

@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use minipod_apiserver_recovery::password_exports;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_backup::{
@@ -25,8 +26,8 @@ use minipod_proto::{
     Kind, Resource,
     claim_work::{Password, Work},
     data_kinds::{
-        BackupDestination, DestinationSpec, NAMESPACE_PASSWORDS_KEY, PASSWORD_KEY, S3_KEYS, S3_TOKEN_KEY, S3Spec,
-        SECRETS_NAMESPACE, find_destination, password_secret,
+        BackupDestination, DestinationSpec, NAMESPACE_PASSWORDS_KEY, PASSWORD_EXPORTS, PASSWORD_KEY, S3_KEYS,
+        S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE, find_destination, password_secret,
     },
     error_reason::ErrorReason,
     quantity::Quantity,
@@ -161,6 +162,29 @@ impl DestinationClient {
     pub async fn stored_password(cluster: &Cluster, name: &str, namespace: &str) -> JobResult<Option<Password>> {
         cluster.registry().catch_up().await?;
         Ok(stored(cluster, name).map(|password| derive(&password, namespace)))
+    }
+
+    /// Records that a user has the password of a repository.
+    pub async fn note_password_export(cluster: &Cluster, name: &str, namespace: &str) -> JobResult<()> {
+        let name = DestinationClient::find(cluster, name)?.metadata.name;
+        let now = cluster.registry().now();
+        let note = |stored: &Object| {
+            let mut exports = password_exports(stored.meta()).unwrap_or_default();
+            exports.insert(namespace.to_owned(), now);
+            exports.retain(|known, _| {
+                known.is_empty() || known == namespace || cluster.cache().has(Kind::Namespace, known)
+            });
+
+            let mut next = stored.clone();
+            if let Some(meta) = next.meta_mut() {
+                meta.annotations.insert(PASSWORD_EXPORTS.to_owned(), serde_json::json!(exports).to_string());
+            }
+            Ok(UpdateDecision::put(next))
+        };
+
+        let key = format!("{SECRETS_NAMESPACE}/{}", password_secret(&name));
+        cluster.registry().modify_without_admission(Kind::Secret, &key, note).await?;
+        Ok(())
     }
 
     /// The files of one repository.
@@ -377,6 +401,7 @@ async fn password(cluster: &Cluster, destination: &str, has_backups: bool) -> Jo
         let mut new = Secret::default();
         new.meta_mut().namespace = SECRETS_NAMESPACE.to_owned();
         new.meta_mut().name.clone_from(&name);
+        new.meta_mut().annotations.insert(PASSWORD_EXPORTS.to_owned(), "{}".to_owned());
         new.data.insert(PASSWORD_KEY.to_owned(), minipod_backup::new_password().into());
         cluster.chain.create_if_missing(new.into()).await?;
         cluster.registry().catch_up().await?;

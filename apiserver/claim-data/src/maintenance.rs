@@ -16,16 +16,21 @@ use crate::{
     destination::DestinationClient,
     error::JobResult,
     protect,
+    survey::{Extent, survey_cluster},
 };
 
 pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
     let destination = BackupDestination::read(object).unwrap_or_default();
     let meta = &destination.metadata;
+    survey_cluster(cluster, Extent::All).await;
+
     let next = protect::maintain(&ClusterDestination::new(cluster, &meta.name), &destination).await;
     if !next.problem.is_empty() {
         cluster.warn(Kind::BackupDestination, meta, "BackupCareFailed", next.problem.clone());
     }
-    change_record(cluster, &meta.name, |record| CareRecord { damage: record.damage, ..next.clone() }).await
+
+    let update = |record: CareRecord| CareRecord { damage: record.damage, contents: record.contents, ..next.clone() };
+    change_record(cluster, &meta.name, update).await
 }
 
 /// Verifies the data that a restore in `namespace` found corrupt. Otherwise the next backup would reuse the same

@@ -30,6 +30,8 @@ use crate::{
 const MEASURE_MS: u64 = 4_000;
 /// Timeout for that node's response.
 const NODE_TIMEOUT: Duration = Duration::from_secs(8);
+/// Timeout for recording that a user has a backup password.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of nodes that measure concurrently.
 const CONCURRENT_NODES: usize = 32;
 
@@ -41,7 +43,8 @@ fn check_namespace(request: &BackupName) -> Result<(), Status> {
     Ok(())
 }
 
-/// The `ClaimData`, `BackupCare` (backup maintenance), `ImageRecovery` and `HostPathLocator` gRPC services.
+/// The `ClaimData`, `BackupCare` (backup maintenance), `Recoverability`, `ImageRecovery` and `HostPathLocator` gRPC
+/// services.
 pub struct ClaimDataApi(pub Arc<Cluster>);
 
 impl ClaimDataApi {
@@ -188,6 +191,11 @@ impl ClaimDataApi {
                 Some(password) => password,
                 None => self.open(&request).await?.password(&request.namespace).await?,
             };
+
+        // A datastore that accepts no writes must not withhold the password.
+        let note = DestinationClient::note_password_export(&self.0, &request.destination, &request.namespace);
+        let _ = tokio::time::timeout(NOTE_TIMEOUT, note).await;
+
         Ok(Response::new(BackupPassword { password: password.0 }))
     }
 

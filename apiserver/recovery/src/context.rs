@@ -1,7 +1,7 @@
 //! Finds the backups that would survive the loss of a part's machine. If there are none, it finds the reason, and the
 //! commands that make one.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cell::OnceCell, cmp::Reverse, collections::BTreeMap};
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_proto::{
@@ -27,6 +27,9 @@ pub(crate) struct Context<'a> {
     /// The names of all backup plans.
     plan_names: Vec<String>,
     nodes: BTreeMap<String, SharedObject>,
+    view: &'a dyn ClusterView,
+    /// The number of PVCs on each node.
+    claim_counts: OnceCell<BTreeMap<String, usize>>,
 }
 
 /// What a backup must have.
@@ -96,24 +99,35 @@ struct FoundBackup<'a> {
 }
 
 impl<'a> Context<'a> {
-    pub fn new(view: &dyn ClusterView, facts: &'a RecoveryFacts) -> Context<'a> {
+    pub fn new(view: &'a dyn ClusterView, facts: &'a RecoveryFacts) -> Context<'a> {
         let mut schedules = schedules(view, "");
         let plan_names = schedules.iter().map(|plan| plan.metadata.name.clone()).collect();
         schedules.retain(|plan| !plan.spec.suspend);
 
         let nodes = view.list(Kind::Node, "").into_iter().map(|node| (node.key(), node)).collect();
-        Context { facts, destinations: Destination::list(view), schedules, plan_names, nodes }
+        Context {
+            facts,
+            destinations: Destination::list(view),
+            schedules,
+            plan_names,
+            nodes,
+            view,
+            claim_counts: OnceCell::new(),
+        }
     }
 
     pub fn ready_node(&self, name: &str) -> Option<&Node> {
         self.nodes.get(name)?.as_node().filter(|node| node.is_ready())
     }
 
-    /// A ready node that is neither `node` nor the datastore's only machine.
-    pub fn other_node(&self, node: Option<&str>) -> Option<&str> {
-        let ready = self.nodes.keys().filter_map(|name| self.ready_node(name));
+    /// The best node for a new destination: a ready one with few PVCs that is neither `node` nor the datastore's only
+    /// machine.
+    fn other_node(&self, node: Option<&str>) -> Option<&str> {
+        let counts = self.claim_counts.get_or_init(|| count_claims(self.view));
+        let ready = self.nodes.keys().filter_map(|name| self.ready_node(name)).map(Resource::name);
+        let others = ready.filter(|name| ![node, self.datastore_node()].contains(&Some(name)));
 
-        ready.map(Resource::name).find(|name| ![node, self.datastore_node()].contains(&Some(name)))
+        others.min_by_key(|name| counts.get(*name))
     }
 
     /// Whether a PVC could move away from `node`.
@@ -335,4 +349,15 @@ impl<'a> Context<'a> {
 
         commands
     }
+}
+
+fn count_claims(view: &dyn ClusterView) -> BTreeMap<String, usize> {
+    let mut counts = BTreeMap::new();
+    for object in view.list(Kind::PersistentVolumeClaim, "") {
+        if let Some(node) = object.as_claim().and_then(|claim| claim.node()) {
+            *counts.entry(node.to_owned()).or_default() += 1;
+        }
+    }
+
+    counts
 }

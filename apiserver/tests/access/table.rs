@@ -74,6 +74,7 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
             with!(PreemptRequest { victims, nominees }).encode_to_vec()
         }
         "Problems/List" => ListProblemsRequest { namespace, subject: None }.encode_to_vec(),
+        "Recoverability/Report" => with!(RecoveryRequest { namespace }).encode_to_vec(),
         "Usage/Pods" => with!(UsageRequest { namespace }).encode_to_vec(),
         "ClaimData/Measure" => with!(MeasureClaimsRequest { namespace }).encode_to_vec(),
         "ClaimData/Discard" => with!(DiscardCopiesRequest { namespace }).encode_to_vec(),

@@ -11,7 +11,7 @@ use futures_util::{
 use minipod_api_types::ClusterView;
 use minipod_apiserver_claim_data::protect::{
     BackupEnvironment, BackupProblem, Destination, JobError, JobErrorKind, JobResult, LockedRepository,
-    SaveClaimsRequest, WakeOutcome,
+    SaveClaimsRequest, WakeOutcome, keep_checks,
 };
 use minipod_apiserver_images::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest, Repository, SourceVolume};
@@ -19,7 +19,7 @@ use minipod_cluster_images::ImageBlob;
 use minipod_proto::{
     Kind, Resource,
     claim_data::LastBackup,
-    data_kinds::{Hook, OBJECTS_FILE, PlanStatus},
+    data_kinds::{Hook, OBJECTS_FILE, PlanStatus, RepositoryContents},
     v1::{PersistentVolumeClaim as Claim, Pod, Time},
 };
 use minipod_tree_copy::SyncPoint;
@@ -124,6 +124,16 @@ impl Destination for World {
         let mut record = self.destination().care();
         record.damage.remove(namespace);
         record.damage.extend(damage.map(|sentence| (namespace.to_owned(), sentence)));
+        self.set_maintenance(&record);
+        Box::pin(ready(()))
+    }
+
+    fn record_contents<'a>(&'a self, namespace: &'a str, mut seen: RepositoryContents) -> BoxFuture<'a, ()> {
+        let mut record = self.destination().care();
+        let repository = record.contents.get_or_insert_default().repositories.entry(namespace.to_owned()).or_default();
+        keep_checks(&mut seen, repository);
+        *repository = seen;
+
         self.set_maintenance(&record);
         Box::pin(ready(()))
     }

@@ -259,7 +259,8 @@ impl World {
             _ => {
                 let record = protect::maintain(&**self, &self.destination()).await;
                 if self.has_survived() {
-                    self.set_maintenance(&CareRecord { damage: self.destination().care().damage, ..record });
+                    let CareRecord { damage, contents, .. } = self.destination().care();
+                    self.set_maintenance(&CareRecord { damage, contents, ..record });
                 }
             }
         }

@@ -77,6 +77,24 @@ impl Repository {
         let files = Catalog::load(&self.files).and_then(|catalog| newest_files(&catalog, &chunks, digests));
         Ok(FoundBlobs { files: files.context("look for the images")?, chunks })
     }
+
+    /// The digests of the blobs in each backup, by the backup's name. Needs no lock.
+    pub fn image_blobs(&self) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
+        let list = || {
+            let chunks = ReloadingReader::new(&self.files);
+            let mut digests = BTreeMap::new();
+
+            // A later manifest replaces an earlier one of the same name.
+            for stored in Catalog::load(&self.files)?.manifests {
+                let Some(top) = stored.top else { continue };
+                let files = files_in(&chunks, top).unless(Error::is_damage)?.unwrap_or_default();
+                digests.insert(stored.manifest.name, files.into_iter().map(|(digest, _)| digest).collect());
+            }
+
+            Ok::<_, Error>(digests)
+        };
+        list().context("list the images")
+    }
 }
 
 impl FoundBlobs {

@@ -1,15 +1,16 @@
 //! The dashboard view of an app, which is a workload that no other workload owns.
 //!
 //! Among its sections, "Release" shows the rollout, "Helpers" the injected sidecars, "Sleep" whether the app is paused
-//! or scaled to zero when idle, and "Data" its PersistentVolumeClaims (`claims`).
+//! or scaled to zero when idle, "Data" its PersistentVolumeClaims (`claims`), and "Recovery" what would remain of it
+//! after the loss of a machine.
 
 use maud::{Markup, html};
 
 use crate::text::{self, natural_order, shell_safe_name, truncate_message};
 use crate::widgets::{self, MAX_ITEMS, address, facts, health_counts, more, node_link, part, section, state_of};
 use crate::{
-    AppAddress, AppClaim, AppView, DeletedPod, LabeledValue, PageFrame, PageRoute, PodTile, ViewPart, frame, problems,
-    sites,
+    AppAddress, AppClaim, AppView, DeletedPod, LabeledValue, PageFrame, PageRoute, PodTile, RecoveryItem, ViewPart,
+    frame, problems, sites,
 };
 
 /// Renders the view of an app.
@@ -50,6 +51,7 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
                 (optional("helpers", "Helpers", &sidecars, &view.helpers, facts_card))
                 (optional("sleep", "Sleep", &format!("minictl why {target}"), &view.sleep, sentences))
                 (optional("claims", "Data", &format!("minictl volume list -n {namespace}"), &view.claims, claims))
+                (optional("recovery", "Recovery", &format!("minictl backup status {target}"), &view.recovery, recovery))
             }
         }
     };
@@ -115,6 +117,23 @@ fn claims(claims: &[AppClaim]) -> Markup {
                 }
             }
             (more(claims.len(), MAX_ITEMS, "claim"))
+        }
+    }
+}
+
+fn recovery(items: &[RecoveryItem]) -> Markup {
+    html! {
+        div.card {
+            ul.items {
+                @for item in items.iter().take(MAX_ITEMS) {
+                    li {
+                        div.title { h3 { (truncate_message(&item.title)) } (state_of(&item.state)) }
+                        (facts(&item.facts))
+                        @for command in item.commands.iter().take(MAX_ITEMS) { p { (widgets::command(command)) } }
+                    }
+                }
+            }
+            (more(items.len(), MAX_ITEMS, "line"))
         }
     }
 }

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use minipod_proto::Kind;
-use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Object, Pod, ProblemList, ServerFlags, StoredLedger};
+use minipod_proto::v1::{
+    AppRecovery, MembersInspection, Node, NodeInspection, Object, Pod, ProblemList, ServerFlags, StoredLedger,
+};
 
 use super::params::{MissingParams, ParamRequirement};
 
@@ -17,8 +19,8 @@ pub struct ClusterState {
     pub problems: Option<Result<ProblemList, SourceError>>,
     /// The admission policy bindings whose parameters are missing.
     pub missing_params: Vec<(ParamRequirement, MissingParams)>,
-    /// The images that workloads use, and that neither a backup nor a registry has.
-    pub node_local_images: Vec<String>,
+    /// Whether each app would survive the loss of a machine. Empty if the API server cannot tell.
+    pub recovery: Vec<AppRecovery>,
     /// The pods and nodes that each known API server lists, by the server's address.
     pub lists: BTreeMap<String, Result<ListedRevisions, SourceError>>,
     /// The revision at which minictl asked the datastore members to hash their data, and their response.

@@ -7,7 +7,6 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use minipod_api_types::inactive::TOKEN_SECRET;
 use minipod_client::{Client, ClientError, Query};
-use minipod_cluster_images::{ClusterImage, node_local_names};
 use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::{Node, NodeInspection, Object, Pod, ProblemList, StoredObject};
 use minipod_proto::{Kind, Resource, features};
@@ -15,7 +14,6 @@ use minipod_proto::{Kind, Resource, features};
 use super::cluster_state::{ClusterState, ListedRevisions, SourceError, StoreSnapshot};
 use super::finding::{LISTED_KINDS, Source};
 use super::params;
-use crate::loaded_images;
 
 /// The number of nodes that minictl inspects concurrently. Each request costs the API server a new TLS connection. The
 /// server also limits pending node requests to 1,024 across all users.
@@ -80,7 +78,7 @@ pub async fn refresh(
     kernels.extend(responses);
     cluster_state.problems = Some(problems);
     if only.is_none() {
-        cluster_state.node_local_images = node_local_images(client, &cluster_state.store).await;
+        cluster_state.recovery = client.recovery_report("", false).await.unwrap_or_default().apps;
     }
 
     // Missing parameters only cause warnings, so they are looked up again only if listing the policies failed.
@@ -98,14 +96,6 @@ async fn problems(client: &Client) -> Result<ProblemList, SourceError> {
         }
         error => source_error(error),
     })
-}
-
-async fn node_local_images(client: &Client, store: &StoreSnapshot) -> Vec<String> {
-    let Ok(listed) = client.list_objects(Kind::ClusterImage, &Query::all()).await else { return Vec::new() };
-    let cluster_images = Vec::from_iter(listed.items.iter().filter_map(ClusterImage::read));
-
-    let names = node_local_names(store.nodes.values(), &cluster_images);
-    loaded_images::used_tags(client, names).await.into_iter().map(|(name, _)| name).collect()
 }
 
 fn is_recent(kind: Kind) -> bool {

@@ -8,6 +8,7 @@ pub mod user;
 
 // Tests.
 mod backups;
+mod damaged_disks;
 mod databases;
 mod frozen;
 mod host_paths;
@@ -16,6 +17,7 @@ mod import_export;
 mod mirrors;
 mod moves;
 mod namespace_password;
+mod recoverability;
 mod standby;
 mod stopped;
 mod teams;

@@ -78,6 +78,10 @@ async fn a_tenant_can_access_only_its_own_backups() {
 
     let password = admin.ok("backup password");
     assert_ne!(password, root.ok("backup password --cluster"));
+    admin.in_namespace("bank").refused("backup status", DENIED);
+    let status = both(&editor.run("backup status -A"));
+    assert_has(&status, &["deployment/web", "you may not see the apps of some namespaces"]);
+    assert!(!status.contains("bank") && !status.contains(password.trim()), "{status}");
     let foreign = destination.repository("namespaces/bank", &password).restic(&["snapshots"]);
     assert_has(&both(&foreign), &["wrong password"]);
     let own = destination.repository("namespaces/shop", &password);

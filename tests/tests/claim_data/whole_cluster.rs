@@ -56,7 +56,7 @@ async fn a_whole_cluster_is_restored_on_other_machines() {
     for line in commands_of_the_manual("With daemons that you start yourself") {
         admin.ok(own(line).trim_start_matches("minictl "));
         if line.contains("store restore") {
-            start_on_store(&mut new, &store).await;
+            start_on_store(&mut new, &store, "old").await;
         } else if line.contains("node remove") {
             join(&mut new, &store).await;
         }
@@ -106,8 +106,8 @@ fn commands_of_the_manual(section: &str) -> impl Iterator<Item = &'static str> {
     rest.lines().take_while(|line| !line.starts_with('#')).filter_map(|line| line.strip_prefix("$ "))
 }
 
-/// Starts the API server on the restored datastore, without nodes or a scheduler.
-async fn start_on_store(cluster: &mut Cluster, store: &Path) {
+/// Starts the API server on the restored datastore, without nodes or a scheduler. That datastore knows `old_node`.
+pub async fn start_on_store(cluster: &mut Cluster, store: &Path, old_node: &str) {
     assert_eq!(cluster.local.options().store, Store::Embedded, "`store restore` makes an embedded datastore");
     let admin = User::admin(cluster);
     let names = cluster.local.names();
@@ -122,10 +122,10 @@ async fn start_on_store(cluster: &mut Cluster, store: &Path) {
         server.set_flag(flag, None);
     }
     cluster.local.restart("apiserver").expect("started again");
-    admin.until_says("get nodes", &["old"]).await;
+    admin.until_says("get nodes", &[old_node]).await;
 }
 
-async fn join(cluster: &mut Cluster, store: &Path) {
+pub async fn join(cluster: &mut Cluster, store: &Path) {
     let admin = User::admin(cluster);
     for (daemon, role) in [("scheduler-0", "scheduler"), ("new", "node")] {
         let token = admin.ok(&format!("token create --for={role}"));

@@ -30,6 +30,7 @@ use crate::{
     destination::DestinationClient,
     error::JobResult,
     protect,
+    survey::{Extent, survey_cluster},
 };
 
 /// How often to write the progress.
@@ -118,5 +119,10 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
         cluster.normal(kind, meta, "BackupCompleted", status.message.clone());
     }
 
-    cluster.write_status(kind, meta, &status).await
+    cluster.write_status(kind, meta, &status).await?;
+
+    // No plan is blamed for a gap until it is known what the other repositories have.
+    let cluster = Arc::clone(cluster);
+    tokio::spawn(async move { survey_cluster(&cluster, Extent::Unrecorded).await });
+    Ok(())
 }

@@ -1,11 +1,12 @@
 //! Warns when a move or a restore has left PersistentVolumeClaims (PVCs) on the node that stores their backups.
 
+use minipod_apiserver_recovery::placement::shared_node_warning;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{Kind, Resource, data_kinds::PLACEMENT_WARNING, v1::Object};
 
 use super::status::ChangeStatus;
-use crate::{Cluster, decide::backup_nodes::shared_node_warning, error::JobResult};
+use crate::{Cluster, error::JobResult};
 
 /// Records an event for each such PVC, and annotates the operation so that minictl can print the warning. Tenants
 /// cannot read BackupDestinations, so their minictl could not find that out by itself.

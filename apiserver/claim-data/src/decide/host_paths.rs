@@ -4,48 +4,19 @@
 use std::collections::BTreeSet;
 
 use minipod_api_types::ClusterView;
+use minipod_apiserver_recovery::host_paths::uncovered;
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Kind, Resource, claims,
     data_kinds::PlanSpec,
     host_paths::{HostPaths, WHOLE_ROOT, is_within},
     templates,
-    v1::{HostPathVolumeSource, PersistentVolumeClaim as Claim, Pod},
+    v1::{PersistentVolumeClaim as Claim, Pod},
 };
 
 use super::group::ClaimGroup;
 use crate::error::{JobError, JobResult};
 
-/// Paths that belong to the operating system or the container runtime, with everything in them.
-const SYSTEM_PATHS: [&str; 25] = [
-    "/bin",
-    "/boot",
-    "/dev",
-    "/etc/cni",
-    "/etc/group",
-    "/etc/hostname",
-    "/etc/hosts",
-    "/etc/localtime",
-    "/etc/machine-id",
-    "/etc/os-release",
-    "/etc/passwd",
-    "/etc/resolv.conf",
-    "/etc/ssl/certs",
-    "/etc/timezone",
-    "/lib",
-    "/proc",
-    "/run",
-    "/sys",
-    "/usr/bin",
-    "/usr/lib",
-    "/usr/share",
-    "/var/lib/docker/containers",
-    "/var/lib/kubelet",
-    "/var/log",
-    "/var/run",
-];
-/// Desktops mount removable disks here.
-const REMOVABLE_DISKS: &str = "/run/media";
 /// Maximum number of paths in a message.
 const NAMED_PATHS: usize = 50;
 
@@ -63,29 +34,12 @@ pub fn left_out(view: &dyn ClusterView, spec: &PlanSpec, namespace: &str, saved:
         pods.retain(|pod| spec.claims.iter().any(|name| claims::of_pod(pod).contains(name.as_str())));
     }
 
-    let paths: BTreeSet<&str> = pods.into_iter().flat_map(|pod| uncovered(pod, saved)).collect();
+    let paths: BTreeSet<&str> = pods.into_iter().flat_map(|pod| uncovered(pod, saved)).map(|used| used.path).collect();
     let named: Vec<&str> = paths.iter().copied().take(NAMED_PATHS).collect();
     let more =
         if paths.len() > named.len() { format!(" and {} more", paths.len() - named.len()) } else { String::new() };
     (!paths.is_empty())
         .then(|| format!("host paths of namespace {namespace} are not saved: {}{more}", named.join(", ")))
-}
-
-/// A path counts as covered only if the pod refers to the PVC. Otherwise the pod may be on another node.
-fn uncovered<'a>(pod: &'a Pod, saved: &[Claim]) -> Vec<&'a str> {
-    let own = saved.iter().filter(|claim| claims::of_pod(pod).contains(claim.name()));
-    let covering: Vec<HostPaths> = own.filter_map(Claim::host_paths).collect();
-
-    let sources = pod.spec().volumes.iter().filter_map(|volume| volume.host_path.as_ref());
-    let paths = sources.filter(|source| may_have_data(source)).map(|source| source.path.as_str());
-    paths.filter(|path| !covering.iter().any(|paths| paths.covers(path))).collect()
-}
-
-fn may_have_data(source: &HostPathVolumeSource) -> bool {
-    let path = source.path.as_str();
-    let is_system = path == "/" || SYSTEM_PATHS.iter().any(|system| is_within(path, system));
-
-    !matches!(source.r#type.as_str(), "Socket" | "CharDevice") && (!is_system || is_within(path, REMOVABLE_DISKS))
 }
 
 /// The host paths that a backup has in this copy; `None` for the copy of an ordinary PVC.

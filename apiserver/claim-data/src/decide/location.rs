@@ -16,12 +16,3 @@ pub fn to_json(spec: &DestinationSpec) -> String {
     let location = DestinationSpec { directory: spec.directory.clone(), s3: spec.s3.clone(), ..Default::default() };
     serde_json::json!(location).to_string()
 }
-
-/// A destination's location as a single string. Destinations with the same address share their locks.
-pub fn address(spec: &DestinationSpec) -> String {
-    let parts = match (&spec.directory, &spec.s3) {
-        (Some(directory), _) => vec![&directory.node, &directory.path],
-        (None, s3) => s3.iter().flat_map(|s3| [&s3.endpoint, &s3.bucket, &s3.prefix]).collect(),
-    };
-    Vec::from_iter(parts.into_iter().map(|part| part.trim_matches('/'))).join("/")
-}

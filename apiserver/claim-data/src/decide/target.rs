@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_api_types::{ClusterView, SharedObject};
+use minipod_apiserver_recovery::placement::backup_nodes;
 use minipod_apiserver_storage::ledger::{self, Ledger, NodeFitError};
 use minipod_decisions::{consumers, volumes};
 use minipod_proto::{
@@ -19,7 +20,6 @@ use minipod_proto::{
 use minipod_volume_binding::{Host, Inventory};
 
 use super::{
-    backup_nodes::backup_nodes,
     group::{ClaimGroup, is_template},
     images::wanted_by,
 };

@@ -8,7 +8,7 @@ use minipod_backup::{Manifest, Repository};
 use minipod_proto::Kind;
 use tokio::task::JoinSet;
 
-use super::{JobError, JobErrorKind, JobResult, UNLIMITED, attempt::BackupAttempt, images, namespace_backup};
+use super::{JobError, JobErrorKind, JobResult, UNLIMITED, attempt::BackupAttempt, images, namespace_backup, report};
 use crate::decide::plan::{AttemptOutcome, next_time};
 
 /// The next namespace starts when one finishes, or after this time, so that small namespaces do not all load the nodes
@@ -63,6 +63,9 @@ pub(super) async fn save(attempt: &Arc<BackupAttempt>, earlier: Option<Manifest>
         Ok(()) => cluster_backup.save_images().await.unwrap_or_else(|error| vec![error.context("the loaded images")]),
         Err(error) => vec![error.context("the cluster's datastore")],
     };
+    // The backup is saved regardless, and the daily maintenance reports a repository that cannot be read.
+    let _ = cluster_backup.record().await;
+
     let mut outcome = AttemptOutcome { manifest: cluster_backup.stored, failures, ..AttemptOutcome::default() };
 
     for (namespace, part) in cluster_backup.parts {
@@ -192,6 +195,17 @@ impl ClusterBackup<'_> {
         locked.free_space().await;
         self.stored = Some(written?);
         Ok(())
+    }
+
+    /// Records what the cluster's repository could restore now.
+    async fn record(&self) -> JobResult<()> {
+        if self.stored.is_none() {
+            return Ok(());
+        }
+
+        let destination = &*self.attempt.destination;
+        let locked = destination.lock("", UNLIMITED).await?;
+        report::refresh(destination, &locked, "", &BTreeMap::new()).await
     }
 
     /// Adds the images to a stored backup that lacks some. Returns the retryable failures.

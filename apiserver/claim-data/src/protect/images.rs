@@ -67,7 +67,7 @@ fn missing_entry(name: &str, reason: &str) -> (String, String) {
     (format!("{MISSING_IMAGE}{name}"), format!("image {name} is not saved: {reason}"))
 }
 
-fn images_in(view: &dyn ClusterView) -> Vec<ClusterImage> {
+pub(super) fn images_in(view: &dyn ClusterView) -> Vec<ClusterImage> {
     let all = view.list(Kind::ClusterImage, "");
     all.iter()
         .filter_map(|object| ClusterImage::read(object))

@@ -28,7 +28,7 @@ pub async fn verify(destination: &dyn Destination, namespace: &str, percent: u8)
     let first = destination.now().unix_ms() as u8;
     let locked = destination.lock(namespace, UNLIMITED).await?;
     let verified = locked.call(move |repository| repository.verify_percent(first, percent)).await?;
-    report::refresh(destination, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
+    report::refresh_verified(destination, &locked, namespace, Some(verified)).await.map(|()| verified)
 }
 
 /// Like `verify`, but reads the given parts of the stored files.
@@ -38,7 +38,7 @@ pub async fn verify(destination: &dyn Destination, namespace: &str, percent: u8)
 pub async fn verify_parts(destination: &dyn Destination, namespace: &str, parts: Vec<u8>) -> JobResult<VerifyReport> {
     let locked = destination.lock(namespace, UNLIMITED).await?;
     let verified = locked.call(move |repository| repository.verify(&parts)).await?;
-    report::refresh(destination, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
+    report::refresh_verified(destination, &locked, namespace, Some(verified)).await.map(|()| verified)
 }
 
 /// Frees the space in a repository that no backup needs.
@@ -56,7 +56,7 @@ async fn sweep(locked: &LockedRepository) -> JobResult<PruneReport> {
 }
 
 /// Maintains all repositories, including those of deleted namespaces. Returns the next maintenance record. Its `damage`
-/// is unchanged, because [`Destination::record_damage`] owns that field.
+/// and `contents` are outdated, because [`Destination::record_damage`] and [`Destination::record_contents`] own them.
 pub async fn maintain(destination: &dyn Destination, object: &BackupDestination) -> CareRecord {
     let mut record = object.care();
     let began = destination.now();
@@ -112,11 +112,11 @@ async fn maintain_repository(
         false => sweep(&locked).await.map(|pruned| pruned.used_bytes),
     };
 
-    match owed.map(|count| parts_before(end, count)) {
-        Some(parts) => locked.call(move |repository| repository.verify(&parts).map(drop)).await?,
-        None => locked.call(Repository::repair_index).await?,
-    }
+    let check = match owed.map(|count| parts_before(end, count)) {
+        Some(parts) => Some(locked.call(move |repository| repository.verify(&parts)).await?),
+        None => locked.call(Repository::repair_index).await.map(|()| None)?,
+    };
 
     *owed = None;
-    report::refresh(destination, &locked, namespace, &BTreeMap::new()).await.and(pruned)
+    report::refresh_verified(destination, &locked, namespace, check).await.and(pruned)
 }

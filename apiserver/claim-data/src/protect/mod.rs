@@ -12,6 +12,7 @@
 //! | `expiry.rs` | deletes backups |
 //! | `unknown.rs` | finds PVCs that are newer than a restored datastore |
 //! | `maintenance.rs` | verifies and prunes a destination daily |
+//! | `contents.rs` | summarizes what a repository could restore |
 //! | `report.rs` | reports the repositories' state on PVCs and destinations, and in backup lists |
 //!
 //! A *destination* (a node directory or S3 bucket) has one repository per namespace, and one for the cluster. In all
@@ -19,6 +20,7 @@
 
 mod attempt;
 mod cluster_backup;
+mod contents;
 mod expiry;
 mod hooks;
 mod images;
@@ -44,12 +46,13 @@ use minipod_cluster_images::ImageBlob;
 use minipod_proto::{
     claim_data::LastBackup,
     claim_work::Password,
-    data_kinds::{Hook, PlanStatus},
+    data_kinds::{Hook, PlanStatus, RepositoryContents},
     v1::{PersistentVolumeClaim as Claim, Pod, Time},
 };
 
 pub use self::{
     attempt::run_attempt,
+    contents::{WantedContents, keep_checks},
     expiry::delete,
     images::read_saved_blob,
     maintenance::{maintain, prune, verify, verify_parts},
@@ -84,6 +87,8 @@ pub trait Destination: Send + Sync {
     ) -> BoxFuture<'a, ()>;
     /// Records a repository's corruption in the destination's maintenance status.
     fn record_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()>;
+    /// Records there what a repository could restore. It keeps the times of earlier checks.
+    fn record_contents<'a>(&'a self, namespace: &'a str, contents: RepositoryContents) -> BoxFuture<'a, ()>;
 }
 
 /// Access to nodes, pods and the datastore, with the permissions of a plan's author.

@@ -4,14 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
-use minipod_backup::{Manifest, Repository};
+use minipod_backup::{Manifest, VerifyReport};
 use minipod_proto::{
     Resource,
     claim_data::{DataRecord, LastBackup},
     v1::{BackupSummary, PersistentVolumeClaim as Claim, Time, backup_summary},
 };
 
-use super::{Destination, JobErrorKind, JobResult, LockedRepository};
+use super::{
+    Destination, JobErrorKind, JobResult, LockedRepository,
+    contents::{WantedContents, note_check},
+};
 use crate::decide::{
     content::claims_of,
     host_paths::saved_in,
@@ -69,8 +72,35 @@ pub(super) async fn refresh(
     namespace: &str,
     results: &BTreeMap<String, String>,
 ) -> JobResult<()> {
-    let all = locked.call(Repository::backups).await?;
+    refresh_after(destination, locked, namespace, results, None).await
+}
+
+/// Like [`refresh`], after a check that has read some of the stored data.
+pub(super) async fn refresh_verified(
+    destination: &dyn Destination,
+    locked: &LockedRepository,
+    namespace: &str,
+    check: Option<VerifyReport>,
+) -> JobResult<()> {
+    refresh_after(destination, locked, namespace, &BTreeMap::new(), check).await
+}
+
+async fn refresh_after(
+    destination: &dyn Destination,
+    locked: &LockedRepository,
+    namespace: &str,
+    results: &BTreeMap<String, String>,
+    check: Option<VerifyReport>,
+) -> JobResult<()> {
+    let wanted = WantedContents::of(destination.view(), namespace);
+    let (all, mut contents) = locked.call(move |repository| wanted.find(repository)).await?;
+    if let Some(check) = check {
+        note_check(&mut contents, &check, destination.now());
+    }
+
     destination.record_damage(namespace, damage(namespace, &all)).await;
+    destination.record_contents(namespace, contents).await;
+
     let claims = if namespace.is_empty() { Vec::new() } else { claims_of(destination.view(), namespace) };
     for claim in claims {
         let (backup, problem) = protection(&claim, destination.name(), &all, results.get(claim.name()));

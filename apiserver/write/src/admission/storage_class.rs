@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use minipod_api_types::{ClusterView, StorageClass, TypedObject, inactive};
+use minipod_apiserver_recovery::placement::backup_nodes_of_new;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::volumes::get_class;
 use minipod_proto::{
@@ -29,6 +30,7 @@ pub async fn set_default(registry: &Registry, new: &mut Object) -> Result<(), Ap
     choose(claim, classes.iter());
     let own_class = classes.iter().find(|class| class.name() == claim.class());
     record_policy(claim, own_class.and_then(directory_policy));
+    record_backup_nodes(claim, view);
     Ok(())
 }
 
@@ -38,6 +40,14 @@ fn record_policy(claim: &mut Claim, policy: Option<Policy>) {
     let awaits_restore = claim.meta().annotations.contains_key(claim_data::AWAIT_RESTORE);
     if (policy.is_some() || awaits_restore) && !claim.is_barred_from_directory() {
         claim.change_data(|data| *data = DataRecord { policy, awaits_restore, ..DataRecord::default() });
+    }
+}
+
+/// Tells the scheduler which nodes the PVC's first pod should avoid.
+fn record_backup_nodes(claim: &mut Claim, view: &dyn ClusterView) {
+    let nodes = if claim.is_directory() { backup_nodes_of_new(view, claim) } else { Vec::new() };
+    if !nodes.is_empty() {
+        claim.change_data(|data| data.backup_nodes = nodes);
     }
 }
 

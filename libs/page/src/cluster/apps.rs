@@ -20,7 +20,7 @@ fn rows(filtered: &FilteredCluster) -> Markup {
     let mut apps = filtered.apps.clone();
     apps.sort_by_key(|app| {
         (
-            app.health.min(app.backup.health).urgency(),
+            app.health.min(app.recoverable.health).urgency(),
             &app.name.namespace,
             natural_order(&app.name.name),
             &app.name.kind,
@@ -32,7 +32,7 @@ fn rows(filtered: &FilteredCluster) -> Markup {
     let has_namespaces = filtered.namespace.is_none() && filtered.view.only_namespaces.len() != 1;
     let has_urls = shown.iter().any(|app| !app.urls.is_empty());
     let has_sleep = shown.iter().any(|app| !app.sleep.is_empty());
-    let has_backups = shown.iter().any(|app| !app.backup.text.is_empty());
+    let has_recovery = shown.iter().any(|app| !app.recoverable.text.is_empty());
     html! {
         @if shown.is_empty() {
             p.absent { "No Deployment, StatefulSet, DaemonSet or Job is here." }
@@ -45,7 +45,7 @@ fn rows(filtered: &FilteredCluster) -> Markup {
                         th { "State" }
                         @if has_urls { th { "Address" } }
                         @if has_sleep { th { "Sleep" } }
-                        @if has_backups { th { "Backup" } }
+                        @if has_recovery { th { "Recoverable" } }
                     } }
                     tbody {
                         @for app in shown {
@@ -57,7 +57,7 @@ fn rows(filtered: &FilteredCluster) -> Markup {
                                 td.lead { (state(app.health, &app.state)) }
                                 @if has_urls { td.wide { (first_address(&app.urls)) } }
                                 @if has_sleep { td data-label="Sleep" { (truncate_message(&app.sleep)) } }
-                                @if has_backups { td data-label="Backup" { (state_of(&app.backup)) } }
+                                @if has_recovery { td data-label="Recoverable" { (state_of(&app.recoverable)) } }
                             }
                         }
                     }

@@ -25,6 +25,8 @@ pub struct AppView {
     pub sleep: ViewPart<Vec<String>>,
     /// The app's PVCs.
     pub claims: ViewPart<Vec<AppClaim>>,
+    /// What would remain of the app's data, images and objects after the loss of a machine.
+    pub recovery: ViewPart<Vec<RecoveryItem>>,
     /// The app's pods.
     pub pods: ViewPart<Vec<PodTile>>,
     /// The deleted pods whose logs a node still has, the newest first.
@@ -55,6 +57,19 @@ pub struct AppClaim {
     pub size_bytes: u64,
     /// The standby copy (the replica on a second node), the last backup and their problems, in display order.
     pub facts: Vec<LabeledValue>,
+}
+
+/// A part of an app in the output of `minictl backup status`.
+#[derive(Debug, Clone, Default)]
+pub struct RecoveryItem {
+    /// The part, such as `claim data, on node a`.
+    pub title: String,
+    /// Whether it is recoverable.
+    pub state: StateText,
+    /// Its copies, their passwords, and what is missing.
+    pub facts: Vec<LabeledValue>,
+    /// The commands that print the passwords and close the gaps.
+    pub commands: Vec<String>,
 }
 
 /// A deleted pod. Its name links to the pod's view, which has its log.

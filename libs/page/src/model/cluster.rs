@@ -129,9 +129,8 @@ pub struct AppRow {
     pub urls: Vec<String>,
     /// When the idle app is frozen or scaled to zero, such as `after 15m`. Empty if never.
     pub sleep: String,
-    /// The oldest of its volumes' latest backups, such as `3h old` or `none`. Empty for an app without
-    /// PersistentVolumeClaims.
-    pub backup: StateText,
+    /// Whether the app would survive the loss of a machine, such as `yes, 3h old` or `no`. Empty if it is not known.
+    pub recoverable: StateText,
 }
 
 /// A PersistentVolumeClaim (PVC) in the list of volumes.

@@ -9,7 +9,7 @@ mod pod;
 mod port;
 mod site;
 
-pub use app::{AppAddress, AppClaim, AppView, DeletedPod};
+pub use app::{AppAddress, AppClaim, AppView, DeletedPod, RecoveryItem};
 pub use cluster::{AppRow, ClusterView, NodeBox, NodeGauge, PodTile, ProblemReport, ProblemRow, VolumeRow};
 pub use pod::{ContainerCard, LogExcerpt, PodView, StageProgress, StartStage, StartTimeline, UsageSample};
 pub use port::{PortList, PortRow};

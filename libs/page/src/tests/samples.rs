@@ -194,7 +194,7 @@ impl Samples {
                 state: self.text(if state == running { &ready } else { state.1 }),
                 urls: Vec::from_iter((!url.is_empty()).then(|| self.text(url))),
                 sleep: self.text(sleep),
-                backup: self.state(Good, backup),
+                recoverable: self.state(Good, backup),
             });
         }
 
@@ -239,7 +239,7 @@ impl Samples {
 
         pods.push(self.tile("home/deployment/photos", "58b7c-q7w2m", "", 1_200, (Warning, "Unschedulable")));
         (apps[1].health, apps[1].state) = (Failing, self.text("1 of 2 ready"));
-        apps[2].backup = self.state(Warning, "2d old");
+        apps[2].recoverable = self.state(Warning, "no");
         let lost = ProblemRow {
             namespace: String::new(),
             route: Some(PageRoute::Node(self.text("node-c"))),
@@ -326,6 +326,12 @@ impl Samples {
             helpers: Shown(self.facts(&[("logs", Good, "sidecar/logs, revision 4")])),
             sleep: Shown(vec![self.text("It is awake, and sleeps after 15m without use.")]),
             claims: Shown(vec![claim]),
+            recovery: Shown(vec![RecoveryItem {
+                title: self.text("claim uploads, on node node-a"),
+                state: self.state(Warning, "no copy on another machine"),
+                facts: self.facts(&[("Gap", Warning, "no backup has claim uploads")]),
+                commands: vec![self.text("minictl backup create --to nas --cluster")],
+            }]),
             pods: Shown(vec![
                 self.tile(app, "7d9c5b6f4-x0k2p", "node-a", 160, (Good, "Running")),
                 self.tile(app, "7d9c5b6f4-m2v9c", "node-a", 160, (Good, "Running")),

@@ -1,38 +1,45 @@
 //! A rule of `minictl check`: warns about data that backups protect less well than it may seem. Actual failures, such
 //! as a failed backup, are detected by the API server.
 
-use minipod_cluster_images::node_local_warning;
-use minipod_proto::data_kinds::{BackupDestination, BackupPlan, PLAN_KINDS};
-use minipod_proto::v1::{Object, PersistentVolumeClaim as Claim, Time};
+use minipod_proto::data_kinds::{BackupPlan, PLAN_KINDS};
+use minipod_proto::v1::{AppRecovery, Object, Time};
 use minipod_proto::{Kind, Resource};
 
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::Evaluation;
 use crate::view::backups::resume_command;
+use crate::view::recovery;
 
 /// The maximum clock skew expected between healthy machines.
 const CLOCK_TOLERANCE_SECONDS: i64 = 600;
 
 pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
-    let destinations =
-        Vec::from_iter(cluster_state.objects_of(Kind::BackupDestination).iter().filter_map(BackupDestination::read));
-    let mut schedules = Vec::new();
     for object in PLAN_KINDS.into_iter().flat_map(|kind| cluster_state.objects_of(kind)) {
         let Some(plan) = BackupPlan::read(object) else { continue };
         let advice = of_plan(&plan, cluster_state).map(|advice| format!("{} {}: {advice}", plan.kind(), object.key()));
         out.warnings.extend(advice);
-        schedules.extend(Some(plan).filter(|plan| !plan.spec.schedule.is_empty()));
     }
 
     for claim in cluster_state.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
         let size = claim.resize_problem().map(|why| format!("claim {} cannot get its size: {why}", claim.key()));
-        out.warnings
-            .extend([left_out(claim, &schedules), size, shared_machine(claim, &destinations)].into_iter().flatten());
+        out.warnings.extend(size);
     }
 
-    if !destinations.is_empty() {
-        out.warnings.extend(cluster_state.node_local_images.iter().map(|name| node_local_warning(name)));
-    }
+    out.warnings.extend(cluster_state.recovery.iter().filter_map(unexpected_gaps));
+    out.notes.extend(
+        recovery::losses(&cluster_state.recovery).map(|losses| format!("{losses}. See: minictl backup status -A")),
+    );
+}
+
+/// The warning for an app that its backups protect less well than its owner may think.
+fn unexpected_gaps(app: &AppRecovery) -> Option<String> {
+    let causes: Vec<&str> = recovery::gaps(app).filter(|gap| gap.is_unexpected).map(|gap| gap.cause.as_str()).collect();
+    let name = recovery::name(app);
+    let namespace = recovery::namespace(app);
+
+    (!causes.is_empty()).then(|| {
+        format!("{name} in {namespace}: {}. See: minictl backup status {name} -n {namespace}", causes.join("; "))
+    })
 }
 
 fn of_plan(plan: &BackupPlan, cluster_state: &ClusterState) -> Option<String> {
@@ -49,38 +56,10 @@ fn of_plan(plan: &BackupPlan, cluster_state: &ClusterState) -> Option<String> {
     Some(format!("the last backup has the time {time}, in the future: check the clocks"))
 }
 
-fn left_out(claim: &Claim, schedules: &[BackupPlan]) -> Option<String> {
-    let is_foreign = !claim.is_directory() && !claim.volume_name().is_empty();
-    let plan = schedules.iter().find(|plan| is_foreign && plan.covers(claim.meta()))?;
-    Some(format!(
-        "{} {} leaves out claim {}, which is no directory of a node. Protect its volume with other tools, and add the \
-         claim to the plan's spec.exclude",
-        plan.kind(),
-        plan.metadata.name,
-        claim.key()
-    ))
-}
-
-fn shared_machine(claim: &Claim, destinations: &[BackupDestination]) -> Option<String> {
-    let name = claim.data().backup?.destination;
-    let directory =
-        destinations.iter().find(|destination| destination.metadata.name == name)?.spec.directory.as_ref()?;
-    (claim.node() == Some(&directory.node)).then(|| {
-        format!(
-            "claim {} and its backups in destination {name} are on the same node {}. Unless {} is a mount of another \
-             machine, the loss of that node takes both",
-            claim.key(),
-            directory.node,
-            directory.path
-        )
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use minipod_proto::claim_data::LastBackup;
     use minipod_proto::manifest;
-    use minipod_proto::v1::{Problem, ProblemList};
+    use minipod_proto::v1::{Problem, ProblemList, ProblemSubject, RecoveryGap, RecoveryPart, recovery_gap::Effect};
 
     use super::*;
 
@@ -89,12 +68,6 @@ mod tests {
         let metadata = format!("metadata: {{name: a, namespace: {namespace}}}");
         let text = format!("{{apiVersion: minipod.dev/v1, kind: {kind}, {metadata}, {fields}}}");
         Object::from_json(kind, manifest::parse_value(&text).expect("YAML")).expect("an object")
-    }
-
-    fn claim() -> Claim {
-        let mut claim = Claim::default();
-        (claim.meta_mut().namespace, claim.meta_mut().name) = ("shop".into(), "data".into());
-        claim
     }
 
     /// An empty `want` means no warning. `listed` is the suggested command of the only problem that the API server
@@ -118,18 +91,6 @@ mod tests {
     }
 
     #[test]
-    fn a_node_local_image_is_reported_once_the_cluster_has_backups() {
-        let mut cluster_state = ClusterState { node_local_images: vec!["shop:1".into()], ..ClusterState::default() };
-        let mut out = Evaluation::default();
-        evaluate(&cluster_state, &mut out);
-        assert!(out.warnings.is_empty());
-
-        cluster_state.objects.insert(Kind::BackupDestination, Ok(vec![object(Kind::BackupDestination, "spec: {}")]));
-        evaluate(&cluster_state, &mut out);
-        assert!(out.warnings.concat().contains("image shop:1 exists only on nodes"), "{:?}", out.warnings);
-    }
-
-    #[test]
     fn a_suspended_plan_and_a_future_dated_backup_are_each_reported_once() {
         let resume = "minictl backup resume a -n shop";
         for (fields, listed, want) in [
@@ -143,28 +104,25 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_its_schedule_cannot_back_up_is_reported() {
-        let mut foreign = claim();
-        foreign.spec.get_or_insert_default().volume_name = "nas".into();
-        foreign.bar_from_directory();
-        for (exclude, want) in [
-            ("", "ClusterBackupPlan a leaves out claim shop/data"),
-            ("{path: /tmp}", "leaves out"),
-            ("{namespace: shop}", ""),
-        ] {
-            let plan = object(Kind::ClusterBackupPlan, &format!("spec: {{schedule: x, exclude: [{exclude}]}}"));
-            assert_warns(vec![plan, foreign.clone().into()], "", want);
-        }
-    }
+    fn only_an_unexpected_gap_is_a_warning() {
+        let app = |name: &str, is_unexpected| {
+            let gap = RecoveryGap {
+                effect: Effect::Loss.into(),
+                cause: "it is lost".into(),
+                is_unexpected,
+                ..Default::default()
+            };
+            AppRecovery {
+                app: Some(ProblemSubject { kind: "Pod".into(), namespace: "shop".into(), name: name.into() }),
+                parts: vec![RecoveryPart { gaps: vec![gap], ..RecoveryPart::default() }],
+                members: Vec::new(),
+            }
+        };
+        let cluster_state = ClusterState { recovery: vec![app("a", false), app("b", true)], ..ClusterState::default() };
 
-    #[test]
-    fn a_claim_on_the_node_of_its_backups_is_reported() {
-        for (node, want) in [("a", ""), ("nas", "on the same node nas")] {
-            let mut claim = claim();
-            claim.bind(node);
-            claim.change_data(|data| data.backup = Some(LastBackup { destination: "a".into(), ..Default::default() }));
-            let destination = object(Kind::BackupDestination, "spec: {directory: {node: nas, path: /b}}");
-            assert_warns(vec![claim.into(), destination], "", want);
-        }
+        let mut out = Evaluation::default();
+        evaluate(&cluster_state, &mut out);
+        assert_eq!(out.warnings, ["pod/b in shop: it is lost. See: minictl backup status pod/b -n shop"]);
+        assert_eq!(out.notes, ["2 of 2 apps would not survive the loss of a machine. See: minictl backup status -A"]);
     }
 }

@@ -99,6 +99,10 @@ async fn with_new_cluster_password(
 }
 
 impl DestinationContents {
+    pub fn has_cluster_password(&self) -> bool {
+        self.cluster_backups.is_some()
+    }
+
     /// Prints the result of `backup destination`.
     pub fn print(&self, destination: &str, verb: &str) -> Result<(), CliError> {
         let summary = match self.cluster_backups {
@@ -111,7 +115,7 @@ impl DestinationContents {
             print_note!("to restore namespace {namespace}: {}", restore_command(destination, namespace));
         }
 
-        if self.cluster_backups.is_some() {
+        if self.has_cluster_password() {
             repository::remind_of_password(destination);
         } else {
             print_warning!(

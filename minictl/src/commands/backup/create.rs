@@ -8,7 +8,7 @@ use minipod_proto::data_kinds::{BackupPlan, DEFAULT_KEEP, Exclusion, Phase, Plan
 use minipod_proto::v1::{BackupName, BackupSummary, ObjectMeta};
 use minipod_proto::{Kind, Resource, names};
 
-use super::repository;
+use super::{repository, status};
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_note, print_stderr, print_warning};
@@ -142,6 +142,9 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     }
 
     repository::remind_of_password(&repository.destination);
+    if options.schedule.is_none() && options.claims.is_empty() {
+        status::note_losses(connection, namespace).await;
+    }
     Ok(())
 }
 

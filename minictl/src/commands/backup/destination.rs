@@ -11,12 +11,12 @@ use minipod_proto::data_kinds::{
 };
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::quantity::Quantity;
-use minipod_proto::v1::{Object, ObjectMeta, Secret};
+use minipod_proto::v1::{BackupName, Object, ObjectMeta, Secret};
 use minipod_proto::{Kind, names};
 
 use super::contents::{self, DestinationContents};
 use super::location::{self, DEFAULT_REGION, S3Credentials};
-use super::passwords::{self, PasswordChange};
+use super::passwords::{self, PasswordChange, PasswordPlan};
 use crate::connection::Connection;
 use crate::console::print_warning;
 use crate::error::CliError;
@@ -161,8 +161,23 @@ async fn save(
     let is_new_location = spec.directory != stored.directory || spec.s3 != stored.s3;
 
     let secret = find_system_secret(connection, &password_secret(name)).await?.unwrap_or_default();
+    let has_password = password.is_some();
     let plan = passwords::plan(name, &secret, password, is_new_location.then(minipod_backup::new_password))?;
+    let saved = save_by_plan(connection, options, plan).await?;
 
+    // Requesting a password records that a user has it. Without that record, `backup status` only asks to print it.
+    if has_password && saved.contents.has_cluster_password() {
+        let of_cluster = BackupName { destination: name.clone(), ..BackupName::default() };
+        let _ = connection.client.backup_password(&of_cluster).await;
+    }
+    Ok(saved)
+}
+
+async fn save_by_plan(
+    connection: &Connection,
+    options: &DestinationArgs,
+    plan: PasswordPlan,
+) -> Result<SavedDestination, CliError> {
     match (save_with(connection, options, &plan.first).await, plan.fallback) {
         (Err(error), Some(fallback @ PasswordChange::MoveToNamespaces(_))) => {
             // A destination that is merely unreachable must not become read-only, even briefly.

@@ -206,7 +206,8 @@ fn fetch_files(repository: &Repository, backup: &str, file: &Path) -> Result<(),
     let written = download(repository, backup, STORE_FILE, &store_draft)
         .and_then(|()| download(repository, backup, KEYS_FILE, &keys_draft))
         .and_then(|()| fs::rename(&keys_draft, &keys).map_err(CliError::file("write", &keys)))
-        .and_then(|()| fs::rename(&store_draft, file).map_err(CliError::file("write", file)));
+        .and_then(|()| fs::rename(&store_draft, file).map_err(CliError::file("write", file)))
+        .and_then(|()| Ok(crate::files::sync_name(file)?));
     if written.is_err() {
         // The temporary files may not exist.
         let _ = [store_draft, keys_draft].map(fs::remove_file);

@@ -1,4 +1,5 @@
 //! `minictl backup`: configures backup destinations, and creates, lists, verifies, restores and deletes backups.
+//! It also shows what they could recover.
 
 mod contents;
 mod create;
@@ -12,6 +13,7 @@ mod passwords;
 mod recover;
 mod repository;
 mod restore;
+mod status;
 mod suspend;
 
 use clap::{Args, Subcommand};
@@ -39,6 +41,11 @@ pub enum BackupCommand {
     Suspend(suspend::PlanArgs),
     /// Resume a suspended backup plan. It then runs with your permissions.
     Resume(suspend::ResumeArgs),
+    /// Show whether each app would survive the loss of a machine, and the commands that close each gap.
+    ///
+    /// An app is recoverable if its data, its images and its resources each have a copy on another machine, and
+    /// somebody has the password that opens them.
+    Status(status::StatusArgs),
     /// List backups, oldest first.
     #[command(visible_alias = "ls")]
     List(ListArgs),
@@ -85,6 +92,7 @@ pub async fn run(args: &ConnectionArgs, command: &BackupCommand) -> Result<(), C
         BackupCommand::Create(options) => create::run(&connect()?, options).await,
         BackupCommand::Suspend(options) => suspend::suspend(&connect()?, options).await,
         BackupCommand::Resume(options) => suspend::resume(&connect()?, options).await,
+        BackupCommand::Status(options) => status::run(&connect()?, options).await,
         BackupCommand::List(options) => list(&connect()?, options).await,
         BackupCommand::Restore(options) => restore::run(&connect()?, options).await,
         BackupCommand::Recover(options) => recover::run(options).await,

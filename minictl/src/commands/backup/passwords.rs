@@ -5,7 +5,10 @@
 //! command tries both interpretations. No stored password is ever replaced, because its backups could never be read
 //! again.
 
-use minipod_proto::data_kinds::{NAMESPACE_PASSWORDS_KEY, PASSWORD_KEY, SECRETS_NAMESPACE, password_secret};
+use minipod_proto::Resource;
+use minipod_proto::data_kinds::{
+    NAMESPACE_PASSWORDS_KEY, PASSWORD_EXPORTS, PASSWORD_KEY, SECRETS_NAMESPACE, password_secret,
+};
 use minipod_proto::v1::Secret;
 
 use crate::error::CliError;
@@ -29,7 +32,11 @@ impl PasswordChange {
     pub fn applied_to(&self, mut secret: Secret) -> Option<Secret> {
         let (key, value) = match self {
             PasswordChange::KeepCluster | PasswordChange::KeepNamespaces => return None,
-            PasswordChange::AddCluster(password) => (PASSWORD_KEY, password.clone()),
+            PasswordChange::AddCluster(password) => {
+                // The passwords of the namespaces change with it.
+                secret.meta_mut().annotations.insert(PASSWORD_EXPORTS.to_owned(), "{}".to_owned());
+                (PASSWORD_KEY, password.clone())
+            }
             PasswordChange::MoveToNamespaces(password) => {
                 secret.data.retain(|key, value| key != PASSWORD_KEY || value.trim_ascii() != password.as_bytes());
                 return PasswordChange::AddNamespace(password.clone()).applied_to(secret);

@@ -20,7 +20,7 @@ use super::pods::{NodeSummary, PodSummary};
 use super::problems::ProblemIndex;
 use super::sources::{ViewContext, items_of, map_part, merged, required};
 use super::workloads::{AppIndex, AppSummary};
-use super::{rollout, sites};
+use super::{recovery, rollout, sites};
 use crate::commands::{why, why_claims};
 use crate::connection::Connection;
 use crate::error::CliError;
@@ -52,7 +52,7 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
     };
     let connection = context.sources.connection.in_namespace(&name.namespace);
     let interval_ms = RefreshPolicy::SLOW.interval_ms + INTERVAL_PER_POD_MS * items_of(&pods).len() as u64;
-    let (why, services, ingresses, http_routes, traffic, claims, deleted_pods) = tokio::join!(
+    let (why, services, ingresses, http_routes, traffic, claims, recovery, deleted_pods) = tokio::join!(
         context.why(
             subject,
             RefreshPolicy { interval_ms, ..RefreshPolicy::SLOW },
@@ -63,6 +63,7 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
         http_routes(context, &connection),
         sites::traffic(context, &name.namespace),
         claims(context, &connection, app),
+        recovery::report(context, &name.namespace),
         deleted_pods(context, *kind, name),
     );
 
@@ -96,6 +97,7 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
         helpers: map_part(&pods, |pods| helpers(pods)),
         sleep: ViewPart::Shown(why_sleep::of_workload(&app.object.to_json()["status"], context.now)),
         claims: map_part(&claims, |claims| with_problems(claims, &name.namespace, &problem_index)),
+        recovery: map_part(&recovery, |report| recovery::items(report, name, context.now)),
         pods: map_part(&pods, |pods| {
             pods.iter().map(|pod| pod.to_tile(Some(name.clone()), &problem_index, context.now)).collect()
         }),

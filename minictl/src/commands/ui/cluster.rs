@@ -8,9 +8,7 @@ use std::rc::Rc;
 use minipod_page::{
     AppRow, ClusterView, Health, NodeBox, NodeGauge, PageNotice, PageRoute, PodTile, ProblemReport, StateText, ViewPart,
 };
-use minipod_proto::v1::{
-    Amounts, NodeDiskUsage, NodeUsage, PersistentVolumeClaim, ProblemList, Time, UsageReport, UsageRequest,
-};
+use minipod_proto::v1::{Amounts, NodeDiskUsage, NodeUsage, ProblemList, Time, UsageReport, UsageRequest};
 use minipod_proto::{Kind, Resource};
 
 use super::addresses::AddressIndex;
@@ -19,17 +17,14 @@ use super::links::{AppLinks, ObjectName};
 use super::pods::{NodeAmounts, NodeSummary, PodSummary};
 use super::problems::ProblemIndex;
 use super::sources::{ViewContext, items_of, map_part, merged};
-use super::workloads::{AppIndex, AppSummary};
-use super::{ports, sites, volumes};
+use super::workloads::AppIndex;
+use super::{ports, recovery, sites, volumes};
 use crate::error::CliError;
-use crate::view::age;
 
 /// Above these counts the dashboard does not fetch usage, because it only shows a summary anyway.
 const MAX_MEASURED: [(Kind, usize); 2] = [(Kind::Node, 100), (Kind::Pod, 500)];
 
 const PARTIAL: &str = "you may not see all problems";
-
-type ClaimsByName<'a> = BTreeMap<(&'a str, &'a str), &'a PersistentVolumeClaim>;
 
 /// Collects the whole overview. The renderer picks the part that `route` selects.
 pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<ClusterView, PageNotice> {
@@ -60,12 +55,13 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
         PageRoute::Namespace(namespace) => claim.namespace() == namespace.as_str(),
         _ => true,
     });
-    let (node_usage, pod_usage, claim_usage, traffic, ports) = tokio::join!(
+    let (node_usage, pod_usage, claim_usage, traffic, ports, recovery) = tokio::join!(
         measure(context, Kind::Node, items_of(&nodes).len()),
         measure(context, Kind::Pod, if has_all_pods { items_of(&pods).len() } else { 0 }),
         volumes::measure(context, visible_claims.collect()),
         sites::traffic(context, ""),
         ports::list(context, route),
+        recovery::report(context, ""),
     );
 
     let workloads = merged(workloads.into_iter().map(|(_, part)| part));
@@ -76,8 +72,6 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
     let problems = context.problem_index(&links);
     let volumes = volumes::rows(items_of(&claims), &claim_usage, &links, &problems);
 
-    let claims: ClaimsByName<'_> =
-        items_of(&claims).iter().map(|claim| ((claim.namespace(), claim.name()), &**claim)).collect();
     let rows = apps.apps().into_iter().map(|app| {
         let state = problems.state_of(&ObjectName::of_app(&app.name), &app.state_at(context.now));
         AppRow {
@@ -86,7 +80,7 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
             state: state.text,
             urls: addresses.external(app).into_iter().map(|address| address.url).collect(),
             sleep: app.sleep_setting(),
-            backup: oldest_backup(app, &claims, context.now),
+            recoverable: recovery::summary(&recovery, &app.name, context.now),
         }
     });
     Ok(ClusterView {
@@ -145,18 +139,6 @@ async fn check_namespace(context: &ViewContext<'_>, namespace: &str) -> Result<(
         ViewPart::Loading => Err(PageNotice::Loading),
         ViewPart::Shown(exists) if !*exists => Err(PageNotice::NotFound(format!("namespace {namespace}"))),
         _ => Ok(()),
-    }
-}
-
-fn oldest_backup(app: &AppSummary, claims: &ClaimsByName<'_>, now: Time) -> StateText {
-    let own = app.claims.iter().filter_map(|name| claims.get(&(app.name.namespace.as_str(), name.as_str())));
-    let data: Vec<_> = own.filter(|claim| claim.is_directory()).map(|claim| claim.data()).collect();
-    let health = if data.iter().all(|data| data.backup_problem.is_empty()) { Health::Neutral } else { Health::Warning };
-    let times = data.iter().map(|data| data.backup.as_ref().map(|backup| backup.time));
-    match times.min_by_key(|time| time.map(|time| time.seconds)) {
-        None => StateText::default(),
-        Some(None) => StateText::new(health, "none"),
-        Some(time) => StateText::new(health, format!("{} old", age::since(time, now))),
     }
 }
 

@@ -26,6 +26,7 @@ mod pod;
 mod pods;
 mod ports;
 mod problems;
+mod recovery;
 mod rollout;
 mod route;
 mod server;

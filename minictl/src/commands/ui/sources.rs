@@ -10,8 +10,8 @@ use minipod_component_base::clock::boot_ms;
 use minipod_page::{DataOutage, PageFrame, PageNotice, PageRoute, ProblemCount, StateText, ViewPart};
 use minipod_proto::v1::measured_claims::Claim as MeasuredClaim;
 use minipod_proto::v1::{
-    FindGonePodsRequest, GonePodList, Object, OpenPortList, PersistentVolumeClaim, Pod, ProblemList, Time, Timeline,
-    TrafficReport, UsageReport,
+    FindGonePodsRequest, GonePodList, Object, OpenPortList, PersistentVolumeClaim, Pod, ProblemList, RecoveryReport,
+    Time, Timeline, TrafficReport, UsageReport,
 };
 use minipod_proto::{Kind, templates};
 
@@ -49,6 +49,7 @@ pub struct DashboardCaches {
     why: ResponseCache<String>,
     pub namespace_exists: ResponseCache<bool>,
     pub usage: ResponseCache<UsageReport>,
+    pub recovery: ResponseCache<RecoveryReport>,
     pub traffic: ResponseCache<TrafficReport>,
     pub open_ports: ResponseCache<OpenPortList>,
     pub http_routes: ResponseCache<Vec<HostRoutes>>,
