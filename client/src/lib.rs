@@ -45,11 +45,13 @@ mod image_usage;
 mod inspections;
 mod open_ports;
 mod options;
+mod orphans;
 mod problems;
 pub mod queue;
 pub mod reflector;
 mod response_stream;
 mod retained_logs;
+mod scrubbing;
 mod servers;
 mod store;
 #[cfg(test)]

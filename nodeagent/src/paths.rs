@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
+use minipod_scrub::protected::ProtectedFile;
 
 use crate::manifest::Uid;
 use crate::net::encryption::{NodeKey, VIEW_FILE};
@@ -70,6 +71,12 @@ impl Paths {
     #[must_use]
     pub fn warnings(&self) -> PathBuf {
         self.run.join("warnings")
+    }
+
+    /// The file with the findings of the scrubber, and the times of its passes.
+    #[must_use]
+    pub fn scrub_results(&self) -> PathBuf {
+        self.data.join("scrub-results")
     }
 
     /// All pods' run directories.
@@ -200,6 +207,18 @@ impl Paths {
         self.data.join("users")
     }
 
+    /// The images' unpacked layers.
+    #[must_use]
+    pub fn layers(&self) -> PathBuf {
+        self.data.join("layers")
+    }
+
+    /// The file that lists the pods which an earlier release has started.
+    #[must_use]
+    pub fn inherited_pods(&self) -> PathBuf {
+        self.data.join("inherited-pods")
+    }
+
     /// The file with the device allocations, see [`crate::devices`].
     #[must_use]
     pub fn devices(&self) -> PathBuf {
@@ -222,32 +241,39 @@ impl Paths {
 
     /// The files with the node's credentials.
     #[must_use]
-    pub fn credential_files(&self) -> [PathBuf; 3] {
-        ["node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name))
+    pub fn credential_files(&self) -> Vec<PathBuf> {
+        with_companions(["node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)))
     }
 
     /// Everything that the agent creates in its data directory.
     #[must_use]
     pub fn in_data_dir(&self) -> Vec<PathBuf> {
         let mut all = vec![self.pods_data(), self.claims(), self.images(), self.logs(), self.users(), self.devices()];
-        all.extend([self.pod_cidr(), self.cluster(), self.api_servers(), self.starts(), self.network_rules()]);
+        all.extend([self.pod_cidr(), self.api_servers(), self.starts(), self.network_rules()]);
         all.extend([
             self.mount_points(false),
             self.mount_points(true),
             self.network_policies(),
             self.mount_records(),
+            self.inherited_pods(),
+            self.scrub_results(),
             self.own_var(),
             self.retained_logs(),
             self.generated(),
         ]);
 
+        all.extend([self.cluster(), self.cluster().with_extension("position")]);
         // The images' layers, and the files of the pod network and of the node's credentials.
         all.extend(["layers", "ipam", "ports", "ipv6.json"].map(|name| self.data.join(name)));
         all.extend(self.credential_files());
+        all.push(self.data.join(".write-test"));
         // `minictl join` under a new name creates these.
         all.extend(["renaming", "former-names"].map(|name| self.data.join(name)));
+        all.push(self.data.join(crate::node::requirements::TRIAL_DIR));
         all.extend([NodeKey::FILE, VIEW_FILE].map(|name| self.data.join(name)));
-        all
+        // An earlier release has written `api-servers` through this file.
+        all.push(self.api_servers().with_extension("spare"));
+        with_companions(all)
     }
 
     /// A pod's directories.
@@ -352,6 +378,11 @@ impl PodPaths {
             dir,
         }
     }
+}
+
+/// Puts the second copy that a file may have before the file, which the copy would otherwise bring back.
+fn with_companions(paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
+    paths.into_iter().flat_map(|path| ProtectedFile::companions(&path).into_iter().chain([path])).collect()
 }
 
 /// Converts a path to a string for a protocol message.

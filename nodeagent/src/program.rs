@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::agent::Agent;
+use crate::agent::disks::DiskWatcher;
 use crate::api::dialer::Dialer;
 use crate::config::Config;
 use crate::node::{dns, gateway, virtual_ips};
@@ -121,6 +122,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     serve_metrics(&agent, &config, shutdown.clone()).await?;
     agent.open_kubelet_port(&config).await?;
     agent.prepare_machine(&config);
+    // It has its own task, because file access in the other loops may hang with the disk.
+    tokio::spawn(DiskWatcher::start(agent.clone()).await.run());
     agent.host.network.open_saved().await;
     agent.host.policies.apply().await;
     agent.reserve_servers();
@@ -190,6 +193,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.warnings.watch_backends(config.problem_haste) => {}
         // Returns only when the runtime shuts down.
         () = agent.warnings.watch_pod_network(config.problem_haste) => {}
+        // Never returns.
+        () = agent.run_scrubber(&config) => {}
         () = until_end => {}
     }
 

@@ -2,7 +2,11 @@
 //! binds or evicts the pod, or defers a resize) and the clients that set readiness gates. No writer changes the
 //! conditions of another writer.
 
-use crate::{disruption::DISRUPTION_TARGET, resize, sleep, v1::PodCondition};
+use crate::{
+    disruption::DISRUPTION_TARGET,
+    resize, sleep,
+    v1::{HistoryPosition, PodCondition, Time},
+};
 
 /// Condition of a pod while its containers are killed in order to restart all of them (KEP-5532).
 pub const ALL_RESTARTING: &str = "AllContainersRestarting";
@@ -10,6 +14,15 @@ pub const ALL_RESTARTING: &str = "AllContainersRestarting";
 /// The reason in a node's Ready condition when the node's pods belong to a different cluster than the API server that
 /// it is connected to.
 pub const OTHER_CLUSTER: &str = "OtherCluster";
+
+/// The reason in a node's Ready condition when the datastore lacks changes that the node has seen.
+pub const DATASTORE_WENT_BACK: &str = "DatastoreWentBack";
+
+/// The reason in a node's DiskPressure condition when its disk lacks inodes, and not bytes.
+pub const INSUFFICIENT_INODES: &str = "NodeHasInsufficientInodes";
+
+/// Condition of a node whose pods request or use more than its allocatable resources. Other nodes lack the condition.
+pub const OVERCOMMITTED: &str = "Overcommitted";
 
 /// Annotation on a node whose pod CIDR is outside the cluster CIDR. Its value is the cluster CIDR.
 pub const OUTSIDE_OF_RANGE: &str = "minipod.dev/outside-of-range";
@@ -21,6 +34,23 @@ pub fn of_other_cluster(node: &str) -> String {
         "the node has pods of another cluster and keeps them: this API server's datastore is not the one that they \
          come from. Bring that datastore back, or end the pods that are not in this datastore with: minictl node \
          accept {node}"
+    )
+}
+
+/// The message in a node's Ready condition for the reason [`DATASTORE_WENT_BACK`]. `lost_pods` are the node's pods that
+/// the datastore does not have.
+#[must_use]
+pub fn went_back(node: &str, seen: &HistoryPosition, lost_pods: &[String]) -> String {
+    let time = Time::from_unix(seen.time_ms / 1_000, 0);
+    let pods = match lost_pods {
+        [] => String::new(),
+        [only] => format!(", such as pod {only}"),
+        [first, others @ ..] => format!(", such as pod {first} and {} more", others.len()),
+    };
+
+    format!(
+        "the datastore has gone back in time, and lacks changes made until {time}{pods}. The node keeps its pods, \
+         volumes and images. Bring the newer datastore back, or give up those changes with: minictl node accept {node}"
     )
 }
 

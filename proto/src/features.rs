@@ -32,6 +32,8 @@ pub const KEPT_LOGS: &str = "KeptLogs";
 /// The agent compares a volume with its snapshot, and checks and verifies standby copies (volume replicas on a second
 /// node).
 pub const STANDBY_CHECKS: &str = "StandbyChecks";
+/// The agent scrubs the disks of volumes with a standby copy regularly, and reports the results on request.
+pub const VOLUME_SCRUBS: &str = "VolumeScrubs";
 /// The agent confirms on request that its pods' statuses are up to date, and which Service endpoints it has loaded.
 pub const CONFIRMATIONS: &str = "Confirmations";
 /// The agent supports the `Containers.Restart` RPC.
@@ -48,6 +50,8 @@ pub const IPV6_EGRESS: &str = "IPv6Egress";
 pub const HOST_PATHS: &str = "HostPaths";
 /// The agent imports and exports directory trees, see [`crate::volume_transfer`].
 pub const VOLUME_TRANSFERS: &str = "VolumeTransfers";
+/// The agent lists all copies of volume data on its disk, and deletes one on request.
+pub const VOLUME_SURVEY: &str = "VolumeSurvey";
 /// The agent reports the configuration of an image, such as its `VOLUME` and `HEALTHCHECK`.
 pub const IMAGE_CONFIGS: &str = "ImageConfigs";
 /// The agent lets containers of a running pod stay exited, see [`crate::container_exits`].

@@ -109,6 +109,7 @@ pub mod stop_timeout;
 pub mod templates;
 pub mod token_volume;
 pub mod unsupported;
+pub mod unwritable;
 pub mod validate;
 pub mod volume_transfer;
 mod wake;

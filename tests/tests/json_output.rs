@@ -21,7 +21,7 @@ const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, anno
     rollout pause, rollout restart, rollout resume, rollout undo, run, scale, secrets rotate-key, silence add, silence \
     remove, store member add, store member remove, store restore, store snapshot, taint, token create, token delete, \
     uncordon, uninstall, up, volume discard, volume export, volume import, volume move, volume promote, volume undo, \
-    wait, wake, restart";
+    volume remove-orphan, wait, wake, restart";
 /// The commands that stream, or whose output is the content of a file with its own format.
 const STREAMS: &str = "attach, backup password, completion, compose exec, compose logs, compose run, debug, exec, \
     gateway ca, kubeconfig, port-forward, store dump, ui";
@@ -34,6 +34,7 @@ api-resources --api-group apps | 0 | /items/0/apiVersion | "apps/v1"
 auth can-i get pods | 0 | /allowed | true
 auth whoami | 0 | /user | string
 backup destinations | 0 | /items | []
+backup status | 0 | /items | []
 check | 0 | /revision | number
 compose ls | 0 | /items | []
 compose -p shop ps | 0 | /items | []
@@ -49,6 +50,7 @@ network ports | 0 | /omittedCount | number
 network status | 0 | /nodes/0/name | "node-a"
 node list | 0 | /items/0/metadata/name | "node-a"
 problems | 0 | /problems | []
+scrub | 0 | /clean | true
 silence list | 0 | /items | []
 store member list | 0 | /items/0/isLearner | false
 store status | 0 | /members/0/isLeader | true
@@ -56,12 +58,14 @@ top nodes | 0 | /items/0/capacity/memoryBytes | number
 version | 0 | /nodes/0/name | "node-a"
 version --client | 0 | /serverVersion | null
 volume list | 0 | /items | []
+volume orphans | 0 | /items | []
 "#;
 
 /// The same for a cluster after [`SETUP`].
 const OF_USED_CLUSTER: &str = r#"
 backup destinations | 0 | /items/0/usedBytes | number
 backup list | 0 | /items/0/createdAt | time
+backup status -A --check | 1 | /items/0/parts/0/kind | string
 backup verify | 0 | /items/0/restorable | true
 compose -p shop config | 0 | /kind | "List"
 compose -p shop config --services | 0 | /items | ["web"]

@@ -15,6 +15,7 @@ mod clocks;
 mod cluster_images;
 mod compose;
 mod container_restart;
+mod corruption;
 mod diagnosis_agreement;
 mod encryption;
 mod examples;

@@ -77,6 +77,7 @@ const BENCHES: &[Bench] = &[
     Bench { name: "compose", binary: "minipod-bench", arguments: &["compose"], needs: &[] },
     Bench { name: "failover", binary: "minipod-bench", arguments: &["failover"], needs: &[] },
     Bench { name: "volumes", binary: "minipod-bench", arguments: &["volumes"], needs: setup::VOLUME_PEERS },
+    Bench { name: "endurance", binary: "minipod-bench", arguments: &["endurance"], needs: setup::CHAOS },
     Bench { name: "gateway", binary: "minipod-bench", arguments: &["gateway"], needs: setup::GATEWAY_PEERS },
     Bench { name: "scheduler", binary: "minipod-scheduler-bench", arguments: &[], needs: &[] },
     Bench { name: "apiserver", binary: "minipod-bench", arguments: &["apiserver"], needs: &[] },

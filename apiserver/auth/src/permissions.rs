@@ -18,10 +18,10 @@ use minipod_proto::{
         FindGonePodsRequest, FitRequest, GetRequest, GonePodLogsRequest, ImageConfigRequest, ListRequest, LogsRequest,
         MeasureClaimsRequest, NamedImagesRequest, NodeVolumesReport, Object, PatchRequest, PodTokenRequest,
         PodUseRequest, PortFrame, PreemptRequest, ReadBlobRequest, RegisterRequest, ReportUnschedulableRequest,
-        ResizeRequest, ResolveTagRequest, RestartContainerRequest, ReviewPageRequest, TimelineRequest, UpdateRequest,
-        UsageRequest, VerifyBackupsRequest, VolumeTransferFrame, VolumeTransferStart, WakeWorkloadRequest,
-        WatchRequest, agent_message, cluster_image_load_request, copy_frame, exec_frame, port_frame,
-        volume_transfer_frame,
+        ResizeRequest, ResolveTagRequest, RestartContainerRequest, ReviewPageRequest, ScrubRequest, TimelineRequest,
+        UpdateRequest, UsageRequest, VerifyBackupsRequest, VolumeTransferFrame, VolumeTransferStart,
+        WakeWorkloadRequest, WatchRequest, agent_message, cluster_image_load_request, copy_frame, exec_frame,
+        port_frame, scrub_request, volume_transfer_frame,
     },
 };
 use minipod_routing::gateway_api;
@@ -270,6 +270,8 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             // The service checks the permission for each problem (a failure that the cluster has diagnosed), and
             // rejects a caller who may see none.
             "Problems/List" => Authentication,
+            // The service checks the permissions for each namespace, and rejects a caller who may see none.
+            "Recoverability/Report" => Authentication,
             // This tests an alert receiver (`AlarmTarget`). One that is passed inline can have any URL, so it is
             // equivalent to creating one with its Secret.
             "Alarms/Test" => Permissions(|bytes| {
@@ -323,6 +325,8 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "NodeVolumes/Report" => Node(|bytes| Ok(NodeVolumesReport::decode(bytes)?.node)),
             "NodeVolumes/ReportExpansion" => Node(|bytes| Ok(ExpansionReport::decode(bytes)?.node)),
 
+            "VolumeDirectories/List" => Permissions(|_| Ok(vec![of_minipod_group("list", "volumedirectories")])),
+            "VolumeDirectories/Remove" => Permissions(|_| Ok(vec![of_minipod_group("delete", "volumedirectories")])),
             "NodeAccess/Accept" => Permissions(|bytes| {
                 let AcceptNodeRequest { node } = AcceptNodeRequest::decode(bytes)?;
                 Ok(vec![Permission { subresource: "accept", name: node, ..of_minipod_group("update", "nodes") }])
@@ -356,6 +360,11 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "Inspections/Members" | "Inspections/Node" => {
                 Permissions(|_| Ok(vec![of_minipod_group("get", "inspections")]))
             }
+            "Scrubbing/ListServers" => Permissions(|_| Ok(vec![of_minipod_group("get", "scrubs")])),
+            "Scrubbing/Scrub" => Permissions(|bytes| {
+                let is_read = ScrubRequest::decode(bytes)?.action() == scrub_request::Action::Status;
+                Ok(vec![of_minipod_group(if is_read { "get" } else { "update" }, "scrubs")])
+            }),
             // The service omits the names of pods unless the caller may list them.
             "OpenPorts/List" => {
                 Permissions(|_| Ok(vec![Permission::new("list", "", "nodes"), Permission::new("list", "", "services")]))
@@ -402,9 +411,8 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "ClusterKeys/Export" | "KeyPeers/SharedFiles" => {
                 Permissions(|_| Ok(vec![of_minipod_group("export", "clusterkeys")]))
             }
-            "Relays/Relay" | "RoutingPeers/Poll" | "KeyPeers/KeyState" | "StorePeers/Status" | "StorePeers/Hash" => {
-                ApiServer
-            }
+            "Relays/Relay" | "RoutingPeers/Poll" | "KeyPeers/KeyState" | "StorePeers/Status" | "StorePeers/Hash"
+            | "ScrubPeers/Scrub" => ApiServer,
             _ => return None,
         });
     }

@@ -45,6 +45,7 @@ mod subscription;
 #[cfg(test)]
 #[path = "../../tests/support/test_rng.rs"]
 mod test_rng;
+mod timelines;
 mod view;
 mod watcher;
 pub mod wire;
@@ -52,7 +53,7 @@ pub mod wire;
 use std::{
     collections::HashMap,
     ops::Bound,
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::{Duration, Instant},
 };
 
@@ -121,6 +122,8 @@ pub struct ObservedReplica {
     pub snapshot_failure: Option<ServerFailure>,
     /// Why its certificate or kubeconfig renewal fails, see [`ReplicaSummary::renewal_failure`].
     pub renewal_failure: Option<ServerFailure>,
+    /// What its scrubber has found in its files.
+    pub scrub: Option<minipod_proto::v1::DiskReport>,
     /// When the summary reached this server, by this server's clock.
     pub at: Instant,
     /// The revision of the summary.
@@ -197,6 +200,8 @@ pub struct Cache {
     revision: watch::Sender<i64>,
     /// Why the cache is not in sync with the datastore; `None` while the reflector is healthy.
     sync_error: RwLock<Option<String>>,
+    /// See [`Cache::set_disk_failure`].
+    disk_failure: OnceLock<String>,
     /// See [`Cache::disconnect_watchers`].
     is_rejecting_watches: watch::Sender<bool>,
     pending_writes: Arc<PendingWrites>,
@@ -240,6 +245,7 @@ impl Cache {
             state: RwLock::new(CacheState::new(limits)),
             revision: watch::Sender::new(0),
             sync_error: RwLock::new(Some("the first list of the datastore is not done yet".into())),
+            disk_failure: OnceLock::new(),
             is_rejecting_watches: watch::Sender::new(false),
             pending_writes: Arc::default(),
             encryption: Notify::new(),
@@ -264,9 +270,22 @@ impl Cache {
         *self.revision.borrow()
     }
 
-    /// Why the cache is not in sync with the datastore; `None` while the reflector is healthy.
+    /// Why the cache cannot follow the datastore; `None` while both are healthy.
     pub fn unhealthy_reason(&self) -> Option<String> {
-        self.sync_error.read().unwrap_or_else(PoisonError::into_inner).clone()
+        let sync_error = || self.sync_error.read().unwrap_or_else(PoisonError::into_inner).clone();
+
+        self.disk_failure.get().cloned().or_else(sync_error)
+    }
+
+    /// Records that the disk of the embedded datastore has failed. The cache is then unhealthy until the process exits,
+    /// even if reads still work.
+    pub fn set_disk_failure(&self, failure: String) {
+        let _ = self.disk_failure.set(failure);
+    }
+
+    /// How the disk of the embedded datastore has failed.
+    pub fn disk_failure(&self) -> Option<&str> {
+        self.disk_failure.get().map(String::as_str)
     }
 
     fn set_sync_error(&self, sync_error: Option<String>) {

@@ -8,6 +8,7 @@ use minipod_apiserver_storage::{
     error::ApiError,
     keys::{self, ParsedKey},
     ledger::Ledger,
+    timelines::Timelines,
 };
 use minipod_proto::Kind;
 use prost::Message;
@@ -22,7 +23,7 @@ use crate::{
 };
 
 /// The heartbeat record that each API server replica periodically writes to the datastore.
-#[derive(Clone, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub struct ReplicaSummary {
     /// The address at which clients reach it.
     #[prost(string, tag = "1")]
@@ -69,6 +70,9 @@ pub struct ReplicaSummary {
     /// Whether the server tells nodes where a Service may be published. Version 0.1.2 publishes it everywhere.
     #[prost(bool, tag = "40")]
     pub knows_publishing: bool,
+    /// What its scrubber has found in its files.
+    #[prost(message, optional, boxed, tag = "45")]
+    pub scrub: Option<Box<minipod_proto::v1::DiskReport>>,
 }
 
 /// A recurring failure of an API server's background task.
@@ -114,6 +118,7 @@ pub(super) enum StoreRecord {
     RegisteredRules(Option<RegisteredRules>),
     Leader(Option<String>),
     EncryptionStage(Option<StoredStage>),
+    Timelines(Option<Timelines>),
     /// A conflict key, which serializes the bindings that an inter-pod rule affects: its number (below
     /// [`CONFLICT_KEYS`]) and its value. The value is the id of the server that has reserved the key, or empty. `None`
     /// means a deletion.
@@ -189,6 +194,7 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> 
         ParsedKey::EncryptionStage => {
             StoreRecord::EncryptionStage(value.map(|value| StoredStage::decode(value, revision)))
         }
+        ParsedKey::Timelines => StoreRecord::Timelines(value.map(|value| Timelines::read(value, revision))),
         ParsedKey::PodCidr(_) | ParsedKey::Unknown => return None,
     };
     Some(DecodedChange { revision, content })

@@ -12,7 +12,7 @@ use std::{
     time::Instant,
 };
 
-use minipod_apiserver_storage::{error::ApiError, ledger::Ledger};
+use minipod_apiserver_storage::{error::ApiError, ledger::Ledger, timelines::Timelines};
 use minipod_proto::{
     Kind,
     disruption::Counted,
@@ -96,6 +96,7 @@ pub(super) struct CacheState {
     pub old_dependents: Option<HashSet<[u8; 8]>>,
     pub leader: Option<ObservedLeader>,
     pub encryption_stage: StoredStage,
+    pub timelines: Timelines,
     pub listeners: Vec<Arc<ChangeListener>>,
     next_watcher: u64,
 }
@@ -538,6 +539,7 @@ impl CacheState {
                     written_ms: summary.written_ms,
                     snapshot_failure: summary.snapshot_failure,
                     renewal_failure: summary.renewal_failure,
+                    scrub: summary.scrub.map(|report| *report),
                     at,
                     revision,
                 });
@@ -565,6 +567,7 @@ impl CacheState {
             }
             StoreRecord::Leader(holder) => self.leader = holder.map(|holder| ObservedLeader { holder, revision, at }),
             StoreRecord::EncryptionStage(stage) => self.encryption_stage = stage.unwrap_or_default(),
+            StoreRecord::Timelines(timelines) => self.timelines = timelines.unwrap_or_default(),
             StoreRecord::Object(..) => {}
         }
     }

@@ -13,6 +13,7 @@
 //! | `identities`, `daemon_certificates`, `machine_names` | tokens, certificates and joining machines |
 //! | `stores`, `cluster_keys`, `encryption` | datastore administration, key rotation and network encryption |
 //! | `gateway`, `inspections`, `timelines`, `usage`, `versions` | diagnostics |
+//! | `scrubbing` | rereads and repairs the files of nodes and API servers |
 //! | `open_ports` | the ports that other machines can reach |
 //! | `cluster_features` | what all nodes and API servers support |
 //! | `containers` | restarts one container of a pod |
@@ -47,6 +48,7 @@ pub mod pod_access;
 pub mod retained_logs;
 pub mod routing;
 pub mod scheduling;
+pub mod scrubbing;
 pub mod stores;
 pub mod timelines;
 pub mod usage;

@@ -47,6 +47,7 @@ impl Strategy for NodeStrategy {
         let moving_addresses = new.status().moving_addresses.clone();
         let network = new.status().network.clone();
         let warnings = new.status().warnings.clone();
+        let images_verified_at = new.status().images_verified_at;
         let unreachable_peers = new.status().unreachable_peers.clone();
         let status = write.sent.status.clone().map(|status| follow_capacity(new.status(), status));
         new.status = status.map(|status| NodeStatus {
@@ -55,6 +56,7 @@ impl Strategy for NodeStrategy {
             moving_addresses,
             network,
             warnings,
+            images_verified_at,
             unreachable_peers,
             ..status
         });

@@ -74,6 +74,10 @@ kinds! {
     NodeLost Critical 180;
     /// A node's agent reports that the node cannot run pods.
     NodeNotReady Critical 180;
+    /// A node is alive, but cannot write to one of its disks.
+    DiskUnwritable Critical 0;
+    /// The datastore lacks changes that a node has seen, although nobody has restored a snapshot.
+    DatastoreWentBack Critical 0;
     /// Pods on some nodes cannot reach each other.
     PodNetworkBroken Critical 180;
     /// Something on a node, usually a firewall, blocks the traffic of its pods.
@@ -84,6 +88,8 @@ kinds! {
     NodeMemoryLow Warning 120;
     /// A node is short of process ids.
     NodeProcessesLow Warning 120;
+    /// A node's pods request or use more than its allocatable resources.
+    NodeOvercommitted Warning 120;
     /// A node's DNS server, gateway or another of its daemons does not work, although the agent has tried to replace
     /// it.
     NodeServiceDown Critical 120;
@@ -157,6 +163,10 @@ kinds! {
     StoreNearlyFull Warning 60;
     /// The scheduled snapshots of the datastore fail.
     SnapshotFailed Warning 300;
+    /// Files of a node or an API server are damaged, or were repaired recently.
+    DiskDamaged Critical 0;
+    /// The files of a node or an API server cannot be checked for damage.
+    ScrubFailed Warning 1800;
     /// The clocks of two machines differ.
     ClockOff Warning 300;
     /// A certificate is about to expire, or has expired.
@@ -177,12 +187,16 @@ kinds! {
     BackupCareFailed Warning 0;
     /// The data of a PersistentVolumeClaim (PVC) is gone.
     ClaimLost Critical 0;
+    /// A new PVC is empty, although a node has the data of an earlier one with its name.
+    ClaimStartedEmpty Warning 0;
     /// A PVC has little free space.
     ClaimNearlyFull Warning 300;
     /// A PVC's standby copy (its replica on a second node) is stale or missing.
     ClaimCopyOld Warning 300 early;
     /// A backup plan works, but a PVC that it covers has no good backup.
     ClaimNotBackedUp Warning 0;
+    /// A backup schedule works, but an app that it covers would not survive the loss of a machine.
+    AppNotRecoverable Warning 300;
     /// A volume move, or the promotion of a standby copy, has failed.
     MoveFailed Warning 0;
     /// A volume move is waiting without copying anything.

@@ -21,7 +21,9 @@
 //! | `dependencies` | the rules for autoscalers, admission webhooks, unbound PVCs and load balancers |
 //! | `nodes.rs` | the rules for nodes, the pod network and the scheduler |
 //! | `pod_network.rs` | the rules for what probes from the nodes' pod networks find |
+//! | `overcommit.rs` | the rule for a node whose pods exceed its allocatable resources |
 //! | `node_copies.rs` | the rule for a second machine that runs as a node |
+//! | `unwritable.rs` | the rule for a node that cannot write to a disk |
 //! | `node_services.rs` | the rule for a node's DNS server, gateway and other daemons |
 //! | `silences` | marks the problems that must not alert |
 //! | `notices.rs` | the successful image updates that alert targets are told about |
@@ -45,6 +47,7 @@ mod node_copies;
 mod node_services;
 mod nodes;
 mod notices;
+mod overcommit;
 mod pod_network;
 mod pods;
 mod problem;
@@ -55,6 +58,7 @@ mod silences;
 #[cfg(test)]
 mod tests;
 mod tracker;
+mod unwritable;
 mod warnings;
 
 pub use evaluation::ClusterFacts;

@@ -31,6 +31,7 @@ use minipod_apiserver_grpc::{
     retained_logs::RetainedLogsApi,
     routing::RoutingApi,
     scheduling::SchedulingApi,
+    scrubbing::{ScrubPeersApi, ScrubbingApi},
     stores::StoresApi,
     timelines::TimelinesApi,
     usage::UsageApi,
@@ -55,16 +56,20 @@ use minipod_proto::{
         kept_logs_server::KeptLogsServer, key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer,
         node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
         node_volumes_server::NodeVolumesServer, open_ports_server::OpenPortsServer, pod_access_server::PodAccessServer,
-        problems_server::ProblemsServer, relays_server::RelaysServer, routing_peers_server::RoutingPeersServer,
-        routing_server::RoutingServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
+        problems_server::ProblemsServer, recoverability_server::RecoverabilityServer, relays_server::RelaysServer,
+        routing_peers_server::RoutingPeersServer, routing_server::RoutingServer, scheduling_server::SchedulingServer,
+        scrub_peers_server::ScrubPeersServer, scrubbing_server::ScrubbingServer, store_admin_server::StoreAdminServer,
         stores_server::StoresServer, timelines_server::TimelinesServer, traffic_server::TrafficServer,
-        usage_server::UsageServer, versions_server::VersionsServer, volume_transfers_server::VolumeTransfersServer,
-        workloads_server::WorkloadsServer,
+        usage_server::UsageServer, versions_server::VersionsServer, volume_directories_server::VolumeDirectoriesServer,
+        volume_transfers_server::VolumeTransfersServer, workloads_server::WorkloadsServer,
     },
 };
 use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
-use tonic::{service::Routes, transport::Server};
+use tonic::{
+    service::{Routes, RoutesBuilder},
+    transport::Server,
+};
 use tonic_health::{
     pb::health_server::HealthServer,
     server::{HealthReporter, HealthService},
@@ -174,11 +179,7 @@ pub fn services(
     services.add_service(TrafficServer::new(gateway.clone()));
     services.add_service(GatewayServer::new(gateway));
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&components.chain.access))));
-    services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
-    services.add_service(ImageRecoveryServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
-    services.add_service(HostPathLocatorServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
-    services.add_service(VolumeTransfersServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
-    services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
+    add_volume_services(&mut services, components);
     services.add_service(ContainersServer::new(ContainersApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(RoutingServer::new(RoutingApi(RoutingBarrier::new(tunnels()))));
     services.add_service(WorkloadsServer::new(WorkloadsApi(registry())));
@@ -192,6 +193,12 @@ pub fn services(
     services.add_service(NodeAccessServer::new(NodeAccessApi { tunnels: tunnels() }));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
     services.add_service(InspectionsServer::new(inspections));
+    services.add_service(ScrubbingServer::new(ScrubbingApi {
+        scrubber: Arc::clone(&components.scrubber),
+        cache: Arc::clone(&components.registry.cache),
+        dialer: components.key_manager.dialer.clone(),
+        tunnels: tunnels(),
+    }));
     services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&components.key_manager))));
     let own = components.sessions.identity().clone();
     let open_ports = OpenPortsApi { chain: chain(), own: own.clone(), members: components.members.clone() };
@@ -209,6 +216,7 @@ pub fn services(
     if !matches!(config.store, StoreBackend::Replica(_)) {
         let relays = RelayApi::new(tunnels(), components.pki.clone());
         services.add_service(RoutingPeersServer::new(relays.clone()));
+        services.add_service(ScrubPeersServer::new(ScrubPeersApi(Arc::clone(&components.scrubber))));
         services.add_service(RelaysServer::new(relays.clone())).add_service(KeyPeersServer::new(relays));
     }
     let kubernetes = KubernetesApi {
@@ -225,6 +233,18 @@ pub fn services(
         chain: chain(),
     };
     Ok(Services(services.routes(), KubernetesLayer(Arc::new(kubernetes))))
+}
+
+/// Adds the services for volume data and backups.
+fn add_volume_services(services: &mut RoutesBuilder, components: &Components) {
+    let api = || ClaimDataApi(Arc::clone(&components.claim_data));
+    services.add_service(ClaimDataServer::new(api()));
+    services.add_service(ImageRecoveryServer::new(api()));
+    services.add_service(HostPathLocatorServer::new(api()));
+    services.add_service(VolumeDirectoriesServer::new(api()));
+    services.add_service(VolumeTransfersServer::new(api()));
+    services.add_service(BackupCareServer::new(api()));
+    services.add_service(RecoverabilityServer::new(api()));
 }
 
 /// The service for the nodes' agents.

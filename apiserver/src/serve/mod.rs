@@ -12,6 +12,7 @@
 //! | `ports.rs` | the plaintext port and the secure port |
 //! | `early_listener.rs` | TLS handshakes while the datastore opens |
 //! | `grpc.rs` | assembles and serves the services |
+//! | `scrub.rs` | lists the files that the scrubber rereads |
 //! | `state_metrics.rs` | metrics about the process and the stored objects |
 //! | `workload_metrics.rs` | metrics about scaled-to-zero or paused workloads and sidecar rollouts |
 //! | `upgrades.rs` | serves connections that may upgrade to WebSocket or SPDY |
@@ -26,6 +27,7 @@ mod grpc;
 mod join;
 mod peer_list;
 mod ports;
+mod scrub;
 mod state_metrics;
 mod store;
 mod upgrades;
@@ -69,6 +71,7 @@ use minipod_apiserver_write::{
     settings::SettingsSlot,
 };
 use minipod_component_base::{http, metrics::Registry as Metrics, shutdown::Shutdown};
+use minipod_scrub::Scrubber;
 use minipod_store::service::Store;
 use ports::Ports;
 use tokio::{
@@ -138,6 +141,7 @@ struct Components {
     /// The current health of the datastore, the API servers and the certificates.
     data_facts: watch::Sender<Arc<minipod_apiserver_problems::data::DataFacts>>,
     own_failures: Arc<LocalFailures>,
+    scrubber: Arc<Scrubber>,
     /// The machines that were rejected as copies of nodes.
     copies: Arc<minipod_apiserver_nodes::copies::CopyTracker>,
     scheduler_link: watch::Sender<SchedulerLink>,
@@ -202,12 +206,14 @@ async fn start_server(config: Config, shutdown: Shutdown) -> Result<RunningServe
     components.start_controllers(&config, secure, new_sessions, &shutdown);
     let services = grpc::services(&components, &config, session_context, reporter)?;
     components.start_pki(&config, &shutdown);
+    components.start_scrubber(&config, embedded_store.as_ref(), &shutdown);
 
     let connections = ports.open(components.pki.clone(), &shutdown);
     let is_open_to_all = matches!(config.listen, Some((_, PlaintextAccess::Everybody)));
     let open_port = if is_open_to_all { plaintext } else { None };
     let auth = AuthLayer::new(Arc::clone(&components.chain.access), audit, open_port, Arc::clone(&components.metrics));
-    let ended = tokio::spawn(serve(connections, services, auth, embedded_store, shutdown));
+    let cache = Arc::clone(&components.registry.cache);
+    let ended = tokio::spawn(serve(connections, services, auth, embedded_store, cache, shutdown));
 
     // The fallback is never used, because `Ports::bind` refuses a configuration without any port.
     let address = plaintext.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
@@ -216,6 +222,7 @@ async fn start_server(config: Config, shutdown: Shutdown) -> Result<RunningServe
 
 /// Opens the datastore and connects the components of the server to each other.
 async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result<Assembly, StartError> {
+    let scrubber = scrub::load(config);
     let provider = Provider::new(&config.oidc)?;
     let metrics = Arc::new(Metrics::default());
     let cache = Cache::new(config.limits, &metrics);
@@ -229,7 +236,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
     let dialer = Dialer { tls, pki: slot.clone() };
     let tunnels = Tunnels::new(Arc::clone(&sessions), Arc::clone(&cache), dialer.clone());
 
-    let store = ports.prepare_during(store::open(config, dialer.clone(), &tunnels, &metrics)).await?;
+    let store = ports.prepare_during(store::open(config, dialer.clone(), &tunnels, &metrics, &scrubber)).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
     tasks::spawn(address_change::watch(config, sessions.identity()), shutdown);
@@ -297,7 +304,8 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         scheduler_link,
         problems,
         data_facts,
-        own_failures: Arc::default(),
+        own_failures: Arc::new(LocalFailures::new(scrubber.watch_report())),
+        scrubber,
         copies: Arc::default(),
         addresses: watch::Sender::new(None),
         gateway,
@@ -324,6 +332,7 @@ async fn serve(
     services: grpc::Services,
     auth: AuthLayer,
     embedded: Option<Store>,
+    cache: Arc<Cache>,
     shutdown: Shutdown,
 ) -> Result<(), ServeError> {
     let drained = async {
@@ -335,7 +344,7 @@ async fn serve(
     let outcome = tokio::select! {
         served = grpc::serve(connections, services, auth, shutdown.clone()) => served.map_err(ServeError::from),
         () = drained => Ok(()),
-        reason = store::ended(embedded.as_ref()) => Err(ServeError::Store(reason)),
+        reason = store::ended(embedded.as_ref(), &cache) => Err(ServeError::Store(reason)),
     };
 
     if let Some(store) = embedded {
@@ -411,7 +420,13 @@ impl Components {
         let sessions = Arc::clone(&self.sessions);
         let begun_sessions = Mutex::new(Some(new_sessions));
         self.start_controller(
-            DirectoryController { chain: chain(), tunnels: tunnels(), sessions, begun_sessions },
+            DirectoryController {
+                chain: chain(),
+                tunnels: tunnels(),
+                sessions,
+                begun_sessions,
+                nodes_with_copies: Mutex::default(),
+            },
             shutdown,
         );
 

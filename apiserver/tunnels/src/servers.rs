@@ -32,6 +32,23 @@ pub fn others_running(own: &Identity, cache: &Cache) -> Vec<ObservedReplica> {
     fresh
 }
 
+/// The address that identifies a server in problems and in `minictl scrub`. Its plaintext address may be the same on all
+/// machines.
+pub fn name(secure: &str, relay: &str) -> String {
+    if secure.is_empty() { relay.rsplit('/').next().unwrap_or_default() } else { secure }.to_owned()
+}
+
+/// The peer address of each other known API server, including unreachable ones, by its [`name`].
+pub fn relays_by_name(own: &Identity, cache: &Cache) -> BTreeMap<String, String> {
+    // A server that was killed and restarted has two summaries for a while. The newer one wins.
+    let mut known = Vec::from_iter(cache.replicas().into_values());
+    known.sort_by_key(|seen| seen.revision);
+
+    let mut relays = BTreeMap::from_iter(known.into_iter().map(|seen| (name(&seen.secure, &seen.relay), seen.relay)));
+    relays.remove(&name(&own.secure, &own.relay));
+    relays
+}
+
 /// The TLS addresses of all known API servers, including unreachable ones. This server's address comes first.
 pub fn secure_addresses(own: &Identity, cache: &Cache) -> Vec<String> {
     let others = cache.replicas().into_iter().filter(|(id, _)| *id != own.id);

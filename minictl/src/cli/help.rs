@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 10] = [
     ("Basic commands", "apply run create edit patch label annotate replace resize delete"),
     ("Deploy commands", "compose rollout scale autoscale expose wake"),
     ("Inspection commands", "ui get describe events top wait api-resources explain"),
-    ("Troubleshooting and alerting commands", "problems alarms silence why timeline fit check"),
+    ("Troubleshooting and alerting commands", "problems alarms silence why timeline fit check scrub"),
     ("Container commands", "logs exec attach cp port-forward debug restart"),
     ("Storage and backup commands", "volume backup"),
     ("Node management commands", "node cordon uncordon taint drain evict image"),

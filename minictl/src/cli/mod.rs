@@ -21,8 +21,8 @@ use crate::commands::{
     address, alarms, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon,
     cp, create, debug, delete, demo, describe, down, drain, edit, events, evict, exec, explain, expose, fit, gateway,
     get, image, init, join, kubeconfig, label, logs, network, node, patch, port_forward, problems, replace, resize,
-    restart, rollout, run as run_pod, scale, secrets, silence, store, taint, timeline, token, top, ui, uninstall, up,
-    version, volume, wait, wake, why,
+    restart, rollout, run as run_pod, scale, scrub, secrets, silence, store, taint, timeline, token, top, ui,
+    uninstall, up, version, volume, wait, wake, why,
 };
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
@@ -202,6 +202,12 @@ enum Command {
     /// Warnings list the output of `minictl problems`, followed by recommendations. They do not affect the exit code.
     #[command(verbatim_doc_comment)]
     Check(check::CheckArgs),
+    /// Reread the files that minipod has stored on all machines, and repair damaged ones.
+    ///
+    /// Each machine also does this on its own, at a limited rate. This command reads at full speed: the datastore and
+    /// its snapshots, keys, records, images, and volumes that have a standby copy. It does not check the files of other
+    /// volumes. Exits with 1 if damage remains, or if some files could not be checked. After Ctrl-C the scrub continues.
+    Scrub(scrub::ScrubArgs),
     /// Start a local cluster in the background (requires root, except with --no-nodes).
     Up(up::UpArgs),
     /// Stop local clusters started by `up` or `demo --keep`.
@@ -343,6 +349,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Token(command) => token::run(&connect()?, command).await,
         Command::Secrets(command) => secrets::run(&connect()?, command).await,
         Command::Check(options) => check::run(&connect()?, options).await,
+        Command::Scrub(options) => scrub::run(&connect()?, options).await,
         // These commands work without an API server, or at least some of their subcommands do.
         Command::Compose(options) => compose::run(args, options).await,
         Command::Config(command) => config::run(args, command),

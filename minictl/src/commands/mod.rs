@@ -54,6 +54,7 @@ pub mod restart;
 pub mod rollout;
 pub mod run;
 pub mod scale;
+pub mod scrub;
 pub mod secrets;
 pub mod silence;
 pub mod store;

@@ -7,7 +7,9 @@
 //! a second node.
 
 mod devices;
+pub mod disks;
 mod routing;
+mod scrub;
 mod server_names;
 mod session;
 mod shutdown;
@@ -22,12 +24,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use minipod_podshim::program::Program;
-use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
     CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, CLUSTER_WIDE, CONFIRMATIONS, CONTAINER_RESTART, ENCRYPTION,
     FILL_VOLUMES, GATEWAY, GATEWAY_SERVICE, HELPERS, IMAGE_PINS, INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS,
-    PERSISTENT_VOLUMES, POD_LEVEL_RESIZE, POD_PATH_PROBES, RESTRICTED_PUBLISHING, STANDBY_CHECKS,
+    PERSISTENT_VOLUMES, POD_LEVEL_RESIZE, POD_PATH_PROBES, RESTRICTED_PUBLISHING, STANDBY_CHECKS, VOLUME_SCRUBS,
 };
+use minipod_scrub::Scrubber;
 use tokio::sync::watch;
 
 use crate::api::cluster::Membership;
@@ -54,7 +56,7 @@ use crate::kubelet_dirs::KubeletDirs;
 use crate::logs::retained::RetainedLogs;
 use crate::manifest::Uid;
 use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
-use crate::node::allocatable;
+use crate::node::allocatable::{PodLimits, protect_daemons};
 use crate::node::dns::DnsProcess;
 use crate::node::encryption::LocalPeer;
 use crate::node::gateway::{Launcher, NodeGateway};
@@ -153,18 +155,20 @@ impl Agent {
     pub fn new(config: &Config, dialer: Dialer) -> Result<Self, AgentError> {
         check_run_dir(config)?;
         let paths = Paths::new(&config.run_dir, &config.data_dir);
-        create_dirs(&paths)?;
+        // On a failed disk the agent still starts, to report that and to let the data be read.
+        minipod_fs::ignore_disk_failure(create_dirs(&paths))?;
         let lock = lock_dir(&config.run_dir)?;
+        let scrubber = Scrubber::load(Some(paths.scrub_results()));
         let kubelet_dirs = open_kubelet_dirs(config, &paths);
 
         let supervisors = supervisors(config)?;
         let users = UserRanges::open(paths.users(), config.pod_user_ids)?;
-        let store = ImageStore::open(&config.data_dir, StoreOptions::default())?;
-        let puller = Puller::new(store.clone(), config.registries().map_err(AgentError::Settings)?);
         let housekeeping = housekeeping_settings(config).map_err(AgentError::Settings)?;
 
         let machine = Machine::read(&config.data_dir, config.configured_allocatable());
         let name = config.node_name(&machine.hostname);
+        let store = ImageStore::open_on_node(&config.data_dir, StoreOptions::default(), &name, scrubber.clone())?;
+        let puller = Puller::new(store.clone(), config.registries().map_err(AgentError::Settings)?);
         let leases = Arc::new(Leases::except(crate::pod::recover::without_deadline(&paths)));
         let settings = node_settings(config, leases.features());
         let known = KnownServers::load(paths.api_servers());
@@ -208,6 +212,7 @@ impl Agent {
             freezer,
             sleep,
             settings: pod_settings(config),
+            limits: PodLimits::load(&paths, config.limit_settings()),
             devices: DeviceManager::load(devices::settings(config), &paths, kubelet_dirs.clone()),
             retained_logs: RetainedLogs::new(paths.retained_logs(), config.log_retention_limits()),
             kubelet_dirs,
@@ -230,6 +235,7 @@ impl Agent {
             start_inputs,
             fills: Default::default(),
             metrics: Arc::default(),
+            scrubber,
             lock,
         });
 
@@ -267,10 +273,11 @@ impl Agent {
     /// node that misses a requirement is not ready.
     pub fn prepare_machine(&self, config: &Config) {
         let problems = &self.host.network.problems;
-        problems.record(Subsystem::Kernel, requirements::check_kernel(&self.host.node.machine.info.kernel_version));
+        let release = &self.host.node.machine.info.kernel_version;
+        problems.record(Subsystem::Kernel, requirements::check_kernel(release, &config.data_dir));
         let cgroups = requirements::check_cgroups(&config.cgroup_root);
         if cgroups.is_ok() {
-            self.enforce_allocatable(config);
+            self.enforce_allocatable();
         }
         problems.record(Subsystem::Cgroups, cgroups);
     }
@@ -286,10 +293,9 @@ impl Agent {
 
     /// Caps the pods' total resources at the node's allocatable resources, or removes that limit, depending on the
     /// flags. If this fails, the agent only logs a warning, because a node without the limit is better than no node.
-    fn enforce_allocatable(&self, config: &Config) {
-        let is_enforced = config.enforce_node_allocatable == "pods";
-        let limits = is_enforced.then_some(&self.host.node.machine.allocatable);
-        if let Err(error) = allocatable::set(&config.cgroup_root, limits) {
+    fn enforce_allocatable(&self) {
+        protect_daemons();
+        if let Err(error) = self.host.limits.set_up(&self.host.node.machine) {
             tracing::warn!(error = crate::report::chain(&error), "enforce the node's allocatable on its pods");
         }
     }
@@ -357,7 +363,10 @@ impl Agent {
     /// Stops admitting steps, and waits up to `time_limit` for the running ones to finish. Thaws pods that were frozen
     /// for being idle. Returns the number of pods that stay on the node.
     pub async fn drain(&self, time_limit: Duration) -> usize {
-        self.host.steps.drain(time_limit).await;
+        let cluster = Arc::clone(&self.sessions.cluster);
+        let saving = tokio::task::spawn_blocking(move || cluster.history.save());
+        let _ = tokio::join!(tokio::time::timeout(time_limit, saving), self.host.steps.drain(time_limit));
+
         let sleep = self.host.sleep.clone();
         // An error means that the runtime has shut down. The next agent then thaws the pods.
         let _ = tokio::task::spawn_blocking(move || sleep.end()).await;
@@ -375,8 +384,8 @@ impl Agent {
         if self.host.network.now().is_none() {
             return Err("the pod network is not set up".to_owned());
         }
-        if self.sessions.cluster.is_connected_to_other_cluster() {
-            return Err(of_other_cluster(&self.host.node.name));
+        if let Some(reason) = self.sessions.cluster.not_ready_reason(&self.host.node.name) {
+            return Err(reason.message);
         }
 
         self.host.network.problems.not_ready_reason().map_or(Ok(()), |reason| Err(reason.message))
@@ -421,6 +430,7 @@ fn open_images(
         pods: Arc::default(),
         node: node.clone(),
         start_inputs: watch::Sender::new(()),
+        repairs: Default::default(),
     }))
 }
 
@@ -436,6 +446,7 @@ fn streams(config: &Config, host: &Arc<PodHost>, dialer: &Dialer, cluster: &Arc<
             host.paths.clone(),
             host.states.clone(),
             host.freezer.clone(),
+            host.scrubber.clone(),
         )),
     })
 }
@@ -534,7 +545,6 @@ fn housekeeping_settings(config: &Config) -> Result<HousekeepingSettings, String
 
 fn pod_settings(config: &Config) -> PodSettings {
     PodSettings {
-        pids_limit: config.pod_pids_limit,
         max_restart_backoff_ms: config.max_restart_backoff_ms,
         resolv_conf: config.resolv_conf.clone(),
         log_max_bytes: config.container_log_max_bytes,
@@ -558,6 +568,8 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
                 IMAGE_PINS,
                 FILL_VOLUMES,
                 STANDBY_CHECKS,
+                minipod_proto::features::VOLUME_SURVEY,
+                VOLUME_SCRUBS,
             ])
             .map(str::to_owned),
     );

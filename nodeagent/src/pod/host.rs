@@ -26,6 +26,7 @@ use crate::kubelet_dirs::KubeletDirs;
 use crate::logs::retained::RetainedLogs;
 use crate::manifest::Uid;
 use crate::metrics::Metrics;
+use crate::node::allocatable::PodLimits;
 use crate::node::local::LocalNode;
 use crate::node::network::NodeNetwork;
 use crate::node::policies::NodePolicies;
@@ -38,8 +39,6 @@ use crate::security::Security;
 /// The settings for pods from the agent's flags.
 #[derive(Debug, Clone, Default)]
 pub struct PodSettings {
-    /// Maximum number of processes and threads in one pod. `None`: the node's maximum.
-    pub pids_limit: Option<u64>,
     /// The maximum restart back-off of a crash-looping container.
     pub max_restart_backoff_ms: u64,
     /// The file with the node's DNS settings.
@@ -61,6 +60,8 @@ pub struct PodHost {
     pub sleep: Arc<NodeSleep>,
     /// The settings for pods.
     pub settings: PodSettings,
+    /// The limits that keep memory and process ids free for the daemons.
+    pub limits: PodLimits,
     /// The paths of the agent's files.
     pub paths: Paths,
     /// The node's view of `/var/lib/kubelet` and `/var/log`.
@@ -87,6 +88,8 @@ pub struct PodHost {
     pub outbox: Arc<Outbox>,
     /// The devices that device plugins provide.
     pub devices: Arc<DeviceManager>,
+    /// Rereads and repairs the node's files.
+    pub scrubber: Arc<minipod_scrub::Scrubber>,
     /// The node's images.
     pub images: Arc<Images>,
     /// The pods' user id ranges and security settings.
@@ -132,7 +135,7 @@ impl PodHost {
             node_name: self.node.name.clone(),
             kubelet_dirs: self.kubelet_dirs.clone(),
             host_ip: self.node.ip().to_string(),
-            allocatable: self.node.machine.allocatable.clone(),
+            allocatable: self.node.machine.allocatable(),
             sources: self.sources.of_pod(pod),
             tokens: Uid::of(pod).map(|uid| self.tokens.of(&uid)).unwrap_or_default(),
             // Only pods with a service account get the API's address in their environment. Pods created by version
@@ -225,6 +228,7 @@ pub(super) mod tests {
             cluster: crate::image::cluster::ClusterImageStore::open(store.clone(), node.name.clone())
                 .expect("no blobs"),
             blob_client: crate::api::image_blobs::BlobClient::new(node.name.clone(), Default::default()),
+            repairs: Default::default(),
             eviction_thresholds: Vec::new(),
             puller: Puller::new(store.clone(), Registries::default()),
             store,
@@ -248,6 +252,7 @@ pub(super) mod tests {
         let sleep = Arc::new(NodeSleep::new("mptest0", freezer.clone()));
         let stub = PathBuf::from("/bin/true");
         Arc::new(PodHost {
+            limits: PodLimits::load(&paths, Default::default()),
             tokens: Arc::new(Tokens::new(1_000)),
             kubelet_dirs: KubeletDirs::choose(crate::kubelet_dirs::View::Own, &paths),
             retained_logs: RetainedLogs::new(paths.retained_logs(), Default::default()),
@@ -279,6 +284,7 @@ pub(super) mod tests {
             start_inputs,
             fills: AtomicU64::default(),
             metrics: Arc::default(),
+            scrubber: minipod_scrub::Scrubber::load(None),
             lock: File::create(dir.join("agent.lock")).expect("a file"),
             paths,
         })

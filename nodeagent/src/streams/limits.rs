@@ -60,12 +60,15 @@ impl Kind {
             Some(
                 Request::Measure(_)
                 | Request::Inspect(_)
+                | Request::Scrub(_)
                 | Request::Timeline(_)
                 | Request::PodUse(_)
                 | Request::ConfirmPods(_)
                 | Request::Accept(_)
                 | Request::ClaimRemove(_)
                 | Request::ClaimWork(_)
+                | Request::SurveyVolumes(_)
+                | Request::RemoveVolumeDirectory(_)
                 | Request::ClaimDirectories(_),
             ) => Self::Report,
             Some(Request::ImageWork(_)) => Self::ImageWork,

@@ -7,12 +7,14 @@ mod copy;
 mod exec;
 mod exec_user;
 mod fill;
+mod guard;
 mod image_queries;
 mod image_work;
 mod images;
 mod inspect;
 mod limits;
 mod logs;
+mod orphans;
 mod pages;
 mod ports;
 mod tunnel;
@@ -143,6 +145,8 @@ impl Streams {
     /// Handles a request. `uid` is the pod's uid, if the request is about a pod.
     async fn handle(&self, tunnel: &mut Tunnel, uid: &str, request: Option<Request>) -> Result<(), Status> {
         let PodHost { paths, states, images, security, network, sleep, .. } = &*self.host;
+        guard::check(&self.cluster, &self.host.node.name, request.as_ref())?;
+
         let _awake =
             request.as_ref().and_then(activity_name).map(|request_kind| sleep.wake_for_request(uid, request_kind));
         match request {
@@ -187,9 +191,14 @@ impl Streams {
             Some(Request::ImagePull(request)) => images::pull(images, tunnel, request).await,
             Some(Request::ClaimRemove(request)) => self.remove_claim(request).await,
             Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
+            Some(Request::SurveyVolumes(request)) => orphans::survey(tunnel, &self.claim_data, request).await,
+            Some(Request::RemoveVolumeDirectory(request)) => orphans::remove(&self.claim_data, request).await,
             Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, images, &work).await,
             Some(Request::VolumeTransfer(work)) => volume_transfer::serve(tunnel, &self.claim_data, &work).await,
             Some(Request::Inspect(_)) => inspect::send(tunnel, self.host.clone(), network.now()).await,
+            Some(Request::Scrub(request)) => {
+                tunnel.send(Frame::ScrubStatus(self.host.scrubber.serve(request.action()).await)).await
+            }
             Some(Request::Measure(request)) => usage::send(tunnel, &self.host, &request).await,
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
@@ -202,7 +211,7 @@ impl Streams {
         }
     }
 
-    /// Lets this node join the cluster of the API server that it is connected to.
+    /// Lets this node follow the datastore of the API server that it is connected to.
     fn accept_cluster(&self) -> Result<(), Status> {
         let already_member =
             || Status::failed_precondition(format!("node {} belongs to this cluster already", self.host.node.name));

@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime};
 use minipod_component_base::lock;
 use minipod_identity::Certificate;
 use minipod_identity::kubeconfig::Kubeconfig;
-use minipod_proto::v1::{DaemonFailure, NodeWarnings, Time};
+use minipod_proto::v1::{DaemonFailure, DiskReport, NodeWarnings, Time, UnwritableDisk};
 use prost::Message;
 
 use self::clock::ClockComparison;
@@ -83,6 +83,24 @@ impl WarningMonitor {
         });
     }
 
+    /// The time on the API server's clock. `None` before its first response.
+    #[must_use]
+    pub fn server_time(&self) -> Option<Time> {
+        let ahead_seconds = lock(&self.clock).ahead_seconds?;
+        Some(Time::from(minipod_clock::now()).plus_seconds(-ahead_seconds))
+    }
+
+    /// The reported file systems that cannot be written.
+    #[must_use]
+    pub fn unwritable_disks(&self) -> Vec<UnwritableDisk> {
+        lock(&self.reported).unwritable_disks.clone()
+    }
+
+    /// Reports the file systems that cannot be written, if they have changed.
+    pub fn record_unwritable_disks(&self, disks: Vec<UnwritableDisk>) {
+        self.change(|warnings| warnings.unwritable_disks = disks);
+    }
+
     /// The reported failures of the node's daemons.
     #[must_use]
     pub fn daemon_failures(&self) -> Vec<DaemonFailure> {
@@ -93,6 +111,11 @@ impl WarningMonitor {
     pub fn record_daemon_failures(&self, failures: Vec<DaemonFailure>) {
         let now = Time::from(minipod_clock::now());
         self.change(|warnings| warnings.daemons = daemons::to_report(failures, &warnings.daemons, now));
+    }
+
+    /// Reports what the scrubber has found.
+    pub fn record_scrub_report(&self, report: Option<DiskReport>) {
+        self.change(|warnings| warnings.scrub = report);
     }
 
     /// Keeps the list of the gateway's failing backends up to date. `haste` divides the time after which a failure is

@@ -67,6 +67,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "compose::from_docker::"),
     ("tests", "compose::judge::long::"),
     ("tests", "compose::pull::"),
+    ("tests", "corruption::long::"),
     ("tests", "encryption::firewalls::"),
     ("tests", "gateway::browser::"),
     ("tests", "gateway::hung_daemons::"),

@@ -1,7 +1,8 @@
 //! Inputs to problem detection that are not in any API object: the state of the datastore, API servers and
 //! certificates. An API server collects them. They do not change while the cluster is healthy.
 
-use minipod_proto::v1::Time;
+use minipod_apiserver_recovery::Datastore;
+use minipod_proto::v1::{DiskReport, Time};
 
 /// The quota usage at which the datastore is nearly full. The API servers reject new objects from 95 %.
 const NEARLY_FULL_PERCENT: u64 = 80;
@@ -13,6 +14,8 @@ const RECOVERED_PERCENT: u64 = 70;
 pub struct DataFacts {
     /// The datastore, as this API server sees it.
     pub store: StoreFacts,
+    /// Whether the datastore would survive the loss of a machine.
+    pub datastore: Datastore,
     /// This API server, followed by the other running ones.
     pub servers: Vec<ApiServerFacts>,
     /// The certificates that the cluster uses or needs.
@@ -86,6 +89,8 @@ pub struct ApiServerFacts {
     pub snapshot_failure: Option<OngoingFailure>,
     /// Why it cannot renew its certificate or the client credentials that it writes.
     pub renewal_failure: Option<OngoingFailure>,
+    /// What its scrubber has found in its files.
+    pub scrub: Option<DiskReport>,
 }
 
 /// A certificate.

@@ -8,19 +8,23 @@
 //! | `clocks.rs` | clock skew of nodes and API servers |
 //! | `certificates.rs` | the certificates of Ingress hosts, the CA, nodes and API servers |
 //! | `space.rs` | nearly full volumes and disks |
+//! | `damage.rs` | damaged and repaired files |
 //! | `plans.rs`, `destinations.rs` | backups, and the daily maintenance of their destinations |
 //! | `claims.rs` | lost PVCs, standby copies (replicas on a second node), and PVCs without a backup |
+//! | `recovery.rs` | backup schedules that could not bring an app back |
 //! | `operations.rs` | volume moves, standby promotions and restores |
 //! | `images.rs` | the replicas of images from `minictl image load` |
 
 mod certificates;
 mod claims;
 mod clocks;
+mod damage;
 mod destinations;
 mod facts;
 mod images;
 mod operations;
 mod plans;
+mod recovery;
 mod space;
 mod store;
 #[cfg(test)]
@@ -48,7 +52,9 @@ const SLOW_S: i64 = 600;
 /// Whether these rules read objects of this kind.
 pub(crate) fn follows(kind: Kind) -> bool {
     use Kind::{BackupDestination, ClusterImage, Node, PersistentVolumeClaim, VolumeMove, VolumeRestore};
+    // A Secret records whether a backup password was saved.
     PLAN_KINDS.contains(&kind)
+        || kind == Kind::Secret
         || matches!(kind, BackupDestination | ClusterImage | Node | PersistentVolumeClaim | VolumeMove | VolumeRestore)
 }
 
@@ -68,11 +74,14 @@ pub(crate) fn find(evaluation: &mut Evaluation) {
     clocks::find(evaluation, &nodes);
     certificates::find(evaluation, &nodes);
     space::find(evaluation, &nodes);
+    damage::find(evaluation, &nodes);
     crate::node_services::find(evaluation, &nodes);
     crate::node_copies::find(evaluation, &nodes);
+    crate::overcommit::find(evaluation, &nodes);
     images::find(evaluation, &nodes);
     plans::find(evaluation, &plans, &destinations);
     destinations::find(evaluation, &destinations, &plans, &claims);
+    recovery::find(evaluation, &plans);
     let changes = operations::find(evaluation);
     claims::find(evaluation, &claims, &claims::Protection::new(&plans, &destinations, changes));
 }

@@ -11,10 +11,12 @@ mod servers;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
+use minipod_apiserver_claim_data::recoverability::local_datastore;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_problems::data::{DataFacts, OngoingFailure};
+use minipod_apiserver_recovery::Datastore;
 use minipod_apiserver_tunnels::{servers::others_running, sessions::Sessions};
 use minipod_apiserver_write::registry::Registry;
 use tokio::{sync::watch, time::sleep};
@@ -89,6 +91,7 @@ impl DataFactsTask {
         loop {
             sleep(interval).await;
             self.check_store().await;
+            self.locate_store().await;
         }
     }
 
@@ -114,6 +117,14 @@ impl DataFactsTask {
                 store
             },
         );
+    }
+
+    /// Notes the machine of a datastore that has only one member.
+    async fn locate_store(&self) {
+        let is_single = self.members.is_only_member().await;
+        let datastore = if is_single { local_datastore(&*self.registry.cache) } else { Datastore::default() };
+
+        self.update(|facts| &mut facts.datastore, |_| datastore);
     }
 
     /// Whether all members are known to be healthy without contacting them. Each member of an embedded datastore is an

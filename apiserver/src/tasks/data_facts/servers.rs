@@ -5,18 +5,24 @@ use std::sync::Mutex;
 
 use minipod_apiserver_cache::{ObservedReplica, ReplicaSummary, ServerFailure};
 use minipod_apiserver_problems::data::{ApiServerFacts, OFF_SECONDS, OngoingFailure};
-use minipod_apiserver_tunnels::sessions::Identity;
+use minipod_apiserver_tunnels::{servers::name, sessions::Identity};
 use minipod_component_base::lock;
-use minipod_proto::v1::Time;
+use minipod_proto::v1::{DiskReport, Time};
+use tokio::sync::watch;
 
 /// This server's failing background work. Other servers learn of it from its summary in the datastore.
-#[derive(Default)]
 pub struct LocalFailures {
+    scrub: watch::Receiver<Option<DiskReport>>,
     snapshot: Mutex<Option<OngoingFailure>>,
     renewal: Mutex<Option<OngoingFailure>>,
 }
 
 impl LocalFailures {
+    /// `scrub` has the findings of the server's scrubber.
+    pub fn new(scrub: watch::Receiver<Option<DiskReport>>) -> Self {
+        Self { scrub, snapshot: Mutex::default(), renewal: Mutex::default() }
+    }
+
     /// Records the result of a scheduled snapshot. `reason` is `None` after a success.
     pub fn note_snapshot(&self, reason: Option<String>) {
         note(&self.snapshot, reason);
@@ -34,7 +40,8 @@ impl LocalFailures {
                 .clone()
                 .map(|failure| ServerFailure { since_s: failure.since.seconds, reason: failure.reason })
         });
-        ReplicaSummary { written_ms: now.unix_ms(), snapshot_failure, renewal_failure, ..summary }
+        let scrub = self.scrub.borrow().clone().map(Box::new);
+        ReplicaSummary { written_ms: now.unix_ms(), snapshot_failure, renewal_failure, scrub, ..summary }
     }
 }
 
@@ -53,8 +60,9 @@ pub(super) fn all(
 ) -> Vec<ApiServerFacts> {
     let [snapshot_failure, renewal_failure] =
         [&failures.snapshot, &failures.renewal].map(|failure| lock(failure).clone());
-    let own =
-        ApiServerFacts { address: address(&own.secure, &own.relay), clock: None, snapshot_failure, renewal_failure };
+    let address = name(&own.secure, &own.relay);
+    let scrub = failures.scrub.borrow().clone();
+    let own = ApiServerFacts { address, clock: None, snapshot_failure, renewal_failure, scrub };
     std::iter::once(own).chain(others.iter().map(|seen| of_other(seen, before, now))).collect()
 }
 
@@ -68,14 +76,10 @@ fn of_other(seen: &ObservedReplica, before: &[ApiServerFacts], now: Time) -> Api
     let arrived_ms = now.unix_ms() - i64::try_from(seen.at.elapsed().as_millis()).unwrap_or(0);
     // Older servers write no timestamp.
     let ahead_seconds = if seen.written_ms == 0 { 0 } else { seen.written_ms.saturating_sub(arrived_ms) / 1_000 };
-    let address = address(&seen.secure, &seen.relay);
+    let address = name(&seen.secure, &seen.relay);
     let known = before.iter().find(|server| server.address == address).and_then(|server| server.clock);
-    ApiServerFacts { address, clock: clock(known, ahead_seconds, now), snapshot_failure, renewal_failure }
-}
-
-/// The address that identifies a server in problem reports. Its plaintext address may be the same on all machines.
-fn address(secure: &str, relay: &str) -> String {
-    if secure.is_empty() { relay.rsplit('/').next().unwrap_or_default() } else { secure }.to_owned()
+    let scrub = seen.scrub.clone();
+    ApiServerFacts { address, clock: clock(known, ahead_seconds, now), snapshot_failure, renewal_failure, scrub }
 }
 
 /// Keeps the known clock skew while new measurements are close to it, so that jitter causes no updates.

@@ -24,12 +24,14 @@
 //! | `imagerepositories` | `create` | loads images; a resource name is an image name without its tag | |
 //! | `images` | `delete` | removes images, by name or because no pod uses them | |
 //! | `inspections` | `get` | reads the datastore and the nodes' kernels for `minictl check` | |
+//! | `scrubs` | `get`, `update` | shows the findings of `minictl scrub`; starts a scrub, or clears its warnings | |
 //! | `stores` | `get` | shows the members of the datastore and their status | |
 //! | `stores` | `create` | takes a datastore snapshot | |
 //! | `stores` | `update` | adds and removes members | |
 //! | `jointokens` | `create`, `list`, `delete` | manages the join tokens for new machines | |
 //! | `externalips` | `use` | sets a Service's `externalIPs`; a resource name is an address | `minipod:external-ips` |
-//! | `nodes/accept` | `update` | accepts a node that has pods from another cluster | |
+//! | `nodes/accept` | `update` | accepts a node that has pods from another cluster, or has seen a newer datastore | |
+//! | `volumedirectories` | `list`, `delete` | lists and deletes the volume data that no PVC owns | |
 //!
 //! As in Kubernetes, only `cluster-admin` has `pods/ephemeralcontainers` and `pods/resize`. An operator can add them to
 //! `edit` with a role that has the label above.

@@ -7,8 +7,9 @@ use minipod_proto::Kind;
 /// `None` for an unknown name, which a newer API server may know.
 pub(super) fn objects_with(problem_kind: &str) -> Option<&'static [Kind]> {
     let kinds: &[Kind] = match problem_kind {
-        "NodeLost" | "NodeNotReady" | "NodeDiskLow" | "NodeMemoryLow" | "NodeProcessesLow" | "NodeServiceDown"
-        | "NodeDuplicated" | "PodTrafficBlocked" => &[Kind::Node],
+        "NodeLost" | "NodeNotReady" | "NodeDiskLow" | "NodeMemoryLow" | "NodeProcessesLow" | "NodeOvercommitted"
+        | "NodeServiceDown" | "DatastoreWentBack" | "NodeDuplicated" | "PodTrafficBlocked" | "DiskDamaged"
+        | "DiskUnwritable" | "ScrubFailed" => &[Kind::Node],
         "PodNetworkBroken" | "NoScheduler" | "StoreDown" | "StoreMemberDown" | "StoreNearlyFull" | "SnapshotFailed"
         | "ClockOff" => &[],
         "APIServiceDown" => &[Kind::APIService],
@@ -51,14 +52,13 @@ pub(super) fn objects_with(problem_kind: &str) -> Option<&'static [Kind]> {
         "ScheduleMissed" => &[Kind::CronJob],
         "JobRetrying" | "JobFailed" => &[Kind::Job, Kind::CronJob],
         "CertificateExpiring" | "CertificateNotIssued" => &[Kind::Ingress, Kind::Secret, Kind::Node, Kind::Custom],
-        "BackupFailed" | "BackupOverdue" | "BackupBlocked" | "BackupSuspended" => {
+        "BackupFailed" | "BackupOverdue" | "BackupBlocked" | "BackupSuspended" | "AppNotRecoverable" => {
             &[Kind::BackupPlan, Kind::ClusterBackupPlan]
         }
         "BackupDamaged" => &[Kind::Namespace],
         "BackupCareFailed" => &[Kind::BackupDestination],
-        "ClaimPending" | "ClaimLost" | "ClaimNearlyFull" | "ClaimCopyOld" | "ClaimNotBackedUp" => {
-            &[Kind::PersistentVolumeClaim]
-        }
+        "ClaimPending" | "ClaimLost" | "ClaimStartedEmpty" | "ClaimNearlyFull" | "ClaimCopyOld"
+        | "ClaimNotBackedUp" => &[Kind::PersistentVolumeClaim],
         "RestoreIncomplete" => &[Kind::PersistentVolumeClaim, Kind::BackupPlan, Kind::ClusterBackupPlan],
         "MoveFailed" | "MoveStuck" | "PromotionStuck" => &[Kind::VolumeMove],
         "RestoreFailed" | "RestoreStuck" => &[Kind::VolumeRestore],

@@ -8,6 +8,8 @@ pub mod backups;
 pub mod describe;
 pub mod images;
 pub mod logs;
+pub mod recovery;
+pub mod scrub;
 pub mod usage;
 pub mod volumes;
 

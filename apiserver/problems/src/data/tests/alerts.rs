@@ -11,6 +11,7 @@ use super::{
     backups::{destination, plan},
     claims::{claim, lost, with_standby},
     cluster::{failure, image, server},
+    damage::{damaged, failing_for},
     *,
 };
 use crate::{
@@ -41,6 +42,8 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
         }
         StoreNearlyFull => of_store(StoreFacts { fullness: failure(900), ..StoreFacts::default() }),
         SnapshotFailed => of_server(ApiServerFacts { snapshot_failure: failure(900), ..server("own") }),
+        DiskDamaged => of_server(ApiServerFacts { scrub: Some(damaged(false, 1)), ..server("own") }),
+        ScrubFailed => of_node(NodeWarnings { scrub: Some(failing_for(3_600)), ..NodeWarnings::default() }),
         CertificateNotIssued => of_server(ApiServerFacts { renewal_failure: failure(900), ..server("own") }),
         CertificateExpiring => of_node(NodeWarnings { login_end: Some(ago(0)), ..NodeWarnings::default() }),
         ClockOff => {
@@ -52,12 +55,14 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
         BackupBlocked => of_plan("destination: b", "", saved),
         BackupSuspended => of_plan("suspend: true", "lastBackupAt: @900000", saved),
         ClaimNotBackedUp => of_plan("", "", claim("a", |data| data.backup_problem = "too deep".into())),
+        AppNotRecoverable => super::recovery::backups_beside_data(),
         BackupDamaged => with_maintenance(CareRecord {
             damage: [("shop".into(), "b is damaged".into())].into(),
             ..Default::default()
         }),
         BackupCareFailed => with_maintenance(CareRecord { problem: "no disk".into(), ..Default::default() }),
         ClaimLost => Fixture::new([lost(&saved)]),
+        ClaimStartedEmpty => Fixture::new([claim("a", |data| data.orphans = [("b".into(), "/old".into())].into())]),
         ClaimNearlyFull => {
             let full = FullFileSystem {
                 claim: "shop/data".into(),

@@ -5,7 +5,9 @@ mod alerts;
 mod backups;
 mod claims;
 mod cluster;
+mod damage;
 mod early_reports;
+mod recovery;
 
 use minipod_clock::Timers;
 use minipod_decisions::fake::Objects;

@@ -1,0 +1,66 @@
+//! Finds the kinds of files by walking directories, so that a new kind joins the sweep without a change here.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// Directories whose content belongs to apps, by the end of their pattern. The patterns are those of [`pattern_of`].
+const OF_APPS: &[&str] = &["node/claims/*", "/upper", "/work", "/volumes"];
+/// The files below this pattern are the content of an image. They are all of one kind.
+const LAYER_CONTENT: &str = "node/layers/*/fs";
+
+/// Files whose paths differ only in ids and numbers.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FileKind {
+    /// Files in different parts are no copies of each other, so they may be damaged together.
+    pub part: String,
+    /// The pattern of the paths.
+    pub name: String,
+}
+
+pub type FilesByKind = BTreeMap<FileKind, Vec<PathBuf>>;
+
+/// Adds the regular files below `dir`, whose pattern is `pattern`. Mounted file systems are left out.
+pub fn walk(dir: &Path, pattern: &str, files: &mut FilesByKind) {
+    // Directories of pods vanish at any time.
+    let (Ok(entries), Ok(dir_metadata)) = (fs::read_dir(dir), fs::metadata(dir)) else { return };
+
+    for entry in entries.flatten() {
+        let Ok(metadata) = entry.metadata() else { continue };
+        let name = if pattern.starts_with(LAYER_CONTENT) {
+            format!("{LAYER_CONTENT}/**")
+        } else {
+            format!("{pattern}/{}", pattern_of(&entry.file_name().to_string_lossy()))
+        };
+
+        if metadata.is_file() {
+            files.entry(FileKind { part: part_of(&name), name }).or_default().push(entry.path());
+        } else if metadata.is_dir()
+            && metadata.dev() == dir_metadata.dev()
+            && !OF_APPS.iter().any(|end| name.ends_with(end))
+        {
+            walk(&entry.path(), &name, files);
+        }
+    }
+}
+
+/// Replaces each dot-separated piece of a name that contains an id or a number.
+fn pattern_of(name: &str) -> String {
+    let is_hex = |piece: &str| piece.len() == 2 && piece.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let has_digit = |piece: &str| piece.bytes().any(|byte| byte.is_ascii_digit());
+    let pieces = name.split('.').map(|piece| if has_digit(piece) || is_hex(piece) { "*" } else { piece });
+    pieces.collect::<Vec<_>>().join(".")
+}
+
+fn part_of(name: &str) -> String {
+    let components: Vec<&str> = name.split('/').collect();
+    match components[..] {
+        ["backups", ..] => "backups".to_owned(),
+        ["server", "pki", ..] => "keys".to_owned(),
+        ["server", ..] => "datastore".to_owned(),
+        ["node", "layers" | "images", ..] => "images".to_owned(),
+        ["node", directory, _, ..] => directory.to_owned(),
+        _ => "records".to_owned(),
+    }
+}

@@ -1,0 +1,129 @@
+//! One round of the sweep: damages some files, reboots the machines, and checks the outcome.
+
+use std::path::Path;
+
+use minipod_proto::v1::DiskDamage;
+
+use super::damage::{Damage, DamagedFile};
+use super::kinds::FileKind;
+use super::remedy;
+use super::used_cluster::UsedCluster;
+
+/// When the damage happens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Moment {
+    Running,
+    Stopped,
+}
+
+impl Moment {
+    pub const ALL: [Moment; 2] = [Moment::Running, Moment::Stopped];
+}
+
+#[derive(Debug, Clone)]
+pub struct Case {
+    pub kind: FileKind,
+    pub damage: Damage,
+}
+
+#[derive(Debug, Clone)]
+pub struct Round {
+    pub moment: Moment,
+    pub cases: Vec<Case>,
+}
+
+impl Round {
+    pub async fn run(&self, cluster: &mut UsedCluster, random: &mut fastrand::Rng) {
+        cluster.write_more();
+        let roles = cluster.volume_roles().await;
+        if self.moment == Moment::Stopped {
+            cluster.power_off();
+        }
+
+        let files = cluster.files_with(&roles);
+        let mut damaged = Vec::new();
+        for case in &self.cases {
+            let Some(path) = files.get(&case.kind).and_then(|paths| random.choice(paths)) else {
+                panic!("the cluster has no file of kind {} any more", case.kind.name);
+            };
+            eprintln!("{:?}, {:?}: {}", self.moment, case.damage, path.display());
+            damaged.push((case, case.damage.apply(path, random)));
+        }
+        let damaged_files: Vec<&DamagedFile> = damaged.iter().map(|(_, file)| file).collect();
+
+        // While the daemons run, the scrubber's result must last beyond a reboot.
+        let mut findings = Vec::new();
+        if self.moment == Moment::Running {
+            findings = scrub_and_follow_remedies(cluster, &damaged_files).await;
+            cluster.power_off();
+        }
+
+        let refusals = boot_and_follow_remedies(cluster, &damaged_files).await;
+        findings.extend(scrub_and_follow_remedies(cluster, &damaged_files).await);
+        if self.rotates_wireguard_key() {
+            cluster.accept_new_wireguard_key().await;
+        }
+        cluster.assert_intact().await;
+
+        for (case, file) in &damaged {
+            let is_refused = refusals.iter().any(|message| names(message, &file.path));
+            let finding = findings.iter().find(|finding| concerns(finding, &file.path));
+            let outcome = match finding {
+                _ if is_refused => "refused",
+                Some(finding) if finding.is_repaired => "repaired",
+                Some(_) => "reported",
+                None if case.kind.part == "backups" => cluster.verify_backups(),
+                None => "no effect",
+            };
+
+            eprintln!("outcome: {outcome}: {:?}, {:?}, {}", self.moment, case.damage, case.kind.name);
+            file.undo_if_unchanged();
+        }
+        cluster.admin.ok("scrub --acknowledge");
+    }
+
+    /// Deleting this key while the agent is stopped is the documented way to rotate it.
+    fn rotates_wireguard_key(&self) -> bool {
+        let deletes_key = |case: &Case| case.damage == Damage::Deleted && case.kind.name.ends_with("/wireguard.key");
+        self.moment == Moment::Stopped && self.cases.iter().any(deletes_key)
+    }
+}
+
+/// Returns the messages of daemons that refused to start.
+async fn boot_and_follow_remedies(cluster: &mut UsedCluster, damaged: &[&DamagedFile]) -> Vec<String> {
+    let mut refusals = Vec::new();
+    while let Err(message) = cluster.boot().await {
+        assert!(damaged.iter().any(|file| names(&message, &file.path)), "the error names no damaged file: {message}");
+        assert!(!refusals.contains(&message), "the advised command has not helped: {message}");
+
+        remedy::follow(cluster, &message);
+        refusals.push(message);
+    }
+    refusals
+}
+
+/// Returns the findings. No damage remains afterwards.
+async fn scrub_and_follow_remedies(cluster: &mut UsedCluster, damaged: &[&DamagedFile]) -> Vec<DiskDamage> {
+    let findings = cluster.scrub().await;
+    let unrepaired: Vec<&DiskDamage> = findings.iter().filter(|finding| !finding.is_repaired).collect();
+
+    for finding in &unrepaired {
+        assert!(damaged.iter().any(|file| concerns(finding, &file.path)), "this file is not damaged: {finding:?}");
+        cluster.admin.until_says("problems", &["DiskDamaged"]).await;
+        remedy::follow(cluster, &finding.remedy);
+    }
+
+    if !unrepaired.is_empty() {
+        cluster.admin.until_says("scrub -o json", &["\"clean\": true"]).await;
+    }
+    findings
+}
+
+/// Whether a finding names the file, or a directory such as its image layer.
+fn concerns(finding: &DiskDamage, path: &Path) -> bool {
+    path.starts_with(&finding.path)
+}
+
+fn names(message: &str, path: &Path) -> bool {
+    message.contains(&*path.file_name().expect("a name").to_string_lossy())
+}
