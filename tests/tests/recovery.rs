@@ -238,3 +238,84 @@ async fn an_api_server_with_an_empty_store_ends_no_pod_until_the_operator_says_s
     until_node_is(&cluster, "AgentReady").await;
     cluster.local.stop().expect("taken down");
 }
+
+const DATABASE: &str = "apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: db}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: db}
+spec:
+  terminationGracePeriodSeconds: 0
+  volumes: [{name: data, persistentVolumeClaim: {claimName: db}}]
+  containers:
+  - name: db
+    image: minipod.local/busybox
+    imagePullPolicy: IfNotPresent
+    command: [sleep, infinity]
+    volumeMounts: [{name: data, mountPath: /data}]
+";
+
+fn copy_tree(from: &Path, to: &Path) {
+    assert!(std::process::Command::new("cp").arg("-a").arg(from).arg(to).status().expect("cp runs").success());
+}
+
+/// Runs a command line that minictl has printed. Returns its error output if it fails.
+fn run_printed(cluster: &Cluster, command: &serde_json::Value, more: &[&str]) -> Result<(), String> {
+    let words: Vec<&str> =
+        command.as_str().expect("a command").split(' ').skip(1).chain(more.iter().copied()).collect();
+    let output = cluster.minictl(&words);
+    if output.status.success() { Ok(()) } else { Err(text(&output.stderr)) }
+}
+
+fn only_orphan(cluster: &Cluster) -> serde_json::Value {
+    let listed = cluster.minictl(&["volume", "orphans", "-o", "json"]);
+    let listed: serde_json::Value = serde_json::from_slice(&listed.stdout).expect("JSON");
+    assert_eq!(listed["items"].as_array().map(Vec::len), Some(1), "{listed}");
+    listed["items"][0].clone()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_went_back_costs_no_pod_unasked_and_no_volume_data() {
+    let mut cluster = Cluster::start(&[("node", "1Gi")]).await;
+    restart_with_store(&mut cluster, |store| copy_tree(store, &store.with_extension("old")));
+    until_node_is(&cluster, "AgentReady").await;
+    cluster.create_all(DATABASE).await;
+    let database = cluster.until_phase("db", "Running").await;
+    cluster.exec("db", "db", &["sh", "-c", "echo rows > /data/table"]).await.expect("written");
+    let before = kernel::containers(database.uid());
+
+    // The next agent must know from its disk how far the history went.
+    cluster.local.daemon("node").expect("the agent").stop();
+    restart_with_store(&mut cluster, |store| {
+        std::fs::remove_dir_all(store).expect("removed");
+        copy_tree(&store.with_extension("old"), store);
+    });
+    cluster.local.restart("node").expect("started again");
+    let problems = cluster.until_output_has(&["problems"], "such as pod default/db").await;
+    assert!(problems.contains("DatastoreWentBack"), "{problems}");
+    assert_eq!(kernel::containers(database.uid()), before, "the pod runs on");
+
+    let orphan = only_orphan(&cluster);
+    assert_eq!((orphan["name"].as_str(), orphan["inUse"].as_bool()), (Some("db"), Some(true)));
+    let refused = run_printed(&cluster, &orphan["removeCommand"], &["--yes"]).expect_err("the node waits");
+    assert!(refused.contains("changes no volume or image"), "{refused}");
+
+    assert!(cluster.minictl(&["node", "accept", "--all"]).status.success());
+    cluster.assert_no_pod_leftovers(&database).await;
+    cluster.create_all(DATABASE).await;
+    cluster.until_output_has(&["problems"], "ClaimStartedEmpty").await;
+    cluster.delete_completely("db").await;
+
+    let orphan = only_orphan(&cluster);
+    run_printed(&cluster, &orphan["importCommand"], &[]).expect("imported");
+    run_printed(&cluster, &orphan["removeCommand"], &["--yes"]).expect("deleted");
+    assert!(!Path::new(orphan["path"].as_str().expect("a path")).exists());
+
+    cluster.create(pod(DATABASE.split_once("---\n").expect("two objects").1)).await;
+    cluster.until_phase("db", "Running").await;
+    assert_eq!(cluster.exec("db", "db", &["cat", "/data/table"]).await.expect("read"), "rows\n");
+    cluster.local.stop().expect("taken down");
+}

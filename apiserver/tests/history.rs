@@ -1,0 +1,77 @@
+//! Tests that API servers tell a node when their etcd has gone back in time, and only then.
+
+use std::process::Command;
+
+use minipod_apiserver_storage::{EtcdAccess, KeyWrite, Storage};
+use minipod_proto::v1::{AgentHello, AgentMessage, HistoryPosition, RegisterRequest, RegisterResponse, agent_message};
+use minipod_store::admin::RESTORED_KEY;
+
+use crate::support::*;
+
+async fn register_with(server: &Server, seen: Option<&HistoryPosition>) -> RegisterResponse {
+    let node = Some(node("n1", "1", "1Gi", "10"));
+    let request = RegisterRequest { node, history: seen.cloned(), ..RegisterRequest::default() };
+
+    eventually("the registration", || async {
+        let response = server.nodes().await.register(request.clone()).await;
+        response.map(tonic::Response::into_inner).map_err(|status| status.to_string())
+    })
+    .await
+}
+
+async fn until_pod_count(server: &Server, count: usize) {
+    eventually("the pods", || async {
+        let pods = server.objects().await.list(list("Pod")).await.map_err(|status| status.to_string())?;
+        let pods = pods.into_inner().items;
+        if pods.len() == count { Ok(()) } else { Err(format!("{pods:?}")) }
+    })
+    .await;
+}
+
+async fn opens_session(server: &Server, history: Option<HistoryPosition>) -> bool {
+    let hello = agent_message::Message::Hello(AgentHello { node: "n1".into(), history, ..AgentHello::default() });
+    server.nodes().await.session(tokio_stream::once(AgentMessage { message: Some(hello) })).await.is_ok()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_etcd_is_noticed_after_it_has_overtaken_the_node_unless_it_is_marked_as_restored() {
+    let mut cluster = Cluster::start().await;
+    let first = register_with(&cluster.server, None).await.history;
+
+    let present = cluster.etcd.lose_data();
+    let older = tempfile::tempdir().expect("a directory");
+    let copied = Command::new("cp").arg("-a").arg(present.path().join("etcd")).arg(older.path()).status();
+    assert!(copied.expect("cp runs").success());
+    cluster.etcd.use_data(present);
+    cluster.etcd.run();
+
+    // Neither an outage, nor another server, nor the end of a session is a loss.
+    let second = Server::start(config(&cluster.etcd)).await;
+    assert!(!register_with(&cluster.server, first.as_ref()).await.has_lost_history);
+    for index in 0..10 {
+        create_pod(&cluster.server, pod(&format!("lost-{index}"), "1m", "1Mi")).await;
+    }
+    until_pod_count(&cluster.server, 10).await;
+    let seen = register_with(&cluster.server, None).await.history.expect("a position");
+    assert!(opens_session(&second, Some(seen.clone())).await);
+    assert!(!register_with(&second, Some(&seen)).await.has_lost_history);
+    second.stop().await;
+
+    cluster.etcd.use_data(older);
+    cluster.etcd.run();
+    until_pod_count(&cluster.server, 0).await;
+    let storage = Storage::connect(&[cluster.etcd.address()], &EtcdAccess::default(), 2).expect("an address");
+    let put = async |key: &str| storage.put(vec![KeyWrite::Put(key.into(), b"true".into())]).await.expect("written");
+    while put("/other").await <= seen.revision {}
+
+    let response = register_with(&cluster.server, Some(&seen)).await;
+    let node = response.node.expect("a node");
+    assert!(response.has_lost_history && !response.is_of_other_cluster);
+    assert_eq!(node.condition("Ready").expect("a condition").reason, "DatastoreWentBack");
+    assert!(!opens_session(&cluster.server, Some(seen.clone())).await);
+    assert!(!register_with(&cluster.server, first.as_ref()).await.has_lost_history, "the copy has this position");
+
+    put(RESTORED_KEY).await;
+    assert!(!register_with(&cluster.server, Some(&seen)).await.has_lost_history);
+    assert_eq!(storage.get(RESTORED_KEY).await.expect("read").0, None);
+}
