@@ -18,6 +18,7 @@ mod direct;
 mod encryption;
 mod evictions;
 mod gateway;
+mod history;
 mod identity;
 mod last_lines;
 mod leases;

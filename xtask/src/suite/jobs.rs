@@ -59,6 +59,7 @@ const LONG: &[(&str, &str)] = &[
     ("apiserver/alarms", "alertmanager::"),
     ("tests", "blocked_pods::"),
     ("tests", "broken_links::long::"),
+    ("tests", "claim_data::damaged_disks::long::"),
     ("tests", "claim_data::idle_standby::a_long_idle"),
     ("tests", "clocks::every_jump"),
     ("tests", "compose::daily::long::"),
