@@ -47,6 +47,7 @@ mod silences;
 mod sleep;
 mod storage;
 mod store;
+mod store_failed_disk;
 mod store_snapshots;
 mod structure;
 mod top;

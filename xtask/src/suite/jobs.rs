@@ -77,6 +77,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "releases::image_updates::"),
     ("tests", "releases::long::"),
     ("tests", "releases::undo_and_restore::"),
+    ("tests", "store_failed_disk::long::"),
     ("tests chaos", "alarms::long::"),
     ("tests install", "changes::"),
     ("tests install", "troubles::three_api_servers"),
