@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use minipod_proto::unwritable;
 use minipod_proto::v1::{Node, Pod};
-use minipod_proto::{Resource, unwritable};
 use minipod_tests::failing_disk::FailingDisk;
 use minipod_tests::wait;
 
