@@ -7,6 +7,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::process::Command;
 
 use minipod_client::ClientError;
 use minipod_proto::v1::Secret;
@@ -163,6 +164,71 @@ fn a_backup_includes_its_keys_and_only_secrets_need_them() {
 }
 
 #[test]
+fn damaged_keys_are_repaired_and_lost_ones_are_reported_with_a_command_that_works() {
+    const NAMES: [&str; 4] = ["secrets.key", "ca-key.pem", "ca.pem", "tokens.key"];
+
+    let root = temporary();
+    let mut server = Server::new(&root, "decaying");
+    server.start_embedded(&SECURE);
+    server.plant("one");
+    server.await_file("pki/admin.conf");
+    let pki = server.dir.join("pki");
+    let read_keys = || NAMES.map(|name| fs::read_to_string(pki.join(name)).unwrap_or_default());
+    let keys = read_keys();
+
+    // Memory repairs both versions of a file.
+    NAMES.iter().for_each(|name| damage_with_copy(&pki.join(name)));
+    let report = server.stdout_of(&["scrub"]);
+    assert!(NAMES.iter().all(|name| report.contains(name)), "{report}");
+    assert!(read_keys() == keys, "{report}");
+
+    // At a start, the sources are the second copy and the datastore.
+    until("a snapshot", || {
+        let files = fs::read_dir(server.dir.join("snapshots")).into_iter().flatten().flatten();
+        let has_keys = files.into_iter().any(|file| file.path().extension().is_some_and(|suffix| suffix == "keys"));
+        if has_keys { Ok(()) } else { Err(server.log()) }
+    });
+    server.stop();
+    NAMES[..2].iter().for_each(|name| damage(&pki.join(name)));
+    NAMES[2..].iter().for_each(|name| damage_with_copy(&pki.join(name)));
+    server.start_embedded(&SECURE);
+    server.shows(&["one"]);
+    until("the keys to return", || {
+        server.minictl(&["scrub"]);
+        if read_keys() == keys { Ok(()) } else { Err(server.log()) }
+    });
+
+    server.stop();
+    NAMES[..2].iter().for_each(|name| damage_with_copy(&pki.join(name)));
+    server.start_embedded(&SECURE);
+    let output = server.minictl(&["scrub"]);
+    let report = text(&output.stdout);
+    assert!(!output.status.success() && NAMES[..2].iter().all(|name| report.contains(name)), "{report}");
+
+    let command = report.split('`').find(|part| part.starts_with("install ")).expect(&report);
+    assert!(Command::new("sh").args(["-c", command]).status().expect("a shell").success(), "{command}");
+    server.shows(&["one"]);
+    until("a clean scrub", || {
+        let output = server.minictl(&["scrub"]);
+        if output.status.success() { Ok(()) } else { Err(text(&output.stdout)) }
+    });
+    assert!(read_keys()[1..] == keys[1..]);
+}
+
+/// Changes one character in the base64 of a key.
+fn damage(path: &Path) {
+    let mut bytes = fs::read(path).expect("the file");
+    let middle = bytes.len() / 2;
+    bytes[middle] = if bytes[middle] == b'A' { b'B' } else { b'A' };
+    fs::write(path, bytes).expect("written");
+}
+
+fn damage_with_copy(path: &Path) {
+    damage(path);
+    damage(&path.with_added_extension("copy"));
+}
+
+#[test]
 fn three_servers_rotate_keys_while_one_is_unavailable() {
     let root = temporary();
     let names = ["a", "b", "c"];
@@ -228,6 +294,7 @@ fn no_write_during_rotations_fails_or_gets_lost() {
     // All Secrets must now be encrypted with the newest key, so the server must work without the older keys.
     let keys = server.await_file("pki/secrets.key");
     fs::write(server.dir.join("pki/secrets.key"), keys.lines().nth(3).expect("four keys")).expect("written");
+    fs::remove_file(server.dir.join("pki/secrets.key.copy")).expect("removed");
     server.start_embedded(&PLAIN);
     assert_eq!(server.stdout_of(&["get", "secret", "one", "-o", "json"]).matches("write-").count(), writes);
 }
@@ -304,7 +371,9 @@ async fn a_server_without_the_key_empties_no_volume_and_starts_other_pods() {
     .await;
     let data_dir = if cluster.local.daemon("etcd").is_some() { "apiserver" } else { "store" };
     let file = cluster.local.names().data().join(data_dir).join("pki/secrets.key");
+    cluster.local.daemon("apiserver").expect("the API server").kill();
     fs::rename(&file, file.with_extension("away")).expect("renamed");
+    fs::remove_file(file.with_added_extension("copy")).expect("removed");
     cluster.local.restart("apiserver").expect("started again");
     wait::until("the server to lack the key", || async {
         match cluster.client().get::<Secret>("default", "one").await {

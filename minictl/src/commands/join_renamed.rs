@@ -138,6 +138,7 @@ mod tests {
         }
         assert_eq!(id_of(&kubeconfig).as_deref(), Some("new"));
         assert!(!data.join(WIREGUARD_KEY).exists());
+        assert_eq!(protected(&kubeconfig).read_copy().as_deref(), Some(&b"new"[..]));
 
         fs::remove_dir_all(data.join(STAGING_DIR)).expect("removed");
         for (name, want) in [("a.other", None), ("a.example", Some("old"))] {

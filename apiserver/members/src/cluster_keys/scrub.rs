@@ -20,22 +20,21 @@ impl ScrubTarget for KeyManager {
     }
 
     fn scrub(&self, pass: &Pass) -> Result<(), ScrubError> {
-        // This comes first, or the files that it restores would be reported as lost.
-        let restored = self.restore_from_memory(pass);
         if !self.settings.dir.as_os_str().is_empty() {
             ProtectedFiles::below(Area::Keys, self.settings.dir.clone()).scrub(pass)?;
         }
+        self.restore_from_memory(pass)?;
 
         // An outage of the datastore is a problem of its own.
         let check = async { tokio::time::timeout(CLUSTER_TIMEOUT, self.report_missing_keys(pass)).await };
         let _ = tokio::runtime::Handle::current().block_on(check);
-        restored
+        Ok(())
     }
 }
 
 impl KeyManager {
-    /// Writes the keys that only this process still has. A server without a writable directory keeps them in memory,
-    /// which is no damage.
+    /// Writes the keys that the files still lack, for example because the whole directory is gone. A server without a
+    /// writable directory keeps them in memory, which is no damage.
     fn restore_from_memory(&self, pass: &Pass) -> Result<(), ScrubError> {
         let directory = self.directory();
         let in_memory = self.slot.shared();
@@ -71,7 +70,9 @@ impl KeyManager {
         let (record, _) = self.storage.encryption().await?;
         let in_use = Encryption { key: record.key, ..Encryption::default() };
         if self.check_keys(&in_use).is_err() {
-            let given = self.settings.given.as_ref().map(|given| given.secrets_keys.as_path());
+            // The keys of rotations are in the directory, even with `--secrets-key`.
+            let given = if record.purge_revision == 0 { self.settings.given.as_ref() } else { None };
+            let given = given.map(|given| given.secrets_keys.as_path());
             self.report_missing(SECRETS_KEYS, given, "lacks a key, so Secrets cannot be decrypted", pass);
         }
 

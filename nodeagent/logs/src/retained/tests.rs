@@ -313,6 +313,20 @@ async fn a_pod_deleted_during_a_reboot_is_retained_from_its_checkpoint() {
 }
 
 #[tokio::test]
+async fn a_changed_bit_does_not_move_logs_to_another_namespace() {
+    let mut node = TestNode::new(LIMITS);
+    node.run_and_delete("p", "team-b", 1);
+    let path = node.retained.dir.join("p/record");
+    let mut record = fs::read(&path).expect("read");
+    let position = record.windows(6).position(|bytes| bytes == b"team-b").expect("the namespace");
+    record[position + 5] = b'c';
+    fs::write(&path, record).expect("write");
+
+    node.restart(LIMITS, START_MS);
+    assert!(node.found("team-c").is_empty());
+}
+
+#[tokio::test]
 async fn an_interrupted_agent_leaves_whole_logs_or_none() {
     let mut node = TestNode::new(LIMITS);
     for uid in ["whole", "no-record", "empty-record", "copied-again"] {

@@ -68,6 +68,8 @@ async fn changes_its_range() {
     assert!(Arc::ptr_eq(&one.expect("the new range"), &other.expect("the new range")), "there is one network");
     assert_eq!(network.saved_ranges(), Some(ranges("10.99.2.0/24")));
 
+    // A changed bit turns the range into another node's.
+    std::fs::write(dir.path().join("pod-cidr"), ranges("10.99.3.0/24").to_string()).expect("damaged");
     let again = node();
     again.open_saved().await;
     assert!(again.now().is_some() && again.saved_ranges() == Some(ranges("10.99.2.0/24")));
