@@ -288,7 +288,9 @@ async fn a_store_that_went_back_costs_no_pod_unasked_and_no_volume_data() {
     let before = kernel::containers(database.uid());
 
     // The next agent must know from its disk how far the history went.
-    cluster.local.daemon("node").expect("the agent").stop();
+    let agent = cluster.local.daemon("node").expect("the agent");
+    agent.terminate();
+    wait::until_true("the agent's exit", || agent.ended().is_some()).await;
     restart_with_store(&mut cluster, |store| {
         std::fs::remove_dir_all(store).expect("removed");
         copy_tree(&store.with_extension("old"), store);
