@@ -23,6 +23,8 @@ use crate::transport::Transport;
 
 /// Timeout for a measurement. The API server waits for nodes, which walk through directories.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for the backup status. The API server gives slow destinations 25 s.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(45);
 /// Timeout for reading a backup repository, possibly over a slow link.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for a deletion. It may rewrite files in the repositories of all namespaces.
@@ -157,7 +159,7 @@ impl Client {
                 .await
         };
         let operation = Operation::new("get", "the backup status");
-        self.call_for(READ_TIMEOUT, operation, Retry::Always, call).await.map_err(ClientError::or_unknown_call)
+        self.call_for(STATUS_TIMEOUT, operation, Retry::Always, call).await.map_err(ClientError::or_unknown_call)
     }
 
     /// Verifies all backups in one repository, reading `percent` of its stored bytes.

@@ -12,7 +12,8 @@ use minipod_proto::{
 
 use crate::{
     commands::minictl,
-    context::{Content, Context, Need},
+    context::Context,
+    need::{Content, Need},
     report::{Gap, GapReason, Part, copy_at},
 };
 

@@ -1,5 +1,4 @@
-//! Finds the backups that would survive the loss of a part's machine. If there are none, it finds the reason, and the
-//! commands that make one.
+//! The inputs that all rules share, and the search for the backups that would survive the loss of a part's machine.
 
 use std::{cell::OnceCell, cmp::Reverse, collections::BTreeMap};
 
@@ -7,7 +6,7 @@ use minipod_api_types::{ClusterView, SharedObject};
 use minipod_proto::{
     Kind, Resource,
     data_kinds::{BackupPlan, IntactBackup, find_destination},
-    v1::{Node, ObjectMeta, ProblemSubject, RecoveryCopy, RecoveryPassword, Time, recovery_copy, recovery_gap::Effect},
+    v1::{Node, ProblemSubject, RecoveryCopy, RecoveryPassword, recovery_copy},
 };
 
 use crate::{
@@ -15,85 +14,27 @@ use crate::{
     commands,
     destinations::{Destination, schedules},
     facts::{Audience, Datastore, RecoveryFacts},
-    report::{Gap, GapReason, copy_at},
+    need::Need,
+    report::copy_at,
 };
 
-/// The inputs that all rules share.
+/// The cluster, read once for all apps.
 pub(crate) struct Context<'a> {
     pub facts: &'a RecoveryFacts,
     pub destinations: Vec<Destination>,
     /// The plans that have a schedule and are not suspended.
     schedules: Vec<BackupPlan>,
-    /// The names of all backup plans.
-    plan_names: Vec<String>,
+    /// The names of all plans that have a schedule.
+    pub plan_names: Vec<String>,
     nodes: BTreeMap<String, SharedObject>,
     view: &'a dyn ClusterView,
     /// The number of PVCs on each node.
     claim_counts: OnceCell<BTreeMap<String, usize>>,
 }
 
-/// What a backup must have.
-#[derive(Clone, Copy)]
-pub(crate) enum Content<'a> {
-    /// The data of this PVC.
-    Claim(&'a ObjectMeta),
-    /// The version of a cluster image with this id.
-    Image(&'a str),
-    /// The objects of the namespace, or the whole datastore.
-    Objects,
-    /// The whole datastore.
-    Datastore,
-}
-
-/// A part's need for a backup.
-#[derive(Clone, Copy)]
-pub(crate) struct Need<'a> {
-    pub content: Content<'a>,
-    /// The part in a sentence, such as `claim data`.
-    pub label: &'a str,
-    pub namespace: &'a str,
-    /// When the part's app or PVC was created.
-    pub created: Time,
-    /// The node whose loss is assumed.
-    pub node: Option<&'a str>,
-}
-
-impl Need<'_> {
-    /// The repositories that can have the content. The empty name is the cluster's.
-    fn repositories(&self) -> Vec<&str> {
-        match self.content {
-            Content::Claim(_) => vec![self.namespace],
-            Content::Objects => vec![self.namespace, ""],
-            Content::Image(_) | Content::Datastore => vec![""],
-        }
-    }
-
-    fn needs_cluster_backup(&self) -> bool {
-        matches!(self.content, Content::Image(_) | Content::Datastore)
-    }
-
-    fn is_met_by(&self, backup: &IntactBackup) -> bool {
-        match self.content {
-            Content::Claim(claim) => backup.claims.contains(&claim.uid),
-            Content::Image(id) => backup.images.iter().any(|saved| saved == id),
-            Content::Objects | Content::Datastore => backup.has_objects && self.created.seconds <= backup.time.seconds,
-        }
-    }
-
-    /// Whether the plan's next backup would have the content.
-    fn is_covered_by(&self, plan: &BackupPlan) -> bool {
-        match self.content {
-            Content::Claim(claim) => plan.covers(claim),
-            _ if plan.metadata.namespace.is_empty() => true,
-            Content::Objects => plan.metadata.namespace == self.namespace && plan.spec.claims.is_empty(),
-            Content::Image(_) | Content::Datastore => false,
-        }
-    }
-}
-
 /// A backup that has what a part needs, wherever it is.
-struct FoundBackup<'a> {
-    destination: &'a Destination,
+pub(crate) struct FoundBackup<'a> {
+    pub destination: &'a Destination,
     repository: &'a str,
     backup: &'a IntactBackup,
 }
@@ -122,7 +63,7 @@ impl<'a> Context<'a> {
 
     /// The best node for a new destination: a ready one with few PVCs that is neither `node` nor the datastore's only
     /// machine.
-    fn other_node(&self, node: Option<&str>) -> Option<&str> {
+    pub fn other_node(&self, node: Option<&str>) -> Option<&str> {
         let counts = self.claim_counts.get_or_init(|| count_claims(self.view));
         let ready = self.nodes.keys().filter_map(|name| self.ready_node(name)).map(Resource::name);
         let others = ready.filter(|name| ![node, self.datastore_node()].contains(&Some(name)));
@@ -161,7 +102,7 @@ impl<'a> Context<'a> {
         found.iter().map(|found| self.to_copy(found)).collect()
     }
 
-    fn search<'b>(&'b self, need: &'b Need<'_>) -> Vec<FoundBackup<'b>> {
+    pub fn search<'b>(&'b self, need: &'b Need<'_>) -> Vec<FoundBackup<'b>> {
         let mut found = Vec::new();
         for destination in &self.destinations {
             for repository in need.repositories() {
@@ -174,7 +115,7 @@ impl<'a> Context<'a> {
     }
 
     /// Why a repository cannot be used now.
-    fn outage(&self, destination: &Destination, repository: &str) -> Option<String> {
+    pub fn outage(&self, destination: &Destination, repository: &str) -> Option<String> {
         if let Some(node) = destination.node().filter(|node| self.ready_node(node).is_none()) {
             return Some(format!("its node {node} is not ready"));
         }
@@ -209,71 +150,6 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Explains why [`Context::backups`] has found nothing.
-    pub fn missing_backup(&self, need: &Need<'_>) -> Gap {
-        let label = need.label;
-        let found = self.search(need);
-        let unavailable = found.iter().filter(|found| !found.destination.is_on(need.node));
-        let unavailable = unavailable.map(|found| found.destination).next();
-
-        let (reason, cause) = if let Some(cause) =
-            unavailable.and_then(|destination| self.outage_cause(destination, need))
-        {
-            (GapReason::CopyUnavailable, cause)
-        } else if let Some((found, node)) = found.first().zip(need.node) {
-            let name = &found.destination.name;
-            (
-                GapReason::BackupOnSameMachine,
-                format!("node {node} has both {label} and the backups in destination {name}"),
-            )
-        } else if let Some(cause) = self.usable_by(need).find_map(|destination| self.outage_cause(destination, need)) {
-            (GapReason::CopyUnavailable, cause)
-        } else if let Some(damaged) = self.damaged_destination(need) {
-            (GapReason::BackupDamaged, format!("no intact backup has {label}: destination {} has damage", damaged.name))
-        } else if need.needs_cluster_backup() {
-            (GapReason::NoBackup, format!("no cluster backup has {label}"))
-        } else {
-            (GapReason::NoBackup, format!("no backup has {label}"))
-        };
-
-        let gap = Gap::new(Effect::Loss, reason, cause, self.backup_commands(need));
-        let is_unexpected = !found.is_empty() || reason == GapReason::BackupDamaged;
-        Gap { is_unexpected, ..gap }.despite(self.failed_plan(need, reason))
-    }
-
-    fn usable_by(&self, need: &Need<'_>) -> impl Iterator<Item = &Destination> {
-        let scope = self.backup_scope(need).to_owned();
-
-        self.destinations.iter().filter(move |destination| destination.spec.admits(&scope))
-    }
-
-    fn outage_cause(&self, destination: &Destination, need: &Need<'_>) -> Option<String> {
-        let why = need.repositories().into_iter().find_map(|repository| self.outage(destination, repository))?;
-
-        Some(format!("no available backup has {}: destination {} cannot be read: {why}", need.label, destination.name))
-    }
-
-    fn damaged_destination(&self, need: &Need<'_>) -> Option<&Destination> {
-        let repositories = need.repositories();
-
-        self.destinations.iter().find(|destination| repositories.iter().any(|name| destination.has_damage(name)))
-    }
-
-    /// The schedule that has run without protecting a part.
-    fn failed_plan(&self, need: &Need<'_>, reason: GapReason) -> Option<ProblemSubject> {
-        if !need.needs_cluster_backup() {
-            return self.plan_that_ran(need);
-        }
-
-        // No object records when an image was loaded, and the cluster's next backup will have it.
-        let is_covered = self.schedules.iter().any(|plan| need.is_covered_by(plan));
-        if is_covered && reason == GapReason::NoBackup {
-            return None;
-        }
-
-        self.plan_that_ran(&Need { content: Content::Objects, ..*need })
-    }
-
     /// A schedule that covers a part, and has completed a backup since the part was created.
     pub fn plan_that_ran(&self, need: &Need<'_>) -> Option<ProblemSubject> {
         let mut covering = self.schedules.iter().filter(|plan| need.is_covered_by(plan));
@@ -285,69 +161,14 @@ impl<'a> Context<'a> {
         Some(subject(plan.kind(), &plan.metadata))
     }
 
-    /// The advice for a part that has a copy, if no schedule backs it up to another machine.
-    pub fn missing_schedule(&self, need: &Need<'_>, has_backup: bool) -> Option<Gap> {
-        if self.scheduled_destinations(need).any(|destination| !destination.is_on(need.node)) {
-            return None;
-        }
-
-        let label = need.label;
-        let mut commands = self.backup_commands(need);
-        let cause = if has_backup {
-            commands.drain(..commands.len() - 1);
-            format!("no schedule renews the backup of {label} on another machine")
-        } else {
-            format!("no backup on another machine has {label}, and a replica does not undo a mistake")
-        };
-
-        Some(Gap::new(Effect::Advice, GapReason::NoSchedule, cause, commands))
-    }
-
     pub fn is_scheduled(&self, need: &Need<'_>) -> bool {
         self.scheduled_destinations(need).next().is_some()
     }
 
-    fn scheduled_destinations(&self, need: &Need<'_>) -> impl Iterator<Item = &Destination> {
+    pub fn scheduled_destinations(&self, need: &Need<'_>) -> impl Iterator<Item = &Destination> {
         let covering = self.schedules.iter().filter(|plan| need.is_covered_by(plan));
 
         covering.filter_map(|plan| self.destination(&plan.spec.destination))
-    }
-
-    /// The namespace that suggested backups cover. Empty for the whole cluster.
-    fn backup_scope<'b>(&self, need: &Need<'b>) -> &'b str {
-        if self.facts.audience == Audience::Team && !need.needs_cluster_backup() { need.namespace } else { "" }
-    }
-
-    /// An available destination for a part that survives the loss of its node. One with a schedule comes first.
-    pub fn destination_for(&self, need: &Need<'_>) -> Option<&Destination> {
-        let mut candidates = self.scheduled_destinations(need).chain(self.usable_by(need));
-
-        candidates.find(|destination| !destination.is_on(need.node) && self.outage_cause(destination, need).is_none())
-    }
-
-    /// The commands that give a part a backup on another machine. The last one is a schedule, unless it has one.
-    pub fn backup_commands(&self, need: &Need<'_>) -> Vec<String> {
-        let scope = self.backup_scope(need);
-        let mut commands = Vec::new();
-
-        let name = match self.destination_for(need) {
-            Some(destination) => destination.name.clone(),
-            None => {
-                let taken: Vec<&str> = self.destinations.iter().map(|destination| destination.name.as_str()).collect();
-                let name = commands::free_name("offsite", &taken);
-                commands.push(commands::define_destination(&name, self.other_node(need.node)));
-                commands.push(commands::print_password(&name, scope));
-                name
-            }
-        };
-        commands.push(commands::back_up(&name, scope));
-
-        if self.scheduled_destinations(need).all(|destination| destination.name != name) {
-            let taken: Vec<&str> = self.plan_names.iter().map(String::as_str).collect();
-            commands.push(commands::schedule(&commands::free_name("nightly", &taken), &name, scope));
-        }
-
-        commands
     }
 }
 

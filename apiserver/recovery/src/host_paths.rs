@@ -17,7 +17,8 @@ use serde_json::json;
 use crate::{
     apps::{App, PROJECT_KIND},
     commands::{free_name, minictl},
-    context::{Content, Context, Need},
+    context::Context,
+    need::{Content, Need},
     report::{Gap, GapReason, Part},
 };
 

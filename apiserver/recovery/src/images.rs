@@ -13,7 +13,8 @@ use minipod_proto::{
 use crate::{
     apps::App,
     commands::minictl,
-    context::{Content, Context, Need},
+    context::Context,
+    need::{Content, Need},
     report::{Gap, GapReason, Part, copy_at},
 };
 

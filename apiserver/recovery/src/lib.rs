@@ -10,8 +10,8 @@
 //! | `report.rs`, `facts.rs` | the result, and the inputs that no API object has |
 //! | `apps.rs` | groups workloads, pods and PVCs into apps |
 //! | `destinations.rs` | what each backup destination could restore, and on which machine it is |
-//! | `context.rs` | finds the backups of a part, or the reason why none counts |
-//! | `commands.rs` | the commands that close gaps |
+//! | `need.rs`, `context.rs` | find the backups of a part |
+//! | `missing.rs`, `commands.rs` | say why none counts, and which commands close that gap |
 //! | `claims.rs`, [`host_paths`], `images.rs`, `objects.rs` | the rules for each kind of part |
 //! | [`placement`] | the nodes that a PVC should avoid |
 #![forbid(unsafe_code)]
@@ -24,6 +24,8 @@ mod destinations;
 mod facts;
 pub mod host_paths;
 mod images;
+mod missing;
+mod need;
 mod objects;
 pub mod placement;
 mod report;

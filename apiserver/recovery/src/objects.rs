@@ -12,9 +12,10 @@ use minipod_proto::v1::{
 use crate::{
     apps::App,
     commands::print_password,
-    context::{Content, Context, Need},
+    context::Context,
     destinations::PasswordState,
     facts::{Audience, Datastore},
+    need::{Content, Need},
     report::{Gap, GapReason, Part, copy_at},
 };
 

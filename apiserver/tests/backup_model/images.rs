@@ -164,6 +164,7 @@ async fn a_backup_warns_of_a_used_image_that_only_nodes_have() {
     world.advance_days(1).await;
     let warnings = world.plan("").status.warnings;
     assert!(warnings.len() == 1 && warnings[0].contains("web:1 exists only on nodes"), "{warnings:?}");
+    assert_eq!(world.listed("").await[0].left_out, warnings);
 
     load(&world, "web:1", &[0], true);
     world.advance_days(1).await;

@@ -69,7 +69,7 @@ fn close_gap(admin: &User, reason: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_app_that_is_reported_as_recoverable_survives_the_loss_of_its_machines() {
-    let mut old = Cluster::start_with(options(&["archive", "worker"])).await;
+    let old = Cluster::start_with(options(&["archive", "worker"])).await;
     let admin = User::admin(&old);
     let destination = Destination::create(&admin, "archive");
     admin.ok(&format!("image load {}", image("busybox").display()));
@@ -96,7 +96,6 @@ async fn an_app_that_is_reported_as_recoverable_survives_the_loss_of_its_machine
     // Only the directory with the backups and the password remain.
     let mut new = Cluster::start_with(options(&["new"])).await;
     old.local.stop().expect("taken down");
-    drop(old);
 
     let admin = User::admin(&new);
     let backups = destination.path().display().to_string();

@@ -200,6 +200,7 @@ pub fn status_at_end(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> 
     status.too_slow_at = status.too_slow_at.or((!status.too_slow.is_empty()).then_some(now));
 
     let left_out = outcome.manifest.iter().flat_map(|manifest| &manifest.left_out);
+    let left_out = left_out.filter(|sentence| outcome.warnings.iter().all(|(_, warning)| warning != *sentence));
     let warnings = outcome.warnings.iter().map(|(_, sentence)| sentence).chain(left_out);
     status.warnings = warnings.take(MAX_WARNINGS).cloned().collect();
     if let [first, others @ ..] = &outcome.failures[..] {

@@ -171,6 +171,7 @@ impl ClusterBackup<'_> {
 
         cluster_backup.missing.extend(lacking_images.keys().cloned());
         cluster_backup.left_out.extend(lacking_images.values().cloned());
+        cluster_backup.left_out.extend(images::node_local_warnings(self.attempt.destination.view()));
         cluster_backup.reasons = lacking_images;
         cluster_backup
     }

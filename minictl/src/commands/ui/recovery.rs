@@ -16,7 +16,7 @@ pub async fn report(context: &ViewContext<'_>, namespace: &str) -> ViewPart<Rc<R
     let requested = namespace.to_owned();
     let call = async move { client.recovery_report(&requested, false).await.map_err(CliError::from) };
 
-    context.part(context.caches.recovery.fetch(namespace.to_owned(), RefreshPolicy::SLOW, call).await)
+    context.part(context.caches.recovery.fetch(namespace.to_owned(), RefreshPolicy::RARE, call).await)
 }
 
 /// A service of a Compose project has the entry of its project.
