@@ -105,7 +105,12 @@ fn result(scrub: &DaemonScrub, area: &ScrubbedArea) -> String {
     }
 
     if parts.is_empty() {
-        parts.push(if area.completed.is_some() { "intact" } else { "-" }.to_owned());
+        return match (area.completed, area.read_bytes) {
+            (None, _) => "-",
+            (Some(_), 0) => "none stored",
+            (Some(_), _) => "intact",
+        }
+        .to_owned();
     }
     parts.join(", ")
 }
@@ -134,7 +139,7 @@ mod tests {
 
     fn area(name: &str, completed_s: Option<i64>) -> ScrubbedArea {
         let completed = completed_s.map(|seconds| Time::from_unix(seconds, 0));
-        ScrubbedArea { name: name.to_owned(), completed, ..ScrubbedArea::default() }
+        ScrubbedArea { name: name.to_owned(), completed, read_bytes: 1, ..ScrubbedArea::default() }
     }
 
     fn of_node(areas: Vec<ScrubbedArea>, findings: Vec<DiskDamage>) -> DaemonScrub {

@@ -55,12 +55,15 @@ fn pattern_of(name: &str) -> String {
 
 fn part_of(name: &str) -> String {
     let components: Vec<&str> = name.split('/').collect();
-    match components[..] {
-        ["backups", ..] => "backups".to_owned(),
-        ["server", "pki", ..] => "keys".to_owned(),
-        ["server", ..] => "datastore".to_owned(),
-        ["node", "layers" | "images", ..] => "images".to_owned(),
-        ["node", directory, _, ..] => directory.to_owned(),
-        _ => "records".to_owned(),
-    }
+    let with_its_copy = name.trim_end_matches(".copy");
+
+    let part = match components[..] {
+        ["backups", ..] => "backups",
+        ["server", "pki", ..] => with_its_copy,
+        ["server", ..] => "datastore",
+        ["node", "layers", ..] | ["node", "images", "blobs", ..] => "layers",
+        ["node", "claims", ".disks", ..] => "disks",
+        _ => with_its_copy,
+    };
+    part.to_owned()
 }
