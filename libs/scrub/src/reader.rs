@@ -66,7 +66,10 @@ impl<'a> DiskReader<'a> {
         let position = self.offset - skipped as u64;
 
         let count = match self.file.read_at(&mut self.buffer[chunk.clone()], position) {
-            Err(error) if self.is_direct && Errno::from_io_error(&error) == Some(Errno::INVAL) => {
+            // A direct read first writes the file's dirty pages, which a file system that has turned read-only refuses.
+            Err(error)
+                if self.is_direct && matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::ROFS)) =>
+            {
                 self.fall_back_to_buffered_reads();
                 self.file.read_at(&mut self.buffer[chunk], position)?
             }

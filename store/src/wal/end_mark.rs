@@ -56,14 +56,14 @@ impl EndMark {
     }
 }
 
-/// Opens the mark's file for writing, and creates it if it is missing or has the wrong length. Returns `None` if the
-/// disk is too full for that: the log must then still work.
+/// Opens the mark's file for writing, and creates it if it is missing, unreadable or of the wrong length. Returns
+/// `None` if the disk is too full for that: the log must then still work.
 pub(super) fn open_for_writing(disk: &dyn Disk, dir: &Path) -> Result<Option<Box<dyn DiskFile>>, DiskError> {
     let path = dir.join(END_MARK_FILE);
-    match disk.open(&path) {
-        Ok(file) if file.len()? == LEN => return Ok(Some(file)),
-        Err(error) if !error.is_missing() => return Err(error),
-        _ => {}
+    if let Ok(file) = disk.open(&path)
+        && read_all(&*file, &path).is_ok_and(|bytes| bytes.len() as u64 == LEN)
+    {
+        return Ok(Some(file));
     }
 
     match disk.create(&path, LEN) {
