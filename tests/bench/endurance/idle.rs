@@ -36,10 +36,12 @@ struct Written {
     flushes: f64,
 }
 
-pub async fn run(window: Duration) -> Result<(), Failure> {
+/// `failover` is the StorageClass parameter. The keys of the results start with `prefix`.
+pub async fn run(window: Duration, failover: &str, prefix: &str) -> Result<(), Failure> {
+    let print = |key: &str, value| print_measurement(&format!("{prefix}{key}"), value);
     let receiver = AlertReceiver::start().await;
     let (mut cluster, disks) = start_cluster().await?;
-    start_workload(&cluster, &receiver.url()).await;
+    start_workload(&cluster, failover, &receiver.url()).await;
     tokio::time::sleep(SETTLE_TIME).await;
 
     let windows_per_day = DAY.div_duration_f64(window);
@@ -53,11 +55,11 @@ pub async fn run(window: Duration) -> Result<(), Failure> {
 
     let revisions = revision(&cluster).await? - revision_before;
     let logged_bytes = log_bytes(&mut cluster)? - log_bytes_before;
-    print_measurement("idle_store_writes_day", revisions as f64 * windows_per_day);
-    print_measurement("idle_logged_mb_day", logged_bytes as f64 / MB * windows_per_day);
+    print("idle_store_writes_day", revisions as f64 * windows_per_day);
+    print("idle_logged_mb_day", logged_bytes as f64 / MB * windows_per_day);
     for (machine, written) in MACHINES.iter().zip(&idle) {
-        print_measurement(&format!("{machine}_window_mb_day"), written.megabytes * windows_per_day);
-        print_measurement(&format!("{machine}_flushes_day"), written.flushes * windows_per_day);
+        print(&format!("{machine}_window_mb_day"), written.megabytes * windows_per_day);
+        print(&format!("{machine}_flushes_day"), written.flushes * windows_per_day);
     }
 
     let file = disks[0].mount_point.join("snapshot").to_string_lossy().into_owned();
@@ -71,12 +73,12 @@ pub async fn run(window: Duration) -> Result<(), Failure> {
         let total = idle[index].megabytes * windows_per_day + snapshots + scrubs;
         largest_total = largest_total.max(total);
 
-        print_measurement(&format!("{machine}_snapshots_mb_day"), snapshots);
-        print_measurement(&format!("{machine}_scrubs_mb_day"), scrubs);
-        print_measurement(&format!("{machine}_written_mb_day"), total);
+        print(&format!("{machine}_snapshots_mb_day"), snapshots);
+        print(&format!("{machine}_scrubs_mb_day"), scrubs);
+        print(&format!("{machine}_written_mb_day"), total);
     }
 
-    print_measurement("idle_written_mb_day", largest_total);
+    print("idle_written_mb_day", largest_total);
     Ok(cluster.local.stop()?)
 }
 
@@ -104,14 +106,14 @@ async fn start_cluster() -> Result<(Cluster, Vec<Disk>), Failure> {
     Ok((cluster, disks))
 }
 
-async fn start_workload(cluster: &Cluster, alert_url: &str) {
+async fn start_workload(cluster: &Cluster, failover: &str, alert_url: &str) {
     let manifest = format!(
         "{{apiVersion: v1, kind: Secret, metadata: {{name: alerts, namespace: kube-system}}, \
            stringData: {{url: '{alert_url}'}}}}\n---\n\
          {{apiVersion: minipod.dev/v1, kind: AlarmTarget, metadata: {{name: alerts}}, \
            spec: {{format: Alertmanager, secretName: alerts}}}}\n---\n\
          {{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {{name: standby}}, provisioner: {}, \
-           volumeBindingMode: WaitForFirstConsumer, parameters: {{standby: 'true', failover: Automatic}}}}\n---\n\
+           volumeBindingMode: WaitForFirstConsumer, parameters: {{standby: 'true', failover: {failover}}}}}\n---\n\
          {{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: data}}, spec: {{storageClassName: standby, \
            accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 32Mi}}}}}}}}",
         claims::PROVISIONER

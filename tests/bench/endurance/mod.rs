@@ -20,7 +20,7 @@ type Failure = Box<dyn std::error::Error>;
 #[derive(Debug, Args)]
 pub struct Flags {
     /// The parts to run, separated by commas.
-    #[arg(long, value_delimiter = ',', default_value = "idle,churn")]
+    #[arg(long, value_delimiter = ',', default_value = "idle,idle-failover,churn")]
     part: Vec<Part>,
     /// How long the idle machines are measured. The default covers everything that happens every five minutes.
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..))]
@@ -32,14 +32,19 @@ pub struct Flags {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Part {
+    /// Idle machines whose volume is promoted by hand, which is the default.
     Idle,
+    /// The same with automatic failover, for which the datastore records a lease with every heartbeat.
+    IdleFailover,
     Churn,
 }
 
 pub async fn run(flags: &Flags) -> Result<(), Failure> {
+    let window = Duration::from_secs(flags.idle_seconds);
     for part in &flags.part {
         match part {
-            Part::Idle => idle::run(Duration::from_secs(flags.idle_seconds)).await?,
+            Part::Idle => idle::run(window, "Manual", "").await?,
+            Part::IdleFailover => idle::run(window, "Automatic", "failover_").await?,
             Part::Churn => churn::run(flags.pods).await?,
         }
     }
