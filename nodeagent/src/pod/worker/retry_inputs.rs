@@ -13,8 +13,8 @@ use minipod_proto::v1::PodSpec;
 
 use super::Worker;
 use crate::api::sources::KnownObjects;
-use crate::image::Digest;
 use crate::image::cluster::NamedVersion;
+use crate::image::{Digest, ImageRecord};
 use crate::pod::plan::model::{Image, Step};
 use crate::volumes::fill::{volumes_to_fill, whole_mounts};
 
@@ -23,6 +23,8 @@ use crate::volumes::fill::{volumes_to_fill, whole_mounts};
 pub(super) struct RetryInputs {
     /// The id of each image that the attempt needs. `None` for an image that the node does not have.
     images: Vec<Option<Digest>>,
+    /// How many of these images are known to be damaged.
+    damaged_images: usize,
     /// For cluster images (loaded with `minictl image load`), their versions and the nodes that hold their replicas.
     versions: Vec<NamedVersion>,
     /// The objects that the pod refers to, such as ConfigMaps and Secrets.
@@ -88,7 +90,10 @@ impl Worker {
         };
 
         let versions = images.iter().filter_map(|image| self.host.images.cluster.find(image)).collect();
-        let images = images.iter().map(|image| Some(self.host.images.store.get(image)?.id)).collect();
+        let store = &self.host.images.store;
+        let records: Vec<Option<ImageRecord>> = images.iter().map(|image| store.get(image)).collect();
+        let damaged_images = records.iter().flatten().filter(|record| store.refuse_if_damaged(record).is_err()).count();
+        let images = records.into_iter().map(|record| Some(record?.id)).collect();
 
         let container =
             self.pod.spec().container(name).filter(|container| self.host.devices.concerns(self.pod.spec(), container));
@@ -98,7 +103,8 @@ impl Worker {
         let mut credentials = sources.clone();
         credentials.retain(|reference, _| is_pull_secret(self.pod.spec(), reference));
 
-        RetryInputs { images, versions, sources, credentials, devices, fills: self.host.fills.load(Ordering::SeqCst) }
+        let fills = self.host.fills.load(Ordering::SeqCst);
+        RetryInputs { images, damaged_images, versions, sources, credentials, devices, fills }
     }
 
     /// The images from which the pod's volumes get their initial content.
@@ -183,6 +189,9 @@ mod tests {
             let got = [&resent, &new_value, &new_credentials, &loaded].map(|now| before.differ(now, reason));
             assert_eq!(got, expected, "{reason}");
         }
+
+        let damaged = RetryInputs { damaged_images: 1, ..before.clone() };
+        assert!(damaged.differ(&before, "CreateContainerConfigError"), "the image has been repaired");
     }
 
     #[tokio::test]
