@@ -35,13 +35,13 @@ const LISTED_FILES: usize = 20;
 
 struct Sample {
     counts: BTreeMap<String, f64>,
-    node_files: BTreeSet<PathBuf>,
+    files: BTreeSet<PathBuf>,
 }
 
 pub async fn run(pods: u32) -> Result<(), Failure> {
     let flags = vec![format!("--kept-logs-time={RETENTION}")];
     let node = NodeOptions { flags, ..NodeOptions::with_memory("node", "8Gi") };
-    let apiserver_flags = vec![format!("--keep-history={RETENTION}")];
+    let apiserver_flags = vec![format!("--keep-history={RETENTION}"), "--snapshot-keep=1".to_owned()];
     let mut cluster = Cluster::start_with(Options { apiserver_flags, ..Options::new(bin_dir(), vec![node]) }).await;
 
     run_job(&cluster, "warm-up", WARM_UP_PODS).await?;
@@ -59,7 +59,7 @@ pub async fn run(pods: u32) -> Result<(), Failure> {
         print_measurement(&format!("{key}_before"), before.counts[key]);
         print_measurement(&format!("{key}_growth"), count - before.counts[key]);
     }
-    for file in after.node_files.difference(&before.node_files).take(LISTED_FILES) {
+    for file in after.files.difference(&before.files).take(LISTED_FILES) {
         eprintln!("new file: {}", file.display());
     }
 
@@ -103,11 +103,12 @@ async fn sample_after_retention(cluster: &mut Cluster) -> Result<Sample, Failure
 
     let slot = cluster.local.names();
     let node_files = &files_below(&slot.node_data_dir(0))? | &files_below(&slot.node_run_dir(0))?;
+    let store_files = files_below(&slot.data().join("store"))?;
     counts.insert("node_files".to_owned(), node_files.len() as f64);
-    counts.insert("store_files".to_owned(), files_below(&slot.data().join("store"))?.len() as f64);
+    counts.insert("store_files".to_owned(), store_files.len() as f64);
     counts.insert("store_keys".to_owned(), count_keys(cluster)?);
 
-    Ok(Sample { counts, node_files })
+    Ok(Sample { counts, files: &node_files | &store_files })
 }
 
 async fn delete_events(cluster: &Cluster) -> Result<(), Failure> {
