@@ -4,20 +4,15 @@ use minipod_tests::cluster::image;
 
 use super::used_cluster::UsedCluster;
 
-/// Runs the first `minictl` command in backticks.
+/// Runs the first `minictl` command that is in backticks, or on a line of its own.
 pub fn follow(cluster: &mut UsedCluster, message: &str) {
-    let mut quoted = message.split('`').skip(1).step_by(2);
-    let command = quoted.find_map(|command| command.strip_prefix("minictl "));
+    let quoted = message.split('`').skip(1).step_by(2);
+    let command = quoted.chain(message.lines().map(str::trim)).find_map(|command| command.strip_prefix("minictl "));
     let command = command.unwrap_or_else(|| panic!("no minictl command in: {message}"));
     eprintln!("following: minictl {command}");
 
-    // `init` needs systemd. This is the step with which it restores the datastore.
-    if let Some(snapshot) = command.strip_prefix("init --restore ") {
-        let dir = cluster.server_dir();
-        cluster.admin.ok(&format!("store restore {snapshot} --set-aside --data-dir {}", dir.display()));
+    cluster.admin.ok(&command.replace("ARCHIVE", &image("busybox").to_string_lossy()));
+    if command.starts_with("store restore") {
         cluster.forget_writes_since_snapshot();
-        return;
     }
-
-    cluster.admin.ok(&command.replace("FILE", &image("busybox").to_string_lossy()));
 }

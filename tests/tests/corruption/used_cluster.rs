@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use minictl::local::{LocalCluster, Options};
 use minipod_client::Query;
@@ -106,7 +106,7 @@ impl UsedCluster {
         used
     }
 
-    pub fn server_dir(&self) -> PathBuf {
+    fn server_dir(&self) -> PathBuf {
         self.cluster.local.names().data().join("store")
     }
 
@@ -176,7 +176,7 @@ impl UsedCluster {
         }
     }
 
-    /// Starts the daemons that do not run, and waits until all respond. The error is the last line of one that exits.
+    /// Starts the daemons that do not run, and waits until all respond. The error is the message of one that exits.
     pub async fn boot(&mut self) -> Result<(), String> {
         for name in [SERVER, NODES[0], NODES[1]] {
             if self.cluster.local.daemon(name).expect("a daemon").ended().is_some() {
@@ -189,7 +189,7 @@ impl UsedCluster {
             loop {
                 for (_, daemon) in self.cluster.local.daemons() {
                     if daemon.ended().is_some() {
-                        return daemon.tail().lines().last().unwrap_or_default().to_owned();
+                        return exit_message(daemon.log());
                     }
                 }
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
@@ -277,6 +277,13 @@ impl UsedCluster {
         })
         .await
     }
+}
+
+/// The text with which a daemon has exited. It follows the log records, and starts with the name of the binary.
+fn exit_message(log: &Path) -> String {
+    let log = format!("\n{}", fs::read_to_string(log).expect("the log"));
+    let start = log.rfind("\nminipod-").unwrap_or_else(|| panic!("the daemon has exited without a message: {log}"));
+    log[start..].trim().to_owned()
 }
 
 fn wireguard_key(node: &Node) -> String {
