@@ -227,7 +227,7 @@ async fn the_views_are_read_only_and_escape_text() {
 
     let reading = "Objects/Get Objects/List Objects/Watch Identities/WhoAmI Problems/List Usage/Nodes Usage/Pods \
                    Timelines/Get Gateway/Explain PodAccess/Logs KeptLogs/Find KeptLogs/Logs Traffic/History \
-                   OpenPorts/List";
+                   OpenPorts/List Recoverability/Report";
     let mut others = fake.called_paths();
     others.retain(|path| reading.split(' ').all(|call| *path != format!("/minipod.v1.{call}")));
     assert_eq!(Vec::from_iter(others), ["/apis/gateway.networking.k8s.io/v1/namespaces/default/httproutes/"]);

@@ -105,7 +105,8 @@ async fn read_destination(
     namespaces: Vec<String>,
     deadline: Instant,
 ) -> Vec<(String, JobResult<RepositoryContents>)> {
-    let late = || Err(JobError::wait(format!("it has not responded in {} s", TIME_LIMIT.as_secs())));
+    let late =
+        || Err(JobError::wait(format!("backupdestination {name} has not responded in {} s", TIME_LIMIT.as_secs())));
     let client = match timeout_at(deadline, DestinationClient::open(cluster, name)).await.unwrap_or_else(|_| late()) {
         Ok(client) => client,
         Err(error) => return namespaces.into_iter().map(|namespace| (namespace, Err(error.clone()))).collect(),
@@ -116,7 +117,7 @@ async fn read_destination(
         let client = &client;
         reads.push(async move {
             let contents = read_repository(cluster, client, &namespace).await;
-            (namespace, contents)
+            (namespace, contents.map_err(|error| error.context(&format!("backupdestination {name}"))))
         });
     }
 

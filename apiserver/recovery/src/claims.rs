@@ -6,18 +6,19 @@ use std::cmp::Reverse;
 use minipod_proto::{
     Resource,
     claim_data::DataRecord,
-    claims::Directory,
+    claims::{self, Directory},
     v1::{PersistentVolumeClaim as Claim, RecoveryCopy, Time, recovery_copy, recovery_gap::Effect, recovery_part},
 };
 
 use crate::{
+    apps::App,
     commands::minictl,
     context::Context,
     need::{Content, Need},
     report::{Gap, GapReason, Part, copy_at},
 };
 
-pub(crate) fn assess(context: &Context<'_>, claim: &Claim) -> Part {
+pub(crate) fn assess(context: &Context<'_>, app: &App, claim: &Claim) -> Part {
     let label = format!("claim {}", claim.name());
 
     // A backup on the node that has lost the data is as good as any other.
@@ -35,15 +36,19 @@ pub(crate) fn assess(context: &Context<'_>, claim: &Claim) -> Part {
         part.gaps.extend(claim.is_bound().then(|| external_volume(context, &need)));
     } else if claim.data().awaits_restore {
         part.gaps.push(awaited_restore(claim));
-    } else if has_data(claim) {
+    } else if has_data(app, claim) {
         add_copies(context, &need, claim, &mut part);
     }
 
     part
 }
 
-fn has_data(claim: &Claim) -> bool {
-    claim.node().is_some() && (claim.directory() != Directory::NotMade || claim.host_paths().is_some())
+/// A node creates a PVC's directory when the first pod starts, and reports that only later.
+fn has_data(app: &App, claim: &Claim) -> bool {
+    let mut users = app.pods.iter().filter(|pod| claims::of_pod(pod).contains(claim.name()));
+    let is_made = claim.directory() != Directory::NotMade || claim.host_paths().is_some();
+
+    claim.node().is_some() && (is_made || users.any(|pod| pod.node_name().is_some() && !pod.uid().is_empty()))
 }
 
 fn add_copies(context: &Context<'_>, need: &Need<'_>, claim: &Claim, part: &mut Part) {
@@ -93,7 +98,7 @@ fn missing_copy(context: &Context<'_>, need: &Need<'_>, claim: &Claim) -> Gap {
             Some(standby) => format!("is on node {}, which is not ready", standby.node),
             None => "is not complete".to_owned(),
         };
-        gap.cause = format!("{}, and its standby copy {state}", gap.cause);
+        gap.cause = format!("the standby copy of {} {state}, and {}", need.label, gap.cause);
     }
 
     gap

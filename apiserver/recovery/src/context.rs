@@ -114,10 +114,10 @@ impl<'a> Context<'a> {
         found
     }
 
-    /// Why a repository cannot be used now.
+    /// Why a repository cannot be used now. The message names the destination.
     pub fn outage(&self, destination: &Destination, repository: &str) -> Option<String> {
         if let Some(node) = destination.node().filter(|node| self.ready_node(node).is_none()) {
-            return Some(format!("its node {node} is not ready"));
+            return Some(format!("destination {} is on node {node}, which is not ready", destination.name));
         }
 
         self.facts.unreadable.get(&(destination.name.clone(), repository.to_owned())).cloned()

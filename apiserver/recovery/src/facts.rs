@@ -10,8 +10,8 @@ use minipod_proto::{Kind, Resource, v1::Node};
 pub struct RecoveryFacts {
     /// Where the objects are.
     pub datastore: Datastore,
-    /// Why a backup repository could not be read just now, by destination and namespace. The empty namespace is the
-    /// cluster's repository.
+    /// Why a backup repository could not be read just now, by destination and namespace. The message names the
+    /// destination. The empty namespace is the cluster's repository.
     pub unreadable: BTreeMap<(String, String), String>,
     /// Who will run the suggested commands.
     pub audience: Audience,

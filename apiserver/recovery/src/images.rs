@@ -124,7 +124,7 @@ fn assess_version(context: &Context<'_>, app: &App, name: &str, version: &ImageV
         let mut gap = context.missing_backup(&need);
         if holders.len() < version.nodes.len() {
             gap.reason = GapReason::CopyUnavailable;
-            gap.cause.push_str(", and a node with a replica is not ready");
+            gap.cause = format!("a node with a replica of {label} is not ready, and {}", gap.cause);
         }
         part.gaps.push(gap);
     }

@@ -52,7 +52,7 @@ pub fn assess(view: &dyn ClusterView, facts: &RecoveryFacts, namespace: &str) ->
 }
 
 fn assess_app(context: &Context<'_>, images: &ImageSources, app: App) -> AppAssessment {
-    let mut parts: Vec<Part> = app.claims.iter().map(|claim| claims::assess(context, claim)).collect();
+    let mut parts: Vec<Part> = app.claims.iter().map(|claim| claims::assess(context, &app, claim)).collect();
     parts.extend(host_paths::assess(context, &app));
     parts.extend(images.assess(context, &app));
 

@@ -60,7 +60,7 @@ impl Context<'_> {
     fn outage_cause(&self, destination: &Destination, need: &Need<'_>) -> Option<String> {
         let why = need.repositories().into_iter().find_map(|repository| self.outage(destination, repository))?;
 
-        Some(format!("no available backup has {}: destination {} cannot be read: {why}", need.label, destination.name))
+        Some(format!("backups are unavailable: {why}"))
     }
 
     /// The schedule that has run without protecting a part.

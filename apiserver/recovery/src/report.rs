@@ -38,7 +38,7 @@ pub struct Gap {
     pub effect: Effect,
     /// The cause as a code.
     pub reason: GapReason,
-    /// One sentence that names the part.
+    /// One sentence.
     pub cause: String,
     /// The commands that close the gap, in order.
     pub commands: Vec<String>,

@@ -338,6 +338,21 @@ fn a_backup_lacks_what_is_newer() {
 }
 
 #[test]
+fn a_claim_may_have_data_as_soon_as_its_pod_has_a_node() {
+    let mut claim = Claim::default();
+    claim.meta_mut().namespace = "shop".into();
+    claim.meta_mut().name = "data".into();
+    claim.bind("b");
+    let mut world = World::new();
+    world.put(claim).has_gaps(&[]);
+
+    let mut pod = World::parse(Kind::Pod, "web", &format!("spec: {}", pod_spec("web:1", "emptyDir: {}")));
+    pod.meta_mut().expect("metadata").uid = "pod".into();
+    pod.as_pod_mut().expect("a pod").spec_mut().node_name = "b".into();
+    world.remove(Kind::Deployment).put(pod).has_gaps(&["Claim Loss NoBackup!"]);
+}
+
+#[test]
 fn replicas_need_the_datastore_or_a_cluster_backup() {
     let mut world = World::new();
     world.remove(Kind::ClusterBackupPlan).schedule(Kind::BackupPlan, "nas").backups(namespace_backup());

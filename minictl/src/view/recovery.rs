@@ -121,19 +121,21 @@ pub fn oldest_age(app: &AppRecovery, now: Time) -> String {
     copy.filter(|copy| copy.time.is_some()).map(|copy| freshness(copy, now)).unwrap_or_default()
 }
 
-/// The check of the app's least verified part.
+/// The last check of the part that has gone longest without one.
 fn oldest_check(app: &AppRecovery, now: Time) -> String {
-    let stored = app.parts.iter().filter_map(|part| part.copies.first()).filter(|copy| is_verifiable(copy));
-    let seconds = |time: Option<Time>| time.map(|time| time.seconds);
-    let Some(copy) = stored.min_by_key(|copy| (seconds(copy.verified_at), seconds(copy.sampled_at))) else {
-        return "-".to_owned();
-    };
+    let stored = app.parts.iter().filter(|part| part.copies.iter().all(is_verifiable));
+    let best = stored.filter_map(|part| part.copies.iter().max_by_key(|copy| check_times(copy)));
+    let Some(copy) = best.min_by_key(|copy| check_times(copy)) else { return "-".to_owned() };
 
     match (copy.verified_at, copy.sampled_at) {
         (Some(time), _) => ago(time, now),
         (None, Some(time)) => format!("in part, {}", ago(time, now)),
         (None, None) => "never".to_owned(),
     }
+}
+
+fn check_times(copy: &RecoveryCopy) -> [Option<i64>; 2] {
+    [copy.verified_at, copy.sampled_at].map(|time| time.map(|time| time.seconds))
 }
 
 fn is_verifiable(copy: &RecoveryCopy) -> bool {
@@ -265,7 +267,7 @@ pub fn next_steps(apps: &[AppRecovery], has_namespaces: bool, now: Time) -> Stri
     }
 
     for (title, is_advice) in [("Gaps:", false), ("Advice:", true)] {
-        let groups = grouped_gaps(apps, has_namespaces, is_advice);
+        let groups = grouped_gaps(apps, has_namespaces, |gap| (gap.effect() == Effect::Advice) == is_advice);
         if !groups.is_empty() {
             lines.extend([String::new(), title.to_owned()]);
         }
@@ -275,6 +277,13 @@ pub fn next_steps(apps: &[AppRecovery], has_namespaces: bool, now: Time) -> Stri
     escaped(&lines)
 }
 
+/// One sentence for each cause of the gaps that the user would not expect.
+pub fn unexpected_gaps(apps: &[AppRecovery]) -> Vec<String> {
+    let groups = grouped_gaps(apps, true, |gap| gap.is_unexpected);
+
+    groups.iter().flat_map(GapGroup::sentences).collect()
+}
+
 /// The gaps that the same commands close.
 struct GapGroup<'a> {
     commands: &'a [String],
@@ -282,18 +291,21 @@ struct GapGroup<'a> {
     causes: Vec<(&'a str, Vec<String>)>,
 }
 
-fn grouped_gaps(apps: &[AppRecovery], has_namespaces: bool, is_advice: bool) -> Vec<GapGroup<'_>> {
+fn grouped_gaps(
+    apps: &[AppRecovery],
+    has_namespaces: bool,
+    is_wanted: impl Fn(&RecoveryGap) -> bool,
+) -> Vec<GapGroup<'_>> {
     let mut groups: Vec<GapGroup<'_>> = Vec::new();
     for app in apps {
         let label = if has_namespaces { format!("{} in {}", name(app), namespace(app)) } else { name(app) };
 
-        for gap in gaps(app).filter(|gap| (gap.effect() == Effect::Advice) == is_advice) {
-            match groups.iter_mut().find(|group| group.commands == gap.commands) {
-                Some(group) => group.add(&gap.cause, &label),
-                None => {
-                    groups.push(GapGroup { commands: &gap.commands, causes: vec![(&gap.cause, vec![label.clone()])] })
-                }
+        for gap in gaps(app).filter(|gap| is_wanted(gap)) {
+            let position = groups.iter().position(|group| group.commands == gap.commands).unwrap_or(groups.len());
+            if position == groups.len() {
+                groups.push(GapGroup { commands: &gap.commands, causes: Vec::new() });
             }
+            groups[position].add(&gap.cause, &label);
         }
     }
 
@@ -303,19 +315,22 @@ fn grouped_gaps(apps: &[AppRecovery], has_namespaces: bool, is_advice: bool) -> 
 impl<'a> GapGroup<'a> {
     fn add(&mut self, cause: &'a str, app: &str) {
         match self.causes.iter_mut().find(|(known, _)| *known == cause) {
+            Some((_, apps)) if apps.last().is_some_and(|last| last == app) => {}
             Some((_, apps)) => apps.push(app.to_owned()),
             None => self.causes.push((cause, vec![app.to_owned()])),
         }
     }
 
+    fn sentences(&self) -> impl Iterator<Item = String> {
+        self.causes.iter().map(|(cause, apps)| match apps.len() {
+            1 => format!("{}: {cause}", apps[0]),
+            count => format!("{} and {} more: {cause}", apps[0], count - 1),
+        })
+    }
+
     fn lines(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        for (cause, apps) in self.causes.iter().take(MAX_CAUSES) {
-            lines.push(match apps.len() {
-                1 => format!("  {}: {cause}", apps[0]),
-                count => format!("  {} and {} more: {cause}", apps[0], count - 1),
-            });
-        }
+        let mut lines: Vec<String> =
+            self.sentences().take(MAX_CAUSES).map(|sentence| format!("  {sentence}")).collect();
         if self.causes.len() > MAX_CAUSES {
             lines.push(format!("  and {} more", self.causes.len() - MAX_CAUSES));
         }
@@ -327,4 +342,69 @@ impl<'a> GapGroup<'a> {
 
 fn escaped(lines: &[String]) -> String {
     lines.iter().map(|line| format!("{}\n", text::line(line))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::ProblemSubject;
+
+    use super::*;
+
+    const NOW: i64 = 100_000;
+
+    fn backup(age_s: i64, verified_age_s: Option<i64>) -> RecoveryCopy {
+        RecoveryCopy {
+            kind: CopyKind::Backup.into(),
+            time: Some(Time::from_unix(NOW - age_s, 0)),
+            verified_at: verified_age_s.map(|age_s| Time::from_unix(NOW - age_s, 0)),
+            ..RecoveryCopy::default()
+        }
+    }
+
+    fn claim(copies: Vec<RecoveryCopy>, effect: Option<Effect>) -> RecoveryPart {
+        let gap = effect.map(|effect| RecoveryGap {
+            effect: effect.into(),
+            cause: "a \x1b cause".into(),
+            commands: vec!["fix".into()],
+            ..RecoveryGap::default()
+        });
+
+        RecoveryPart { kind: PartKind::Claim.into(), copies, gaps: Vec::from_iter(gap), ..RecoveryPart::default() }
+    }
+
+    fn app(parts: Vec<RecoveryPart>) -> AppRecovery {
+        let subject = ProblemSubject { kind: "Pod".into(), namespace: "shop".into(), name: "a".into() };
+
+        AppRecovery { app: Some(subject), members: Vec::new(), parts }
+    }
+
+    #[test]
+    fn a_row_shows_the_weakest_part() {
+        let good = || claim(vec![backup(60, Some(30))], None);
+
+        for (other, want) in [
+            (claim(vec![backup(36_000, Some(5))], Some(Effect::Advice)), "yes backup, 10h old - - 30s ago"),
+            (claim(vec![backup(1, None), backup(90, Some(50))], None), "yes backup, 60s old - - 50s ago"),
+            (claim(vec![backup(-900, None)], None), "yes backup, 60s old - - never"),
+            (claim(Vec::new(), None), "yes backup, 60s old - - 30s ago"),
+            (claim(Vec::new(), Some(Effect::Unspecified)), "unknown unknown - - 30s ago"),
+            (claim(Vec::new(), Some(Effect::Loss)), "no no copy - - 30s ago"),
+        ] {
+            let row = table(&[app(vec![good(), other])], false, Time::from_unix(NOW, 0)).render(false);
+            assert_eq!(Vec::from_iter(row.split_whitespace().skip(1)).join(" "), want);
+        }
+    }
+
+    #[test]
+    fn a_command_is_printed_once_for_all_its_gaps() {
+        let lost = app(vec![claim(Vec::new(), Some(Effect::Loss))]);
+        let other = AppRecovery { app: None, parts: vec![lost.parts[0].clone(); 2], members: Vec::new() };
+        let steps = next_steps(&[lost, other], true, Time::default());
+
+        assert!(
+            steps.starts_with("\nGaps:\n  pod/a in shop and 1 more: a ") && steps.ends_with(" cause\n    fix\n"),
+            "{steps}"
+        );
+        assert!(!steps.contains('\x1b'));
+    }
 }

@@ -2,7 +2,7 @@
 //! as a failed backup, are detected by the API server.
 
 use minipod_proto::data_kinds::{BackupPlan, PLAN_KINDS};
-use minipod_proto::v1::{AppRecovery, Object, Time};
+use minipod_proto::v1::{Object, Time};
 use minipod_proto::{Kind, Resource};
 
 use crate::check::cluster_state::ClusterState;
@@ -25,21 +25,9 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
         out.warnings.extend(size);
     }
 
-    out.warnings.extend(cluster_state.recovery.iter().filter_map(unexpected_gaps));
-    out.notes.extend(
-        recovery::losses(&cluster_state.recovery).map(|losses| format!("{losses}. See: minictl backup status -A")),
-    );
-}
-
-/// The warning for an app that its backups protect less well than its owner may think.
-fn unexpected_gaps(app: &AppRecovery) -> Option<String> {
-    let causes: Vec<&str> = recovery::gaps(app).filter(|gap| gap.is_unexpected).map(|gap| gap.cause.as_str()).collect();
-    let name = recovery::name(app);
-    let namespace = recovery::namespace(app);
-
-    (!causes.is_empty()).then(|| {
-        format!("{name} in {namespace}: {}. See: minictl backup status {name} -n {namespace}", causes.join("; "))
-    })
+    let with_command = |sentence| format!("{sentence}. See: minictl backup status -A");
+    out.warnings.extend(recovery::unexpected_gaps(&cluster_state.recovery).into_iter().map(with_command));
+    out.notes.extend(recovery::losses(&cluster_state.recovery).map(with_command));
 }
 
 fn of_plan(plan: &BackupPlan, cluster_state: &ClusterState) -> Option<String> {
@@ -59,7 +47,9 @@ fn of_plan(plan: &BackupPlan, cluster_state: &ClusterState) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use minipod_proto::manifest;
-    use minipod_proto::v1::{Problem, ProblemList, ProblemSubject, RecoveryGap, RecoveryPart, recovery_gap::Effect};
+    use minipod_proto::v1::{
+        AppRecovery, Problem, ProblemList, ProblemSubject, RecoveryGap, RecoveryPart, recovery_gap::Effect,
+    };
 
     use super::*;
 
@@ -122,7 +112,7 @@ mod tests {
 
         let mut out = Evaluation::default();
         evaluate(&cluster_state, &mut out);
-        assert_eq!(out.warnings, ["pod/b in shop: it is lost. See: minictl backup status pod/b -n shop"]);
+        assert_eq!(out.warnings, ["pod/b in shop: it is lost. See: minictl backup status -A"]);
         assert_eq!(out.notes, ["2 of 2 apps would not survive the loss of a machine. See: minictl backup status -A"]);
     }
 }
