@@ -50,8 +50,8 @@ impl Layout {
     }
 
     /// Pins a layer, and records it in `reused` if the pull need not fetch it. That is the case if the layer is on the
-    /// node, is not damaged, and the pulling pod may use it in an image of `repository`. Returns whether the layer is reused. A pinned
-    /// layer stays until this value is dropped, even if all images that have the layer are removed.
+    /// node, is not damaged, and the pulling pod may use it in an image of `repository`. Returns whether the layer is
+    /// reused. A pinned layer stays until this value is dropped, even if all images that have the layer are removed.
     pub(super) fn reuse_layer(
         &mut self,
         layer: &Digest,

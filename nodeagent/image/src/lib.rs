@@ -37,9 +37,9 @@
 //!
 //! The store keeps one JSON record per image in `<data-dir>/images`. It keeps each layer once, unpacked, in
 //! `<data-dir>/layers/<diff id>/fs`, ready to be a lower directory of an overlayfs mount, with its checksums beside
-//! it. If there are cluster images, their table is in `<data-dir>/images/cluster-table`. A *replica holder*, a node that serves such an image to the
-//! others, also has the original blobs in `<data-dir>/images/blobs`, because a tar rebuilt from an unpacked layer has a
-//! different digest.
+//! it. If there are cluster images, their table is in `<data-dir>/images/cluster-table`. A *replica holder*, a node
+//! that serves such an image to the others, also has the original blobs in `<data-dir>/images/blobs`, because a tar
+//! rebuilt from an unpacked layer has a different digest.
 //!
 //! Terms of the OCI image specification: a *manifest* lists an image's *config* and its *layers*; an *index* lists
 //! manifests, one for each platform. All of these are stored and sent as *blobs*, named by their digest. A layer's

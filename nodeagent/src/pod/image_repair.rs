@@ -2,29 +2,19 @@
 //! layer), a blob of a cluster image on this or another node, or the registry. `image::integrity` does the comparing.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_component_base::lock;
 use minipod_proto::references::Reference as Source;
 use minipod_scrub::{Area, Pass, ScrubError, ScrubTarget};
-use tokio::sync::Notify;
 
 use super::host::PodHost;
 use super::images::Images;
 use crate::clock::boot_ms;
 use crate::image::pull::PullError;
-use crate::image::{Digest, ImageError, ImageRecord, Keyring, LayerHealth, SuspectLayers, Suspicion, secrets};
+use crate::image::{Digest, ImageError, ImageRecord, Keyring, LayerHealth, Suspicion, secrets};
 use crate::report::chain;
-
-/// The state of the checks and repairs.
-#[derive(Debug, Default)]
-pub struct ImageRepairs {
-    suspects: Mutex<SuspectLayers>,
-    has_new_suspect: Notify,
-    /// Many pods may wait for the same repair, and each repair needs disk space for a whole layer.
-    one_at_a_time: tokio::sync::Mutex<()>,
-}
 
 /// What a layer without checksums from its blob is compared with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,22 +3,21 @@
 
 use std::collections::HashSet;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use minipod_fs::FileError;
 use minipod_proto::images::key;
 use minipod_proto::v1::EventReport;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tonic::transport::Channel;
 
-use super::image_repair::ImageRepairs;
 use super::state::{PodStates, STATE_TIMEOUT};
 use crate::api::image_blobs::BlobClient;
 use crate::image::cluster::ClusterImageStore;
 use crate::image::gc::GcCandidate;
 use crate::image::pull::Puller;
-use crate::image::{Digest, ImageError, ImageRecord, ImageStore};
+use crate::image::{Digest, ImageError, ImageRecord, ImageStore, SuspectLayers};
 use crate::node::local::LocalNode;
 use crate::node::pressure::thresholds::Threshold;
 
@@ -32,6 +31,15 @@ pub enum RemovalCause {
     Collection,
     /// A user's request.
     User,
+}
+
+/// The state of the checks and repairs in `image_repair.rs`.
+#[derive(Debug, Default)]
+pub struct ImageRepairs {
+    pub(super) suspects: Mutex<SuspectLayers>,
+    pub(super) has_new_suspect: Notify,
+    /// Many pods may wait for the same repair, and each repair needs disk space for a whole layer.
+    pub(super) one_at_a_time: tokio::sync::Mutex<()>,
 }
 
 /// The images of this node.

@@ -57,7 +57,8 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
     }
 }
 
-/// Unpacks a version at the end of a load. Loading the same image again is how users repair it, so that reads its layers.
+/// Unpacks a version at the end of a load. Loading the same image again is how users repair it, so that reads its
+/// layers.
 async fn provide(images: &Images, wanted: &NamedVersion) -> Result<Arc<ImageRecord>, ImageError> {
     let was_present = images.store.get(&wanted.version.id).is_some();
     let record = images.cluster.provide(wanted, &images.blob_client).await?;

@@ -1,6 +1,6 @@
-//! Computes the *fingerprint* of each entry of an unpacked layer: a 64-bit hash of its path, type, mode, owner, extended
-//! attributes and content. A directory's content is the set of its names, so a missing file changes its parent's
-//! fingerprint. Times are left out.
+//! Computes the *fingerprint* of each entry of an unpacked layer: a 64-bit hash of its path, type, mode, owner,
+//! extended attributes and content. A directory's content is the set of its names, so a missing file changes its
+//! parent's fingerprint. Times are left out.
 //!
 //! File content is summed with CRC-32. It only has to reveal accidents, and costs little beside decompression.
 

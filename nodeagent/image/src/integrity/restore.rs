@@ -1,7 +1,7 @@
 //! Makes a damaged layer equal to a freshly unpacked copy, while containers use it.
 //!
-//! A container's overlay mount holds on to the inodes that it has seen. So the repair keeps every inode that it can, and
-//! overwrites a damaged file where it is: running containers then read the good content too. Intact files are not
+//! A container's overlay mount holds on to the inodes that it has seen. So the repair keeps every inode that it can,
+//! and overwrites a damaged file where it is: running containers then read the good content too. Intact files are not
 //! written. An interrupted repair leaves the layer damaged, and the next one completes it.
 
 use std::fs::File;
@@ -16,8 +16,8 @@ use super::checksums::Checksums;
 use super::fingerprint::{ContentChecksums, Fingerprinter, full_path};
 use crate::tree::{Dir, EntryKind, copy_meta, file_type, is_blocked, join};
 
-/// Restores `fs` in the directory `layer` from the one in `good`, which has these checksums. Returns the first entry that
-/// differed. The caller flushes the file system.
+/// Restores `fs` in the directory `layer` from the one in `good`, which has these checksums. Returns the first entry
+/// that differed. The caller flushes the file system.
 pub(crate) fn restore(layer: &Path, good: &Path, checksums: &Checksums) -> Result<Option<PathBuf>, FileError> {
     let top = layer.join("fs");
     let good_top = good.join("fs");

@@ -306,8 +306,9 @@ impl ImageStore {
         Ok((unpacked.diff, unpacked.bytes))
     }
 
-    /// Whether a layer that is on the node must be compared with its blob. A user who loads an archive again may want just
-    /// that, and the blob is at hand only now, so such a load reads the layer. Pods do not wait for that in a pull.
+    /// Whether a layer that is on the node must be compared with its blob. A user who loads an archive again may want
+    /// just that, and the blob is at hand only now, so such a load reads the layer. Pods do not wait for that in a
+    /// pull.
     fn needs_repair(&self, load: &Load<'_, '_>, diff: &Digest) -> bool {
         if load.usable_layers.contains(diff) {
             return false;
