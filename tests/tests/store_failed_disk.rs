@@ -51,7 +51,10 @@ fn start_as_service(server: &mut Server, runtime_dir: &Path) {
 fn until_printed(server: &Server, arguments: &[&str], expected: &str) {
     until(expected, || {
         let output = server.minictl(arguments);
+
+        // Some commands wrap their text.
         let printed = text(&output.stdout) + &text(&output.stderr);
+        let printed = Vec::from_iter(printed.split_whitespace()).join(" ");
         if printed.contains(expected) { Ok(()) } else { Err(format!("{printed}; {}", server.log())) }
     });
 }
@@ -105,27 +108,51 @@ async fn the_only_server_alerts_once_and_can_still_be_saved() {
 mod long {
     use super::*;
 
-    #[test]
-    fn the_other_servers_name_the_failed_disk() {
-        let root = temporary();
-        let names = ["a", "b", "c"];
-        let peers = names.map(|name| format!("{name}=http://127.0.0.1:{}", free_port())).join(",");
-        let mut servers = names.map(|name| Server::new(&root, name));
-        let disk = ServerDisk::new(&servers[2]);
+    const NAMES: [&str; 3] = ["a", "b", "c"];
 
-        for (server, name) in servers.iter_mut().zip(names) {
-            let dir = format!("--data-dir={}", server.dir.display());
-            let member = [format!("--peers={peers}"), format!("--name={name}")];
-            server.spawn(&["--store=embedded", "--problem-haste=100", &dir, &member[0], &member[1]]);
-        }
+    fn peer_list() -> String {
+        NAMES.map(|name| format!("{name}=http://127.0.0.1:{}", free_port())).join(",")
+    }
+
+    fn spawn_member(server: &mut Server, name: &str, peers: &str) {
+        let flags =
+            [format!("--data-dir={}", server.dir.display()), format!("--peers={peers}"), format!("--name={name}")];
+        let mark = format!("--data-mark={}", server.dir.with_extension("mark").display());
+
+        server.spawn(&["--store=embedded", "--problem-haste=100", &flags[0], &flags[1], &flags[2], &mark]);
+    }
+
+    #[test]
+    fn the_other_servers_name_the_failed_disk_and_replace_its_damaged_log() {
+        let root = temporary();
+        let peers = peer_list();
+        let mut servers = NAMES.map(|name| Server::new(&root, name));
+        let disk = ServerDisk::new(&servers[2]);
+        servers.iter_mut().zip(NAMES).for_each(|(server, name)| spawn_member(server, name, &peers));
         servers.iter().for_each(Server::await_health);
-        let [a, _, c] = &servers;
+        let [a, _, c] = &mut servers;
 
         disk.disk.make_read_only();
-        until_printed(a, &["create", "configmap", "later"], "later");
+        until_printed(a, &["create", "configmap", "later"], "configmap/later created");
         until_printed(a, &["problems"], CAUSE);
         until_printed(a, &["store", "status"], CAUSE);
-
         assert!(c.refused(&["get", "configmap", "later"]).contains(CAUSE), "its data is outdated");
+        assert!(a.refused(&["store", "member", "remove", "b"]).contains("would lose its quorum"));
+
+        // The repair of the file system has emptied the log.
+        c.stop();
+        disk.disk.reboot();
+        fs::write(c.dir.join("wal/0000000000000001.wal"), "").expect("emptied");
+        spawn_member(c, "c", &peers);
+        let command = until("the advice", || {
+            let log = c.log();
+            let command = log.split('`').find(|part| part.starts_with("mkdir") && log.contains("this server again"));
+            command.map(str::to_owned).ok_or_else(|| log.clone())
+        });
+
+        c.process = None;
+        assert!(Command::new("sh").args(["-c", &command]).status().expect("a shell").success(), "{command}");
+        spawn_member(c, "c", &peers);
+        until_printed(c, &["get", "configmaps"], "later");
     }
 }

@@ -242,7 +242,8 @@ impl MemberAdmission {
     }
 
     fn serve(&self, listener: TcpListener) {
-        let status = Routes::new(StorePeersServer::new(PeersApi(self.status.clone())));
+        let api = PeersApi { member: self.status.clone(), replica: self.replica.clone() };
+        let status = Routes::new(StorePeersServer::new(api));
         tokio::spawn(self.server.clone().serve(listener, status));
         tokio::spawn(save_peer_urls(self.replica.clone(), self.settings.dir.clone()));
     }

@@ -10,8 +10,9 @@ use minipod_proto::v1::{
     store_peers_client::StorePeersClient, store_peers_server::StorePeers,
 };
 use minipod_store::{
+    machine::Replicator as _,
     remote::{MemberClient, MemberInfo, MemberStatus},
-    replica::run::with_causes,
+    replica::run::{Replica, with_causes},
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
@@ -99,7 +100,12 @@ pub(crate) fn with_machine_addresses(status: MemberStatus) -> StoreMemberStatus 
 }
 
 /// Responds to other API servers with the status and the hash of the member in this process.
-pub struct PeersApi(pub MemberClient);
+pub struct PeersApi {
+    /// A client of that member.
+    pub member: MemberClient,
+    /// Its replica.
+    pub replica: Replica,
+}
 
 grpc_service! {
     impl StorePeers for PeersApi {
@@ -110,7 +116,12 @@ grpc_service! {
 
 impl PeersApi {
     async fn status(&self, _: Request<StorePeerStatusRequest>) -> Result<Response<StoreMember>, Status> {
-        let member_status = self.0.status().await.map_err(|error| Status::unavailable(with_causes(&error)))?;
+        // A member that responds counts for the quorum, and is not replaced by `minictl join`.
+        if let Some(failure) = self.replica.disk_failure() {
+            return Err(Status::unavailable(failure));
+        }
+
+        let member_status = self.member.status().await.map_err(|error| Status::unavailable(with_causes(&error)))?;
         let id = member_status.member_id;
         Ok(Response::new(StoreMember {
             id,
@@ -120,6 +131,9 @@ impl PeersApi {
     }
 
     async fn hash(&self, request: Request<InspectMembersRequest>) -> Result<Response<MemberHash>, Status> {
-        hash_of(&self.0, request.into_inner().revision).await.map(Response::new).map_err(Status::failed_precondition)
+        hash_of(&self.member, request.into_inner().revision)
+            .await
+            .map(Response::new)
+            .map_err(Status::failed_precondition)
     }
 }

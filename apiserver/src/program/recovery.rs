@@ -6,8 +6,13 @@ use std::{
 };
 
 use minipod_apiserver_members::joining::{MemberRecord, MembershipError, has_log, saved_peer_urls};
+use minipod_component_base::clock::wall_ms;
 use minipod_identity::rbac::shell_quote;
-use minipod_store::{admin, replica::run::with_causes, service::StoreError};
+use minipod_store::{
+    admin,
+    replica::{run::with_causes, snapshot_dir, wal_dir},
+    service::StoreError,
+};
 
 use crate::{
     serve::{Replica, StartError, StoreBackend},
@@ -45,6 +50,7 @@ enum Launcher {
 pub(super) struct Recovery<'a> {
     store: &'a StoreBackend,
     launcher: Launcher,
+    data_mark: Option<&'a Path>,
     /// `None` if the server has joined an unknown number of other members.
     other_members: Option<usize>,
     snapshot: Option<PathBuf>,
@@ -53,7 +59,7 @@ pub(super) struct Recovery<'a> {
 impl<'a> Recovery<'a> {
     /// Reads the data directory, and verifies the snapshots. The intact part of the data directory becomes a snapshot
     /// too, if it is newer.
-    pub fn examine(store: &'a StoreBackend, snapshot_dir: PathBuf, data_mark: Option<&Path>) -> Self {
+    pub fn examine(store: &'a StoreBackend, saved_dir: PathBuf, data_mark: Option<&'a Path>) -> Self {
         let other_members = match store {
             StoreBackend::Replica(replica) => Some(replica.members.len().saturating_sub(1)),
             StoreBackend::Embedded(dir) if matches!(MemberRecord::read(dir), Ok(None)) => Some(0),
@@ -66,11 +72,11 @@ impl<'a> Recovery<'a> {
             Launcher::Other
         };
 
-        let (saved, saved_revision) = SnapshotDir(snapshot_dir).newest_valid().unzip();
+        let (saved, saved_revision) = SnapshotDir(saved_dir).newest_valid().unzip();
         let salvaged =
             if other_members == Some(0) { salvage(store, saved_revision.unwrap_or(EMPTY_REVISION)) } else { None };
 
-        Recovery { store, launcher, other_members, snapshot: salvaged.or(saved) }
+        Recovery { store, launcher, data_mark, other_members, snapshot: salvaged.or(saved) }
     }
 
     pub fn has_snapshot(&self) -> bool {
@@ -107,7 +113,9 @@ impl<'a> Recovery<'a> {
         }
 
         let steps = match (self.store, self.launcher) {
-            (StoreBackend::Replica(_), _) => "Move --data-dir and any --data-mark away, and start this server again",
+            (StoreBackend::Replica(replica), _) => {
+                &format!("Run `{}`, and start this server again", self.set_aside_command(&replica.dir))
+            }
             (_, Launcher::Service { .. }) => {
                 "Run `minictl token create --for=apiserver` on one of them, and `minictl join TOKEN` here"
             }
@@ -117,6 +125,15 @@ impl<'a> Recovery<'a> {
             }
         };
         format!("The other API servers have the data, so do not restore this one alone. {steps}.")
+    }
+
+    /// A member of a static list fetches the data by itself once its directory has none.
+    fn set_aside_command(&self, dir: &Path) -> String {
+        let former = quote_path(&dir.join(format!("former-{}", wall_ms())));
+        let moved = [wal_dir(dir), snapshot_dir(dir)].map(|part| quote_path(&part)).join(" ");
+        let unmark = self.data_mark.map(|mark| format!(" && rm -f {}", quote_path(mark))).unwrap_or_default();
+
+        format!("mkdir -m 700 {former} && mv {moved} {former}{unmark}")
     }
 
     fn restore_command(&self, snapshot: &Path) -> String {
@@ -179,7 +196,9 @@ mod tests {
             (service, None, "`minictl join TOKEN` here"),
             (Launcher::Other, Some(2), "a new --join token"),
         ] {
-            let advice = Recovery { store: &store, launcher, other_members, snapshot: Some("/a b.db".into()) }.advice();
+            let advice =
+                Recovery { store: &store, launcher, data_mark: None, other_members, snapshot: Some("/a b.db".into()) }
+                    .advice();
 
             assert!(advice.contains(expected), "{advice}");
             assert_eq!(advice.contains("\n  minictl"), other_members == Some(0), "{advice}");

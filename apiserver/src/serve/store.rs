@@ -218,11 +218,12 @@ async fn open_replica(
     let listener = listener.map_err(|source| StartError::Listen { address: replica.listen, source })?;
     let mut store = open_embedded(options, config, metrics).await?;
     let relays = RelayApi::new(Arc::clone(tunnels), dialer.pki.clone());
+    let status = PeersApi { member: own_member(&store).await?, replica: store.replica().clone() };
     let services = Routes::new(RelaysServer::new(relays.clone()))
         .add_service(RoutingPeersServer::new(relays.clone()))
         .add_service(KeyPeersServer::new(relays))
         .add_service(ScrubPeersServer::new(ScrubPeersApi(Arc::clone(scrubber))))
-        .add_service(StorePeersServer::new(PeersApi(own_member(&store).await?)));
+        .add_service(StorePeersServer::new(status));
     store.serve_peers_with(listener, services);
     Ok(store)
 }

@@ -3,7 +3,6 @@
 use minipod_apiserver_members::compat;
 use minipod_apiserver_problems::data::{OngoingFailure, StoreMemberFacts};
 use minipod_proto::v1::{StoreMember, Time};
-use minipod_store::etcd_error::EtcdError;
 
 /// The state of all members; empty if all are healthy. `before` is the previous result.
 pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Time) -> Vec<StoreMemberFacts> {
@@ -18,10 +17,7 @@ pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Ti
         let asked = if is_asked { member } else { nameless.next().unwrap_or(member) };
         let name = if asked.name.is_empty() { format!("{:x}", member.id) } else { asked.name.clone() };
         let reason = match &asked.status {
-            Some(status) if status.leader_id == 0 => {
-                own_failure(&status.problems).or_else(|| has_leader.then(|| "it knows no leader".to_owned()))
-            }
-            Some(_) => None,
+            Some(status) => (has_leader && status.leader_id == 0).then(|| "it knows no leader".to_owned()),
             None => Some(asked.problem.clone()).filter(|problem| !problem.is_empty() && !compat::is_old_version(asked)),
         };
 
@@ -36,11 +32,6 @@ pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Ti
     if all.iter().all(|member| member.absence.is_none()) { Vec::new() } else { all }
 }
 
-/// What a member reports instead of a missing leader, such as a failed disk.
-fn own_failure(problems: &[String]) -> Option<String> {
-    problems.iter().find(|problem| **problem != EtcdError::NoLeader.to_string()).cloned()
-}
-
 #[cfg(test)]
 mod tests {
     use minipod_proto::v1::StoreMemberStatus;
@@ -52,19 +43,12 @@ mod tests {
         StoreMember { id, name: name.into(), status, problem: problem.into(), ..StoreMember::default() }
     }
 
-    fn reporting(problem: &str) -> StoreMember {
-        let status = StoreMemberStatus { problems: vec![problem.to_owned()], ..StoreMemberStatus::default() };
-        StoreMember { status: Some(status), ..member(2, "b", None, "") }
-    }
-
     #[test]
     fn only_an_unreachable_or_partitioned_member_is_unavailable() {
         let leader = || member(1, "a", Some(1), "");
         let not_asked = || member(2, "b", None, "");
         for (report, want) in [
             (vec![leader(), member(2, "b", Some(1), "")], ""),
-            (vec![leader(), reporting("disk failed")], "a; b: disk failed since 5"),
-            (vec![leader(), reporting("etcdserver: no leader")], "a; b: it knows no leader since 5"),
             (vec![leader(), not_asked(), member(3, "c", None, compat::OLD_VERSION_PROBLEM)], ""),
             (vec![leader(), member(2, "b", None, "no response")], "a; b: no response since 5"),
             (vec![leader(), member(2, "", Some(0), "")], "a; 2: it knows no leader since 5"),
