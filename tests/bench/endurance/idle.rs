@@ -20,8 +20,8 @@ use crate::print_measurement;
 
 const MACHINES: [&str; 2] = ["server", "worker"];
 const PODS: usize = 10;
-/// Covers the first standby copy's btrfs commits, and the first scrubs after the start.
-const SETTLE_TIME: Duration = Duration::from_secs(90);
+/// The first snapshot and scrubs come a minute after the start, and btrfs and ext4 each delay writes by 30 seconds.
+const SETTLE_TIME: Duration = Duration::from_secs(180);
 const DAY: Duration = Duration::from_hours(24);
 /// The default schedule makes at most this many, once the cluster is a few hours old.
 const SNAPSHOTS_PER_DAY: f64 = 24.0;
