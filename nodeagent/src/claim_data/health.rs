@@ -25,6 +25,11 @@ use crate::volumes::disk::BtrfsDisk;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long `minictl scrub` waits for a damaged standby copy to be replaced. That begins within ten seconds.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A scheduled pass leaves out a younger disk, which is still being filled.
+const MIN_AGE: Duration = Duration::from_mins(1);
+/// The frequent passes that follow damage leave out the disks that were intact within this time. Besides its reads,
+/// each scrub makes btrfs write a few hundred kilobytes.
+const RECENT_SECONDS: i64 = 86_400;
 /// The name of a volume's file becomes part of the record of its PersistentVolumeClaim.
 const MAX_NAME_CHARS: usize = 150;
 
@@ -245,14 +250,20 @@ impl ScrubTarget for DiskMonitor {
 
     fn scrub(&self, pass: &Pass) -> Result<(), ScrubError> {
         let disks = self.list();
+        let is_user_waiting = || pass.rate_limit().is_none();
+        let follows_damage = disks.iter().any(|monitored| monitored.damage().is_some());
+
         let mut outcome = Ok(());
         for monitored in &disks {
+            if !is_user_waiting() && (monitored.is_new() || (follows_damage && monitored.was_intact_recently())) {
+                continue;
+            }
+
             let _turn = lock(&monitored.turn);
             outcome = outcome.and(self.verify(monitored, pass).map(drop));
         }
 
-        let is_user_waiting = pass.rate_limit().is_none();
-        if is_user_waiting {
+        if is_user_waiting() {
             self.wait_for_replacements(&disks);
         }
 
@@ -282,6 +293,18 @@ impl MonitoredDisk {
             Some(LastResult::Damaged(damage)) => Some(damage.clone()),
             _ => state.replaced_damage.clone(),
         }
+    }
+
+    fn is_new(&self) -> bool {
+        let created = self.disk.file().metadata().and_then(|metadata| metadata.created());
+
+        created.is_ok_and(|created| minipod_clock::now().duration_since(created).is_ok_and(|age| age < MIN_AGE))
+    }
+
+    fn was_intact_recently(&self) -> bool {
+        let Some(LastResult::Intact(time)) = lock(&self.state).last_result else { return false };
+
+        (0..RECENT_SECONDS).contains(&(Time::from(minipod_clock::now()).seconds - time.seconds))
     }
 
     /// Returns `None` if `stop` is set first.
