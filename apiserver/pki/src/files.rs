@@ -98,6 +98,11 @@ fn is_other_certificate(content: &[u8], known: &str) -> bool {
 /// What to do about a damaged file that a flag names. `name` is the shared file that it stands for.
 #[must_use]
 pub fn provided_file_remedy(name: &str, path: &Path) -> String {
+    // `minictl up` keeps second copies of the files that it passes by flag.
+    if ProtectedFile::new(path).read_copy().is_some() {
+        return format!("restore it from its second copy: `tail -n +2 {0}.copy > {0}`", path.display());
+    }
+
     format!(
         "restore it from your backup. If an API server still runs with the key, save it before a restart: `minictl \
          store snapshot keys.db && jq -j '.\"{name}\"' keys.db.keys > {}`",

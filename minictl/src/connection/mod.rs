@@ -17,6 +17,7 @@ use minipod_component_base::trace;
 use minipod_identity::credentials::Secret;
 use minipod_identity::{Certificate, user::MASTERS};
 use minipod_proto::{Kind, v1::Object};
+use minipod_scrub::protected::ProtectedFile;
 
 use crate::console::print_stderr;
 use crate::error::CliError;
@@ -254,8 +255,19 @@ impl Connection {
 impl KubeconfigContext {
     /// `token` overrides the credentials in the file.
     fn read(&self, token: Option<&str>) -> Result<ResolvedContext, CliError> {
-        let file = Kubeconfig::read(&self.path).map_err(unusable)?;
-        file.resolve(self.context.as_deref(), &self.path, token).map_err(unusable)
+        Kubeconfig::read(&self.path).and_then(|file| file.resolve(self.context.as_deref(), &self.path, token)).map_err(
+            |error| match self.repair_hint() {
+                Some(hint) => CliError::usage(error.to_string(), hint),
+                None => unusable(error),
+            },
+        )
+    }
+
+    /// How to repair the file, if it differs from an intact second copy.
+    fn repair_hint(&self) -> Option<String> {
+        let copy = ProtectedFile::new(&self.path).read_copy()?;
+        let is_damaged = std::fs::read(&self.path).is_ok_and(|content| content != copy);
+        is_damaged.then(|| format!("restore it from its second copy: tail -n +2 {0}.copy > {0}", self.path.display()))
     }
 }
 

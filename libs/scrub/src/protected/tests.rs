@@ -105,7 +105,8 @@ fn an_edit_counts_if_it_is_allowed_valid_and_unlike_damage() {
         let (winner, loser) = if counts { (edit, RANGE) } else { (RANGE, edit) };
         assert_eq!(file.read().unwrap(), winner);
         assert_eq!(file.read_copy().unwrap(), winner);
-        assert_eq!(fs::read(file.beside(REPLACED)).ok().as_deref(), is_editable.then_some(loser));
+        let kept = (is_editable && !deletes_copy).then_some(loser);
+        assert_eq!(fs::read(file.beside(REPLACED)).ok().as_deref(), kept);
         assert_eq!(scrub(&dir).is_empty(), counts);
     }
 }
