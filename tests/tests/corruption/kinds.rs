@@ -5,8 +5,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Directories whose content belongs to apps, by the end of their pattern. The patterns are those of [`pattern_of`].
-const OF_APPS: &[&str] = &["node/claims/*", "/upper", "/work", "/volumes"];
+/// Directories whose content apps may change, by the end of their pattern. The patterns are those of [`pattern_of`].
+const OF_APPS: &[&str] = &["node/claims/*", "/upper", "/work", "/volumes", "/pods/*/etc"];
 /// The files below this pattern are the content of an image. They are all of one kind.
 const LAYER_CONTENT: &str = "node/layers/*/fs";
 
@@ -30,6 +30,9 @@ pub fn walk(dir: &Path, pattern: &str, files: &mut FilesByKind) {
         let Ok(metadata) = entry.metadata() else { continue };
         let name = if pattern.starts_with(LAYER_CONTENT) {
             format!("{LAYER_CONTENT}/**")
+        } else if pattern.ends_with("/data") {
+            // A backup repository groups its packs by the first byte of their ids.
+            format!("{pattern}/*")
         } else {
             format!("{pattern}/{}", pattern_of(&entry.file_name().to_string_lossy()))
         };
@@ -47,10 +50,13 @@ pub fn walk(dir: &Path, pattern: &str, files: &mut FilesByKind) {
 
 /// Replaces each dot-separated piece of a name that contains an id or a number.
 fn pattern_of(name: &str) -> String {
-    let is_hex = |piece: &str| piece.len() == 2 && piece.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let has_digit = |piece: &str| piece.bytes().any(|byte| byte.is_ascii_digit());
-    let pieces = name.split('.').map(|piece| if has_digit(piece) || is_hex(piece) { "*" } else { piece });
+    let pieces = name.split('.').map(|piece| if is_id_or_number(piece) { "*" } else { piece });
     pieces.collect::<Vec<_>>().join(".")
+}
+
+fn is_id_or_number(piece: &str) -> bool {
+    let digits = piece.bytes().filter(u8::is_ascii_digit).count();
+    digits >= 3 || (digits > 0 && digits == piece.len())
 }
 
 fn part_of(name: &str) -> String {

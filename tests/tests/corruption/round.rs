@@ -55,6 +55,7 @@ impl Round {
         let mut findings = Vec::new();
         if self.moment == Moment::Running {
             findings = scrub_and_follow_remedies(cluster, &damaged_files).await;
+            cluster.assert_intact().await;
             cluster.power_off();
         }
 

@@ -11,7 +11,7 @@ use minipod_proto::Resource;
 use minipod_proto::v1::scrub_request::{Action, Daemon};
 use minipod_proto::v1::{DiskDamage, Node};
 use minipod_tests::alarm_receiver::AlertReceiver;
-use minipod_tests::cluster::{Cluster, image};
+use minipod_tests::cluster::{Cluster, image, pod};
 use minipod_tests::databases::now_ms;
 use minipod_tests::standby_disks::disk_file;
 use minipod_tests::wait;
@@ -19,7 +19,7 @@ use minipod_tests::wait;
 use super::kinds::{FileKind, FilesByKind, walk};
 use crate::claim_data::claims::{VolumePod, claim, claim_manifest, options, standby_class, until_standby_has};
 use crate::claim_data::repository::Destination;
-use crate::claim_data::user::{User, both};
+use crate::claim_data::user::{User, assert_has, both};
 
 const NODES: [&str; 2] = ["node-a", "node-b"];
 const SERVER: &str = "apiserver";
@@ -28,8 +28,9 @@ const KEY_FILES: [(&str, &str); 4] =
 
 /// The line that fills the file on the standby volume.
 pub const VOLUME_LINE: &str = "PRECIOUS";
-/// Prints checksums of the image, the volume and the Secret, as a container sees them.
-const CHECKSUMS: &str = "md5sum /bin/busybox /etc/passwd /etc/group /data/file /secret/password; env | grep ^PATH";
+/// Prints a checksum of the image's files, and a variable of its configuration. A pod may change the files left out.
+const IMAGE_CHECKSUM: &str = "find / -xdev -type f | grep -vxE '/etc/(hosts|hostname|resolv.conf)|/dev/.*' | sort \
+    | xargs md5sum | md5sum; echo $PATH";
 
 const APPS: &str = "
 {apiVersion: v1, kind: Secret, metadata: {name: login}, stringData: {password: sesame}}
@@ -52,7 +53,9 @@ struct LastingState {
     /// Each node's uid and pod CIDR.
     nodes: Vec<(String, String)>,
     wireguard_keys: Vec<String>,
-    checksums: String,
+    image: String,
+    /// The standby volume and the Secret.
+    mounts: String,
     plain_volume: String,
 }
 
@@ -83,26 +86,22 @@ impl UsedCluster {
 
         let plain = VolumePod::deployment(&cluster, &admin, "plain").await;
         plain.write(&cluster, "kept").await;
-
-        // A deleted pod leaves its retained log.
-        admin
-            .ok("run once --image minipod.local/busybox --image-pull-policy IfNotPresent --restart Never -- echo done");
-        cluster.until_phase("once", "Succeeded").await;
-        cluster.delete("once").await;
-
         let app = VolumePod::of(&cluster, &admin, "app").await;
         app.shell(&cluster, &format!("yes {VOLUME_LINE} | head -c 200000 >/data/file; sync")).await;
         until_standby_has(&cluster, "files", now_ms()).await;
 
         let alerts = AlertReceiver::start().await;
-        admin.ok(&format!("alerts add hook {}", alerts.url()));
+        let added = cluster.minictl(&["alerts", "add", "hook", &alerts.url(), "--format=alertmanager"]);
+        assert!(added.status.success(), "{}", both(&added));
+
         let backups = Destination::create(&admin, NODES[1]);
-        admin.ok("backup create saved");
+        admin.ok("backup create --cluster");
 
         let expected = LastingState::default();
         let mut used = UsedCluster { cluster, admin, app, plain, backups, _alerts: alerts, expected, last_write: None };
         used.expected = used.lasting_state().await;
         used.take_snapshot().await;
+        used.assert_intact().await;
         used
     }
 
@@ -219,19 +218,22 @@ impl UsedCluster {
         findings
     }
 
-    /// Checks that the backup is either intact or reported as unusable, and returns the outcome.
+    /// Checks that a backup can be restored, if need be after the advised command, and returns the outcome.
     pub fn verify_backups(&self) -> &'static str {
-        let verified = self.admin.run("backup verify");
-        if !verified.status.success() {
-            eprintln!("{}", both(&verified));
-            return "reported";
+        let verified = self.admin.run("backup verify --cluster");
+        let is_damaged = !verified.status.success();
+        if is_damaged {
+            let advice = "backup create --to default --cluster";
+            assert_has(&both(&verified), &[advice]);
+            self.admin.ok(advice);
         }
 
         let target = tempfile::tempdir().expect("a directory");
-        let repository = self.backups.repository("namespaces/default", &self.admin.ok("backup password"));
+        let repository = self.backups.repository("namespaces/default", &self.admin.ok("backup password --cluster"));
         repository.ok(&["restore", "latest", "--path=/claims/plain", "--target", &target.path().to_string_lossy()]);
         assert_eq!(fs::read_to_string(target.path().join("claims/plain/note")).expect("the file"), "kept\n");
-        "no effect"
+
+        if is_damaged { "reported" } else { "no effect" }
     }
 
     /// Waits until a node has reported a new WireGuard key, and expects that one from now on.
@@ -245,6 +247,7 @@ impl UsedCluster {
 
     pub async fn assert_intact(&self) {
         assert_eq!(self.lasting_state().await, self.expected);
+        futures_util::future::join_all(NODES.map(|node| self.assert_new_pod_works(node))).await;
 
         if let Some(number) = self.last_write {
             assert_eq!(self.admin.ok("get configmap last -o jsonpath={.data.n}"), number.to_string());
@@ -255,6 +258,21 @@ impl UsedCluster {
         }
     }
 
+    /// The deleted pod leaves a retained log for the next round.
+    async fn assert_new_pod_works(&self, node: &str) {
+        let name = format!("once-{node}");
+        let mut once = pod(&format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{nodeName: {node}, restartPolicy: Never, \
+             containers: [{{name: once, image: minipod.local/busybox, imagePullPolicy: IfNotPresent}}]}}}}"
+        ));
+        once.spec_mut().containers[0].command = ["sh", "-c", IMAGE_CHECKSUM].map(str::to_owned).into();
+
+        self.cluster.create(once).await;
+        self.cluster.until_phase(&name, "Succeeded").await;
+        assert_eq!(self.cluster.logs(&name, "once").await.expect("a log"), self.expected.image);
+        self.cluster.delete(&name).await;
+    }
+
     async fn lasting_state(&self) -> LastingState {
         let read_key = |name| fs::read_to_string(self.server_dir().join("pki").join(name)).unwrap_or_default();
         let nodes = self.cluster.client().list::<Node>(&Query::all()).await.expect("the nodes").items;
@@ -263,7 +281,8 @@ impl UsedCluster {
             keys: KEY_FILES.iter().map(|(_, name)| read_key(name)).collect(),
             nodes: nodes.iter().map(|node| (node.meta().uid.clone(), node.spec().pod_cidr.clone())).collect(),
             wireguard_keys: nodes.iter().map(wireguard_key).collect(),
-            checksums: self.run_in(&self.app, CHECKSUMS).await,
+            image: self.run_in(&self.app, IMAGE_CHECKSUM).await,
+            mounts: self.run_in(&self.app, "md5sum /data/file /secret/password").await,
             plain_volume: self.run_in(&self.plain, "cat /data/note").await,
         }
     }
