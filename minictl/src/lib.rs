@@ -27,6 +27,7 @@
 //!   sleep_workloads   finds workloads that scale to zero or freeze when idle
 //!   waking            wakes such a workload, and waits for its pods
 //!   loaded_images     looks up images uploaded with `minictl image load`
+//!   acceptance        finds the nodes that do not follow the datastore
 //!   members           removes a datastore member without losing quorum
 //!   check             checks the invariants of a live cluster
 //!
@@ -51,6 +52,7 @@
 //! There are no dependency cycles between these modules.
 #![forbid(unsafe_code)]
 
+mod acceptance;
 mod args;
 mod built_in;
 pub mod check;

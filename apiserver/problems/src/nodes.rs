@@ -369,11 +369,10 @@ fn report_lost_history(node: &Node, cause: &str, since: Option<Time>, evaluation
     let command = id.object.command("why");
 
     let mut problem = Problem::new(id.kind, id.object, cause, command);
-    problem.remedy =
-        "start the API server with the newer datastore, or restore the newest snapshot with `minictl init \
+    problem.remedy = "start the API server with the newer datastore, or restore a newer snapshot with `minictl init \
         --restore FILE`. Otherwise run `minictl node accept --all`, which terminates the \
         pods that the datastore lacks. `minictl volume orphans` then finds the data of lost claims"
-            .to_owned();
+        .to_owned();
     evaluation.report(since, problem);
 }
 

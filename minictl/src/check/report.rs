@@ -142,7 +142,7 @@ impl fmt::Display for Report {
         let Report { revision, nodes, inspected_nodes, pods, .. } = self;
         writeln!(f, "revision {revision}, pods: {pods}, nodes: {nodes}, kernels read: {inspected_nodes}")?;
         writeln!(f, "Each letter names a rule that a healthy cluster keeps. `minictl check --help` explains them.")?;
-        writeln!(f, "The check sees only the present: no write that the whole datastore has lost, and no past restart.")
+        writeln!(f, "The check sees only the present: no past restart, and no lost write that no node remembers.")
     }
 }
 

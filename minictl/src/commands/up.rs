@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use minipod_client::{Client, KUBECONFIG_VARIABLE, SERVER_VARIABLE};
 use minipod_identity::rbac::shell_quote;
+use minipod_proto::Resource;
 use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::ImageLoadStart;
 
 use super::image;
-use crate::built_in;
-use crate::console::{print, print_note, print_stderr};
+use crate::console::{print, print_note, print_stderr, print_warning};
 use crate::error::{CliError, KUBECTL_VARIABLE};
 use crate::local::{self, LocalCluster, NodeOptions, Options, SitePorts, Store};
+use crate::{acceptance, built_in};
 
 /// The default resources of a node.
 const RESOURCES: &str = "cpu=4,memory=2Gi";
@@ -123,7 +124,14 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     }
 
     cluster.warnings().iter().for_each(|warning| print_stderr!("warning: {warning}"));
+    let waiting = acceptance::waiting_nodes(cluster.client()).await?;
+    for node in &waiting {
+        print_warning!("node {}: {}", node.name(), node.condition("Ready").map_or("", |ready| &ready.message));
+    }
+
     let archives = match &options.images {
+        // Such a node takes no images, and has them from the last run.
+        _ if !waiting.is_empty() => Vec::new(),
         Some(dir) => archives_in(dir)?,
         None => built_in::images(&cluster.options().bin_dir).unwrap_or_else(|lack| {
             print_note!("{lack}; to load an image: minictl image load FILE");

@@ -321,7 +321,10 @@ impl LocalCluster {
     async fn unready_nodes(&self) -> Result<Vec<String>, ClientError> {
         let listed = self.client.list::<Node>(&Query::all()).await?.items;
         let mut missing: Vec<String> = self.options.nodes.iter().map(|node| node.name.clone()).collect();
-        missing.retain(|name| !listed.iter().any(|node| node.name() == name && node.is_ready()));
+
+        // A node that waits for `minictl node accept` needs the cluster to stay up.
+        let has_started = |node: &Node| node.is_ready() || crate::acceptance::is_waiting(node);
+        missing.retain(|name| !listed.iter().any(|node| node.name() == name && has_started(node)));
         for name in &mut missing {
             let node = listed.iter().find(|node| node.name() == name);
             if let Some(ready) = node.and_then(|node| node.condition("Ready")) {

@@ -30,7 +30,7 @@ use crate::manifest::sidecars::use_versioned_names;
 use crate::net::encryption::Stage;
 use crate::node::network::{OtherNodes, PodCidrs};
 use crate::pod::log_retention::add_missing_checkpoints;
-use crate::pod::recover::{has_pods, remove_strays};
+use crate::pod::recover::{has_pods, pod_log_dirs, remove_strays};
 use crate::volumes::projection::is_projection;
 
 impl SessionHandler for Agent {
@@ -218,6 +218,14 @@ impl Agent {
         let lost = own.filter(|pod| !pod.is_terminal() && !stored_uids.contains(pod.uid()));
 
         let mut names: Vec<String> = lost.map(|pod| pod.key()).collect();
+
+        // After a reboot, only the pods' log directories, `NAMESPACE_NAME_UID`, still have their names.
+        let is_forgotten = |uid: &Uid| !self.pods.has(uid) && !stored_uids.contains(uid.0.as_str());
+        for (_, dir) in pod_log_dirs(&self.host.paths, is_forgotten) {
+            let file_name = dir.file_name().unwrap_or_default().to_string_lossy();
+            names.extend(file_name.rsplit_once('_').map(|(key, _)| key.replacen('_', "/", 1)));
+        }
+
         names.sort();
         self.sessions.cluster.set_lost_pods(names);
         self.host.node.report_changed_status();

@@ -76,8 +76,8 @@ struct State {
 pub struct SeenHistory {
     file: ProtectedFile,
     state: Mutex<State>,
-    /// Keeps the writes in order.
-    writing: Mutex<()>,
+    /// Whether the last write has failed. The lock keeps the writes in order.
+    has_failed: Mutex<bool>,
 }
 
 fn parse(bytes: &[u8]) -> Option<HistoryPosition> {
@@ -102,7 +102,7 @@ impl SeenHistory {
         };
 
         let state = State { position, unsaved: None, budget: WriteBudget::new(Instant::now()) };
-        Self { file, state: Mutex::new(state), writing: Mutex::default() }
+        Self { file, state: Mutex::new(state), has_failed: Mutex::default() }
     }
 
     /// The position, if an API server has sent one.
@@ -149,7 +149,7 @@ impl SeenHistory {
 
     /// Writes the position, unless it is saved. Blocks.
     pub fn save(&self) {
-        let _guard = lock(&self.writing);
+        let mut has_failed = lock(&self.has_failed);
         if lock(&self.state).unsaved.take().is_none() {
             return;
         }
@@ -158,8 +158,13 @@ impl SeenHistory {
             Some(position) => self.file.write(&position.encode_to_vec()),
             None => self.file.remove(),
         };
+
+        let had_failed = std::mem::replace(&mut *has_failed, written.is_err());
         if let Err(error) = written {
-            tracing::warn!(%error, "the position in the datastore's history is not kept for the next start");
+            if !had_failed {
+                tracing::warn!(%error, "the position in the datastore's history is not kept for the next start");
+            }
+
             let mut state = lock(&self.state);
             state.unsaved = state.unsaved.max(Some(Urgency::Important));
         }

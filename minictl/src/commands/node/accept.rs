@@ -2,16 +2,14 @@
 //! one that has gone back in time.
 
 use clap::Args;
-use minipod_client::Query;
-use minipod_proto::conditions::{DATASTORE_WENT_BACK, OTHER_CLUSTER};
 use minipod_proto::v1::Node;
 use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
 use crate::console::{print, print_note, print_stderr, report_all};
 use crate::error::CliError;
-use crate::targets;
 use crate::view::text;
+use crate::{acceptance, targets};
 
 #[derive(Debug, Args)]
 pub struct AcceptArgs {
@@ -23,15 +21,11 @@ pub struct AcceptArgs {
     all: bool,
 }
 
-fn is_waiting(node: &Node) -> bool {
-    node.condition("Ready").is_some_and(|ready| [OTHER_CLUSTER, DATASTORE_WENT_BACK].contains(&ready.reason.as_str()))
-}
-
 pub async fn run(connection: &Connection, options: &AcceptArgs) -> Result<(), CliError> {
     let nodes = match &options.node {
         // For a missing node, this gives a clearer error than `accept_node` does.
         Some(word) => vec![connection.client.get::<Node>("", targets::name_of(Kind::Node, word)?).await?],
-        None => connection.client.list::<Node>(&Query::all()).await?.items.into_iter().filter(is_waiting).collect(),
+        None => acceptance::waiting_nodes(&connection.client).await?,
     };
     if nodes.is_empty() {
         print_stderr!("no node waits to be accepted");
