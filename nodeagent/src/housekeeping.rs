@@ -129,7 +129,10 @@ impl Housekeeper {
     /// Adjusts the limits on all pods to the node's present capacity, and reports whether the pods exceed it.
     fn follow_capacity(&self) {
         let machine = &self.host.node.machine;
-        machine.refresh_capacity();
+        if machine.refresh_capacity() {
+            self.host.node.report_changed_status();
+        }
+
         let used_bytes = self.host.limits.adjust(machine).unwrap_or_else(|error| {
             // The agent has warned at its start, if this is more than a race with a pod that grows.
             tracing::debug!(error = crate::report::chain(&error), "adjust the limits on all pods");

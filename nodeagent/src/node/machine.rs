@@ -39,7 +39,7 @@ pub struct Machine {
 }
 
 /// The part of the machine that the node's cgroup allows. It changes when a running container is resized.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct NodeShare {
     memory_limit_bytes: Option<u64>,
     cpu_milli: u64,
@@ -103,10 +103,10 @@ impl Machine {
         }
     }
 
-    /// Reads the limits of the node's cgroup again.
-    pub fn refresh_capacity(&self) {
+    /// Reads the limits of the node's cgroup again. Returns whether they have changed.
+    pub fn refresh_capacity(&self) -> bool {
         let share = NodeShare::now();
-        *lock(&self.share) = share;
+        std::mem::replace(&mut *lock(&self.share), share) != share
     }
 
     /// The node's resources.

@@ -135,7 +135,7 @@ fn a_claim_that_uses_up_the_inodes_is_named_and_costs_no_pod() {
 
         let pressure = wait_condition(&node, "DiskPressure", "largest consumer: the claim shop/mail").await;
         assert_eq!(pressure.reason, "NodeHasInsufficientInodes");
-        assert!(pressure.message.starts_with("nodefs.inodesFree is ") && pressure.message.ends_with(NO_EVICTION));
+        assert!(pressure.message.contains(" of 6000 inodes free") && pressure.message.ends_with(NO_EVICTION));
 
         fs::remove_dir_all(claim).expect("removed");
         wait_condition(&node, "DiskPressure", "the shortage is over").await;

@@ -42,14 +42,16 @@ impl Shortage {
     pub fn message(&self) -> String {
         let signal = self.crossed.signal();
         let supply = self.crossed.supply();
-        let mut parts = vec![format!(
-            "{signal} is {} of {}, below the threshold of {}",
+        let shortage = format!(
+            "{} of {} {} free, and the threshold of {signal} is {}",
             amount_text(signal, supply.available),
             amount_text(signal, supply.capacity),
+            subject(signal),
             amount_text(signal, self.crossed.threshold_amount()),
-        )];
+        );
+        let Some(cause) = &self.cause else { return shortage };
 
-        let Some(cause) = &self.cause else { return parts.remove(0) };
+        let mut parts = vec![shortage];
         if let Some((consumer, amount)) = &cause.largest {
             parts.push(format!("largest consumer: {consumer}, with {}", amount_text(signal, *amount)));
             parts.extend((*consumer == Consumer::Images).then(|| FREE_SPACE_HINT.to_owned()));
@@ -69,10 +71,18 @@ impl Shortage {
     }
 }
 
+fn subject(signal: Signal) -> &'static str {
+    match signal {
+        Signal::MemoryAvailable => "of memory",
+        Signal::NodefsAvailable | Signal::ImagefsAvailable => "of disk space",
+        Signal::NodefsInodesFree | Signal::ImagefsInodesFree => "inodes",
+        Signal::PidAvailable => "process ids",
+    }
+}
+
 fn amount_text(signal: Signal, amount: u64) -> String {
     match signal {
-        Signal::PidAvailable => format!("{amount} process ids"),
-        _ if signal.is_inodes() => format!("{amount} inodes"),
+        Signal::PidAvailable | Signal::NodefsInodesFree | Signal::ImagefsInodesFree => amount.to_string(),
         _ if amount >= 10 << 30 => format!("{} GiB", amount >> 30),
         _ => format!("{} MiB", amount >> 20),
     }
@@ -137,12 +147,12 @@ mod tests {
         let first = message_after(&mut reports, 7, "shop/db", 0);
         assert_eq!(
             first,
-            "nodefs.inodesFree is 7 inodes of 1000 inodes, below the threshold of 50 inodes; largest consumer: the \
-             claim shop/db, with 900 inodes; no pod is evicted, because that would not end the shortage"
+            "7 of 1000 inodes free, and the threshold of nodefs.inodesFree is 50; largest consumer: the claim shop/db, \
+             with 900; no pod is evicted, because that would not end the shortage"
         );
 
         assert_eq!(message_after(&mut reports, 6, "shop/db", REFRESH_MS - 1), first);
-        assert!(message_after(&mut reports, 5, "shop/db", REFRESH_MS).contains(" is 5 inodes"));
+        assert!(message_after(&mut reports, 5, "shop/db", REFRESH_MS).starts_with("5 of 1000"));
         assert!(message_after(&mut reports, 5, "shop/mail", REFRESH_MS).contains("shop/mail"));
 
         reports.set_crossed(&[], REFRESH_MS);
