@@ -81,7 +81,8 @@ async fn an_app_that_is_reported_as_recoverable_survives_the_loss_of_its_machine
     admin.ok("backup status --check");
     vanished_and_damaged_backups_do_not_count(&admin, &destination);
 
-    admin.ok("backup verify --cluster");
+    // The earlier backup stays damaged, which does not change the answer.
+    admin.refused("backup verify --cluster", "1 damaged backup");
     let app = status(&admin);
     let of_claim = &app.parts[0].copies[0];
     assert!(app.recoverable == Some(true) && of_claim.verified_at.is_some(), "{app:#?}");
