@@ -106,18 +106,26 @@ async fn boot_and_follow_remedies(cluster: &mut UsedCluster, damaged: &[&Damaged
 /// Returns the findings. No damage remains afterwards.
 async fn scrub_and_follow_remedies(cluster: &mut UsedCluster, damaged: &[&DamagedFile]) -> Vec<DiskDamage> {
     let findings = cluster.scrub().await;
-    let unrepaired: Vec<&DiskDamage> = findings.iter().filter(|finding| !finding.is_repaired).collect();
-
-    for finding in &unrepaired {
+    let mut remaining = unrepaired(&findings);
+    for finding in &remaining {
         assert!(damaged.iter().any(|file| concerns(finding, &file.path)), "this file is not damaged: {finding:?}");
-        cluster.admin.until_says("problems", &["DiskDamaged"]).await;
-        remedy::follow(cluster, &finding.remedy);
     }
 
-    if !unrepaired.is_empty() {
-        cluster.admin.until_says("scrub -o json", &["\"clean\": true"]).await;
+    // One command may lead to the next, such as the deletion of a replaced volume.
+    let mut followed = Vec::new();
+    while let Some(finding) = remaining.first() {
+        assert!(!followed.contains(&finding.remedy), "the advised command has not helped: {finding:?}");
+        cluster.until_problem_names(&finding.path).await;
+
+        remedy::follow(cluster, &finding.remedy);
+        followed.push(finding.remedy.clone());
+        remaining = unrepaired(&cluster.scrub().await);
     }
     findings
+}
+
+fn unrepaired(findings: &[DiskDamage]) -> Vec<DiskDamage> {
+    findings.iter().filter(|finding| !finding.is_repaired).cloned().collect()
 }
 
 /// Whether a finding names the file, or a directory such as its image layer.

@@ -218,6 +218,10 @@ impl UsedCluster {
         findings
     }
 
+    pub async fn until_problem_names(&self, path: &str) {
+        self.cluster.until_output_has(&["problems"], path).await;
+    }
+
     /// Checks that a backup can be restored, if need be after the advised command, and returns the outcome.
     pub fn verify_backups(&self) -> &'static str {
         let verified = self.admin.run("backup verify --cluster");

@@ -73,7 +73,7 @@ fn unrepaired(daemon: &Daemon, damage: &DiskDamage, count: u32) -> Problem {
 
 fn repaired(daemon: &Daemon, damage: &DiskDamage, count: u32) -> Problem {
     let DiskDamage { path, damage, source, .. } = damage;
-    let cause = format!("a damaged file was repaired from {source}{}: {path} {damage}", others(count));
+    let cause = format!("{path} {damage}, and was repaired from {source}{}", others(count));
     let remedy = format!(
         "the disk may be failing: check it or replace it, then clear this warning with `{}`",
         daemon.scrub_command(&["--acknowledge"])
@@ -87,6 +87,6 @@ fn repaired(daemon: &Daemon, damage: &DiskDamage, count: u32) -> Problem {
 fn others(count: u32) -> String {
     match count {
         0 | 1 => String::new(),
-        _ => format!(", like {}", counted(count as usize - 1, "other file")),
+        _ => format!(" (and {})", counted(count as usize - 1, "more file")),
     }
 }

@@ -27,8 +27,8 @@ pub(super) fn failing_for(seconds: i64) -> DiskReport {
 fn damage_is_critical_until_it_is_repaired() {
     for (name, report, want) in [
         ("a", damaged(false, 1), "critical DiskDamaged/Node//a: /data/key is empty, and*=> minictl scrub --node a"),
-        ("a", damaged(false, 3), "critical*could not be repaired, like 2 other files"),
-        ("a", damaged(true, 1), "warning DiskDamaged/Node//a*repaired from memory: /data/key*--node a --status"),
+        ("a", damaged(false, 3), "critical*could not be repaired (and 2 more files)"),
+        ("a", damaged(true, 1), "warning DiskDamaged/Node//a: /data/key*repaired from memory*--node a --status"),
         ("a", failing_for(60), ""),
         ("a", failing_for(3_600), "warning ScrubFailed/Node//a*cannot check all images: permission denied"),
         ("lost", damaged(false, 1), ""),
