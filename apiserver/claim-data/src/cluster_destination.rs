@@ -12,7 +12,7 @@ use minipod_api_types::ClusterView;
 use minipod_apiserver_recovery::contents_of;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::UpdateDecision;
-use minipod_backup::Manifest;
+use minipod_backup::{Manifest, Repository};
 use minipod_component_base::lock;
 use minipod_proto::{
     Kind, Resource,
@@ -25,12 +25,13 @@ use tokio::sync::OnceCell;
 
 use crate::{
     Cluster,
+    cluster::blocking,
     decide::agenda::Action,
     destination::DestinationClient,
     error::{JobError, JobResult},
     lock::RepositoryLock,
     node_task::NodeTask,
-    protect::{BackupProblem, Destination, LockedRepository, keep_checks},
+    protect::{BackupProblem, Destination, LockedRepository, keep_checks, owner},
     slots::WHY_WAITING,
 };
 
@@ -130,6 +131,24 @@ impl ClusterDestination {
         steps.iter().filter_map(|(namespace, step)| Some((namespace.clone(), step.upgrade()?))).collect()
     }
 
+    /// A failure is only a warning, because a destination that accepts no writes can still be verified.
+    async fn repair_keys_and_config(&self, repository: &Arc<Repository>, namespace: &str) {
+        let repository = Arc::clone(repository);
+        let owner = owner(namespace);
+        let (reason, message) = match blocking(move || repository.repair_keys_and_config()).await {
+            Ok(files) if files.is_empty() => return,
+            Ok(files) => (
+                "BackupRepaired",
+                format!("the repository of {owner} had damage in {}; check its disk", files.join(", ")),
+            ),
+            Err(error) => ("BackupCareFailed", format!("protect the key of {owner}: {}", error.message())),
+        };
+
+        if let Ok(destination) = DestinationClient::find(&self.cluster, &self.name) {
+            self.cluster.warn(Kind::BackupDestination, &destination.metadata, reason, message);
+        }
+    }
+
     async fn open_locked(&self, namespace: &str, timeout: Duration) -> JobResult<LockedRepository> {
         let cluster = &self.cluster;
         let address = DestinationClient::find(cluster, &self.name)?.spec.address();
@@ -150,6 +169,7 @@ impl ClusterDestination {
         let is_full = Arc::default();
         let files = destination.paced(lock.fence(destination.files(namespace), &is_full));
         let repository = destination.create_repository(namespace, files).await?;
+        self.repair_keys_and_config(&repository, namespace).await;
 
         // The size limit applies only to writes from nodes, because a prune has to write before it can delete.
         let limit_bytes = destination.limit_bytes(namespace);

@@ -264,6 +264,7 @@ impl DestinationClient {
         let repository = blocking(move || match Repository::open(Arc::clone(&files), &password.0)? {
             Some(repository) => Ok(repository),
             None => Repository::open_or_create(first_files, &first_password.0)
+                .and_then(|first| first.repair_keys_and_config())
                 .and_then(|_| Repository::open_or_create(files, &password.0)),
         });
         repository.await.map(Arc::new)

@@ -1,4 +1,7 @@
 //! Passwords, and restic's key files: the master key, encrypted with a key that scrypt derives from a password.
+//! Nothing can be read without that key, so a repository keeps it in two files.
+
+use std::{collections::BTreeSet, io};
 
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -13,12 +16,23 @@ use crate::{
     storage::Storage,
 };
 
+/// The advice for a repository whose key files are all lost.
+pub(crate) const WITHOUT_KEY: &str =
+    "put back its directory keys from a copy, or move the whole repository away so that the next backup begins anew";
 /// scrypt's N, which takes 4 MiB with r = 8. A password of 256 random bits needs no slow derivation.
 const COST: u32 = 4096;
 /// The maximum scrypt memory that a key file may require. Key files written by rustic need 128 MiB.
 const MAX_MEMORY_BYTES: u64 = 256 << 20;
 /// scrypt's run time is proportional to p. restic chooses about 10 on a fast machine.
 const MAX_PARALLELISM: u32 = 256;
+/// Key files have about 450 bytes. The search for a flipped bit takes a time that grows with the square of the size.
+const MAX_CORRECTED_BYTES: usize = 1024;
+
+/// A master key, and the intact key file that holds it.
+pub(crate) struct UnlockedKey {
+    pub master: Cipher,
+    pub file: Vec<u8>,
+}
 
 #[derive(Deserialize, Serialize)]
 struct KeyFile {
@@ -76,7 +90,7 @@ fn cipher(file: &KeyFile, password: &str) -> Result<Cipher, Error> {
 }
 
 /// Writes the key file of a new master key.
-pub(crate) fn create(storage: &dyn Storage, password: &str) -> Result<Cipher, Error> {
+pub(crate) fn create(storage: &dyn Storage, password: &str) -> Result<UnlockedKey, Error> {
     let key = random::<64>();
     let [encrypt, k, r] = [0..32, 32..48, 48..64].map(|part| Base64(key[part].to_vec()));
     let plain = serde_json::to_vec(&MasterKey { encrypt, mac: MacKey { k, r } }).context("encode the master key")?;
@@ -93,9 +107,37 @@ pub(crate) fn create(storage: &dyn Storage, password: &str) -> Result<Cipher, Er
     file.data.0 = cipher(&file, password)?.seal(&plain);
 
     let content = serde_json::to_vec(&file).context("encode the key file")?;
-    let name = format!("keys/{}", Id::of(&content));
-    storage.write(&name, vec![content.into()]).context(format_args!("write {name}"))?;
-    Ok(Cipher::new(&key))
+    write(storage, &content)?;
+    Ok(UnlockedKey { master: Cipher::new(&key), file: content })
+}
+
+fn name_of(content: &[u8]) -> String {
+    format!("keys/{}", Id::of(content))
+}
+
+fn write(storage: &dyn Storage, content: &[u8]) -> Result<(), Error> {
+    let name = name_of(content);
+
+    storage.write(&name, vec![content.to_vec().into()]).context(format_args!("write {name}"))
+}
+
+/// Makes sure that the storage has a key file and its twin, which differs by a final line break. Either one determines
+/// the name and the content of the other. Returns the names of the files that were damaged.
+pub(crate) fn keep_twins(storage: &dyn Storage, file: &[u8]) -> Result<Vec<String>, Error> {
+    let first = file.strip_suffix(b"\n").unwrap_or(file);
+    let mut damaged = Vec::new();
+
+    for content in [first, &[first, b"\n"].concat()] {
+        let name = name_of(content);
+        match storage.read(&name, None) {
+            Ok(stored) if stored == content => continue,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            _ => damaged.push(name),
+        }
+        write(storage, content)?;
+    }
+
+    Ok(damaged)
 }
 
 /// Returns `None` if the password does not match this key file.
@@ -107,20 +149,54 @@ fn unlock(content: &[u8], password: &str) -> Result<Option<Cipher>, Error> {
     Ok(Some(Cipher::new(&key.ok_or_else(|| Error::new("the file holds no master key"))?)))
 }
 
-/// The master key of the first key file that the password opens.
-pub(crate) fn find(storage: &dyn Storage, password: &str) -> Result<Option<Cipher>, Error> {
-    let mut files = storage.list("keys").context("list keys")?;
-    files.sort();
-    let mut outcome = Ok(None);
-    for (id, _) in files.iter().filter(|(name, _)| Id::parse(name).is_some()) {
-        let content = storage.read(&format!("keys/{id}"), None).context(format_args!("read keys/{id}"))?;
-        match unlock(&content, password).context(format_args!("use keys/{id}")) {
-            Ok(Some(master)) => return Ok(Some(master)),
+/// The first key file that the password opens. `None` if the password is wrong, or there is no key file.
+///
+/// # Errors
+/// When no file opens, and one of them is unusable or all are damaged.
+pub(crate) fn find(storage: &dyn Storage, password: &str) -> Result<Option<UnlockedKey>, Error> {
+    let listed = storage.list("keys").context("list keys")?;
+    let ids: BTreeSet<Id> = listed.iter().filter_map(|(name, _)| Id::parse(name)).collect();
+
+    let mut has_intact_file = false;
+    let mut unusable = None;
+    let mut damage = None;
+    for id in ids {
+        let file = match read_intact(storage, id) {
+            Ok(file) => file,
+            Err(error) => {
+                damage = Some(error);
+                continue;
+            }
+        };
+
+        has_intact_file = true;
+        match unlock(&file, password).context(format_args!("use keys/{id}")) {
+            Ok(Some(master)) => return Ok(Some(UnlockedKey { master, file })),
             Ok(None) => {}
             // Another key file may still match.
-            Err(error) => outcome = Err(error),
+            Err(error) => unusable = Some(error),
         }
     }
 
-    outcome
+    let failure = if has_intact_file { unusable } else { damage };
+    failure.map_or(Ok(None), Err)
+}
+
+/// Reads a key file. Its name is its hash, which reveals a single flipped bit.
+fn read_intact(storage: &dyn Storage, id: Id) -> Result<Vec<u8>, Error> {
+    let mut content = storage.read(&format!("keys/{id}"), None).context(format_args!("read keys/{id}"))?.to_vec();
+    if Id::of(&content) == id {
+        return Ok(content);
+    }
+
+    let bits = if content.len() <= MAX_CORRECTED_BYTES { content.len() * 8 } else { 0 };
+    for bit in 0..bits {
+        content[bit / 8] ^= 1 << (bit % 8);
+        if Id::of(&content) == id {
+            return Ok(content);
+        }
+        content[bit / 8] ^= 1 << (bit % 8);
+    }
+
+    Err(Error::damage(format!("its file keys/{id} is damaged, and it has no other key; {WITHOUT_KEY}")))
 }

@@ -6,21 +6,22 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use crate::{
     error::{Context, Error},
-    files::RepositoryFiles,
+    files::{INDEX, PACKS, RepositoryFiles, SNAPSHOTS},
     format::{
         blob::LEVEL,
         cipher::{Cipher, random},
         id::Id,
     },
-    keys,
+    keys::{self, UnlockedKey, WITHOUT_KEY},
     save::{rabin::Polynomial, writer::PACK_BYTES},
-    storage::SharedStorage,
+    storage::{SharedStorage, Storage},
 };
 
+const CONFIG: &str = "config";
 /// The directory of the cluster's repository in a destination.
 pub const CLUSTER_REPOSITORY: &str = "cluster";
 
@@ -46,35 +47,94 @@ struct Config {
     treepack_growfactor: u32,
 }
 
+impl Config {
+    fn new() -> Config {
+        Config {
+            version: 2,
+            id: Id(random()),
+            chunker_polynomial: format!("{:x}", Polynomial::random().0),
+            compression: LEVEL,
+            datapack_size: PACK_BYTES,
+            datapack_growfactor: 0,
+            treepack_growfactor: 0,
+        }
+    }
+
+    fn seal(&self, master: &Cipher) -> Result<Vec<u8>, Error> {
+        Ok(master.seal(&serde_json::to_vec(self).context("encode the config")?))
+    }
+}
+
 /// An unlocked restic repository. It caches no index between calls, so it uses little memory.
 ///
 /// Reads may run concurrently with anything, and saves with each other. Any other call must be the only writer.
 pub struct Repository {
     pub(crate) files: RepositoryFiles,
     pub(crate) polynomial: Polynomial,
+    /// The content of the key file that has opened the repository.
+    key_file: Vec<u8>,
+    /// The replacement for a config that is damaged or missing.
+    new_config: Option<Vec<u8>>,
 }
 
 impl Repository {
-    /// Returns `None` if the storage has no repository.
+    /// Returns `None` if the storage has no repository. Writes nothing.
+    ///
+    /// A lost config is no obstacle: it only tunes new backups, which then share fewer blocks with the earlier ones.
     pub fn open(storage: SharedStorage, password: &str) -> Result<Option<Repository>, Error> {
-        let config = match storage.read("config", None) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.context("read the repository's config")?,
+        let config = match storage.read(CONFIG, None) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            read => Some(read.context("read the repository's config")?),
         };
-        let master = keys::find(&*storage, password).context("open the repository")?;
-        let master = master.ok_or_else(Error::wrong_password)?;
-        Repository::with_config(storage, master, &config).map(Some).context("open the repository")
+        if config.is_none() && is_empty(&*storage, SNAPSHOTS)? {
+            return Ok(None);
+        }
+
+        let key = match keys::find(&*storage, password).context("open the repository")? {
+            Some(key) => key,
+            None if is_empty(&*storage, "keys")? => {
+                return Err(Error::damage(format!("open the repository: its key files are missing; {WITHOUT_KEY}")));
+            }
+            None => return Err(Error::wrong_password()),
+        };
+        Repository::with_config(storage, key, &config.unwrap_or_default()).map(Some).context("open the repository")
     }
 
-    fn with_config(storage: SharedStorage, cipher: Cipher, sealed: &[u8]) -> Result<Repository, Error> {
-        let files = RepositoryFiles { storage, cipher, may_compress: false, may_use_reserve: false };
-        let damaged = || Error::damage("its file config is damaged");
-        let Config { version, chunker_polynomial, .. } = files.decode(sealed, 1 << 20).ok_or_else(damaged)?;
+    fn with_config(storage: SharedStorage, key: UnlockedKey, sealed: &[u8]) -> Result<Repository, Error> {
+        let files = RepositoryFiles { storage, cipher: key.master, may_compress: false, may_use_reserve: false };
+        let (config, new_config) = match files.decode::<Config>(sealed, 1 << 20) {
+            Some(config) => (config, None),
+            None => {
+                check_key_fits(&files)?;
+                let config = Config::new();
+                let sealed = config.seal(&files.cipher)?;
+                (config, Some(sealed))
+            }
+        };
+
+        let version = config.version;
         if !matches!(version, 1 | 2) {
             return Err(Error::new(format!("it has version {version}, and this minipod reads 1 and 2")));
         }
-        let polynomial = Polynomial::parse(&chunker_polynomial).ok_or_else(damaged)?;
-        Ok(Repository { files: RepositoryFiles { may_compress: version == 2, ..files }, polynomial })
+        let polynomial = Polynomial::parse(&config.chunker_polynomial);
+        let polynomial = polynomial.ok_or_else(|| Error::damage("its file config has an invalid polynomial"))?;
+
+        let files = RepositoryFiles { may_compress: version == 2, ..files };
+        Ok(Repository { files, polynomial, key_file: key.file, new_config })
+    }
+
+    /// Rewrites a damaged config or key file, and adds the second key file if it is missing. Returns the names of the
+    /// files that were damaged.
+    pub fn repair_keys_and_config(&self) -> Result<Vec<String>, Error> {
+        let storage = &*self.files.storage;
+        let mut repaired = keys::keep_twins(storage, &self.key_file)?;
+
+        if let Some(sealed) = &self.new_config {
+            storage.write(CONFIG, vec![sealed.clone().into()]).context("write the config")?;
+            repaired.push(CONFIG.to_owned());
+        }
+
+        Ok(repaired)
     }
 
     /// Creates the repository if the storage has none. Two processes must not create the same one at the same time.
@@ -95,23 +155,28 @@ impl Repository {
 
     fn create(storage: SharedStorage, password: &str) -> Result<Repository, Error> {
         // The key is written before the config. After a crash between the two, the next attempt reuses that key.
-        let master = match keys::find(&*storage, password)? {
-            Some(master) => master,
-            None if storage.list("index").context("list index")?.is_empty() => keys::create(&*storage, password)?,
+        let key = match keys::find(&*storage, password)? {
+            Some(key) => key,
+            None if is_empty(&*storage, INDEX)? && is_empty(&*storage, PACKS)? => keys::create(&*storage, password)?,
             None => return Err(Error::new("the storage has data, but no config and no key for this password")),
         };
 
-        let config = Config {
-            version: 2,
-            id: Id(random()),
-            chunker_polynomial: format!("{:x}", Polynomial::random().0),
-            compression: LEVEL,
-            datapack_size: PACK_BYTES,
-            datapack_growfactor: 0,
-            treepack_growfactor: 0,
-        };
-        let sealed = master.seal(&serde_json::to_vec(&config).context("encode the config")?);
-        storage.write("config", vec![sealed.clone().into()]).context("write the config")?;
-        Repository::with_config(storage, master, &sealed)
+        let sealed = Config::new().seal(&key.master)?;
+        storage.write(CONFIG, vec![sealed.clone().into()]).context("write the config")?;
+        Repository::with_config(storage, key, &sealed)
     }
+}
+
+fn is_empty(storage: &dyn Storage, dir: &str) -> Result<bool, Error> {
+    Ok(storage.list(dir).context(format_args!("list {dir}"))?.is_empty())
+}
+
+/// A config that cannot be decrypted may be intact, and the key file that of another repository with this password.
+fn check_key_fits(files: &RepositoryFiles) -> Result<(), Error> {
+    let snapshots = files.read_all::<IgnoredAny>(SNAPSHOTS, |_| true)?;
+    if snapshots.is_empty() || snapshots.values().any(Option::is_some) {
+        return Ok(());
+    }
+
+    Err(Error::damage(format!("its key decrypts neither its file config nor any snapshot; {WITHOUT_KEY}")))
 }

@@ -1,11 +1,15 @@
 //! Tests that damage to a restic repository is detected and reported, and that the next backup is intact. A *pack* is a
 //! file of blobs: either file chunks (data) or directory listings (trees).
 
-use std::{fs, path::PathBuf, sync::Arc};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
-use minipod_backup::{ClaimCopy, Manifest, SavedVolume, SourceVolume};
+use minipod_backup::{ClaimCopy, Manifest, Repository, SavedVolume, SourceVolume};
 
-use crate::fixture::{Fixture, all_id_prefixes, describe, flip, noise};
+use crate::fixture::{Fixture, PASSWORD, all_id_prefixes, describe, flip, noise};
 
 /// Backs up a volume with two files in a directory. Returns its tree pack and its data pack too.
 fn first_backup(fixture: &Fixture) -> (SavedVolume, [PathBuf; 2]) {
@@ -226,4 +230,72 @@ fn a_backup_is_not_complete_without_its_snapshots_and_their_blobs() {
     assert_eq!(manifest.reasons["log"], manifest.left_out[2]);
     assert_eq!(manifest.claims.len(), 1);
     assert_eq!(fixture.repository.backups().unwrap(), [manifest]);
+}
+
+fn reopen(fixture: &Fixture) -> Result<Repository, minipod_backup::Error> {
+    Repository::open_or_create(fixture.storage(), PASSWORD)
+}
+
+#[test]
+fn a_repository_survives_any_damage_to_its_config_or_to_one_key_file() {
+    let fixture = Fixture::new();
+    let (saved, _) = first_backup(&fixture);
+    assert_eq!(fixture.repository.repair_keys_and_config().unwrap(), [""; 0]);
+
+    let keys = fixture.files("keys");
+    let damages: [fn(&Path); 4] = [
+        |file| flip(file, 100),
+        |file| fs::write(file, &fs::read(file).unwrap()[..50]).unwrap(),
+        |file| fs::write(file, "").unwrap(),
+        |file| fs::remove_file(file).unwrap(),
+    ];
+    for file in [&keys[0], &keys[1], &fixture.path("repository/config")] {
+        for damage in damages {
+            damage(file);
+            assert!(Repository::open(fixture.storage(), "wrong").err().unwrap().is_wrong_password());
+
+            // A missing key file looks like a repository of an earlier release.
+            let is_noticed = file.exists() || file.ends_with("config");
+            let repository = reopen(&fixture).unwrap();
+            assert_eq!(repository.backups().unwrap().len(), 1);
+            assert_eq!(repository.repair_keys_and_config().unwrap().len(), usize::from(is_noticed), "{file:?}");
+            assert_eq!(reopen(&fixture).unwrap().repair_keys_and_config().unwrap(), [""; 0]);
+            assert_eq!(fixture.files("keys"), keys);
+        }
+    }
+
+    fixture.restic(&["check", "--read-data"]);
+    assert_eq!(describe(&fixture.restore(&saved)), describe(&fixture.path("volume")));
+}
+
+#[test]
+fn the_only_key_file_survives_a_flipped_bit_and_is_never_replaced() {
+    let fixture = Fixture::new();
+    first_backup(&fixture);
+    let key = fixture.files("keys").remove(0);
+    let error = || reopen(&fixture).err().unwrap().to_string();
+
+    flip(&key, 300);
+    assert_eq!(reopen(&fixture).unwrap().backups().unwrap().len(), 1);
+    flip(&key, 301);
+    assert!(error().contains(&format!("keys/{} is damaged", key.file_name().unwrap().display())), "{}", error());
+
+    fs::remove_file(&key).unwrap();
+    assert!(error().contains("key files are missing"), "{}", error());
+
+    // The key of another repository with the same password must not cost this one its config.
+    let other = Fixture::new();
+    let foreign = other.files("keys").remove(0);
+    let misplaced = key.with_file_name(foreign.file_name().unwrap());
+    fs::copy(&foreign, &misplaced).unwrap();
+    assert!(error().contains("decrypts neither"), "{}", error());
+
+    for file in [misplaced, fixture.path("repository/config")]
+        .into_iter()
+        .chain(fixture.files("snapshots"))
+        .chain(fixture.files("index"))
+    {
+        fs::remove_file(file).unwrap();
+    }
+    assert!(error().contains("has data") && fixture.files("keys").is_empty(), "{}", error());
 }

@@ -145,7 +145,8 @@ fn a_wrong_password_a_costly_key_and_a_missing_directory_are_errors() {
     let error = |storage, password| Repository::open_or_create(storage, password).err().unwrap().to_string();
     assert_eq!(error(fixture.storage(), "wrong"), "open the repository: the password is wrong");
     let key = r#"{"kdf":"scrypt","N":1073741824,"r":8,"p":1,"salt":"","data":"AAAAAAAAAAAAAAAAAAAAAAAA"}"#;
-    fixture.storage().write(&format!("keys/{}", "0".repeat(64)), vec![key.into()]).unwrap();
+    let id = hex::encode(ring::digest::digest(&ring::digest::SHA256, key.as_bytes()));
+    fixture.storage().write(&format!("keys/{id}"), vec![key.into()]).unwrap();
     assert!(error(fixture.storage(), "wrong").contains("more than 256 MiB"));
     assert!(Repository::open(fixture.storage(), PASSWORD).unwrap().is_some());
     assert!(error(directory(&fixture.path("not-mounted")), PASSWORD).contains("must exist"));

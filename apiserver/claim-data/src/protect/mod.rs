@@ -61,6 +61,7 @@ pub use self::{
 pub use crate::error::{JobError, JobErrorKind, JobResult};
 use crate::{cluster::blocking, destination::used_bytes};
 pub use report::BackupProblem;
+pub(crate) use report::owner;
 
 /// A backup destination's repositories, and the API objects that record their state.
 pub trait Destination: Send + Sync {

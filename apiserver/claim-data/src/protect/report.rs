@@ -60,7 +60,7 @@ impl BackupProblem {
     }
 }
 
-pub(super) fn owner(namespace: &str) -> String {
+pub(crate) fn owner(namespace: &str) -> String {
     if namespace.is_empty() { "the cluster".to_owned() } else { format!("namespace {namespace}") }
 }
 
