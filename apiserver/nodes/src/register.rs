@@ -407,7 +407,7 @@ fn mark_if_outside(node: &mut Node, pods: ClusterCidr) {
     }
 }
 
-/// The node as its agent describes it, with the agent's id. The agent cannot know of a mismatch yet, so this
+/// The node as its agent describes it, with the agent's id. The agent may not know of a mismatch yet, so this
 /// function marks the node as not ready then.
 fn node_from_request(request: &RegisterRequest, mismatch: Option<Mismatch<'_>>, now: Time) -> Node {
     let mut node = request.node.clone().unwrap_or_default();
@@ -421,7 +421,11 @@ fn node_from_request(request: &RegisterRequest, mismatch: Option<Mismatch<'_>>, 
             Mismatch::OtherCluster => (OTHER_CLUSTER, of_other_cluster(node.name())),
             Mismatch::WentBack(seen) => (DATASTORE_WENT_BACK, went_back(node.name(), seen, &[])),
         };
-        node.status_mut().set_condition("Ready", "False", reason, &message, now);
+
+        // An agent that has met this datastore before also names the pods that are missing.
+        if node.condition("Ready").is_none_or(|ready| ready.reason != reason) {
+            node.status_mut().set_condition("Ready", "False", reason, &message, now);
+        }
     }
 
     node
