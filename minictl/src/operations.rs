@@ -132,7 +132,7 @@ pub async fn follow(
     meter.line.clear();
     match ended {
         Some(Some(object)) if progress(&object).phase == Phase::Succeeded => {
-            print_placement_warning(&object);
+            print_warnings(&object);
             Ok(object)
         }
         Some(Some(object)) => Err(failure(&object)),
@@ -144,8 +144,21 @@ pub async fn follow(
     }
 }
 
-/// Prints the API server's warning about the node on which a move or a restore has left the data.
-pub fn print_placement_warning(operation: &Object) {
+/// Warns about the writes that a move could not read from a failed disk, and about the node on which a move or a
+/// restore has left the data.
+pub fn print_warnings(operation: &Object) {
+    if operation.kind_of() == Some(Kind::VolumeMove)
+        && let Some(VolumeMove { spec, status, .. }) = VolumeMove::read(operation)
+        && let Some(time) = status.data_time
+        && !spec.promote
+    {
+        print_warning!(
+            "the disk of node {} has failed, so writes to claim {} since {time} may be missing. That node keeps its copy",
+            status.from_node,
+            spec.claim
+        );
+    }
+
     if let Some(warning) = operation.meta().annotations.get(PLACEMENT_WARNING) {
         print_warning!("{warning}");
     }

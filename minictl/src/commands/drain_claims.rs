@@ -297,7 +297,7 @@ impl<'a> VolumeMoves<'a> {
         let status = operations::progress(&object);
         let why_staying = match status.phase {
             Phase::Succeeded => {
-                operations::print_placement_warning(&object);
+                operations::print_warnings(&object);
                 print_escaped(&format!("{} moved to {}\n", group.names(), status.to_node))?;
                 self.running.remove(index);
                 return Ok(());

@@ -147,6 +147,8 @@ pub struct LocalNode {
     location: Mutex<Location>,
     /// The last measured status, and the time of the measurement on the boot clock.
     last_status: Mutex<Option<(u64, NodeStatus)>>,
+    /// Held from a measurement until its report is queued, so that an older status cannot replace a newer one.
+    reporting: Mutex<()>,
     observations: Mutex<NodeObservations>,
 }
 
@@ -169,6 +171,7 @@ impl LocalNode {
             peer,
             location,
             last_status: Mutex::default(),
+            reporting: Mutex::default(),
             observations: Mutex::default(),
         }
     }
@@ -214,6 +217,7 @@ impl LocalNode {
     /// The Node object to register.
     #[must_use]
     pub fn object(&self) -> Node {
+        let _order = lock(&self.reporting);
         let status = self.measure();
         self.inputs.outbox.renew_node_status(&status);
         status::node_object(&self.name, &self.settings.labels, &self.settings.taints, status)
@@ -244,6 +248,7 @@ impl LocalNode {
     /// This is needed after the first registration, for example. The API server's response contains the address range
     /// for the pod network, and with that network the node becomes ready.
     pub fn report_changed_status(&self) {
+        let _order = lock(&self.reporting);
         let old = lock(&self.last_status).clone();
         let new = self.measure();
         if old.is_none_or(|(_, old)| status::differs(&old, &new)) {
@@ -253,6 +258,7 @@ impl LocalNode {
 
     /// Measures the node now and reports its status.
     pub fn report_status(&self) {
+        let _order = lock(&self.reporting);
         self.inputs.outbox.node_status(self.measure());
     }
 

@@ -152,6 +152,11 @@ pub fn list(claims: &Path) -> Result<ClaimDirectories, FileError> {
 /// # Errors
 /// When a file operation fails.
 pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mutex<()>) -> Result<(), FileError> {
+    // Such a mount may lack the last writes. The agent mounts the volume again when no pod links to it.
+    if is_failed_volume(dir) {
+        return Err(file_error("write to", dir)(io::ErrorKind::ReadOnlyFilesystem.into()));
+    }
+
     let existing_gid = {
         let _guard = creation_lock.lock().unwrap_or_else(PoisonError::into_inner);
         match dir.symlink_metadata() {
@@ -168,11 +173,6 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
 
     if std::fs::read_link(link).is_ok_and(|link_target| link_target == dir) {
         return Ok(());
-    }
-
-    // The pod waits, because the agent can mount the volume again only while no pod has it.
-    if is_failed_volume(dir) {
-        return Err(file_error("write to", dir)(io::ErrorKind::ReadOnlyFilesystem.into()));
     }
 
     if let Some(group) = group.filter(|group| existing_gid.is_some_and(|existing_gid| existing_gid != *group)) {

@@ -4,14 +4,16 @@
 //! After a failed write, btrfs *aborts*: it refuses all writes until it is mounted again, and even reads of what has
 //! changed since its last commit fail. A new mount replays the log of synced writes, but only if the image is writable.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Mutex;
 
+use minipod_component_base::lock;
 use minipod_fs::{FileError, file_error, is_disk_failure};
 use minipod_podshim::mounts::new_mount;
 use minipod_proto::v1::Time;
@@ -35,6 +37,11 @@ impl BtrfsDisk {
         removed.is_err_and(|error| error.kind() == ErrorKind::ReadOnlyFilesystem)
     }
 
+    /// Whether the image exists, but is read-only or not mounted.
+    pub(super) fn awaits_remount(&self) -> bool {
+        self.file().exists() && (self.is_read_only() || !self.is_mounted())
+    }
+
     /// Whether the file system that holds the image has failed.
     #[must_use]
     pub fn is_on_failed_disk(&self) -> bool {
@@ -52,53 +59,70 @@ pub fn is_failed_volume(dir: &Path) -> bool {
 #[derive(Debug)]
 pub struct FailedVolumes {
     paths: Paths,
-    /// On the boot clock.
-    next_remount_ms: AtomicU64,
+    /// For each link to an image that has been unmounted, when that happened, on the boot clock. An entry stays until
+    /// the image works.
+    remounts: Mutex<BTreeMap<PathBuf, u64>>,
 }
 
 impl FailedVolumes {
     /// Looks at nothing yet.
     #[must_use]
     pub fn new(paths: Paths) -> Self {
-        Self { paths, next_remount_ms: AtomicU64::new(0) }
+        Self { paths, remounts: Mutex::default() }
     }
 
     /// Mounts the failed images that no pod uses again, and returns the directories of the PVCs that stay unwritable.
     pub fn find_or_repair(&self) -> Vec<PathBuf> {
+        let mut remounts = lock(&self.remounts);
+        remounts.retain(|dir, _| lacks_writable_mount(dir));
+
+        let mut failed: BTreeSet<PathBuf> = remounts.keys().cloned().collect();
+        failed.extend(self.links_to_failed_images());
+        for dir in &failed {
+            let is_due = remounts.get(dir).is_none_or(|last_ms| boot_ms() >= last_ms + REMOUNT_EVERY_MS);
+            if is_due && self.remount_if_unused(dir) {
+                remounts.insert(dir.clone(), boot_ms());
+            }
+        }
+
+        failed.into_iter().filter(|dir| lacks_writable_mount(dir) && !is_replaced_copy(dir)).collect()
+    }
+
+    fn links_to_failed_images(&self) -> Vec<PathBuf> {
         let all_claims = std::path::absolute(self.paths.claims()).unwrap_or_else(|_| self.paths.claims());
         if !BtrfsDisk::all(&all_claims).iter().any(BtrfsDisk::refuses_writes) {
             return Vec::new();
         }
 
         let entries = std::fs::read_dir(&all_claims).into_iter().flatten().flatten();
-        let mut dirs: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|dir| is_failed_volume(dir)).collect();
-        if boot_ms() >= self.next_remount_ms.load(Ordering::Relaxed) {
-            dirs.iter().for_each(|dir| self.remount_if_unused(dir));
-        }
-
-        // The other names belong to replaced copies.
-        dirs.retain(|dir| {
-            is_failed_volume(dir) && !dir.file_name().unwrap_or_default().as_encoded_bytes().starts_with(b".")
-        });
-        dirs.sort();
-        dirs
+        entries.map(|entry| entry.path()).filter(|dir| is_failed_volume(dir)).collect()
     }
 
-    fn remount_if_unused(&self, dir: &Path) {
-        let Some(disk) = BtrfsDisk::of_directory(dir).filter(BtrfsDisk::is_read_only) else { return };
+    /// Returns whether it has tried.
+    fn remount_if_unused(&self, dir: &Path) -> bool {
+        let Some(disk) = BtrfsDisk::of_directory(dir) else { return false };
         if !claims::pods_linked_to(&self.paths, |target| target.file_name() == dir.file_name()).is_empty() {
-            return;
+            return false;
         }
 
-        // A [`ReadableVolume`] relies on the image staying as it is.
-        let Some(_lock) = File::open(disk.file()).ok().filter(|image| image.try_lock().is_ok()) else { return };
+        // A `ReadableVolume` relies on the image staying as it is.
+        let Some(_lock) = File::open(disk.file()).ok().filter(|image| image.try_lock().is_ok()) else { return false };
 
-        self.next_remount_ms.store(boot_ms() + REMOUNT_EVERY_MS, Ordering::Relaxed);
+        // The mount fails while anything has a file of the aborted disk open.
         match disk.unmount().and_then(|()| disk.mount()) {
             Ok(()) => tracing::warn!(image = %disk.file().display(), "a volume was read-only, and is mounted again"),
-            Err(error) => tracing::error!(error = chain(&error), "a read-only volume cannot be mounted again"),
+            Err(error) => tracing::error!(error = chain(&error), "a read-only volume cannot be mounted again yet"),
         }
+        true
     }
+}
+
+fn lacks_writable_mount(dir: &Path) -> bool {
+    BtrfsDisk::of_directory(dir).is_some_and(|disk| disk.awaits_remount())
+}
+
+fn is_replaced_copy(dir: &Path) -> bool {
+    dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
 }
 
 /// The files of a PVC, for an operation that only reads them. For an aborted disk they are those of its last commit.

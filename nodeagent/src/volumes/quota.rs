@@ -162,8 +162,9 @@ struct QuotaWatcher {
 
 impl QuotaWatcher {
     fn run(&self) {
-        while self.subvolume.exists() {
-            if let Err(error) = self.track_usage()
+        while self.subvolume.exists() || self.disk.awaits_remount() {
+            if !self.disk.awaits_remount()
+                && let Err(error) = self.track_usage()
                 && self.subvolume.exists()
             {
                 tracing::warn!(path = %self.subvolume.display(), %error, "the quota of a claim is not adjusted");

@@ -10,6 +10,7 @@ pub mod user;
 mod backups;
 mod damaged_disks;
 mod databases;
+mod failed_disk;
 mod frozen;
 mod host_paths;
 mod idle_standby;

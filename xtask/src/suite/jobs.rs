@@ -60,6 +60,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "blocked_pods::"),
     ("tests", "broken_links::long::"),
     ("tests", "claim_data::damaged_disks::long::"),
+    ("tests", "claim_data::failed_disk::long_"),
     ("tests", "claim_data::idle_standby::a_long_idle"),
     ("tests", "clocks::every_jump"),
     ("tests", "compose::daily::long::"),

@@ -248,8 +248,8 @@ impl ChangePlanner<'_> {
             self.choose(self.rank(&spec.node, &from, &[])?, &data_bytes, MissingImagePolicy::Refuse).await?.name;
         self.announce(&target, data_bytes.iter().sum()).await?;
         let source = Source::from_node(cluster, &self.group, &target).await?;
+        status.change(|progress| progress.data_time = source.complete_until());
         if let Some(since) = source.complete_until() {
-            status.change(|progress| progress.data_time = Some(since));
             let message = format!(
                 "the data has moved from the failed disk of node {from} to node {target}: writes on node {from} since \
                  {since} may be missing"

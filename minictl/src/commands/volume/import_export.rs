@@ -7,7 +7,8 @@ use clap::Args;
 use minipod_compose::{PROJECT_LABEL, object_name};
 use minipod_proto::host_paths::INITIAL_NODE;
 use minipod_proto::quantity::Quantity;
-use minipod_proto::{Kind, Resource};
+use minipod_proto::v1::{Node, PersistentVolumeClaim};
+use minipod_proto::{Kind, Resource, unwritable};
 
 use super::engine::{EngineContainer, EngineVolume, VolumeEngine, on_this_node};
 use super::transfer::{self, DEFAULT_SIZE, Location, TransferOptions};
@@ -228,7 +229,18 @@ pub async fn export(connection: &Connection, options: &ExportArgs) -> Result<(),
             "pods may have written meanwhile: stop them and run the command without --live before you use it"
         );
     }
+    warn_of_failed_disk(connection, &claim).await;
     print_escaped(&format!("claim {} exported to {target}: {}\n", claim.name(), transfer::totals(&result)))
+}
+
+/// A btrfs image that cannot be written is readable only as of its last commit.
+async fn warn_of_failed_disk(connection: &Connection, claim: &PersistentVolumeClaim) {
+    if claim.data().standby_policy().is_some()
+        && let Ok(node) = connection.client.get::<Node>("", claim.node().unwrap_or_default()).await
+        && let Some(disk) = unwritable::of_claim(&node, claim)
+    {
+        print_warning!("the last writes before the failure may be missing, because node {} {disk}", node.name());
+    }
 }
 
 #[cfg(test)]

@@ -7,14 +7,15 @@ use std::path::Path;
 
 use minipod_fs::is_disk_failure;
 use minipod_proto::v1::unwritable_disk::Failure;
+use rustix::fs::{Advice, fadvise};
 
 use super::health::Outcome;
 
 /// A whole block, so that the kernel need not read the old content first.
 const BLOCK: [u8; 4096] = [0; 4096];
 
-/// Opens `file` for writing, which a read-only or shut down file system refuses, and which writes nothing. With
-/// `must_flush`, also writes one block through to the device.
+/// Opens `file` for writing, which a read-only or shut down file system refuses. Only with `must_flush` does it write:
+/// one block, through to the device.
 pub(super) fn run(file: &Path, must_flush: bool) -> Outcome {
     let attempted = attempt(file, must_flush).or_else(|error| {
         // One bad block below this file does not make the disk unwritable.
@@ -30,13 +31,19 @@ pub(super) fn run(file: &Path, must_flush: bool) -> Outcome {
 }
 
 fn attempt(path: &Path, must_flush: bool) -> io::Result<()> {
-    let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    let mut options = File::options();
+    options.read(true).write(true).create(true).truncate(false).mode(0o600).custom_flags(libc::O_NOATIME);
+    let file = options.open(path)?;
+
     if must_flush {
         file.write_all_at(&BLOCK, 0)?;
-        file.sync_data()?;
+        return file.sync_data();
     }
 
-    Ok(())
+    // These calls wear nothing out, but hang with a frozen file system or a stuck device. The directory does not exist.
+    let _ = std::fs::remove_dir(path.with_extension("none"));
+    fadvise(&file, 0, None, Advice::DontNeed)?;
+    file.read_at(&mut [0], 0).map(drop)
 }
 
 fn outcome_of(error: &io::Error) -> Outcome {
