@@ -21,7 +21,7 @@ use minipod_proto::v1::Time;
 use super::claims;
 use super::disk::{BtrfsDisk, run};
 use crate::clock::boot_ms;
-use crate::paths::Paths;
+use crate::paths::{Paths, PodPaths};
 use crate::report::chain;
 
 /// btrfs commits every 30 s, and a commit takes a moment.
@@ -53,6 +53,21 @@ impl BtrfsDisk {
 #[must_use]
 pub fn is_failed_volume(dir: &Path) -> bool {
     BtrfsDisk::of_directory(dir).is_some_and(|disk| disk.is_read_only())
+}
+
+/// Removes a pod's links to failed volumes, which would keep them from being mounted again. The pod must not have run
+/// since the boot.
+///
+/// # Errors
+/// When a link cannot be removed.
+pub fn unlink_failed_volumes(pod: &PodPaths) -> Result<(), FileError> {
+    for entry in std::fs::read_dir(pod.data.join("volumes")).into_iter().flatten().flatten() {
+        if entry.path().read_link().is_ok_and(|dir| is_failed_volume(&dir)) {
+            minipod_fs::remove::file(&entry.path())?;
+        }
+    }
+
+    Ok(())
 }
 
 /// Finds the PVCs whose own image has failed.

@@ -6,6 +6,7 @@
 use super::{StepContext, StepError, set_mode};
 use crate::pod::failpoints::failpoint;
 use crate::pod::{log_retention, mirrors, record};
+use crate::volumes::failed_disk::unlink_failed_volumes;
 use crate::volumes::removal::{remove_pod_data, remove_tree, unmount_below};
 use minipod_fs::{file_error, ignore_disk_failure, is_disk_failure};
 
@@ -15,6 +16,7 @@ pub(super) fn create_pod_dirs(context: &StepContext) -> Result<(), StepError> {
     // root file systems, they belong to runs before the boot. The API server may not know of these runs, so the next
     // run can get the number of an old one. The new run must not start with the files of that old run.
     remove_tree(&paths.roots())?;
+    unlink_failed_volumes(&paths)?;
     context.host.retained_logs.forget_logs(&context.uid.0);
 
     // /var/log may have been emptied. If the logs depend on this directory, the loop below reports a failure.
