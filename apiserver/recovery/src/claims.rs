@@ -22,7 +22,8 @@ pub(crate) fn assess(context: &Context<'_>, app: &App, claim: &Claim) -> Part {
     let label = format!("claim {}", claim.name());
 
     // A backup on the node that has lost the data is as good as any other.
-    let node = if claim.is_lost() { None } else { claim.node() };
+    let is_intact = !claim.is_lost() && claim.data().volume_damage.is_empty();
+    let node = if is_intact { claim.node() } else { None };
     let need = Need {
         content: Content::Claim(claim.meta()),
         label: &label,
@@ -64,9 +65,23 @@ fn add_copies(context: &Context<'_>, need: &Need<'_>, claim: &Claim, part: &mut 
 
     if part.copies.is_empty() {
         part.gaps.push(missing_copy(context, need, claim));
+    } else if need.node.is_none() {
+        let restore = restore_command(claim, &part.copies[0]);
+        part.gaps.extend(context.last_copy(need, &part.copies, restore));
     } else {
         part.gaps.extend(context.missing_schedule(need, has_backup));
     }
+}
+
+fn restore_command(claim: &Claim, copy: &RecoveryCopy) -> String {
+    let name = claim.name();
+    let namespace = claim.namespace();
+    if copy.kind() == recovery_copy::Kind::Standby {
+        return minictl(&["volume", "promote", name, "-n", namespace]);
+    }
+
+    let restore = minictl(&["backup", "restore", "latest", "--from", &copy.location, "--claim", name, "-n", namespace]);
+    if claim.is_lost() { restore } else { format!("{restore} --overwrite") }
 }
 
 fn standby_copy(context: &Context<'_>, data: &DataRecord) -> Option<RecoveryCopy> {

@@ -127,6 +127,9 @@ fn assess_version(context: &Context<'_>, app: &App, name: &str, version: &ImageV
             gap.cause = format!("a node with a replica of {label} is not ready, and {}", gap.cause);
         }
         part.gaps.push(gap);
+    } else if holders.is_empty() {
+        let restore = minictl(&["backup", "restore", "latest", "--from", &part.copies[0].location, "--cluster"]);
+        part.gaps.extend(context.last_copy(&need, &part.copies, restore));
     }
 
     part

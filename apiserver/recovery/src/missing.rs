@@ -1,6 +1,6 @@
 //! Explains why a part has no backup on another machine, and finds the commands that give it one.
 
-use minipod_proto::v1::{ProblemSubject, recovery_gap::Effect};
+use minipod_proto::v1::{ProblemSubject, RecoveryCopy, recovery_copy, recovery_gap::Effect};
 
 use crate::{
     commands,
@@ -24,6 +24,26 @@ impl Context<'_> {
         let is_unexpected = reason == GapReason::BackupDamaged || !self.search(need).is_empty();
         let gap = Gap { is_unexpected, ..Gap::new(Effect::Loss, reason, cause, self.backup_commands(need)) };
         gap.despite(self.failed_plan(need, reason))
+    }
+
+    /// The gap for a part that is lost or damaged already, if one node has all its remaining copies. `restore` is the
+    /// command that brings it back.
+    pub fn last_copy(&self, need: &Need<'_>, copies: &[RecoveryCopy], restore: String) -> Option<Gap> {
+        let node = self.node_of(copies.first()?)?;
+        if copies.iter().any(|copy| self.node_of(copy) != Some(node)) {
+            return None;
+        }
+
+        let cause = format!("{} is lost or damaged, and only node {node} has an intact copy", need.label);
+        Some(Gap { is_unexpected: true, ..Gap::new(Effect::Loss, GapReason::LastCopy, cause, vec![restore]) })
+    }
+
+    /// `None` for a backup in a bucket or on a network share.
+    fn node_of<'b>(&'b self, copy: &'b RecoveryCopy) -> Option<&'b str> {
+        match copy.kind() {
+            recovery_copy::Kind::Backup => self.destination(&copy.location)?.node(),
+            _ => Some(&copy.location),
+        }
     }
 
     fn why_missing(&self, need: &Need<'_>) -> (GapReason, String) {

@@ -59,6 +59,8 @@ pub enum GapReason {
     BackupDamaged,
     /// A copy is on a node that is not ready, or in a destination that cannot be read.
     CopyUnavailable,
+    /// The part is lost or damaged already, and one machine has all its remaining copies.
+    LastCopy,
     /// The part has a copy, but no schedule backs it up.
     NoSchedule,
     /// A standby copy or a loaded image needs the datastore, and no cluster backup knows of it.

@@ -366,6 +366,27 @@ fn replicas_need_the_datastore_or_a_cluster_backup() {
 }
 
 #[test]
+fn the_copies_of_what_is_lost_already_must_be_on_two_machines() {
+    let mut world = World::new();
+    world.image(&[]).has_gaps(&["Image Loss LastCopy"]);
+    assert_eq!(world.commands(), ["minictl backup restore latest --from nas --cluster"]);
+    world.destination("other", "b", full_backup(), |_| {}).has_gaps(&[]);
+
+    let damage = |object: &mut Object| {
+        let mut claim = object.as_claim().expect("a claim").clone();
+        claim.change_data(|data| data.volume_damage = "a checksum is wrong".into());
+        *object = claim.into();
+    };
+    let mut world = World::new();
+    world.edit(Kind::PersistentVolumeClaim, "shop/data", damage).has_gaps(&["Claim Loss LastCopy"]);
+    assert_eq!(world.commands(), ["minictl backup restore latest --from nas --claim data -n shop --overwrite"]);
+
+    world.with_standby("c").edit(Kind::PersistentVolumeClaim, "shop/data", damage).has_gaps(&["Claim Loss LastCopy"]);
+    assert_eq!(world.commands(), ["minictl volume promote data -n shop"]);
+    world.with_standby("a").edit(Kind::PersistentVolumeClaim, "shop/data", damage).has_gaps(&[]);
+}
+
+#[test]
 fn a_password_must_exist_outside_the_cluster() {
     let mut world = World::new();
     world.password("nas", Some("{}")).has_gaps(&["Objects Loss PasswordNotSaved!"]);

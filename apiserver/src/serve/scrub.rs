@@ -37,7 +37,6 @@ impl Components {
         if let Some(dir) = config.store.dir() {
             targets.push(Arc::new(ProtectedFiles::below(Area::Records, dir)));
         }
-        // targets
         targets
     }
 }

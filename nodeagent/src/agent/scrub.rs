@@ -29,7 +29,6 @@ impl Agent {
             Arc::new(ImageScrub(self.host.clone())),
             self.host.services.clone(),
             self.host.policies.clone(),
-            // targets
         ]
     }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use minipod_proto::v1::DiskDamage;
+use minipod_tests::wait;
 
 use super::damage::{Damage, DamagedFile};
 use super::kinds::FileKind;
@@ -112,16 +113,22 @@ async fn scrub_and_follow_remedies(cluster: &mut UsedCluster, damaged: &[&Damage
     }
 
     // One command may lead to the next, such as the deletion of a replaced volume.
-    let mut followed = Vec::new();
     while let Some(finding) = remaining.first() {
-        assert!(!followed.contains(&finding.remedy), "the advised command has not helped: {finding:?}");
         cluster.until_problem_names(&finding.path).await;
 
         remedy::follow(cluster, &finding.remedy);
-        followed.push(finding.remedy.clone());
-        remaining = unrepaired(&cluster.scrub().await);
+        remaining = until_resolved(cluster, &finding.remedy).await;
     }
     findings
+}
+
+/// Waits until no finding has this remedy, and returns the damage that remains.
+async fn until_resolved(cluster: &UsedCluster, remedy: &str) -> Vec<DiskDamage> {
+    wait::until("the advised command to help", || async {
+        let remaining = unrepaired(&cluster.scrub().await);
+        if remaining.iter().any(|finding| finding.remedy == remedy) { Err(format!("{remaining:?}")) } else { Ok(remaining) }
+    })
+    .await
 }
 
 fn unrepaired(findings: &[DiskDamage]) -> Vec<DiskDamage> {

@@ -156,10 +156,11 @@ impl UsedCluster {
             walk(&self.cluster.local.names().node_data_dir(index), "node", &mut files);
         }
 
-        let disks = files.extract_if(.., |_, paths| paths.iter().any(|path| roles.contains_key(path))).next();
-        let (kind, _) = disks.expect("the disk images of the standby volume");
+        // The paths of a volume and its copy look alike.
+        files.retain(|_, paths| !paths.iter().any(|path| roles.contains_key(path)));
         for (path, role) in roles {
-            files.insert(FileKind { name: format!("{} ({role})", kind.name), ..kind.clone() }, vec![path.clone()]);
+            let kind = FileKind { part: "disks".to_owned(), name: format!("node/claims/.disks/*.img ({role})") };
+            files.insert(kind, vec![path.clone()]);
         }
 
         for paths in files.values_mut() {
