@@ -21,7 +21,7 @@ const GRACE: Duration = Duration::from_secs(5);
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The subdirectory of a node's data directory that holds the disk images and mounts of PVCs that are replicated to
 /// another node.
-pub(crate) const CLAIM_DISKS: &str = "claim-disks";
+pub(crate) const CLAIM_DISKS: &str = "claims/.disks";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Removes all parts of a cluster, whatever state the cluster is in. Only data saved with `--keep-data` remains.

@@ -21,12 +21,11 @@ impl Damage {
 
     /// Damages a file in place, as a disk would.
     pub fn apply(self, path: &Path, random: &mut fastrand::Rng) -> DamagedFile {
-        let file = File::options().read(true).write(true).open(path);
         let is_disk_image = path.extension().is_some_and(|extension| extension == "img");
         let original = if is_disk_image { None } else { fs::read(path).ok() };
 
-        // The kernel lets nobody write to a running binary.
-        let file = file.unwrap_or_else(|_| replace_with_copy(path));
+        let file = File::options().read(true).write(true).open(path);
+        let file = file.unwrap_or_else(|error| panic!("open {}: {error}", path.display()));
         // Preallocated files end in zeros, where damage would hit nothing.
         let used_bytes = match &original {
             Some(content) => content.iter().rposition(|&byte| byte != 0).map_or(0, |last| last as u64 + 1),
@@ -51,12 +50,6 @@ fn flip_bit(file: &File, offset: u64, bit: u8) {
     let mut byte = [0];
     file.read_at(&mut byte, offset).expect("read");
     file.write_all_at(&[byte[0] ^ (1 << bit)], offset).expect("written");
-}
-
-fn replace_with_copy(path: &Path) -> File {
-    let copy = path.with_extension("sweep");
-    fs::copy(path, &copy).and_then(|_| fs::rename(&copy, path)).expect("copied");
-    File::options().read(true).write(true).open(path).expect("opened")
 }
 
 /// A file with its content before and after the damage. A disk image is too large for that.

@@ -126,7 +126,11 @@ async fn scrub_and_follow_remedies(cluster: &mut UsedCluster, damaged: &[&Damage
 async fn until_resolved(cluster: &UsedCluster, remedy: &str) -> Vec<DiskDamage> {
     wait::until("the advised command to help", || async {
         let remaining = unrepaired(&cluster.scrub().await);
-        if remaining.iter().any(|finding| finding.remedy == remedy) { Err(format!("{remaining:?}")) } else { Ok(remaining) }
+        if remaining.iter().any(|finding| finding.remedy == remedy) {
+            Err(format!("{remaining:?}"))
+        } else {
+            Ok(remaining)
+        }
     })
     .await
 }

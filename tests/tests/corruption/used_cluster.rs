@@ -13,7 +13,7 @@ use minipod_proto::v1::{DiskDamage, Node};
 use minipod_tests::alarm_receiver::AlertReceiver;
 use minipod_tests::cluster::{Cluster, image, pod};
 use minipod_tests::databases::now_ms;
-use minipod_tests::standby_disks::disk_file;
+use minipod_tests::standby_disks::{disk_file, live_disk_file};
 use minipod_tests::wait;
 
 use super::kinds::{FileKind, FilesByKind, walk};
@@ -136,12 +136,9 @@ impl UsedCluster {
         until_standby_has(&self.cluster, "files", now_ms()).await;
         let claim = claim(&self.cluster, "files").await;
 
-        let mut roles = VolumeRoles::new();
-        for (index, node) in NODES.into_iter().enumerate() {
-            let role = if claim.node() == Some(node) { "volume" } else { "standby copy" };
-            roles.insert(disk_file(&self.cluster.local.names().node_data_dir(index), &claim), role);
-        }
-        roles
+        let standby_index = usize::from(claim.node() == Some(NODES[0]));
+        let copy = disk_file(&self.cluster.local.names().node_data_dir(standby_index), &claim);
+        VolumeRoles::from([(live_disk_file(&claim), "volume"), (copy, "standby copy")])
     }
 
     pub async fn files(&self) -> FilesByKind {
