@@ -253,6 +253,26 @@ fn a_damaged_record_of_a_new_leader_does_not_revive_the_entries_that_it_replaced
 }
 
 #[test]
+fn a_skipped_segment_without_a_header_is_removed_with_the_old_ones() {
+    let disk = SimDisk::default();
+    let first = long_log(&disk).remove(0);
+    let marker = |index| SnapshotMarker { index, term: 1, installed: false };
+
+    let (mut wal, _) = open(&disk).expect("open");
+    wal.mark_snapshot(marker(1)).expect("mark");
+    wal.mark_snapshot(marker(24)).expect("mark");
+    disk.replace(&first, Vec::new());
+
+    let (mut wal, found) = open(&disk).expect("the newer snapshot covers the segment");
+    assert_eq!(found.skipped.len(), 1);
+    wal.append(&state(1, 24), &[], &[entry(1, 25, 10)]).expect("append");
+    wal.mark_snapshot(marker(25)).expect("mark");
+
+    assert!(!segments(&disk).contains(&first));
+    assert!(open(&disk).expect("open").1.skipped.is_empty());
+}
+
+#[test]
 fn a_missing_segment_and_a_newer_version_are_reported() {
     let disk = SimDisk::default();
     let segments = long_log(&disk);

@@ -119,6 +119,8 @@ pub struct Wal {
     /// The snapshots from which the replica can recover at startup, oldest first.
     markers: Vec<SnapshotMarker>,
     sealed: VecDeque<SealedSegment>,
+    /// The numbers of the segments that recovery could not read, and did not need.
+    unreadable: Vec<u64>,
     file: Box<dyn DiskFile>,
     header: Header,
     len: u64,
@@ -173,6 +175,7 @@ impl Wal {
             state: State::default(),
             markers: Vec::new(),
             sealed: VecDeque::new(),
+            unreadable: Vec::new(),
             file,
             header,
             offset: FIRST_RECORD,
@@ -402,7 +405,22 @@ impl Wal {
             self.sealed.pop_front();
         }
 
+        self.remove_unreadable_segments();
         Ok(())
+    }
+
+    /// Removes the unreadable segments that precede all others. A failure only leaves what recovery has skipped before.
+    fn remove_unreadable_segments(&mut self) {
+        let first = self.sealed.front().map_or(self.header.sequence, |segment| segment.header.sequence);
+
+        for sequence in self.unreadable.iter().filter(|sequence| **sequence < first) {
+            let removed = remove_if_present(&*self.disk, &self.dir.join(segment_name(*sequence)));
+            if let Err(error) = removed.and_then(|()| self.disk.sync_dir(&self.dir)) {
+                tracing::warn!(%error, "a damaged file of the log is not needed, but cannot be removed");
+            }
+        }
+
+        self.unreadable.retain(|sequence| *sequence > first);
     }
 
     /// Waits for the thread that preallocates the next segment, and returns whether it has succeeded. If it has not, or

@@ -23,6 +23,8 @@ pub(super) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, DiskErro
 struct Recovery {
     replay: Replay,
     sealed: VecDeque<SealedSegment>,
+    /// The numbers of the segments of which nothing could be read.
+    unreadable: Vec<u64>,
     /// The newest readable segment.
     current: Option<ScannedSegment>,
     /// A last segment without a header or records.
@@ -48,13 +50,20 @@ impl Recovery {
             match read.map_err(WalError::from).and_then(|()| scan(&path, &bytes, is_last)) {
                 Ok(Some(scanned)) => recovery.add_segment(dir, sequence, scanned)?,
                 Ok(None) => recovery.unfinished = Some(path),
-                Err(error @ WalError::Damaged { .. }) => recovery.replay.add_damage(error),
-                Err(WalError::Disk(error)) if error.is_disk_failure() => recovery.replay.add_damage(error.into()),
+                Err(error @ WalError::Damaged { .. }) => recovery.add_unreadable(sequence, error),
+                Err(WalError::Disk(error)) if error.is_disk_failure() => {
+                    recovery.add_unreadable(sequence, error.into());
+                }
                 Err(error) => return Err(error),
             }
         }
 
         Ok(recovery)
+    }
+
+    fn add_unreadable(&mut self, sequence: u64, damage: WalError) {
+        self.unreadable.push(sequence);
+        self.replay.add_damage(damage);
     }
 
     fn add_segment(&mut self, dir: &Path, sequence: u64, mut scanned: ScannedSegment) -> Result<(), WalError> {
@@ -126,7 +135,7 @@ impl Wal {
         // The mark is read first, because `verify` reads a log that may be growing.
         let mark = EndMark::read(&*disk, dir);
         let sequences = segments(&*disk, dir)?;
-        let Recovery { replay, sealed, current, unfinished } = Recovery::read(&*disk, dir, &sequences)?;
+        let Recovery { replay, sealed, unreadable, current, unfinished } = Recovery::read(&*disk, dir, &sequences)?;
 
         let last_index = replay.last_index;
         let removed = sequences.first().filter(|first| **first > 1).map(|first| dir.join(segment_name(first - 1)));
@@ -162,6 +171,7 @@ impl Wal {
             state: log.state.clone(),
             markers: log.markers.clone(),
             sealed,
+            unreadable,
             file,
             header: scanned.header,
             len: scanned.len,
