@@ -25,7 +25,7 @@ use minipod_volume_binding::volume::Volume;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    decide::ownership::{Ownership, PathUser, is_current, ownership},
+    decide::ownership::{Ownership, POSSIBLY_ONLY_COPY, PathUser, is_current, may_have_lost_link, ownership},
     service::ClaimDataApi,
 };
 
@@ -75,17 +75,14 @@ impl NodeSurvey<'_> {
         Ok(copies)
     }
 
-    fn with_owners(self, mut found: Vec<VolumeDirectory>) -> Vec<VolumeDirectory> {
+    fn with_owners(self, found: Vec<VolumeDirectory>) -> Vec<VolumeDirectory> {
         let cache = &self.registry.cache;
 
         // Most nodes have only current directories, and need no search among all PVCs.
         let local = cache.claims_on(self.node);
         let local: HashMap<_, _> = local.iter().map(|entry| (&*entry.summary.uid, entry)).collect();
-        found.retain(|copy| {
-            !local
-                .get(&*copy.uid)
-                .and_then(|entry| entry.object.as_claim())
-                .is_some_and(|claim| is_current(copy, claim))
+        let (current, mut found): (Vec<_>, Vec<_>) = found.into_iter().partition(|copy| {
+            local.get(&*copy.uid).and_then(|entry| entry.object.as_claim()).is_some_and(|claim| is_current(copy, claim))
         });
         if found.is_empty() {
             return found;
@@ -103,9 +100,11 @@ impl NodeSurvey<'_> {
                 claim.name().clone_into(&mut copy.name);
             }
 
+            let is_unlinked = claim.is_some_and(|claim| may_have_lost_link(copy, claim, &current));
             match ownership(copy, claim, &path_users) {
                 Ownership::Current => return false,
                 Ownership::Kept(purpose) => copy.kept_as = purpose,
+                Ownership::Orphan if is_unlinked => POSSIBLY_ONLY_COPY.clone_into(&mut copy.kept_as),
                 Ownership::Orphan => {}
             }
             true

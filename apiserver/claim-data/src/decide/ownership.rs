@@ -12,6 +12,9 @@ use minipod_proto::{
 
 use super::group::is_ephemeral;
 
+/// The purpose of a copy whose PVC has no known directory.
+pub const POSSIBLY_ONLY_COPY: &str = "possibly the only copy of its claim";
+
 /// What a copy is needed for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ownership {
@@ -55,6 +58,14 @@ pub fn is_current(copy: &VolumeDirectory, claim: &Claim) -> bool {
         && copy.epoch == claim.data().epoch
 }
 
+/// Whether this may be the image with the PVC's data, whose link has disappeared before the PVC is marked `Lost`.
+/// `current` are the current directories on the node. The epoch says nothing, because a promoted image keeps its name.
+pub fn may_have_lost_link(copy: &VolumeDirectory, claim: &Claim, current: &[VolumeDirectory]) -> bool {
+    let has_directory = current.iter().any(|directory| directory.uid == claim.uid());
+
+    copy.form() == Form::Image && claim.node() == Some(&copy.node) && !has_directory
+}
+
 fn purpose_for(copy: &VolumeDirectory, claim: &Claim) -> Option<&'static str> {
     let data = claim.data();
     let has_standby_here = data.standby.as_ref().is_some_and(|standby| standby.node == copy.node);
@@ -74,7 +85,7 @@ fn purpose_for(copy: &VolumeDirectory, claim: &Claim) -> Option<&'static str> {
     if data.hold.is_some() {
         Some("copy of a claim that is being changed")
     } else if claim.is_lost() || !matches!(claim.directory(), Directory::At(_)) {
-        Some("possibly the only copy of its claim")
+        Some(POSSIBLY_ONLY_COPY)
     } else {
         None
     }
@@ -174,6 +185,16 @@ mod tests {
             let users = [PathUser { object: "pv".into(), path: path.into() }];
             assert_eq!(ownership(&copy("a", Form::Directory, 0), None, &users), expected, "{path}");
         }
+    }
+
+    #[test]
+    fn an_image_on_the_claims_node_is_kept_while_the_directory_is_missing() {
+        let promoted = claim(|data| data.epoch = 1);
+        let current = [copy("a", Form::Directory, 1)];
+
+        assert!(may_have_lost_link(&copy("a", Form::Image, 0), &promoted, &[]));
+        assert!(!may_have_lost_link(&copy("a", Form::Image, 0), &promoted, &current));
+        assert!(!may_have_lost_link(&copy("b", Form::Image, 0), &promoted, &[]));
     }
 
     #[test]
