@@ -118,7 +118,12 @@ pub fn earlier_data<'a>(claim: &Claim, node: &str, orphans: &'a [VolumeDirectory
 
     // A directory's name has only the beginning of a long PVC name.
     let prefix = claims::directory_name(claim.namespace(), claim.name(), "");
-    let namesakes = orphans.iter().filter(|copy| claims::directory_name(&copy.namespace, &copy.name, "") == prefix);
+
+    // An image or an incomplete copy has a name only if it is a leftover of this very PVC.
+    let namesakes = orphans
+        .iter()
+        .filter(|copy| matches!(copy.form(), Form::Directory | Form::Former))
+        .filter(|copy| claims::directory_name(&copy.namespace, &copy.name, "") == prefix);
     let newest = namesakes.max_by_key(|copy| (copy.form() == Form::Directory, copy.modified_seconds))?;
 
     Some(&newest.path)
@@ -216,5 +221,8 @@ mod tests {
         ] {
             assert_eq!(earlier_data(&claim, "b", &orphans), expected, "{case}");
         }
+
+        let leftovers = [copy("b", Form::Image, 0), copy("b", Form::Partial, 0)];
+        assert_eq!(earlier_data(&claim(|_| {}), "b", &leftovers), None);
     }
 }
