@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_claim_data::decide::{
-    agenda::{Action, agenda},
+    agenda::{Action, agenda, has_intact_directory},
     author::author_of,
     content::BackupContent,
     fencing::{FencingProof, check_loss, fencing_proof, last_possible_write, why_no_failover},
@@ -327,6 +327,23 @@ fn a_claim_fails_over_from_a_failed_disk_and_is_copied_while_its_own_disk_works(
 
         let actions: Vec<Action> = world.actions().into_iter().map(|(action, _)| action).collect();
         assert_eq!(actions, expected, "{content:?}");
+    }
+}
+
+#[test]
+fn a_failed_or_damaged_volume_needs_its_spare_copies() {
+    for (source, damage, is_intact) in [
+        (node("a"), "", true),
+        (node("a"), "a checksum is wrong", false),
+        (unwritable(node("a"), Content::OneVolume, Failure::ReadOnly), "", false),
+        (unwritable(node("a"), Content::DataDirectory, Failure::ReadOnly), "", true),
+    ] {
+        let mut claim = claim("data", "a");
+        claim.change_data(|data| data.volume_damage = damage.into());
+        let mut world = World::default();
+        world.put(source.clone());
+
+        assert_eq!(has_intact_directory(&world, &claim), is_intact, "{damage:?} on {source:?}");
     }
 }
 

@@ -29,7 +29,7 @@ use crate::{
     Cluster,
     cluster::{MOVE, PROMOTION, change_lock_names, request_lock_name, uids},
     decide::{
-        agenda::{can_write, cleanup_at_ms, has_sound_directory, is_reachable},
+        agenda::{can_write, cleanup_at_ms, has_intact_directory, is_reachable},
         fencing::{FencingProof, check_loss, fencing_proof, last_possible_write},
         group::{ClaimGroup, has_standby},
         health::why_unfit_for_failover,
@@ -90,9 +90,10 @@ pub(crate) async fn clean_up(cluster: &Cluster, seen: &Claim) -> JobResult<Durat
     let timers = Timers::now();
     cluster.change_records(own, |data| count_down(data, timers)).await?;
     let change_guard = cluster.locks.try_take(change_lock_names(own));
+    let is_intact = has_intact_directory(cluster.cache(), &claim);
     let mut outcome = Ok(Duration::ZERO);
     for spare in &data.spares {
-        if cleanup_at_ms(cluster.cache(), spare, true, timers).is_none() {
+        if cleanup_at_ms(cluster.cache(), spare, is_intact, timers).is_none() {
             continue;
         }
 
@@ -116,8 +117,8 @@ pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: 
     let _guard = cluster.locks.take(uids(claims)).await;
     for seen in claims {
         let claim = cluster.claim(seen.namespace(), seen.name())?;
-        let has_live_directory = has_sound_directory(cluster.cache(), &claim);
-        for spare in surplus(&claim.data(), target, has_live_directory) {
+        let is_intact = has_intact_directory(cluster.cache(), &claim);
+        for spare in surplus(&claim.data(), target, is_intact) {
             if can_write(cluster.cache(), &spare.node) {
                 remove(cluster, &claim, &spare).await.map_err(|error| error.context("delete an older copy"))?;
             }

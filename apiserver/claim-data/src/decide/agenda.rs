@@ -207,10 +207,15 @@ pub fn can_write(view: &dyn ClusterView, node: &str) -> bool {
 }
 
 /// Whether the PVC's directory exists on a reachable node, and its disk has not failed.
-pub fn has_sound_directory(view: &dyn ClusterView, claim: &Claim) -> bool {
+fn has_sound_directory(view: &dyn ClusterView, claim: &Claim) -> bool {
     let name = claim.node().unwrap_or_default();
     has_reachable_directory(view, claim)
         && !has_failed_disk(view, name, |node| unwritable::of_claim(node, claim).is_some())
+}
+
+/// Whether the PVC can do without its spare copies. They may have the files that a failed or damaged volume has lost.
+pub fn has_intact_directory(view: &dyn ClusterView, claim: &Claim) -> bool {
+    has_sound_directory(view, claim) && claim.data().volume_damage.is_empty()
 }
 
 fn has_reachable_directory(view: &dyn ClusterView, claim: &Claim) -> bool {
@@ -241,8 +246,7 @@ fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, t
     }
 
     let has_live_directory = has_sound_directory(view, claim);
-    // An old copy may have the files that a damaged volume has lost.
-    let is_intact = has_live_directory && data.volume_damage.is_empty();
+    let is_intact = !data.spares.is_empty() && has_intact_directory(view, claim);
     let cleanup_ms = data.spares.iter().filter_map(|spare| cleanup_at_ms(view, spare, is_intact, timers)).min();
     let mut jobs = Vec::from_iter(cleanup_ms.map(|due_ms| (Action::Tidy, due_ms)));
     jobs.extend((!data.untold_losses.is_empty()).then_some((Action::TellLosses, 0)));
