@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_claim_data::decide::{
-    agenda::{Action, agenda, has_intact_directory},
+    agenda::{Action, agenda, has_hanging_disk, has_intact_directory},
     author::author_of,
     content::BackupContent,
     fencing::{FencingProof, check_loss, fencing_proof, last_possible_write, why_no_failover},
@@ -327,6 +327,20 @@ fn a_claim_fails_over_from_a_failed_disk_and_is_copied_while_its_own_disk_works(
 
         let actions: Vec<Action> = world.actions().into_iter().map(|(action, _)| action).collect();
         assert_eq!(actions, expected, "{content:?}");
+    }
+}
+
+#[test]
+fn only_a_hanging_disk_of_volumes_ends_a_transfer() {
+    for (content, failure, hangs) in [
+        (Content::Volumes, Failure::Stalled, true),
+        (Content::Volumes, Failure::ReadOnly, false),
+        (Content::DataDirectory, Failure::Stalled, false),
+    ] {
+        let mut world = World::default();
+        world.put(unwritable(node("a"), content, failure));
+
+        assert_eq!(has_hanging_disk(&world, "a"), hangs, "{content:?} {failure:?}");
     }
 }
 

@@ -33,7 +33,7 @@ use serde::Serialize;
 
 use crate::{
     confirmations::Confirmations,
-    decide::author::author_of,
+    decide::{agenda::has_hanging_disk, author::author_of},
     error::{JobError, JobResult},
     named_locks::NamedLocks,
     node_task::NodeTask,
@@ -174,6 +174,35 @@ impl Cluster {
             lost = loss => lost,
             done = Box::pin(work) => done,
         }
+    }
+
+    /// As [`Cluster::while_reachable`], but also fails once the volumes' disk of one of these nodes hangs. A transfer
+    /// has no timeout, and would keep the lock that a failover needs.
+    pub(crate) async fn while_disks_respond<T>(
+        &self,
+        nodes: &[&str],
+        work: impl Future<Output = JobResult<T>>,
+    ) -> JobResult<T> {
+        let hang = async {
+            loop {
+                nodes.iter().try_for_each(|node| self.check_disk_responds(node))?;
+                tokio::time::sleep(NODE_POLL).await;
+            }
+        };
+
+        tokio::select! {
+            biased;
+            hung = hang => hung,
+            done = Box::pin(self.while_reachable(nodes, work)) => done,
+        }
+    }
+
+    fn check_disk_responds(&self, node: &str) -> JobResult<()> {
+        if has_hanging_disk(self.cache(), node) {
+            return Err(JobError::wait(format!("the disk of node {node} hangs")));
+        }
+
+        Ok(())
     }
 
     /// As [`NodeTask::inspect`], unless the node is lost first.

@@ -230,7 +230,7 @@ pub async fn replicate_to(
     }
 
     let mut round = Round { cluster, source, target, scope, progress, members };
-    let snapshot = cluster.while_reachable(&[source, target], round.copy()).await?;
+    let snapshot = cluster.while_disks_respond(&[source, target], round.copy()).await?;
 
     let no_failover = failover_blocker(cluster, &ClaimGroup::of(cluster.cache(), group.claims.clone()));
     let copy = Standby { node: target.to_owned(), snapshot, time: now.into() };

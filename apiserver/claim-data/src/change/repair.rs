@@ -31,7 +31,7 @@ pub async fn repair_standby(cluster: &Cluster, claim: &Claim) -> JobResult<Durat
 
     let verification = Verification { cluster, group, target, holds_lock: false };
     let nodes = [claim.node().unwrap_or_default(), target];
-    let Err(error) = cluster.while_reachable(&nodes, verification.run()).await else { return Ok(Duration::ZERO) };
+    let Err(error) = cluster.while_disks_respond(&nodes, verification.run()).await else { return Ok(Duration::ZERO) };
 
     let delay = match error.kind {
         JobErrorKind::Wait => return Ok(WAIT_DELAY),

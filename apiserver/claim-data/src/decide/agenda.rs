@@ -18,7 +18,8 @@ use minipod_proto::{
     data_kinds::{self, BackupDestination, BackupPlan, Phase, Progress, Typed},
     node_loss::is_marked_silent,
     unwritable,
-    v1::{Node, PersistentVolumeClaim as Claim, Time},
+    v1::unwritable_disk::{Content, Failure},
+    v1::{Node, PersistentVolumeClaim as Claim, Time, UnwritableDisk},
 };
 use minipod_volume_binding::LEAVE_CLAIMS;
 use serde::de::IgnoredAny;
@@ -204,6 +205,13 @@ pub fn is_reachable(view: &dyn ClusterView, node: &str) -> bool {
 /// Whether a node is reachable, and has not reported that it cannot write. Only then can it store or delete a copy.
 pub fn can_write(view: &dyn ClusterView, node: &str) -> bool {
     is_reachable(view, node) && !has_failed_disk(view, node, |node| unwritable::of_node(node).is_some())
+}
+
+/// Whether a node has reported that the disk of its volumes hangs.
+pub fn has_hanging_disk(view: &dyn ClusterView, node: &str) -> bool {
+    let hangs = |disk: &UnwritableDisk| disk.content() == Content::Volumes && disk.failure() == Failure::Stalled;
+
+    has_failed_disk(view, node, |node| unwritable::disks(node).iter().any(hangs))
 }
 
 /// Whether the PVC's directory exists on a reachable node, and its disk has not failed.
