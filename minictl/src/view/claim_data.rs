@@ -147,7 +147,7 @@ pub fn volume_damage(claim: &PersistentVolumeClaim) -> Option<String> {
         }
         Some(backup) => {
             format!(
-                "To restore it: minictl backup restore {} --from {} --claim {words}",
+                "To restore it: minictl backup restore {} --from {} --claim {words} --overwrite",
                 backup.name, backup.destination
             )
         }

@@ -77,7 +77,7 @@ impl DiskUse {
         match self.content {
             Content::Volume(_) => format!(
                 "switch to the standby copy with `minictl volume promote {name} -n {namespace}`; without an intact \
-                 one, run `minictl backup restore latest --claim {name} -n {namespace}`"
+                 one, run `minictl backup restore latest --claim {name} -n {namespace} --overwrite`"
             ),
             Content::FormerVolume => {
                 format!("no pod uses this copy; delete it with `minictl volume discard {name} -n {namespace}`")
