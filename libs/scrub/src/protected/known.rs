@@ -19,7 +19,7 @@ static KNOWN: Mutex<BTreeMap<PathBuf, KnownFile>> = Mutex::new(BTreeMap::new());
 
 struct KnownFile {
     file: ProtectedFile,
-    /// `None` if the file is lost.
+    /// `None` if the file is lost, or its directory has not accepted a copy yet.
     content: Option<Vec<u8>>,
     /// The findings that no pass has reported yet, at most one for the file and one for its copy.
     findings: Vec<Finding>,

@@ -273,7 +273,13 @@ impl ProtectedFile {
                 content
             }
             Decision::Adopt { content, replaced } => {
-                self.log_failure(self.keep_replaced(replaced).and_then(|()| self.write_copy(content)));
+                let adopted = self.keep_replaced(replaced).and_then(|()| self.write_copy(content));
+                if adopted.is_err() {
+                    // With the content in memory, the next scrub would report the loss of a copy that never existed.
+                    self.log_failure(adopted);
+                    known::remember(self, None, Vec::new());
+                    return Ok(content.to_vec());
+                }
                 content
             }
             Decision::RepairCopy { content, damage } => {

@@ -167,6 +167,22 @@ fn a_repair_that_fails_still_returns_the_right_content() {
 }
 
 #[test]
+fn a_file_that_cannot_get_its_first_copy_is_not_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = ProtectedFile::new(dir.path().join("range"));
+    fs::write(&file.path, RANGE).unwrap();
+    // This makes writes fail, as in a read-only directory.
+    fs::create_dir(file.beside(TEMPORARY)).unwrap();
+
+    assert_eq!(file.read().unwrap(), RANGE);
+    assert_eq!(scrub(&dir), []);
+
+    fs::remove_dir(file.beside(TEMPORARY)).unwrap();
+    assert_eq!(scrub(&dir), []);
+    assert_eq!(file.read_copy().unwrap(), RANGE);
+}
+
+#[test]
 fn a_file_that_is_removed_on_purpose_stays_away() {
     let (dir, file) = written();
     assert_eq!(ProtectedFile::list(dir.path()).unwrap(), [file.path()]);
