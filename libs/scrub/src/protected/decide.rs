@@ -122,9 +122,16 @@ pub(super) fn decide(rules: Rules, found: &Found) -> Decision<'_> {
     }
 }
 
-/// Whether `changed` is what a truncation or a bad byte leaves of `original`. Wider damage, such as a block of zeros or
-/// of another file, does not leave valid content.
+/// Whether `changed` is what a truncation, a bad byte or a bad block leaves of `original`. The owner's check does not
+/// always reject a bad block, because some files, such as a machine's id, have no structure.
 fn resembles_damage(original: &[u8], changed: &[u8]) -> bool {
     let differing_bytes = original.iter().zip(changed).filter(|(old, new)| old != new).count();
-    original.starts_with(changed) || (original.len() == changed.len() && differing_bytes == 1)
+    let has_bad_byte = original.len() == changed.len() && differing_bytes == 1;
+    let has_bad_block = is_text(original) && !is_text(changed);
+
+    original.starts_with(changed) || has_bad_byte || has_bad_block
+}
+
+fn is_text(content: &[u8]) -> bool {
+    !content.contains(&0) && str::from_utf8(content).is_ok()
 }

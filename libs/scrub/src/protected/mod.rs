@@ -67,7 +67,7 @@ impl ProtectedFile {
     }
 
     /// Lets administrators and earlier releases change the file. Valid new content replaces the copy, unless it is
-    /// what damage would leave: the beginning of the copy, or the copy with one different byte.
+    /// what damage would leave: the beginning of the copy, the copy with one different byte, or binary data for text.
     #[must_use]
     pub fn editable(mut self) -> Self {
         self.rules.is_editable = true;

@@ -112,6 +112,20 @@ fn an_edit_counts_if_it_is_allowed_valid_and_unlike_damage() {
 }
 
 #[test]
+fn zeroed_or_erased_content_is_no_edit_even_if_any_content_is_valid() {
+    for byte in [0_u8, 0xff] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = ProtectedFile::new(dir.path().join("id")).editable();
+        file.write(RANGE).unwrap();
+        fs::write(&file.path, vec![byte; RANGE.len()]).unwrap();
+
+        restart(&file);
+        assert_eq!(file.read().unwrap(), RANGE);
+        assert_eq!(repair_source(&scrub(&dir)), "its second copy");
+    }
+}
+
+#[test]
 fn a_crash_during_a_write_is_no_damage() {
     for has_replaced_copy in [false, true] {
         let (dir, file) = written();
