@@ -99,15 +99,28 @@ impl Scrubber {
 
         match action {
             Action::Status => {}
-            Action::Start => self.queue.send_modify(|queue| {
-                queue.requested.extend(queue.areas.iter().flatten());
-                self.throttle.set_lifted(!queue.is_idle());
-            }),
+            Action::Start => return self.request_all(),
             Action::Acknowledge => self.update_history(false, History::forget_repairs),
         }
 
-        // A pass leaves the queue after its result is in the history, so this order never shows an old result as final.
-        let queue = self.queue.borrow();
+        self.status(&self.queue.borrow())
+    }
+
+    /// Returns the status from before any of the requested passes, by which the client recognizes their results.
+    fn request_all(&self) -> ScrubStatus {
+        let mut status = ScrubStatus::default();
+        self.queue.send_modify(|queue| {
+            queue.requested.extend(queue.areas.iter().flatten());
+            self.throttle.set_lifted(!queue.is_idle());
+            status = self.status(queue);
+        });
+
+        status
+    }
+
+    /// A pass leaves the queue after its result is in the history. The caller has locked the queue, so an old result
+    /// never appears as final.
+    fn status(&self, queue: &Queue) -> ScrubStatus {
         let pending: BTreeSet<&Area> = queue.requested.iter().chain(queue.running.keys()).collect();
         ScrubStatus {
             pending_areas: pending.into_iter().map(|area| area.name().to_owned()).collect(),
