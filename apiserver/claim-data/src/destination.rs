@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use minipod_apiserver_recovery::password_exports;
+use minipod_apiserver_recovery::record_password_export;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_backup::{
@@ -169,15 +169,9 @@ impl DestinationClient {
         let name = DestinationClient::find(cluster, name)?.metadata.name;
         let now = cluster.registry().now();
         let note = |stored: &Object| {
-            let mut exports = password_exports(stored.meta()).unwrap_or_default();
-            exports.insert(namespace.to_owned(), now);
-            exports.retain(|known, _| {
-                known.is_empty() || known == namespace || cluster.cache().has(Kind::Namespace, known)
-            });
-
             let mut next = stored.clone();
             if let Some(meta) = next.meta_mut() {
-                meta.annotations.insert(PASSWORD_EXPORTS.to_owned(), serde_json::json!(exports).to_string());
+                record_password_export(cluster.cache(), meta, namespace, now);
             }
             Ok(UpdateDecision::put(next))
         };

@@ -35,6 +35,9 @@ const NETWORK_FILE_SYSTEMS: [&str; 17] = [
     "smb3",
 ];
 
+/// A key among the password exports, which is no valid namespace. It marks a password that is older than their record.
+const OLDER_PASSWORD: &str = "*";
+
 /// A BackupDestination, with what the API server has observed in it.
 pub(crate) struct Destination {
     pub name: String,
@@ -66,9 +69,18 @@ pub fn contents_of(destination: &BackupDestination) -> DestinationContents {
 
 /// When a user last printed or supplied each password of a destination, by namespace. `secret` is the metadata of its
 /// password Secret. `None` if nothing has recorded that.
-#[must_use]
-pub fn password_exports(secret: &ObjectMeta) -> Option<BTreeMap<String, Time>> {
+fn password_exports(secret: &ObjectMeta) -> Option<BTreeMap<String, Time>> {
     serde_json::from_str(secret.annotations.get(PASSWORD_EXPORTS)?).ok()
+}
+
+/// Records in a password Secret's metadata that a user has the password of `namespace`. Forgets deleted namespaces.
+pub fn record_password_export(view: &dyn ClusterView, secret: &mut ObjectMeta, namespace: &str, now: Time) {
+    // Somebody may have saved the other passwords before the record began.
+    let mut exports = password_exports(secret).unwrap_or_else(|| BTreeMap::from([(OLDER_PASSWORD.to_owned(), now)]));
+    exports.retain(|key, _| key.is_empty() || key == OLDER_PASSWORD || view.get(Kind::Namespace, key).is_some());
+    exports.insert(namespace.to_owned(), now);
+
+    secret.annotations.insert(PASSWORD_EXPORTS.to_owned(), serde_json::json!(exports).to_string());
 }
 
 /// The plans of a namespace and of the cluster that have a schedule, or all such plans if `namespace` is empty.
@@ -140,8 +152,8 @@ impl Destination {
     pub fn password_state(&self, namespace: &str) -> PasswordState {
         match &self.exports {
             Some(exports) if exports.contains_key("") || exports.contains_key(namespace) => PasswordState::Exported,
-            Some(_) => PasswordState::NeverExported,
-            None => PasswordState::Unknown,
+            Some(exports) if !exports.contains_key(OLDER_PASSWORD) => PasswordState::NeverExported,
+            _ => PasswordState::Unknown,
         }
     }
 }

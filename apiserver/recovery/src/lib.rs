@@ -37,7 +37,7 @@ use minipod_api_types::ClusterView;
 use self::{apps::App, context::Context, images::ImageSources};
 pub use self::{
     apps::PROJECT_KIND,
-    destinations::{contents_of, password_exports},
+    destinations::{contents_of, record_password_export},
     facts::{Audience, Datastore, RecoveryFacts, node_of_machine},
     report::{AppAssessment, Gap, GapReason, Part},
 };

@@ -387,6 +387,26 @@ fn the_copies_of_what_is_lost_already_must_be_on_two_machines() {
 }
 
 #[test]
+fn printing_one_password_of_an_earlier_release_says_nothing_about_the_others() {
+    let mut world = World::new();
+    for (before, printed, want) in [
+        (None, ["bank", "wiki"], &["Objects Unknown PasswordNotSaved"][..]),
+        (Some("{}"), ["bank", "wiki"], &["Objects Loss PasswordNotSaved!"][..]),
+        (None, ["", "bank"], &[][..]),
+    ] {
+        world.password("nas", before);
+        for namespace in printed {
+            world.edit(Kind::Secret, "kube-system/backup-password-nas", |secret| {
+                let meta = secret.meta_mut().expect("metadata");
+                record_password_export(&World::default(), meta, namespace, at(BACKED_UP));
+            });
+        }
+
+        world.has_gaps(want);
+    }
+}
+
+#[test]
 fn a_password_must_exist_outside_the_cluster() {
     let mut world = World::new();
     world.password("nas", Some("{}")).has_gaps(&["Objects Loss PasswordNotSaved!"]);
