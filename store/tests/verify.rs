@@ -8,6 +8,7 @@ use minipod_store::snapshot::{Snapshots, parse_name};
 use minipod_store::state::{CommandKind, StateMachine, request_command};
 use minipod_store::wire::put_bytes;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_that_contradict_each_other_are_found() {
@@ -42,4 +43,21 @@ async fn snapshots_that_contradict_each_other_are_found() {
             && message.contains(&format!("snapshot {index} to revision")),
         "{message}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_older_snapshot_does_not_keep_a_member_from_restarting() {
+    let root = tempfile::tempdir().expect("a directory");
+    let mut server = Server::new(root.path(), "only");
+    server.args = ["--snapshot-count", "40"].map(str::to_owned).to_vec();
+    server.start();
+    server.write_until_two_snapshots("k").await;
+    server.terminate();
+    let applied = minipod_store::admin::verify(&server.dir).expect("it is whole").applied;
+
+    std::fs::write(&server.snapshots()[0], "damaged").expect("written");
+    minipod_store::admin::verify(&server.dir).expect_err("it is damaged");
+
+    let usable = minipod_store::admin::wait_until_usable(&server.dir, applied);
+    tokio::time::timeout(Duration::from_secs(60), usable).await.expect("a restart would lose nothing");
 }

@@ -105,15 +105,15 @@ async fn read_destination(
     namespaces: Vec<String>,
     deadline: Instant,
 ) -> Vec<(String, JobResult<RepositoryContents>)> {
-    let late =
-        || Err(JobError::wait(format!("backupdestination {name} has not responded in {} s", TIME_LIMIT.as_secs())));
-    let client = match timeout_at(deadline, DestinationClient::open(cluster, name)).await.unwrap_or_else(|_| late()) {
+    let late = || JobError::wait(format!("backupdestination {name} has not responded in {} s", TIME_LIMIT.as_secs()));
+    let opened = timeout_at(deadline, DestinationClient::open(cluster, name)).await;
+    let client = match opened.unwrap_or_else(|_| Err(late())) {
         Ok(client) => client,
         Err(error) => return namespaces.into_iter().map(|namespace| (namespace, Err(error.clone()))).collect(),
     };
 
     let mut reads = Vec::new();
-    for namespace in namespaces {
+    for namespace in namespaces.iter().cloned() {
         let client = &client;
         reads.push(async move {
             let contents = read_repository(cluster, client, &namespace).await;
@@ -122,7 +122,12 @@ async fn read_destination(
     }
 
     let results = stream::iter(reads).buffer_unordered(CONCURRENT_REPOSITORIES);
-    results.take_until(tokio::time::sleep_until(deadline)).collect().await
+    let mut in_time: BTreeMap<_, _> = results.take_until(tokio::time::sleep_until(deadline)).collect().await;
+
+    for namespace in namespaces {
+        in_time.entry(namespace).or_insert_with(|| Err(late()));
+    }
+    in_time.into_iter().collect()
 }
 
 async fn read_repository(

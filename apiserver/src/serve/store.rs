@@ -248,7 +248,7 @@ pub async fn ended(store: Option<&Store>, cache: &Cache) -> String {
             cache.set_disk_failure(report);
 
             tokio::time::sleep(ALERT_TIME).await;
-            admin::wait_until_usable(store.data_dir()).await;
+            admin::wait_until_usable(store.data_dir(), store.replica().status().applied_index).await;
             format!("{failure}; it takes writes again, so the server can be restarted")
         }
         ReplicaExit::Failed(how) => how.to_string(),

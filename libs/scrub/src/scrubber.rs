@@ -1,6 +1,7 @@
 //! Runs the passes of one daemon, on schedule and on request, and publishes their results.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -68,6 +69,15 @@ impl Scrubber {
         if !findings.is_empty() {
             self.update_history(false, |history| history.add(area, &findings, now()));
         }
+    }
+
+    /// Runs a check of single files within the daemon's rate limit.
+    ///
+    /// # Errors
+    /// When the check cannot run, or panics.
+    pub async fn check<T: Send + 'static>(&self, check: impl FnOnce(&Pass) -> T + Send + 'static) -> io::Result<T> {
+        let pass = Pass::limited_by(Arc::clone(&self.throttle));
+        on_thread(move || check(&pass)).await
     }
 
     /// Starts a rate-limited pass over an area soon, for example because a user has replaced a damaged file.
@@ -209,21 +219,28 @@ impl Scrubber {
     }
 }
 
-/// Returns why the pass is incomplete. The runtime's blocking pool would delay the daemon's exit until a pass ends.
+/// Returns why the pass is incomplete.
 async fn scrub_on_thread(targets: Vec<Arc<dyn ScrubTarget>>, pass: Arc<Pass>) -> Option<String> {
+    let scrubbing = on_thread(move || {
+        let errors = targets.iter().filter_map(|target| target.scrub(&pass).err());
+        let reasons: Vec<String> = errors.map(|error| chain(&*error)).collect();
+        (!reasons.is_empty()).then(|| reasons.join("; "))
+    });
+
+    scrubbing.await.unwrap_or_else(|error| Some(error.to_string()))
+}
+
+/// The runtime's blocking pool would delay the daemon's exit until the work ends.
+async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     let runtime = tokio::runtime::Handle::current();
     let (sender, receiver) = oneshot::channel();
     let spawned = std::thread::Builder::new().name("scrub".to_owned()).spawn(move || {
         let _context = runtime.enter();
-        let errors = targets.iter().filter_map(|target| target.scrub(&pass).err());
-        let reasons: Vec<String> = errors.map(|error| chain(&*error)).collect();
-        let _ = sender.send((!reasons.is_empty()).then(|| reasons.join("; ")));
+        let _ = sender.send(work());
     });
 
-    match spawned {
-        Ok(_) => receiver.await.unwrap_or_else(|_| Some("the scrub has panicked".to_owned())),
-        Err(error) => Some(format!("start a thread: {error}")),
-    }
+    spawned.map_err(|error| io::Error::other(format!("start a thread: {error}")))?;
+    receiver.await.map_err(|_| io::Error::other("the scrub has panicked"))
 }
 
 fn now() -> Time {
@@ -254,6 +271,12 @@ mod tests {
             }
             Ok(())
         }
+    }
+
+    #[tokio::test]
+    async fn a_check_of_single_files_is_rate_limited() {
+        let limit = Scrubber::load(None).check(Pass::rate_limit).await.expect("a thread");
+        assert_eq!(limit, Some(crate::throttle::BYTES_PER_SECOND));
     }
 
     async fn scrub_now(scrubber: &Scrubber) -> ScrubStatus {

@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 
 use minipod_fs::replace::Fsync;
 use minipod_identity::authority::{CertificateAuthority, MONTH, Subject, YEAR};
-use minipod_identity::cluster_keys::{CA_CERTIFICATE, CA_KEY, SECRETS_KEYS, TOKEN_KEY};
+use minipod_identity::cluster_keys::{CA_CERTIFICATE, CA_KEY, SECRETS_KEYS, TOKEN_KEY, is_certificate, is_private_key};
 use minipod_identity::credentials::Credentials;
 use minipod_identity::kubeconfig::Kubeconfig;
 use minipod_identity::user::{NODES, SCHEDULER};
@@ -41,10 +41,13 @@ impl LocalPki {
             certs::generate(dir, members, MEMBER_DAYS).map_err(failed)?;
         }
 
-        let read = |name| read_key(&dir.join(CLUSTER_KEYS).join(name));
-        read(SECRETS_KEYS)?;
-        read(TOKEN_KEY)?;
-        let authority = CertificateAuthority::from_pem(&read(CA_CERTIFICATE)?, &read(CA_KEY)?).map_err(failed)?;
+        let file = |name| ProtectedFile::new(dir.join(CLUSTER_KEYS).join(name));
+        read_key(file(SECRETS_KEYS))?;
+        read_key(file(TOKEN_KEY))?;
+        let certificate = read_key(file(CA_CERTIFICATE).validated_by(is_certificate))?;
+        let key = read_key(file(CA_KEY).validated_by(is_private_key))?;
+
+        let authority = CertificateAuthority::from_pem(&certificate, &key).map_err(failed)?;
         Ok(LocalPki { dir: dir.to_owned(), authority, servers })
     }
 
@@ -82,10 +85,11 @@ impl LocalPki {
 }
 
 /// Reads one of the cluster's keys, and repairs it from its second copy. API servers never change files that flags name.
-fn read_key(path: &Path) -> Result<String, LocalError> {
+fn read_key(file: ProtectedFile) -> Result<String, LocalError> {
     let remedy = "restore it from a backup, or start anew after `minictl down NAME --delete-data`";
-    let content = ProtectedFile::new(path).editable().with_remedy(remedy).read();
-    Ok(String::from_utf8_lossy(&content.map_err(LocalError::file("read", path))?).into_owned())
+    let file = file.editable().with_remedy(remedy);
+    let content = file.read().map_err(LocalError::file("read", file.path()))?;
+    Ok(String::from_utf8_lossy(&content).into_owned())
 }
 
 /// Reads the credentials (the "login") from a kubeconfig file.

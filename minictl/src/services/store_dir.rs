@@ -6,6 +6,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use minipod_client::daemon::saved_machine_id;
+use minipod_scrub::protected::ProtectedFile;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -82,8 +83,11 @@ impl StoreDir {
         self.read("others.json").unwrap_or_default()
     }
 
+    /// Falls back to the second copy of a damaged file, and leaves its repair to the server.
     fn read<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
-        serde_json::from_slice(&fs::read(self.0.join(name)).ok()?).ok()
+        let file = ProtectedFile::new(self.0.join(name));
+        let mut versions = fs::read(file.path()).into_iter().chain(file.read_copy());
+        versions.find_map(|content| serde_json::from_slice(&content).ok())
     }
 
     /// Acquires the lock that a running datastore holds, until the file is closed.

@@ -94,7 +94,12 @@ fn scrub(
     file.sync_data()?;
     drop_cached_blocks(file)?;
 
-    let output = run_scrub(disk, file, rate_limit)?;
+    let mut output = run_scrub(disk, file, rate_limit)?;
+    if !matches!(output.status.code(), Some(0 | EXIT_DAMAGED)) && !is_deleted(file) {
+        // It may have been cancelled. The check of the metadata can mistake concurrent writes for damage.
+        output = run_scrub(disk, file, rate_limit)?;
+    }
+
     let counters = String::from_utf8_lossy(&output.stdout);
     let read_bytes = sum_of_counters(&counters, &["data_bytes_scrubbed", "tree_bytes_scrubbed"]);
 

@@ -176,7 +176,12 @@ impl ImageScrub {
             return;
         }
 
-        match images.check(layer).await {
+        // A crash loop must not keep a slow disk busy.
+        let store = images.store.clone();
+        let suspect = layer.clone();
+        let checked = self.0.scrubber.check(move |pass| store.check_layer(&suspect, pass)).await;
+
+        match checked.unwrap_or_else(|error| Err(minipod_fs::file_error("check", &images.dir)(error).into())) {
             Ok(health) => {
                 let pass = Pass::unlimited();
                 Box::pin(self.follow_up(layer, health, &pass)).await;
