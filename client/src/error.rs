@@ -362,7 +362,7 @@ impl ClientError {
                 "is the API server running? its address comes from --server, MINIPOD_SERVER or `minictl config view`",
             ),
             ClientError::Unavailable { .. } | ClientError::Timeout { .. } => {
-                Some("try again in a moment; after a write look first whether it happened: `minictl get`")
+                Some("try again in a moment, or run `minictl problems`; a write may have happened, so check it first")
             }
             ClientError::Budget { .. } => Some(
                 "try again when more of its pods are ready: `minictl get pdb`; `minictl delete pod` asks no budget",

@@ -53,8 +53,8 @@ impl UnwritableDisk {
     pub fn remedy(&self, node: &str) -> String {
         if self.affects_node() {
             format!(
-                "move its data away while it can be read: minictl drain {node}. Then read dmesg there, and repair or \
-                 replace the disk"
+                "if it still has data, move that away while it can be read: minictl drain {node}. Then read dmesg \
+                 there, and repair or replace the disk"
             )
         } else {
             format!(

@@ -219,7 +219,7 @@ async fn node_details(connection: &Connection, node: &Node) -> String {
     let name = node.name();
     let ready = if node.is_ready() { joined(&super::why_nodes::state_of_ready_node(node)) } else { String::new() };
     let problems = why::node_problems(name, Some(node), minipod_clock::now().into());
-    let affected = if node.is_ready() { Vec::new() } else { super::why_nodes::affected(connection, name).await };
+    let affected = if node.is_ready() { Vec::new() } else { super::why_nodes::affected(connection, node).await };
     let mut cordon = Vec::new();
     if node.spec().unschedulable {
         cordon.push(format!("node {name} is cordoned, and gets no new pods until you run: minictl uncordon {name}"));

@@ -7,6 +7,7 @@ use minipod_proto::Resource;
 use minipod_proto::conditions::OVERCOMMITTED;
 use minipod_proto::v1::{Explanation, Node, Pod};
 
+use crate::acceptance;
 use crate::connection::Connection;
 use crate::view::{why, why_placement};
 
@@ -54,8 +55,8 @@ pub async fn not_ready_reasons(connection: &Connection, answer: Option<&Explanat
 }
 
 /// A line for each workload with pods on a node. A user who may not list all pods gets only a suggested command.
-pub async fn affected(connection: &Connection, node: &str) -> Vec<String> {
-    let selector = format!("spec.nodeName={node}");
+pub async fn affected(connection: &Connection, node: &Node) -> Vec<String> {
+    let selector = format!("spec.nodeName={}", node.name());
     let more = format!("more: minictl get pods -A --field-selector {selector}");
     let Ok(pods) = connection.client.list::<Pod>(&Query::all().with_fields(selector)).await else { return vec![more] };
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
@@ -63,7 +64,8 @@ pub async fn affected(connection: &Connection, node: &str) -> Vec<String> {
         *counts.entry(why_placement::workload_of(pod)).or_default() += 1;
     }
     if counts.is_empty() {
-        return vec!["it has no pods".to_owned()];
+        // Such a node runs pods that the datastore does not know.
+        return if acceptance::is_waiting(node) { Vec::new() } else { vec!["it has no pods".to_owned()] };
     }
 
     let mut lines = vec!["this affects:".to_owned()];

@@ -40,14 +40,23 @@ pub fn remove(slot: &ClusterSlot) -> Result<(), LocalError> {
         leftovers.extend(remove_cgroups(cgroups(slot)));
     }
 
-    let mounts = unmount(&[slot.run(), slot.data()]);
+    let keeps_data = saved_file(slot.number()).exists();
+    let mut roots = vec![slot.run()];
+    if keeps_data {
+        // A directory with saved data may be a disk that the user has mounted.
+        roots.extend(child_dirs(&slot.data()).iter().flat_map(|dir| child_dirs(dir)));
+    } else {
+        roots.push(slot.data());
+    }
+
+    let mounts = unmount(&roots);
     if !mounts.is_empty() {
         // Removing the directories would delete the files of a mounted volume.
         return Err(LocalError::Leftovers([leftovers, mounts].concat().join("\n")));
     }
 
     leftovers.extend(attached_claim_disks(&slot.data()));
-    let data = Some(slot.data()).filter(|_| !saved_file(slot.number()).exists());
+    let data = (!keeps_data).then(|| slot.data());
     for dir in data.into_iter().chain([slot.run()]) {
         match fs::remove_dir_all(&dir) {
             // "Not empty" is not an error: another process may have created a new lock file meanwhile, and then owns

@@ -4,6 +4,7 @@ use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use minipod_proto::claim_data::split_copy_id;
 use minipod_proto::claim_work::CopyName;
 
 use super::copies::FORMER_PREFIX;
@@ -14,7 +15,7 @@ use crate::volumes::disk::BtrfsDisk;
 pub(super) enum Content {
     /// The data that pods use, in this directory.
     Volume(PathBuf),
-    /// The data from before a move, a promotion or a restore.
+    /// The data or the standby copy from before a move, a promotion or a restore.
     FormerVolume,
     /// A replica of a volume on another node.
     StandbyCopy,
@@ -52,15 +53,23 @@ impl DiskUse {
     /// `known_claim` is the name that an API server has given. A directory's name may have a shortened one.
     pub fn of(claims: &Path, disk: &BtrfsDisk, known_claim: Option<ClaimName>) -> DiskUse {
         let mut found = DiskUse { content: Content::StandbyCopy, claim: known_claim };
+        let (uid, _) = split_copy_id(disk.id());
 
-        for (dir, _) in links(claims).into_iter().filter(|(_, linked)| linked == disk) {
+        for (dir, linked) in links(claims) {
             let dir_name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let is_live = !dir_name.starts_with(FORMER_PREFIX);
+            // A node has no standby copy of its own volume, but may have the one from before a move.
+            let has_replaced_disk = is_live && split_copy_id(linked.id()).0 == uid;
+            if linked != *disk && !has_replaced_disk {
+                continue;
+            }
+
             if let [namespace, name, _] = dir_name.trim_start_matches(FORMER_PREFIX).split('_').collect::<Vec<_>>()[..]
             {
                 found.claim.get_or_insert(ClaimName { namespace: namespace.to_owned(), name: name.to_owned() });
             }
 
-            if !dir_name.starts_with(FORMER_PREFIX) {
+            if is_live && linked == *disk {
                 return DiskUse { content: Content::Volume(dir), ..found };
             }
             found.content = Content::FormerVolume;
@@ -71,7 +80,9 @@ impl DiskUse {
 
     pub fn remedy(&self) -> String {
         let Some(ClaimName { namespace, name }) = &self.claim else {
-            return "the API server sends the copy again; `minictl volume list -A` shows its state".to_owned();
+            return "the API server sends the copy again; `minictl volume list -A` shows its state. An old copy is \
+                    deleted within a day instead"
+                .to_owned();
         };
 
         match self.content {
@@ -84,7 +95,8 @@ impl DiskUse {
             }
             Content::StandbyCopy => format!(
                 "the API server sends the copy again if the volume is readable; `minictl describe pvc {name} -n \
-                 {namespace}` shows its state"
+                 {namespace}` shows its state. If it calls this a spare copy, run `minictl volume discard \
+                 {name} -n {namespace}`"
             ),
         }
     }
@@ -101,6 +113,30 @@ impl fmt::Display for DiskUse {
         match &self.claim {
             Some(ClaimName { namespace, name }) => write!(formatter, "({content} of claim {namespace}/{name})"),
             None => write!(formatter, "({content} of a claim)"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_standby_copy_beside_its_own_volume_is_an_old_one() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let claims = dir.path();
+        symlink(".disks/1.u1/live", claims.join("shop_db_u1")).expect("linked");
+        symlink(".disks/u2/live", claims.join(format!("{FORMER_PREFIX}shop_web_u2"))).expect("linked");
+
+        for (id, expected) in [
+            ("1.u1", "(the data of claim shop/db)"),
+            ("u1", "(an old copy of claim shop/db)"),
+            ("u2", "(an old copy of claim shop/web)"),
+            ("1.u2", "(the standby copy of a claim)"),
+        ] {
+            assert_eq!(DiskUse::of(claims, &BtrfsDisk::at(claims, id), None).to_string(), expected, "{id}");
         }
     }
 }

@@ -68,7 +68,9 @@ pub(super) fn verify(disk: &BtrfsDisk, rate_limit: &dyn Fn() -> Option<u64>) -> 
     }
     if symptoms.is_read_only && is_on_read_only_storage(disk) {
         // The blocks of the last transaction may never have been written.
-        return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+        let reason =
+            "volumes cannot be checked on a read-only disk; a move or a backup checks each block that it reads";
+        return Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, reason));
     }
 
     let file = File::open(disk.file())?;

@@ -20,7 +20,9 @@ use crate::print_measurement;
 
 const MACHINES: [&str; 2] = ["server", "worker"];
 const PODS: usize = 10;
-/// The first snapshot and scrubs come a minute after the start, and btrfs and ext4 each delay writes by 30 seconds.
+/// btrfs and ext4 each delay writes by about 30 seconds.
+const WRITE_DELAY: Duration = Duration::from_secs(75);
+/// The first snapshot comes a minute after the start, and its writes are delayed.
 const SETTLE_TIME: Duration = Duration::from_secs(180);
 const DAY: Duration = Duration::from_hours(24);
 /// The default schedule makes at most this many, once the cluster is a few hours old.
@@ -42,6 +44,8 @@ pub async fn run(window: Duration, failover: &str, prefix: &str) -> Result<(), F
     let receiver = AlertReceiver::start().await;
     let (mut cluster, disks) = start_cluster().await?;
     start_workload(&cluster, failover, &receiver.url()).await;
+    // Otherwise the first of the weekly scrubs would fall into the window.
+    minictl(&cluster, &["scrub"])?;
     tokio::time::sleep(SETTLE_TIME).await;
 
     let windows_per_day = DAY.div_duration_f64(window);
@@ -64,7 +68,12 @@ pub async fn run(window: Duration, failover: &str, prefix: &str) -> Result<(), F
 
     let file = disks[0].mount_point.join("snapshot").to_string_lossy().into_owned();
     let snapshot = measure(&disks, async || minictl(&cluster, &["store", "snapshot", &file]).map(drop)).await?;
-    let scrub = measure(&disks, async || minictl(&cluster, &["scrub"]).map(drop)).await?;
+    let scrub = measure(&disks, async || {
+        minictl(&cluster, &["scrub"])?;
+        tokio::time::sleep(WRITE_DELAY).await;
+        Ok(())
+    });
+    let scrub = scrub.await?;
 
     let mut largest_total: f64 = 0.0;
     for (index, machine) in MACHINES.iter().enumerate() {

@@ -89,7 +89,6 @@ async fn data_leaves_a_read_only_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "waits for a lease to expire"]
 async fn long_pods_with_a_lease_leave_a_read_only_disk_and_the_node_recovers() {
     let mut setup = Setup::start("Automatic", &["--node-grace=5s"]).await;
     setup.admin.ok("cordon node-a");
@@ -128,7 +127,6 @@ async fn long_pods_with_a_lease_leave_a_read_only_disk_and_the_node_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "waits for several checks of the node"]
 async fn long_one_failed_image_costs_only_its_own_pods() {
     let setup = Setup::start("Manual", &[]).await;
     let Setup { cluster, admin, files, .. } = &setup;

@@ -2,7 +2,7 @@
 //! repairs them.
 
 use minipod_proto::{
-    Kind, Resource,
+    Kind, Resource, unwritable,
     v1::{DiskDamage, DiskReport, Node},
 };
 
@@ -20,6 +20,8 @@ struct Daemon<'a> {
     /// The flag of `minictl scrub` that selects it.
     flag: &'a str,
     is_lost: bool,
+    /// Another problem reports that, and it explains a failed scrub.
+    is_unwritable: bool,
 }
 
 impl Daemon<'_> {
@@ -36,14 +38,19 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
 
         let object = ProblemObject::of(Kind::Node, node.meta());
         let is_lost = is_lost(evaluation.view, node.name());
-        find_in_report(evaluation, &Daemon { object, flag: "--node", is_lost }, report);
+        let is_unwritable = unwritable::of_node(node).is_some();
+        find_in_report(evaluation, &Daemon { object, flag: "--node", is_lost, is_unwritable }, report);
     }
 
     let facts = &evaluation.facts.data;
     for server in &facts.servers {
         if let Some(report) = &server.scrub {
             let object = ProblemObject::of_cluster("APIServer", &server.address);
-            find_in_report(evaluation, &Daemon { object, flag: "--api-server", is_lost: false }, report);
+            find_in_report(
+                evaluation,
+                &Daemon { object, flag: "--api-server", is_lost: false, is_unwritable: false },
+                report,
+            );
         }
     }
 }
@@ -53,7 +60,7 @@ fn find_in_report(evaluation: &mut Evaluation, daemon: &Daemon, report: &DiskRep
         let problem = if worst.is_repaired {
             repaired(daemon, worst, report.repaired_count.unsigned_abs())
         } else {
-            unrepaired(daemon, worst, report.unrepaired_count.unsigned_abs())
+            unrepaired(daemon, worst, report)
         };
         report_unless(evaluation, daemon.is_lost, worst.since, problem);
     }
@@ -61,14 +68,23 @@ fn find_in_report(evaluation: &mut Evaluation, daemon: &Daemon, report: &DiskRep
     if let Some(failure) = report.failures.first() {
         let cause = format!("the scrubber cannot check all {}: {}", failure.area, failure.reason);
         let problem = Problem::new(ProblemKind::ScrubFailed, daemon.object.clone(), &cause, daemon.scrub_command(&[]));
-        report_unless(evaluation, daemon.is_lost, failure.since, problem);
+        report_unless(evaluation, daemon.is_lost || daemon.is_unwritable, failure.since, problem);
     }
 }
 
-fn unrepaired(daemon: &Daemon, damage: &DiskDamage, count: u32) -> Problem {
+fn unrepaired(daemon: &Daemon, damage: &DiskDamage, report: &DiskReport) -> Problem {
+    // The first file may be the least important one, such as an old copy of a damaged volume.
+    let mut remedy = damage.remedy.clone();
+    for other in report.findings.iter().filter(|other| !other.is_repaired) {
+        if !remedy.contains(&other.remedy) {
+            remedy += &format!(". Also, {} {}: {}", other.path, other.damage, other.remedy);
+        }
+    }
+
+    let count = report.unrepaired_count.unsigned_abs();
     let cause = format!("{} {}, and could not be repaired{}", damage.path, damage.damage, others(count));
     let problem = Problem::new(ProblemKind::DiskDamaged, daemon.object.clone(), &cause, daemon.scrub_command(&[]));
-    Problem { count, remedy: damage.remedy.clone(), ..problem }
+    Problem { count, remedy, ..problem }
 }
 
 fn repaired(daemon: &Daemon, damage: &DiskDamage, count: u32) -> Problem {

@@ -355,6 +355,10 @@ async fn with_hint(connection: &Connection, object: &Object, error: CliError) ->
                 Some(_) => format!(
                     "replace it: minictl delete {name}{namespace_flag}, then apply again; files outside of its persistent volumes are lost"
                 ),
+                None if object.as_claim().is_some() => format!(
+                    "write the present values into the manifest: minictl get {name}{namespace_flag} -o yaml. A claim with \
+                     another name would start empty"
+                ),
                 None => "give the object in the manifest another name: the present one keeps its data".to_owned(),
             };
             CliError::usage(message, hint)

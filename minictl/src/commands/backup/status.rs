@@ -5,9 +5,10 @@ use minipod_client::ClientError;
 use minipod_proto::Kind;
 use minipod_proto::v1::{AppRecovery, ProblemSubject, RecoveryReport};
 
+use crate::acceptance;
 use crate::args::JsonArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_json_items, print_note, print_stderr};
+use crate::console::{print, print_json_items, print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::view::json;
 use crate::view::recovery::{self, Recoverable};
@@ -41,6 +42,12 @@ pub async fn run(connection: &Connection, options: &StatusArgs) -> Result<(), Cl
     };
     if report.is_partial {
         print_note!("you may not see the apps of some namespaces");
+    }
+
+    if acceptance::waiting_nodes(&connection.client).await.is_ok_and(|nodes| !nodes.is_empty()) {
+        print_warning!(
+            "the datastore does not match its nodes, so this may be incomplete. First run: minictl problems"
+        );
     }
 
     // A closed stdout must not hide the answer from the exit code.

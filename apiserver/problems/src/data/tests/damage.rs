@@ -43,3 +43,18 @@ fn damage_on_another_api_server_names_that_server() {
     Fixture::with_facts(DataFacts { servers, ..DataFacts::default() })
         .lists("critical DiskDamaged/APIServer//b:6443*=> minictl scrub --api-server b:6443");
 }
+
+#[test]
+fn the_first_file_does_not_hide_the_remedy_for_another() {
+    let mut report = damaged(false, 3);
+    let finding = |path: &str, remedy: &str| DiskDamage {
+        path: path.into(),
+        remedy: remedy.into(),
+        ..report.findings[0].clone()
+    };
+    report.findings =
+        vec![finding("/old", "discard it"), finding("/older", "discard it"), finding("/live", "promote it")];
+
+    let mut fixture = Fixture::new([node("a", NodeWarnings { scrub: Some(report), ..NodeWarnings::default() })]);
+    assert_eq!(fixture.report().problems[0].remedy, "discard it. Also, /live is empty: promote it");
+}

@@ -139,6 +139,13 @@ async fn delete_if_untouched(connection: &Connection, created: &PersistentVolume
     let found = connection.client.get::<PersistentVolumeClaim>(created.namespace(), created.name()).await;
     if found.is_ok_and(|claim| claim.node().is_none() && claim.data().spares.is_empty()) {
         let _ = operations::delete(connection, minipod_proto::Kind::PersistentVolumeClaim, created.meta()).await;
+    } else {
+        let name = created.name();
+        print_note!(
+            "the new claim {name} stays, and its pods wait until an import is complete. To choose another --size, \
+             --class or --node, first run: minictl delete pvc {name} -n {}",
+            created.namespace()
+        );
     }
 }
 
