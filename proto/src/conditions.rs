@@ -18,6 +18,9 @@ pub const OTHER_CLUSTER: &str = "OtherCluster";
 /// The reason in a node's Ready condition when the datastore lacks changes that the node has seen.
 pub const DATASTORE_WENT_BACK: &str = "DatastoreWentBack";
 
+/// The reason of a Node's `Ready` condition if its kernel or file system cannot run containers.
+pub const KERNEL_UNUSABLE: &str = "KernelUnusable";
+
 /// The reason in a node's DiskPressure condition when its disk lacks inodes, and not bytes.
 pub const INSUFFICIENT_INODES: &str = "NodeHasInsufficientInodes";
 

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use minipod_client::{Client, ClientError, Credentials, Options as ClientOptions, Query};
 use minipod_identity::user::{MASTERS, NODES, SCHEDULER, User};
+use minipod_proto::conditions::KERNEL_UNUSABLE;
 use minipod_proto::v1::Node;
-use minipod_proto::{Kind, Resource};
+use minipod_proto::{Kind, Resource, unwritable};
 
 use super::allocation::allocate;
 use super::directories;
@@ -37,6 +38,16 @@ const FIRST_OBJECTS: [(Kind, &str, &str); 4] = [
     (Kind::ConfigMap, "default", "kube-root-ca.crt"),
     (Kind::ClusterRole, "", "view"),
 ];
+/// Waiting does not help a node that is not ready for one of these reasons.
+const FINAL_REASONS: [&str; 2] = [KERNEL_UNUSABLE, unwritable::REASON];
+
+/// The objects that a starting cluster waits for.
+#[derive(Default)]
+struct Missing {
+    names: Vec<String>,
+    /// Whether one of them will not come.
+    is_final: bool,
+}
 
 /// A running cluster. Dropping this value removes the cluster, unless [`keep`](LocalCluster::keep) was called.
 #[derive(Debug)]
@@ -293,13 +304,13 @@ impl LocalCluster {
             self.check_alive()?;
             let missing =
                 if self.options.is_on_loopback { self.missing_objects().await } else { self.unready_nodes().await };
-            let state = match missing {
-                Ok(missing) if missing.is_empty() => return Ok(()),
-                Ok(missing) => format!("not ready: {}", missing.join(", ")),
-                Err(error) => error.to_string(),
+            let (state, is_final) = match missing {
+                Ok(missing) if missing.names.is_empty() => return Ok(()),
+                Ok(missing) => (format!("not ready: {}", missing.names.join(", ")), missing.is_final),
+                Err(error) => (error.to_string(), false),
             };
-            if start.elapsed() > START_TIMEOUT {
-                return Err(LocalError::NotReady { seconds: START_TIMEOUT.as_secs(), state, logs: self.slot.data() });
+            if is_final || start.elapsed() > START_TIMEOUT {
+                return Err(LocalError::NotReady { seconds: start.elapsed().as_secs(), state, logs: self.slot.data() });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -307,36 +318,41 @@ impl LocalCluster {
 
     /// The built-in objects that do not exist yet. Without nodes to wait for, the API would be usable before they are
     /// created, and a test must not observe that state.
-    async fn missing_objects(&self) -> Result<Vec<String>, ClientError> {
-        let mut missing = Vec::new();
+    async fn missing_objects(&self) -> Result<Missing, ClientError> {
+        let mut missing = Missing::default();
         for (kind, namespace, name) in FIRST_OBJECTS {
             match self.client.get_object(kind, namespace, name).await {
-                Err(ClientError::NotFound { .. }) => missing.push(format!("{}/{name}", kind.plural())),
+                Err(ClientError::NotFound { .. }) => missing.names.push(format!("{}/{name}", kind.plural())),
                 found => drop(found?),
             }
         }
         Ok(missing)
     }
 
-    async fn unready_nodes(&self) -> Result<Vec<String>, ClientError> {
-        let listed = self.client.list::<Node>(&Query::all()).await?.items;
-        let mut missing: Vec<String> = self.options.nodes.iter().map(|node| node.name.clone()).collect();
-
-        // A node that waits for `minictl node accept` needs the cluster to stay up.
-        let has_started = |node: &Node| node.is_ready() || crate::acceptance::is_waiting(node);
-        missing.retain(|name| !listed.iter().any(|node| node.name() == name && has_started(node)));
-        for name in &mut missing {
-            let node = listed.iter().find(|node| node.name() == name);
-            if let Some(ready) = node.and_then(|node| node.condition("Ready")) {
-                *name = format!("{name} ({})", ready.message);
-            }
+    async fn unready_nodes(&self) -> Result<Missing, ClientError> {
+        // A node is still stored as it was in the last run. Only a response shows that its agent has registered.
+        let mut silent = Vec::new();
+        if self.options.keeps_data {
+            let responses = self.client.list_images(Vec::new()).await?.nodes.into_iter();
+            silent.extend(responses.filter(|response| !response.error.is_empty()).map(|response| response.node));
         }
 
-        if missing.is_empty() && self.options.keeps_data {
-            // A node is still stored as ready from the last run. Only a response shows that its agent has connected.
-            let responses = self.client.list_images(Vec::new()).await?.nodes.into_iter();
-            let is_own = |name: &str| self.options.nodes.iter().any(|node| node.name == name);
-            missing.extend(responses.filter(|it| is_own(&it.node) && !it.error.is_empty()).map(|it| it.node));
+        let listed = self.client.list::<Node>(&Query::all()).await?.items;
+        let mut missing = Missing::default();
+        for name in self.options.nodes.iter().map(|node| &node.name) {
+            let node = listed.iter().find(|node| node.name() == name && !silent.contains(name));
+            // A node that waits for `minictl node accept` needs the cluster to stay up.
+            if node.is_some_and(|node| node.is_ready() || crate::acceptance::is_waiting(node)) {
+                continue;
+            }
+
+            match node.and_then(|node| node.condition("Ready")) {
+                Some(ready) => {
+                    missing.names.push(format!("{name} ({})", ready.message));
+                    missing.is_final |= FINAL_REASONS.contains(&ready.reason.as_str());
+                }
+                None => missing.names.push(name.clone()),
+            }
         }
 
         Ok(missing)

@@ -43,7 +43,7 @@ impl Subsystem {
     fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Disk => (minipod_proto::unwritable::REASON, "a disk has failed"),
-            Self::Kernel => ("KernelUnusable", "containers cannot start"),
+            Self::Kernel => (minipod_proto::conditions::KERNEL_UNUSABLE, "containers cannot start"),
             Self::Cgroups => ("CgroupsUnusable", "pods cannot get cgroups"),
             Self::Firewall => ("PacketRulesFailed", "the pod network lacks its firewall rules"),
             Self::Encryption => ("EncryptionFailed", "packets to other nodes cannot be encrypted"),

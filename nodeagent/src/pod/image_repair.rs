@@ -108,8 +108,8 @@ impl Images {
         }
 
         if self.store.is_damaged(layer) {
-            let obstacle = results.into_iter().find_map(Result::err).map(|error| chain(&error));
-            self.store.record_unrepaired(layer, obstacle.as_deref(), pass);
+            let obstacle = results.into_iter().find_map(Result::err);
+            self.store.record_unrepaired(layer, obstacle.as_ref().map(|error| error as _), pass);
         } else {
             lock(&self.repairs.suspects).reset(layer);
             self.start_inputs.send_replace(());

@@ -4,6 +4,7 @@
 //! the path at which the damage was found.
 
 use std::collections::HashMap;
+use std::error::Error;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
@@ -12,6 +13,7 @@ use std::path::{Path, PathBuf};
 use minipod_component_base::lock;
 use minipod_component_base::report::chain;
 use minipod_fs::FileError;
+use minipod_fs::unwritable::is_disk_failure;
 use minipod_scrub::{Area, Pass, is_damage};
 
 use super::ImageStore;
@@ -239,15 +241,21 @@ impl ImageStore {
     }
 
     /// Records the layer in `pass`, if it is known to be damaged. `obstacle` says why it could not be repaired.
-    pub fn record_unrepaired(&self, layer: &Digest, obstacle: Option<&str>, pass: &Pass) {
+    pub fn record_unrepaired(&self, layer: &Digest, obstacle: Option<&(dyn Error + 'static)>, pass: &Pass) {
         let Some(path) = lock(&self.damaged_layers).get(layer).cloned() else { return };
         let Some(image) = self.images_with(layer).into_iter().next() else { return };
 
         let mut damage = self.describe_damage(layer) + ", so no new container can use it";
         if let Some(obstacle) = obstacle {
-            damage = format!("{damage} (the repair failed: {obstacle})");
+            damage = format!("{damage} (the repair failed: {})", chain(obstacle));
         }
-        pass.unrepaired(&path, damage, image.remedy(&self.node));
+
+        let remedy = if obstacle.is_some_and(is_disk_failure) {
+            format!("make the disk writable, and run `minictl scrub --node {}`", self.node)
+        } else {
+            image.remedy(&self.node)
+        };
+        pass.unrepaired(&path, damage, remedy);
     }
 
     fn describe_damage(&self, layer: &Digest) -> String {
