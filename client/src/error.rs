@@ -361,9 +361,9 @@ impl ClientError {
             ClientError::Unreachable { .. } => Some(
                 "is the API server running? its address comes from --server, MINIPOD_SERVER or `minictl config view`",
             ),
-            ClientError::Unavailable { .. } | ClientError::Timeout { .. } => {
-                Some("try again in a moment, or run `minictl problems`; a write may have happened, so check it first")
-            }
+            ClientError::Unavailable { .. } | ClientError::Timeout { .. } => Some(
+                "try again in a moment, but first check whether a write has happened. If it lasts: `minictl problems`",
+            ),
             ClientError::Budget { .. } => Some(
                 "try again when more of its pods are ready: `minictl get pdb`; `minictl delete pod` asks no budget",
             ),

@@ -11,6 +11,8 @@ use crate::net::encryption::{NodeKey, VIEW_FILE};
 
 /// Longest file name that a file system allows. A pod's name alone can have 253 bytes.
 const MAX_NAME_BYTES: usize = 255;
+/// The name of the temporary directory in the data directory that is used for a trial mount.
+pub(crate) const TRIAL_DIR: &str = "overlay-trial";
 
 /// The agent's directories.
 #[derive(Debug, Clone)]
@@ -269,7 +271,7 @@ impl Paths {
         all.push(self.data.join(".write-test"));
         // `minictl join` under a new name creates these.
         all.extend(["renaming", "former-names"].map(|name| self.data.join(name)));
-        all.push(self.data.join(crate::node::requirements::TRIAL_DIR));
+        all.push(self.data.join(TRIAL_DIR));
         all.extend([NodeKey::FILE, VIEW_FILE].map(|name| self.data.join(name)));
         // An earlier release has written `api-servers` through this file.
         all.push(self.api_servers().with_extension("spare"));

@@ -151,6 +151,9 @@ mod long {
         });
 
         c.process = None;
+        until_printed(a, &["scrub"], "Not checked: API server c: its datastore member does not work");
+        assert!(!a.minictl(&["scrub", "--status"]).status.success());
+
         assert!(Command::new("sh").args(["-c", &command]).status().expect("a shell").success(), "{command}");
         spawn_member(c, "c", &peers);
         until_printed(c, &["get", "configmaps"], "later");

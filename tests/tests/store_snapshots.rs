@@ -155,7 +155,7 @@ fn a_lost_end_of_the_log_is_refused_and_the_rest_is_salvaged() {
 
     server.start_embedded(&[]);
     assert_eq!(server.stdout_of(&["get", "secret", "kept-secret", "-o", "jsonpath={.data.a}"]).trim(), "Yg==");
-    assert!(server.refused(&["get", "configmap", "lost-map"]).contains("not found"));
+    assert!(!server.stdout_of(&["get", "configmaps"]).contains("lost-map"));
     assert!(!server.dir.join("salvage").exists());
 }
 

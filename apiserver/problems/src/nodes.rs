@@ -306,7 +306,7 @@ fn report_pressures(node: &Node, impact: &Impact, evaluation: &mut Evaluation) {
     for (name, kind, resource) in PRESSURES {
         if let Some(pressure) = condition_if_true(node, name) {
             let resource = if pressure.reason == INSUFFICIENT_INODES { "inodes" } else { resource };
-            let cause = format!("the node is short of {resource}, and takes no new pods: {}", pressure.message);
+            let cause = format!("the node has run short of {resource}, and takes no new pods: {}", pressure.message);
             let mut problem = impact.problem(id_of(node, kind), &cause, 0, evaluation.view);
             problem.command = minictl(&["describe", &format!("node/{}", node.name())], "");
             evaluation.report(pressure.last_transition_time, problem);
@@ -357,8 +357,10 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
     }
 
     let problem = impact.problem(id_of(node, kind), &cause, claims, evaluation.view);
-    // The administrator may uncordon the node while its machine is still booting.
-    if kind == ProblemKind::NodeLost && evaluation.may_recover(&id_of(node, kind)) {
+    // The administrator may uncordon the node while its machine is still booting. A node whose disk works again
+    // withdraws its warning just before it reports that it is ready.
+    let has_recovered_disk = ready.is_some_and(|ready| ready.reason == unwritable::REASON);
+    if (kind == ProblemKind::NodeLost || has_recovered_disk) && evaluation.may_recover(&id_of(node, kind)) {
         return evaluation.report_pending(since, problem);
     }
     evaluation.report(since, problem);

@@ -39,6 +39,10 @@ pub struct ScrubArgs {
 }
 
 impl ScrubArgs {
+    fn selects_all(&self) -> bool {
+        self.nodes.is_empty() && self.api_servers.is_empty()
+    }
+
     fn action(&self) -> Action {
         match (self.status, self.acknowledge) {
             (true, _) => Action::Status,
@@ -56,6 +60,9 @@ pub async fn run(connection: &Connection, options: &ScrubArgs) -> Result<(), Cli
     if options.action() == Action::Start {
         wait_for_passes(client, &mut scrubs).await?;
     }
+    if options.selects_all() {
+        scrubs.extend(stopped_servers(client).await);
+    }
 
     let printed = if options.output.is_json() {
         print_json(&json::scrub::report(&scrubs))
@@ -67,7 +74,7 @@ pub async fn run(connection: &Connection, options: &ScrubArgs) -> Result<(), Cli
 
 async fn select_daemons(client: &Client, options: &ScrubArgs) -> Result<Vec<Daemon>, CliError> {
     let mut servers = client.scrub_servers().await?;
-    if options.nodes.is_empty() && options.api_servers.is_empty() {
+    if options.selects_all() {
         let nodes = node_names(client).await?;
         return Ok(servers.into_iter().map(Daemon::Server).chain(nodes.into_iter().map(Daemon::Node)).collect());
     }
@@ -78,6 +85,17 @@ async fn select_daemons(client: &Client, options: &ScrubArgs) -> Result<Vec<Daem
     retain_named(&mut nodes, &options.nodes, "node")?;
 
     Ok(servers.into_iter().map(Daemon::Server).chain(nodes.into_iter().map(Daemon::Node)).collect())
+}
+
+/// The API servers that are known only as members of the datastore. Damage may be what keeps them from starting.
+async fn stopped_servers(client: &Client) -> Vec<DaemonScrub> {
+    let status = client.store_status().await.unwrap_or_default();
+    if status.kind != "embedded" {
+        return Vec::new();
+    }
+
+    let stopped = status.members.into_iter().filter(|member| !member.problem.is_empty());
+    stopped.map(DaemonScrub::of_stopped_member).collect()
 }
 
 async fn node_names(client: &Client) -> Result<Vec<String>, CliError> {

@@ -11,7 +11,6 @@ use super::table::Table;
 use super::{age, text};
 
 const UNKNOWN: &str = "<unknown>";
-const REPLACE: &str = " --replace";
 const GIB: u64 = 1 << 30;
 
 fn modified(copy: &VolumeDirectory) -> Option<Time> {
@@ -79,7 +78,7 @@ fn import_command(copy: &VolumeDirectory, claims: &[PersistentVolumeClaim]) -> O
         _ => (copy.name.clone(), &*copy.namespace),
     };
     let option = match existing {
-        Some(claim) if !claim.is_lost() => REPLACE.to_owned(),
+        Some(claim) if !claim.is_lost() => " --replace".to_owned(),
         _ if copy.bytes > GIB / 2 => format!(" --size {}Gi", (copy.bytes * 2).div_ceil(GIB)),
         _ => String::new(),
     };
@@ -97,7 +96,7 @@ pub fn advice(copies: &[VolumeDirectory], claims: &[PersistentVolumeClaim]) -> S
     let orphans = copies.iter().filter(|copy| copy.kept_as.is_empty());
     let imports: Vec<String> = orphans.filter_map(|copy| import_command(copy, claims)).collect();
     let removals: Vec<String> = copies.iter().filter_map(remove_command).collect();
-    let creates_claim = imports.iter().any(|command| !command.ends_with(REPLACE));
+    let has_imports = !imports.is_empty();
 
     let mut advice = String::new();
     for (title, commands) in
@@ -107,8 +106,8 @@ pub fn advice(copies: &[VolumeDirectory], claims: &[PersistentVolumeClaim]) -> S
             advice += &format!("\n{title}:\n  {}\n", commands.join("\n  "));
         }
     }
-    if creates_claim {
-        advice += "\nAn import creates a missing claim. Give it the --size and --class of your manifest.\n";
+    if has_imports {
+        advice += "\nIf the claim does not exist yet, add the --size and --class of its manifest to the import.\n";
     }
     advice
 }

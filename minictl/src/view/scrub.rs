@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use minipod_columns::size;
 use minipod_proto::v1::scrub_request::Daemon;
-use minipod_proto::v1::{DiskDamage, ScrubStatus, ScrubbedArea, Time};
+use minipod_proto::v1::{DiskDamage, ScrubStatus, ScrubbedArea, StoreMember, Time};
 
 use super::table::Table;
 use super::{age, text};
@@ -19,6 +19,11 @@ pub struct DaemonScrub {
 }
 
 impl DaemonScrub {
+    pub fn of_stopped_member(member: StoreMember) -> DaemonScrub {
+        let error = format!("its datastore member does not work, so read its log: {}", member.problem);
+        DaemonScrub { daemon: Daemon::Server(member.name), status: ScrubStatus::default(), error: Some(error) }
+    }
+
     pub fn is_pending(&self) -> bool {
         !self.status.pending_areas.is_empty()
     }

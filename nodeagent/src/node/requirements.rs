@@ -13,10 +13,8 @@ use minipod_podshim::protocol::Limits;
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access};
 
+use crate::paths::TRIAL_DIR;
 use crate::report::chain;
-
-/// The name of the temporary directory in the data directory that is used for a trial mount.
-pub const TRIAL_DIR: &str = "overlay-trial";
 
 /// Checks the system calls and the file systems needed to build a container's root. `version` is the kernel version.
 ///

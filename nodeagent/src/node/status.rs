@@ -25,7 +25,7 @@ use crate::net::Reachability;
 const MAX_LISTED_IMAGES: usize = 50;
 
 /// The message of a pressure condition during `--eviction-pressure-transition-period`.
-const SHORTAGE_OVER: &str = "the shortage is over, and the condition clears if it does not return soon";
+const SHORTAGE_OVER: &str = "the shortage is over, and pods are admitted again in a few minutes unless it returns";
 
 /// The properties of the machine that change. The agent measures them for each status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

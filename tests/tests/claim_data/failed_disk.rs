@@ -66,7 +66,7 @@ async fn data_leaves_a_read_only_disk() {
     setup.break_disk().await;
     setup.abort_image();
     let Setup { cluster, admin, plain, .. } = &mut setup;
-    admin.until_says("problems", &["CRITICAL DiskUnwritable: node node-b"]).await;
+    cluster.until_output_has(&["problems"], "CRITICAL DiskUnwritable: node node-b").await;
 
     let backup = admin.ok("backup create -o name").trim().to_owned();
     let exported = destination.beside("exported");

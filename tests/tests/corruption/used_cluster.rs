@@ -231,7 +231,7 @@ impl UsedCluster {
         }
 
         let target = tempfile::tempdir().expect("a directory");
-        let repository = self.backups.repository("namespaces/default", &self.admin.ok("backup password --cluster"));
+        let repository = self.backups.repository("namespaces/default", &self.admin.ok("backup password"));
         repository.ok(&["restore", "latest", "--path=/claims/plain", "--target", &target.path().to_string_lossy()]);
         assert_eq!(fs::read_to_string(target.path().join("claims/plain/note")).expect("the file"), "kept\n");
 

@@ -75,7 +75,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("nodeagent/storage/", "storage"),
     ("proto/", "bad_input examples upgrade"),
     ("scheduler/", "gangs_and_preemption schedule_e2e schedulers"),
-    ("store/", "recovery replicas store store_snapshots upgrade"),
+    ("store/", "recovery replicas store store_failed_disk store_snapshots upgrade"),
     ("tests/src/", "check examples schedule_e2e"),
     ("tests/src/world/", "encryption"),
     ("tests/testdata/", "logins"),

@@ -52,7 +52,8 @@ impl KeyManager {
         if let Some(late) = self.late_peers(&peers, FETCH_TIMEOUT, |state| state.keys.contains(&key.id)).await.first() {
             self.record(before, guard).await?;
             let text = format!(
-                "the API server {late} has not fetched the new key from {}, so it is not used",
+                "the API server {late} has not fetched the new key from {}, so it is not used. \
+                 `minictl problems` shows whether its disk or its connection has failed",
                 self.identity.relay
             );
             return Err(ApiError::Precondition(text));

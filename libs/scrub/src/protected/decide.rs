@@ -110,6 +110,9 @@ pub(super) fn decide(rules: Rules, found: &Found) -> Decision<'_> {
     match (valid, known) {
         (None, None) => Decision::Lost { damage },
         (Some(content), None) if found.copy.is_missing() => Decision::Adopt { content, replaced: None },
+        (Some(content), None) if found.copy.bytes().is_some_and(|copy| copy::contradicts(copy, content)) => {
+            Decision::Lost { damage }
+        }
         (Some(content), None) => Decision::RepairCopy { content, damage: found.copy.damage() },
         (_, Some(content)) if file == known => Decision::RepairCopy { content, damage: found.copy.damage() },
         // Deleting the copy is how an administrator confirms an edit that resembles damage.

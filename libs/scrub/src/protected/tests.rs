@@ -86,6 +86,26 @@ fn memory_repairs_both_files_and_without_it_the_error_has_a_command() {
 }
 
 #[test]
+fn a_damaged_file_never_replaces_a_damaged_copy() {
+    let (_dir, file) = written();
+    let intact_copy = fs::read(file.beside(COPY)).unwrap();
+
+    for bit in 0..intact_copy.len() * 8 {
+        let mut copy = intact_copy.clone();
+        copy[bit / 8] ^= 1 << (bit % 8);
+        assert!(!copy::contradicts(&copy, RANGE), "bit {bit}");
+    }
+
+    let copy = String::from_utf8(intact_copy).unwrap().replace("/16", "/17");
+    fs::write(file.beside(COPY), &copy).unwrap();
+    fs::write(&file.path, "10.244.3.0/24\n10.244.0.0/16\n").unwrap();
+    restart(&file);
+
+    assert_eq!(file.read().unwrap_err().kind(), io::ErrorKind::InvalidData);
+    assert_eq!(fs::read_to_string(file.beside(COPY)).unwrap(), copy);
+}
+
+#[test]
 fn an_edit_counts_if_it_is_allowed_valid_and_unlike_damage() {
     let similar = b"10.244.3.0/24\n10.244.0.0/16\n";
     for (edit, is_editable, deletes_copy, counts) in [
