@@ -12,8 +12,7 @@ use std::path::{Path, PathBuf};
 
 use minipod_component_base::lock;
 use minipod_component_base::report::chain;
-use minipod_fs::FileError;
-use minipod_fs::unwritable::is_disk_failure;
+use minipod_fs::{FileError, is_disk_failure};
 use minipod_scrub::{Area, Pass, is_damage};
 
 use super::ImageStore;
