@@ -22,13 +22,14 @@ use minipod_proto::resources::{Resources, container_requests, pod_requests};
 use minipod_proto::v1::{Container, Pod};
 
 use crate::clock::boot_ms;
+use crate::disk_survey::DiskSurvey;
 use crate::image::gc;
 use crate::manifest::{Uid, grace_ms};
 use crate::metrics::DISK_LIMIT_SIGNAL;
 use crate::node::capacity::{NodeCgroup, Supply, machine_memory, machine_tasks};
 use crate::node::machine::FileSystem;
 use crate::node::overcommit;
-use crate::node::pressure::consumers::{self, Consumer, DiskSurvey};
+use crate::node::pressure::consumers::{self, Consumer};
 use crate::node::pressure::disk_limits::{self, PodDiskUsage};
 use crate::node::pressure::disk_usage::measure;
 use crate::node::pressure::eviction::{

@@ -38,6 +38,7 @@
 //!  pages                    kubelet-compatible metrics and stats summary endpoints
 //!  warnings                 detects nearly full disks and volumes, clock skew, and overdue certificate renewal
 //!  stats                    measures cgroups, network interfaces and volumes
+//!  disk_survey              measures the disk usage of claims and images
 //!  pod                      the pod lifecycle: planner, workers and steps
 //!  volumes, security        pod volumes; user namespaces and sysctls
 //!  devices                  device plugins and the Container Device Interface (CDI)
@@ -60,6 +61,7 @@ mod connections;
 #[cfg(test)]
 mod deletion_tests;
 pub mod devices;
+mod disk_survey;
 mod free_memory;
 pub mod freezer;
 pub mod housekeeping;

@@ -9,7 +9,8 @@ use minipod_proto::{
     Kind, Resource,
     conditions::{DATASTORE_WENT_BACK, INSUFFICIENT_INODES},
     encryption::{NETWORK_UNAVAILABLE, is_absent},
-    node_loss, scheduling, unwritable,
+    node_loss, scheduling,
+    unwritable::{self, REASON as DISK_UNWRITABLE},
     v1::{Node, NodeCondition, Pod, Time},
 };
 
@@ -359,7 +360,7 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
     let problem = impact.problem(id_of(node, kind), &cause, claims, evaluation.view);
     // The administrator may uncordon the node while its machine is still booting. A node whose disk works again
     // withdraws its warning just before it reports that it is ready.
-    let has_recovered_disk = ready.is_some_and(|ready| ready.reason == unwritable::REASON);
+    let has_recovered_disk = ready.is_some_and(|ready| ready.reason == DISK_UNWRITABLE);
     if (kind == ProblemKind::NodeLost || has_recovered_disk) && evaluation.may_recover(&id_of(node, kind)) {
         return evaluation.report_pending(since, problem);
     }

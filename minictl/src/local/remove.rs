@@ -55,6 +55,7 @@ pub fn remove(slot: &ClusterSlot) -> Result<(), LocalError> {
         return Err(LocalError::Leftovers([leftovers, mounts].concat().join("\n")));
     }
 
+    child_dirs(&slot.data()).iter().for_each(|dir| release_claim_disks(dir));
     leftovers.extend(attached_claim_disks(&slot.data()));
     let data = (!keeps_data).then(|| slot.data());
     for dir in data.into_iter().chain([slot.run()]) {
@@ -80,6 +81,7 @@ pub(super) fn power_off(slot: &ClusterSlot, index: usize) -> Result<(), LocalErr
     kill_pods(&run, own_cgroups);
     let mut leftovers = remove_cgroups(own_cgroups());
     leftovers.extend(unmount(&[run.clone(), slot.node_data_dir(index)]));
+    release_claim_disks(&slot.node_data_dir(index));
     leftovers.extend(attached_claim_disks(&slot.node_data_dir(index)));
     if !leftovers.is_empty() {
         return Err(LocalError::Leftovers(leftovers.join("\n")));
@@ -228,6 +230,23 @@ pub(crate) fn unmount(roots: &[PathBuf]) -> Vec<String> {
         let _ = Command::new("umount").args(["--lazy", "--no-canonicalize", "--internal-only"]).arg(point).output();
     }
     mounts_below(roots).iter().map(|point| format!("mount {}", point.display())).collect()
+}
+
+/// Ends what still uses a node's unmounted PVC disk images: `btrfs` commands that have outlived the agent, and copies
+/// of the mounts in other mount namespaces. The kernel detaches those when their mount point is removed.
+fn release_claim_disks(node_data_dir: &Path) {
+    let disks = node_data_dir.join(CLAIM_DISKS);
+    let prefix = format!("{}/", disks.display());
+    for (pid, command) in process::all() {
+        if command.starts_with("btrfs") && command.contains(&prefix) {
+            process::signal(pid, Signal::KILL);
+        }
+    }
+
+    for mount_point in child_dirs(&disks) {
+        // Only an empty directory can be removed.
+        let _ = fs::remove_dir(mount_point);
+    }
 }
 
 /// Waits until the kernel has released the loop devices of the PVC disk images below `root`, which it does a moment

@@ -15,7 +15,15 @@ use minipod_scrub::protected::ProtectedFile;
 use tokio::sync::Notify;
 
 use super::history::{SeenHistory, Urgency};
-use crate::node::problems::NotReadyReason;
+
+/// Why the node is not ready.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NotReadyReason {
+    /// The reason of the first problem, as one word.
+    pub reason: &'static str,
+    /// All problems with their causes.
+    pub message: String,
+}
 
 /// A cluster in which this node has registered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -255,7 +255,8 @@ impl ScrubTarget for DiskMonitor {
 
         let mut outcome = Ok(());
         for monitored in &disks {
-            if !is_user_waiting() && (monitored.is_new() || (follows_damage && monitored.was_intact_recently())) {
+            let is_new = monitored.is_new() && monitored.damage().is_none();
+            if !is_user_waiting() && (is_new || (follows_damage && monitored.was_intact_recently())) {
                 continue;
             }
 

@@ -12,6 +12,8 @@ use tokio::sync::Notify;
 use super::lock;
 use crate::clock::boot_ms;
 
+use crate::api::cluster::NotReadyReason;
+
 /// How long a previously working subsystem must keep failing before the node becomes not ready.
 const FAILURE_TOLERANCE_MS: u64 = 10_000;
 /// The maximum length of a cause in the node's status, in characters. An nft error can quote a rule of any size.
@@ -52,15 +54,6 @@ impl Subsystem {
             Self::Dns => ("DNSFailed", "the names of Services do not work"),
         }
     }
-}
-
-/// Why the node is not ready.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NotReadyReason {
-    /// The reason of the first problem, as one word.
-    pub reason: &'static str,
-    /// All problems with their causes.
-    pub message: String,
 }
 
 /// The state of a subsystem that has been tried.

@@ -16,7 +16,7 @@ use super::capacity::NodeCgroup;
 use super::machine::{FileSystem, Machine};
 use super::pressure::eviction::{PressureConditions, Resource};
 use super::pressure::reports::{ResourceReports, Shortage};
-use super::problems::NotReadyReason;
+use crate::api::cluster::NotReadyReason;
 use crate::api::time;
 use crate::image::ImageRecord;
 use crate::net::Reachability;

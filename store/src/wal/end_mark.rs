@@ -5,8 +5,9 @@
 //! end   the last segment's header (64 bytes) · offset:u64 · crc:u32
 //! ```
 //!
-//! The mark is overwritten after each record's sync, and is itself synced only for a new segment. So it may lag behind
-//! the log, but is never ahead of it. That also holds after a release without the mark has extended the log.
+//! The mark is overwritten after each record's sync, and is itself synced only after a start and for a new segment. So
+//! it may lag behind the log, but is never ahead of it. That also holds after a release without the mark has extended
+//! the log.
 
 use super::format::Header;
 use crate::disk::{Disk, DiskError, DiskFile, read_all};

@@ -129,6 +129,8 @@ pub struct Wal {
     buffer: Vec<u8>,
     /// The file of the [`EndMark`]; `None` if the disk was too full to create it.
     end_mark: Option<Box<dyn DiskFile>>,
+    /// Whether the mark on the disk names the current segment.
+    is_end_mark_synced: bool,
     /// Receives the result of the thread that preallocates the next segment (the *spare*); `None` without such a
     /// thread.
     spare: Option<mpsc::Receiver<Result<(), DiskError>>>,
@@ -167,6 +169,7 @@ impl Wal {
         let file = new_segment(&*disk, dir, &header, len)?;
         let mut wal = Self {
             end_mark: end_mark::open_for_writing(&*disk, dir)?,
+            is_end_mark_synced: false,
             disk,
             dir: dir.to_owned(),
             identity,
@@ -313,6 +316,10 @@ impl Wal {
         self.offset += self.buffer.len() as u64;
         if let Some(end_mark) = &self.end_mark {
             end_mark.write_at(0, &EndMark { header: self.header, offset: self.offset }.encode())?;
+            if !self.is_end_mark_synced {
+                end_mark.sync()?;
+                self.is_end_mark_synced = true;
+            }
         }
 
         // Frees the memory after an unusually large batch.
@@ -345,6 +352,7 @@ impl Wal {
         };
 
         self.end_mark = end_mark::open_for_writing(&*self.disk, &self.dir)?;
+        self.is_end_mark_synced = false;
         self.sealed.push_back(SealedSegment { header: self.header, end: self.offset, last_index: self.last_index });
         (self.file, self.header, self.len, self.offset) = (file, header, len, FIRST_RECORD);
         let state = self.state.clone();
@@ -353,9 +361,6 @@ impl Wal {
         // recovery would drop the entries between the two markers.
         let repeated: Vec<_> = markers.iter().map(|marker| SnapshotMarker { installed: false, ..*marker }).collect();
         self.write_record(&state, &repeated, &[])?;
-        if let Some(end_mark) = &self.end_mark {
-            end_mark.sync()?;
-        }
 
         self.markers = markers;
         self.prepare_spare();

@@ -164,6 +164,7 @@ impl Wal {
 
         let mut wal = Self {
             end_mark: end_mark::open_for_writing(&*disk, dir)?,
+            is_end_mark_synced: false,
             disk,
             dir: dir.to_owned(),
             identity: scanned.header.identity,

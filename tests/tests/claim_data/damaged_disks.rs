@@ -134,7 +134,8 @@ mod long {
                 truncate(&original, 0);
             }
 
-            app.admin.until_says("problems", &["DiskDamaged", "minictl volume promote files"]).await;
+            cluster.until_output_has(&["problems", "-o", "json"], "minictl volume promote files").await;
+            app.admin.until_says("problems", &["DiskDamaged", "1 pod of default"]).await;
             app.admin.ok("volume promote files");
             assert_eq!(node_of(&cluster, "files").await, other_node(&source));
             app.assert_intact(&cluster).await;

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 const OF_APPS: &[&str] = &["node/claims/*", "/upper", "/work", "/volumes", "/pods/*/etc"];
 /// The files below this pattern are the content of an image. They are all of one kind.
 const LAYER_CONTENT: &str = "node/layers/*/fs";
+/// The part of the datastore's files, and of the images of standby volumes.
+pub const DATASTORE: &str = "datastore";
 
 /// Files whose paths differ only in ids and numbers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,9 +68,9 @@ fn part_of(name: &str) -> String {
     let part = match components[..] {
         ["backups", ..] => "backups",
         ["server", "pki", ..] => with_its_copy,
-        ["server", ..] => "datastore",
+        // The datastore records which of a volume's copies is the good one.
+        ["server", ..] | ["node", "claims", ".disks", ..] => DATASTORE,
         ["node", "layers", ..] | ["node", "images", "blobs", ..] => "layers",
-        ["node", "claims", ".disks", ..] => "disks",
         _ => with_its_copy,
     };
     part.to_owned()

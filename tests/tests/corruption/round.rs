@@ -82,6 +82,11 @@ impl Round {
             file.undo_if_unchanged();
         }
         cluster.admin.ok("scrub --acknowledge");
+
+        // An older snapshot would refer to the volume from before a promotion, which has been discarded.
+        if cluster.volume_roles().await != roles {
+            cluster.take_snapshot().await;
+        }
     }
 
     /// Deleting this key while the agent is stopped is the documented way to rotate it.

@@ -16,7 +16,7 @@ use minipod_tests::databases::now_ms;
 use minipod_tests::standby_disks::{disk_file, live_disk_file};
 use minipod_tests::wait;
 
-use super::kinds::{FileKind, FilesByKind, walk};
+use super::kinds::{DATASTORE, FileKind, FilesByKind, walk};
 use crate::claim_data::claims::{VolumePod, claim, claim_manifest, options, standby_class, until_standby_has};
 use crate::claim_data::repository::Destination;
 use crate::claim_data::user::{User, assert_has, both};
@@ -110,7 +110,7 @@ impl UsedCluster {
     }
 
     /// Makes the API server save a scheduled snapshot of everything so far.
-    async fn take_snapshot(&mut self) {
+    pub async fn take_snapshot(&mut self) {
         let dir = self.server_dir().join("snapshots");
         self.cluster.local.daemon(SERVER).expect("the server").launch().set_flag("snapshot-every", Some("1h"));
         self.power_off();
@@ -156,7 +156,7 @@ impl UsedCluster {
         // The paths of a volume and its copy look alike.
         files.retain(|_, paths| !paths.iter().any(|path| roles.contains_key(path)));
         for (path, role) in roles {
-            let kind = FileKind { part: "disks".to_owned(), name: format!("node/claims/.disks/*.img ({role})") };
+            let kind = FileKind { part: DATASTORE.to_owned(), name: format!("node/claims/.disks/*.img ({role})") };
             files.insert(kind, vec![path.clone()]);
         }
 
@@ -255,8 +255,10 @@ impl UsedCluster {
             assert_eq!(self.admin.ok("get configmap last -o jsonpath={.data.n}"), number.to_string());
         }
 
+        // The API server replaces a deleted kubeconfig within a minute.
         for name in ["admin.conf", "scheduler.conf"] {
-            self.admin.with_kubeconfig(&self.server_dir().join("pki").join(name)).ok("get nodes");
+            let user = self.admin.with_kubeconfig(&self.server_dir().join("pki").join(name));
+            user.until_says("get nodes", &NODES).await;
         }
     }
 

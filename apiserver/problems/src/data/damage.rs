@@ -2,8 +2,8 @@
 //! repairs them.
 
 use minipod_proto::{
-    Kind, Resource, unwritable,
-    v1::{DiskDamage, DiskReport, Node},
+    Kind, Resource, claims, unwritable,
+    v1::{DiskDamage, DiskReport, Node, PersistentVolumeClaim as Claim},
 };
 
 use super::report_unless;
@@ -22,46 +22,55 @@ struct Daemon<'a> {
     is_lost: bool,
     /// Another problem reports that, and it explains a failed scrub.
     is_unwritable: bool,
+    /// The PVCs whose data is damaged on this node.
+    damaged_claims: Vec<&'a Claim>,
 }
 
-impl Daemon<'_> {
+impl<'a> Daemon<'a> {
+    fn new(object: ProblemObject, flag: &'a str) -> Self {
+        Daemon { object, flag, is_lost: false, is_unwritable: false, damaged_claims: Vec::new() }
+    }
+
     fn scrub_command(&self, options: &[&str]) -> String {
         minictl(&[&["scrub", self.flag, &self.object.name], options].concat(), "")
     }
 }
 
-pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
+pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node], claims: &[&Claim]) {
     for node in nodes {
         let Some(report) = node.status().warnings.as_ref().and_then(|warnings| warnings.scrub.as_ref()) else {
             continue;
         };
 
-        let object = ProblemObject::of(Kind::Node, node.meta());
-        let is_lost = is_lost(evaluation.view, node.name());
-        let is_unwritable = unwritable::of_node(node).is_some();
-        find_in_report(evaluation, &Daemon { object, flag: "--node", is_lost, is_unwritable }, report);
+        let on_node = claims.iter().copied().filter(|claim| claim.node() == Some(node.name()));
+        let daemon = Daemon {
+            is_lost: is_lost(evaluation.view, node.name()),
+            is_unwritable: unwritable::of_node(node).is_some(),
+            damaged_claims: on_node.filter(|claim| !claim.data().volume_damage.is_empty()).collect(),
+            ..Daemon::new(ProblemObject::of(Kind::Node, node.meta()), "--node")
+        };
+        find_in_report(evaluation, &daemon, report);
     }
 
     let facts = &evaluation.facts.data;
     for server in &facts.servers {
         if let Some(report) = &server.scrub {
             let object = ProblemObject::of_cluster("APIServer", &server.address);
-            find_in_report(
-                evaluation,
-                &Daemon { object, flag: "--api-server", is_lost: false, is_unwritable: false },
-                report,
-            );
+            find_in_report(evaluation, &Daemon::new(object, "--api-server"), report);
         }
     }
 }
 
 fn find_in_report(evaluation: &mut Evaluation, daemon: &Daemon, report: &DiskReport) {
     if let Some(worst) = report.findings.first() {
-        let problem = if worst.is_repaired {
+        let mut problem = if worst.is_repaired {
             repaired(daemon, worst, report.repaired_count.unsigned_abs())
         } else {
             unrepaired(daemon, worst, report)
         };
+        for claim in &daemon.damaged_claims {
+            add_users(evaluation, claim, &mut problem);
+        }
         report_unless(evaluation, daemon.is_lost, worst.since, problem);
     }
 
@@ -69,6 +78,18 @@ fn find_in_report(evaluation: &mut Evaluation, daemon: &Daemon, report: &DiskRep
         let cause = format!("the scrubber cannot check all {}: {}", failure.area, failure.reason);
         let problem = Problem::new(ProblemKind::ScrubFailed, daemon.object.clone(), &cause, daemon.scrub_command(&[]));
         report_unless(evaluation, daemon.is_lost || daemon.is_unwritable, failure.since, problem);
+    }
+}
+
+/// Makes the problem visible in the namespace whose pods use a damaged PVC.
+fn add_users(evaluation: &Evaluation, claim: &Claim, problem: &mut Problem) {
+    problem.relate([ProblemObject::of(Kind::PersistentVolumeClaim, claim.meta())]);
+
+    let stored = evaluation.view.list(Kind::Pod, claim.namespace());
+    for pod in stored.iter().filter_map(|object| object.as_pod()) {
+        if !pod.is_terminal() && claims::of_pod(pod).contains(claim.name()) {
+            *problem.affected_pods.entry(claim.namespace().to_owned()).or_default() += 1;
+        }
     }
 }
 

@@ -74,7 +74,7 @@ pub(crate) fn find(evaluation: &mut Evaluation) {
     clocks::find(evaluation, &nodes);
     certificates::find(evaluation, &nodes);
     space::find(evaluation, &nodes);
-    damage::find(evaluation, &nodes);
+    damage::find(evaluation, &nodes, &claims);
     crate::node_services::find(evaluation, &nodes);
     crate::node_copies::find(evaluation, &nodes);
     crate::overcommit::find(evaluation, &nodes);

@@ -58,7 +58,8 @@ impl Walk {
     }
 
     fn descend(&mut self, mut dir: Dir, depth: usize) {
-        let names: Vec<_> = dir.iter().flatten().map(|entry| entry.file_name().to_owned()).collect();
+        // On a failed disk, the listing repeats its error for ever.
+        let names: Vec<_> = dir.iter().map_while(Result::ok).map(|entry| entry.file_name().to_owned()).collect();
         for name in names.iter().filter(|name| !matches!(name.to_bytes(), b"." | b"..")) {
             let Ok(stat) = fstatat(&dir, name.as_c_str(), AtFlags::AT_SYMLINK_NOFOLLOW) else { continue };
             if stat.st_dev != self.device {

@@ -84,6 +84,7 @@ async fn protect_data(run: &Run) -> PersistentVolumeClaim {
         if claim.data().standby.is_some() { Ok(claim) } else { Err(format!("{:?}", claim.data())) }
     })
     .await;
+    run.minictl(&["backup", "password", "--cluster"]).await;
     run.minictl(&["backup", "create", "often", "--schedule=* * * * *"]).await;
     claim
 }
