@@ -236,6 +236,10 @@ pub(crate) fn unmount(roots: &[PathBuf]) -> Vec<String> {
 /// of the mounts in other mount namespaces. The kernel detaches those when their mount point is removed.
 fn release_claim_disks(node_data_dir: &Path) {
     let disks = node_data_dir.join(CLAIM_DISKS);
+    if !disks.is_dir() {
+        return;
+    }
+
     let prefix = format!("{}/", disks.display());
     for (pid, command) in process::all() {
         if command.starts_with("btrfs") && command.contains(&prefix) {

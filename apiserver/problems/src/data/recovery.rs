@@ -71,13 +71,14 @@ fn losses<'a>(evaluation: &Evaluation, app: &'a AppAssessment) -> Vec<(&'a Gap, 
     losses
 }
 
-/// Whether `ClaimLost` or `ClaimNotBackedUp` covers a PVC.
+/// Whether `ClaimLost`, `ClaimNotBackedUp` or `ClaimCopyOld` covers a PVC. One with a standby policy has a gap only
+/// while that copy is unusable.
 fn has_own_problem(evaluation: &Evaluation, app: &AppAssessment, name: &str) -> bool {
     let stored = evaluation.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", app.app.namespace));
 
     stored.as_ref().and_then(|object| object.as_claim()).is_some_and(|claim| {
         let data = claim.data();
-        claim.is_lost() || data.backup.is_none() || !data.backup_problem.is_empty()
+        claim.is_lost() || data.backup.is_none() || !data.backup_problem.is_empty() || data.standby_policy().is_some()
     })
 }
 
