@@ -120,6 +120,8 @@ pub async fn update_drain_and_sleep(run: &mut Run) {
     run.apply(&[SETTINGS.to_owned(), STOPPING.service(), freezing.service()]).await;
     run.apply(&[web, GUARDED, AGENT, STOPPING, freezing, task].map(|app| app.manifest())).await;
     let drained = protect_data(run).await.node().filter(|node| *node != "node-a").unwrap_or("node-b").to_owned();
+    // Without the datastore, a standby copy would be of no use.
+    run.minictl(&["backup", "create", "cluster", "--cluster", "--schedule=* * * * *"]).await;
     update(run, &rolling).await;
 
     run.minictl(&["drain", &drained, "--timeout=1m"]).await;
