@@ -74,12 +74,15 @@ impl Round {
                 _ if is_refused => "refused",
                 Some(finding) if finding.is_repaired => "repaired",
                 Some(_) => "reported",
-                None if case.kind.part == "backups" => cluster.verify_backups(),
+                None if case.kind.part == "backups" => cluster.verify_backups().await,
                 None => "no effect",
             };
 
             eprintln!("outcome: {outcome}: {:?}, {:?}, {}", self.moment, case.damage, case.kind.name);
-            file.undo_if_unchanged();
+            // After a restore, an old file would be new damage.
+            if !is_refused {
+                file.undo_if_unchanged();
+            }
         }
         cluster.admin.ok("scrub --acknowledge");
 

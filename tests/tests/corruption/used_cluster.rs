@@ -149,6 +149,8 @@ impl UsedCluster {
         let mut files = FilesByKind::new();
         walk(&self.server_dir(), "server", &mut files);
         walk(&self.backups.path(), "backups", &mut files);
+        // The repositories of all namespaces have the same kinds of files.
+        files.retain(|kind, _| !kind.name.starts_with("backups/namespaces/kube-"));
         for index in 0..NODES.len() {
             walk(&self.cluster.local.names().node_data_dir(index), "node", &mut files);
         }
@@ -221,21 +223,24 @@ impl UsedCluster {
     }
 
     /// Checks that a backup can be restored, if need be after the advised command, and returns the outcome.
-    pub fn verify_backups(&self) -> &'static str {
+    pub async fn verify_backups(&self) -> &'static str {
         let verified = self.admin.run("backup verify --cluster");
-        let is_damaged = !verified.status.success();
-        if is_damaged {
+        if !verified.status.success() {
             let advice = "backup create --to default --cluster";
             assert_has(&both(&verified), &[advice]);
             self.admin.ok(advice);
+
+            // restic cannot find the latest backup while an earlier one is damaged.
+            self.admin.ok("backup restore latest --claim plain --overwrite");
+            assert_eq!(self.lasting_state().await, self.expected);
+            return "reported";
         }
 
         let target = tempfile::tempdir().expect("a directory");
         let repository = self.backups.repository("namespaces/default", &self.admin.ok("backup password"));
         repository.ok(&["restore", "latest", "--path=/claims/plain", "--target", &target.path().to_string_lossy()]);
         assert_eq!(fs::read_to_string(target.path().join("claims/plain/note")).expect("the file"), "kept\n");
-
-        if is_damaged { "reported" } else { "no effect" }
+        "no effect"
     }
 
     /// Waits until a node has reported a new WireGuard key, and expects that one from now on.
