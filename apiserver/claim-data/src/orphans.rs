@@ -63,7 +63,7 @@ impl NodeSurvey<'_> {
         }
 
         // A copy that its PVC's deletion has just removed looks like an orphan, but is missing from a second listing.
-        let paths = copies.iter().filter(|_| measures).map(|copy| copy.path.clone()).collect();
+        let paths = if measures { copies.iter().map(|copy| copy.path.clone()).collect() } else { Vec::new() };
         let mut again = self.list(paths).await?;
         copies.retain_mut(|copy| {
             let Some(index) = again.iter().position(|other| other.path == copy.path) else { return false };

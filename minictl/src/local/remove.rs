@@ -260,7 +260,8 @@ pub(crate) fn attached_claim_disks(root: &Path) -> Vec<String> {
     let Ok(root) = root.canonicalize() else { return Vec::new() };
     let describe = |device: fs::DirEntry| {
         let file = PathBuf::from(fs::read_to_string(device.path().join("loop/backing_file")).ok()?.trim_end());
-        let is_ours = file.starts_with(&root) && file.parent()?.ends_with(CLAIM_DISKS);
+        // The kernel also lists the devices of containers, whose files may have similar paths.
+        let is_ours = file.starts_with(&root) && file.parent()?.ends_with(CLAIM_DISKS) && file.exists();
         is_ours.then(|| format!("loop device {} of {}", device.file_name().display(), file.display()))
     };
 

@@ -147,7 +147,7 @@ fn without(all: &[GcCandidate], protected: &HashSet<Digest>) -> Vec<GcCandidate>
 
 async fn query(images: &Images, loaded: &[ImageRecord], present: &[ImageRecord]) -> Result<v1::NamedImages, Status> {
     let unavailable = || Status::unavailable("no API server of this node's cluster responds");
-    let channel = images.session.borrow().clone().filter(|_| images.node.follows_datastore());
+    let channel = if images.node.follows_datastore() { images.session.borrow().clone() } else { None };
     let mut client = NodeImagesClient::new(channel.ok_or_else(unavailable)?);
     let [references, present] =
         [loaded, present].map(|list| list.iter().flat_map(ImageRecord::names_and_digests).map(str::to_owned).collect());

@@ -223,7 +223,7 @@ impl UsedCluster {
     }
 
     /// Checks that a backup can be restored, if need be after the advised command, and returns the outcome.
-    pub async fn verify_backups(&self) -> &'static str {
+    pub async fn verify_backups(&mut self) -> &'static str {
         let verified = self.admin.run("backup verify --cluster");
         if !verified.status.success() {
             let advice = "backup create --to default --cluster";
@@ -233,6 +233,9 @@ impl UsedCluster {
             // restic cannot find the latest backup while an earlier one is damaged.
             self.admin.ok("backup restore latest --claim plain --overwrite");
             assert_eq!(self.lasting_state().await, self.expected);
+
+            // An older snapshot would refer to the directory that the restore has replaced.
+            self.take_snapshot().await;
             return "reported";
         }
 

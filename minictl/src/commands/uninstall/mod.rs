@@ -26,6 +26,8 @@ use crate::view::text;
 /// The release archive lists its own files and directories in this file. The paths are relative to the directory into
 /// which the archive is unpacked.
 const FILE_LIST: &str = "share/minipod/files";
+/// The API server's unit makes systemd keep this directory when the service stops.
+const SERVER_RUNTIME_DIR: &str = "/run/minipod-apiserver";
 
 #[derive(Debug, Args)]
 pub struct UninstallArgs {
@@ -73,6 +75,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
 
     let node = agent_options.get("MINIPOD_NODE_NAME").filter(|_| node_kubeconfig(&agent_options).exists());
     Service::ALL.into_iter().filter(|service| service.is_installed()).try_for_each(Service::stop)?;
+    remove_dir(Path::new(SERVER_RUNTIME_DIR))?;
     local::remove_all(options.keep_data)?;
     let programs = bin_dir(None)?;
     let (agent, arguments) = local::find_daemon(&programs, "minipod-nodeagent")?;
