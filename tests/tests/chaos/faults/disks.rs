@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use minipod_client::DeleteOptions;
 use minipod_proto::Resource;
-use minipod_proto::v1::{ConfigMap, Node};
+use minipod_proto::v1::{ConfigMap, Namespace, Node};
 use minipod_tests::{cluster, wait};
 
 use crate::disruptions::Disruption;
@@ -165,12 +165,20 @@ pub async fn slow_syncs(run: &mut Run) {
     assert!(log.contains("DELAYED"), "no sync was slow: {log}");
 }
 
-/// After a failed sync, the state of the disk is unknown, so the server exits without acknowledging anything else.
+/// After a failed sync, the state of the disk is unknown. The server stays up to report that, but serves nothing.
 pub async fn failing_syncs(run: &mut Run) {
     let server = if run.rng.bool() { run.leader().await } else { run.any_server() };
     run.inject(&Disruption::FailSyncs(server.clone()));
-    let (how, log) = run.until_ended(&server).await;
-    assert!(how != "exit status: 0" && log.contains("Input/output error"), "{how}: the log must say why: {log}");
+
+    let client = run.client_of(&server);
+    wait::until("the server to report its disk", || async {
+        match client.get::<Namespace>("", "default").await {
+            Err(error) if error.to_string().contains("Input/output error") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
+
     let node = run.any_node();
     run.until_served(&node).await;
 }
