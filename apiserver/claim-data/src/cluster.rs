@@ -161,19 +161,7 @@ impl Cluster {
         nodes: &[&str],
         work: impl Future<Output = JobResult<T>>,
     ) -> JobResult<T> {
-        let loss = async {
-            loop {
-                nodes.iter().try_for_each(|node| self.check_node(node))?;
-                tokio::time::sleep(NODE_POLL).await;
-            }
-        };
-
-        // Jobs can be cancelled at any point.
-        tokio::select! {
-            biased;
-            lost = loss => lost,
-            done = Box::pin(work) => done,
-        }
+        run_while(|| nodes.iter().try_for_each(|node| self.check_node(node)), work).await
     }
 
     /// As [`Cluster::while_reachable`], but also fails once the volumes' disk of one of these nodes hangs. A transfer
@@ -183,18 +171,11 @@ impl Cluster {
         nodes: &[&str],
         work: impl Future<Output = JobResult<T>>,
     ) -> JobResult<T> {
-        let hang = async {
-            loop {
-                nodes.iter().try_for_each(|node| self.check_disk_responds(node))?;
-                tokio::time::sleep(NODE_POLL).await;
-            }
+        let check = || {
+            nodes.iter().try_for_each(|node| self.check_disk_responds(node))?;
+            nodes.iter().try_for_each(|node| self.check_node(node))
         };
-
-        tokio::select! {
-            biased;
-            hung = hang => hung,
-            done = Box::pin(self.while_reachable(nodes, work)) => done,
-        }
+        run_while(check, work).await
     }
 
     fn check_disk_responds(&self, node: &str) -> JobResult<()> {
@@ -342,4 +323,21 @@ pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, minipod_backup::Error> + Send + 'static,
 ) -> JobResult<T> {
     Ok(tokio::task::spawn_blocking(work).await.map_err(|_| JobError::wait("the API server is ending".to_owned()))??)
+}
+
+/// Runs `work`, and fails as soon as `check` does.
+async fn run_while<T>(check: impl Fn() -> JobResult<()>, work: impl Future<Output = JobResult<T>>) -> JobResult<T> {
+    let failure = async {
+        loop {
+            check()?;
+            tokio::time::sleep(NODE_POLL).await;
+        }
+    };
+
+    // Jobs can be cancelled at any point.
+    tokio::select! {
+        biased;
+        failed = failure => failed,
+        done = Box::pin(work) => done,
+    }
 }
