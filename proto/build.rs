@@ -42,6 +42,7 @@ const NOT_IN_JSON: &[&str] = &[
     "NodeStatus.agentRejection",
     "NodeStatus.duplicateMachine",
     "NodeStatus.imagesVerifiedAt",
+    "NodeStatus.levels",
     "NodeStatus.network",
     "NodeStatus.warnings",
     "DaemonFailure.daemon",

@@ -57,6 +57,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod upgrades;
 mod volume_transfer;
 mod watch;
 mod workloads;

@@ -224,6 +224,8 @@ async fn serve_metrics(agent: &Arc<Agent>, config: &Config, shutdown: Shutdown) 
     let registry = agent.host.metrics.registry.clone();
     let health = agent.clone();
     let health = move || health.health();
+    minipod_installation::notify::spawn(health.clone());
+
     let listen = config.metrics_listen;
     let served = http::serve(listen, registry, Arc::new(health), shutdown).await;
     served.map(drop).map_err(|error| format!("serve metrics: {listen}: {error}"))

@@ -123,6 +123,8 @@ async fn serve(flags: Flags) -> Result<(), String> {
     let registry = Arc::new(Registry::default());
     let loop_health = Arc::new(LoopHealth::default());
 
+    let health = Arc::clone(&loop_health);
+    minipod_installation::notify::spawn(move || health.check());
     if let Some(address) = flags.metrics_listen {
         let health = Arc::clone(&loop_health);
         http::serve(address, Arc::clone(&registry), Arc::new(move || health.check()), shutdown.clone())

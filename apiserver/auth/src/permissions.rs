@@ -16,12 +16,12 @@ use minipod_proto::{
         CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest, DescribeVolumeRequest,
         DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest, ExplainRouteRequest,
         FindGonePodsRequest, FitRequest, GetRequest, GonePodLogsRequest, ImageConfigRequest, ListRequest, LogsRequest,
-        MeasureClaimsRequest, NamedImagesRequest, NodeVolumesReport, Object, PatchRequest, PodTokenRequest,
-        PodUseRequest, PortFrame, PreemptRequest, ReadBlobRequest, RegisterRequest, ReportUnschedulableRequest,
-        ResizeRequest, ResolveTagRequest, RestartContainerRequest, ReviewPageRequest, ScrubRequest, TimelineRequest,
-        UpdateRequest, UsageRequest, VerifyBackupsRequest, VolumeTransferFrame, VolumeTransferStart,
-        WakeWorkloadRequest, WatchRequest, agent_message, cluster_image_load_request, copy_frame, exec_frame,
-        port_frame, scrub_request, volume_transfer_frame,
+        MachineRequest, MeasureClaimsRequest, NamedImagesRequest, NodeVolumesReport, Object, PatchRequest,
+        PodTokenRequest, PodUseRequest, PortFrame, PreemptRequest, ReadBlobRequest, RegisterRequest,
+        ReportUnschedulableRequest, ResizeRequest, ResolveTagRequest, RestartContainerRequest, ReviewPageRequest,
+        ScrubRequest, TimelineRequest, UpdateRequest, UsageRequest, VerifyBackupsRequest, VolumeTransferFrame,
+        VolumeTransferStart, WakeWorkloadRequest, WatchRequest, agent_message, cluster_image_load_request, copy_frame,
+        exec_frame, machine_request, port_frame, scrub_request, volume_transfer_frame,
     },
 };
 use minipod_routing::gateway_api;
@@ -365,6 +365,14 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 let is_read = ScrubRequest::decode(bytes)?.action() == scrub_request::Action::Status;
                 Ok(vec![of_minipod_group(if is_read { "get" } else { "update" }, "scrubs")])
             }),
+            "Upgrades/ListServers" | "ClusterLevels/Get" => {
+                Permissions(|_| Ok(vec![of_minipod_group("get", "upgrades")]))
+            }
+            "Upgrades/Call" => Permissions(|bytes| {
+                let is_read = matches!(MachineRequest::decode(bytes)?.action, Some(machine_request::Action::Status(_)));
+                Ok(vec![of_minipod_group(if is_read { "get" } else { "update" }, "upgrades")])
+            }),
+            "ClusterLevels/Raise" => Permissions(|_| Ok(vec![of_minipod_group("update", "upgrades")])),
             // The service omits the names of pods unless the caller may list them.
             "OpenPorts/List" => {
                 Permissions(|_| Ok(vec![Permission::new("list", "", "nodes"), Permission::new("list", "", "services")]))
@@ -412,7 +420,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 Permissions(|_| Ok(vec![of_minipod_group("export", "clusterkeys")]))
             }
             "Relays/Relay" | "RoutingPeers/Poll" | "KeyPeers/KeyState" | "StorePeers/Status" | "StorePeers/Hash"
-            | "ScrubPeers/Scrub" => ApiServer,
+            | "ScrubPeers/Scrub" | "UpgradePeers/Call" => ApiServer,
             _ => return None,
         });
     }

@@ -14,6 +14,7 @@
 //! | `stores`, `cluster_keys`, `encryption` | datastore administration, key rotation and network encryption |
 //! | `gateway`, `inspections`, `timelines`, `usage`, `versions` | diagnostics |
 //! | `scrubbing` | rereads and repairs the files of nodes and API servers |
+//! | `upgrades` | passes the requests of `minictl upgrade` to nodes and API servers |
 //! | `open_ports` | the ports that other machines can reach |
 //! | `cluster_features` | what all nodes and API servers support |
 //! | `containers` | restarts one container of a pod |
@@ -26,6 +27,7 @@ pub mod cluster_images;
 pub mod cluster_keys;
 pub mod containers;
 mod daemon_certificates;
+pub mod daemons;
 mod decode;
 pub mod encoded;
 pub mod encryption;
@@ -51,6 +53,7 @@ pub mod scheduling;
 pub mod scrubbing;
 pub mod stores;
 pub mod timelines;
+pub mod upgrades;
 pub mod usage;
 pub mod versions;
 pub mod withheld;

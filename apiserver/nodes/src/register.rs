@@ -137,6 +137,7 @@ impl Registrar {
             has_lost_history: matches!(mismatch, Some(Mismatch::WentBack(_))),
             history: history.position,
             encryption: stage.into(),
+            cluster_level: 0,
         })
     }
 

@@ -13,6 +13,7 @@ use minipod_apiserver_grpc::{
     cluster_images::ClusterImagesApi,
     cluster_keys::ClusterKeysApi,
     containers::ContainersApi,
+    daemons::Daemons,
     encoded,
     encryption::EncryptionApi,
     explaining::ExplainingApi,
@@ -34,6 +35,7 @@ use minipod_apiserver_grpc::{
     scrubbing::{ScrubPeersApi, ScrubbingApi},
     stores::StoresApi,
     timelines::TimelinesApi,
+    upgrades::{UpgradePeersApi, UpgradesApi},
     usage::UsageApi,
     versions::VersionsApi,
     workloads::WorkloadsApi,
@@ -60,7 +62,8 @@ use minipod_proto::{
         routing_peers_server::RoutingPeersServer, routing_server::RoutingServer, scheduling_server::SchedulingServer,
         scrub_peers_server::ScrubPeersServer, scrubbing_server::ScrubbingServer, store_admin_server::StoreAdminServer,
         stores_server::StoresServer, timelines_server::TimelinesServer, traffic_server::TrafficServer,
-        usage_server::UsageServer, versions_server::VersionsServer, volume_directories_server::VolumeDirectoriesServer,
+        upgrade_peers_server::UpgradePeersServer, upgrades_server::UpgradesServer, usage_server::UsageServer,
+        versions_server::VersionsServer, volume_directories_server::VolumeDirectoriesServer,
         volume_transfers_server::VolumeTransfersServer, workloads_server::WorkloadsServer,
     },
 };
@@ -193,12 +196,7 @@ pub fn services(
     services.add_service(NodeAccessServer::new(NodeAccessApi { tunnels: tunnels() }));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
     services.add_service(InspectionsServer::new(inspections));
-    services.add_service(ScrubbingServer::new(ScrubbingApi {
-        scrubber: Arc::clone(&components.scrubber),
-        cache: Arc::clone(&components.registry.cache),
-        dialer: components.key_manager.dialer.clone(),
-        tunnels: tunnels(),
-    }));
+    add_daemon_services(&mut services, components);
     services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&components.key_manager))));
     let own = components.sessions.identity().clone();
     let open_ports = OpenPortsApi { chain: chain(), own: own.clone(), members: components.members.clone() };
@@ -217,6 +215,7 @@ pub fn services(
         let relays = RelayApi::new(tunnels(), components.pki.clone());
         services.add_service(RoutingPeersServer::new(relays.clone()));
         services.add_service(ScrubPeersServer::new(ScrubPeersApi(Arc::clone(&components.scrubber))));
+        services.add_service(UpgradePeersServer::new(UpgradePeersApi));
         services.add_service(RelaysServer::new(relays.clone())).add_service(KeyPeersServer::new(relays));
     }
     let kubernetes = KubernetesApi {
@@ -233,6 +232,19 @@ pub fn services(
         chain: chain(),
     };
     Ok(Services(services.routes(), KubernetesLayer(Arc::new(kubernetes))))
+}
+
+/// Adds the services that pass a request on to an agent or another API server.
+fn add_daemon_services(services: &mut RoutesBuilder, components: &Components) {
+    let daemons = Daemons {
+        cache: Arc::clone(&components.registry.cache),
+        dialer: components.key_manager.dialer.clone(),
+        tunnels: Arc::clone(&components.tunnels),
+    };
+    let scrubber = Arc::clone(&components.scrubber);
+
+    services.add_service(ScrubbingServer::new(ScrubbingApi { scrubber, daemons: daemons.clone() }));
+    services.add_service(UpgradesServer::new(UpgradesApi(daemons)));
 }
 
 /// Adds the services for volume data and backups.

@@ -198,6 +198,9 @@ async fn start_server(config: Config, shutdown: Shutdown) -> Result<RunningServe
         None => None,
     };
 
+    let health = components.checks().health;
+    minipod_installation::notify::spawn(move || health());
+
     let reporter = HealthReporter::new();
     let session_context = components.start_loops(&config, event_queue, reporter.clone(), &shutdown);
     let plaintext = ports.plaintext_address;

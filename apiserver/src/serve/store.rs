@@ -8,7 +8,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_grpc::scrubbing::ScrubPeersApi;
+use minipod_apiserver_grpc::{scrubbing::ScrubPeersApi, upgrades::UpgradePeersApi};
 use minipod_apiserver_members::{
     Members,
     joining::{self, MemberAdmission, MemberRecord, MemberSettings, MembershipError},
@@ -24,6 +24,7 @@ use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::v1::{
     key_peers_server::KeyPeersServer, relays_server::RelaysServer, routing_peers_server::RoutingPeersServer,
     scrub_peers_server::ScrubPeersServer, store_peers_server::StorePeersServer,
+    upgrade_peers_server::UpgradePeersServer,
 };
 use minipod_scrub::Scrubber;
 use minipod_store::{
@@ -223,6 +224,7 @@ async fn open_replica(
         .add_service(RoutingPeersServer::new(relays.clone()))
         .add_service(KeyPeersServer::new(relays))
         .add_service(ScrubPeersServer::new(ScrubPeersApi(Arc::clone(scrubber))))
+        .add_service(UpgradePeersServer::new(UpgradePeersApi))
         .add_service(StorePeersServer::new(status));
     store.serve_peers_with(listener, services);
     Ok(store)

@@ -61,6 +61,7 @@ impl Kind {
                 Request::Measure(_)
                 | Request::Inspect(_)
                 | Request::Scrub(_)
+                | Request::Machine(_)
                 | Request::Timeline(_)
                 | Request::PodUse(_)
                 | Request::ConfirmPods(_)

@@ -14,6 +14,7 @@ mod images;
 mod inspect;
 mod limits;
 mod logs;
+mod machine;
 mod orphans;
 mod pages;
 mod ports;
@@ -199,6 +200,7 @@ impl Streams {
             Some(Request::Scrub(request)) => {
                 tunnel.send(Frame::ScrubStatus(self.host.scrubber.serve(request.action()).await)).await
             }
+            Some(Request::Machine(_)) => machine::serve(tunnel).await,
             Some(Request::Measure(request)) => usage::send(tunnel, &self.host, &request).await,
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),

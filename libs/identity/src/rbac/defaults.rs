@@ -25,6 +25,7 @@
 //! | `images` | `delete` | removes images, by name or because no pod uses them | |
 //! | `inspections` | `get` | reads the datastore and the nodes' kernels for `minictl check` | |
 //! | `scrubs` | `get`, `update` | shows the findings of `minictl scrub`; starts a scrub, or clears its warnings | |
+//! | `upgrades` | `get`, `update` | shows the releases on the machines; upgrades them, or undoes or finishes an upgrade | |
 //! | `stores` | `get` | shows the members of the datastore and their status | |
 //! | `stores` | `create` | takes a datastore snapshot | |
 //! | `stores` | `update` | adds and removes members | |

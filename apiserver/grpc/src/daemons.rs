@@ -1,0 +1,57 @@
+//! Reaches a particular agent or API server, for the services that pass a request on to one.
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_storage::keys;
+use minipod_apiserver_tunnels::{Tunnel, Tunnels, relay::Dialer, servers};
+use minipod_proto::{Kind, v1::open_stream::Request};
+use tonic::{Code, Status, transport::Channel};
+
+/// The ways to the cluster's agents and API servers.
+#[derive(Clone)]
+pub struct Daemons {
+    /// Has the addresses of the other API servers.
+    pub cache: Arc<Cache>,
+    /// Connects to other API servers.
+    pub dialer: Dialer,
+    /// The tunnels to the node agents.
+    pub tunnels: Arc<Tunnels>,
+}
+
+impl Daemons {
+    /// The address that identifies this server.
+    pub(crate) fn own_name(&self) -> String {
+        let own = self.tunnels.identity();
+        servers::name(&own.secure, &own.relay)
+    }
+
+    /// The addresses of all API servers, including those that have stopped recently. This server comes first.
+    pub(crate) fn server_names(&self) -> Vec<String> {
+        let others = servers::relays_by_name(self.tunnels.identity(), &self.cache);
+        std::iter::once(self.own_name()).chain(others.into_keys()).collect()
+    }
+
+    /// Connects to the peer address of another API server.
+    pub(crate) async fn connect_to_server(&self, name: &str) -> Result<Channel, Status> {
+        let relays = servers::relays_by_name(self.tunnels.identity(), &self.cache);
+        let relay = relays.get(name).ok_or_else(|| Status::not_found(format!("no API server has address {name:?}")))?;
+
+        self.dialer.connect(relay).await.map_err(Status::unavailable)
+    }
+
+    pub(crate) async fn open_tunnel(&self, node: &str, request: Request) -> Result<Tunnel, Status> {
+        let node = keys::object_key(Kind::Node, "", node)?;
+        Ok(self.tunnels.open(&node, request, "").await?)
+    }
+}
+
+/// Waits for another daemon's response. If that daemon is unreachable or too slow, the error is `FAILED_PRECONDITION`.
+pub(crate) async fn within<T>(timeout: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    match tokio::time::timeout(timeout, call).await {
+        // A client treats UNAVAILABLE as a failure of this server, and would switch to another one.
+        Ok(Err(error)) if error.code() == Code::Unavailable => Err(Status::failed_precondition(error.message())),
+        Ok(response) => response,
+        Err(_) => Err(Status::failed_precondition(format!("no response within {} s", timeout.as_secs()))),
+    }
+}

@@ -1,0 +1,84 @@
+//! The `Upgrades` and `UpgradePeers` gRPC services. They pass a request of `minictl upgrade` to a node's agent or to an
+//! API server, which performs it on its own machine.
+
+use std::time::Duration;
+
+use minipod_apiserver_tunnels::frame;
+use minipod_component_base::grpc_service;
+use minipod_proto::v1::{
+    ListUpgradeServersRequest, MachineRequest, MachineStatus, MachineStatusRequest, UpgradeServerList,
+    machine_request::{Action, Daemon},
+    open_stream::Request as RequestKind,
+    tunnel_frame::Frame,
+    upgrade_peers_client::UpgradePeersClient,
+    upgrade_peers_server::UpgradePeers,
+    upgrades_server::Upgrades,
+};
+use tonic::{Request, Response, Status};
+
+use crate::daemons::{Daemons, within};
+
+/// Timeout for a status, which a daemon reads from a few small files.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for the other requests. A small machine may unpack a release onto an SD card.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The `Upgrades` gRPC service.
+pub struct UpgradesApi(pub Daemons);
+
+grpc_service! {
+    impl Upgrades for UpgradesApi {
+        fn list_servers(ListUpgradeServersRequest) -> UpgradeServerList;
+        fn call(MachineRequest) -> MachineStatus;
+    }
+}
+
+impl UpgradesApi {
+    async fn list_servers(&self, _: Request<ListUpgradeServersRequest>) -> Result<Response<UpgradeServerList>, Status> {
+        Ok(Response::new(UpgradeServerList { addresses: self.0.server_names() }))
+    }
+
+    async fn call(&self, request: Request<MachineRequest>) -> Result<Response<MachineStatus>, Status> {
+        let request = request.into_inner();
+        let timeout = if matches!(request.action, Some(Action::Status(_))) { STATUS_TIMEOUT } else { ACTION_TIMEOUT };
+
+        within(timeout, self.forward(request)).await.map(Response::new)
+    }
+
+    async fn forward(&self, request: MachineRequest) -> Result<MachineStatus, Status> {
+        match request.daemon.clone() {
+            Some(Daemon::Node(node)) => self.call_agent(&node, request).await,
+            Some(Daemon::Server(name)) if name == self.0.own_name() => minipod_installation::serve(request).await,
+            Some(Daemon::Server(name)) => {
+                let channel = self.0.connect_to_server(&name).await?;
+                Ok(UpgradePeersClient::new(channel).call(request).await?.into_inner())
+            }
+            None => Err(Status::invalid_argument("daemon: missing; set node or server")),
+        }
+    }
+
+    async fn call_agent(&self, node: &str, request: MachineRequest) -> Result<MachineStatus, Status> {
+        let tunnel = self.0.open_tunnel(node, RequestKind::Machine(MachineStatusRequest {})).await?;
+        // An agent that has closed the tunnel has sent the reason.
+        let _ = tunnel.outbound.send(frame(Frame::MachineRequest(request))).await;
+
+        let status_in = |frame| if let Frame::MachineStatus(status) = frame { Some(status) } else { None };
+        let status = tunnel.last_response(status_in).await?;
+        status.ok_or_else(|| Status::unavailable("the stream has ended without a response"))
+    }
+}
+
+/// The `UpgradePeers` gRPC service.
+pub struct UpgradePeersApi;
+
+grpc_service! {
+    impl UpgradePeers for UpgradePeersApi {
+        fn call(MachineRequest) -> MachineStatus;
+    }
+}
+
+impl UpgradePeersApi {
+    async fn call(&self, request: Request<MachineRequest>) -> Result<Response<MachineStatus>, Status> {
+        minipod_installation::serve(request.into_inner()).await.map(Response::new)
+    }
+}

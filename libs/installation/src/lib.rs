@@ -1,0 +1,27 @@
+//! The releases that are installed on a Linux machine, in `/opt/minipod`. Agents and API servers use this crate to serve
+//! `minictl upgrade`, and minictl uses it to switch between releases. See docs/design/upgrades.md.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `layout` | the directories, and the links that select a release |
+//! | `report` | the record of the last switch |
+//! | `receive` | verifies and unpacks an uploaded release |
+//! | `launch` | starts a switch in a systemd unit of its own |
+//! | `serve` | handles the requests of `minictl upgrade` |
+//! | [`notify`] | reports a daemon's health to systemd, where a switch reads it |
+#![forbid(unsafe_code)]
+
+mod error;
+mod launch;
+mod layout;
+pub mod notify;
+mod receive;
+mod report;
+mod serve;
+#[cfg(test)]
+mod tests;
+
+pub use error::InstallationError;
+pub use launch::SWITCH_COMMAND;
+pub use layout::{INFO_FILE, Installation, Link, ROOT};
+pub use serve::serve;

@@ -1,0 +1,23 @@
+//! The metadata of a minipod release, and its signature. docs/design/upgrades.md describes the files.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `version` | parses and orders versions |
+//! | `checksums` | parses `SHA256SUMS`, and the file that identifies an unpacked release |
+//! | `signature` | verifies `SHA256SUMS.sig` |
+#![forbid(unsafe_code)]
+
+mod checksums;
+mod signature;
+mod version;
+
+pub use checksums::{Checksums, FormatError, ReleaseInfo, sha256};
+pub use signature::{KeyError, PublicKey};
+pub use version::{Version, VersionError};
+
+/// The file that lists a release's version, levels and checksums.
+pub const CHECKSUMS_FILE: &str = "SHA256SUMS";
+/// The Ed25519 signature of [`CHECKSUMS_FILE`].
+pub const SIGNATURE_FILE: &str = "SHA256SUMS.sig";
+/// The directory with the public keys whose releases a machine accepts.
+pub const KEYS_DIR: &str = "/etc/minipod/release-keys";
