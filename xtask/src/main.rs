@@ -48,7 +48,8 @@ usage: cargo xtask COMMAND
   chaos --all             run every fault with all its seeds; resumes an interrupted run
   upgrade-test [VERSION|COMMIT]   build all or the given earlier releases, and upgrade their clusters while pods run
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
-                          (--arch arm64: for ARM machines; --programs DIR: package these binaries instead, for tests)
+                          (--arch arm64: for ARM machines; --programs DIR: package these binaries instead, for tests;
+                          --sign KEY.pem: sign the checksums; --url URL: where install.sh downloads the release)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
   judge                   test compatibility with kubectl 1.33, helm and Kubernetes' controllers, and compare
                           responses with those of kube-apiserver

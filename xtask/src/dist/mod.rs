@@ -1,13 +1,15 @@
 //! `cargo xtask dist`: produces the release artifacts from one build, for one architecture.
 //!
 //! [`tree`] lays out the installed files, which the archive and the Debian package share. [`sbom`] lists the software
-//! in these files. `deploy/package` has the installation scripts.
+//! in these files, and [`checksums`] signs them. `deploy/package` has the installation scripts.
 
+pub mod checksums;
 mod sbom;
 mod tree;
 
 use crate::platform::Platform;
 use crate::{images, run};
+use checksums::{Publisher, SigningKey};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -49,6 +51,7 @@ struct Request {
     to: Option<PathBuf>,
     version: Option<String>,
     platform: Platform,
+    publisher: Publisher,
 }
 
 fn parse(arguments: &[&str]) -> Result<Request, String> {
@@ -58,10 +61,13 @@ fn parse(arguments: &[&str]) -> Result<Request, String> {
             ["--programs", dir] => request.programs = Some(dir.into()),
             ["--arch", arch] => request.platform = Platform::parse(arch)?,
             ["--to", dir] => request.to = Some(dir.into()),
+            ["--sign", file] => request.publisher.key = Some(SigningKey::read(Path::new(file))?),
+            ["--url", url] => request.publisher.url = Some(checksums::parse_url(url)?),
             ["--version", version] if is_version(version) => request.version = Some((*version).to_owned()),
             _ => {
                 return Err(format!(
-                    "dist {}: want [--arch arm64] [--to DIR] [--version 1.2.3] [--programs DIR]",
+                    "dist {}: want [--arch arm64] [--to DIR] [--version 1.2.3] [--sign KEY.pem] [--url URL] \
+                     [--programs DIR]",
                     pair.join(" ")
                 ));
             }
@@ -95,7 +101,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let version = request.version.map_or_else(version_of_commit, Ok)?;
     let is_quick = request.programs.is_some();
     let programs = request.programs.unwrap_or_else(|| platform.programs_dir(Profile::Release));
-    let release = Release { platform, programs, version, to, work, is_quick };
+    let release = Release { platform, programs, version, to, work, is_quick, publisher: request.publisher };
 
     // An earlier run may have left the directory.
     let _ = fs::remove_dir_all(&release.work);
@@ -156,6 +162,7 @@ struct Release {
     /// Whether the files are for a test: with little or no compression, without debug symbols, and without the size
     /// limit.
     is_quick: bool,
+    publisher: Publisher,
 }
 
 impl Release {
@@ -176,31 +183,20 @@ impl Release {
             return Err(format!("an installation would have {bytes} bytes, and {place} allows {MAX_INSTALLED_BYTES}"));
         }
 
-        self.debian_package(&prefix, &name, bytes)?;
-        tree::for_archive(&prefix)?;
+        let package = self.work.join("package");
+        tree::link_copy(&prefix.join("share"), &package.join("usr/share"))?;
+        tree::for_archive(&prefix, &self.version)?;
+        tree::for_package(&prefix, &package.join("usr"))?;
+        self.debian_package(&package, &name, bytes)?;
         self.archive(&prefix)?;
         if !self.is_quick {
             self.archive(&symbols)?;
         }
 
         images::write(&self.to.join(format!("{name}.cdx.json")), &sbom)?;
-        images::copy(&run::root().join("deploy/package/install.sh"), &self.to.join("install.sh"))?;
-        let sums = run::output(Command::new("sha256sum").args(self.files()?).current_dir(&self.to))?;
-        images::write(&self.to.join("SHA256SUMS"), &sums)?;
+        let sums = checksums::write(&self.to, &self.version, &self.publisher)?;
         println!("{sums}{} has these files; an installation takes {:.1} MB", self.to.display(), bytes as f64 / 1e6);
         Ok(())
-    }
-
-    /// The names of this version's files for all architectures, so that one directory can serve a mixed-architecture
-    /// cluster.
-    fn files(&self) -> Result<Vec<String>, String> {
-        let start = format!("minipod_{}_", self.version);
-        let entries = run::entries(&self.to)?;
-        let names = entries.iter().filter_map(|file| file.file_name()?.to_str());
-        let mut names: Vec<String> = names.filter(|name| name.starts_with(&start)).map(str::to_owned).collect();
-        names.sort();
-        names.push("install.sh".to_owned());
-        Ok(names)
     }
 
     /// Packs `dir` into a `.tar.gz` whose top-level directory has the name of `dir`.
@@ -214,27 +210,24 @@ impl Release {
         run::output(tar.arg("--directory").arg(&self.work).arg(&*top)).map(drop)
     }
 
-    /// Builds the Debian package from the files below `prefix`, whose size is `bytes`.
-    fn debian_package(&self, prefix: &Path, name: &str, bytes: u64) -> Result<(), String> {
-        let root = self.work.join("package");
+    /// Builds the Debian package from the files below `root`, whose size is `bytes`.
+    fn debian_package(&self, root: &Path, name: &str, bytes: u64) -> Result<(), String> {
         let scripts = run::root().join("deploy/package");
         for script in ["postinst", "prerm", "postrm"] {
             images::copy(&scripts.join(script), &root.join("DEBIAN").join(script))?;
         }
 
-        run::output(Command::new("cp").args(["--archive", "--link"]).arg(prefix).arg(root.join("usr")))?;
-        tree::units(&root.join("usr"), "/usr/bin")?;
         let control = run::read(&scripts.join("control"))?.replace("@VERSION@", &self.version);
         let control =
             control.replace("@ARCHITECTURE@", self.platform.arch()).replace("@KIB@", &(bytes >> 10).to_string());
         images::write(&root.join("DEBIAN/control"), &control)?;
 
         // The modes must not depend on the umask of this process.
-        run::output(Command::new("chmod").args(["-R", "u+w,go-w,a+rX"]).arg(&root))?;
+        run::output(Command::new("chmod").args(["-R", "u+w,go-w,a+rX"]).arg(root))?;
         let file = format!("{name}.deb");
         let compression = if self.is_quick { "-Znone" } else { "-Zxz" };
         let mut build = Command::new("dpkg-deb");
-        run::output(build.args(["--root-owner-group", compression, "--build"]).arg(&root).arg(self.to.join(&file)))?;
+        run::output(build.args(["--root-owner-group", compression, "--build"]).arg(root).arg(self.to.join(&file)))?;
         Ok(())
     }
 }

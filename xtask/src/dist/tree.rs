@@ -1,6 +1,6 @@
-//! Lays out the files of an installation below a prefix, which becomes `/usr` or `/usr/local`.
+//! Lays out the files of a release below a prefix. That tree is the archive, and the package delivers a copy of it.
 
-use super::PROGRAMS;
+use super::{PROGRAMS, checksums};
 use crate::platform::{self, Platform};
 use crate::{images, run};
 use std::path::{Path, PathBuf};
@@ -93,7 +93,7 @@ pub fn documents(platform: Platform, prefix: &Path, sbom: &str) -> Result<(), St
 }
 
 /// Writes the systemd units for binaries in `bin`.
-pub fn units(prefix: &Path, bin: &str) -> Result<(), String> {
+fn units(prefix: &Path, bin: &str) -> Result<(), String> {
     let dir = prefix.join("lib/systemd/system");
     images::make_dir(&dir)?;
     for unit in run::entries(&run::root().join("deploy/systemd"))? {
@@ -105,10 +105,12 @@ pub fn units(prefix: &Path, bin: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds the files that only the `.tar.gz` has: systemd units for `/usr/local`, the script that restarts the services
-/// after an upgrade, and the list of files for `minictl uninstall`.
-pub fn for_archive(prefix: &Path) -> Result<(), String> {
+/// Completes the archive's tree: the version and levels, systemd units for `/usr/local`, the script that `install.sh`
+/// before 0.1.3 runs after unpacking, and the list of files for `minictl uninstall`.
+pub fn for_archive(prefix: &Path, version: &str) -> Result<(), String> {
+    images::write(&prefix.join("share/minipod/release"), &checksums::header(version))?;
     units(prefix, "/usr/local/bin")?;
+
     // Below /usr/local, zsh looks in another directory.
     let zsh = prefix.join("share/zsh");
     std::fs::rename(zsh.join("vendor-completions"), zsh.join("site-functions"))
@@ -123,6 +125,26 @@ pub fn for_archive(prefix: &Path) -> Result<(), String> {
     let mut find = Command::new("find");
     find.args([".", "-depth", "-mindepth", "2", "!", "-path", "./share/man", "-printf", "%P\n"]);
     images::write(&list, &run::output(find.current_dir(prefix))?)
+}
+
+/// Adds the archive's tree at `prefix` to the package's `usr`, with units and commands that start the active release.
+/// The package only delivers the tree: `minictl switch-release` copies it to `/opt/minipod`.
+pub fn for_package(prefix: &Path, usr: &Path) -> Result<(), String> {
+    link_copy(prefix, &usr.join("lib/minipod"))?;
+    units(usr, "/usr/bin")?;
+
+    let bin = usr.join("bin");
+    images::make_dir(&bin)?;
+    for name in PROGRAMS.iter().chain(&LINKS) {
+        images::link(&format!("/opt/minipod/current/bin/{name}"), &bin.join(name))?;
+    }
+    Ok(())
+}
+
+/// Copies a directory as hard links, which a package stores only once.
+pub fn link_copy(from: &Path, to: &Path) -> Result<(), String> {
+    images::make_dir(to.parent().unwrap_or(to))?;
+    run::output(Command::new("cp").args(["--archive", "--link"]).arg(from).arg(to)).map(drop)
 }
 
 /// The disk space that the files below `prefix` take, in bytes.
