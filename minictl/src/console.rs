@@ -13,9 +13,12 @@ use serde::Serialize;
 use crate::args::{Format, SimpleFormat};
 use crate::error::CliError;
 use crate::objects;
+#[doc(hidden)]
+pub use crate::view::text::line as escape_line;
 use crate::view::{table::Table, text};
 
 /// Prints a line on standard error.
+#[macro_export]
 macro_rules! print_stderr {
     ($($words:tt)*) => {{
         $crate::console::write_stderr(format_args!($($words)*));
@@ -24,6 +27,7 @@ macro_rules! print_stderr {
 
 /// Prints a progress message on standard output. Ignores errors, because the work must continue even if the output is
 /// closed.
+#[macro_export]
 macro_rules! print_progress {
     ($($words:tt)*) => {{
         $crate::console::write_progress(format_args!($($words)*));
@@ -31,20 +35,22 @@ macro_rules! print_progress {
 }
 
 /// Prints a warning on standard error, as one line with control characters escaped.
+#[macro_export]
 macro_rules! print_warning {
     ($($words:tt)*) => {
-        $crate::console::print_stderr!("warning: {}", $crate::view::text::line(&format!($($words)*)))
+        $crate::console::print_stderr!("warning: {}", $crate::console::escape_line(&format!($($words)*)))
     };
 }
 
 /// Prints a note on standard error, as one line with control characters escaped.
+#[macro_export]
 macro_rules! print_note {
     ($($words:tt)*) => {
-        $crate::console::print_stderr!("note: {}", $crate::view::text::line(&format!($($words)*)))
+        $crate::console::print_stderr!("note: {}", $crate::console::escape_line(&format!($($words)*)))
     };
 }
 
-pub(crate) use {print_note, print_progress, print_stderr, print_warning};
+pub use {print_note, print_progress, print_stderr, print_warning};
 
 tokio::task_local! {
     /// The lines captured by [`collect_stderr`].
@@ -85,10 +91,12 @@ pub struct ProgressLine {
 }
 
 impl ProgressLine {
+    /// Whether standard error is a terminal.
     pub fn has_terminal() -> bool {
         std::io::stderr().is_terminal()
     }
 
+    /// Replaces the line.
     pub fn show(&mut self, text: &str) {
         self.is_shown = Self::has_terminal();
         if self.is_shown {
@@ -99,6 +107,7 @@ impl ProgressLine {
         }
     }
 
+    /// Erases the line.
     pub fn clear(&mut self) {
         if std::mem::take(&mut self.is_shown) {
             let _ = write!(std::io::stderr(), "{ERASE_LINE}");

@@ -8,6 +8,7 @@ pub fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     status.init_container_statuses.iter().chain(&status.container_statuses).chain(&status.ephemeral_container_statuses)
 }
 
+/// The status of the container with this name.
 pub fn status_of<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStatus> {
     statuses(pod).find(|status| status.name == container)
 }
@@ -20,6 +21,7 @@ pub fn waiting_state(status: &ContainerStatus) -> Option<&ContainerStateWaiting>
     status.state.as_ref()?.waiting.as_ref()
 }
 
+/// How the container has exited, if it has.
 pub fn terminated_state(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     status.state.as_ref()?.terminated.as_ref()
 }

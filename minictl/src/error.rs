@@ -13,7 +13,7 @@ use minipod_proto::manifest::Problems;
 use minipod_store::admin::AdminError;
 use minipod_store::remote::RemoteError;
 
-use crate::local::{self, LocalError};
+use crate::local_clusters;
 
 /// kubectl's environment variable with the paths of kubeconfig files.
 pub const KUBECTL_VARIABLE: &str = "KUBECONFIG";
@@ -33,9 +33,9 @@ pub enum CliError {
     /// A call to a datastore member failed.
     #[error(transparent)]
     StoreMember(#[from] RemoteError),
-    /// The cluster on this machine cannot be started or removed.
+    /// An error of the crate `minictl-machine`, such as a local cluster that cannot be started.
     #[error(transparent)]
-    Local(#[from] LocalError),
+    Machine(Box<dyn Error + Send + Sync>),
     /// This machine could not join the cluster.
     #[error(transparent)]
     Join(#[from] minipod_client::daemon::JoinError),
@@ -195,8 +195,8 @@ impl CliError {
                 let mut hint = error.hint().unwrap_or_default().to_owned();
                 // `minictl up` prints a command that sets MINIPOD_SERVER. The user may have run that command in another
                 // terminal, but not in this one.
-                if let Some(cluster) = local::kept().into_iter().find(|cluster| cluster.server != *servers) {
-                    hint += &format!("; a cluster of this machine is at MINIPOD_SERVER={}", cluster.server);
+                if let Some(local) = local_clusters::detached_servers().find(|local| local != servers) {
+                    hint += &format!("; a cluster of this machine is at MINIPOD_SERVER={local}");
                 }
                 if std::env::var_os(KUBECTL_VARIABLE).is_some_and(|files| !files.is_empty()) {
                     hint += "; KUBECONFIG counts only for a minipod cluster, and only if no flag, MINIPOD_ variable, \

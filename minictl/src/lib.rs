@@ -1,5 +1,5 @@
-//! `minictl`, minipod's kubectl-like command-line client. This crate also runs the single-machine clusters of `minictl
-//! demo`, `minictl up` and the end-to-end tests.
+//! `minictl`, minipod's kubectl-like command-line client. This crate is portable: it builds for Linux and macOS. The
+//! crate `minictl-machine`, in `minictl/machine`, adds the commands that administer a Linux machine.
 //!
 //! To follow a command, start at `cli` and then open its file in `commands`.
 //!
@@ -8,6 +8,7 @@
 //!   cli               parses the command line and dispatches to a command
 //!   commands          one module per command, with its options
 //!   reports           the output of `why` and the dashboard, for in-process tests
+//!   shared            what `minictl-machine` uses of the private modules
 //!
 //! Input
 //!   args              shared option values, such as durations and output formats
@@ -16,6 +17,7 @@
 //!   public_ports      the note about ports at public addresses
 //!   pod_choice        picks a pod for arguments such as `deploy/web`
 //!   sites             Ingress host names and their URLs
+//!   local_clusters    finds the clusters that `minictl up` has started on this machine
 //!
 //! Talking to the cluster
 //!   connection        server addresses, credentials, contexts and the namespace
@@ -30,11 +32,6 @@
 //!   acceptance        finds the nodes that do not follow the datastore
 //!   members           removes a datastore member without losing quorum
 //!   check             checks the invariants of a live cluster
-//!
-//! Managing this machine
-//!   services          runs the daemons as systemd services
-//!   local             starts and removes single-machine clusters
-//!   built_in          locates the bundled images and examples
 //!
 //! Output
 //!   view              formats objects, without I/O
@@ -54,20 +51,19 @@
 
 mod acceptance;
 mod args;
-mod built_in;
 pub mod check;
 pub mod cli;
 mod commands;
 mod compat;
 mod connection;
-mod console;
+pub mod console;
 mod container_states;
 mod containers;
-mod error;
+pub mod error;
 mod fields;
 mod files;
 mod loaded_images;
-pub mod local;
+pub mod local_clusters;
 mod manifests;
 mod members;
 mod objects;
@@ -78,10 +74,12 @@ mod public_ports;
 pub mod reports;
 mod resources;
 mod rollouts;
-mod services;
+pub mod shared;
 mod sites;
 mod sleep_workloads;
 mod targets;
 mod view;
 mod waiting;
 mod waking;
+
+pub use commands::machine;

@@ -6,7 +6,7 @@ use minipod_client::ClientError;
 use minipod_proto::names;
 
 use crate::error::CliError;
-use crate::local::SitePorts;
+use crate::local_clusters::SitePorts;
 
 /// An Ingress, Gateway or route that the gateway (the built-in ingress proxy) serves.
 pub struct RouteObject<'a> {

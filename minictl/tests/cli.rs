@@ -647,7 +647,7 @@ async fn contexts_are_kept_in_the_file() {
     fake.put(running("a"));
     let config = dir.path().join("sub/config.yaml").display().to_string();
     let run = |words: &[&str], server: Option<&str>| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_minictl"));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_minictl-client"));
         command.args(["--config", &config]).args(words).env_clear().stdin(Stdio::null());
         command.envs(server.map(|server| ("MINIPOD_SERVER", server)));
         ran(command.output().expect("minictl starts"))

@@ -12,7 +12,7 @@ async fn offered(fake: &Fake, config: &std::path::Path, line: &str) -> String {
     let script = r#"source <("$0" completion bash); COMP_WORDS=(minictl "$@"); COMP_CWORD=$#
         _clap_complete_minictl minictl "${!#}"; echo "${COMPREPLY[@]}""#;
     let mut bash = Command::new("bash");
-    bash.args(["-c", script, env!("CARGO_BIN_EXE_minictl")]).args(line.split(' '));
+    bash.args(["-c", script, env!("CARGO_BIN_EXE_minictl-client")]).args(line.split(' '));
     bash.env_clear().env("MINIPOD_SERVER", fake.url()).env("MINIPOD_CONFIG", config);
     let output = ran(tokio::task::spawn_blocking(move || bash.output().expect("bash")).await.expect("it ends"));
     assert_eq!(output.stderr, "", "{line}");

@@ -7,6 +7,7 @@ mod support;
 mod alerts;
 mod claim_data;
 mod cli;
+mod client_only;
 mod compose;
 mod deleted_pods;
 mod deletion;

@@ -33,7 +33,7 @@ impl TerminalSession {
         let path = std::path::Path::new(std::ffi::OsStr::from_bytes(name.to_bytes()));
         let terminal = File::options().read(true).write(true).open(path).expect("the terminal opens");
         let side = || Stdio::from(terminal.try_clone().expect("a descriptor"));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_minictl"));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_minictl-client"));
         command.args(arguments).env_clear().env("MINIPOD_SERVER", server);
         let minictl = command.stdin(side()).stdout(side()).stderr(side()).spawn().expect("minictl starts");
         Self { keyboard: keyboard.into(), terminal, minictl }

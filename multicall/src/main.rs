@@ -33,8 +33,8 @@ const MINICTL: Part = Part {
     name: "minictl",
     word: "ctl",
     about: "minictl, the command line for users",
-    main: minictl::cli::main_with,
-    command: minictl::cli::command,
+    main: minictl_machine::main,
+    command: minictl_machine::command,
 };
 
 const PARTS: [Part; 5] = [

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
-use minictl::local::Store;
+use minictl_machine::local::Store;
 use minipod_tests::plane::{ControlPlane, Port};
 use minipod_tests::rest::{JSON, RestClient};
 use serde_json::{Value as Json, json};

@@ -8,7 +8,7 @@ use std::hint::black_box;
 use std::path::Path;
 use std::time::Instant;
 
-use minictl::local::Store;
+use minictl_machine::local::Store;
 use minipod_identity::User;
 use minipod_identity::rbac::{Decision, Objects, Policy, Request, Role, RoleBinding, RoleRef, Subject, defaults};
 use minipod_tests::e2e::{measure, workload};

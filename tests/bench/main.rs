@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser};
-use minictl::local::{NodeOptions, Options, Store};
+use minictl_machine::local::{NodeOptions, Options, Store};
 use minipod_client::{ChangeKind, DeleteOptions, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Document, Pod};

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_proto::Resource as _;
 use minipod_tests::cluster::{Cluster, bin_dir, pod, text};
 use minipod_tests::{kernel, wait};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use minictl::local::Store;
+use minictl_machine::local::Store;
 use minipod_proto::v1::ExplainRouteRequest;
 use minipod_tests::plane::{ControlPlane, Port};
 use minipod_tests::rest::{JSON, RestClient};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use minictl::local::Store;
+use minictl_machine::local::Store;
 use minipod_client::{Client, Query};
 use minipod_proto::v1::{Namespace, ProblemList, Time};
 use minipod_tests::kernel;

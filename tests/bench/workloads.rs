@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use minictl::local::Store;
+use minictl_machine::local::Store;
 use minipod_proto::v1::{Document, Object};
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, pod};

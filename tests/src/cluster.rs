@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use minictl::local::{LocalCluster, NodeOptions, Options, Store};
+use minictl_machine::local::{LocalCluster, NodeOptions, Options, Store};
 use minipod_client::{Client, DeleteOptions, ExecOutput, KUBECONFIG_VARIABLE, Options as ClientOptions};
 use minipod_proto::Resource;
 use minipod_proto::v1::{ExecStart, LogsRequest, Object, Pod};

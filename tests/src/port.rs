@@ -1,6 +1,6 @@
 //! Free ports for the servers that tests start. The tests of other crates include this file.
 
-#[path = "../../minictl/src/local/port.rs"]
+#[path = "../../minictl/machine/src/local/port.rs"]
 mod of_minictl;
 
 /// A loopback port on which nothing listens. No other test and no local cluster gets the port as long as this process

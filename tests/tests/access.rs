@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::ExecOutput;
 use minipod_proto::v1::{AttachStart, ExecStart, TerminalSize};
 use minipod_tests::cluster::{Cluster, bin_dir, example, image, minictl, pod, text};

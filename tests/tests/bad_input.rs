@@ -4,7 +4,7 @@
 
 use std::io::Write;
 
-use minictl::local::Options;
+use minictl_machine::local::Options;
 use minipod_client::Query;
 use minipod_proto::v1::{ConfigMap, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir, text};

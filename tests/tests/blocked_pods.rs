@@ -1,6 +1,6 @@
 //! Cuts off one of three nodes in two ways. Only that node must be blamed and avoided, and only until it recovers.
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_proto::encryption::NETWORK_UNAVAILABLE_TAINT;
 use minipod_tests::cluster::{Cluster, bin_dir};
 use minipod_tests::netns::Netns;

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use minictl::check;
-use minictl::local::{LocalCluster, NodeOptions, Options, Store};
+use minictl_machine::local::{LocalCluster, NodeOptions, Options, Store};
 use minipod_clock::SHIFTS_VARIABLE;
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;

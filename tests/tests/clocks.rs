@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use minictl::local::Options;
+use minictl_machine::local::Options;
 use minipod_clock::SHIFTS_VARIABLE;
 use minipod_proto::v1::Time;
 use minipod_tests::cluster::Cluster;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_cluster_images::{ClusterImage, object_name};
 use minipod_proto::Kind;
 use minipod_proto::v1::cluster_image_load_start::File;

@@ -6,7 +6,7 @@ mod releases;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::DeleteOptions;
 use minipod_proto::v1::{ContainerStatus, Object, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource, manifest};

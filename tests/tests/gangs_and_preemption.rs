@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::{ChangeKind, Client, DeleteOptions, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Event, Pod};

@@ -8,7 +8,7 @@
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Resource, node_loss};
 use minipod_tests::cluster::{Cluster, bin_dir, example, pod, text};

@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Node, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir, pod, text};

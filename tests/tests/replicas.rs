@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::{ChangeKind, Client, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::{FindGonePodsRequest, LogsRequest, Node, Pod};

@@ -5,7 +5,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use minictl::local::Options;
+use minictl_machine::local::Options;
 use minipod_client::{ChangeKind, Client, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Node, Pod};

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_proto::v1::{Node, Pod};
 use minipod_proto::{Resource, node_loss};
 use minipod_tests::cluster::{Cluster, bin_dir, pod, text};

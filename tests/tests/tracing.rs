@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_proto::Resource;
 use minipod_tests::cluster::{Cluster, bin_dir, pod, text};
 use minipod_tests::manual::with_checkout_paths;

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::Query;
 use minipod_proto::v1::Pod;
 use minipod_proto::{Kind, Resource, manifest};

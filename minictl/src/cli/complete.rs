@@ -12,11 +12,12 @@ use minipod_proto::data_kinds::PLAN_KINDS;
 use minipod_proto::v1::Pod;
 
 use crate::commands::completion::COMPLETE_ENV_VAR;
+use crate::commands::machine::Machine;
 use crate::commands::{compose, rollout};
 use crate::connection::config_file::ConfigFile;
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::targets::SelectArgs;
-use crate::{local, pod_choice, targets};
+use crate::{pod_choice, targets};
 
 /// How long a completion waits for the cluster before it gives up. It is short because the user is waiting.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,7 +71,7 @@ fn values_of(command: &str, id: &str) -> Option<CompletionSource> {
 }
 
 /// Prints the completions if a shell requested them. Returns whether this invocation was such a request.
-pub(super) fn complete_if_requested(definition: fn() -> Command, words: &[OsString]) -> bool {
+pub(super) fn complete_if_requested(definition: fn() -> Command, words: &[OsString], machine: &dyn Machine) -> bool {
     if std::env::var_os(COMPLETE_ENV_VAR).is_none() {
         return false;
     }
@@ -80,7 +81,8 @@ pub(super) fn complete_if_requested(definition: fn() -> Command, words: &[OsStri
     // cursor. With fish, it is the last word.
     let line = words.get(2..).unwrap_or_default();
     let cursor = std::env::var("_CLAP_COMPLETE_INDEX").ok().and_then(|index| index.parse().ok());
-    let typed = Arc::new(PartialCommandLine::read(definition(), line, cursor.unwrap_or(line.len().saturating_sub(1))));
+    let typed = PartialCommandLine::read(definition(), line, cursor.unwrap_or(line.len().saturating_sub(1)));
+    let typed = Arc::new(PartialCommandLine { local_clusters: machine.local_cluster_names(), ..typed });
     let command = || with_completers(definition(), "", &typed);
     let completer = CompleteEnv::with_factory(command).var(COMPLETE_ENV_VAR);
 
@@ -131,6 +133,8 @@ struct PartialCommandLine {
     pod: Option<String>,
     /// The arguments of `compose`, if that is the command.
     compose: Option<ArgMatches>,
+    /// The clusters that `down` could name.
+    local_clusters: Vec<String>,
 }
 
 impl PartialCommandLine {
@@ -151,6 +155,7 @@ impl PartialCommandLine {
             targets: texts("targets").chain(texts("words")).chain(texts("object")).collect(),
             pod: texts("pod").next(),
             compose: matches.subcommand_matches("compose").cloned(),
+            local_clusters: Vec::new(),
         }
     }
 
@@ -199,12 +204,7 @@ impl PartialCommandLine {
                 let file = ConfigFile::load(self.connection.config.as_deref()).ok()?;
                 Some(file.contexts.into_iter().map(|context| context.name).collect())
             }
-            CompletionSource::LocalClusters => {
-                let handle = |known: local::KnownCluster| {
-                    if known.name.is_empty() { known.number.to_string() } else { known.name }
-                };
-                Some(local::clusters().into_iter().map(handle).collect())
-            }
+            CompletionSource::LocalClusters => Some(self.local_clusters.clone()),
         }
     }
 

@@ -1,7 +1,8 @@
 //! The minictl command line. [`main`] parses it and dispatches to the command.
 //!
 //! A new command needs a variant of [`Command`], whose doc comment is its help text, a line in [`run`], and a file in
-//! `commands`. It also needs a group in `help.rs` and an example in `examples.txt`.
+//! `commands`. It also needs a group in `help.rs` and an example in `examples.txt`. A command that administers a Linux
+//! machine is a variant of `MachineCommand` instead.
 
 mod bool_flags;
 mod complete;
@@ -17,18 +18,17 @@ use clap::{CommandFactory, Parser, Subcommand};
 use minipod_client::ClientError;
 
 use crate::args::DryRun;
+use crate::commands::machine::{Machine, MachineCommand};
 use crate::commands::{
     address, alarms, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon,
-    cp, create, debug, delete, demo, describe, down, drain, edit, events, evict, exec, explain, expose, fit, gateway,
-    get, image, init, join, kubeconfig, label, logs, network, node, patch, port_forward, problems, replace, resize,
-    restart, rollout, run as run_pod, scale, scrub, secrets, silence, store, taint, timeline, token, top, ui,
-    uninstall, up, version, volume, wait, wake, why,
+    cp, create, debug, delete, describe, drain, edit, events, evict, exec, explain, expose, fit, gateway, get, image,
+    kubeconfig, label, logs, network, node, patch, port_forward, problems, replace, resize, restart, rollout,
+    run as run_pod, scale, scrub, secrets, silence, store, taint, timeline, token, top, ui, version, volume, wait,
+    wake, why,
 };
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
 use crate::error::CliError;
-use crate::local;
-use crate::services::Service;
 
 /// minictl controls minipod, a Kubernetes-compatible pod orchestrator for Linux machines.
 #[derive(Debug, Parser)]
@@ -167,12 +167,8 @@ enum Command {
     /// Manage the join tokens that add machines to the cluster.
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// Create a cluster: run an API server, scheduler and node agent as services on this machine (requires root).
-    Init(init::InitArgs),
-    /// Join this machine to a cluster as a node or an additional API server (requires root).
-    Join(join::JoinArgs),
-    /// Remove minipod from this machine, including its pods and data (requires root).
-    Uninstall(uninstall::UninstallArgs),
+    #[command(flatten)]
+    Machine(MachineCommand),
     /// Manage the contexts in minictl's configuration file.
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -208,12 +204,6 @@ enum Command {
     /// its snapshots, keys, records, images, and volumes that have a standby copy. It does not check the files of other
     /// volumes. Exits with 1 if damage remains, or if some files could not be checked. After Ctrl-C the scrub continues.
     Scrub(scrub::ScrubArgs),
-    /// Start a local cluster in the background (requires root, except with --no-nodes).
-    Up(up::UpArgs),
-    /// Stop local clusters started by `up` or `demo --keep`.
-    Down(down::DownArgs),
-    /// Run a guided tour of pod features on a temporary local cluster (requires root).
-    Demo(demo::DemoArgs),
     /// Print the client, API server and node versions.
     Version(version::VersionArgs),
     /// Print a shell completion script: source <(minictl completion bash).
@@ -228,18 +218,8 @@ pub fn command() -> clap::Command {
 
 /// Parses the command line and runs the command. If the command fails, prints the error with a hint.
 #[must_use]
-pub fn main() -> ExitCode {
-    main_with(std::env::args_os().collect())
-}
-
-/// Like [`main`], but with the given command line.
-#[must_use]
-pub fn main_with(words: Vec<OsString>) -> ExitCode {
-    // `up` and `demo` spawn minictl as a port forwarder. That command is internal, so it is hidden from clap.
-    if words.get(1).is_some_and(|word| word == local::FORWARDER) {
-        return local::forward(&words[2..]);
-    }
-    if complete::complete_if_requested(Cli::command, &words) {
+pub fn main(words: Vec<OsString>, machine: &dyn Machine) -> ExitCode {
+    if complete::complete_if_requested(Cli::command, &words, machine) {
         return ExitCode::SUCCESS;
     }
 
@@ -264,7 +244,7 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let result = runtime.block_on(run(cli, words.first()));
+    let result = runtime.block_on(run(cli, words.first(), machine));
 
     // minictl must not wait for a thread that still reads standard input.
     runtime.shutdown_background();
@@ -273,7 +253,7 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
         Err(error) => {
             console::report(&error);
             if matches!(error, CliError::Client(ClientError::Unreachable { .. }))
-                && let Err(missing_disk) = Service::ApiServer.require_data()
+                && let Err(missing_disk) = machine.require_server_data()
             {
                 console::report(&missing_disk);
             }
@@ -283,7 +263,7 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
 }
 
 /// Runs the command. `called` is the name or path that minictl was invoked with.
-async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
+async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Result<(), CliError> {
     let args = &cli.connection;
     let connect = || connection::open(args);
     match &cli.command {
@@ -353,15 +333,10 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         // These commands work without an API server, or at least some of their subcommands do.
         Command::Compose(options) => compose::run(args, options).await,
         Command::Config(command) => config::run(args, command),
-        Command::Backup(command) => backup::run(args, command).await,
-        Command::Store(command) => store::run(args, command).await,
+        Command::Backup(command) => backup::run(args, command, machine).await,
+        Command::Store(command) => store::run(args, command, machine).await,
         Command::Version(options) => version::run(args, options).await,
-        Command::Init(options) => init::run(options).await,
-        Command::Join(options) => join::run(options).await,
-        Command::Uninstall(options) => uninstall::run(options).await,
-        Command::Up(options) => up::run(options).await,
-        Command::Down(options) => down::run(options),
-        Command::Demo(options) => demo::run(options).await,
+        Command::Machine(command) => machine.run(command).await,
         Command::Completion(options) => completion::run(options, called),
     }
 }

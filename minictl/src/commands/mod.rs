@@ -1,5 +1,6 @@
 //! The minictl commands. Each has a file of the same name with its arguments and its `run` function; large commands
-//! have a directory. `annotate` is in `label.rs`, and `uncordon` is in `cordon.rs`.
+//! have a directory. `annotate` is in `label.rs`, and `uncordon` is in `cordon.rs`. `machine` defines the commands that
+//! the crate `minictl-machine` implements.
 
 pub mod address;
 pub mod alarms;
@@ -18,9 +19,7 @@ pub mod cp;
 pub mod create;
 pub mod debug;
 pub mod delete;
-pub mod demo;
 pub mod describe;
-pub mod down;
 pub mod drain;
 mod drain_claims;
 mod drain_sleep;
@@ -34,14 +33,10 @@ pub mod fit;
 pub mod gateway;
 pub mod get;
 pub mod image;
-pub mod init;
-pub mod join;
-mod join_publishing;
-mod join_renamed;
-mod join_server;
 pub mod kubeconfig;
 pub mod label;
 pub mod logs;
+pub mod machine;
 pub mod network;
 pub mod node;
 pub mod patch;
@@ -63,8 +58,6 @@ pub mod timeline;
 pub mod token;
 pub mod top;
 pub mod ui;
-pub mod uninstall;
-pub mod up;
 pub mod version;
 pub mod volume;
 pub mod wait;

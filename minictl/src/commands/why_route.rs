@@ -15,7 +15,7 @@ use tonic::codegen::http::Uri;
 use super::why_problems;
 use crate::connection::Connection;
 use crate::error::CliError;
-use crate::local::SitePorts;
+use crate::local_clusters::SitePorts;
 use crate::sites;
 use crate::view::network::{self, NetworkReports, Severity};
 use crate::view::why_problems::subject;

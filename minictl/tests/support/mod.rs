@@ -22,7 +22,7 @@ pub struct CommandOutput {
 }
 
 pub fn command(server: &str, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_minictl"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_minictl-client"));
     command.args(arguments).env_clear().env("MINIPOD_SERVER", server).stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     command

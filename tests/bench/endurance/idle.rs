@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::Query;
 use minipod_proto::claims;
 use minipod_proto::v1::{Namespace, PersistentVolumeClaim};

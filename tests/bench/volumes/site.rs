@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use minictl::local::ClusterSlot;
+use minictl_machine::local::ClusterSlot;
 use minipod_proto::Resource;
 use minipod_proto::claims::{self, Directory};
 use minipod_proto::v1::PersistentVolumeClaim;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use minictl::local::Store;
+use minictl_machine::local::Store;
 use minipod_client::{ChangeKind, Client, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::bind_batch_request::{Item, Mode};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minictl::local::Store;
+use minictl_machine::local::Store;
 
 use super::pod_tracker::{PodTracker, percentile};
 use super::workload::Workload;

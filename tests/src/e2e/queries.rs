@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use minictl::local::Store;
+use minictl_machine::local::Store;
 use minipod_client::{Client, EvictOptions, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Pod, Time};

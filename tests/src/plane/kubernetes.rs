@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use minictl::local::LocalPki;
+use minictl_machine::local::LocalPki;
 use minipod_client::Kubeconfig;
 use minipod_identity::{tls::Trust, user::MASTERS};
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use minictl::local::{LocalPki, Store};
+use minictl_machine::local::{LocalPki, Store};
 use minipod_identity::user::{MASTERS, SCHEDULER};
 
 use crate::cluster::bin_dir;

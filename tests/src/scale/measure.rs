@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use minictl::local::Store;
+use minictl_machine::local::Store;
 use minipod_client::{Query, Servers};
 use minipod_identity::User;
 use minipod_identity::user::NODES;

@@ -6,7 +6,7 @@
 
 use std::net::Ipv4Addr;
 
-use minictl::local::ClusterSlot;
+use minictl_machine::local::ClusterSlot;
 
 use crate::netns::Netns;
 

@@ -11,7 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use minictl::local::{DaemonCommand, LocalCluster, NodeOptions, Options};
+use minictl_machine::local::{DaemonCommand, LocalCluster, NodeOptions, Options};
 use minipod_client::Query;
 use minipod_proto::Resource;
 use minipod_proto::encryption::RELAY_LABEL;

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::Client;
 use minipod_tests::cluster::{Cluster, bin_dir, image, text};
 use minipod_tests::wait;

@@ -3,7 +3,7 @@
 
 use std::process::{Child, Command, Stdio};
 
-use minictl::local::ClusterSlot;
+use minictl_machine::local::ClusterSlot;
 use minipod_tests::cluster::text;
 use minipod_tests::wait;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use fastrand::Rng;
-use minictl::local::{ClusterSlot, Daemon, LocalCluster, NodeOptions, Options};
+use minictl_machine::local::{ClusterSlot, Daemon, LocalCluster, NodeOptions, Options};
 use minipod_client::{Client, DeleteOptions, Query};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Resource, node_loss};

@@ -1,6 +1,6 @@
 //! Fixtures for volume tests: clusters, StorageClasses, and small pods that keep a file on a PersistentVolumeClaim.
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::Query;
 use minipod_proto::Resource;
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};

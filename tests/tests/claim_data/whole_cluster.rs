@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use minictl::local::{DaemonCommand, Store};
+use minictl_machine::local::{DaemonCommand, Store};
 use minipod_tests::cluster::{Cluster, image};
 use minipod_tests::databases::now_ms;
 

@@ -8,7 +8,7 @@ mod machine;
 #[path = "../install/unpacked.rs"]
 mod unpacked;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_tests::cluster::{Cluster, bin_dir, example};
 use minipod_tests::wait;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use minictl::local::{LocalCluster, Options};
+use minictl_machine::local::{LocalCluster, Options};
 use minipod_client::Query;
 use minipod_identity::cluster_keys::{CA_CERTIFICATE, CA_KEY, SECRETS_KEYS, TOKEN_KEY};
 use minipod_proto::Resource;

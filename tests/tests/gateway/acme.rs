@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_proto::Resource as _;
 use minipod_proto::v1::{ConfigMap, Secret};
 use minipod_tests::cluster::{Cluster, bin_dir};

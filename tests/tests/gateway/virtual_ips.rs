@@ -4,7 +4,7 @@
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Weak};
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_tests::cluster::{Cluster, bin_dir};
 use minipod_tests::web::{free_address, holders, until_vip_owner};
 use minipod_tests::{kernel, wait};

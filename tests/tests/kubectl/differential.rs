@@ -11,7 +11,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::process::Command;
 
-use minictl::local::Store;
+use minictl_machine::local::Store;
 use minipod_proto::api_level::MINOR;
 use minipod_proto::manifest::parse_value;
 use minipod_tests::plane::{ControlPlane, Port};

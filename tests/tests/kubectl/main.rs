@@ -9,7 +9,7 @@ mod scenarios;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_tests::cluster::{Cluster, bin_dir, text};
 use minipod_tests::manual::with_checkout_paths;
 use minipod_tests::port::free_port;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::{StreamExt, stream};
-use minictl::local::Store;
+use minictl_machine::local::Store;
 use minipod_proto::Kind;
 use minipod_proto::manifest::parse_value;
 use minipod_proto::v1::Time;

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::{Client, KUBECONFIG_VARIABLE, Query, SERVER_VARIABLE};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Resource, manifest};

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::{DeleteOptions, Query};
 use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Pod;

@@ -1,7 +1,7 @@
 //! Rolls out an injected sidecar to 200 pods of Deployments, a StatefulSet and a Job, with and without crashes of the
 //! daemons. Identifiers call a rollout a "release", and the test's namespace `team`.
 
-use minictl::local::{NodeOptions, Options};
+use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::Query;
 use minipod_proto::sidecars::Phase;
 use minipod_proto::{Kind, Resource};

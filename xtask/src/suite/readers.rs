@@ -78,7 +78,7 @@ mod tests {
             ("deploy/examples/new.yaml", "proto/src/"),
             ("scheduler/tests/reference/mod.rs", "apiserver/cache/src/"),
             ("nodeagent/gateway/src/message/new.rs", "fuzz/"),
-            ("minictl/src/local/port.rs", "store/tests/"),
+            ("minictl/machine/src/local/port.rs", "store/tests/"),
         ] {
             let found = with_readers(vec![file.to_owned()]);
             assert!(found.iter().any(|source| source.starts_with(reader)), "{file}: {found:?}");

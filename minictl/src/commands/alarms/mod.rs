@@ -91,7 +91,7 @@ async fn targets(connection: &Connection) -> Result<Vec<AlarmTarget>, CliError> 
 }
 
 /// Warns about the alert targets of a recovered cluster, because the recovery may only be a drill.
-pub(super) async fn warn_of_recovered_targets(connection: &Connection) {
+pub async fn warn_of_recovered_targets(connection: &Connection) {
     for AlarmTarget { metadata, .. } in targets(connection).await.unwrap_or_default() {
         let name = &metadata.name;
         print_warning!("alarmtarget/{name} is in use again; if you only practise: minictl alerts remove {name}");

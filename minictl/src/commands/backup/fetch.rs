@@ -58,8 +58,11 @@ pub struct BackupSourceArgs {
 /// Selects the backup to take the datastore snapshot from.
 #[derive(Debug, PartialEq, Eq)]
 pub enum BackupSelector {
+    /// The backup with this name.
     Named(String),
+    /// The newest backup that lacks nothing.
     NewestComplete,
+    /// The newest readable backup, even if it is incomplete.
     Newest,
 }
 

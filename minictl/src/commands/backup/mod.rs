@@ -3,22 +3,22 @@
 
 mod contents;
 mod create;
-mod destination;
+pub mod destination;
 mod destinations;
-mod fetch;
-mod location;
+pub mod fetch;
+pub mod location;
 mod maintenance;
 mod namespace_backups;
 mod passwords;
-mod recover;
-mod repository;
-mod restore;
+pub mod repository;
+pub mod restore;
 mod status;
 mod suspend;
 
 use clap::{Args, Subcommand};
 use minipod_proto::v1::BackupName;
 
+use super::machine::{Machine, RecoverArgs};
 use crate::args::WideFormat;
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::console::{print, print_escaped, print_json_items, print_note, print_stderr, print_warning};
@@ -52,7 +52,7 @@ pub enum BackupCommand {
     /// Restore PVCs and resources from a backup. Existing resources are left unchanged.
     Restore(restore::RestoreArgs),
     /// Recover a lost cluster on this machine from its backups (disaster recovery). Rerun to resume.
-    Recover(recover::RecoverArgs),
+    Recover(RecoverArgs),
     /// Verify backups and list those that cannot be restored. Exits with 1 if there are any.
     Verify(maintenance::VerifyArgs),
     /// Delete a backup and free the space that no other backup uses.
@@ -84,7 +84,7 @@ pub struct DeleteArgs {
 }
 
 /// Runs a subcommand.
-pub async fn run(args: &ConnectionArgs, command: &BackupCommand) -> Result<(), CliError> {
+pub async fn run(args: &ConnectionArgs, command: &BackupCommand, machine: &dyn Machine) -> Result<(), CliError> {
     let connect = || connection::open(args);
     match command {
         BackupCommand::Destination(options) => destination::run(&connect()?, options).await,
@@ -95,7 +95,7 @@ pub async fn run(args: &ConnectionArgs, command: &BackupCommand) -> Result<(), C
         BackupCommand::Status(options) => status::run(&connect()?, options).await,
         BackupCommand::List(options) => list(&connect()?, options).await,
         BackupCommand::Restore(options) => restore::run(&connect()?, options).await,
-        BackupCommand::Recover(options) => recover::run(options).await,
+        BackupCommand::Recover(options) => machine.recover(options).await,
         BackupCommand::Verify(options) => maintenance::verify(&connect()?, options).await,
         BackupCommand::Delete(options) => delete(&connect()?, options).await,
         BackupCommand::Prune(options) => maintenance::prune(&connect()?, options).await,

@@ -18,7 +18,7 @@ use super::publishing::ClusterAddresses;
 use super::stages::WatchedProject;
 use crate::console::{print_progress, print_warning};
 use crate::error::CliError;
-use crate::local::SitePorts;
+use crate::local_clusters::SitePorts;
 use crate::view::access_points::{self, KnownNodes};
 use crate::view::{publication, text};
 use crate::{sites, waiting};

@@ -23,13 +23,18 @@ pub fn path(text: &str) -> Result<String, String> {
 
 /// A path on one or more hosts, and the Service port that receives its requests.
 pub struct Routes<'a> {
+    /// The host names.
     pub hosts: &'a [String],
+    /// The path prefix.
     pub path: &'a str,
+    /// The Service's name.
     pub service: &'a str,
+    /// The Service's port.
     pub port: u16,
 }
 
 impl Routes<'_> {
+    /// An Ingress with only these routes.
     pub fn new_ingress(&self, namespace: &str, name: &str) -> Result<Object, CliError> {
         let mut spec = IngressSpec { ingress_class_name: Some(CLASS.to_owned()), ..IngressSpec::default() };
         self.add(&mut spec, name)?;

@@ -1,7 +1,7 @@
 //! `expose`: creates a Service that selects the pods of a workload, or the pods with the labels of one pod. With
 //! `--host`, it also writes an Ingress that routes to the Service, and prints the resulting site's URLs.
 
-pub(super) mod ingress;
+pub mod ingress;
 mod service;
 
 use clap::Args;
@@ -13,7 +13,7 @@ use crate::args::{DryRun, Format, SimpleFormat, dry_run_note};
 use crate::connection::Connection;
 use crate::console::{print, print_objects, print_stderr};
 use crate::error::{CliError, if_found};
-use crate::local::SitePorts;
+use crate::local_clusters::SitePorts;
 use crate::targets::OneObjectArgs;
 use crate::{objects, sites};
 use ingress::Routes;

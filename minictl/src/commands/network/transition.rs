@@ -27,6 +27,7 @@ const POLL_INTERVAL_PER_NODE: Duration = Duration::from_millis(2);
 /// The result of [`turn_on`].
 #[derive(Debug)]
 pub enum EncryptOutcome {
+    /// The network is encrypted.
     On,
     /// The network has stayed unencrypted. The message lists the affected nodes and the fix.
     Unencrypted(String),

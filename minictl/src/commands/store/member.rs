@@ -5,10 +5,10 @@ use minipod_proto::v1::StoreMember;
 use serde::Serialize;
 
 use crate::args::JsonArgs;
+use crate::commands::machine::DATA_DIR;
 use crate::connection::{self, ConnectionArgs};
 use crate::console::{print, print_json_items, print_stderr};
 use crate::error::CliError;
-use crate::services::DATA_DIR;
 use crate::view::table::Table;
 use crate::view::text;
 

@@ -5,10 +5,9 @@
 //! `verify` can compare them with a member.
 
 mod args;
-mod keys;
+pub mod keys;
 mod member;
 mod report;
-mod restore;
 mod snapshot;
 mod status;
 mod verify;
@@ -18,13 +17,11 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use minipod_store::admin;
 
+use super::machine::{Machine, StoreRestoreArgs};
 use crate::connection::ConnectionArgs;
 use crate::console::print;
 use crate::error::CliError;
-pub use keys::has_keys;
 use member::MemberCommand;
-use restore::RestoreArgs;
-pub use restore::restore_single_member;
 use snapshot::SnapshotArgs;
 use status::StatusArgs;
 use verify::VerifyArgs;
@@ -47,7 +44,7 @@ pub enum StoreCommand {
     /// Create an API server data directory from a minipod or etcd snapshot.
     ///
     /// The cluster's keys are read from SNAPSHOT.keys. With --peers, restore every member from the same snapshot.
-    Restore(RestoreArgs),
+    Restore(StoreRestoreArgs),
     /// Print the write-ahead log (WAL) of a data directory, one record per line.
     Dump {
         /// Data directory of the datastore.
@@ -56,13 +53,13 @@ pub enum StoreCommand {
 }
 
 /// Runs a subcommand of `store`.
-pub async fn run(connection: &ConnectionArgs, command: &StoreCommand) -> Result<(), CliError> {
+pub async fn run(connection: &ConnectionArgs, command: &StoreCommand, machine: &dyn Machine) -> Result<(), CliError> {
     match command {
         StoreCommand::Status(options) => status::run(connection, options).await,
         StoreCommand::Member(command) => member::run(connection, command).await,
         StoreCommand::Snapshot(options) => snapshot::run(connection, options).await,
         StoreCommand::Verify(options) => verify::run(options).await,
-        StoreCommand::Restore(options) => restore::run(options),
+        StoreCommand::Restore(options) => machine.restore_store(options),
         StoreCommand::Dump { data_dir } => {
             // The reader may close the output (`| head`). Then the rest is not printed, and the error is returned at
             // the end.

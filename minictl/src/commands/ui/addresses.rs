@@ -16,7 +16,7 @@ use super::links::ObjectName;
 use super::workloads::AppSummary;
 use crate::connection::Connection;
 use crate::error::CliError;
-use crate::local::SitePorts;
+use crate::local_clusters::SitePorts;
 use crate::resources::HttpResource;
 use crate::sites;
 use crate::targets::SelectArgs;

@@ -24,7 +24,7 @@ use super::workloads::WorkloadSummary;
 use crate::connection::Connection;
 use crate::console::collect_stderr;
 use crate::error::CliError;
-use crate::local::SitePorts;
+use crate::local_clusters::SitePorts;
 use crate::view::age;
 
 /// The maximum number of namespaces that are read individually for a user without cluster-wide access. Each needs

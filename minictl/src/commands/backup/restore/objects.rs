@@ -31,6 +31,7 @@ impl FailureCounter {
         self.count::<()>(Err(CliError::failed(message, hint)));
     }
 
+    /// Fails if any failure was counted.
     pub fn result(&self) -> Result<(), CliError> {
         let hint = "see the errors above; a second run continues it";
         if self.failed == 0 { Ok(()) } else { Err(CliError::failed("the restore is not complete", hint)) }

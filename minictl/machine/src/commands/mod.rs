@@ -1,0 +1,16 @@
+//! The commands that administer this machine. Each has a file or directory with its `run` function. Their arguments are
+//! in [`minictl::machine`].
+
+pub mod demo;
+pub mod down;
+pub mod init;
+pub mod join;
+mod join_publishing;
+mod join_renamed;
+mod join_server;
+pub mod recover;
+pub mod store_restore;
+pub mod uninstall;
+pub mod up;
+
+use minictl::shared::commands::{alarms, backup, expose, image, network, store};
