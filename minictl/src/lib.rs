@@ -32,6 +32,7 @@
 //!   acceptance        finds the nodes that do not follow the datastore
 //!   members           removes a datastore member without losing quorum
 //!   check             checks the invariants of a live cluster
+//!   upgrade_notes     selects the upgrade and downgrade notes that concern a cluster
 //!
 //! Output
 //!   view              formats objects, without I/O
@@ -78,6 +79,7 @@ pub mod shared;
 mod sites;
 mod sleep_workloads;
 mod targets;
+mod upgrade_notes;
 mod view;
 mod waiting;
 mod waking;

@@ -24,4 +24,5 @@ mod sidecars;
 mod silences;
 mod terminal;
 mod ui;
+mod upgrade_notes;
 mod why;

@@ -55,6 +55,9 @@ silence list | 0 | /items | []
 store member list | 0 | /items/0/isLearner | false
 store status | 0 | /members/0/isLeader | true
 top nodes | 0 | /items/0/capacity/memoryBytes | number
+upgrade notes | 0 | /items | []
+upgrade notes --from 0.1.0 | 0 | /unread | []
+upgrade notes --downgrade 0.1.2 | 0 | /prevented | false
 version | 0 | /nodes/0/name | "node-a"
 version --client | 0 | /serverVersion | null
 volume list | 0 | /items | []

@@ -28,6 +28,7 @@ use minipod_client::{Client, ClientError};
 
 use self::cluster_state::ClusterState;
 pub use self::report::Report;
+pub(crate) use self::rules::inactive_objects::inactive_feature;
 use self::suspects::FindingTracker;
 use crate::public_ports;
 

@@ -23,8 +23,8 @@ use crate::commands::{
     address, alarms, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon,
     cp, create, debug, delete, describe, drain, edit, events, evict, exec, explain, expose, fit, gateway, get, image,
     kubeconfig, label, logs, network, node, patch, port_forward, problems, replace, resize, restart, rollout,
-    run as run_pod, scale, scrub, secrets, silence, store, taint, timeline, token, top, ui, version, volume, wait,
-    wake, why,
+    run as run_pod, scale, scrub, secrets, silence, store, taint, timeline, token, top, ui, upgrade, version, volume,
+    wait, wake, why,
 };
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
@@ -169,6 +169,9 @@ enum Command {
     Token(token::TokenCommand),
     #[command(flatten)]
     Machine(MachineCommand),
+    /// Upgrade the cluster to a new release.
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
     /// Manage the contexts in minictl's configuration file.
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -328,6 +331,7 @@ async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Resu
         Command::Auth(command) => auth::run(&connect()?, command).await,
         Command::Token(command) => token::run(&connect()?, command).await,
         Command::Secrets(command) => secrets::run(&connect()?, command).await,
+        Command::Upgrade(command) => upgrade::run(&connect()?, command).await,
         Command::Check(options) => check::run(&connect()?, options).await,
         Command::Scrub(options) => scrub::run(&connect()?, options).await,
         // These commands work without an API server, or at least some of their subcommands do.

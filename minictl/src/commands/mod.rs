@@ -58,6 +58,7 @@ pub mod timeline;
 pub mod token;
 pub mod top;
 pub mod ui;
+pub mod upgrade;
 pub mod version;
 pub mod volume;
 pub mod wait;

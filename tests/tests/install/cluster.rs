@@ -95,7 +95,7 @@ fn look_around(page: &Page, one: &Machine) {
     one.run(&page.take("minictl why POD").replace("POD", "web"));
     let rotate = "minictl secrets rotate-key";
     let check = "minictl gateway check";
-    assert!(page::UPGRADE.contains(rotate) && page::UPGRADE.contains(check));
+    assert!(page::UPGRADE_NOTES.contains(rotate) && page::UPGRADE_NOTES.contains(check));
 
     one.run(rotate);
     let output = one.try_run(check).expect_err("the cluster has no sites");

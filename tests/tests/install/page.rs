@@ -13,7 +13,9 @@ const PAGES: [&str; 4] = [
     include_str!("../../../docs/reference/installation.md"),
 ];
 /// Only this page's steps must run. Its later sections need a cluster of an earlier release.
-pub const UPGRADE: &str = include_str!("../../../docs/guides/upgrade.md");
+const UPGRADE: &str = include_str!("../../../docs/guides/upgrade.md");
+/// The notes for clusters of earlier releases.
+pub const UPGRADE_NOTES: &str = include_str!("../../../docs/reference/upgrade-notes.md");
 
 /// Inline code counts as a command if it begins with one of these names.
 const PROGRAMS: [&str; 8] = [

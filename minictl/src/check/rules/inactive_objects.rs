@@ -15,9 +15,13 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
     }
 }
 
+/// What the object does not do until a client writes it again.
+pub(crate) fn inactive_feature(kind: Kind, object: &Object) -> Option<InactiveFeature> {
+    InactiveFeature::of(object).or_else(|| of_role(kind, object)).or_else(|| of_deployment(kind, object))
+}
+
 fn warning(kind: Kind, object: &Object) -> Option<String> {
-    let InactiveFeature { lack, advice, patch } =
-        InactiveFeature::of(object).or_else(|| of_role(kind, object)).or_else(|| of_deployment(kind, object))?;
+    let InactiveFeature { lack, advice, patch } = inactive_feature(kind, object)?;
     let meta = object.meta();
     let namespace = if kind.namespaced() { format!(" -n {}", meta.namespace) } else { String::new() };
 

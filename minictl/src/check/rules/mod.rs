@@ -4,7 +4,7 @@
 mod consistency;
 mod convergence;
 mod duplicates;
-mod inactive_objects;
+pub(super) mod inactive_objects;
 mod ingresses;
 mod init_order;
 mod kernel;
