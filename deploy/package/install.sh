@@ -468,7 +468,7 @@ install_legacy_release() {
     else
         extract_archive /usr/local
         sh /usr/local/share/minipod/restart-services configure
-        if [ -e "$releases_root/current" ]; then
+        if [ -d "$releases_root" ]; then
             # The package's postrm does the same.
             find /usr/local/bin /usr/local/lib/systemd /usr/local/share -lname "$releases_root/*" -delete
             rm -rf --one-file-system "$releases_root"

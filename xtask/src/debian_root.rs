@@ -1,11 +1,13 @@
-//! Creates a clean Debian 12 root file system with debootstrap, for the machines on which the tests install minipod.
+//! Creates clean Debian root file systems with debootstrap, for the machines on which the tests install minipod.
 
 use crate::{images, run, setup};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+/// Debian 12, on which most tests run.
 const SUITE: &str = "bookworm";
+const SUITE_13: &str = "trixie";
 /// The packages of [`build_with_firewalls`]. systemd-networkd is part of systemd.
 const FIREWALL_PACKAGES: &[&str] =
     &["ufw", "firewalld", "nftables", "iptables", "wireguard-tools", "wireguard-go", "dbus", "iproute2", "procps"];
@@ -18,17 +20,29 @@ const FIREWALL_PACKAGES: &[&str] =
 /// # Errors
 /// When this machine's package archive cannot be reached.
 pub fn build() -> Result<(), String> {
-    let root = images::dir().join("debian");
-    let draft = images::dir().join("debian.new");
+    build_clean(SUITE, "debian")
+}
+
+/// Like [`build`], but creates `target/images/debian-13`.
+///
+/// # Errors
+/// When this machine's package archive cannot be reached.
+pub fn build_13() -> Result<(), String> {
+    build_clean(SUITE_13, "debian-13")
+}
+
+fn build_clean(suite: &str, name: &str) -> Result<(), String> {
+    let root = images::dir().join(name);
+    let draft = images::dir().join(format!("{name}.new"));
     if root.is_dir() {
         return Ok(());
     }
 
     setup::install(setup::DEBOOTSTRAP)?;
-    run::step("make a clean Debian with debootstrap");
+    run::step(&format!("make a clean Debian {suite} with debootstrap"));
     let _ = fs::remove_dir_all(&draft);
     images::make_dir(&draft)?;
-    debootstrap(&["--include=systemd,systemd-sysv"], &draft)?;
+    debootstrap_suite(suite, &["--include=systemd,systemd-sysv"], &draft)?;
     apt(&draft, &["clean"])?;
     apt(&draft, &["update"])?;
     apt(&draft, &["satisfy", "--yes", "--download-only", "--no-install-recommends", &dependencies()?])?;
@@ -70,10 +84,14 @@ pub fn build_with_firewalls() -> Result<(), String> {
 /// # Errors
 /// When this machine's package archive cannot be reached.
 pub fn debootstrap(options: &[&str], root: &Path) -> Result<(), String> {
+    debootstrap_suite(SUITE, options, root)
+}
+
+fn debootstrap_suite(suite: &str, options: &[&str], root: &Path) -> Result<(), String> {
     // debootstrap mounts /proc and /sys in the new root. It runs in its own mount namespace, so these mounts disappear
     // even if it is killed.
     let mut bootstrap = Command::new("unshare");
-    bootstrap.args(["--mount", "debootstrap", "--variant=minbase"]).args(options).arg(SUITE);
+    bootstrap.args(["--mount", "debootstrap", "--variant=minbase"]).args(options).arg(suite);
     run::output(bootstrap.arg(root).arg(setup::debian_archive()?)).map(drop)
 }
 

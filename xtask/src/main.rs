@@ -15,6 +15,7 @@ mod install_test;
 mod kubernetes_tools;
 mod platform;
 mod programs;
+mod release;
 mod run;
 mod setup;
 mod suite;
@@ -50,6 +51,8 @@ usage: cargo xtask COMMAND
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
                           (--arch arm64: for ARM machines; --programs DIR: package these binaries instead, for tests;
                           --sign KEY.pem: sign the checksums; --url URL: where install.sh downloads the release)
+  release STEP            run a step of the release workflow: tools, check TAG, audit, build ARCH, sign or publish
+                          (docs/development/releasing.md)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
   judge                   test compatibility with kubectl 1.33, helm and Kubernetes' controllers, and compare
                           responses with those of kube-apiserver
@@ -88,6 +91,7 @@ fn main() -> ExitCode {
         ["upgrade-test"] => upgrade::test(None),
         ["upgrade-test", version] => upgrade::test(Some(version)),
         ["dist", arguments @ ..] => dist::run(arguments),
+        ["release", arguments @ ..] => release::run(arguments),
         ["install-test"] => install_test::run(),
         ["judge"] => kubernetes_tools::run(),
         ["conformance", arguments @ ..] => conformance::run(arguments),

@@ -32,6 +32,7 @@ pub const BASE: &[RequiredPackage] = &[
     need("pebble", "pebble", "the CA and the nameserver of the tests of ACME"),
     need("knot", "/usr/sbin/knotd", "the nameserver that takes the updates of ACME's dns-01"),
     need("openssl", "openssl", "checks the certificates of the gateway"),
+    need("curl", "curl", "downloads releases in the tests of install.sh"),
     need("python3-kubernetes", "/usr/lib/python3/dist-packages/kubernetes", "a client of Kubernetes' API"),
     need("python3-aiosmtpd", "/usr/lib/python3/dist-packages/aiosmtpd", "the mail server of the alert tests"),
     need("nftables", "nft", "the nodes' packet rules"),

@@ -10,6 +10,8 @@ mod level_numbers;
 const SCRIPT: &str = "install.sh";
 const CHECKSUMS: &str = "SHA256SUMS";
 const SIGNATURE: &str = "SHA256SUMS.sig";
+/// The files that [`write()`] creates for a signed release.
+pub const SHARED_FILES: [&str; 3] = [SCRIPT, CHECKSUMS, SIGNATURE];
 /// The base64 that every Ed25519 public key starts with (RFC 8410, section 4).
 const ED25519_PREFIX: &str = "MCowBQYDK2VwAyEA";
 
@@ -32,10 +34,15 @@ impl SigningKey {
         openssl.args(["pkey", "-pubout", "-passin", "pass:", "-in"]).arg(file);
         let pem = run::output(&mut openssl).map_err(|e| format!("{}: {wanted}\n{e}", file.display()))?;
 
-        match pem.lines().find(|line| line.starts_with(ED25519_PREFIX)) {
+        match public_key(&pem) {
             Some(public) => Ok(SigningKey { private_file: file.to_owned(), public: public.to_owned() }),
             None => Err(format!("{}: {wanted}", file.display())),
         }
+    }
+
+    /// The public key in base64.
+    pub fn public(&self) -> &str {
+        &self.public
     }
 
     fn sign(&self, file: &Path, signature: &Path) -> Result<(), String> {
@@ -43,6 +50,11 @@ impl SigningKey {
         openssl.args(["pkeyutl", "-sign", "-rawin", "-inkey"]).arg(&self.private_file);
         run::output(openssl.arg("-in").arg(file).arg("-out").arg(signature)).map(drop)
     }
+}
+
+/// The line of base64 in the PEM file of an Ed25519 public key.
+pub fn public_key(pem: &str) -> Option<&str> {
+    pem.lines().find(|line| line.starts_with(ED25519_PREFIX))
 }
 
 /// Who publishes a release, and where. A local build has neither.
@@ -116,4 +128,17 @@ fn files_of_version(dir: &Path, version: &str) -> Result<Vec<String>, String> {
     let mut names: Vec<String> = names.filter(|name| name.starts_with(&start)).map(str::to_owned).collect();
     names.sort();
     Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_cannot_leave_its_quotes_in_the_script() {
+        assert_eq!(parse_url("https://host.test/$(a)/"), Ok("https://host.test/$(a)".to_owned()));
+        for text in ["", "https://", "host.test", "ftp://host.test", "https://a'b", "https://a b", "https://a\nb"] {
+            assert!(parse_url(text).is_err(), "{text:?}");
+        }
+    }
 }

@@ -1,9 +1,11 @@
 //! `cargo xtask dist`: produces the release artifacts from one build, for one architecture.
 //!
 //! [`tree`] lays out the installed files, which the archive and the Debian package share. [`sbom`] lists the software
-//! in these files, and [`checksums`] signs them. `deploy/package` has the installation scripts.
+//! in these files, [`licences`] collects its licences, and [`checksums`] signs the result. `deploy/package` has the
+//! installation scripts.
 
 pub mod checksums;
+mod licences;
 mod sbom;
 mod tree;
 
@@ -18,7 +20,7 @@ use std::process::Command;
 pub const PROGRAMS: [&str; 3] = ["minipod", "minipod-podshim", "minipod-pause"];
 /// The size limit for an installed release, just above its current size. A new feature may raise it by its measured
 /// size.
-const MAX_INSTALLED_BYTES: u64 = 86_000_000;
+const MAX_INSTALLED_BYTES: u64 = 86_060_000;
 
 /// An optimised profile of the root's `Cargo.toml`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -175,8 +177,10 @@ impl Release {
         tree::examples(self.platform, &prefix)?;
         tree::manuals(self.platform, &prefix)?;
 
-        let sbom = sbom::cyclone_dx(self.platform, &self.version)?;
-        tree::documents(self.platform, &prefix, &sbom)?;
+        let crates = sbom::linked_crates(self.platform)?;
+        let sbom = sbom::cyclone_dx(self.platform, &self.version, &crates)?;
+        tree::documents(self.platform, &prefix, &sbom, &licences::collect(self.platform, &crates)?)?;
+
         let bytes = tree::bytes(&prefix)?;
         if bytes > MAX_INSTALLED_BYTES && !self.is_quick {
             let place = "MAX_INSTALLED_BYTES in xtask/src/dist/mod.rs";

@@ -4,12 +4,16 @@ use crate::platform::Platform;
 use crate::run;
 use std::collections::BTreeSet;
 
-/// Returns the bill of materials as JSON text.
-pub fn cyclone_dx(platform: Platform, version: &str) -> Result<String, String> {
+/// Lists the crates in the release's binaries, in lines such as `bytes v1.0.0|MIT|`.
+pub fn linked_crates(platform: Platform) -> Result<String, String> {
     let mut tree = run::cargo_command();
     tree.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}|{l}|"]);
     tree.args(platform.target().into_iter().flat_map(|target| ["--target", target]));
-    let crates = run::output(tree.args(["--package=minipod-multicall", "--package=minipod-podshim"]))?;
+    run::output(tree.args(["--package=minipod-multicall", "--package=minipod-podshim"]))
+}
+
+/// Returns the bill of materials as JSON text. `crates` is the result of [`linked_crates`].
+pub fn cyclone_dx(platform: Platform, version: &str, crates: &str) -> Result<String, String> {
     let lock = run::read(&run::root().join("Cargo.lock"))?;
     let mut components: BTreeSet<String> = crates.lines().filter_map(|line| of_crate(line, &lock)).collect();
 

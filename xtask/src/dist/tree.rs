@@ -68,7 +68,7 @@ pub fn manuals(platform: Platform, prefix: &Path) -> Result<(), String> {
 }
 
 /// Copies the manual, the licences, the changelog and the SBOM.
-pub fn documents(platform: Platform, prefix: &Path, sbom: &str) -> Result<(), String> {
+pub fn documents(platform: Platform, prefix: &Path, sbom: &str, crate_licences: &str) -> Result<(), String> {
     let dir = prefix.join("share/doc/minipod");
     images::copy(&run::root().join("LICENSE"), &dir.join("copyright"))?;
     images::copy(&run::root().join("CHANGELOG.md"), &dir.join("CHANGELOG.md"))?;
@@ -88,6 +88,10 @@ pub fn documents(platform: Platform, prefix: &Path, sbom: &str) -> Result<(), St
             &dir.join(format!("copyright.{package}")),
         )?;
     }
+
+    let licences = dir.join("copyright.crates");
+    images::write(&licences, crate_licences)?;
+    run::output(Command::new("gzip").args(["-9", "--no-name"]).arg(licences))?;
 
     images::write(&dir.join("sbom.cdx.json"), sbom)
 }

@@ -81,6 +81,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "store_failed_disk::long::"),
     ("tests chaos", "alarms::long::"),
     ("tests install", "changes::"),
+    ("tests install", "debian_13::"),
     ("tests install", "troubles::three_api_servers"),
 ];
 

@@ -141,6 +141,10 @@ fn build_matching(
         crate::debian_root::build_with_firewalls()?;
     }
 
+    if tests.iter().any(|(target, test)| test.starts_with("debian_13::") && matches(target, test)) {
+        crate::debian_root::build_13()?;
+    }
+
     let needs_images = chosen.keys().any(|target| {
         target.kind == TargetKind::Test && matches!(target.dir.split('/').next(), Some("tests" | "nodeagent"))
     });
@@ -161,6 +165,7 @@ fn download(steps: &[Step]) -> Result<(), String> {
         setup::install(setup::BROWSER)?;
         setup::install(setup::FIRST_HOUR)?;
         setup::install(setup::ALERTMANAGER)?;
+        crate::debian_root::build_13()?;
         crate::debian_root::build_with_firewalls()?;
     }
     if steps.contains(&Step::Vm) || steps.contains(&Step::Long) { vm::install() } else { Ok(()) }
