@@ -44,10 +44,9 @@ jobs:
 
   macos-client:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - run: cargo xtask release tools
-      - run: cargo xtask check-macos
+      - run: cargo xtask release macos

@@ -51,7 +51,7 @@ usage: cargo xtask COMMAND
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
                           (--arch arm64: for ARM machines; --programs DIR: package these binaries instead, for tests;
                           --sign KEY.pem: sign the checksums; --url URL: where install.sh downloads the release)
-  release STEP            run a step of the release workflow: tools, check TAG, audit, build ARCH, sign or publish
+  release STEP            run a step of the workflows: tools, check TAG, audit, macos, build ARCH, sign or publish
                           (docs/development/releasing.md)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
   judge                   test compatibility with kubectl 1.33, helm and Kubernetes' controllers, and compare

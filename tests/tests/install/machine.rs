@@ -91,7 +91,12 @@ pub struct Machine<'a> {
 
 impl<'a> Machine<'a> {
     pub fn new(network: &'a Network, name: &str, number: u8) -> Machine<'a> {
-        let debian = image("busybox").with_file_name("debian");
+        Machine::from_root(network, "debian", name, number)
+    }
+
+    /// A machine whose disk is a copy of `root`, a directory in `target/images`.
+    pub fn from_root(network: &'a Network, root: &str, name: &str, number: u8) -> Machine<'a> {
+        let debian = image("busybox").with_file_name(root);
         assert!(debian.is_dir(), "{} is missing: run `cargo xtask images`", debian.display());
         let mut machine = Machine { network, number, dir: temporary(), power: None };
         let mut write_disk = Command::new("bash");

@@ -18,7 +18,7 @@ const PUBLIC_KEY_FILE: &str = "deploy/package/release-key.pem";
 /// The environment variable with the private key in PEM format.
 const SECRET_VARIABLE: &str = "MINIPOD_SIGNING_KEY";
 
-const USAGE: &str = "want one of: tools, check TAG, audit, build ARCH, sign, publish";
+const USAGE: &str = "want one of: tools, check TAG, audit, macos, build ARCH, sign, publish";
 
 /// Runs one step.
 ///
@@ -30,6 +30,10 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
         ["tools"] => tools::install_rust_components(),
         ["check", tag] => readiness::check(tag),
         ["audit"] => audit(),
+        ["macos"] => {
+            let mut xtask = run::outside_of_xtask(run::bin_dir().join("xtask"));
+            run::command(xtask.arg("check-macos").envs(tools::macos_environment()?))
+        }
         ["build", arch] => dist::run(&["--arch", arch, "--version", VERSION]),
         ["sign"] => {
             let secret = variable(SECRET_VARIABLE, "the private signing key in PEM format")?;
