@@ -1,8 +1,8 @@
 //! `cargo xtask release`: the steps of the workflows in `.github/workflows`, which also run on a maintainer's machine.
 //! docs/development/releasing.md describes the procedure.
 //!
-//! [`readiness`] decides whether a commit can be released, [`tools`] installs what the steps need, and [`publish`] signs
-//! and uploads the files.
+//! [`readiness`] decides whether a commit can be released, [`tools`] installs what the steps need, and [`publish`]
+//! signs and uploads the files.
 
 mod publish;
 mod readiness;
