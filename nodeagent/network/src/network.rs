@@ -258,6 +258,12 @@ impl Network {
         };
         configure_inside(&mut inside, uid, pod_index, ip, self.shared.config.pod_cidr)?;
 
+        // The bridge gets a carrier with its first pod, and drops its own packets until the kernel has processed that,
+        // up to a second later. From Linux 6.8 on, reading a link processes its pending change at once.
+        for name in [&host_ifname, &self.shared.config.bridge] {
+            find_link(&mut self.shared.lock().netlink, name)?;
+        }
+
         let forwards = mappings.iter().map(|mapping| PortForward { mapping: *mapping, pod_ip: ip }).collect();
         self.shared.set_forwards(uid, forwards)?;
         Ok(PodNetwork { ip, host_ifname })
