@@ -55,6 +55,7 @@ silence list | 0 | /items | []
 store member list | 0 | /items/0/isLearner | false
 store status | 0 | /members/0/isLeader | true
 top nodes | 0 | /items/0/capacity/memoryBytes | number
+upgrade status | 0 | /level | 1
 upgrade notes | 0 | /items | []
 upgrade notes --from 0.1.0 | 0 | /unread | []
 upgrade notes --downgrade 0.1.2 | 0 | /prevented | false

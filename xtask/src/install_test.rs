@@ -17,5 +17,7 @@ pub fn run() -> Result<(), String> {
     install.args(["install", "--force", "--locked", "--git", &format!("file://{}", run::root().display())]);
     install.args(["minipod", "--root"]).arg(&installed);
     run::command(install.current_dir(std::env::temp_dir()))?;
-    run::command(crate::programs::build_one("install")?.command().arg("--ignored").env("MINIPOD_CARGO_ROOT", installed))
+
+    let mut test = crate::programs::build_one("install")?.command();
+    run::command(test.args(["--ignored", "binaries_from_cargo_install"]).env("MINIPOD_CARGO_ROOT", installed))
 }

@@ -1,6 +1,6 @@
 //! `upgrade-test`: upgrades running clusters of the earlier releases to the binaries built from this tree.
 
-use crate::{images, run, setup};
+use crate::{debian_root, images, run, setup};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -37,31 +37,44 @@ const RELEASES: [Release; 4] = [
     },
 ];
 
+/// The earliest release that `install.sh --downgrade` can return to.
+const DOWNGRADE_COMMIT: &str = "05f262cb";
+
 /// Builds the earlier releases, and runs `tests/tests/upgrade`. `only` selects releases by version or commit.
 ///
 /// # Errors
 /// When `only` matches no release, or a build or a test fails.
 pub fn test(only: Option<&str>) -> Result<(), String> {
-    let only = only.map(find).transpose()?;
+    let releases = only.map_or_else(|| Ok(RELEASES.iter().collect()), find)?;
     setup::install(setup::BASE)?;
     setup::install(setup::CHAOS)?;
     run::step("build the binaries");
     let mut test = crate::programs::build_one("upgrade")?.command();
 
-    match only {
-        Some(releases) => {
-            for release in releases {
-                test.env(release.variable, programs(release)?).args(release.tests);
-            }
-        }
-        None => {
-            test.envs(earlier_release_binaries()?);
+    for release in &releases {
+        test.env(release.variable, programs(release)?);
+        if only.is_some() {
+            test.args(release.tests);
         }
     }
 
     images::build_base()?;
     run::step("upgrade");
-    run::command(test.arg("--include-ignored"))
+    run::command(test.arg("--include-ignored"))?;
+
+    match releases.iter().find(|release| release.commit == DOWNGRADE_COMMIT) {
+        Some(release) => test_install_script(release),
+        None => Ok(()),
+    }
+}
+
+/// Upgrades machines with systemd from the release, and returns them to it.
+fn test_install_script(release: &Release) -> Result<(), String> {
+    debian_root::build()?;
+    run::step("upgrade and downgrade with install.sh");
+
+    let mut test = crate::programs::build_one("install")?.command();
+    run::command(test.env(release.variable, programs(release)?).args(["--ignored", "earlier_release::"]))
 }
 
 /// The directory with the binaries of each earlier release, and the environment variable for it. Builds what is

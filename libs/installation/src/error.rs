@@ -39,13 +39,13 @@ pub enum InstallationError {
     #[error("{0} does not match the signed checksums")]
     Checksum(String),
     /// The disk is too full.
-    #[error("{} has {free_mb} MB free, and the release needs {needed_mb} MB", dir.display())]
+    #[error("{} has {free_mb} MB free, and the upgrade needs {needed_mb} MB", dir.display())]
     NoSpace {
         /// The directory of the releases.
         dir: PathBuf,
         /// The free space there.
         free_mb: u64,
-        /// The space for the archive and its files, with a reserve.
+        /// The space that is needed, with a reserve.
         needed_mb: u64,
     },
     /// The release of a switch is missing.

@@ -40,9 +40,11 @@ impl Installation {
 
         let mut command = Command::new("systemd-run");
         command.args(["--quiet", "--collect", "--unit", UNIT, "--description=minipod release switch"]);
-        // A switch that is killed starts again, and then rolls back.
-        command.args(["--property=Restart=on-abnormal", "--property=RestartSec=1", "--property=OOMScoreAdjust=-999"]);
-        command.arg(self.release_dir(&current).join("bin/minictl")).args([SWITCH_COMMAND, "run", version.as_str()]);
+        let minictl = self.release_dir(&current).join("bin/minictl");
+        // This rolls back a switch that is killed.
+        command.arg(format!("--property=ExecStopPost={} {SWITCH_COMMAND} recover", minictl.display()));
+        command.arg("--property=OOMScoreAdjust=-999");
+        command.arg(minictl).args([SWITCH_COMMAND, "run", version.as_str()]);
         command.arg(format!("--id={}", request.id));
         command.arg(format!("--timeout={}s", request.timeout_seconds));
         command.arg(format!("--observe={}s", request.observe_seconds));
@@ -75,7 +77,8 @@ fn validate(request: &SwitchRelease) -> Result<(), InstallationError> {
 }
 
 fn is_unit_active() -> bool {
-    Command::new("systemctl").args(["is-active", "--quiet", UNIT]).status().is_ok_and(|status| status.success())
+    let state = Command::new("systemctl").args(["show", "--value", "--property=ActiveState", UNIT]).output();
+    state.is_ok_and(|state| matches!(state.stdout.trim_ascii(), b"active" | b"activating" | b"deactivating"))
 }
 
 /// Returns whether the condition has held within [`LAUNCH_TIMEOUT`].

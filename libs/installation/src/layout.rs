@@ -245,7 +245,10 @@ impl Installation {
 }
 
 /// Reads the version and the levels of the release in `dir`.
-pub(crate) fn read_info(dir: &Path) -> Result<ReleaseInfo, InstallationError> {
+///
+/// # Errors
+/// When `dir` has no release.
+pub fn read_info(dir: &Path) -> Result<ReleaseInfo, InstallationError> {
     let path = dir.join(INFO_FILE);
     Ok(ReleaseInfo::parse(&fs::read_to_string(&path).map_err(file_error("read", &path))?)?)
 }

@@ -23,5 +23,6 @@ mod tests;
 
 pub use error::InstallationError;
 pub use launch::SWITCH_COMMAND;
-pub use layout::{INFO_FILE, Installation, Link, ROOT};
+pub use layout::{INFO_FILE, Installation, Link, ROOT, read_info};
+pub use report::is_final;
 pub use serve::serve;

@@ -10,15 +10,10 @@ use flate2::bufread::GzDecoder;
 use minipod_component_base::version::architecture;
 use minipod_fs::file_error;
 use minipod_proto::v1::{ReleaseChunk, SignedChecksums};
-use minipod_release::{Checksums, PublicKey, sha256};
+use minipod_release::{Checksums, PublicKey, Version, sha256, space_to_unpack};
 
 use crate::layout::{CHECKSUM_FILE, read_info};
 use crate::{Installation, InstallationError, Link};
-
-/// The space for an archive and its files, as a multiple of the archive's size.
-const SPACE_FACTOR: u64 = 5;
-/// The space that must remain, because the datastore may be on the same disk.
-const RESERVE_BYTES: u64 = 100_000_000;
 
 impl Installation {
     /// Parses checksums that one of the machine's keys verifies, and that list an archive for the machine.
@@ -74,7 +69,7 @@ impl Installation {
     }
 
     /// The checksum of the archive that a release was unpacked from. `None` unless it was uploaded.
-    pub(crate) fn archive_checksum(&self, version: &minipod_release::Version) -> Option<String> {
+    pub(crate) fn archive_checksum(&self, version: &Version) -> Option<String> {
         fs::read_to_string(self.release_dir(version).join(CHECKSUM_FILE)).ok()
     }
 
@@ -84,7 +79,7 @@ impl Installation {
         if chunk.offset == 0 {
             self.clear_incoming()?;
             self.remove_unused_releases()?;
-            self.require_space(chunk.total_bytes.saturating_mul(SPACE_FACTOR))?;
+            self.require_space(space_to_unpack(chunk.total_bytes))?;
             fs::create_dir(&dir).and_then(|()| File::create(&path)).map_err(file_error("create", &path))?;
         }
 
@@ -104,12 +99,11 @@ impl Installation {
         if end == chunk.total_bytes { self.unpack(&path, checksums) } else { Ok(()) }
     }
 
-    /// Fails unless `bytes` fit on the disk, with a reserve.
+    /// Fails unless the disk has `needed` bytes free.
     ///
     /// # Errors
-    /// When they do not.
-    pub fn require_space(&self, bytes: u64) -> Result<(), InstallationError> {
-        let needed = bytes.saturating_add(RESERVE_BYTES);
+    /// When it has less.
+    pub fn require_space(&self, needed: u64) -> Result<(), InstallationError> {
         let free = self.free_bytes()?;
         if free >= needed {
             return Ok(());

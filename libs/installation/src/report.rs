@@ -48,7 +48,9 @@ impl Installation {
     }
 }
 
-fn is_final(phase: Phase) -> bool {
+/// Whether a switch in this phase has ended.
+#[must_use]
+pub fn is_final(phase: Phase) -> bool {
     matches!(phase, Phase::Succeeded | Phase::Refused | Phase::RolledBack)
 }
 
@@ -56,7 +58,7 @@ fn is_final(phase: Phase) -> bool {
 fn without_process(mut report: SwitchReport, has_fallback: bool, is_switched: bool) -> SwitchReport {
     let phase = match report.phase() {
         phase if is_final(phase) => return report,
-        // systemd is about to restart the switch, which then rolls back.
+        // systemd is about to start the recovery.
         _ if has_fallback => Phase::RollingBack,
         _ if is_switched => Phase::Succeeded,
         Phase::Checking => Phase::Refused,

@@ -21,3 +21,12 @@ pub const CHECKSUMS_FILE: &str = "SHA256SUMS";
 pub const SIGNATURE_FILE: &str = "SHA256SUMS.sig";
 /// The directory with the public keys whose releases a machine accepts.
 pub const KEYS_DIR: &str = "/etc/minipod/release-keys";
+
+/// The space that must stay free beside the releases, because the datastore may be on the same disk.
+pub const RESERVE_BYTES: u64 = 100_000_000;
+
+/// The free space that a machine needs for an archive of this size and its files, with the reserve.
+#[must_use]
+pub fn space_to_unpack(archive_bytes: u64) -> u64 {
+    archive_bytes.saturating_mul(5).saturating_add(RESERVE_BYTES)
+}

@@ -48,6 +48,7 @@ async fn run(command: &MachineCommand) -> Result<(), CliError> {
         MachineCommand::Up(options) => commands::up::run(options).await,
         MachineCommand::Down(options) => commands::down::run(options),
         MachineCommand::Demo(options) => commands::demo::run(options).await,
+        MachineCommand::SwitchRelease(command) => commands::release::run(command).await,
     }
 }
 

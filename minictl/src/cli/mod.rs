@@ -169,9 +169,8 @@ enum Command {
     Token(token::TokenCommand),
     #[command(flatten)]
     Machine(MachineCommand),
-    /// Upgrade the cluster to a new release.
-    #[command(subcommand)]
-    Upgrade(upgrade::UpgradeCommand),
+    /// Upgrade all machines to a new release while their pods keep running, and roll back if it fails.
+    Upgrade(upgrade::UpgradeArgs),
     /// Manage the contexts in minictl's configuration file.
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -331,7 +330,7 @@ async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Resu
         Command::Auth(command) => auth::run(&connect()?, command).await,
         Command::Token(command) => token::run(&connect()?, command).await,
         Command::Secrets(command) => secrets::run(&connect()?, command).await,
-        Command::Upgrade(command) => upgrade::run(&connect()?, command).await,
+        Command::Upgrade(options) => upgrade::run(&connect()?, options).await,
         Command::Check(options) => check::run(&connect()?, options).await,
         Command::Scrub(options) => scrub::run(&connect()?, options).await,
         // These commands work without an API server, or at least some of their subcommands do.

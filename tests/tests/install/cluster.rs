@@ -5,8 +5,8 @@ use std::fs;
 
 use crate::machine::{Machine, Network};
 use crate::page::{self, Page};
-use crate::switch_off;
 use crate::unpacked::AGENT_OPTIONS;
+use crate::{NEXT_VERSION, VERSION, switch_off};
 
 pub fn run(page: &Page, network: &Network) {
     let mut one = Machine::new(network, "one", 1);
@@ -102,7 +102,7 @@ fn look_around(page: &Page, one: &Machine) {
     assert!(output.contains("found no Ingress"), "{output}");
 }
 
-/// Upgrading the package, stopping the agent and crashing it must all leave each container and its limits unchanged.
+/// An upgrade, its undo, upgrading the package, stopping the agent and crashing it must all leave each container and its limits unchanged.
 fn upgrade(page: &Page, one: &Machine, two: &Machine) {
     two.until("grep -q start /var/tmp/stayer");
     let containers = "for process in $(grep -lsa '^sleep.1d\\|^httpd' /proc/[0-9]*/cmdline); do \
@@ -111,16 +111,17 @@ fn upgrade(page: &Page, one: &Machine, two: &Machine) {
     let before = [one, two].map(|machine| (machine.run(containers), machine.run(agent)));
     assert!(before.iter().all(|(containers, _)| containers.contains("/minipod/")), "{before:?}");
 
-    page.run(one, "store snapshot");
-    one.run("test -s snapshot.db -a -s snapshot.db.keys");
+    upgrade_and_undo(page, one);
     for (machine, (_, old_agent)) in [one, two].into_iter().zip(&before) {
-        assert!(page.run(machine, "new-release").contains("minipod is upgraded"));
-        assert_eq!(machine.run("dpkg-query --show --showformat='${Version}' minipod"), crate::NEXT_VERSION);
+        assert!(machine.run("sh new-release/install.sh --observe 1s").contains("minipod is upgraded"));
+        assert_eq!(machine.run("dpkg-query --show --showformat='${Version}' minipod"), NEXT_VERSION);
         assert_ne!(machine.run(agent), *old_agent, "the new agent runs");
     }
-    one.until("minictl exec stayer -- sleep 0");
-    page.run(one, "minictl store status");
-    assert!(page.run(one, "minictl version").contains("node two: v"));
+    assert!(page.run(one, "upgrade finish").contains("the upgrade is finished"));
+    assert_eq!(two.run("ls /opt/minipod/releases").trim(), NEXT_VERSION);
+
+    one.run("minictl exec stayer -- sleep 0");
+    assert!(one.run("minictl version").contains("node two: v"));
     page.run(two, "systemctl restart minipod-nodeagent");
     two.run("systemctl stop minipod-nodeagent; systemctl start minipod-nodeagent");
     one.until("minictl exec stayer -- sleep 0");
@@ -128,6 +129,18 @@ fn upgrade(page: &Page, one: &Machine, two: &Machine) {
     one.until("minictl exec stayer -- sleep 0 && minictl exec web -- sleep 0");
     assert_eq!([one, two].map(|machine| machine.run(containers)), before.map(|(containers, _)| containers));
     assert_eq!(two.run("cat /var/tmp/stayer"), "start\n");
+}
+
+fn upgrade_and_undo(page: &Page, one: &Machine) {
+    let plan = page.run(one, "new-release --dry-run");
+    assert!(plan.contains(&format!("API server one to {NEXT_VERSION}\nstep 2: node two")), "{plan}");
+    assert_eq!(one.run("ls /opt/minipod/releases").trim(), VERSION);
+
+    for (command, version) in [("minictl upgrade new-release", NEXT_VERSION), ("upgrade undo", VERSION)] {
+        one.run(&format!("{} --observe=1s", page.take(command)));
+        let status = page.run(one, "upgrade status");
+        assert_eq!(status.matches(&format!("Succeeded ({version})")).count(), 2, "{status}");
+    }
 }
 
 fn last_end(one: &Machine, pod: &str) -> String {

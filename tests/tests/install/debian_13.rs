@@ -1,14 +1,9 @@
 //! Installs, upgrades, reboots and removes a cluster on Debian 13, whose systemd, apt and nftables are newer than those
 //! of the other tests.
 
-use std::path::Path;
-use std::process::Command;
-
-use minipod_tests::cluster::{bin_dir, text};
-
 use crate::machine::{self, Machine, Network};
 use crate::unpacked::AGENT_OPTIONS;
-use crate::{NEXT_VERSION, VERSION, switch_off};
+use crate::{NEXT_VERSION, releases, switch_off};
 
 /// A pod on `one` calls a pod on `two` through its Service, which needs DNS, the firewall rules and the pod network.
 const CALL_SERVICE: &str = "minictl exec client -- busybox wget -qO- -T 2 http://web | grep welcome";
@@ -18,8 +13,7 @@ const WEB_PROCESS: &str = "grep -lsa '^httpd' /proc/[0-9]*/cmdline || true";
 #[test]
 fn a_cluster_is_installed_upgraded_and_removed() {
     let downloads = machine::temporary();
-    pack(&downloads.path().join("release"), VERSION);
-    pack(&downloads.path().join("new-release"), NEXT_VERSION);
+    releases::pack_two(downloads.path());
 
     let network = Network::new(downloads.path());
     let [mut one, two] = [("one", 1), ("two", 2)].map(|(name, number)| {
@@ -43,8 +37,8 @@ fn a_cluster_is_installed_upgraded_and_removed() {
 
     let web_process = two.run(WEB_PROCESS);
     assert!(!web_process.is_empty());
+    one.run("sh new-release/install.sh --observe 3s; minictl upgrade new-release --observe=3s");
     for machine in [&one, &two] {
-        machine.run("sh new-release/install.sh --observe 3s");
         assert!(machine.run("readlink /opt/minipod/current").contains(NEXT_VERSION));
     }
     one.until(CALL_SERVICE);
@@ -59,12 +53,4 @@ fn a_cluster_is_installed_upgraded_and_removed() {
     two.until_clean();
     one.run("apt-get purge --yes minipod");
     one.until_clean();
-}
-
-fn pack(dir: &Path, version: &str) {
-    let mut dist = Command::new(bin_dir().join("xtask"));
-    dist.args(["dist", "--version", version, "--programs"]).arg(bin_dir()).arg("--to").arg(dir);
-
-    let packed = dist.output().expect("run `cargo xtask test`");
-    assert!(packed.status.success(), "{}", text(&packed.stderr));
 }

@@ -203,7 +203,7 @@ impl<'a> Machine<'a> {
     }
 
     /// Kills all processes of the machine, and removes its cgroups.
-    fn cut_power(&mut self) {
+    pub fn cut_power(&mut self) {
         if let Some(mut power) = self.power.take() {
             let _ = power.kill();
             let _ = power.wait();

@@ -6,19 +6,20 @@ mod anywhere;
 mod changes;
 mod cluster;
 mod debian_13;
+mod earlier_release;
 mod machine;
 mod page;
 mod recovery;
+mod releases;
 mod script;
 mod servers;
 mod troubles;
 mod unpacked;
+mod upgrades;
 
 use std::path::Path;
-use std::process::Command;
 
 use machine::{Machine, Network};
-use minipod_tests::cluster::{bin_dir, text};
 use page::Page;
 
 /// This documented command runs only in `cargo xtask install-test`, because it rebuilds everything.
@@ -32,13 +33,9 @@ const NEXT_VERSION: &str = "0.2.0";
 fn the_commands_of_the_installation_work() {
     let page = Page::default();
     let downloads = machine::temporary();
-    std::thread::scope(|scope| {
-        for (dir, version) in [("release", VERSION), ("new-release", NEXT_VERSION)] {
-            let page = &page;
-            let dir = downloads.path().join(dir);
-            scope.spawn(move || pack(page, &dir, version));
-        }
-    });
+    releases::pack_two(downloads.path());
+    page.take("xtask dist");
+    check_sbom(&downloads.path().join("release"));
 
     let network = Network::new(downloads.path());
     std::thread::scope(|scope| {
@@ -63,13 +60,7 @@ fn binaries_from_cargo_install_run_pods() {
     alone::with_cargo(&Network::new(downloads.path()));
 }
 
-/// Packages this build's binaries as a release, and checks its SBOM.
-fn pack(page: &Page, dir: &Path, version: &str) {
-    let mut dist = Command::new(bin_dir().join("xtask"));
-    dist.args(page.take("xtask dist").split(' ').skip(2)).args(["--version", version]);
-    let packed = dist.arg("--programs").arg(bin_dir()).arg("--to").arg(dir).output().expect("run `cargo xtask test`");
-    assert!(packed.status.success(), "{}", text(&packed.stderr));
-
+fn check_sbom(dir: &Path) {
     let mut files = std::fs::read_dir(dir).expect("a release").flatten().map(|file| file.path());
     let sbom = std::fs::read(files.find(|file| file.extension() == Some("json".as_ref())).expect("an SBOM"));
     let sbom: serde_json::Value = serde_json::from_slice(&sbom.expect("read")).expect("JSON");

@@ -83,6 +83,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests install", "changes::"),
     ("tests install", "debian_13::"),
     ("tests install", "troubles::three_api_servers"),
+    ("tests install", "upgrades::"),
 ];
 
 /// The `#[ignore]` tests, by name prefix, and the command of [`commands`] that runs each. Only `install-test` is not
@@ -93,7 +94,8 @@ const RUN_BY_COMMANDS: &[(&str, &str, &str)] = &[
     ("tests", "nfs::", "vm-test --nfs"),
     ("tests chaos", "faults::f20", "vm-test --clock"),
     ("tests chaos", "faults::outage", "chaos outage"),
-    ("tests install", "", "install-test"),
+    ("tests install", "binaries_from_cargo_install", "install-test"),
+    ("tests install", "earlier_release::", "upgrade-test"),
     ("tests kubectl", "", "judge"),
     ("tests upgrade", "", "upgrade-test"),
 ];

@@ -17,7 +17,7 @@ use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
-use crate::services::{Service, address, clock, dns_name, new_cluster};
+use crate::services::{Service, address, checks, clock, dns_name, new_cluster};
 
 /// Lifetime of the join token with which this machine's own node joins, in seconds.
 const TOKEN_SECONDS: i64 = 600;
@@ -69,6 +69,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
 
     let client = start_server(&mut server_options, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
     Service::Scheduler.start().inspect_err(|_| remind_of_encryption())?;
+    checks::wait_until_healthy(Service::Scheduler).await.inspect_err(|_| remind_of_encryption())?;
     print(&format!(
         "the API server runs at {}; its administrator's kubeconfig is {}\n",
         client.servers(),

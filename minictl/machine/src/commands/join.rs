@@ -1,25 +1,24 @@
 //! `join`: adds this machine to a cluster. The token determines its role: a node, an API server, both, or a scheduler.
 //! [`super::join_server`] has the steps for an API server.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use minictl::machine::{Address, JoinArgs, MachineArgs, PublishPolicy, machine_name};
-use minipod_client::Client;
 use minipod_client::daemon::{self, DaemonLogin};
 use minipod_identity::join::JoinToken;
 use minipod_proto::node_pages::KUBELET_PORT;
-use minipod_proto::v1::{JoiningMachine, Node};
+use minipod_proto::v1::JoiningMachine;
 use minipod_store::members::host_and_port;
 
 use super::join_publishing;
 use super::join_server::{join_as_machine, join_as_server};
 use super::{join_renamed, network};
-use crate::connection::{self, ConnectionArgs};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
+pub use crate::services::clients::{client_at, node_kubeconfig, own_server};
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
-use crate::services::{DATA_DIR, Service, address, clock};
+use crate::services::{DATA_DIR, Service, address, checks, clock};
 
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
@@ -129,29 +128,6 @@ pub fn node_name(machine: &MachineArgs) -> Result<String, CliError> {
     valid_name_or_host(machine.name.clone().or_else(|| saved_node_name(&options)))
 }
 
-/// The path of the node agent's kubeconfig on this machine.
-pub fn node_kubeconfig(options: &OptionsFile) -> PathBuf {
-    options.flag("--kubeconfig").map_or_else(|| options.agent_data_dir().join("node.conf"), PathBuf::from)
-}
-
-/// A client for this machine's API server only. `kubeconfig_path` is its `admin.conf`, which lists that server first.
-pub fn own_server(kubeconfig_path: &Path) -> Result<Client, CliError> {
-    let all = client_at(kubeconfig_path, &[])?;
-    let first = all.each().next();
-    Ok(first.unwrap_or(all))
-}
-
-/// A client with the given kubeconfig. Any `addresses` (`HOST:PORT`) override its API servers.
-pub fn client_at(kubeconfig_path: &Path, addresses: &[String]) -> Result<Client, CliError> {
-    let urls: Vec<String> = addresses.iter().map(|address| format!("https://{address}")).collect();
-    let args = ConnectionArgs {
-        kubeconfig: Some(kubeconfig_path.to_owned()),
-        server: Some(urls.join(",")),
-        ..ConnectionArgs::default()
-    };
-    Ok(connection::open(&args)?.client)
-}
-
 /// The details by which the cluster recognizes this machine's node and datastore member.
 pub fn describe_machine(machine: &MachineArgs) -> Result<JoiningMachine, CliError> {
     let server = OptionsFile::read(Service::ApiServer)?;
@@ -194,13 +170,7 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
 
     options.save()?;
     Service::Agent.start()?;
-    let is_ready = async || {
-        let client = client_at(&kubeconfig_path, &[]).map_err(|error| error.message_with_causes())?;
-        let node: Node = client.get("", &name).await.map_err(|error| error.to_string())?;
-        let why = node.condition("Ready").map_or("it has not reported yet", |ready| &ready.message);
-        if node.is_ready() { Ok(()) } else { Err(format!("node {name} is not ready: {why}")) }
-    };
-    Service::Agent.wait(is_ready).await?;
+    checks::wait_until_healthy(Service::Agent).await?;
     print(&format!("node {name} is ready\n"))?;
     if let Some(policy) = machine.publish {
         join_publishing::warn_if_overridden(&client_at(&kubeconfig_path, &[])?, &name, policy).await;
@@ -216,5 +186,6 @@ async fn join_as_scheduler(token: &JoinToken) -> Result<(), CliError> {
     options.set("MINIPOD_KUBECONFIG", &kubeconfig_path);
     options.save()?;
     Service::Scheduler.start()?;
+    checks::wait_until_healthy(Service::Scheduler).await?;
     print("the scheduler has joined\n")
 }

@@ -21,7 +21,7 @@ use crate::members;
 use crate::services::address::{self, ADVERTISE};
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::{MemberRecord, StoreDir};
-use crate::services::{Service, dns_name, new_cluster};
+use crate::services::{Service, checks, dns_name, new_cluster};
 
 /// If one of these environment variables is set, the administrator has chosen the API server's address.
 const ADDRESS_VARIABLES: [&str; 4] = [ADVERTISE, "MINIPOD_SECURE_LISTEN", "MINIPOD_PEER_LISTEN", "MINIPOD_PEERS"];
@@ -122,6 +122,7 @@ pub async fn join_as_server(
     };
     let (client, member_name, voters) = Service::ApiServer.wait(voters_with_own).await?;
     Service::Scheduler.start()?;
+    checks::wait_until_healthy(Service::Scheduler).await?;
     if member_name != name && dir.member().is_some() {
         print_warning!(
             "this machine's member of the datastore keeps the name {member_name}, with which it first joined"

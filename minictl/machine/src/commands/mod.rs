@@ -9,6 +9,7 @@ mod join_publishing;
 mod join_renamed;
 mod join_server;
 pub mod recover;
+pub mod release;
 pub mod store_restore;
 pub mod uninstall;
 pub mod up;

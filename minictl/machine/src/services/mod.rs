@@ -1,12 +1,16 @@
-//! Manages minipod's daemons as systemd services on this machine, for `init`, `join` and `uninstall`. The units are in
-//! `deploy/systemd`. Each reads its options from a file in `/etc/minipod`, see [`options`].
+//! Manages minipod's daemons as systemd services on this machine, for `init`, `join`, upgrades and `uninstall`. The units
+//! are in `deploy/systemd`. Each reads its options from a file in `/etc/minipod`, see [`options`].
 
 pub mod address;
+pub mod checks;
+pub mod clients;
 pub mod clock;
 pub mod dns_name;
+pub mod health;
 pub mod new_cluster;
 pub mod options;
 pub mod store_dir;
+mod unit_state;
 
 use std::path::Path;
 use std::process::Command;
@@ -14,16 +18,19 @@ use std::time::{Duration, Instant};
 
 pub use minictl::machine::DATA_DIR;
 use minipod_component_base::data_marker::DataMarker;
+use minipod_installation::{Installation, Link};
+use rustix::process::{Pid, Signal, kill_process};
 
+use self::health::{HealthLimits, Unhealthy};
+use self::unit_state::UnitState;
 use crate::console::print_warning;
 use crate::error::CliError;
 use crate::local;
-use crate::view::text;
 
 /// This directory exists while systemd is the machine's init process (sd_booted(3)).
 const SYSTEMD: &str = "/run/systemd/system";
-/// How long a service may take to become ready.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a daemon may take to exit before it is killed. The units allow more, for the pods of a machine that shuts down.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How many of a service's log lines an error shows.
 const LOG_LINES: &str = "--lines=5";
@@ -39,6 +46,8 @@ pub enum Service {
 impl Service {
     /// All services, in the order in which they stop.
     pub const ALL: [Service; 3] = [Service::Agent, Service::Scheduler, Service::ApiServer];
+    /// All services, in the order in which they start.
+    pub const START_ORDER: [Service; 3] = [Service::ApiServer, Service::Scheduler, Service::Agent];
 
     /// The daemon's name, without `minipod-`.
     pub const fn name(self) -> &'static str {
@@ -49,7 +58,8 @@ impl Service {
         }
     }
 
-    fn unit(self) -> String {
+    /// The name of the service's systemd unit.
+    pub fn unit(self) -> String {
         format!("minipod-{}.service", self.name())
     }
 
@@ -102,28 +112,69 @@ impl Service {
         Ok(())
     }
 
-    /// Repeats `check` until it succeeds. Gives up after `START_TIMEOUT`, or as soon as systemd has restarted the
-    /// service twice. The error then contains the end of the service's log.
+    /// The [wait for health](health::wait), with a condition of the caller.
     pub async fn wait<T>(self, mut check: impl AsyncFnMut() -> Result<T, String>) -> Result<T, CliError> {
-        let begun = Instant::now();
-        loop {
-            let problem = match check().await {
-                Ok(value) => return Ok(value),
-                Err(problem) => problem,
-            };
+        let probe = async || check().await.map_err(|problem| Unhealthy { service: self, problem });
+        Ok(health::wait(&[self], HealthLimits::SETUP, probe).await?)
+    }
 
-            let restarts =
-                output(Command::new("systemctl").args(["show", "--value", "--property=NRestarts", &self.unit()]));
-            if begun.elapsed() > START_TIMEOUT || restarts.trim().parse().is_ok_and(|count: u32| count >= 2) {
-                let log = output(Command::new("journalctl").args(["--output=cat", LOG_LINES, "--unit", &self.unit()]));
-                let unit = self.unit();
-                let log = text::block(log.trim_end());
-                let message = format!("{unit} does not work: {problem}; the end of its log:\n{log}");
-                let hint = format!("systemd keeps trying; follow it: journalctl -f -u {unit}");
-                return Err(CliError::failed(message, hint));
+    /// What systemd reports about the service. Without systemd, it is not started.
+    pub fn state(self) -> UnitState {
+        UnitState::parse(&output(Command::new("systemctl").args(["show", unit_state::PROPERTIES, &self.unit()])))
+    }
+
+    /// The last lines of the service's log.
+    pub fn log_tail(self) -> String {
+        // The journal may not have read the last words of a daemon that has just exited.
+        output(Command::new("journalctl").arg("--sync"));
+        output(Command::new("journalctl").args(["--output=cat", LOG_LINES, "--unit", &self.unit()]))
+            .trim_end()
+            .to_owned()
+    }
+
+    /// The services that run, or that systemd keeps restarting.
+    pub fn started() -> Vec<Service> {
+        let has_systemd = Path::new(SYSTEMD).is_dir();
+        Service::START_ORDER.into_iter().filter(|service| has_systemd && service.state().is_started).collect()
+    }
+
+    /// The services whose process is not of the current release.
+    pub fn running_other_release(installation: &Installation) -> Vec<Service> {
+        let current = installation.read_link(Link::Current);
+        let mut services = Service::started();
+        services.retain(|service| {
+            let program = service.state().pid.and_then(|pid| std::fs::read_link(format!("/proc/{pid}/exe")).ok());
+            program.is_some_and(|program| installation.release_of(&program) != current)
+        });
+        services
+    }
+
+    /// Stops the service's process, by force if it hangs. Does not wait for systemd to start the next one.
+    pub fn request_restart(self) -> Result<(), CliError> {
+        let pid = self.state().pid;
+        systemctl(&["restart", "--no-block", &self.unit()])?;
+
+        let Some(process) = pid.and_then(Pid::from_raw) else { return Ok(()) };
+        let begun = Instant::now();
+        while self.state().pid == pid {
+            if begun.elapsed() > STOP_TIMEOUT {
+                // An error means that the process has just exited.
+                let _ = kill_process(process, Signal::KILL);
+                break;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            std::thread::sleep(POLL_INTERVAL);
         }
+        Ok(())
+    }
+
+    /// Restarts services, and waits until each has a new process. A failure of one does not keep the others from it.
+    pub fn restart_all(services: &[Service]) -> Result<(), CliError> {
+        let mut outcome = Ok(());
+        for service in services {
+            let restarted = service.request_restart().and_then(|()| systemctl(&["start", &service.unit()]));
+            outcome = outcome.and(restarted);
+        }
+        outcome
     }
 }
 

@@ -7,6 +7,7 @@ mod address;
 mod local;
 mod recovery;
 mod setup;
+mod switch_release;
 mod uninstall;
 
 use clap::Subcommand;
@@ -17,6 +18,7 @@ pub use address::Address;
 pub use local::{DemoArgs, DownArgs, Store, UpArgs};
 pub use recovery::{DEFAULT_REVISION_BUMP, RecoverArgs, StoreRestoreArgs};
 pub use setup::{InitArgs, JoinArgs, MachineArgs, PublishPolicy, machine_name};
+pub use switch_release::SwitchReleaseCommand;
 pub use uninstall::UninstallArgs;
 
 /// The default root directory for all data on a machine.
@@ -37,6 +39,9 @@ pub enum MachineCommand {
     Down(DownArgs),
     /// Run a guided tour of pod features on a temporary local cluster (requires root).
     Demo(DemoArgs),
+    /// Change the release of this machine. `minictl upgrade` and install.sh call this.
+    #[command(subcommand, hide = true)]
+    SwitchRelease(SwitchReleaseCommand),
 }
 
 /// What the client needs from the machine on which it runs.

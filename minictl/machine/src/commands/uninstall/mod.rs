@@ -9,10 +9,13 @@ use std::path::Path;
 use std::process::Command;
 
 use minictl::machine::UninstallArgs;
+use minipod_installation::{Installation, ROOT};
+use minipod_release::KEYS_DIR;
 
 use self::files::remove_dir;
 use self::member::MemberRemoval;
 use super::join::node_kubeconfig;
+use super::release::system_files::{self, FILE_LIST, LOCAL_PREFIX, PACKAGE_TREE};
 use super::up::bin_dir;
 use crate::console::{confirm, print, print_note, print_stderr, print_warning};
 use crate::error::CliError;
@@ -23,9 +26,6 @@ use crate::services::store_dir::StoreDir;
 use crate::services::{self, DATA_DIR, Service};
 use crate::view::text;
 
-/// The release archive lists its own files and directories in this file. The paths are relative to the directory into
-/// which the archive is unpacked.
-const FILE_LIST: &str = "share/minipod/files";
 /// The API server's unit makes systemd keep this directory when the service stops.
 const SERVER_RUNTIME_DIR: &str = "/run/minipod-apiserver";
 
@@ -92,7 +92,9 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
         if let Some(dir) = snapshots.filter(|dir| !Path::new(dir).starts_with(DATA_DIR)) {
             print_note!("the snapshots in {dir} stay, with the cluster's keys, because you chose that directory");
         }
-        [DATA_DIR, options::DIR].into_iter().try_for_each(|dir| remove_dir(Path::new(dir)))?;
+        remove_dir(&Installation::of_this_machine().snapshot_dir())?;
+        remove_dir(Path::new(DATA_DIR))?;
+        remove_options(options.keep_programs)?;
     }
 
     print(if options.keep_data { "services and pods are removed\n" } else { "services, pods and data are removed\n" })?;
@@ -100,6 +102,20 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
         print_stderr!("if the cluster still lists this node: minictl node remove {}", text::line(&node));
     }
     if options.keep_programs { Ok(()) } else { remove_binaries(&programs, options.keep_data) }
+}
+
+/// The release keys belong to the binaries: without them, a machine that joins again could not be upgraded.
+fn remove_options(keeps_release_keys: bool) -> Result<(), CliError> {
+    if !keeps_release_keys || !Path::new(KEYS_DIR).exists() {
+        return remove_dir(Path::new(options::DIR));
+    }
+
+    let entries = fs::read_dir(options::DIR).map_err(CliError::file("read", options::DIR))?;
+    entries
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| path != Path::new(KEYS_DIR))
+        .try_for_each(|path| remove_dir(&path))
 }
 
 /// Warns about the data that exists only on this machine.
@@ -142,10 +158,10 @@ fn ask(options: &UninstallArgs, member_removal: &MemberRemoval) -> Result<(), Cl
 /// Removes the binaries according to how they were installed: with dpkg, or using the release archive's file list. For
 /// any other installation, such as by cargo, it only prints a message.
 fn remove_binaries(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
-    let prefix = programs.parent().unwrap_or(programs);
-    let owner = services::output(Command::new("dpkg-query").arg("--search").arg(programs.join("minipod")));
+    let is_managed = Installation::of_this_machine().release_of(programs).is_some();
+    let prefix = if is_managed { Path::new(LOCAL_PREFIX) } else { programs.parent().unwrap_or(programs) };
     let of_cargo = fs::read_to_string(prefix.join(".crates.toml")).unwrap_or_default();
-    if owner.starts_with("minipod:") {
+    if system_files::has_package() && (is_managed || programs.starts_with(PACKAGE_TREE)) {
         let action = if keeps_data { "--remove" } else { "--purge" };
         // The environment variable tells the package's `prerm` script that its work is done.
         let mut dpkg = Command::new("dpkg");
@@ -160,6 +176,9 @@ fn remove_binaries(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
             if path.symlink_metadata().is_ok_and(|found| !found.is_dir()) {
                 fs::remove_file(&path).map_err(CliError::file("remove", &path))?;
             }
+        }
+        if is_managed {
+            remove_dir(Path::new(ROOT))?;
         }
         services::reload()?;
     } else if of_cargo.contains("\"minipod ") {

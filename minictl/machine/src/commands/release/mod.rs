@@ -1,0 +1,45 @@
+//! `switch-release`: the steps with which this machine changes its release. `minictl upgrade`, `install.sh` and the
+//! package all use them. See docs/design/upgrades.md.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `install` | copies a release that root has unpacked to `/opt/minipod`, and switches to it |
+//! | `trial` | tries a release, and rolls back |
+//! | `preparation` | the new release's preflight check, and the datastore snapshot |
+//! | `system_files` | the systemd units, and the links in `/usr/local` |
+//! | `leave` | prepares a downgrade to a release before 0.1.3 |
+
+mod install;
+mod leave;
+mod preparation;
+pub mod system_files;
+mod trial;
+
+use minictl::machine::SwitchReleaseCommand;
+use minipod_component_base::report;
+use minipod_installation::{Installation, InstallationError};
+
+use crate::error::CliError;
+use crate::services::{self, health::HealthLimits};
+
+/// Runs one step.
+pub async fn run(command: &SwitchReleaseCommand) -> Result<(), CliError> {
+    services::require_root()?;
+    let installation = Installation::of_this_machine();
+
+    match command {
+        SwitchReleaseCommand::Install { tree, downgrade, observe } => {
+            install::run(&installation, tree, *downgrade, *observe).await
+        }
+        SwitchReleaseCommand::Run { version, id, timeout, observe } => {
+            let limits = HealthLimits { timeout: *timeout, observe: *observe, tolerated_exits: 0 };
+            trial::run(&installation, version, id, limits).await
+        }
+        SwitchReleaseCommand::Recover => trial::recover(&installation),
+        SwitchReleaseCommand::Leave => leave::run(),
+    }
+}
+
+fn failed(error: InstallationError) -> CliError {
+    CliError::FailedWithoutHint(report::chain(&error))
+}

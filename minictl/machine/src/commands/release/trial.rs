@@ -1,0 +1,229 @@
+//! Tries a release on this machine. The binary of the current release runs this, and so judges the new one.
+//!
+//! The link `fallback` exists for exactly as long as the trial. Whoever finds it without a running trial rolls back.
+
+use std::time::Duration;
+
+use minipod_installation::{Installation, InstallationError, Link, is_final};
+use minipod_proto::v1::SwitchReport;
+use minipod_proto::v1::switch_report::Phase;
+use minipod_release::Version;
+
+use super::{failed, preparation, system_files};
+use crate::console::{print_progress, print_warning};
+use crate::error::CliError;
+use crate::services::Service;
+use crate::services::checks::{self, HealthCheck};
+use crate::services::health::{HealthLimits, Unhealthy};
+
+/// How long a check may keep failing before the switch, until it counts as an earlier problem.
+const BASELINE_LIMITS: HealthLimits =
+    HealthLimits { timeout: Duration::from_secs(5), observe: Duration::ZERO, tolerated_exits: 0 };
+
+/// Why a release has failed its trial.
+pub(super) struct TrialFailure {
+    pub cause: String,
+    pub log: String,
+}
+
+impl From<CliError> for TrialFailure {
+    fn from(error: CliError) -> TrialFailure {
+        TrialFailure { cause: error.message_with_causes(), log: String::new() }
+    }
+}
+
+impl From<Unhealthy> for TrialFailure {
+    fn from(unhealthy: Unhealthy) -> TrialFailure {
+        TrialFailure { cause: unhealthy.to_string(), log: unhealthy.service.log_tail() }
+    }
+}
+
+struct Trial<'a> {
+    installation: &'a Installation,
+    from: Version,
+    to: Version,
+    services: Vec<Service>,
+    limits: HealthLimits,
+    report: SwitchReport,
+}
+
+/// Switches to a release. The outcome is in the installation's report, even if this returns `Ok`.
+pub(super) async fn run(
+    installation: &Installation,
+    to: &Version,
+    id: &str,
+    limits: HealthLimits,
+) -> Result<(), CliError> {
+    let _lock = installation.lock().map_err(failed)?;
+    installation.info(to).map_err(failed)?;
+    let from = match (installation.read_link(Link::Current), installation.read_link(Link::Fallback)) {
+        (Some(current), None) => current,
+        _ => return Err(failed(InstallationError::Busy)),
+    };
+
+    let report = SwitchReport {
+        id: id.to_owned(),
+        from: from.to_string(),
+        to: to.to_string(),
+        phase: Phase::Checking.into(),
+        ..SwitchReport::default()
+    };
+    installation.save_report(&report)?;
+
+    Trial { installation, from, to: to.clone(), services: Service::started(), limits, report }.run().await
+}
+
+impl Trial<'_> {
+    async fn run(mut self) -> Result<(), CliError> {
+        let (required, broken) = baseline(&self.services).await;
+        if let Err(failure) = self.prepare(&required).await {
+            self.record_failure(Phase::Refused, failure);
+            return Ok(());
+        }
+
+        match self.try_release(&required).await {
+            Ok(()) => {
+                let earlier_problem = checks::run_all(&broken).await.err();
+                self.report.cause = earlier_problem.map(|unhealthy| unhealthy.to_string()).unwrap_or_default();
+                self.record(Phase::Succeeded);
+
+                // After an undo, the newer release stays, so that another attempt needs no upload.
+                if self.to > self.from { Ok(self.installation.remove_unused_releases()?) } else { Ok(()) }
+            }
+            Err(failure) => {
+                self.record_failure(Phase::RollingBack, failure);
+                self.roll_back(&required).await
+            }
+        }
+    }
+
+    async fn prepare(&self, required: &[HealthCheck]) -> Result<(), TrialFailure> {
+        if !self.services.is_empty() {
+            preparation::run_preflight(&self.installation.release_dir(&self.to)).await?;
+        }
+
+        let server =
+            required.iter().find_map(|check| if let HealthCheck::Reads(client) = check { Some(client) } else { None });
+        match server {
+            Some(client) if self.to > self.from => preparation::save_snapshot(self.installation, client).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn try_release(&mut self, required: &[HealthCheck]) -> Result<(), TrialFailure> {
+        self.installation.set_link(Link::Fallback, &self.from).map_err(CliError::from)?;
+        self.record(Phase::Starting);
+        self.installation.set_link(Link::Current, &self.to).map_err(CliError::from)?;
+        system_files::install(self.installation, &self.to)?;
+        Service::restart_all(&self.services)?;
+
+        if !required.is_empty() {
+            checks::wait_for(required, HealthLimits { observe: Duration::ZERO, ..self.limits }).await?;
+            self.record(Phase::Observing);
+            checks::wait_for(required, self.limits).await?;
+        }
+
+        Ok(self.accept().map_err(CliError::from)?)
+    }
+
+    /// Ends the trial. Only an upgrade leaves a previous release, so that a second `undo` does not upgrade again.
+    fn accept(&self) -> Result<(), minipod_fs::FileError> {
+        if self.to > self.from {
+            return self.installation.move_link(Link::Fallback, Link::Previous);
+        }
+
+        if self.to < self.from {
+            self.installation.remove_link(Link::Previous)?;
+        }
+        self.installation.remove_link(Link::Fallback)
+    }
+
+    async fn roll_back(&mut self, required: &[HealthCheck]) -> Result<(), CliError> {
+        select_fallback(self.installation)?;
+        let restarted = Service::restart_all(&self.services);
+        let limits = HealthLimits { observe: Duration::ZERO, tolerated_exits: 1, ..self.limits };
+
+        let problem = match restarted {
+            Ok(()) => checks::wait_for(required, limits).await.err().map(|unhealthy| unhealthy.to_string()),
+            Err(error) => Some(error.message_with_causes()),
+        };
+        if let Some(problem) = problem {
+            self.report.cause += &format!("; after the rollback to {}, {problem}", self.from);
+        }
+
+        self.record(Phase::RolledBack);
+        Ok(())
+    }
+
+    fn record_failure(&mut self, phase: Phase, failure: TrialFailure) {
+        self.report.cause = failure.cause;
+        self.report.log = failure.log;
+        self.record(phase);
+    }
+
+    fn record(&mut self, phase: Phase) {
+        record(self.installation, &mut self.report, phase);
+    }
+}
+
+/// A full disk must not stop a switch halfway, so an error is only logged.
+fn record(installation: &Installation, report: &mut SwitchReport, phase: Phase) {
+    report.set_phase(phase);
+    print_progress!("from {} to {}: {phase:?} {}", report.from, report.to, report.cause);
+
+    if let Err(error) = installation.save_report(report) {
+        print_warning!("{}", CliError::from(error).message_with_causes());
+    }
+}
+
+/// The checks that pass now, and those that do not. A new release is not blamed for the latter, and may even fix them.
+async fn baseline(services: &[Service]) -> (Vec<HealthCheck>, Vec<HealthCheck>) {
+    let mut passing = Vec::new();
+    let mut failing = Vec::new();
+    for check in HealthCheck::thorough(services).await {
+        match checks::wait_for(std::slice::from_ref(&check), BASELINE_LIMITS).await {
+            Ok(()) => passing.push(check),
+            Err(_) => failing.push(check),
+        }
+    }
+    (passing, failing)
+}
+
+/// Makes the release from before the trial the current one again, if a trial has begun.
+fn select_fallback(installation: &Installation) -> Result<(), CliError> {
+    let Some(fallback) = installation.read_link(Link::Fallback) else { return Ok(()) };
+
+    // The old binaries matter more than their units.
+    if let Err(error) = system_files::install(installation, &fallback) {
+        print_warning!("{}", error.message_with_causes());
+    }
+    Ok(installation.move_link(Link::Fallback, Link::Current)?)
+}
+
+/// Rolls back a trial whose process was killed, or whose machine has restarted.
+pub(super) fn recover(installation: &Installation) -> Result<(), CliError> {
+    let _lock = match installation.lock() {
+        Err(InstallationError::Busy) => return Ok(()),
+        locked => locked.map_err(failed)?,
+    };
+
+    let is_on_trial = installation.read_link(Link::Fallback).is_some();
+    let unfinished = installation.saved_report().filter(|report| !is_final(report.phase()));
+    if !is_on_trial && unfinished.is_none() {
+        return Ok(());
+    }
+
+    select_fallback(installation)?;
+    // At boot, the services wait for this process, so it must not wait for them.
+    for service in Service::running_other_release(installation) {
+        service.request_restart()?;
+    }
+
+    if let Some(mut report) = unfinished.filter(|report| is_on_trial || report.phase() == Phase::RollingBack) {
+        if report.cause.is_empty() {
+            "the machine restarted during the trial, or the switch was killed".clone_into(&mut report.cause);
+        }
+        record(installation, &mut report, Phase::RolledBack);
+    }
+    Ok(())
+}

@@ -1,0 +1,49 @@
+//! `upgrade finish`: raises the cluster's level, which enables the release's new stored formats, and deletes the
+//! previous release.
+
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt, TryStreamExt};
+use minipod_client::Client;
+use minipod_proto::v1::machine_request::Action;
+use minipod_proto::v1::{PruneReleases, RaiseClusterLevelRequest};
+
+use super::survey::{MAX_CALLS, Machine, Survey};
+use super::{ScopeArgs, checks, plan};
+use crate::console::print;
+use crate::error::CliError;
+
+pub(super) async fn run(client: &Client, scope: &ScopeArgs) -> Result<(), CliError> {
+    let survey = Survey::take_when_settled(client, scope).await?;
+    let managed: Vec<&Machine> = survey.machines.iter().filter(|machine| machine.current().is_some()).collect();
+
+    let mut blockers = plan::absence_blockers(&survey, scope.ignore_absent_nodes);
+    let versions = BTreeSet::from_iter(managed.iter().map(|machine| machine.status.current.clone()));
+    if versions.len() > 1 {
+        let versions = plan::list(&Vec::from_iter(versions));
+        blockers.push(format!("the machines run different releases ({versions}): complete the upgrade, or undo it"));
+    }
+    checks::refuse("finish the upgrade", &blockers)?;
+
+    let present = client.cluster_level().await?;
+    let level = present.supported.map_or(present.level, |supported| supported.highest).max(present.level);
+    let request =
+        RaiseClusterLevelRequest { level, ignores_absent_nodes: scope.ignore_absent_nodes, dry_run: scope.dry_run };
+    client.raise_cluster_level(request).await?;
+
+    let formats = match (level > present.level, scope.dry_run) {
+        (true, true) => format!("the cluster would go from level {} to {level}", present.level),
+        (true, false) => format!("the cluster is at level {level}, and uses the new stored formats"),
+        (false, _) => format!("the cluster stays at level {level}: the release has no new stored formats"),
+    };
+    print(&format!("{formats}\n"))?;
+    if scope.dry_run {
+        return print("nothing has changed (dry run)\n");
+    }
+
+    let prune = Action::Prune(PruneReleases {});
+    let calls = futures_util::stream::iter(managed).map(|machine| machine.call(client, &prune));
+    calls.buffer_unordered(MAX_CALLS).try_collect::<Vec<_>>().await?;
+
+    print("the upgrade is finished: earlier releases, and the snapshots from before it, are deleted\n")
+}
