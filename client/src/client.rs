@@ -111,6 +111,13 @@ impl Client {
         addresses.join(",")
     }
 
+    /// The address of the server that gets the next call. After a successful call, it is the one that responded.
+    #[must_use]
+    pub fn current_server(&self) -> &str {
+        let servers = &self.shared.servers;
+        &servers[self.shared.current.load(Ordering::Relaxed) % servers.len()].address
+    }
+
     /// One client for each server, over the same connections.
     pub fn each(&self) -> impl Iterator<Item = Client> + '_ {
         self.shared.servers.iter().map(|server| {

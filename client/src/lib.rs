@@ -77,7 +77,7 @@ pub use http::HttpRequest;
 pub use minipod_identity::credentials::Credentials;
 pub use minipod_identity::kubeconfig::{Impersonation, Kubeconfig, KubeconfigError, Login, ResolvedContext};
 pub use minipod_identity::proxy::Proxy;
-pub use options::{DEFAULT_SERVER, Options, SERVER_VARIABLE};
+pub use options::{DEFAULT_SERVER, Options, SERVER_VARIABLE, TokenSource};
 pub use servers::Servers;
 pub use store::StoreSnapshot;
 pub use volume_transfer::VolumeTransfer;

@@ -1,6 +1,7 @@
 //! The settings of a client.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_identity::credentials::{Credentials, Secret};
@@ -13,6 +14,12 @@ use crate::servers::Servers;
 pub const DEFAULT_SERVER: &str = "http://127.0.0.1:7650";
 /// The environment variable with the API servers' addresses, separated by commas.
 pub const SERVER_VARIABLE: &str = "MINIPOD_SERVER";
+
+/// Supplies a bearer token that may change during a client's lifetime.
+pub trait TokenSource: std::fmt::Debug + Send + Sync {
+    /// The token for the next request, if there is one. The request waits for this call.
+    fn token(&self) -> Option<Secret>;
+}
 
 /// Settings of a client.
 #[derive(Debug, Clone)]
@@ -33,6 +40,8 @@ pub struct Options {
     pub config: Option<PathBuf>,
     /// A bearer token that replaces the certificate or token in `credentials`. The client sends it only with TLS.
     pub token: Option<Secret>,
+    /// Replaces the token in `credentials`, unless `token` is set. The client uses it only with TLS.
+    pub token_source: Option<Arc<dyn TokenSource>>,
     /// The user to impersonate. `None`: the kubeconfig's `as` field, if the client discovers its own credentials.
     pub impersonation: Option<Impersonation>,
     /// The proxy for `https://` servers. `None`: the kubeconfig's `proxy-url`, if the client discovers its own
@@ -58,6 +67,7 @@ impl Default for Options {
             credentials: None,
             config: None,
             token: None,
+            token_source: None,
             impersonation: None,
             proxy: None,
             traceparent: None,

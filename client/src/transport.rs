@@ -1,6 +1,8 @@
 //! The connection to one API server: plaintext, or TLS with credentials, which may come from a kubeconfig context's
 //! `login`.
 
+use std::sync::Arc;
+
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::{
     FIELD_MANAGER, IMPERSONATE_GROUP, IMPERSONATE_USER, connect,
@@ -15,7 +17,11 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{credentials::find_context, error::ClientError, options::Options};
+use crate::{
+    credentials::find_context,
+    error::ClientError,
+    options::{Options, TokenSource},
+};
 
 /// The header with a bearer token.
 const AUTHORIZATION: &str = "authorization";
@@ -25,22 +31,34 @@ pub(crate) type Transport = InterceptedService<Channel, Headers>;
 
 /// The headers of each request.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Headers(Vec<(&'static str, MetadataValue<Ascii>)>);
+pub(crate) struct Headers {
+    fixed: Vec<(&'static str, MetadataValue<Ascii>)>,
+    token_source: Option<Arc<dyn TokenSource>>,
+}
+
+fn header_value(name: &str, text: &str) -> Result<MetadataValue<Ascii>, String> {
+    let value = MetadataValue::<Ascii>::try_from(text.as_bytes());
+    let mut value = value.map_err(|_| format!("the header {name} cannot have control characters"))?;
+    value.set_sensitive(name == AUTHORIZATION);
+    Ok(value)
+}
 
 impl Headers {
     fn add(&mut self, name: &'static str, text: &str) -> Result<(), String> {
-        let value = MetadataValue::<Ascii>::try_from(text.as_bytes());
-        let mut value = value.map_err(|_| format!("the header {name} cannot have control characters"))?;
-        value.set_sensitive(name == AUTHORIZATION);
-        self.0.push((name, value));
+        self.fixed.push((name, header_value(name, text)?));
         Ok(())
     }
 }
 
 impl Interceptor for Headers {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        for (name, value) in &self.0 {
+        for (name, value) in &self.fixed {
             request.metadata_mut().append(*name, value.clone());
+        }
+
+        if let Some(token) = self.token_source.as_ref().and_then(|source| source.token()) {
+            let value = header_value(AUTHORIZATION, &format!("Bearer {}", token.0)).map_err(Status::unauthenticated)?;
+            request.metadata_mut().insert(AUTHORIZATION, value);
         }
         Ok(request)
     }
@@ -101,6 +119,8 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
         // The token in the options must decide who the user is. The client drops its certificate, because the server
         // would prefer the certificate to the token.
         (credentials.own, credentials.token) = (None, Some(token.clone()));
+    } else {
+        headers.token_source.clone_from(&options.token_source);
     }
 
     if let Some(token) = &credentials.token {

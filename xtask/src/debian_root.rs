@@ -54,18 +54,30 @@ fn build_clean(suite: &str, name: &str) -> Result<(), String> {
 /// # Errors
 /// When this machine's package archive cannot be reached.
 pub fn build_with_firewalls() -> Result<(), String> {
-    let root = images::dir().join("debian-firewalls");
-    let draft = images::dir().join("debian-firewalls.new");
+    build_with("firewalls", FIREWALL_PACKAGES)
+}
+
+/// Creates `target/images/debian-ssh`, unless it exists: the clean Debian with OpenSSH and sudo installed.
+///
+/// # Errors
+/// When this machine's package archive cannot be reached.
+pub fn build_with_ssh() -> Result<(), String> {
+    build_with("ssh", &["openssh-server", "openssh-client", "sudo"])
+}
+
+fn build_with(name: &str, packages: &[&str]) -> Result<(), String> {
+    let root = images::dir().join(format!("debian-{name}"));
+    let draft = images::dir().join(format!("debian-{name}.new"));
     if root.is_dir() {
         return Ok(());
     }
 
     build()?;
-    run::step("install firewalls into a copy of the clean Debian");
+    run::step(&format!("install {name} into a copy of the clean Debian"));
     let _ = fs::remove_dir_all(&draft);
     run::output(Command::new("cp").arg("--archive").arg(images::dir().join("debian")).arg(&draft))?;
 
-    let install = [&["install", "--yes", "--no-install-recommends"], FIREWALL_PACKAGES].concat();
+    let install = [&["install", "--yes", "--no-install-recommends"], packages].concat();
     apt(&draft, &["update"])?;
     apt(&draft, &[&install[..], &["--download-only"]].concat())?;
 
@@ -76,6 +88,7 @@ pub fn build_with_firewalls() -> Result<(), String> {
     run::output(isolated.env("DEBIAN_FRONTEND", "noninteractive"))?;
 
     apt(&draft, &["clean"])?;
+    apt(&draft, &["satisfy", "--yes", "--download-only", "--no-install-recommends", &dependencies()?])?;
     fs::rename(&draft, &root).map_err(|e| format!("move {}: {e}", draft.display()))
 }
 

@@ -23,9 +23,10 @@ use crate::commands::{
     address, alarms, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon,
     cp, create, debug, delete, describe, drain, edit, events, evict, exec, explain, expose, fit, gateway, get, image,
     kubeconfig, label, logs, network, node, patch, port_forward, problems, replace, resize, restart, rollout,
-    run as run_pod, scale, scrub, secrets, silence, store, taint, timeline, token, top, ui, upgrade, version, volume,
-    wait, wake, why,
+    run as run_pod, scale, scrub, secrets, silence, ssh, store, taint, timeline, token, top, ui, upgrade, version,
+    volume, wait, wake, why,
 };
+use crate::connection::known_servers::KnownServers;
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
 use crate::error::CliError;
@@ -228,7 +229,7 @@ pub fn main(words: Vec<OsString>, machine: &dyn Machine) -> ExitCode {
     // Only the help needs examples and groups, and clap returns the help as an error. So the first parse leaves them
     // out, and a second parse with them follows only after an error.
     let parsed = bool_flags::parse(Cli::command(), words.clone());
-    let cli: Cli = match parsed.or_else(|_| bool_flags::parse(help::with_groups(command()), words.clone())) {
+    let mut cli: Cli = match parsed.or_else(|_| bool_flags::parse(help::with_groups(command()), words.clone())) {
         Ok(cli) => cli,
         Err(mut error) => {
             tips::add(&mut error, &words);
@@ -246,7 +247,11 @@ pub fn main(words: Vec<OsString>, machine: &dyn Machine) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
+    let known_servers = KnownServers::default();
+    cli.connection.known_servers = Some(known_servers.clone());
     let result = runtime.block_on(run(cli, words.first(), machine));
+    runtime.block_on(known_servers.finish());
 
     // minictl must not wait for a thread that still reads standard input.
     runtime.shutdown_background();
@@ -339,7 +344,25 @@ async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Resu
         Command::Backup(command) => backup::run(args, command, machine).await,
         Command::Store(command) => store::run(args, command, machine).await,
         Command::Version(options) => version::run(args, options).await,
-        Command::Machine(command) => machine.run(command).await,
+        Command::Machine(command) => run_on_machine(args, command, machine).await,
         Command::Completion(options) => completion::run(options, called),
     }
+}
+
+/// Runs a command on the machine that `--ssh` names, or else on this one.
+async fn run_on_machine(args: &ConnectionArgs, command: &MachineCommand, local: &dyn Machine) -> Result<(), CliError> {
+    if let MachineCommand::Init(init) = command
+        && let Some(destination) = &init.ssh.destination
+    {
+        return ssh::init(args, destination, &init.ssh, init.remote_flags()).await;
+    }
+
+    if let MachineCommand::Join(join) = command
+        && let Some(destination) = &join.ssh.destination
+    {
+        let daemon = join.daemon.unwrap_or(token::Daemon::Node);
+        return ssh::join(&connection::open(args)?, destination, &join.ssh, daemon, join.machine.flags()).await;
+    }
+
+    local.run(command).await
 }

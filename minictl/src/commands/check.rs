@@ -21,7 +21,7 @@ enum CheckFormat {
 
 /// Prints the report. Fails if an invariant is broken.
 pub async fn run(connection: &Connection, options: &CheckArgs) -> Result<(), CliError> {
-    let report = crate::check::run(&connection.client).await?;
+    let report = crate::check::run(&connection.client_of_expected_servers().await?).await?;
     let printed = match options.output {
         Some(CheckFormat::Json) => print_escaped(&format!("{:#}\n", report.json())),
         None => print(&report.to_string()),

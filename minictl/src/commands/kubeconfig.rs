@@ -7,7 +7,7 @@ use clap::Args;
 use minipod_client::Kubeconfig;
 
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::{files, output_file};
 
@@ -27,6 +27,10 @@ pub async fn run(connection: &Connection, options: &KubeconfigArgs) -> Result<()
     let mut context = connection
         .context()
         .ok_or_else(|| CliError::usage(missing(), "name the administrator's admin.conf with --kubeconfig"))?;
+
+    if connection.uses_plugin() {
+        print_warning!("this copies the credential plugin's current credentials, which will not be renewed");
+    }
 
     // The command also works while no server is reachable. The file then has the servers that minictl knows.
     context.add_servers(connection.client.cluster_servers().await.unwrap_or_default());

@@ -52,6 +52,7 @@ pub mod scale;
 pub mod scrub;
 pub mod secrets;
 pub mod silence;
+pub mod ssh;
 pub mod store;
 pub mod taint;
 pub mod timeline;

@@ -1,5 +1,6 @@
 //! Support for the `KUBECONFIG` environment variable. It may point to a production Kubernetes cluster, so minictl first
 //! checks that the server is minipod, with a version request that carries no certificate, token or user name.
+//! A credential plugin runs only after that.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,6 +9,7 @@ use minipod_client::{
     Client, ClientError, Credentials, Kubeconfig, KubeconfigError, Operation, Options, ResolvedContext,
 };
 
+use super::{ContextAndPlugin, known_servers};
 use crate::error::{CliError, KUBECTL_VARIABLE};
 
 /// The current context of the files in `KUBECONFIG`; `None` if there is none. `token` replaces its credentials (its
@@ -15,7 +17,7 @@ use crate::error::{CliError, KUBECTL_VARIABLE};
 ///
 /// # Errors
 /// When a file is invalid, or the server cannot be confirmed as minipod within `timeout`.
-pub(super) fn context(token: Option<&str>, timeout: Duration) -> Result<Option<ResolvedContext>, CliError> {
+pub(super) fn context(token: Option<&str>, timeout: Duration) -> Result<Option<ContextAndPlugin>, CliError> {
     let list = std::env::var_os(KUBECTL_VARIABLE).unwrap_or_default();
     let paths: Vec<PathBuf> = std::env::split_paths(&list).filter(|path| !path.as_os_str().is_empty()).collect();
     let wrong = |error: KubeconfigError| {
@@ -33,12 +35,12 @@ pub(super) fn context(token: Option<&str>, timeout: Duration) -> Result<Option<R
         return Err(ClientError::Unreachable { operation, servers: anonymous.servers().join(","), reason }.into());
     }
 
-    merged.resolve(None, name, token).map(Some).map_err(wrong)
+    merged.resolve_with_plugin(None, name, token).map(Some).map_err(wrong)
 }
 
 fn check_is_minipod(anonymous: &ResolvedContext, timeout: Duration) -> Result<(), String> {
     let options = Options {
-        servers: anonymous.servers(),
+        servers: known_servers::with_remembered(anonymous),
         credentials: Some(Credentials::of(&anonymous.login).map_err(|error| error.to_string())?),
         proxy: anonymous.proxy.clone(),
         ..Options::default()

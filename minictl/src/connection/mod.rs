@@ -1,11 +1,15 @@
 //! Connects commands to the API servers. [`open`] determines the servers and credentials (the "login") from a command's
 //! flags, the environment and the contexts in the configuration file ([`config_file`]). The final fallback is
-//! `KUBECONFIG` ([`kubectl`]).
+//! `KUBECONFIG` ([`kubectl`]). A kubeconfig may get its credentials from a [`plugin`], and more servers from
+//! [`known_servers`].
 
 pub mod config_file;
+pub mod known_servers;
 mod kubectl;
+mod plugin;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -15,6 +19,7 @@ use minipod_client::{
 };
 use minipod_component_base::trace;
 use minipod_identity::credentials::Secret;
+use minipod_identity::kubeconfig::CredentialPlugin;
 use minipod_identity::{Certificate, user::MASTERS};
 use minipod_proto::{Kind, v1::Object};
 use minipod_scrub::protected::ProtectedFile;
@@ -22,6 +27,8 @@ use minipod_scrub::protected::ProtectedFile;
 use crate::console::print_stderr;
 use crate::error::CliError;
 use config_file::ConfigFile;
+use known_servers::{KnownServers, ServerCache};
+use plugin::Renewal;
 
 /// Timeout for checking whether the server in `KUBECONFIG` is minipod. It allows for two dead API servers.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -54,6 +61,10 @@ pub struct ConnectionArgs {
     /// Group to impersonate, together with --as. Can be repeated.
     #[arg(long = "as-group", global = true, value_name = "GROUP")]
     pub as_groups: Vec<String>,
+    /// Enables the cache of API servers. Only the user's own command line has it, because commands that administer
+    /// this machine rely on the order of the servers in its kubeconfig files.
+    #[arg(skip)]
+    pub known_servers: Option<KnownServers>,
 }
 
 /// The API servers and the namespace that a command uses.
@@ -68,59 +79,101 @@ pub struct Connection {
     options: Options,
     /// The kubeconfig context selected by a flag, an environment variable or minictl's own context.
     chosen: Option<ResolvedContext>,
+    /// Set if the servers come from that context, and include the remembered ones.
+    server_cache: Option<ServerCache>,
+}
+
+/// A kubeconfig's context, and the plugin that has yet to supply its credentials.
+type ContextAndPlugin = (ResolvedContext, Option<CredentialPlugin>);
+
+/// Whether a connection is worth a credential plugin, which may prompt or open a browser, and a background request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Command,
+    /// Shell completion, or a command that sends nothing.
+    Lookup,
 }
 
 /// Prepares the connection for a command. The network connection is opened only by the first call to an API server.
-/// With `KUBECONFIG`, this function blocks while it checks whether that server is minipod.
+/// This function blocks while a credential plugin runs, and while it checks whether the server in `KUBECONFIG` is
+/// minipod.
 ///
 /// # Errors
 /// When the configuration file, the kubeconfig, the authentication options or the address of a server is invalid, or
 /// the context does not exist.
 pub fn open(args: &ConnectionArgs) -> Result<Connection, CliError> {
-    open_within(args, PROBE_TIMEOUT)
+    open_or(args, Purpose::Command, || kubectl::context(args.bearer_token.as_deref(), PROBE_TIMEOUT))
 }
 
-/// Like [`open`], with a custom timeout for probing the server in `KUBECONFIG`.
+/// Like [`open`], for shell completion. It runs no credential plugin, and has a custom timeout for probing the server
+/// in `KUBECONFIG`.
 pub fn open_within(args: &ConnectionArgs, timeout: Duration) -> Result<Connection, CliError> {
-    open_or(args, || kubectl::context(args.bearer_token.as_deref(), timeout))
+    open_or(args, Purpose::Lookup, || kubectl::context(args.bearer_token.as_deref(), timeout))
 }
 
 /// Like [`open`], for a command that sends nothing and needs only the namespace. It works regardless of what
 /// `KUBECONFIG` points to.
 pub fn open_for_namespace(args: &ConnectionArgs) -> Result<Connection, CliError> {
-    open_or(args, || Ok(kubectl::context(args.bearer_token.as_deref(), PROBE_TIMEOUT).unwrap_or_default()))
+    open_or(args, Purpose::Lookup, || {
+        Ok(kubectl::context(args.bearer_token.as_deref(), PROBE_TIMEOUT).unwrap_or_default())
+    })
 }
 
 /// `last_source` is called only if nothing else specifies a server.
 fn open_or(
     args: &ConnectionArgs,
-    last_source: impl FnOnce() -> Result<Option<ResolvedContext>, CliError>,
+    purpose: Purpose,
+    last_source: impl FnOnce() -> Result<Option<ContextAndPlugin>, CliError>,
 ) -> Result<Connection, CliError> {
     let config = ConfigFile::load_for_connection(args.config.as_deref())?;
     let found = settings(args, std::env::var(SERVER_VARIABLE).ok(), &config)?;
-    let mut chosen = found.kubeconfig.map(|context| context.read(args.bearer_token.as_deref())).transpose()?;
-    let servers = match (found.servers, &chosen) {
-        (Some(servers), Some(context)) if has_limited_permissions(context) => with_tls(&servers),
-        (Some(servers), _) => servers,
-        (None, Some(context)) => context.servers().join(","),
-        (None, None) => {
-            let mut servers = local_servers();
-            if servers.is_empty() {
-                chosen = last_source()?;
-                servers = chosen.as_ref().map_or_else(|| vec![DEFAULT_SERVER.to_owned()], ResolvedContext::servers);
-            }
-            servers.join(",")
+    let mut selected = found.kubeconfig.map(|context| context.read(args.bearer_token.as_deref())).transpose()?;
+    let mut local = Vec::new();
+    if found.servers.is_none() && selected.is_none() {
+        local = local_servers();
+        if local.is_empty() {
+            selected = last_source()?;
         }
+    }
+
+    let (mut chosen, plugin) = selected.unzip();
+    let mut from_plugin = None;
+    if let (Some(context), Some(plugin), Purpose::Command) = (&mut chosen, plugin.flatten(), purpose) {
+        let credentials = plugin::run_first(&plugin)?;
+        context.login.token.clone_from(&credentials.token);
+        context.login.certificate.clone_from(&credentials.certificate);
+        from_plugin = Some((plugin, credentials));
+    }
+
+    let is_cache_used = found.servers.is_none() && args.known_servers.is_some();
+    let server_cache = if is_cache_used { chosen.as_ref().and_then(ServerCache::of) } else { None };
+    let servers = match (found.servers, &chosen, &server_cache) {
+        (Some(servers), Some(context), _) if has_limited_permissions(context) => with_tls(&servers),
+        (Some(servers), ..) => servers,
+        (None, Some(context), Some(cache)) => cache.servers(context).join(","),
+        (None, Some(context), None) => context.servers().join(","),
+        (None, None, _) if local.is_empty() => DEFAULT_SERVER.to_owned(),
+        (None, None, _) => local.join(","),
     };
 
+    let mut options = options(args, &servers, chosen.as_ref())?;
+    if let Some((plugin, first)) = from_plugin {
+        options.token_source = Some(Arc::new(Renewal::new(plugin, first, options.credentials.as_ref())));
+    }
+
+    let client = Client::new(&options)?;
+    if let (Some(known_servers), Some(cache), Purpose::Command) = (&args.known_servers, &server_cache, purpose) {
+        known_servers.start_refresh(cache, &client);
+    }
+
     let of_context = chosen.as_ref().map(|context| context.login.namespace.clone()).filter(|name| !name.is_empty());
-    let options = options(args, &servers, chosen.as_ref())?;
     Ok(Connection {
-        client: Client::new(&options)?,
+        client,
         namespace: found.namespace.or(of_context).unwrap_or_else(|| "default".to_owned()),
         has_namespace_flag: namespace_flag(args).is_some(),
         options,
         chosen,
+        server_cache,
     })
 }
 
@@ -215,6 +268,38 @@ impl Connection {
         Some(context)
     }
 
+    /// Whether the credentials come from a credential plugin.
+    pub fn uses_plugin(&self) -> bool {
+        self.options.token_source.is_some()
+    }
+
+    /// Updates the remembered API servers now, after the command has changed them.
+    pub async fn remember_servers(&self) {
+        if let Some(cache) = &self.server_cache {
+            cache.refresh(&self.client).await;
+        }
+    }
+
+    /// A client for a command that expects a response from every server. It has the kubeconfig's servers if one of them
+    /// responds, because the others may be unreachable behind that tunnel or load balancer. Otherwise it has the
+    /// cluster's current servers.
+    ///
+    /// # Errors
+    /// When the cluster reports an invalid address.
+    pub async fn client_of_expected_servers(&self) -> Result<Client, ClientError> {
+        let named = self.chosen.as_ref().map(ResolvedContext::servers).unwrap_or_default();
+        if self.server_cache.is_none() || named == self.options.servers {
+            return Ok(self.client.clone());
+        }
+
+        let current = self.client.cluster_servers().await.unwrap_or_default();
+        let of_kubeconfig = Client::new(&Options { servers: named, ..self.options.clone() })?;
+        if current.is_empty() || of_kubeconfig.each().any(|server| server.servers() == self.client.current_server()) {
+            return Ok(of_kubeconfig);
+        }
+        Client::new(&Options { servers: current, ..self.options.clone() })
+    }
+
     /// The namespace to list. Empty means all namespaces.
     pub fn scope(&self, all_namespaces: bool) -> &str {
         if all_namespaces { "" } else { &self.namespace }
@@ -254,13 +339,13 @@ impl Connection {
 
 impl KubeconfigContext {
     /// `token` overrides the credentials in the file.
-    fn read(&self, token: Option<&str>) -> Result<ResolvedContext, CliError> {
-        Kubeconfig::read(&self.path).and_then(|file| file.resolve(self.context.as_deref(), &self.path, token)).map_err(
-            |error| match self.repair_hint() {
+    fn read(&self, token: Option<&str>) -> Result<ContextAndPlugin, CliError> {
+        Kubeconfig::read(&self.path)
+            .and_then(|file| file.resolve_with_plugin(self.context.as_deref(), &self.path, token))
+            .map_err(|error| match self.repair_hint() {
                 Some(hint) => CliError::usage(error.to_string(), hint),
                 None => unusable(error),
-            },
-        )
+            })
     }
 
     /// How to repair the file, if it differs from an intact second copy.

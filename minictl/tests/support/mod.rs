@@ -3,6 +3,9 @@
 // Each test binary uses only some of these functions. The compiler would warn about the others.
 #![allow(dead_code)]
 
+pub mod home;
+pub mod secure;
+
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};

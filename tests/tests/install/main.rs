@@ -7,6 +7,7 @@ mod changes;
 mod cluster;
 mod debian_13;
 mod earlier_release;
+mod laptop;
 mod machine;
 mod page;
 mod recovery;

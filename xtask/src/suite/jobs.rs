@@ -82,6 +82,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests chaos", "alarms::long::"),
     ("tests install", "changes::"),
     ("tests install", "debian_13::"),
+    ("tests install", "laptop::"),
     ("tests install", "troubles::three_api_servers"),
     ("tests install", "upgrades::"),
 ];

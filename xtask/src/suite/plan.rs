@@ -145,6 +145,10 @@ fn build_matching(
         crate::debian_root::build_13()?;
     }
 
+    if tests.iter().any(|(target, test)| test.starts_with("laptop::") && matches(target, test)) {
+        crate::debian_root::build_with_ssh()?;
+    }
+
     let needs_images = chosen.keys().any(|target| {
         target.kind == TargetKind::Test && matches!(target.dir.split('/').next(), Some("tests" | "nodeagent"))
     });
@@ -167,6 +171,7 @@ fn download(steps: &[Step]) -> Result<(), String> {
         setup::install(setup::ALERTMANAGER)?;
         crate::debian_root::build_13()?;
         crate::debian_root::build_with_firewalls()?;
+        crate::debian_root::build_with_ssh()?;
     }
     if steps.contains(&Step::Vm) || steps.contains(&Step::Long) { vm::install() } else { Ok(()) }
 }

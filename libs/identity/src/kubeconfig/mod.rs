@@ -2,6 +2,7 @@
 //! and other tools can use the same files.
 
 mod format;
+mod plugin;
 mod resolve;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use self::format::{Cluster, Context, User};
+pub use self::plugin::{CredentialPlugin, InteractiveMode, PluginCredentials, PluginOutputError, PluginVariable};
 use crate::{authority::KeyAndCertificate, proxy::Proxy, tls::Trust};
 
 /// Maximum size of a kubeconfig file, in bytes. Even a file with hundreds of clusters is only a few MB.
@@ -158,10 +160,15 @@ impl Kubeconfig {
     #[must_use]
     pub fn is_usable(bytes: &[u8]) -> bool {
         let path = Path::new("");
-        let Ok(mut file) = Kubeconfig::from_bytes(bytes.to_vec(), path) else { return false };
+        let Ok(file) = Kubeconfig::from_bytes(bytes.to_vec(), path) else { return false };
 
-        let refers_to_files = file.referenced_paths().next().is_some();
-        refers_to_files || file.resolve(None, path, None).is_ok()
+        file.refers_to_files() || file.resolve(None, path, None).is_ok()
+    }
+
+    /// Whether a certificate, a key or a token is in another file.
+    #[must_use]
+    pub fn refers_to_files(&self) -> bool {
+        self.clone().referenced_paths().next().is_some()
     }
 
     /// Merges several files as kubectl does for `KUBECONFIG`. The first file to define a given entry name or the
@@ -194,6 +201,9 @@ impl Kubeconfig {
     fn anchor_paths(&mut self, file: &Path) {
         for path in self.referenced_paths() {
             *path = file.with_file_name("").join(&*path).display().to_string();
+        }
+        for exec in self.users.iter_mut().filter_map(|entry| entry.user.exec.as_mut()) {
+            plugin::anchor_command(exec, file);
         }
     }
 

@@ -6,9 +6,10 @@ use std::path::Path;
 
 use minipod_proto::base64;
 use serde::Deserialize as _;
+use serde_json::Value as Json;
 
 use super::{
-    Impersonation, Kubeconfig, KubeconfigError, Login, ResolvedContext, content,
+    CredentialPlugin, Impersonation, Kubeconfig, KubeconfigError, Login, ResolvedContext, content,
     format::{ClusterFields, ContextFields, SERVERS, ServerList, UserFields},
 };
 use crate::{
@@ -48,17 +49,58 @@ impl Kubeconfig {
     ///
     /// # Errors
     /// When the context does not exist, is incomplete, refers to a file that cannot be read, or has a field that
-    /// minipod cannot honour.
+    /// minipod cannot honour. Also when its user needs a credential plugin.
     pub fn resolve(
         &self,
         context: Option<&str>,
         path: &Path,
         token: Option<&str>,
     ) -> Result<ResolvedContext, KubeconfigError> {
+        let (resolved, exec) = self.resolve_user(context, path, token)?;
+        if exec.is_some() {
+            let name = &self.context(context, path)?.user;
+            let why = format!(
+                "user {name:?} logs in with another program, which only minictl runs, and only for a file that \
+                 --kubeconfig, a context or KUBECONFIG selects; otherwise give minictl its --token"
+            );
+            return Err(content(path, why));
+        }
+
+        Ok(resolved)
+    }
+
+    /// Like [`Kubeconfig::resolve`], for a caller that runs credential plugins. If there is a plugin, the context has
+    /// no credentials yet. As in kubectl, a token or a certificate takes precedence over a plugin.
+    ///
+    /// # Errors
+    /// As [`Kubeconfig::resolve`], and when the `exec` field is invalid.
+    pub fn resolve_with_plugin(
+        &self,
+        context: Option<&str>,
+        path: &Path,
+        token: Option<&str>,
+    ) -> Result<(ResolvedContext, Option<CredentialPlugin>), KubeconfigError> {
+        let (resolved, exec) = self.resolve_user(context, path, token)?;
+        let Some(exec) = exec else { return Ok((resolved, None)) };
+
+        let context = self.context(context, path)?;
+        let plugin = CredentialPlugin::parse(exec, self.cluster(&context.cluster, path)?, &resolved.login, path)
+            .map_err(|why| content(path, format!("user {:?}: exec: {why}", context.user)))?;
+        Ok((resolved, Some(plugin)))
+    }
+
+    /// The settings of a context, and its user's `exec` field if the user has no other credentials.
+    fn resolve_user(
+        &self,
+        context: Option<&str>,
+        path: &Path,
+        token: Option<&str>,
+    ) -> Result<(ResolvedContext, Option<&Json>), KubeconfigError> {
         let mut resolved = self.resolve_anonymous(context, path)?;
         let name = &self.context(context, path)?.user;
         let nobody = UserFields::default();
-        let user = match only(self.users.iter().filter(|user| user.name == *name), "user", name, path)? {
+        let entry = only(self.users.iter().filter(|user| user.name == *name), "user", name, path)?;
+        let user = match entry {
             Some(user) => &user.user,
             None if name.is_empty() => &nobody,
             None => return Err(content(path, format!("there is no user {name:?}"))),
@@ -67,7 +109,7 @@ impl Kubeconfig {
         resolved.impersonation = impersonation(user).map_err(wrong)?;
         if let Some(token) = token {
             resolved.login.token = Some(token.to_owned());
-            return Ok(resolved);
+            return Ok((resolved, None));
         }
 
         let certificate =
@@ -92,9 +134,13 @@ impl Kubeconfig {
         login.token = Some(token.trim().to_owned()).filter(|token| !token.is_empty());
 
         if login.certificate.is_none() && login.token.is_none() {
-            if user.exec.is_some() || user.auth_provider.is_some() {
+            if let Some(exec) = entry.and_then(|entry| entry.user.exec.as_ref()) {
+                return Ok((resolved, Some(exec)));
+            }
+
+            if user.auth_provider.is_some() {
                 return Err(wrong(
-                    "logs in with another program, which minipod does not run; give minictl its --token",
+                    "has an auth-provider, which minipod does not run; use exec, or give minictl its --token",
                 ));
             }
 
@@ -105,7 +151,7 @@ impl Kubeconfig {
             }
         }
 
-        Ok(resolved)
+        Ok((resolved, None))
     }
 
     /// The cluster and the namespace of a context, ignoring its user.
@@ -115,8 +161,7 @@ impl Kubeconfig {
     pub fn resolve_anonymous(&self, context: Option<&str>, path: &Path) -> Result<ResolvedContext, KubeconfigError> {
         let context = self.context(context, path)?;
         let name = &context.cluster;
-        let cluster = only(self.clusters.iter().filter(|cluster| cluster.name == *name), "cluster", name, path)?;
-        let cluster = &cluster.ok_or_else(|| content(path, format!("there is no cluster {name:?}")))?.cluster;
+        let cluster = self.cluster(name, path)?;
         let wrong = |why: String| content(path, format!("cluster {name:?}: {why}"));
         let file = &cluster.certificate_authority;
         let data = &cluster.certificate_authority_data;
@@ -144,6 +189,11 @@ impl Kubeconfig {
         resolved.add_servers(at_port_443(&cluster.server));
         resolved.add_servers(listed_servers(cluster).map_err(wrong)?);
         Ok(resolved)
+    }
+
+    fn cluster(&self, name: &str, path: &Path) -> Result<&ClusterFields, KubeconfigError> {
+        let entry = only(self.clusters.iter().filter(|cluster| cluster.name == name), "cluster", name, path)?;
+        Ok(&entry.ok_or_else(|| content(path, format!("there is no cluster {name:?}")))?.cluster)
     }
 
     fn context(&self, name: Option<&str>, path: &Path) -> Result<&ContextFields, KubeconfigError> {

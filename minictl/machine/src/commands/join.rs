@@ -24,7 +24,8 @@ const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
 /// Queries the cluster for the token's role, and starts the matching service.
 pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
-    let JoinArgs { token, machine, data_dir } = options;
+    let JoinArgs { machine, data_dir, .. } = options;
+    let token = &options.token()?;
     clock::require_set()?;
     let examined = daemon::examine(token).await?;
     match (examined.daemon.as_str(), data_dir) {

@@ -27,9 +27,10 @@ pub const DATA_DIR: &str = "/var/lib/minipod";
 /// A top-level command that administers this machine.
 #[derive(Debug, Subcommand)]
 pub enum MachineCommand {
-    /// Create a cluster: run an API server, scheduler and node agent as services on this machine (requires root).
+    /// Create a cluster: run an API server, scheduler and node agent as services on this machine (requires root), or on
+    /// another one with --ssh.
     Init(InitArgs),
-    /// Join this machine to a cluster as a node or an additional API server (requires root).
+    /// Join this machine (requires root), or another one with --ssh, to a cluster as a node or an API server.
     Join(JoinArgs),
     /// Remove minipod from this machine, including its pods and data (requires root).
     Uninstall(UninstallArgs),

@@ -1,13 +1,20 @@
 //! The arguments of `minictl init` and `minictl join`.
 
+use std::io::{BufRead, Read};
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use minipod_identity::join::JoinToken;
+use minipod_identity::join::{JoinToken, TokenError};
 use minipod_proto::Kind;
 use minipod_proto::publishing::{POLICY_ALL, POLICY_REQUESTED};
 
 use super::address::{self, Address};
+use crate::commands::ssh::SshArgs;
+use crate::commands::token::Daemon;
+use crate::error::CliError;
+
+/// Limit for a token on standard input. A token with a hundred servers has a few kilobytes.
+const MAX_TOKEN_BYTES: u64 = 64 << 10;
 
 /// The arguments of `minictl init`.
 #[derive(Debug, Args)]
@@ -24,21 +31,75 @@ pub struct InitArgs {
     /// Restore the datastore from a snapshot written by `store snapshot` or `backup fetch`. A snapshot contains the
     /// cluster's resources but no volume data; if that is lost too, use `backup recover`. Stop all other API servers
     /// first. An existing datastore on this machine is moved aside.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["ssh", "from", "key"])]
     pub restore: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) ssh: SshArgs,
+}
+
+impl InitArgs {
+    /// The flags that `--ssh` passes on.
+    pub(crate) fn remote_flags(&self) -> Vec<String> {
+        let mut flags = self.machine.flags();
+        flags.extend(self.no_node.then(|| "--no-node".to_owned()));
+        flags.extend(self.no_encryption.then(|| "--no-encryption".to_owned()));
+        flags
+    }
 }
 
 /// The arguments of `minictl join`.
 #[derive(Debug, Args)]
 pub struct JoinArgs {
-    /// Join token from `minictl token create`.
-    pub token: JoinToken,
+    /// Join token from `minictl token create`, or - to read it from standard input. Not needed with --ssh.
+    #[arg(value_parser = TokenArg::parse, required_unless_present = "ssh")]
+    #[arg(conflicts_with_all = ["ssh", "from", "key", "daemon"])]
+    token: Option<TokenArg>,
     /// The options that describe this machine.
     #[command(flatten)]
     pub machine: MachineArgs,
     /// Only write the node's credentials to this node agent data directory, and start no service.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", conflicts_with = "ssh")]
     pub data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) ssh: SshArgs,
+    /// Component that joins with --ssh; machine means API server, scheduler and node together [default: node].
+    #[arg(long = "for", value_enum, value_name = "DAEMON", requires = "ssh")]
+    pub(crate) daemon: Option<Daemon>,
+}
+
+impl JoinArgs {
+    /// The token from the command line or from standard input.
+    ///
+    /// # Errors
+    /// When standard input has no valid token.
+    pub fn token(&self) -> Result<JoinToken, CliError> {
+        match &self.token {
+            Some(TokenArg::Given(token)) => Ok(token.clone()),
+            Some(TokenArg::StandardInput) | None => read_token(std::io::stdin().lock()),
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+enum TokenArg {
+    Given(JoinToken),
+    StandardInput,
+}
+
+impl TokenArg {
+    fn parse(text: &str) -> Result<TokenArg, TokenError> {
+        if text == "-" { Ok(TokenArg::StandardInput) } else { text.parse().map(TokenArg::Given) }
+    }
+}
+
+/// Reads only one line, so that a user can paste the token and then answer questions.
+fn read_token(input: impl BufRead) -> Result<JoinToken, CliError> {
+    let mut line = String::new();
+    Read::take(input, MAX_TOKEN_BYTES).read_line(&mut line).map_err(CliError::file("read", "standard input"))?;
+
+    line.parse().map_err(|error: TokenError| {
+        CliError::usage(format!("standard input: {error}"), "put the token on the first line: minictl join - <FILE")
+    })
 }
 
 /// The options that `join` and `init` have in common.
@@ -59,6 +120,25 @@ pub struct MachineArgs {
     /// `requested` [default: all; on a terminal, `join` asks if the machine has a public address].
     #[arg(long, value_enum, value_name = "SERVICES")]
     pub publish: Option<PublishPolicy>,
+}
+
+impl MachineArgs {
+    /// The options as words of a command line.
+    pub(crate) fn flags(&self) -> Vec<String> {
+        let MachineArgs { name, address, kubelet_port, publish } = self;
+        let address = address.as_ref().map(|address| match address {
+            Address::Ip(ip) => format!("--address={ip}"),
+            Address::Name(name) => format!("--address={name}"),
+        });
+
+        let flags = [
+            name.as_ref().map(|name| format!("--name={name}")),
+            address,
+            kubelet_port.then(|| "--kubelet-port".to_owned()),
+            publish.map(|policy| format!("--publish={}", policy.name())),
+        ];
+        flags.into_iter().flatten().collect()
+    }
 }
 
 /// Parses the name of a node.
@@ -83,5 +163,24 @@ impl PublishPolicy {
             PublishPolicy::All => POLICY_ALL,
             PublishPolicy::Requested => POLICY_REQUESTED,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_the_first_line_of_standard_input() {
+        let token = format!("abcdef.0123456789abcdef:{}@10.0.0.1:6443", "0".repeat(64));
+        for input in [token.clone(), format!("{token}\r\nyes\n")] {
+            assert_eq!(read_token(input.as_bytes()).expect("a token").to_string(), token);
+        }
+
+        for input in ["", "\n", "abcdef.0123456789abcdef\n"] {
+            let said = read_token(input.as_bytes()).expect_err(input).to_string();
+            assert!(said.starts_with("standard input: this is no join token") && !said.contains("0123"), "{said}");
+        }
+        assert!(read_token(std::io::BufReader::new(std::io::repeat(b'a'))).is_err());
     }
 }

@@ -44,11 +44,23 @@ pub struct CreateTokenArgs {
 
 /// The daemons that need credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Daemon {
+pub enum Daemon {
     Node,
     Scheduler,
     Apiserver,
     Machine,
+}
+
+impl Daemon {
+    /// The name in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Daemon::Node => "node",
+            Daemon::Scheduler => "scheduler",
+            Daemon::Apiserver => "apiserver",
+            Daemon::Machine => "machine",
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -90,15 +102,15 @@ pub async fn run(connection: &Connection, command: &TokenCommand) -> Result<(), 
 }
 
 async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<(), CliError> {
-    let (daemon, program) = match options.daemon {
-        Daemon::Node => ("node", Some("minipod-nodeagent")),
-        Daemon::Scheduler => ("scheduler", Some("minipod-scheduler")),
-        Daemon::Apiserver => ("apiserver", Some("minipod-apiserver")),
-        Daemon::Machine => ("machine", None),
+    let program = match options.daemon {
+        Daemon::Node => Some("minipod-nodeagent"),
+        Daemon::Scheduler => Some("minipod-scheduler"),
+        Daemon::Apiserver => Some("minipod-apiserver"),
+        Daemon::Machine => None,
     };
 
     let request = CreateJoinTokenRequest {
-        daemon: daemon.to_owned(),
+        daemon: options.daemon.name().to_owned(),
         valid_seconds: args::seconds(options.ttl),
         uses: options.uses,
     };
