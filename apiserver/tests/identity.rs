@@ -23,9 +23,10 @@ use minipod_identity::{
 use minipod_proto::{
     Resource,
     v1::{
-        CanIRequest, CreateJoinTokenRequest, EncryptionStage, JoinRequest, RegisterRequest, SetEncryptionStageRequest,
-        SharedFilesRequest, WhoAmIRequest, encryption_client::EncryptionClient, identities_client::IdentitiesClient,
-        key_peers_client::KeyPeersClient, nodes_client::NodesClient, objects_client::ObjectsClient,
+        CanIRequest, CreateJoinTokenRequest, EncryptionStage, JoinRequest, JoiningMachine, RegisterRequest,
+        SetEncryptionStageRequest, SharedFilesRequest, WhoAmIRequest, encryption_client::EncryptionClient,
+        identities_client::IdentitiesClient, key_peers_client::KeyPeersClient, nodes_client::NodesClient,
+        objects_client::ObjectsClient,
     },
 };
 use tempfile::TempDir;
@@ -288,6 +289,49 @@ async fn a_token_for_a_machine_serves_only_an_api_server_and_a_client_that_knows
     }
     let refused = daemon::cluster_keys(second.path(), &token, false).await.map(drop).expect_err("another machine");
     assert!(refused.to_string().contains("used already"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_dry_run_probes_ports_only_for_a_joining_api_server() {
+    let secure = SecureCluster::start().await;
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    listener.set_nonblocking(true).expect("non-blocking");
+    let open = listener.local_addr().expect("an address").port();
+    // A socket that is bound but does not listen keeps its port closed.
+    let reserved = tokio::net::TcpSocket::new_v4().expect("a socket");
+    reserved.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+    let closed = reserved.local_addr().expect("an address").port();
+
+    let for_node = secure.join_token("node", 1).await;
+    let response = daemon::probe_ports(&for_node, &[open, closed]).await.expect("a valid token");
+    assert!(response.unreachable_ports.is_empty() && response.store_peers.is_empty());
+
+    let token = secure.join_token("apiserver", 1).await;
+    for (ports, words) in [(&[open; 5][..], "at most 4"), (&[open, 0], "from 1 to 65535")] {
+        let refused = daemon::probe_ports(&token, ports).await.expect_err(words);
+        assert!(refused.to_string().contains(words), "{refused}");
+    }
+    let unknown = JoinToken { bootstrap: "abcdef.0123456789abcdef".parse().expect("a token"), ..token.clone() };
+    daemon::probe_ports(&unknown, &[open]).await.expect_err("an unknown token");
+    listener.accept().expect_err("nothing has connected yet");
+
+    let response = daemon::probe_ports(&token, &[open, closed]).await.expect("a valid token");
+    assert_eq!(response.unreachable_ports, [u32::from(closed)]);
+    let (mut probe, _) = listener.accept().expect("the probe");
+    assert_eq!(std::io::Read::read(&mut probe, &mut [0]).expect("a clean end"), 0);
+}
+
+#[tokio::test]
+async fn a_dry_run_refuses_the_name_of_another_machines_node() {
+    let secure = SecureCluster::start().await;
+    let token = secure.join_token("node", 2).await;
+    secure.join(&token, "a", "first").await.expect("a node");
+
+    for (name, machine, is_free) in [("a", "first", true), ("a", "second", false), ("b", "second", true)] {
+        let joining = JoiningMachine { node_name: name.into(), node_machine: machine.into(), ..Default::default() };
+        let checked = daemon::check_names("/nowhere/node.conf".as_ref(), &token, joining).await;
+        assert_eq!(checked.is_ok(), is_free, "{name} on {machine}: {checked:?}");
+    }
 }
 
 #[tokio::test]

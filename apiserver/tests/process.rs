@@ -6,6 +6,7 @@ use std::{
     process::{Child, Command, Output, Stdio},
 };
 
+use minipod_preflight::DaemonReport;
 use tonic::transport::Channel;
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 use tonic_reflection::pb::v1::{
@@ -79,6 +80,45 @@ fn bad_flags_are_refused_by_name() {
             "{flags:?}: {words} is not in: {error_output}"
         );
     }
+}
+
+#[test]
+fn the_check_finds_what_would_stop_a_start_and_changes_nothing() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let check = |flags: &str| {
+        let mut command = command();
+        command.current_dir(directory.path()).args(["--check", "--store=embedded", "--data-dir=store"]);
+        let output = command.args(flags.split(' ')).output().expect("the binary runs");
+        (output.status.success(), serde_json::from_slice::<DaemonReport>(&output.stdout).expect(flags))
+    };
+
+    for (flags, errors) in [
+        ("--audit-log-path=audit.log --port-file=port", &[][..]),
+        ("--node-grace=1ms", &["--node-grace"]),
+        ("--listen=off --secure-listen=off --store-listen=0.0.0.0:2379", &["both off", "--store-cert-file"]),
+        ("--audit-log-path=audit.log --audit-policy-file=none", &["--audit-policy-file"]),
+        ("--peers=a=https://127.0.0.1:1 --name=a", &["must begin with http://"]),
+        ("--ca-cert=none.pem --ca-key=none --secrets-key=none", &["none.pem"]),
+    ] {
+        let (passes, report) = check(flags);
+        assert_eq!((passes, report.findings.len()), (errors.is_empty(), errors.len()), "{flags}: {report:?}");
+        for (finding, words) in report.findings.iter().zip(errors) {
+            assert!(finding.message.contains(words), "{flags}: {finding:?}");
+        }
+    }
+    assert_eq!(directory.path().read_dir().expect("a directory").count(), 0);
+
+    let ports =
+        |report: &DaemonReport| Vec::from_iter(report.ports.iter().map(|port| (port.address.port(), port.is_required)));
+    let (_, alone) = check("--listen=off --advertise=api.example:6443");
+    assert_eq!(ports(&alone), [(6443, false), (7660, false)]);
+    assert_eq!(alone.advertised.as_deref(), Some("api.example:6443"));
+
+    let record = directory.path().join("store/member.json");
+    std::fs::create_dir(directory.path().join("store")).expect("a directory");
+    std::fs::write(&record, r#"{"name":"a","url":"https://a:7661"}"#).expect("a record");
+    assert_eq!(ports(&check("--secure-listen=0.0.0.0:7443").1), [(7650, true), (7443, true), (7661, true)]);
+    assert_eq!(directory.path().join("store").read_dir().expect("a directory").count(), 1);
 }
 
 fn http_get(port: u16, path: &str) -> String {

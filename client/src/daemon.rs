@@ -280,7 +280,7 @@ pub async fn examine(token: &JoinToken) -> Result<JoinResponse, JoinError> {
     dry_run(token, JoinRequest::default()).await
 }
 
-/// Checks that no other machine has the names that a new API server wants. Changes nothing, and does not consume the
+/// Checks that no other machine has the names that a new API server or node wants. Changes nothing, and does not consume the
 /// token. `login` is the file beside which the server keeps its machine id. API servers of version 0.1.2 accept all
 /// names.
 ///
@@ -291,6 +291,18 @@ pub async fn check_names(login: &Path, token: &JoinToken, joining: JoiningMachin
     let request = JoinRequest { machine, joining: Some(joining), ..JoinRequest::default() };
 
     dry_run(token, request).await.map(drop)
+}
+
+/// Asks the cluster to connect to these TCP ports of this machine, at most four. The token must be for an API server,
+/// and is not consumed. The response has `unreachable_ports`, `seen_address` and `store_peers`. API servers before
+/// version 0.1.3 test nothing, and leave both lists empty.
+///
+/// # Errors
+/// As [`examine`].
+pub async fn probe_ports(token: &JoinToken, ports: &[u16]) -> Result<JoinResponse, JoinError> {
+    let probe_ports = ports.iter().copied().map(u32::from).collect();
+
+    dry_run(token, JoinRequest { probe_ports, ..JoinRequest::default() }).await
 }
 
 /// The ports that this machine would open as a node. Changes nothing, and does not consume the token. `None` if the token

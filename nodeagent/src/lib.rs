@@ -30,6 +30,7 @@
 //! ```text
 //!  program                  process startup and shutdown
 //!  reset                    removes the pods, network and files of a stopped agent
+//!  check                    validates the options and the machine, and runs a trial container
 //!  agent                    assembles the components, and handles messages from the API server
 //!  config                   command-line flags
 //!  housekeeping, streams    eviction and image garbage collection; user requests such as logs and exec
@@ -55,6 +56,7 @@
 
 pub mod agent;
 pub mod api;
+mod check;
 pub mod claim_data;
 pub mod config;
 mod connections;

@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::node::{dns, gateway, virtual_ips};
 use crate::paths::Paths;
 use crate::pod::failpoints;
-use crate::{report, reset};
+use crate::{check, report, reset};
 use minipod_client::Servers;
 use minipod_client::daemon::{DaemonLogin, at_servers};
 use minipod_component_base::data_marker::DataMarker;
@@ -44,6 +44,9 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
     }
 
     let (config, has_servers) = Config::read(words);
+    if config.check {
+        return check::run(&config);
+    }
     if let Some(extent) = config.reset {
         return to_exit_code(reset::run(&config, extent));
     }

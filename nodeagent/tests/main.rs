@@ -8,6 +8,7 @@ mod accounts;
 mod apparmor;
 mod bounds;
 mod change;
+mod check;
 mod cluster_images;
 mod conformance;
 mod copy_debug;

@@ -16,6 +16,7 @@ use minipod_component_base::metrics::Registry;
 use minipod_component_base::shutdown::Shutdown;
 use minipod_component_base::{http, telemetry};
 use minipod_identity::join::JoinToken;
+use minipod_preflight::{Check, DaemonReport, Finding, Port};
 
 /// Assigns pods to nodes. Several schedulers may run at the same time: the API server checks every binding in a
 /// transaction. RUST_LOG filters the log (for example info, or warn,minipod_scheduler=debug). MINIPOD_LOG_FORMAT=json
@@ -54,6 +55,9 @@ struct Flags {
     /// Address for /healthz and /metrics.
     #[arg(long, env = "MINIPOD_SCHEDULER_METRICS_LISTEN")]
     metrics_listen: Option<SocketAddr>,
+    /// Validate the flags and environment variables, print a report as JSON, and exit. Changes nothing.
+    #[arg(long)]
+    check: bool,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -81,6 +85,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
     let done = match flags.command.take() {
         Some(Command::Sim(sim)) => sim::cli::run(sim),
         None => match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+            Ok(runtime) if flags.check => return runtime.block_on(async { check(&flags) }).print("minipod-scheduler"),
             Ok(runtime) => runtime.block_on(serve(flags)),
             Err(error) => Err(format!("start the runtime: {error}")),
         },
@@ -93,6 +98,20 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Needs a runtime.
+fn check(flags: &Flags) -> DaemonReport {
+    let mut report = DaemonReport::default();
+    report.check_option(telemetry::init());
+    report.ports.extend(flags.metrics_listen.map(|address| Port::required(address, "--metrics-listen")));
+
+    // The API server of this machine may write the file later.
+    if let Some(path) = flags.kubeconfig.as_ref().filter(|path| flags.join.is_none() && !path.exists()) {
+        let message = format!("--kubeconfig {}: there is no such file", path.display());
+        report.findings.push(Finding::warning(Check::Credentials, message, "give a --join token, or mount its disk"));
+    }
+    report
 }
 
 /// Returns the API server addresses and the scheduler's credentials (`DaemonLogin`), if any. Starts the certificate

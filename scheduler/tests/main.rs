@@ -5,6 +5,7 @@ mod reference;
 
 // Tests.
 mod cases;
+mod check;
 mod fuzz;
 mod nominations;
 mod planner;

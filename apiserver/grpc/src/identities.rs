@@ -41,7 +41,7 @@ use minipod_proto::{
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use crate::{daemon_certificates::SigningRequest, machine_names::NameCheck, open_ports::join_preview};
+use crate::{daemon_certificates::SigningRequest, machine_names::NameCheck, open_ports::join_preview, port_probes};
 
 /// Default lifetime of a join token, in seconds.
 const DAY_S: i64 = 86_400;
@@ -115,8 +115,18 @@ impl IdentitiesApi {
             return Err(refused(&SERVER_NEEDS_UPGRADE));
         }
 
+        let mut unreachable_ports = Vec::new();
+        let mut store_peers = Vec::new();
         if daemon.is_api_server() {
             self.name_check(request, seen).preflight().await?;
+            if let Some(source) = seen {
+                unreachable_ports = port_probes::unreachable_ports(source, &request.probe_ports).await?;
+            }
+            if let Ok(admission) = self.members.member_admission() {
+                store_peers.extend(admission.named_members().into_iter().flat_map(|member| member.urls));
+            }
+        } else if daemon == Daemon::Node {
+            self.name_check(request, seen).preflight_node().await?;
         }
 
         let mut preview = None;
@@ -128,6 +138,8 @@ impl IdentitiesApi {
         Ok(JoinResponse {
             daemon: daemon.name().to_owned(),
             preview,
+            store_peers,
+            unreachable_ports,
             no_member_reason: self.members.member_admission().err().unwrap_or_default().to_owned(),
             seen_address: seen.map(|address| address.ip().to_string()).unwrap_or_default(),
             ..JoinResponse::default()

@@ -47,6 +47,7 @@ pub mod nodes;
 pub mod objects;
 pub mod open_ports;
 pub mod pod_access;
+mod port_probes;
 pub mod retained_logs;
 pub mod routing;
 pub mod scheduling;

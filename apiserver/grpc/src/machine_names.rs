@@ -73,12 +73,17 @@ impl<'a> NameCheck<'a> {
 
     /// Checks the names during an API server's dry-run join.
     pub async fn preflight(&self) -> Result<(), Status> {
+        self.preflight_node().await?;
+        self.check_member().await.map(drop)
+    }
+
+    /// Checks the node's name during a dry-run join, if the request has one.
+    pub async fn preflight_node(&self) -> Result<(), Status> {
         let JoiningMachine { node_name, node_machine, .. } = &self.joining;
         if !node_name.is_empty() {
             self.check_node(node_name, node_machine).await?;
         }
-
-        self.check_member().await.map(drop)
+        Ok(())
     }
 
     /// Checks that the agent with the id `machine` may be this node. Returns the node's current record, and transaction

@@ -106,6 +106,14 @@ impl MemberRecord {
         }
     }
 
+    /// Like [`MemberRecord::read`], but never writes to the directory. `None` if neither copy of the record is usable.
+    #[must_use]
+    pub fn read_unrepaired(dir: &Path) -> Option<MemberRecord> {
+        let file = record_file(dir);
+        let mut versions = fs::read(file.path()).into_iter().chain(file.read_copy());
+        versions.find_map(|content| serde_json::from_slice(&content).ok())
+    }
+
     /// Writes the record durably.
     ///
     /// # Errors

@@ -163,6 +163,9 @@ pub struct Args {
     snapshot_dir: Option<PathBuf>,
     #[command(flatten)]
     cluster: ClusterFlags,
+    /// Validate the flags and environment variables, print a report as JSON, and exit. Changes nothing.
+    #[arg(long)]
+    pub check: bool,
     #[arg(skip)]
     pub shown: BTreeMap<String, String>,
 }

@@ -20,6 +20,7 @@ use minipod_component_base::{
     telemetry::{self, TelemetryError},
 };
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_preflight::DaemonReport;
 use minipod_store::replica::wal_dir;
 use recovery::Recovery;
 
@@ -54,8 +55,11 @@ pub fn command() -> clap::Command {
 /// Runs the server with this command line, until a signal stops it.
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
-    match run(parse(words)) {
-        Ok(()) => ExitCode::SUCCESS,
+    let args = parse(words);
+    let outcome = if args.check { check(&args) } else { run(args).map(|()| ExitCode::SUCCESS) };
+
+    match outcome {
+        Ok(code) => code,
         Err(error) => {
             eprintln!("minipod-apiserver: {error}");
             ExitCode::FAILURE
@@ -70,6 +74,22 @@ fn parse(words: Vec<OsString>) -> Args {
     let mut args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
     args.shown = shown_flags::shown_flags(&command, &matches);
     args
+}
+
+fn check(args: &Args) -> Result<ExitCode, MainError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let _context = runtime.enter();
+
+    let mut report = DaemonReport::default();
+    report.check_option(telemetry::init().map_err(MainError::Telemetry));
+    if let Some(config) = report.check_option(args.config()) {
+        serve::check(&config, args.join.has_token(), &mut report);
+    }
+    if let Some(path) = &args.port_file {
+        serve::check_parent("--port-file", path, &mut report);
+    }
+
+    Ok(report.print("minipod-apiserver"))
 }
 
 fn run(args: Args) -> Result<(), MainError> {

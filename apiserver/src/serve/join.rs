@@ -36,6 +36,12 @@ pub struct JoinFlags {
 }
 
 impl JoinFlags {
+    /// Whether `--join` is set.
+    #[must_use]
+    pub fn has_token(&self) -> bool {
+        self.join.is_some()
+    }
+
     /// Fetches and saves the cluster's keys. For an embedded datastore, it also saves the addresses of the members to
     /// join. Does nothing without a token, or if the server already has the keys. Waits until an API server responds.
     ///

@@ -3,6 +3,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `config.rs` | the configuration |
+//! | `check.rs` | validates the configuration without starting |
 //! | `advertise.rs` | the addresses advertised to clients and other API servers |
 //! | `etcd_flags.rs` | TLS and credentials for an external etcd |
 //! | `join.rs` | fetches the cluster's keys with a join token |
@@ -19,6 +20,7 @@
 
 mod address_change;
 mod advertise;
+mod check;
 mod config;
 mod early_listener;
 mod error;
@@ -80,6 +82,7 @@ use tokio::{
 };
 use tonic_health::server::HealthReporter;
 
+pub(crate) use check::{check, check_parent};
 pub use config::{Config, MemberSettings, Replica, SecureListen, StoreBackend, StoreListen};
 pub use error::{ServeError, StartError};
 pub use etcd_flags::EtcdFlags;

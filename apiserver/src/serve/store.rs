@@ -131,9 +131,7 @@ pub(super) fn member_identity(
     config: &Config,
     identity: &Identity,
 ) -> MemberSettings {
-    let own_ip = config.secure.map_or(IpAddr::from([0, 0, 0, 0]), |secure| secure.address.ip());
-    let port = host_and_port(&record.url).map_or(DEFAULT_PEER_PORT, |(_, port)| port);
-    let listen = config.member.listen.unwrap_or(SocketAddr::new(own_ip, port));
+    let listen = peer_listen(&record, config);
     let api = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
     let is_alone = joining::saved_peer_urls(dir).is_some_and(|others| others.is_empty());
 
@@ -151,6 +149,31 @@ pub(super) fn member_identity(
     MemberSettings { dir: dir.to_owned(), record, listen, takes_both_families, client_urls, tls: PeerTls::unset() }
 }
 
+/// The listen address of a joined member's peer port.
+pub(super) fn peer_listen(record: &MemberRecord, config: &Config) -> SocketAddr {
+    let own_ip = config.secure.map_or(IpAddr::from([0, 0, 0, 0]), |secure| secure.address.ip());
+    let port = host_and_port(&record.url).map_or(DEFAULT_PEER_PORT, |(_, port)| port);
+
+    config.member.listen.unwrap_or(SocketAddr::new(own_ip, port))
+}
+
+/// Loads the certificates of `--store-listen`. Every datastore client can read and write everything, so only a loopback
+/// address may go without them.
+pub(super) fn client_tls(wanted: &StoreListen) -> Result<Option<PeerTls>, StartError> {
+    if wanted.tls.is_none() {
+        if !wanted.address.ip().is_loopback() {
+            return Err(StartError::Exposed { address: wanted.address });
+        }
+        tracing::warn!(
+            address = %wanted.address,
+            "--store-listen has no TLS: every user of this machine can read and write the datastore; give \
+             --store-cert-file"
+        );
+    }
+
+    wanted.tls.as_ref().map(PeerTls::load).transpose().map_err(StartError::StoreTls)
+}
+
 /// Opens an embedded datastore, and serves it to clients if configured.
 async fn open_embedded(
     mut options: minipod_store::service::Config,
@@ -160,19 +183,7 @@ async fn open_embedded(
     // Bind the address first, so that an invalid one is reported before the directory is changed.
     let listener = match &config.store_listen {
         Some(wanted) => {
-            if wanted.tls.is_none() {
-                // Every datastore client can read and write everything.
-                if !wanted.address.ip().is_loopback() {
-                    return Err(StartError::Exposed { address: wanted.address });
-                }
-                tracing::warn!(
-                    address = %wanted.address,
-                    "--store-listen has no TLS: every user of this machine can read and write the datastore; give \
-                     --store-cert-file"
-                );
-            }
-
-            let tls = wanted.tls.as_ref().map(PeerTls::load).transpose().map_err(StartError::StoreTls)?;
+            let tls = client_tls(wanted)?;
             let bound = TcpListener::bind(wanted.address).await;
             Some((bound.map_err(|source| StartError::Listen { address: wanted.address, source })?, tls))
         }

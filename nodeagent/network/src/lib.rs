@@ -15,6 +15,7 @@
 //! - [`files`] generates a pod's `hosts`, `hostname` and `resolv.conf`.
 //! - [`add_docker_nameserver`] makes 127.0.0.11 answer in a pod.
 //! - [`remove_from_machine`] removes the network of a stopped agent.
+//! - [`requirements`] tests the tools and kernel features that all this needs.
 //! - [`Netns`] runs code in another network namespace.
 //!
 //! # Internal modules
@@ -70,6 +71,7 @@ mod ports;
 mod programs;
 mod reachability;
 mod requests;
+pub mod requirements;
 mod route_table;
 mod routes;
 mod services;

@@ -401,7 +401,7 @@ fn recover_claims(paths: &Paths, config: &Config) -> Freezer {
     freezer
 }
 
-fn check_run_dir(config: &Config) -> Result<(), AgentError> {
+pub(crate) fn check_run_dir(config: &Config) -> Result<(), AgentError> {
     let run_dir = config.run_dir.to_string_lossy().into_owned();
     if run_dir.len() > MAX_RUN_DIR_BYTES {
         return Err(AgentError::RunDir(run_dir, MAX_RUN_DIR_BYTES));

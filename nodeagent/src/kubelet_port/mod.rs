@@ -56,6 +56,19 @@ pub struct KubeletPortArgs {
     pub kubelet_key: Option<PathBuf>,
 }
 
+impl KubeletPortArgs {
+    /// Checks the files of `--kubelet-certificate` and `--kubelet-key`, if they are set.
+    ///
+    /// # Errors
+    /// When they cannot be used.
+    pub fn check_certificate(&self) -> Result<(), String> {
+        match (&self.kubelet_certificate, &self.kubelet_key) {
+            (Some(certificate), Some(key)) => ServingCertificate::of_files(certificate, key).map(drop),
+            _ => Ok(()),
+        }
+    }
+}
+
 fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     let address = text.parse().ok().filter(|address: &SocketAddr| address.port() != 0);
     address.ok_or("want an IP address and a port from 1 to 65535, such as 0.0.0.0:10250")

@@ -21,18 +21,22 @@ use crate::report::chain;
 /// # Errors
 /// A message that names the missing feature or privilege.
 pub fn check_kernel(version: &str, data_dir: &Path) -> Result<(), String> {
+    check_kernel_in(version, data_dir, &data_dir.join(TRIAL_DIR))
+}
+
+/// Like [`check_kernel`]. Creates and removes `trial_dir`, which must be on the file system of `data_dir`.
+pub(crate) fn check_kernel_in(version: &str, data_dir: &Path, trial_dir: &Path) -> Result<(), String> {
     // The mount is detached, and disappears when its descriptor is closed.
     let mounted = new_mount(c"tmpfs", &[], 0).and_then(|tree| set_attributes(tree, false, libc::MOUNT_ATTR_RDONLY, 0));
     evaluate_kernel(version, mounted, has_overlay())?;
-    check_data_dir(data_dir)
+    check_data_dir(data_dir, trial_dir)
 }
 
 /// Checks that a container's writable layer can be in the data directory. overlayfs rejects some file systems for that.
-fn check_data_dir(data_dir: &Path) -> Result<(), String> {
-    let dir = data_dir.join(TRIAL_DIR);
-    let mounted = try_overlay(&dir);
+fn check_data_dir(data_dir: &Path, trial_dir: &Path) -> Result<(), String> {
+    let mounted = try_overlay(trial_dir);
     // The next start removes what remains.
-    let _ = minipod_fs::remove::tree(&dir);
+    let _ = minipod_fs::remove::tree(trial_dir);
 
     // A full or failed disk is a state of its own, in which the trial proves nothing.
     match mounted {
