@@ -6,7 +6,17 @@ use crate::support::*;
 fn a_command_for_a_linux_machine_says_where_it_runs() {
     let join = format!("join abcdef.0123456789abcdef:{}@127.0.0.1:1", "0".repeat(64));
     let recover = "backup recover --directory backups --password-file password";
-    for line in ["init", &join, "uninstall --yes", "up", "down", "demo", recover, "store restore a.db --data-dir a"] {
+    for line in [
+        "init",
+        &join,
+        "preflight",
+        "uninstall --yes",
+        "up",
+        "down",
+        "demo",
+        recover,
+        "store restore a.db --data-dir a",
+    ] {
         let words = Vec::from_iter(line.split(' '));
         let refused = ran(command("", &words).output().expect("minictl starts"));
 

@@ -49,6 +49,7 @@ logs --list | 0 | /items | []
 network ports | 0 | /omittedCount | number
 network status | 0 | /nodes/0/name | "node-a"
 node list | 0 | /items/0/metadata/name | "node-a"
+preflight | 0 | /passed | true
 problems | 0 | /problems | []
 scrub | 0 | /clean | true
 silence list | 0 | /items | []

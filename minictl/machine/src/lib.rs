@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! commands   one module per command
+//! preflight  checks the machine before its services start
 //! services   runs the daemons as systemd services
 //! local      starts and removes single-machine clusters
 //! built_in   locates the bundled images and examples
@@ -13,6 +14,7 @@
 mod built_in;
 mod commands;
 pub mod local;
+mod preflight;
 mod services;
 
 use std::ffi::OsString;
@@ -44,6 +46,7 @@ async fn run(command: &MachineCommand) -> Result<(), CliError> {
     match command {
         MachineCommand::Init(options) => commands::init::run(options).await,
         MachineCommand::Join(options) => commands::join::run(options).await,
+        MachineCommand::Preflight(options) => commands::preflight::run(options).await,
         MachineCommand::Uninstall(options) => commands::uninstall::run(options).await,
         MachineCommand::Up(options) => commands::up::run(options).await,
         MachineCommand::Down(options) => commands::down::run(options),

@@ -14,7 +14,10 @@ const GROUPS: [(&str, &str); 10] = [
     ("Container commands", "logs exec attach cp port-forward debug restart"),
     ("Storage and backup commands", "volume backup"),
     ("Node management commands", "node cordon uncordon taint drain evict image"),
-    ("Cluster management commands", "init token join network address upgrade uninstall auth secrets gateway store"),
+    (
+        "Cluster management commands",
+        "init token join preflight network address upgrade uninstall auth secrets gateway store",
+    ),
     ("Settings commands", "config kubeconfig completion version"),
 ];
 

@@ -361,7 +361,7 @@ async fn run_on_machine(args: &ConnectionArgs, command: &MachineCommand, local: 
         && let Some(destination) = &join.ssh.destination
     {
         let daemon = join.daemon.unwrap_or(token::Daemon::Node);
-        return ssh::join(&connection::open(args)?, destination, &join.ssh, daemon, join.machine.flags()).await;
+        return ssh::join(&connection::open(args)?, destination, &join.ssh, daemon, join.remote_flags()).await;
     }
 
     local.run(command).await

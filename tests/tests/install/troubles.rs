@@ -64,7 +64,13 @@ fn a_taken_name_and_a_damaged_datastore_do_not_end_the_cluster() {
         let refusal = two.try_run(&format!("{join} --name one")).expect_err("a taken name");
         assert!(refusal.contains("one already") && !two.path("/var/lib/minipod").exists(), "{refusal}");
     }
+    the_preflight_check_stops_a_join(&one, &two, &as_machine);
     two.run(&as_machine);
+    let output = two.run("minictl preflight 2>&1");
+    assert!(
+        output.contains("has passed for: apiserver, scheduler, nodeagent") && !output.contains(" port "),
+        "{output}"
+    );
 
     // Version 0.1.2 could leave this state: the datastore member on the machine `two` is called `one` too.
     two.run(r#"sed -i 's/"two"/"one"/' /var/lib/minipod/store/member.json; systemctl restart minipod-apiserver"#);
@@ -84,6 +90,37 @@ fn a_taken_name_and_a_damaged_datastore_do_not_end_the_cluster() {
     let printed = one.until("journalctl -o cat -u minipod-apiserver | grep '^ *minictl init --restore'");
     assert!(one.run(printed.lines().next().expect("a command")).contains("node one is ready"));
     one.run("minictl get namespace precious; grep -q qrecious /var/lib/minipod/store/former-*/wal/*.wal");
+}
+
+/// One attempt reports a closed port in each direction, a wrong option and a busy port, and changes nothing.
+fn the_preflight_check_stops_a_join(one: &Machine, two: &Machine, join: &str) {
+    for machine in [one, two] {
+        machine.run(
+            "nft 'table inet closed { chain input { type filter hook input priority 0; \
+                tcp dport 7660 reject with icmpx admin-prohibited; }; }'",
+        );
+    }
+    two.run(
+        "echo MINIPOD_SCHEDULER_PROFILE=tight >/etc/minipod/scheduler.env
+         systemd-run --unit=busy --socket-property=ListenStream=0.0.0.0:10250 /bin/true",
+    );
+
+    let refusal = two.try_run(&format!("{join} --kubelet-port")).expect_err("four faults");
+    for words in [
+        "TCP port 7660 of this machine at 10.0.0.2 (inbound)",
+        "TCP port 7660 of the API server 10.0.0.1 (outbound)",
+        "minipod-scheduler: invalid value 'tight'",
+        "minipod-nodeagent: TCP port 10250 is in use by systemd",
+    ] {
+        assert!(refusal.contains(words), "{words}: {refusal}");
+    }
+    assert!(!refusal.contains("port 6443") && !two.path("/var/lib/minipod").exists(), "{refusal}");
+    assert_eq!(two.run("find /run /var/lib /sys/fs/cgroup -name '*minipod-check*'"), "");
+
+    two.run("rm /etc/minipod/scheduler.env; systemctl stop busy.socket");
+    for machine in [one, two] {
+        machine.run("nft delete table inet closed");
+    }
 }
 
 fn boot_without_disk(machine: &mut Machine) {

@@ -9,12 +9,13 @@ use minipod_identity::join::{JoinToken, TokenError};
 use minipod_proto::Resource;
 use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
-use super::join::{join_as_node, node_kubeconfig, node_name, own_server, saved_node_name};
+use super::join::{agent_options, join_as_node, node_kubeconfig, node_name, own_server, saved_node_name};
 use super::join_publishing;
 use super::network::{self, EncryptOutcome};
 use super::{store, store_restore};
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
+use crate::preflight::{self, Plan, Purpose};
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
 use crate::services::{Service, address, checks, clock, dns_name, new_cluster};
@@ -37,10 +38,15 @@ minictl node remove NAME               # for a machine that is gone for good
 /// address.
 pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     Service::ApiServer.require()?;
-    clock::require_set()?;
     if options.restore.is_none() {
         [Service::ApiServer, Service::Agent].into_iter().try_for_each(Service::require_data)?;
     }
+    if !options.skip_preflight {
+        preflight::require(preflight_plan(options)?).await?;
+    }
+
+    // These apply even with --skip-preflight.
+    clock::require_set()?;
     if !options.no_node {
         node_name(&options.machine)?;
     }
@@ -105,6 +111,23 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
 
     print_stderr!("next:");
     print(NEXT_STEPS)
+}
+
+fn preflight_plan(options: &InitArgs) -> Result<Plan<'static>, CliError> {
+    let mut server_options = OptionsFile::read(Service::ApiServer)?;
+    address::listen_on_ipv6_if_new(&mut server_options);
+    if let Some(name) = &options.machine.name {
+        server_options.set("MINIPOD_NAME", name);
+    }
+
+    let services =
+        vec![(Service::ApiServer, server_options), (Service::Scheduler, OptionsFile::read(Service::Scheduler)?)];
+    let mut plan = Plan { purpose: Purpose::Setup, services, name_error: None, join: None };
+    if !options.no_node {
+        plan.services.push((Service::Agent, agent_options(&options.machine)?));
+        plan.name_error = node_name(&options.machine).err();
+    }
+    Ok(plan)
 }
 
 /// Enables network encryption in a new cluster, if this machine's node supports it.

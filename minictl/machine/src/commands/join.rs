@@ -7,7 +7,7 @@ use minictl::machine::{Address, JoinArgs, MachineArgs, PublishPolicy, machine_na
 use minipod_client::daemon::{self, DaemonLogin};
 use minipod_identity::join::JoinToken;
 use minipod_proto::node_pages::KUBELET_PORT;
-use minipod_proto::v1::JoiningMachine;
+use minipod_proto::v1::{JoinResponse, JoiningMachine};
 use minipod_store::members::host_and_port;
 
 use super::join_publishing;
@@ -15,6 +15,7 @@ use super::join_server::{join_as_machine, join_as_server};
 use super::{join_renamed, network};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
+use crate::preflight::{self, JoinPlan, Plan, Purpose};
 pub use crate::services::clients::{client_at, node_kubeconfig, own_server};
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
@@ -24,7 +25,7 @@ const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
 /// Queries the cluster for the token's role, and starts the matching service.
 pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
-    let JoinArgs { machine, data_dir, .. } = options;
+    let JoinArgs { machine, data_dir, skip_preflight, .. } = options;
     let token = &options.token()?;
     clock::require_set()?;
     let examined = daemon::examine(token).await?;
@@ -37,11 +38,14 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
         }
         ("node", None) if Service::Agent.is_installed() => {
             let machine = join_publishing::choose(token, machine).await?;
+            if !skip_preflight {
+                check_node(token, &machine, &examined).await?;
+            }
             report_paths(&join_as_node(token, &machine).await?).await
         }
         ("machine", None) => {
             let machine = join_publishing::choose(token, machine).await?;
-            report_paths(&join_as_machine(token, &machine, &examined).await?).await
+            report_paths(&join_as_machine(token, &machine, &examined, *skip_preflight).await?).await
         }
         _ if machine.publish == Some(PublishPolicy::Requested) => Err(CliError::usage(
             "--publish: this command starts no service of a node",
@@ -51,7 +55,7 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
             "--kubelet-port: this command starts no service of a node",
             format!("leave it out; an agent opens the port with --kubelet-listen=0.0.0.0:{KUBELET_PORT}"),
         )),
-        ("apiserver", None) => join_as_server(token, machine, &examined, None).await.map(drop),
+        ("apiserver", None) => join_as_server(token, machine, &examined, None, *skip_preflight).await.map(drop),
         _ if machine.address.is_some() => Err(CliError::usage(
             "--address: this command starts no service of a node or of an API server",
             "leave it out; an agent takes its address with --node-ip",
@@ -70,11 +74,43 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
                 kubeconfig_path.display()
             ))
         }
-        ("scheduler", None) => join_as_scheduler(token).await,
+        ("scheduler", None) => join_as_scheduler(token, *skip_preflight).await,
         (other, _) => {
             Err(CliError::usage(format!("the token is for {other:?}"), "--data-dir needs a token for a node"))
         }
     }
+}
+
+/// The preflight check of a machine that joins only as a node.
+async fn check_node(token: &JoinToken, machine: &MachineArgs, examined: &JoinResponse) -> Result<(), CliError> {
+    Service::Agent.require()?;
+    let options = agent_options(machine)?;
+    let kubeconfig = node_kubeconfig(&options);
+    let mut plan =
+        Plan { purpose: Purpose::Setup, services: vec![(Service::Agent, options)], name_error: None, join: None };
+
+    match node_name(machine) {
+        Err(error) => plan.name_error = Some(error),
+        // A renamed machine joins with another id. If the cluster refuses it, its former identity stays.
+        Ok(name) if join_renamed::is_renaming(&kubeconfig, &name) => {}
+        Ok(node_name) => {
+            let joining = JoiningMachine { node_name, ..describe_machine(machine)? };
+            plan.join = Some(JoinPlan { token, examined, joining, kubeconfig, is_first_member_join: false });
+        }
+    }
+    preflight::require(plan).await
+}
+
+/// The agent's options, with the ports and the policy that `machine` selects. They are not saved yet.
+pub fn agent_options(machine: &MachineArgs) -> Result<OptionsFile, CliError> {
+    let mut options = OptionsFile::read(Service::Agent)?;
+    if machine.kubelet_port {
+        options.set("MINIPOD_KUBELET_LISTEN", &format!("0.0.0.0:{KUBELET_PORT}"));
+    }
+    if let Some(policy) = machine.publish {
+        join_publishing::save(policy, &mut options);
+    }
+    Ok(options)
 }
 
 /// Prints the node's connectivity to the other nodes. Never fails: the node has joined, and scripts rely on the exit
@@ -97,7 +133,8 @@ pub fn name_or_host(name: Option<String>) -> Result<String, CliError> {
     name.map_or_else(|| Ok(host()?.trim().to_lowercase()), Ok)
 }
 
-fn valid_name_or_host(name: Option<String>) -> Result<String, CliError> {
+/// Like [`name_or_host`], but fails unless a node can have that name.
+pub fn valid_name_or_host(name: Option<String>) -> Result<String, CliError> {
     let name = name_or_host(name)?;
     machine_name(&name).map_err(|problem| {
         CliError::usage(format!("this machine's name {name:?} cannot name a node: {problem}"), "choose one with --name")
@@ -151,7 +188,7 @@ pub fn describe_machine(machine: &MachineArgs) -> Result<JoiningMachine, CliErro
 /// node's name.
 pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<String, CliError> {
     Service::Agent.require()?;
-    let mut options = OptionsFile::read(Service::Agent)?;
+    let mut options = agent_options(machine)?;
     let name = node_name(machine)?;
     let kubeconfig_path = node_kubeconfig(&options);
     join_renamed::join(&kubeconfig_path, &options.agent_data_dir(), token, &name, describe_machine(machine)?).await?;
@@ -161,12 +198,6 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     address::save(machine.address.as_ref())?;
     if let Some(address) = address::chosen(machine.address.as_ref()) {
         options.set("MINIPOD_NODE_IP", &address.to_string());
-    }
-    if machine.kubelet_port {
-        options.set("MINIPOD_KUBELET_LISTEN", &format!("0.0.0.0:{KUBELET_PORT}"));
-    }
-    if let Some(policy) = machine.publish {
-        join_publishing::save(policy, &mut options);
     }
 
     options.save()?;
@@ -179,9 +210,14 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     Ok(name)
 }
 
-async fn join_as_scheduler(token: &JoinToken) -> Result<(), CliError> {
+async fn join_as_scheduler(token: &JoinToken, skip_preflight: bool) -> Result<(), CliError> {
     Service::Scheduler.require()?;
     let mut options = OptionsFile::read(Service::Scheduler)?;
+    if !skip_preflight {
+        let services = vec![(Service::Scheduler, options.clone())];
+        preflight::require(Plan { purpose: Purpose::Setup, services, name_error: None, join: None }).await?;
+    }
+
     let kubeconfig_path = options.get("MINIPOD_KUBECONFIG").unwrap_or_else(|| format!("{DATA_DIR}/scheduler.conf"));
     DaemonLogin::join(Path::new(&kubeconfig_path), token, "").await?;
     options.set("MINIPOD_KUBECONFIG", &kubeconfig_path);

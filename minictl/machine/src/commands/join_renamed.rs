@@ -28,6 +28,11 @@ const FORMER_NAMES_DIR: &str = "former-names";
 /// The extensions of the files beside a kubeconfig: the machine id, and the id of the used token.
 const COMPANIONS: [&str; 2] = ["machine", "joined"];
 
+/// Whether this machine has joined under another name than `name`.
+pub fn is_renaming(kubeconfig: &Path, name: &str) -> bool {
+    certified_name(kubeconfig).is_some_and(|former| former != name)
+}
+
 /// Joins as the node `name`, and writes `kubeconfig`. If the cluster refuses, the former identity stays.
 pub async fn join(
     kubeconfig: &Path,

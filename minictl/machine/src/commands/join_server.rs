@@ -14,10 +14,13 @@ use minipod_proto::v1::{JoinResponse, JoiningMachine, StoreMember};
 use minipod_store::members::host_and_port;
 
 use super::init::join_own_node;
-use super::join::{client_at, describe_machine, name_or_host, node_kubeconfig, node_name, own_server, saved_node_name};
+use super::join::{
+    agent_options, client_at, describe_machine, name_or_host, node_kubeconfig, node_name, own_server, saved_node_name,
+};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::members;
+use crate::preflight::{self, JoinPlan, Plan, Purpose};
 use crate::services::address::{self, ADVERTISE};
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::{MemberRecord, StoreDir};
@@ -31,6 +34,7 @@ pub async fn join_as_machine(
     token: &JoinToken,
     machine: &MachineArgs,
     examined: &JoinResponse,
+    skip_preflight: bool,
 ) -> Result<String, CliError> {
     Service::Agent.require()?;
     // `node remove` looks up the node and the member by a single name, so each defaults to the other's name.
@@ -39,7 +43,9 @@ pub async fn join_as_machine(
     let node = MachineArgs { name: machine.name.clone().or(of_node).or(of_server.clone()), ..machine.clone() };
     let node_name = node_name(&node)?;
     let name = machine.name.clone().or(of_server).or_else(|| Some(node_name.clone()));
-    let client = join_as_server(token, &MachineArgs { name, ..machine.clone() }, examined, Some(node_name)).await?;
+    let client =
+        join_as_server(token, &MachineArgs { name, ..machine.clone() }, examined, Some(node_name), skip_preflight)
+            .await?;
 
     // After its member restarts, the datastore may need a moment to elect a leader.
     Service::ApiServer.wait(async || client.join_tokens().await.map_err(|error| error.to_string())).await?;
@@ -54,6 +60,7 @@ pub async fn join_as_server(
     machine: &MachineArgs,
     examined: &JoinResponse,
     node_name: Option<String>,
+    skip_preflight: bool,
 ) -> Result<Client, CliError> {
     Service::ApiServer.require()?;
     let mut options = OptionsFile::read(Service::ApiServer)?;
@@ -94,6 +101,13 @@ pub async fn join_as_server(
     if !joining.node_machine.is_empty() {
         options.set("MINIPOD_NODE_KUBECONFIG", &node_kubeconfig(&OptionsFile::read(Service::Agent)?).to_string_lossy());
     }
+    if !skip_preflight {
+        let is_first_member_join = is_new_member && !kubeconfig_path.exists();
+        let kubeconfig = dir.join_kubeconfig();
+        let join = JoinPlan { token, examined, joining: joining.clone(), kubeconfig, is_first_member_join };
+        check_server(join, options.clone(), &name, machine).await?;
+    }
+    // A taken name must stop the join even if the preflight check could not ask, or was skipped.
     daemon::check_names(&dir.join_kubeconfig(), token, joining).await?;
 
     // A token that this machine has used may not let it join a second time.
@@ -133,6 +147,24 @@ pub async fn join_as_server(
         members::warn_if_two_voters(&voters);
     }
     Ok(client)
+}
+
+/// The preflight check of a machine that joins as the API server `name`, and possibly as a node.
+async fn check_server(
+    join: JoinPlan<'_>,
+    mut options: OptionsFile,
+    name: &str,
+    machine: &MachineArgs,
+) -> Result<(), CliError> {
+    options.set("MINIPOD_APISERVER_JOIN", &join.token.to_string());
+    options.set("MINIPOD_NAME", name);
+
+    let mut services =
+        vec![(Service::ApiServer, options), (Service::Scheduler, OptionsFile::read(Service::Scheduler)?)];
+    if !join.joining.node_name.is_empty() {
+        services.push((Service::Agent, agent_options(machine)?));
+    }
+    preflight::require(Plan { purpose: Purpose::Setup, services, name_error: None, join: Some(join) }).await
 }
 
 /// This machine's member. One that has joined is identified by its URL, because another member may have the same name.

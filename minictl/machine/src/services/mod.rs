@@ -68,6 +68,17 @@ impl Service {
         Path::new(SYSTEMD).is_dir() && systemctl(&["cat", &self.unit()]).is_ok()
     }
 
+    /// Whether the service runs, or starts at boot.
+    pub fn is_in_use(self) -> bool {
+        Path::new(SYSTEMD).is_dir()
+            && ["is-enabled", "is-active"].into_iter().any(|query| systemctl(&[query, "--quiet", &self.unit()]).is_ok())
+    }
+
+    /// The installed unit, followed by its drop-ins.
+    pub fn unit_text(self) -> Option<String> {
+        self.is_installed().then(|| output(Command::new("systemctl").args(["cat", &self.unit()])))
+    }
+
     /// Fails unless minictl can start the service: minictl must run as root, and the unit must be installed.
     pub fn require(self) -> Result<(), CliError> {
         require_root()?;

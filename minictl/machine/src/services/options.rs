@@ -12,7 +12,7 @@ use crate::files::write_private;
 pub const DIR: &str = "/etc/minipod";
 
 /// The content of a service's file.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct OptionsFile {
     path: PathBuf,
     text: String,
@@ -31,6 +31,15 @@ impl OptionsFile {
     #[cfg(test)]
     pub fn of_text(text: &str) -> OptionsFile {
         OptionsFile { path: PathBuf::new(), text: text.to_owned() }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The content, with the changes that are not saved yet.
+    pub fn text(&self) -> &str {
+        &self.text
     }
 
     /// The value of a variable. If several lines set the variable, the last one wins. `None` if the variable is missing

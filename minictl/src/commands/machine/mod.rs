@@ -5,6 +5,7 @@
 
 mod address;
 mod local;
+mod preflight;
 mod recovery;
 mod setup;
 mod switch_release;
@@ -16,6 +17,7 @@ use futures_util::future::LocalBoxFuture;
 use crate::error::CliError;
 pub use address::Address;
 pub use local::{DemoArgs, DownArgs, Store, UpArgs};
+pub use preflight::PreflightArgs;
 pub use recovery::{DEFAULT_REVISION_BUMP, RecoverArgs, StoreRestoreArgs};
 pub use setup::{InitArgs, JoinArgs, MachineArgs, PublishPolicy, machine_name};
 pub use switch_release::SwitchReleaseCommand;
@@ -32,6 +34,8 @@ pub enum MachineCommand {
     Init(InitArgs),
     /// Join this machine (requires root), or another one with --ssh, to a cluster as a node or an API server.
     Join(JoinArgs),
+    /// Check this machine's options, ports, disks and container support, and change nothing (requires root).
+    Preflight(PreflightArgs),
     /// Remove minipod from this machine, including its pods and data (requires root).
     Uninstall(UninstallArgs),
     /// Start a local cluster in the background (requires root, except with --no-nodes).

@@ -33,6 +33,9 @@ pub struct InitArgs {
     /// first. An existing datastore on this machine is moved aside.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["ssh", "from", "key"])]
     pub restore: Option<PathBuf>,
+    /// Skip the checks of `minictl preflight`, which otherwise run before anything changes.
+    #[arg(long)]
+    pub skip_preflight: bool,
     #[command(flatten)]
     pub(crate) ssh: SshArgs,
 }
@@ -43,6 +46,7 @@ impl InitArgs {
         let mut flags = self.machine.flags();
         flags.extend(self.no_node.then(|| "--no-node".to_owned()));
         flags.extend(self.no_encryption.then(|| "--no-encryption".to_owned()));
+        flags.extend(self.skip_preflight.then(|| "--skip-preflight".to_owned()));
         flags
     }
 }
@@ -60,6 +64,9 @@ pub struct JoinArgs {
     /// Only write the node's credentials to this node agent data directory, and start no service.
     #[arg(long, value_name = "DIR", conflicts_with = "ssh")]
     pub data_dir: Option<PathBuf>,
+    /// Skip the checks of `minictl preflight`, which otherwise run before anything changes.
+    #[arg(long)]
+    pub skip_preflight: bool,
     #[command(flatten)]
     pub(crate) ssh: SshArgs,
     /// Component that joins with --ssh; machine means API server, scheduler and node together [default: node].
@@ -68,6 +75,13 @@ pub struct JoinArgs {
 }
 
 impl JoinArgs {
+    /// The flags that `--ssh` passes on.
+    pub(crate) fn remote_flags(&self) -> Vec<String> {
+        let mut flags = self.machine.flags();
+        flags.extend(self.skip_preflight.then(|| "--skip-preflight".to_owned()));
+        flags
+    }
+
     /// The token from the command line or from standard input.
     ///
     /// # Errors
