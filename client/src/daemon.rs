@@ -280,9 +280,9 @@ pub async fn examine(token: &JoinToken) -> Result<JoinResponse, JoinError> {
     dry_run(token, JoinRequest::default()).await
 }
 
-/// Checks that no other machine has the names that a new API server or node wants. Changes nothing, and does not consume the
-/// token. `login` is the file beside which the server keeps its machine id. API servers of version 0.1.2 accept all
-/// names.
+/// Checks that no other machine has the names that a new API server or node wants. Changes nothing, and does not
+/// consume the token. `login` is the file beside which the server keeps its machine id. API servers of version 0.1.2
+/// accept all names.
 ///
 /// # Errors
 /// When a name is taken, and as [`examine`].

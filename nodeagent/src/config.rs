@@ -235,8 +235,8 @@ pub struct Config {
     /// must be stopped. Pass the same other flags as to the agent.
     #[arg(long, value_enum, value_name = "EXTENT")]
     pub reset: Option<ResetExtent>,
-    /// Instead of running pods, validate the options and the machine, run a trial container, print a report as JSON, and
-    /// exit. Leaves nothing behind, and does not disturb a running agent.
+    /// Instead of running pods, validate the options and the machine, run a trial container, print a report as JSON,
+    /// and exit. Leaves nothing behind, and does not disturb a running agent.
     #[arg(long, conflicts_with = "reset")]
     pub check: bool,
 

@@ -31,8 +31,8 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// `unit` is the text of the unit, followed by its drop-ins. `program` is the daemon's file name. `read_file` returns
-    /// the content of an `EnvironmentFile`, or `None` if that is missing.
+    /// `unit` is the text of the unit, followed by its drop-ins. `program` is the daemon's file name. `read_file`
+    /// returns the content of an `EnvironmentFile`, or `None` if that is missing.
     pub fn of(unit: &str, program: &str, read_file: impl Fn(&Path) -> Option<String>) -> Invocation {
         let settings = settings_of(unit);
         let values = |name: &str| settings.get(name).map_or(&[][..], Vec::as_slice);

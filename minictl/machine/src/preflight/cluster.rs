@@ -93,8 +93,8 @@ async fn check_inbound(plan: &JoinPlan<'_>, server: &DaemonReport) -> Vec<Findin
     evaluate_inbound(&InboundProbe { seen, advertised: &advertised, unreachable_ports: &unreachable_ports })
 }
 
-/// Whether a port on `listen` can get the connections that the cluster sends to `seen`. Behind NAT, the machine does not
-/// have that address, and cannot know where the router forwards them.
+/// Whether a port on `listen` can get the connections that the cluster sends to `seen`. Behind NAT, the machine does
+/// not have that address, and cannot know where the router forwards them.
 fn receives_probe(listen: IpAddr, seen: IpAddr, is_seen_own: bool) -> bool {
     if listen.is_unspecified() { listen.is_ipv6() || seen.is_ipv4() } else { listen == seen || !is_seen_own }
 }

@@ -1,5 +1,5 @@
-//! The preflight check of `init`, `join` and `minictl preflight`. It changes nothing, and collects all findings before it
-//! reports them. The crate `minipod-preflight` has the single checks.
+//! The preflight check of `init`, `join` and `minictl preflight`. It changes nothing, and collects all findings before
+//! it reports them. The crate `minipod-preflight` has the single checks.
 
 mod cluster;
 mod daemons;
