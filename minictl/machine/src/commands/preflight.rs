@@ -16,10 +16,10 @@ pub async fn run(options: &PreflightArgs) -> Result<(), CliError> {
         return Err(CliError::usage("this command starts a trial container, which needs root", "run it with sudo"));
     }
 
-    let mut services = Vec::from_iter(Service::ALL.into_iter().rev().filter(|service| service.is_in_use()));
+    let mut services = Vec::from_iter(Service::START_ORDER.into_iter().filter(|service| service.is_in_use()));
     let mut plan = Plan { purpose: Purpose::Restart, services: Vec::new(), name_error: None, join: None };
     if services.is_empty() {
-        services.extend(Service::ALL.into_iter().rev());
+        services.extend(Service::START_ORDER);
         plan.purpose = Purpose::Setup;
         plan.name_error = valid_name_or_host(saved_node_name(&OptionsFile::read(Service::Agent)?)).err();
     }
