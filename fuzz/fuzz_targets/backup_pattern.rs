@@ -2,7 +2,7 @@
 //! match at any depth.
 #![no_main]
 
-#[path = "../../libs/backup/src/save/exclude.rs"]
+#[path = "../../libs/backup/src/save/volume/exclude.rs"]
 mod exclude;
 
 use libfuzzer_sys::fuzz_target;

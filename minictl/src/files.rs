@@ -27,7 +27,7 @@ pub fn sync_name(path: &Path) -> Result<(), FileError> {
 /// Flushes a file, or a directory with everything in it.
 pub fn sync_tree(path: &Path) -> Result<(), FileError> {
     let synced = if path.is_dir() {
-        File::open(path).and_then(|dir| Ok(rustix::fs::syncfs(dir)?))
+        sync_file_system(path)
     } else if path.is_file() {
         File::open(path).and_then(|file| file.sync_all())
     } else {
@@ -36,6 +36,18 @@ pub fn sync_tree(path: &Path) -> Result<(), FileError> {
 
     ignore_unsupported(synced).map_err(file_error("flush", path))?;
     sync_name(path)
+}
+
+#[cfg(target_os = "linux")]
+fn sync_file_system(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(path)?)?)
+}
+
+/// Only Linux can flush a single file system. sync(2) may leave data in the disk's cache, which `sync_all` flushes.
+#[cfg(not(target_os = "linux"))]
+fn sync_file_system(path: &Path) -> io::Result<()> {
+    rustix::fs::sync();
+    File::open(path)?.sync_all()
 }
 
 /// Some file systems cannot flush a directory, and a user may be allowed to write where they cannot read.

@@ -39,7 +39,8 @@ impl DiskError {
     /// Whether the device or its file system has failed, or has become read-only.
     #[must_use]
     pub fn is_disk_failure(&self) -> bool {
-        matches!(self.source.raw_os_error(), Some(libc::EIO | libc::EROFS | libc::EUCLEAN | libc::EBADMSG))
+        let failures = [libc::EIO, libc::EROFS, minipod_fs::CORRUPT_METADATA.raw_os_error(), libc::EBADMSG];
+        self.source.raw_os_error().is_some_and(|errno| failures.contains(&errno))
     }
 
     /// Whether the file does not exist.

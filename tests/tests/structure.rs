@@ -46,10 +46,10 @@ const UNSAFE_ALLOWED: &[&str] = &[
 const KERNEL_CLOCK_ALLOWED: &[&str] = &[
     "libs/clock/",
     // These compare the time with file timestamps, or set them.
-    "libs/tree-copy/src/sync_point.rs",
+    "libs/tree-copy/src/linux/sync_point.rs",
     "nodeagent/src/node/virtual_ips/plan.rs",
     // The time only makes the name of a replaced directory unique, and nothing reads it.
-    "libs/tree-copy/src/destination.rs",
+    "libs/tree-copy/src/linux/destination.rs",
     // The pod supervisor (shim) gets no environment variables, so no test can shift its log timestamps.
     "nodeagent/podshim/",
     "nodeagent/src/streams/logs.rs",

@@ -13,6 +13,7 @@ mod fuzz;
 mod images;
 mod install_test;
 mod kubernetes_tools;
+mod macos;
 mod platform;
 mod programs;
 mod release;
@@ -45,6 +46,7 @@ usage: cargo xtask COMMAND
                           --features: freezing, backups, devices, injected sidecars, metrics and node shutdown;
                           --wireguard [FILTER...]: encryption with in-kernel WireGuard)
   arm-test [--release DIR]   install the arm64 release in a VM, and run pods there
+  check-macos             check that minictl's client compiles for aarch64-apple-darwin, which must be installed
   chaos [NAME] [--seed S] [--minutes N]   inject the faults matching NAME, or a random mix, into clusters under load
   chaos --all             run every fault with all its seeds; resumes an interrupted run
   upgrade-test [VERSION|COMMIT]   build all or the given earlier releases, and upgrade their clusters while pods run
@@ -87,6 +89,7 @@ fn main() -> ExitCode {
         }
         ["vm-test", filters @ ..] => vm::test(filters),
         ["arm-test", arguments @ ..] => vm::arm::test(arguments),
+        ["check-macos"] => macos::check(),
         ["chaos", arguments @ ..] => chaos::run(arguments),
         ["upgrade-test"] => upgrade::test(None),
         ["upgrade-test", version] => upgrade::test(Some(version)),

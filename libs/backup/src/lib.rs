@@ -15,6 +15,9 @@
 //! | `format` | restic's file formats and terms (blob, pack, index, snapshot) |
 //! | `files`, `index`, `reader` | read and write encrypted files, and locate blobs in them |
 //! | `storage`, `node_access` | directory, S3 and remote backends, and wrappers that restrict them |
+//!
+//! Only Linux can save and restore volumes. On other systems the crate serves `minictl backup fetch`.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only volumes need some parts of the format"))]
 
 mod catalog;
 mod compat;
@@ -30,6 +33,7 @@ mod manifest;
 mod node_access;
 mod reader;
 mod repository;
+#[cfg(target_os = "linux")]
 mod restore;
 mod save;
 mod storage;
@@ -41,7 +45,8 @@ pub use keys::{namespace_password, new_password};
 pub use maintenance::{prune::PruneReport, repair::VerifyReport};
 pub use manifest::{ClaimCopy, MISSING_IMAGE, Manifest};
 pub use repository::{CLUSTER_REPOSITORY, Repository, namespace_repository};
-pub use save::{
+#[cfg(target_os = "linux")]
+pub use save::volume::{
     SavedVolume, SourceVolume,
     capture::{PreCopy, VolumeCapture},
     selection::{open_without_links, path_of_handle},

@@ -23,7 +23,7 @@ use crate::{
     },
     reader::{BlobSource, ReloadingReader},
     repository::Repository,
-    save::selection::snapshot_path,
+    save::volume::selection::snapshot_path,
     task::Task,
 };
 

@@ -8,7 +8,7 @@
 //! | `backoff`, `report` | retry delays and error formatting |
 //! | `grpc`, `coalesce`, `window` | gRPC service traits and HTTP/2 tuning |
 //! | `ip`, `unverified_tls` | host addresses, dual-stack listeners, and TLS to pods without verification |
-//! | `memory`, `open_file_limit`, `clock`, `version` | allocator, file descriptor limit, clocks and build version |
+//! | `memory`, `open_file_limit`, `clock`, `version` | allocator (Linux only), file descriptor limit, clocks and build version |
 //! | `blocking_pipe` | async byte streams for blocking code |
 //! | `process_activity` | telling a hung process from a busy one |
 //! | `data_marker` | waiting for a data disk that is not mounted |
@@ -27,6 +27,7 @@ pub mod hash;
 pub mod http;
 pub mod ip;
 pub mod log_line;
+#[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "an allocator is unsafe code")]
 pub mod memory;
 pub mod metrics;

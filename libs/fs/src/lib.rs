@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`replace`] | replaces a file atomically |
 //! | [`checksum`] | detects damage in stored protobuf messages |
-//! | [`lookup`], [`remove`] | open paths and remove trees in directories that a container can change |
+//! | [`lookup`], [`remove`] | open paths and remove trees in directories that a container can change (Linux only) |
 //! | [`mountinfo`] | parses the kernel's list of mounts |
 //! | [`line_count`] | keeps the line counts of rotated logs |
 //!
@@ -14,11 +14,13 @@
 pub mod checksum;
 mod error;
 pub mod line_count;
+#[cfg(target_os = "linux")]
 pub mod lookup;
 pub mod mountinfo;
+#[cfg(target_os = "linux")]
 pub mod remove;
 pub mod replace;
 mod unwritable;
 
 pub use error::{FileError, file_error, ignore_absence};
-pub use unwritable::{ignore_disk_failure, is_disk_failure};
+pub use unwritable::{CORRUPT_METADATA, ignore_disk_failure, is_disk_failure};

@@ -5,8 +5,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
-use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
 
 /// The users who may read a new file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,9 +95,9 @@ pub fn replace_by_exchange(path: &Path, spare: &Path, bytes: &[u8]) -> io::Resul
     let mut file = OpenOptions::new().create(true).truncate(false).write(true).open(spare)?;
     file.write_all(bytes)?;
     file.set_len(bytes.len() as u64)?;
-    match renameat2(AT_FDCWD, spare, AT_FDCWD, path, RenameFlags::RENAME_EXCHANGE) {
+    match renameat_with(CWD, spare, CWD, path, RenameFlags::EXCHANGE) {
         // `path` does not exist yet, or the file system cannot exchange names.
-        Err(Errno::ENOENT | Errno::EINVAL) => fs::rename(spare, path),
+        Err(Errno::NOENT | Errno::INVAL) => fs::rename(spare, path),
         result => Ok(result?),
     }
 }

@@ -5,8 +5,15 @@ use std::io;
 
 use rustix::io::Errno;
 
+/// The error with which a file system reports that its own metadata is corrupt.
+#[cfg(target_os = "linux")]
+pub const CORRUPT_METADATA: Errno = Errno::UCLEAN;
+/// Only Linux has a separate error for corrupt metadata.
+#[cfg(not(target_os = "linux"))]
+pub const CORRUPT_METADATA: Errno = Errno::IO;
+
 /// What file systems return once they are read-only, shut down or inconsistent, or have lost their device.
-const DISK_ERRORS: [Errno; 6] = [Errno::ROFS, Errno::IO, Errno::UCLEAN, Errno::BADMSG, Errno::NODEV, Errno::NXIO];
+const DISK_ERRORS: [Errno; 6] = [Errno::ROFS, Errno::IO, CORRUPT_METADATA, Errno::BADMSG, Errno::NODEV, Errno::NXIO];
 
 /// Whether `error`, or one of its sources, says that the disk has failed. A full disk has not.
 #[must_use]

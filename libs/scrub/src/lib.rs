@@ -17,6 +17,7 @@
 
 mod area;
 mod history;
+mod page_cache;
 mod pass;
 pub mod protected;
 mod reader;

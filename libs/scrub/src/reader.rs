@@ -5,8 +5,10 @@ use std::io::{self, BufRead, Read};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
+use minipod_fs::CORRUPT_METADATA;
 use rustix::io::Errno;
+
+use crate::page_cache;
 
 /// Direct I/O needs the buffer, the offset and the length aligned to the device's block size.
 const ALIGNMENT: usize = 4096;
@@ -16,8 +18,8 @@ const MAX_CHUNK_BYTES: usize = 256 << 10;
 /// permissions, say nothing about the file.
 #[must_use]
 pub fn is_damage(error: &io::Error) -> bool {
-    // File systems report broken metadata as EUCLEAN, and a wrong checksum as EBADMSG.
-    let damage = [Errno::IO, Errno::UCLEAN, Errno::BADMSG, Errno::NOTDIR, Errno::ISDIR];
+    // File systems report a wrong checksum as EBADMSG.
+    let damage = [Errno::IO, CORRUPT_METADATA, Errno::BADMSG, Errno::NOTDIR, Errno::ISDIR];
     let kinds = [io::ErrorKind::NotFound, io::ErrorKind::UnexpectedEof, io::ErrorKind::InvalidData];
     kinds.contains(&error.kind()) || Errno::from_io_error(error).is_some_and(|errno| damage.contains(&errno))
 }
@@ -40,7 +42,7 @@ impl<'a> DiskReader<'a> {
         let file_bytes = file.metadata().ok().and_then(|metadata| usize::try_from(metadata.len()).ok());
         let chunk_bytes = file_bytes.unwrap_or(MAX_CHUNK_BYTES).clamp(1, MAX_CHUNK_BYTES).next_multiple_of(ALIGNMENT);
 
-        let is_direct = set_flags(&file, OFlags::DIRECT);
+        let is_direct = page_cache::enable_direct_io(&file);
         let buffer = vec![0; chunk_bytes + ALIGNMENT];
         let mut reader = Self { file, account: Box::new(account), is_direct, buffer, unread: 0..0, offset: 0 };
         if !is_direct {
@@ -49,11 +51,10 @@ impl<'a> DiskReader<'a> {
         reader
     }
 
-    /// For a file system without direct I/O. Evicting the file's pages works except for those that are mapped or dirty.
+    /// For a file system without direct I/O.
     fn fall_back_to_buffered_reads(&mut self) {
         self.is_direct = false;
-        set_flags(&self.file, OFlags::empty());
-        let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
+        page_cache::avoid_without_direct_io(&self.file);
     }
 
     fn read_chunk(&mut self) -> io::Result<()> {
@@ -81,11 +82,6 @@ impl<'a> DiskReader<'a> {
         (self.account)(self.unread.len() as u64);
         Ok(())
     }
-}
-
-/// Sets a file's status flags, and reports success. Only its owner or root may add `NOATIME`.
-fn set_flags(file: &File, flags: OFlags) -> bool {
-    fcntl_setfl(file, flags | OFlags::NOATIME).or_else(|_| fcntl_setfl(file, flags)).is_ok()
 }
 
 impl BufRead for DiskReader<'_> {

@@ -8,22 +8,24 @@
 //!
 //! Neither side trusts the other side or the files. A container may replace a directory with a symbolic link during the
 //! copy, and its stream may claim any path. So the kernel resolves every path below one open directory (openat2(2) with
-//! `RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS`), and no call follows a symbolic link in the last component of a path. The
-//! receiver creates only regular files, directories, symbolic links and hard links. The sender skips files of other
-//! types and unreadable files, and reports each skipped file.
+//! `RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS`, or on macOS one name at a time), and no call follows a symbolic link in the
+//! last component of a path.
 //!
-//! `pack` is the sender and `unpack` the receiver. `path` validates paths, and `path_root` opens them safely.
+//! The receiver creates only regular files, directories, symbolic links and hard links. The sender skips files of
+//! other types and unreadable files, and reports each skipped file.
+//!
+//! `pack` is the sender and `unpack` the receiver. `path` validates paths, and `lookup` opens them safely.
 
 #![forbid(unsafe_code)]
 
+mod lookup;
 mod pack;
 mod path;
-mod path_root;
 mod unpack;
 
+pub use lookup::PathRoot;
 pub use pack::pack;
 pub use path::{copy_name, symlink_escapes};
-pub use path_root::PathRoot;
 pub use unpack::{UnpackPolicy, Unpacker};
 
 use std::io;

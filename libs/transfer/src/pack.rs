@@ -4,18 +4,19 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::Read as _;
-use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use minipod_proto::v1::copy_entry::Kind;
 use minipod_proto::v1::copy_frame::Frame;
 use minipod_proto::v1::{CopyEntry, CopyLeft};
 use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, open, readlinkat};
-use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
+use nix::fcntl::{AtFlags, OFlag, readlinkat};
+use nix::libc::{dev_t, ino_t};
+use nix::sys::stat::{FileStat, SFlag, fstat, fstatat};
 
+use crate::lookup::{Lookup, PathRoot, is_pseudo, kind};
 use crate::path::join;
-use crate::path_root::{PathRoot, is_pseudo, open_below};
 use crate::{MAX_DATA_BYTES, MAX_DIRECTORIES, TransferError};
 
 /// Maximum number of files with several hard links that the sender remembers. Beyond this limit, it sends each hard
@@ -31,46 +32,42 @@ const MAX_LINKED: usize = 100_000;
 /// When `path` cannot be opened, is on a pseudo file system, or is neither a file nor a directory. Also when the tree
 /// has too many directories, reading fails in the middle of a file, or the receiver has disconnected.
 pub fn pack(base: &PathRoot, path: &[u8], emit: &mut dyn FnMut(Frame) -> bool) -> Result<(), TransferError> {
-    let handle = base.open(path).map_err(|error| TransferError::io("open", path, error))?;
-    let stat = fstat(&handle).map_err(|error| TransferError::io("look at", path, error))?;
-    let display_path = || String::from_utf8_lossy(path).into_owned();
-    if is_pseudo(&handle).map_err(|error| TransferError::io("look at", path, error))? {
-        return Err(TransferError::PseudoFileSystem { path: display_path() });
+    let failed = |error| TransferError::io("open", path, error);
+    let lookup = base.lookup().map_err(failed)?;
+    let found = lookup.find(path).map_err(failed)?;
+    if let Some(handle) = &found.handle {
+        refuse_pseudo(handle, path)?;
     }
 
-    let mut packer = Packer { emit, linked: HashMap::new(), buffer: vec![0; MAX_DATA_BYTES] };
-    match kind(&stat) {
-        SFlag::S_IFREG => {
-            let file = reopen(&handle, OFlag::O_RDONLY).map_err(|error| TransferError::io("open", path, error))?;
-            packer.send_entry(b"", &stat, Kind::File, Vec::new())?;
-            packer.send_content(b"", file)?;
-        }
-        SFlag::S_IFDIR => {
-            let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY;
-            let top = reopen(&handle, flags).map_err(|error| TransferError::io("open", path, error))?;
-            packer.send_tree(top.as_fd())?;
-        }
-        _ => return Err(TransferError::UnsupportedFileType { path: display_path() }),
+    let kind = kind(&found.stat);
+    if kind != SFlag::S_IFREG && kind != SFlag::S_IFDIR {
+        return Err(TransferError::UnsupportedFileType { path: String::from_utf8_lossy(path).into_owned() });
     }
+    let top = lookup.open_for_reading(path, &found).map_err(failed)?;
+    refuse_pseudo(&top, path)?;
 
+    let mut packer = Packer { lookup, emit, linked: HashMap::new(), buffer: vec![0; MAX_DATA_BYTES] };
+    if kind == SFlag::S_IFDIR {
+        packer.send_tree(top.as_fd())?;
+    } else {
+        packer.send_entry(b"", &found.stat, Kind::File, Vec::new())?;
+        packer.send_content(b"", top)?;
+    }
     packer.send(Frame::Complete(true))
 }
 
-/// Opens the same file again with different flags. It opens the descriptor's entry in `/proc/self/fd`, so it gets the
-/// same file even if somebody has replaced the original path in the meantime.
-fn reopen(handle: &OwnedFd, flags: OFlag) -> nix::Result<OwnedFd> {
-    let path = format!("/proc/self/fd/{}", handle.as_raw_fd());
-    open(path.as_str(), flags | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC, Mode::empty())
-}
-
-pub(crate) fn kind(stat: &FileStat) -> SFlag {
-    SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT
+fn refuse_pseudo(file: &OwnedFd, path: &[u8]) -> Result<(), TransferError> {
+    if is_pseudo(file).map_err(|error| TransferError::io("look at", path, error))? {
+        return Err(TransferError::PseudoFileSystem { path: String::from_utf8_lossy(path).into_owned() });
+    }
+    Ok(())
 }
 
 struct Packer<'a> {
+    lookup: Box<dyn Lookup>,
     emit: &'a mut dyn FnMut(Frame) -> bool,
     /// Maps the device and inode of each file with several hard links to the first path that was sent for it.
-    linked: HashMap<(u64, u64), Vec<u8>>,
+    linked: HashMap<(dev_t, ino_t), Vec<u8>>,
     buffer: Vec<u8>,
 }
 
@@ -83,11 +80,12 @@ impl Packer<'_> {
         self.send(Frame::Left(CopyLeft { path: path.to_vec().into(), why: why.into() }))
     }
 
+    #[allow(clippy::useless_conversion, reason = "a mode has 16 bits on macOS")]
     fn send_entry(&mut self, path: &[u8], stat: &FileStat, kind: Kind, link: Vec<u8>) -> Result<(), TransferError> {
         self.send(Frame::Entry(CopyEntry {
             path: path.to_vec().into(),
             kind: kind.into(),
-            mode: stat.st_mode & 0o7777,
+            mode: u32::from(stat.st_mode & 0o7777),
             uid: stat.st_uid,
             gid: stat.st_gid,
             mtime: stat.st_mtime,
@@ -105,7 +103,7 @@ impl Packer<'_> {
                 return Err(TransferError::TooManyDirectories);
             }
 
-            let opened = open_below(top, &path, OFlag::O_RDONLY | OFlag::O_DIRECTORY);
+            let opened = self.lookup.open_below(top, &path, OFlag::O_RDONLY | OFlag::O_DIRECTORY);
             match opened.map(|dir| (fstat(&dir), is_pseudo(&dir), dir)) {
                 Ok((Ok(stat), Ok(false), dir)) => {
                     self.send_entry(&path, &stat, Kind::Directory, Vec::new())?;
@@ -164,7 +162,7 @@ impl Packer<'_> {
                 Err(errno) => self.report_skipped(path, errno.desc()),
             },
             SFlag::S_IFREG => {
-                let opened = open_below(dir, name, OFlag::O_RDONLY | OFlag::O_NONBLOCK);
+                let opened = self.lookup.open_below(dir, name, OFlag::O_RDONLY | OFlag::O_NONBLOCK);
                 match opened.and_then(|file| Ok((fstat(&file)?, is_pseudo(&file)?, file))) {
                     // Something else has replaced the file since `stat` was read.
                     Ok((opened_stat, _, _)) if kind(&opened_stat) != SFlag::S_IFREG => {

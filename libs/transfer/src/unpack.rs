@@ -11,13 +11,13 @@ use minipod_proto::v1::copy_frame::Frame;
 use minipod_proto::v1::{CopyEntry, CopyLeft};
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat};
-use nix::sys::stat::{Mode, SFlag, UtimensatFlags, fchmod, fstat, fstatat, futimens, mkdirat, utimensat};
+use nix::libc::mode_t;
+use nix::sys::stat::{Mode, SFlag, UtimensatFlags, fchmod, fstatat, futimens, mkdirat, utimensat};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat};
 
-use crate::pack::kind;
+use crate::lookup::{Found, Lookup, PathRoot, is_pseudo, kind};
 use crate::path::{join, names, split, symlink_escapes};
-use crate::path_root::{PathRoot, is_pseudo, open_below};
 use crate::{MAX_DIRECTORIES, TransferError};
 
 /// The attributes that the receiver accepts from the sender.
@@ -58,6 +58,7 @@ impl UnpackPolicy {
 /// Receives a file tree. Creates files below one directory and nowhere else.
 #[derive(Debug)]
 pub struct Unpacker {
+    lookup: Box<dyn Lookup>,
     dir: OwnedFd,
     /// The user-visible path of the tree's root, for error messages.
     root_path: Vec<u8>,
@@ -88,9 +89,10 @@ impl Unpacker {
             return Err(refused(name, "it is no name of a file"));
         }
 
+        let lookup = base.lookup().map_err(|error| failed(path, error))?;
         let mut root_path = path.to_vec();
-        let (dir, name) = match base.open(path) {
-            Ok(dir) if fstat(&dir).is_ok_and(|stat| kind(&stat) == SFlag::S_IFDIR) => {
+        let (dir, name) = match lookup.find(path).map(Found::into_directory) {
+            Ok(Some(dir)) => {
                 root_path = if path.ends_with(b"/") { [path, name].concat() } else { join(path, name) };
                 (dir, name.to_vec())
             }
@@ -107,7 +109,8 @@ impl Unpacker {
                 if name.is_empty() {
                     return Err(failed(path, Errno::ENOENT.into()));
                 }
-                (base.open(dir).map_err(|error| failed(dir, error))?, name.to_vec())
+                let parent = lookup.find(dir).map_err(|error| failed(dir, error))?;
+                (parent.into_directory().ok_or_else(|| failed(dir, Errno::ENOTDIR.into()))?, name.to_vec())
             }
         };
 
@@ -118,7 +121,7 @@ impl Unpacker {
         let file = None;
         let parent = None;
         let directories = Vec::new();
-        Ok(Self { dir, root_path, name, policy, file, parent, directories, has_root: false, complete: false })
+        Ok(Self { lookup, dir, root_path, name, policy, file, parent, directories, has_root: false, complete: false })
     }
 
     /// Processes the next frame. If the sender or the receiver has skipped a file, returns its path and the reason.
@@ -177,7 +180,8 @@ impl Unpacker {
             let failed = |error: io::Error| TransferError::io("set permissions of", entry_name(&entry.path), error);
             let full_path = join(&self.name, &entry.path);
             // If something else has replaced the directory in the meantime, the replacement is left alone.
-            let Ok(dir) = open_below(self.dir.as_fd(), &full_path, OFlag::O_RDONLY | OFlag::O_DIRECTORY) else {
+            let Ok(dir) = self.lookup.open_below(self.dir.as_fd(), &full_path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)
+            else {
                 continue;
             };
             self.set_attributes(&File::from(dir), &entry)
@@ -231,7 +235,7 @@ impl Unpacker {
     }
 
     fn open_dir(&self, path: &[u8], entry: &[u8]) -> Result<OwnedFd, TransferError> {
-        let opened = open_below(self.dir.as_fd(), path, OFlag::O_PATH | OFlag::O_DIRECTORY);
+        let opened = self.lookup.find_directory_below(self.dir.as_fd(), path);
         let dir = opened.map_err(|error| match error.raw_os_error().map(Errno::from_raw) {
             Some(Errno::ELOOP) => refused(entry, "a link lies on its way"),
             Some(Errno::ENOTDIR) => refused(entry, "something else than a directory lies on its way"),
@@ -289,7 +293,7 @@ impl Unpacker {
         if self.policy.owners {
             ignore_eperm(fchown(file.as_fd(), Some(Uid::from_raw(entry.uid)), Some(Gid::from_raw(entry.gid))))?;
         }
-        ignore_eperm(fchmod(file, Mode::from_bits_truncate(entry.mode & self.policy.bits)))?;
+        ignore_eperm(fchmod(file, Mode::from_bits_truncate((entry.mode & self.policy.bits) as mode_t)))?;
         ignore_eperm(futimens(file, &time(entry), &time(entry)))
     }
 

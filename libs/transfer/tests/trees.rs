@@ -14,13 +14,21 @@ use minipod_transfer::{PathRoot, TransferError, UnpackPolicy, Unpacker, pack};
 const ALL: UnpackPolicy = UnpackPolicy { owners: true, bits: 0o7777, outside_links: true };
 const CAREFUL: UnpackPolicy = UnpackPolicy { owners: false, bits: 0o777, outside_links: false };
 
+/// Runs a test with the calls of Linux, and with those that macOS uses.
+fn with_each_lookup(test: fn(&PathRoot)) {
+    for base in [PathRoot::Process, PathRoot::PosixProcess] {
+        println!("with {base:?}");
+        test(&base);
+    }
+}
+
 fn bytes(path: &Path) -> &[u8] {
     path.as_os_str().as_bytes()
 }
 
-fn packed(path: &Path) -> Result<Vec<Frame>, TransferError> {
+fn packed(base: &PathRoot, path: &Path) -> Result<Vec<Frame>, TransferError> {
     let mut frames = Vec::new();
-    pack(&PathRoot::Process, bytes(path), &mut |frame| {
+    pack(base, bytes(path), &mut |frame| {
         frames.push(frame);
         true
     })?;
@@ -28,11 +36,12 @@ fn packed(path: &Path) -> Result<Vec<Frame>, TransferError> {
 }
 
 fn unpacked(
+    base: &PathRoot,
     (to, name): (&Path, &str),
     policy: UnpackPolicy,
     frames: impl IntoIterator<Item = Frame>,
 ) -> Result<Vec<String>, TransferError> {
-    let mut unpack = Unpacker::begin(&PathRoot::Process, bytes(to), name.as_bytes(), policy)?;
+    let mut unpack = Unpacker::begin(base, bytes(to), name.as_bytes(), policy)?;
     let mut left = Vec::new();
     for frame in frames {
         left.extend(unpack.process(frame)?.map(|left| String::from_utf8_lossy(&left.path).into_owned()));
@@ -53,6 +62,10 @@ fn data(text: &str) -> Frame {
 
 #[test]
 fn a_copy_preserves_content_and_attributes() {
+    with_each_lookup(copy_with_attributes);
+}
+
+fn copy_with_attributes(base: &PathRoot) {
     let dir = tempfile::tempdir().expect("tempdir");
     let from = dir.path().join("from");
     fs::create_dir_all(from.join("deep/er/and/er")).expect("make");
@@ -74,7 +87,7 @@ fn a_copy_preserves_content_and_attributes() {
 
     let to = dir.path().join("to");
     fs::create_dir(&to).expect("make");
-    let mut left = unpacked((&to, "from"), ALL, packed(&from).expect("packed")).expect("unpacked");
+    let mut left = unpacked(base, (&to, "from"), ALL, packed(base, &from).expect("packed")).expect("unpacked");
     left.sort();
     assert_eq!(left, ["pipe", "socket"]);
     let to = to.join("from");
@@ -92,14 +105,16 @@ fn a_copy_preserves_content_and_attributes() {
     // A second copy to the same path replaces the files. Other files there stay.
     fs::write(to.join("more"), "more").expect("write");
     fs::write(to.join("empty"), "no more").expect("write");
-    unpacked((dir.path().join("to").as_path(), "from"), ALL, packed(&from).expect("packed")).expect("unpacked");
+    unpacked(base, (dir.path().join("to").as_path(), "from"), ALL, packed(base, &from).expect("packed"))
+        .expect("unpacked");
     assert_eq!(
         (fs::read(to.join("more")).expect("read"), fs::read(to.join("empty")).expect("read")),
         (b"more".to_vec(), vec![])
     );
 
     // With the careful policy, files lose their owners and set-uid bits, and links out of the tree are left out.
-    let mut left = unpacked((dir.path(), "careful"), CAREFUL, packed(&from).expect("packed")).expect("unpacked");
+    let mut left =
+        unpacked(base, (dir.path(), "careful"), CAREFUL, packed(base, &from).expect("packed")).expect("unpacked");
     left.sort();
     assert_eq!(left, ["absolute", "pipe", "socket"]);
     let about = |name: &str| fs::symlink_metadata(dir.path().join("careful").join(name)).expect(name);
@@ -109,12 +124,18 @@ fn a_copy_preserves_content_and_attributes() {
 
 #[test]
 fn destination_names_follow_cp_semantics() {
+    with_each_lookup(copy_to_each_destination);
+}
+
+fn copy_to_each_destination(base: &PathRoot) {
     let dir = tempfile::tempdir().expect("tempdir");
     let at = |name: &str| dir.path().join(name);
     fs::write(at("file"), "content").expect("write");
     fs::create_dir_all(at("tree/sub")).expect("make");
     fs::create_dir(at("there")).expect("make");
-    let copy = |from: &str, to: &str, name: &str| unpacked((&at(to), name), ALL, packed(&at(from)).expect("packed"));
+    let copy = |from: &str, to: &str, name: &str| {
+        unpacked(base, (&at(to), name), ALL, packed(base, &at(from)).expect("packed"))
+    };
     fs::write(at("there/file.old"), "similar").expect("write");
     copy("file", "new", "file").expect("a new name");
     copy("file", "there", "file").expect("into a directory");
@@ -145,13 +166,20 @@ fn destination_names_follow_cp_semantics() {
     assert!(at("there/tree/sub").is_dir());
     assert_eq!(fs::read(at("there/file.old")).expect("it stays"), b"similar");
 
-    assert!(matches!(packed(Path::new("/proc/1")), Err(TransferError::PseudoFileSystem { .. })));
-    assert!(matches!(packed(Path::new("/dev/null")), Err(TransferError::UnsupportedFileType { .. })));
-    assert!(matches!(unpacked((Path::new("/proc/self"), "x"), ALL, []), Err(TransferError::PseudoFileSystem { .. })));
+    assert!(matches!(packed(base, Path::new("/proc/1")), Err(TransferError::PseudoFileSystem { .. })));
+    assert!(matches!(packed(base, Path::new("/dev/null")), Err(TransferError::UnsupportedFileType { .. })));
+    assert!(matches!(
+        unpacked(base, (Path::new("/proc/self"), "x"), ALL, []),
+        Err(TransferError::PseudoFileSystem { .. })
+    ));
 }
 
 #[test]
 fn a_hostile_stream_creates_nothing_outside_the_destination() {
+    with_each_lookup(unpack_hostile_streams);
+}
+
+fn unpack_hostile_streams(base: &PathRoot) {
     let outside = tempfile::tempdir().expect("tempdir");
     fs::write(outside.path().join("file"), "untouched").expect("write");
     let out = outside.path().to_str().expect("UTF-8").to_owned();
@@ -199,7 +227,7 @@ fn a_hostile_stream_creates_nothing_outside_the_destination() {
 
     for (what, frames) in cases {
         let dir = tempfile::tempdir().expect("tempdir");
-        let error = unpacked((dir.path(), "tree"), ALL, frames).expect_err(what);
+        let error = unpacked(base, (dir.path(), "tree"), ALL, frames).expect_err(what);
         assert!(matches!(error, TransferError::Refused { .. } | TransferError::Blocked { .. }), "{what}: {error:?}");
         let names: Vec<_> =
             fs::read_dir(outside.path()).expect("list").flatten().map(|found| found.file_name()).collect();
@@ -217,7 +245,7 @@ fn a_hostile_stream_creates_nothing_outside_the_destination() {
         data("new"),
         Frame::Complete(true),
     ];
-    unpacked((dir.path(), "tree"), ALL, over).expect("unpacked");
+    unpacked(base, (dir.path(), "tree"), ALL, over).expect("unpacked");
     assert_eq!(fs::read(dir.path().join("tree/l")).expect("read"), b"new");
     assert_eq!(fs::read(outside.path().join("file")).expect("read"), b"untouched");
 
@@ -233,11 +261,15 @@ fn a_hostile_stream_creates_nothing_outside_the_destination() {
         Frame::Left(CopyLeft { path: "other".into(), why: "told".into() }),
         Frame::Complete(true),
     ];
-    assert_eq!(unpacked((dir.path(), "tree"), CAREFUL, links).expect("unpacked"), ["l", "m", "other"]);
+    assert_eq!(unpacked(base, (dir.path(), "tree"), CAREFUL, links).expect("unpacked"), ["l", "m", "other"]);
 }
 
 #[test]
 fn swapping_a_directory_for_a_symlink_does_not_escape_the_tree() {
+    with_each_lookup(pack_while_swapping);
+}
+
+fn pack_while_swapping(base: &PathRoot) {
     let dir = tempfile::tempdir().expect("tempdir");
     let secret = dir.path().join("secret");
     fs::create_dir(&secret).expect("make");
@@ -261,7 +293,7 @@ fn swapping_a_directory_for_a_symlink_does_not_escape_the_tree() {
 
         let mut seen = 0;
         for round in 0..3_000 {
-            let frames = packed(&tree).expect("packed");
+            let frames = packed(base, &tree).expect("packed");
             seen += frames.iter().filter(|frame| **frame == data("open")).count();
             assert!(!frames.contains(&data("secret")), "in round {round}");
         }

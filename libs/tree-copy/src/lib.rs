@@ -12,45 +12,18 @@
 //!
 //! All access goes through directory descriptors and never follows symlinks, so a path may exceed `PATH_MAX`, up to
 //! [`MAX_DEPTH`] components. Memory grows only with the entries of the open directories and with partly visited hard
-//! links. All calls block. They need `/proc` and Linux 5.6.
+//! links. All calls block. They need `/proc` and Linux 5.6. On other systems, the crate has only the types that describe
+//! entries, which the backup format shares.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only `linux` uses some helpers"))]
 
-mod addition;
-mod apply;
-mod attributes;
-mod builder;
-mod content;
-mod destination;
-mod directory;
 mod entry;
 mod error;
-mod filter;
-mod frame;
-mod handle;
-mod index;
-mod item;
-mod memory;
-mod receiver;
-mod repeatable;
-mod scan;
-mod sender;
-mod sync_point;
-mod target;
-mod usage;
-mod walk;
+#[cfg(target_os = "linux")]
+mod linux;
+mod padding;
 
-pub use addition::Addition;
-pub use builder::{Builder, NewFile};
-pub use content::read_padded;
-pub use destination::Destination;
-pub use directory::OpenDirectory;
 pub use entry::{Attributes, Entry, FileKind, FileState, MAX_DEPTH, Timestamp, compare_paths};
 pub use error::Error;
-pub use filter::Filter;
-pub use memory::{Content, Memory};
-pub use receiver::receive;
-pub use repeatable::{Ending, Incoming, Outgoing, Sent, receive_tree, send_tree};
-pub use scan::Totals;
-pub use sender::{Pass, Sender};
-pub use sync_point::SyncPoint;
-pub use usage::{Usage, measure};
-pub use walk::Walker;
+#[cfg(target_os = "linux")]
+pub use linux::*;
+pub use padding::read_padded;

@@ -247,6 +247,7 @@ impl HubThread {
         let before = self.shared.bytes();
         let more = self.sweep_some();
         if freed.record(before.saturating_sub(self.shared.bytes()), more) {
+            #[cfg(target_os = "linux")]
             minipod_component_base::memory::release_unused();
         }
         more

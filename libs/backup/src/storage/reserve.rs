@@ -16,6 +16,11 @@ use crate::CLUSTER_REPOSITORY;
 const RESERVE_FILE: &str = ".reserve";
 /// Enough for a restic pack (data file) and two large index files. A small disk reserves 1/32 of its size.
 const RESERVE_BYTES: u64 = 16 << 20;
+/// macOS cannot allocate blocks without extending the file.
+const ALLOCATION: FallocateFlags = cfg_select! {
+    target_os = "linux" => FallocateFlags::KEEP_SIZE,
+    _ => FallocateFlags::empty(),
+};
 /// The name prefix of files that are still being written.
 pub(super) const TEMPORARY: &str = ".tmp";
 
@@ -38,7 +43,7 @@ fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     let file = File::from(rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR)?);
     let is_allocated = || file.metadata().is_ok_and(|metadata| metadata.blocks() * 512 >= bytes);
     if !is_allocated() {
-        rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, 0, bytes)?;
+        rustix::fs::fallocate(&file, ALLOCATION, 0, bytes)?;
     }
     // A file system may report success, and allocate nothing.
     if is_allocated() { Ok(()) } else { Err(ErrorKind::Unsupported.into()) }

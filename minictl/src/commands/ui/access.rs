@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 
 use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, Method, Request, StatusCode};
-use minipod_socket_owner::{ClientSocket, client_socket};
 
 /// Browsers resolve these names to loopback without a DNS lookup.
 const LOOPBACK_NAMES: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
@@ -30,8 +29,17 @@ impl LocalUsers {
     }
 }
 
+#[cfg(target_os = "linux")]
 fn owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
+    use minipod_socket_owner::{ClientSocket, client_socket};
+
     Ok(client_socket(client, server)?.filter(ClientSocket::is_open).map(|socket| socket.uid))
+}
+
+/// Only Linux has sock_diag(7). Elsewhere the dashboard warns that it relies on its key alone.
+#[cfg(not(target_os = "linux"))]
+fn owner(_: SocketAddr, _: SocketAddr) -> io::Result<Option<u32>> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// A kernel without `inet_diag` responds as if the client had disconnected. Only a connection that is known to exist

@@ -1,24 +1,20 @@
-//! This machine's end of an import or export. [`LocalEnd::run`] blocks.
+//! Reads or writes a tree on this machine, for an import or export. All calls block.
 
 use std::io::{Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
-use minipod_proto::v1::{VolumeTransferReady, VolumeTransferStart};
+use minipod_proto::v1::{VolumeTransferResult, VolumeTransferStart};
 use minipod_tree_copy::{Destination, Ending, Filter, Incoming, Memory, OpenDirectory, Outgoing, Totals};
 use tempfile::TempDir;
 
+use super::end::{ByteCounts, LocalOutcome};
 use crate::error::CliError;
 
 /// The time limit for measuring a tree. If it runs out, the progress shows no total.
 const MEASURE_LIMIT: Duration = Duration::from_secs(2);
-
-pub enum LocalEnd {
-    Source(LocalSource),
-    Target(LocalTarget),
-}
 
 pub struct LocalSource {
     /// An absolute directory without symbolic links.
@@ -36,40 +32,14 @@ pub struct LocalTarget {
     replaces: bool,
 }
 
-/// What this machine's end adds to the server's result.
-pub enum LocalOutcome {
-    Sent(Totals),
-    /// `aside` is the new path of the data that was replaced.
-    Received {
-        is_complete: bool,
-        aside: Option<PathBuf>,
-    },
-}
-
-/// The bytes of the tree. A total of 0 is unknown.
-#[derive(Default)]
-pub struct ByteCounts {
-    pub done: AtomicU64,
-    pub total: AtomicU64,
-}
-
-impl LocalEnd {
-    pub fn run(
-        &self,
-        ready: &VolumeTransferReady,
-        input: impl Read,
-        output: impl Write,
-        counts: &ByteCounts,
-    ) -> Result<LocalOutcome, CliError> {
-        match self {
-            LocalEnd::Source(source) => source.send(ready.is_privileged, input, output, counts),
-            LocalEnd::Target(target) => target.receive(&ready.origin, input, output),
-        }
-    }
-}
-
 impl LocalSource {
-    pub fn directory(path: &Path, ending: Ending, start: &VolumeTransferStart) -> Result<LocalSource, CliError> {
+    /// The source of an import, which is never complete if it is live.
+    pub fn import(path: &Path, start: &VolumeTransferStart) -> Result<LocalSource, CliError> {
+        let ending = if start.is_live { Ending::Incomplete } else { Ending::CompleteIfUnchanged };
+        LocalSource::directory(path, ending, start)
+    }
+
+    fn directory(path: &Path, ending: Ending, start: &VolumeTransferStart) -> Result<LocalSource, CliError> {
         let root = path.canonicalize().map_err(CliError::file("read", path))?;
         std::fs::read_dir(&root).map_err(CliError::file("read the directory", path))?;
 
@@ -106,7 +76,7 @@ impl LocalSource {
         format!("{} {inode} {created_ns} {is_empty} {}", machine.trim(), self.root.display())
     }
 
-    fn send(
+    pub fn send(
         &self,
         is_privileged: bool,
         input: impl Read,
@@ -133,7 +103,9 @@ impl LocalSource {
         let tree = Outgoing { root, memory: &memory, filter: &filter, ending: self.ending };
         let mut count = |totals: &Totals| counts.done.store(totals.bytes, Ordering::Relaxed);
         let sent = minipod_tree_copy::send_tree(&tree, input, output, &mut count);
-        Ok(LocalOutcome::Sent(sent.map_err(|error| copy_failed(root, &error))?.totals))
+        let Totals { files, bytes, sent_bytes, reduced_files, .. } =
+            sent.map_err(|error| copy_failed(root, &error))?.totals;
+        Ok(LocalOutcome::Sent(VolumeTransferResult { files, bytes, sent_bytes, reduced_files, ..Default::default() }))
     }
 }
 
@@ -153,7 +125,7 @@ impl LocalTarget {
         Ok(LocalTarget { path: parent.join(name), replaces })
     }
 
-    fn receive(&self, origin: &str, input: impl Read, output: impl Write) -> Result<LocalOutcome, CliError> {
+    pub fn receive(&self, origin: &str, input: impl Read, output: impl Write) -> Result<LocalOutcome, CliError> {
         let path = &self.path;
         let (parent, name) = parent_and_name(path)?;
         let failed = |error| copy_failed(parent, &error);

@@ -3,8 +3,10 @@
 //! | file | purpose |
 //! |---|---|
 //! | `session.rs` | runs one call to the API server, and shows its progress |
-//! | `local.rs` | reads or writes this machine's end |
+//! | `end.rs`, `local.rs` | read or write this machine's end |
 
+mod end;
+#[cfg_attr(not(target_os = "linux"), path = "local_unsupported.rs")]
 mod local;
 mod session;
 
@@ -14,9 +16,9 @@ use std::path::{Path, PathBuf};
 use minipod_proto::claim_data::AWAIT_RESTORE;
 use minipod_proto::v1::{PersistentVolumeClaim, VolumeTransferOwner, VolumeTransferResult, VolumeTransferStart};
 use minipod_proto::{Resource, claims};
-use minipod_tree_copy::Ending;
 
-use self::local::{LocalEnd, LocalSource, LocalTarget};
+use self::end::LocalEnd;
+use self::local::{LocalSource, LocalTarget};
 use crate::connection::Connection;
 use crate::console::{print_note, print_warning};
 use crate::error::{CliError, if_found};
@@ -104,8 +106,7 @@ pub async fn import(
     let mut start = start_of(connection, &name, source, options);
     let mut local = None;
     if let Location::Local(path) = source {
-        let ending = if options.is_live { Ending::Incomplete } else { Ending::CompleteIfUnchanged };
-        let source = LocalSource::directory(path, ending, &start)?;
+        let source = LocalSource::import(path, &start)?;
         start.origin = source.origin();
         local = Some(LocalEnd::Source(source));
     }

@@ -14,7 +14,7 @@ use minipod_proto::v1::volume_transfer_frame::Frame;
 use minipod_proto::v1::{VolumeTransferFrame, VolumeTransferReady, VolumeTransferResult, VolumeTransferStart};
 use tokio::sync::{mpsc, oneshot};
 
-use super::local::{ByteCounts, LocalEnd, LocalOutcome};
+use super::end::{ByteCounts, LocalEnd, LocalOutcome};
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_stderr};
 use crate::error::CliError;

@@ -3,12 +3,12 @@
 //! The new entry is written to `.minipod-import/tree` in the tree's root, because a rename cannot leave a btrfs
 //! subvolume. It then gets its place with one rename, unless it is merged into an existing directory.
 
-use crate::attributes;
-use crate::directory::{OpenDirectory, is_directory, provide_child, provide_private_child};
+use super::attributes;
+use super::directory::{OpenDirectory, is_directory, provide_child, provide_private_child};
+use super::handle;
+use super::target::{existing, remove_all, split};
 use crate::entry::MAX_DEPTH;
 use crate::error::{Context, Error, invalid};
-use crate::handle;
-use crate::target::{existing, remove_all, split};
 use rustix::fs::{self, Mode, RenameFlags};
 use rustix::io::Errno;
 use std::io;

@@ -7,11 +7,11 @@
 //!
 //! Losing these files is safe: the next copy reads everything, and takes the tree for somebody else's.
 
+use super::frame::Digest;
+use super::handle;
+use super::index::Index;
+use super::receiver::rescan;
 use crate::error::{Context, Error};
-use crate::frame::Digest;
-use crate::handle;
-use crate::index::Index;
-use crate::receiver::rescan;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;

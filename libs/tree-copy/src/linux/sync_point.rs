@@ -3,9 +3,9 @@
 //! Two changes within one tick of the kernel's clock get the same ctime. A write through mmap sets the ctime only
 //! when it makes a clean page dirty. So a ctime proves something only if it is clearly older than a sync.
 
+use super::handle;
 use crate::entry::Timestamp;
 use crate::error::{Context, Error};
-use crate::handle;
 use minipod_fs::ignore_disk_failure;
 use std::os::fd::OwnedFd;
 use std::path::Path;

@@ -2,9 +2,9 @@
 //!
 //! It is an anonymous temporary file, so memory does not grow with the tree and a crash leaves nothing behind.
 
+use super::frame::{BlockHash, Digest, Frame, unexpected_frame};
+use super::item::Item;
 use crate::error::{Context, Error};
-use crate::frame::{BlockHash, Digest, Frame, unexpected_frame};
-use crate::item::Item;
 use rustix::fs::{self, Mode, OFlags};
 use std::borrow::Cow;
 use std::fs::File;

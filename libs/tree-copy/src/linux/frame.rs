@@ -11,9 +11,9 @@
 //! A response is `Done` or `Failure`. An `Item` is a directory entry. The tree may change during a *live* pass, but not
 //! during the *last* one.
 
-use crate::content::BLOCK_BYTES;
+use super::content::BLOCK_BYTES;
+use super::item::Item;
 use crate::error::invalid;
-use crate::item::Item;
 use prost::Message;
 use std::borrow::Cow;
 use std::io::{self, Read, Write};

@@ -1,13 +1,13 @@
 //! The receiving side of a tree copy between machines. `frame` describes the protocol.
 
-use crate::apply::Applier;
+use super::apply::Applier;
+use super::filter::Filter;
+use super::frame::{Digest, Frame, VERSION, unexpected_frame};
+use super::handle;
+use super::index::Index;
+use super::scan::{DiscardChanges, scan};
+use super::sync_point::{GRANULARITY, SyncPoint};
 use crate::error::{Context, Error, invalid};
-use crate::filter::Filter;
-use crate::frame::{Digest, Frame, VERSION, unexpected_frame};
-use crate::handle;
-use crate::index::Index;
-use crate::scan::{DiscardChanges, scan};
-use crate::sync_point::{GRANULARITY, SyncPoint};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::Path;

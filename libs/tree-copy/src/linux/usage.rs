@@ -1,8 +1,8 @@
 //! Measures the disk usage of a directory tree.
 
+use super::handle;
 use crate::entry::MAX_DEPTH;
 use crate::error::{Context, Error};
-use crate::handle;
 use rustix::fs::{self, AtFlags, Dir, FileType, OFlags};
 use rustix::io::Errno;
 use std::collections::HashSet;

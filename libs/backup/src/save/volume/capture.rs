@@ -15,11 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     LINKED_BYTES, NewSnapshot, SavedVolume, SourceVolume, check_stop,
-    chunker::Section,
     exclude::Exclusions,
     spool::{self, ContentSpool, RecordReader, RecordWriter},
     totals::VolumeTotals,
-    writer::Writer,
 };
 use crate::{
     error::{Context, Error},
@@ -27,6 +25,7 @@ use crate::{
     index::Index,
     reader::Reader,
     repository::Repository,
+    save::{chunker::Section, writer::Writer},
 };
 
 const SCRATCH: &str = "use the scratch directory";

@@ -1,10 +1,10 @@
 //! Builds a new directory tree from a sequence of entries, to restore a backup.
 
-use crate::content::{self, BLOCK_BYTES, ExistingContent, PAGE_BYTES};
+use super::content::{self, BLOCK_BYTES, ExistingContent, PAGE_BYTES};
+use super::target::Target;
+use super::{attributes, handle};
 use crate::entry::{Entry, LinkGroups};
 use crate::error::{Context, Error, invalid};
-use crate::target::Target;
-use crate::{attributes, handle};
 use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;

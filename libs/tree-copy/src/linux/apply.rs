@@ -1,13 +1,13 @@
 //! The receiver's handling of one copy pass: applies the sender's untrusted frames to the target tree.
 
-use crate::attributes;
-use crate::content::{self, BLOCK_BYTES, ExistingContent, ZEROS};
+use super::attributes;
+use super::content::{self, BLOCK_BYTES, ExistingContent, ZEROS};
+use super::filter::{Verdict, remove_privileges};
+use super::frame::{Frame, unexpected_frame};
+use super::item::{Item, Kind};
+use super::target::Target;
 use crate::entry::{Entry, FileKind};
 use crate::error::{Context, Error, invalid};
-use crate::filter::{Verdict, remove_privileges};
-use crate::frame::{Frame, unexpected_frame};
-use crate::item::{Item, Kind};
-use crate::target::Target;
 use rustix::fs::{self, Advice};
 use std::fs::File;
 use std::io;

@@ -6,11 +6,11 @@
 //! PARENT/NAME.replaced-SECONDS        the other data that was at NAME
 //! ```
 
-use crate::directory::{OpenDirectory, is_directory, provide_child, provide_private_child};
+use super::directory::{OpenDirectory, is_directory, provide_child, provide_private_child};
+use super::handle;
+use super::memory::{Content, Memory};
+use super::target::{remove_all, split};
 use crate::error::{Context, Error, invalid};
-use crate::handle;
-use crate::memory::{Content, Memory};
-use crate::target::{remove_all, split};
 use rustix::fs::{self, AtFlags, Mode, RenameFlags};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};

@@ -1,8 +1,8 @@
 //! Opens a directory without following a symbolic link, and keeps referring to it whatever happens to its name.
 
+use super::handle::{self, file_type};
+use super::target::existing;
 use crate::error::{Context, Error, invalid};
-use crate::handle::{self, file_type};
-use crate::target::existing;
 use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use std::io;

@@ -1,9 +1,9 @@
 //! Safely walks a directory tree that another process may be modifying.
 
-use crate::attributes;
+use super::attributes;
+use super::handle::{self, file_type};
 use crate::entry::{Entry, FileKind, FileState, MAX_DEPTH, Timestamp};
 use crate::error::{Context, Error, invalid};
-use crate::handle::{self, file_type};
 use rustix::fs::{self, AtFlags, FileType, OFlags, Stat};
 use rustix::io::Errno;
 use std::fs::File;

@@ -1,10 +1,10 @@
 //! Creates and removes files in a destination tree according to untrusted entries that arrive in walk order. Never
 //! touches anything outside the root.
 
-use crate::attributes;
+use super::attributes;
+use super::handle::{self, file_type};
 use crate::entry::{Attributes, Entry, FileKind, MAX_DEPTH, compare_paths};
 use crate::error::{Context, Error, invalid};
-use crate::handle::{self, file_type};
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 use std::fs::File;

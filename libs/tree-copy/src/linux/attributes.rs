@@ -1,8 +1,8 @@
 //! Reads and sets a file's owner, mode, timestamps and extended attributes through an `O_PATH` handle.
 
+use super::handle::{file_type, proc_path};
 use crate::entry::{Attributes, Timestamp};
 use crate::error::invalid;
-use crate::handle::{file_type, proc_path};
 use rustix::fs::{self, AtFlags, FileType, Gid, Mode, Stat, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 use std::io;

@@ -3,15 +3,15 @@
 //!
 //! The next index describes exactly what was reported, even where the tree changed during the scan.
 
-use crate::content::{self, BLOCK_BYTES};
+use super::content::{self, BLOCK_BYTES};
+use super::filter::{Filter, Verdict};
+use super::frame::{BlockHash, Frame};
+use super::index::{Index, IndexWriter};
+use super::item::{Item, Kind, StatFingerprint};
+use super::sync_point::SyncPoint;
+use super::walk::Walker;
 use crate::entry::{Entry, FileKind, LinkGroups, compare_paths, is_below};
 use crate::error::{Context, Error};
-use crate::filter::{Filter, Verdict};
-use crate::frame::{BlockHash, Frame};
-use crate::index::{Index, IndexWriter};
-use crate::item::{Item, Kind, StatFingerprint};
-use crate::sync_point::SyncPoint;
-use crate::walk::Walker;
 use std::borrow::Cow;
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -174,7 +174,7 @@ impl Scan<'_> {
             self.clear_blocks_before(number)?;
             let length = BLOCK_BYTES.min(entry.size - number * BLOCK_BYTES);
             let data = &mut self.block[..length as usize];
-            content::read_padded(file, number * BLOCK_BYTES, data).at("read", &entry.path)?;
+            crate::read_padded(file, number * BLOCK_BYTES, data).at("read", &entry.path)?;
 
             if !content::is_zero(data) {
                 let hash = hash(data);

@@ -1,15 +1,15 @@
 //! A whole copy in one call on each side. Both sides keep a [`Memory`], so a repeated copy reads and sends only what
 //! has changed.
 
+use super::filter::Filter;
+use super::frame::Frame;
+use super::handle;
+use super::memory::Memory;
+use super::receiver::Receiver;
+use super::scan::{Totals, scan};
+use super::sender::Stream;
+use super::sync_point::SyncPoint;
 use crate::error::Error;
-use crate::filter::Filter;
-use crate::frame::Frame;
-use crate::handle;
-use crate::memory::Memory;
-use crate::receiver::Receiver;
-use crate::scan::{Totals, scan};
-use crate::sender::Stream;
-use crate::sync_point::SyncPoint;
 use std::io::{Read, Write};
 use std::path::Path;
 

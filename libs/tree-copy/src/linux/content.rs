@@ -26,24 +26,6 @@ pub(crate) fn next_data_block(file: &File, number: u64) -> io::Result<Option<u64
     }
 }
 
-/// Fills the buffer, padding it with zeros if the file has shrunk.
-pub fn read_padded(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
-    while !buffer.is_empty() {
-        match file.read_at(buffer, offset) {
-            Ok(0) => break,
-            Ok(length) => {
-                offset += length as u64;
-                buffer = &mut buffer[length..];
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-
-    buffer.fill(0);
-    Ok(())
-}
-
 /// What the file currently contains where a block is written.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum ExistingContent {

@@ -1,13 +1,13 @@
 //! The sending side of a tree copy between machines. `frame` describes the protocol.
 
+use super::filter::Filter;
+use super::frame::{BUFFER_BYTES, Frame, VERSION, unexpected_frame};
+use super::handle;
+use super::index::{Index, IndexWriter};
+use super::item::Item;
+use super::scan::{ChangeSink, Totals, scan};
+use super::sync_point::SyncPoint;
 use crate::error::{Context, Error, invalid};
-use crate::filter::Filter;
-use crate::frame::{BUFFER_BYTES, Frame, VERSION, unexpected_frame};
-use crate::handle;
-use crate::index::{Index, IndexWriter};
-use crate::item::Item;
-use crate::scan::{ChangeSink, Totals, scan};
-use crate::sync_point::SyncPoint;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
