@@ -95,6 +95,6 @@ impl Machine for ClientOnly {
 fn needs_linux() -> CliError {
     CliError::failed(
         "this command needs Linux and a full installation of minipod, but this minictl is only the client",
-        "install minipod on the Linux machine (docs/guides/install.md), and run the command there",
+        "run it on a Linux machine with minipod (docs/guides/install.md); init and join reach one with --ssh USER@HOST",
     )
 }
