@@ -23,6 +23,7 @@ mod identity;
 mod last_lines;
 mod leases;
 mod ledgers;
+mod levels;
 mod process;
 mod replicas;
 mod resize;

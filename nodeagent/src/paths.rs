@@ -264,7 +264,7 @@ impl Paths {
             self.generated(),
         ]);
 
-        all.extend([self.cluster(), self.cluster().with_extension("position")]);
+        all.extend([self.cluster(), self.cluster().with_extension("position"), self.cluster().with_extension("level")]);
         // The images' layers, and the files of the pod network and of the node's credentials.
         all.extend(["layers", "ipam", "ports", "ipv6.json"].map(|name| self.data.join(name)));
         all.extend(self.credential_files());

@@ -123,18 +123,18 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     }
 
     serve_metrics(&agent, &config, shutdown.clone()).await?;
+    tokio::select! {
+        biased;
+        () = Box::pin(agent.wait_for_supported_level()) => {}
+        _ = power_off.recv() => return Ok(()),
+        () = shutdown.requested() => return Ok(()),
+    }
+
     agent.open_kubelet_port(&config).await?;
     agent.prepare_machine(&config);
     // It has its own task, because file access in the other loops may hang with the disk.
     tokio::spawn(DiskWatcher::start(agent.clone()).await.run());
-    agent.host.network.open_saved().await;
-    agent.host.policies.apply().await;
-    agent.reserve_servers();
-    agent.host.services.apply().await;
-
-    // Do this before registering, so that a running gateway (ingress proxy) does not drop out of the node's status.
-    let gateway = agent.gateway.apply().await;
-    agent.host.node.update_observations(|node| node.gateway = gateway);
+    restore_network(&agent).await;
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
     tracing::info!(node = agent.host.node.name, adopted, "the agent is up");
@@ -210,6 +210,18 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
 
     telemetry::flush();
     Ok(())
+}
+
+/// Applies the network state that the previous run has saved.
+async fn restore_network(agent: &Agent) {
+    agent.host.network.open_saved().await;
+    agent.host.policies.apply().await;
+    agent.reserve_servers();
+    agent.host.services.apply().await;
+
+    // Do this before registering, so that a running gateway (ingress proxy) does not drop out of the node's status.
+    let gateway = agent.gateway.apply().await;
+    agent.host.node.update_observations(|node| node.gateway = gateway);
 }
 
 /// Loads the node's credentials for the API servers. With a new token in `--join`, the node first joins the cluster to

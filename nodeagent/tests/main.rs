@@ -22,6 +22,7 @@ mod image_pins;
 mod images;
 mod injected_sidecars;
 mod kubelet_dirs;
+mod levels;
 mod lifecycle;
 mod power_cut;
 mod pressure;

@@ -57,7 +57,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_storage::{ENCRYPTION, RawEvent, error::ApiError, ledger::Ledger};
+use minipod_apiserver_storage::{
+    ENCRYPTION, RawEvent,
+    error::ApiError,
+    ledger::Ledger,
+    level::{Levels, StoredLevel},
+};
 use minipod_component_base::metrics::{Counter, Gauge, Registry};
 use minipod_proto::{Kind, disruption::Counted};
 use tokio::sync::{Notify, watch};
@@ -124,6 +129,10 @@ pub struct ObservedReplica {
     pub renewal_failure: Option<ServerFailure>,
     /// What its scrubber has found in its files.
     pub scrub: Option<minipod_proto::v1::DiskReport>,
+    /// Its release; empty if that predates levels.
+    pub version: String,
+    /// The cluster levels that it supports.
+    pub levels: Levels,
     /// When the summary reached this server, by this server's clock.
     pub at: Instant,
     /// The revision of the summary.
@@ -211,6 +220,8 @@ pub struct Cache {
     settings: Notify,
     /// See [`Cache::encryption_stage_changed`].
     network_stage: Notify,
+    /// See [`Cache::level_changed`].
+    level: Notify,
     /// The newest list revision for which this server has issued a continue token.
     pub paged_revision: std::sync::atomic::AtomicI64,
     metrics: Metrics,
@@ -251,6 +262,7 @@ impl Cache {
             encryption: Notify::new(),
             settings: Notify::new(),
             network_stage: Notify::new(),
+            level: Notify::new(),
             paged_revision: 0.into(),
             metrics,
         })
@@ -268,6 +280,16 @@ impl Cache {
     /// at server startup.
     pub fn revision(&self) -> i64 {
         *self.revision.borrow()
+    }
+
+    /// The cluster's level. It is the first level until the cache has read the datastore.
+    pub fn level(&self) -> StoredLevel {
+        self.read().level
+    }
+
+    /// Waits until [`Cache::level`] may have changed. Only one task may wait. Cancel safe.
+    pub async fn level_changed(&self) {
+        self.level.notified().await;
     }
 
     /// Why the cache cannot follow the datastore; `None` while both are healthy.
@@ -610,6 +632,7 @@ impl Cache {
         self.encryption.notify_one();
         self.settings.notify_one();
         self.network_stage.notify_one();
+        self.level.notify_one();
 
         self.metrics.relists.increment();
         self.metrics.revision.set(revision);
@@ -637,9 +660,13 @@ impl Cache {
         let decoded = records::decode_events(events, &self.pending_writes);
         let mut state = self.write();
         let stage = state.encryption_stage;
+        let level = state.level;
         let terminated_watches = state.apply(decoded, revision);
         if state.encryption_stage != stage {
             self.network_stage.notify_one();
+        }
+        if state.level != level {
+            self.level.notify_one();
         }
 
         drop(state);

@@ -8,6 +8,7 @@ use minipod_apiserver_storage::{
     error::ApiError,
     keys::{self, ParsedKey},
     ledger::Ledger,
+    level::StoredLevel,
     timelines::Timelines,
 };
 use minipod_proto::Kind;
@@ -73,6 +74,12 @@ pub struct ReplicaSummary {
     /// What its scrubber has found in its files.
     #[prost(message, optional, boxed, tag = "45")]
     pub scrub: Option<Box<minipod_proto::v1::DiskReport>>,
+    /// Its release. Releases that predate levels write none.
+    #[prost(string, tag = "50")]
+    pub version: String,
+    /// The cluster levels that it supports.
+    #[prost(message, optional, tag = "51")]
+    pub levels: Option<minipod_proto::v1::LevelRange>,
 }
 
 /// A recurring failure of an API server's background task.
@@ -118,6 +125,7 @@ pub(super) enum StoreRecord {
     RegisteredRules(Option<RegisteredRules>),
     Leader(Option<String>),
     EncryptionStage(Option<StoredStage>),
+    Level(Option<StoredLevel>),
     Timelines(Option<Timelines>),
     /// A conflict key, which serializes the bindings that an inter-pod rule affects: its number (below
     /// [`CONFLICT_KEYS`]) and its value. The value is the id of the server that has reserved the key, or empty. `None`
@@ -194,6 +202,8 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> 
         ParsedKey::EncryptionStage => {
             StoreRecord::EncryptionStage(value.map(|value| StoredStage::decode(value, revision)))
         }
+        // The reflector stops at a damaged level, so one can only be in the replayed history.
+        ParsedKey::Level => StoreRecord::Level(value.and_then(|value| StoredLevel::decode(value, revision))),
         ParsedKey::Timelines => StoreRecord::Timelines(value.map(|value| Timelines::read(value, revision))),
         ParsedKey::PodCidr(_) | ParsedKey::Unknown => return None,
     };

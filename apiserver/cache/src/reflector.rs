@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use minipod_apiserver_storage::{PREFIX, Storage, StoreError, timelines::Continuity};
+use minipod_apiserver_storage::{PREFIX, Storage, StoreError, keys, timelines::Continuity};
 use minipod_component_base::{backoff::Backoff, shutdown::Shutdown};
 
 use crate::{Cache, listing::ListDecoder};
@@ -93,6 +93,7 @@ async fn run(cache: &Cache, storage: &Storage) {
 /// whether the datastore still has everything that is in the cache.
 async fn resume_contact(cache: &Cache, storage: &Storage) -> Result<bool, StoreError> {
     storage.cluster().await?;
+    storage.level().await?;
     let history = storage.history().await?;
     storage.begin_timeline(&history).await;
 
@@ -104,6 +105,7 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
     // every node agent would stop its pods.
     storage.cluster().await?;
     let now = storage.revision().await?;
+    storage.level().await?;
 
     // Only the first list reads an old revision. A later list follows a gap in the changes, which an older revision
     // would not close.
@@ -154,6 +156,9 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
 
         let batch = store_watch.next().await?;
         backoff.reset();
+        if batch.events.iter().any(|event| event.key == keys::LEVEL.as_bytes()) {
+            storage.level().await?;
+        }
         if batch.events.iter().any(|event| locked.is_changed_by(event)) {
             return Ok(());
         }

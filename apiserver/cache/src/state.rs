@@ -96,6 +96,7 @@ pub(super) struct CacheState {
     pub old_dependents: Option<HashSet<[u8; 8]>>,
     pub leader: Option<ObservedLeader>,
     pub encryption_stage: StoredStage,
+    pub level: minipod_apiserver_storage::level::StoredLevel,
     pub timelines: Timelines,
     pub listeners: Vec<Arc<ChangeListener>>,
     next_watcher: u64,
@@ -540,6 +541,8 @@ impl CacheState {
                     snapshot_failure: summary.snapshot_failure,
                     renewal_failure: summary.renewal_failure,
                     scrub: summary.scrub.map(|report| *report),
+                    version: summary.version,
+                    levels: minipod_apiserver_storage::level::from_api(summary.levels),
                     at,
                     revision,
                 });
@@ -567,6 +570,7 @@ impl CacheState {
             }
             StoreRecord::Leader(holder) => self.leader = holder.map(|holder| ObservedLeader { holder, revision, at }),
             StoreRecord::EncryptionStage(stage) => self.encryption_stage = stage.unwrap_or_default(),
+            StoreRecord::Level(level) => self.level = level.unwrap_or_default(),
             StoreRecord::Timelines(timelines) => self.timelines = timelines.unwrap_or_default(),
             StoreRecord::Object(..) => {}
         }

@@ -15,6 +15,7 @@
 //! | `gateway`, `inspections`, `timelines`, `usage`, `versions` | diagnostics |
 //! | `scrubbing` | rereads and repairs the files of nodes and API servers |
 //! | `upgrades` | passes the requests of `minictl upgrade` to nodes and API servers |
+//! | `levels` | reads and raises the cluster's level |
 //! | `open_ports` | the ports that other machines can reach |
 //! | `cluster_features` | what all nodes and API servers support |
 //! | `containers` | restarts one container of a pod |
@@ -39,6 +40,7 @@ pub mod image_tags;
 mod image_usage;
 pub mod images;
 pub mod inspections;
+pub mod levels;
 mod machine_names;
 pub mod node_images;
 pub mod node_pages;

@@ -48,6 +48,7 @@ impl Strategy for NodeStrategy {
         let network = new.status().network.clone();
         let warnings = new.status().warnings.clone();
         let images_verified_at = new.status().images_verified_at;
+        let levels = new.status().levels;
         let unreachable_peers = new.status().unreachable_peers.clone();
         let status = write.sent.status.clone().map(|status| follow_capacity(new.status(), status));
         new.status = status.map(|status| NodeStatus {
@@ -57,6 +58,7 @@ impl Strategy for NodeStrategy {
             network,
             warnings,
             images_verified_at,
+            levels,
             unreachable_peers,
             ..status
         });

@@ -14,6 +14,7 @@
 //! | `history` | detects a datastore that lacks changes that a node has seen |
 //! | [`control_plane`] | labels the nodes that run API servers |
 //! | [`peers`], [`encryption_stage`] | WireGuard peers, and the rollout of encryption between nodes |
+//! | [`level`] | raises the cluster's level, and checks that agents support it |
 //!
 //! | sent to agents | purpose |
 //! |---|---|
@@ -54,6 +55,7 @@ mod image_table;
 pub mod labels;
 pub mod last_lines;
 mod lease;
+pub mod level;
 pub mod network;
 mod origins;
 pub mod other_cluster;

@@ -32,6 +32,7 @@ use crate::{
     duplicates::{self, AgentContact},
     encryption_stage,
     history::HistoryCheck,
+    level,
     other_cluster::is_of_other_cluster,
     outage, peers,
     pressure::sync_pressure_taints,
@@ -101,7 +102,9 @@ impl Registrar {
         let cluster = self.registry.storage.cluster().await?;
         let cidr = self.registry.settings.known().await?.pods;
         let stage = encryption_stage::read(&self.registry.storage).await?.stage;
+        let cluster_level = self.registry.storage.level().await?.level;
 
+        level::check_agent(submitted, cluster_level)?;
         if stage.sends_encrypted() && submitted.network().is_none() {
             return Err(ApiError::Precondition(format!(
                 "this cluster encrypts the network between its nodes, and the agent of node {name} is too old for \
@@ -112,8 +115,9 @@ impl Registrar {
         let cluster_id = cluster.clone().unwrap_or_default();
         let history = HistoryCheck::run(&self.registry, &cluster_id, request.history.as_ref()).await?;
 
-        let (node, mismatch) =
-            self.create_or_refresh(&name, &request, source, (cluster.as_deref(), &history), cidr).await?;
+        let (node, mismatch) = self
+            .create_or_refresh(&name, &request, source, (cluster.as_deref(), &history), cidr, cluster_level)
+            .await?;
         let node = Node::try_from(node)
             .map_err(|_| ApiError::Unavailable("the datastore holds no node under the node's key".into()))?;
 
@@ -137,7 +141,7 @@ impl Registrar {
             has_lost_history: matches!(mismatch, Some(Mismatch::WentBack(_))),
             history: history.position,
             encryption: stage.into(),
-            cluster_level: 0,
+            cluster_level,
         })
     }
 
@@ -151,6 +155,7 @@ impl Registrar {
         source: Option<IpAddr>,
         (cluster, history): (Option<&str>, &'a HistoryCheck),
         cidr: ClusterCidr,
+        cluster_level: i32,
     ) -> Result<(Object, Option<Mismatch<'a>>), ApiError> {
         let previous_index = cidr.index(&request.pod_cidr);
         for _ in 0..ATTEMPTS {
@@ -170,6 +175,9 @@ impl Registrar {
             };
 
             let mut submitted = node_from_request(request, mismatch, self.registry.now());
+            if mismatch.is_none() {
+                level::mark_if_unsupported(&mut submitted, cluster_level, self.registry.now());
+            }
             peers::record_registration(&mut submitted, stored, source, &self.sessions.running_servers());
             if let Some(node) = stored.filter(|node| !node.spec().pod_cidr.is_empty()) {
                 return Ok((self.refresh(name, &submitted, &node.spec().pod_cidr).await?, mismatch));

@@ -20,6 +20,8 @@ pub type RouteTables = watch::Receiver<Option<Arc<RouteTable>>>;
 pub struct RouteTable {
     /// The WireGuard rollout stage for which the table was built.
     pub(crate) stage: StoredStage,
+    /// The cluster's level.
+    pub(crate) level: i32,
     /// Sorted by node name.
     routes: Vec<Route>,
     /// The node that owns each virtual IP (*moving address* in the API).
@@ -38,7 +40,7 @@ pub struct RouteTable {
 impl RouteTable {
     /// Creates a table. `routes` must be sorted by node name.
     #[must_use]
-    pub fn new(routes: Vec<Route>, stage: StoredStage, moving: BTreeMap<String, String>) -> RouteTable {
+    pub fn new(routes: Vec<Route>, stage: StoredStage, level: i32, moving: BTreeMap<String, String>) -> RouteTable {
         let mut encoded = Vec::new();
         let mut offsets = vec![0];
         for route in &routes {
@@ -46,10 +48,19 @@ impl RouteTable {
             offsets.push(encoded.len());
         }
 
-        encoded.extend(common_part(stage, &moving).encode_to_vec());
+        encoded.extend(common_part(stage, level, &moving).encode_to_vec());
         let version: String = Sha256::digest(&encoded).iter().take(16).map(|byte| format!("{byte:02x}")).collect();
         encoded.extend(Routes { version: version.clone(), ..Routes::default() }.encode_to_vec());
-        RouteTable { stage, routes, moving, version, encoded: encoded.into(), offsets, usual_changes: OnceLock::new() }
+        RouteTable {
+            stage,
+            level,
+            routes,
+            moving,
+            version,
+            encoded: encoded.into(),
+            offsets,
+            usual_changes: OnceLock::new(),
+        }
     }
 
     /// Whether the table was built from these values.
@@ -57,9 +68,10 @@ impl RouteTable {
         &'a self,
         routes: impl Iterator<Item = &'a Route>,
         stage: StoredStage,
+        level: i32,
         moving: &BTreeMap<String, String>,
     ) -> bool {
-        self.stage == stage && self.routes.iter().eq(routes) && self.moving == *moving
+        self.stage == stage && self.level == level && self.routes.iter().eq(routes) && self.moving == *moving
     }
 
     /// A node besides `node` that has this public key.
@@ -93,7 +105,7 @@ impl RouteTable {
                 removed: removed.map(|route| route.node.clone()).collect(),
                 version: self.version.clone(),
                 since: old.version.clone(),
-                ..common_part(self.stage, &self.moving)
+                ..common_part(self.stage, self.level, &self.moving)
             };
             Bytes::from(changes.encode_to_vec())
         };
@@ -103,8 +115,13 @@ impl RouteTable {
 }
 
 /// The fields that every message has.
-fn common_part(stage: StoredStage, moving: &BTreeMap<String, String>) -> Routes {
-    Routes { encryption: stage.stage.into(), moving_addresses: moving.clone(), ..Routes::default() }
+fn common_part(stage: StoredStage, level: i32, moving: &BTreeMap<String, String>) -> Routes {
+    Routes {
+        encryption: stage.stage.into(),
+        cluster_level: level,
+        moving_addresses: moving.clone(),
+        ..Routes::default()
+    }
 }
 
 /// The session's record of the routes that its agent has.
@@ -128,7 +145,7 @@ impl AgentRoutes {
         let pieces = match self {
             AgentRoutes::NeedsAll => return EncodedMessage::Routes(table.all_but(node)),
             AgentRoutes::Version(version) if *version == table.version => {
-                let common = common_part(table.stage, &table.moving);
+                let common = common_part(table.stage, table.level, &table.moving);
                 let same = Routes { version: version.clone(), since: version.clone(), ..common };
                 [same.encode_to_vec().into(), Bytes::new()]
             }
@@ -152,6 +169,7 @@ mod tests {
         Arc::new(RouteTable::new(
             words.split_whitespace().map(route).collect(),
             StoredStage::default(),
+            1,
             BTreeMap::new(),
         ))
     }
@@ -163,6 +181,7 @@ mod tests {
         let Some(server_message::Message::Routes(routes)) = message.message else { panic!("{message:?}") };
         assert_eq!((&routes.version, routes.encryption()), (&new.version, new.stage.stage));
         assert_eq!(routes.moving_addresses, new.moving);
+        assert_eq!(routes.cluster_level, new.level);
         assert!(routes.since.is_empty() || routes.since == table(had).version, "{routes:?}");
 
         let mut words = vec![if routes.since.is_empty() { "all" } else { "changes" }.to_owned()];
@@ -188,10 +207,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_encryption_stage_or_vip_owner_changes_the_version() {
+    fn a_new_encryption_stage_level_or_vip_owner_changes_the_version() {
         let held = [("192.0.2.9".to_owned(), "a".to_owned())].into();
-        for (stage, moving) in [(StoredStage::decode(b"On", 7), BTreeMap::new()), (StoredStage::default(), held)] {
-            let new = Arc::new(RouteTable::new(table("a1").routes.clone(), stage, moving));
+        for (stage, level, moving) in [
+            (StoredStage::decode(b"On", 7), 1, BTreeMap::new()),
+            (StoredStage::default(), 2, BTreeMap::new()),
+            (StoredStage::default(), 1, held),
+        ] {
+            let new = Arc::new(RouteTable::new(table("a1").routes.clone(), stage, level, moving));
             assert_eq!(sent(&mut AgentRoutes::new(Some(table("a1").version.clone())), "a1", &new), "all a1");
             assert_eq!(sent(&mut AgentRoutes::Table(table("a1")), "a1", &new), "changes");
         }

@@ -426,9 +426,11 @@ impl Session<'_> {
         // Routes go first, so that pods can reach other nodes. The table may lag behind the cache, and an outdated
         // encryption stage (WireGuard rollout phase) would let the agent send unencrypted packets.
         let cache = &self.shared.registry.cache;
+        let is_current =
+            |table: &RouteTable| table.stage == cache.encryption_stage() && table.level == cache.level().level;
         let mut route_tables = self.shared.routes.clone();
         let table = route_tables
-            .wait_for(|table| table.as_ref().is_some_and(|table| table.stage == cache.encryption_stage()))
+            .wait_for(|table| table.as_deref().is_some_and(is_current))
             .await
             .ok()
             .and_then(|table| table.clone())?;

@@ -169,6 +169,8 @@ kinds! {
     ScrubFailed Warning 1800;
     /// The clocks of two machines differ.
     ClockOff Warning 300;
+    /// All API servers have supported a higher level than the cluster's for three days.
+    UpgradeUnfinished Warning 259_200;
     /// A certificate is about to expire, or has expired.
     CertificateExpiring Warning 120;
     /// An Ingress or Gateway host or an API server cannot get a certificate.
@@ -244,6 +246,7 @@ impl ProblemKind {
             | ProblemKind::ClaimCopyOld
             | ProblemKind::ImageLacksCopies => 120,
             ProblemKind::AutoscalerAtMaximum => 300,
+            ProblemKind::UpgradeUnfinished => self.lasts_s(),
             _ => 0,
         }
     }

@@ -205,6 +205,8 @@ impl Args {
             snapshots: self.snapshots(),
             limits: Limits::default(),
             shown_flags: self.shown.clone(),
+            levels: minipod_apiserver_storage::level::Levels::OF_THIS_RELEASE,
+            gated_features: minipod_apiserver_write::levels::GATED_FEATURES,
         })
     }
 

@@ -38,6 +38,7 @@ pub fn identity(
         secure: secure.clone(),
         second: second.clone(),
         flags: config.compared_flags(),
+        levels: config.levels,
         ..Identity::new(address.clone(), relay)
     };
 

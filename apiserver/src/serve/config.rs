@@ -6,8 +6,11 @@ use minipod_apiserver_auth::{audit::AuditArgs, listener::PlaintextAccess, oidc::
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
 use minipod_apiserver_problems::TimeScale;
-use minipod_apiserver_storage::EtcdAccess;
-use minipod_apiserver_write::settings::{ConfiguredSettings, SettingsSlot};
+use minipod_apiserver_storage::{EtcdAccess, level::Levels};
+use minipod_apiserver_write::{
+    levels::GatedFeature,
+    settings::{ConfiguredSettings, SettingsSlot},
+};
 use minipod_store::{members::Members, peer::tls::TlsFiles};
 
 use crate::tasks::snapshots::Schedule;
@@ -146,6 +149,10 @@ pub struct Config {
     pub limits: Limits,
     /// The flags that `/flagz` shows, without secrets.
     pub shown_flags: BTreeMap<String, String>,
+    /// The cluster levels that the server supports. No flag sets them.
+    pub levels: Levels,
+    /// What may be stored only from some cluster level on.
+    pub gated_features: &'static [GatedFeature],
 }
 
 impl Config {

@@ -22,6 +22,7 @@ use minipod_apiserver_grpc::{
     image_tags::ImageTagsApi,
     images::ImagesApi,
     inspections::InspectionsApi,
+    levels::ClusterLevelsApi,
     node_images::NodeImagesApi,
     node_pages::NodePagesApi,
     node_volumes::NodeVolumesApi,
@@ -49,14 +50,14 @@ use minipod_proto::{
     v1::{
         alarms_server::AlarmsServer, backup_care_server::BackupCareServer, claim_data_server::ClaimDataServer,
         cluster_features_server::ClusterFeaturesServer, cluster_images_server::ClusterImagesServer,
-        cluster_keys_server::ClusterKeysServer, containers_server::ContainersServer,
-        encryption_server::EncryptionServer, explaining_server::ExplainingServer, gateway_server::GatewayServer,
-        host_path_locator_server::HostPathLocatorServer, identities_server::IdentitiesServer,
-        image_blobs_server::ImageBlobsServer, image_configs_server::ImageConfigsServer,
-        image_recovery_server::ImageRecoveryServer, image_tags_server::ImageTagsServer,
-        image_usage_server::ImageUsageServer, images_server::ImagesServer, inspections_server::InspectionsServer,
-        kept_logs_server::KeptLogsServer, key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer,
-        node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
+        cluster_keys_server::ClusterKeysServer, cluster_levels_server::ClusterLevelsServer,
+        containers_server::ContainersServer, encryption_server::EncryptionServer, explaining_server::ExplainingServer,
+        gateway_server::GatewayServer, host_path_locator_server::HostPathLocatorServer,
+        identities_server::IdentitiesServer, image_blobs_server::ImageBlobsServer,
+        image_configs_server::ImageConfigsServer, image_recovery_server::ImageRecoveryServer,
+        image_tags_server::ImageTagsServer, image_usage_server::ImageUsageServer, images_server::ImagesServer,
+        inspections_server::InspectionsServer, kept_logs_server::KeptLogsServer, key_peers_server::KeyPeersServer,
+        node_access_server::NodeAccessServer, node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
         node_volumes_server::NodeVolumesServer, open_ports_server::OpenPortsServer, pod_access_server::PodAccessServer,
         problems_server::ProblemsServer, recoverability_server::RecoverabilityServer, relays_server::RelaysServer,
         routing_peers_server::RoutingPeersServer, routing_server::RoutingServer, scheduling_server::SchedulingServer,
@@ -234,7 +235,7 @@ pub fn services(
     Ok(Services(services.routes(), KubernetesLayer(Arc::new(kubernetes))))
 }
 
-/// Adds the services that pass a request on to an agent or another API server.
+/// Adds the services that concern the daemons themselves: their files, their releases and their levels.
 fn add_daemon_services(services: &mut RoutesBuilder, components: &Components) {
     let daemons = Daemons {
         cache: Arc::clone(&components.registry.cache),
@@ -245,6 +246,11 @@ fn add_daemon_services(services: &mut RoutesBuilder, components: &Components) {
 
     services.add_service(ScrubbingServer::new(ScrubbingApi { scrubber, daemons: daemons.clone() }));
     services.add_service(UpgradesServer::new(UpgradesApi(daemons)));
+    services.add_service(ClusterLevelsServer::new(ClusterLevelsApi {
+        registry: Arc::clone(&components.registry),
+        own: components.sessions.identity().clone(),
+        members: components.members.clone(),
+    }));
 }
 
 /// Adds the services for volume data and backups.

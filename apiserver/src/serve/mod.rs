@@ -248,7 +248,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
     tasks::spawn(address_change::watch(config, sessions.identity()), shutdown);
 
     let access = AccessControl::new(Arc::clone(&cache), slot.clone(), provider);
-    let storage = store.storage.with_keys(slot.keys.clone());
+    let storage = store.storage.with_keys(slot.keys.clone()).with_levels(config.levels);
     let key_manager = Arc::new(KeyManager {
         storage: storage.clone(),
         cache: Arc::clone(&cache),
@@ -267,6 +267,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
 
     let mut registry = Registry::new(storage, cache, &metrics);
     registry.settings = SettingsSlot::new(config.settings.values);
+    registry.gated_features = config.gated_features;
     let registry = Arc::new(registry);
 
     let (recorder, event_queue) = Recorder::new(&metrics);

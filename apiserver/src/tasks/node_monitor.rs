@@ -102,7 +102,10 @@ impl NodeMonitor {
         if is_alone && is_stored && members.is_only_member().await {
             return Ok(());
         }
-        if !nodes.is_empty() || had_nodes || !is_alone {
+
+        // Raising the cluster's level needs the summaries of all servers. The others write theirs when they see ours.
+        let may_raise_level = ours.levels.highest > registry.cache.level().level;
+        if !nodes.is_empty() || had_nodes || !is_alone || may_raise_level {
             let summary = self.own_failures.add_to(ours.summary(nodes), registry.now());
             writes.push(KeyWrite::Put(keys::replica(&ours.id), summary.encode_to_vec()));
         }

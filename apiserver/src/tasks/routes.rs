@@ -1,6 +1,6 @@
 //! Maintains the node-to-node route table: how far WireGuard encryption is enabled (the encryption stage), each node's
 //! address, pod CIDR and WireGuard key, and the owners of virtual IPs. It is pushed to the node agents whenever it
-//! changes.
+//! changes, together with the cluster's level.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -33,6 +33,7 @@ pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watc
         tokio::select! {
             () = change_listener.changed() => {}
             () = cache.encryption_stage_changed() => {}
+            () = cache.level_changed() => {}
             Ok(()) = lists.changed() => {}
         }
 
@@ -64,8 +65,14 @@ pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watc
             // A table without the virtual IPs would tell the nodes that there are none.
             None => continue,
         };
-        if table.borrow().as_ref().is_none_or(|sent| !sent.has(routes.values(), stage, &moving)) {
-            table.send_replace(Some(Arc::new(RouteTable::new(routes.values().cloned().collect(), stage, moving))));
+        let level = cache.level().level;
+        if table.borrow().as_ref().is_none_or(|sent| !sent.has(routes.values(), stage, level, &moving)) {
+            table.send_replace(Some(Arc::new(RouteTable::new(
+                routes.values().cloned().collect(),
+                stage,
+                level,
+                moving,
+            ))));
         }
         tokio::time::sleep(
             MIN_UPDATE_INTERVAL + UPDATE_INTERVAL_PER_NODE * u32::try_from(routes.len()).unwrap_or(u32::MAX),

@@ -1,7 +1,11 @@
 //! The cluster id in the datastore. Node agents check it, so that they do not stop their pods when the datastore has
 //! been replaced by an empty one.
 
-use crate::{CommitOutcome, Guard, Item, KeyWrite, PREFIX, Storage, StoreError};
+use crate::{
+    CommitOutcome, Guard, Item, KeyWrite, PREFIX, Storage, StoreError, StoreTransaction,
+    level::{self, FIRST_LEVEL},
+    prefix_end,
+};
 
 /// The datastore key of the cluster id. Snapshots include it, so a restored datastore keeps its identity.
 fn key() -> Vec<u8> {
@@ -39,11 +43,21 @@ impl Storage {
         Err(StoreError::Replaced { known: known.clone(), found: Some(found) })
     }
 
-    /// Writes a random id and returns it. If another API server has just written an id, returns that id instead.
+    /// Writes a random id and returns it. If another API server has just written an id, returns that id instead. A new
+    /// cluster gets its level too.
     async fn create_cluster_id(&self) -> Result<String, StoreError> {
         let id = uuid::Uuid::new_v4().to_string();
-        let write = KeyWrite::Put(key(), id.clone().into_bytes());
-        match self.txn(vec![Guard::new(key(), 0)], vec![write]).await? {
+        let mut writes = vec![KeyWrite::Put(key(), id.clone().into_bytes())];
+
+        // The data of version 0.1.0 has no id either, and keeps its level.
+        let is_empty = self.page(PREFIX, prefix_end(PREFIX), 1, 0).await?.items.is_empty();
+        if !is_empty {
+            self.level().await?;
+        } else if self.level_of_new_cluster() > FIRST_LEVEL {
+            writes.push(level::write(self.level_of_new_cluster()));
+        }
+
+        match self.txn_at_any_level(StoreTransaction { guards: vec![Guard::new(key(), 0)], writes }).await? {
             CommitOutcome::Done { .. } => Ok(id),
             CommitOutcome::Conflict { present } => present.into_iter().flatten().next().map(text).ok_or_else(|| {
                 let detail = "the cluster's id was there and is gone again".to_owned();

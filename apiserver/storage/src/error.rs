@@ -227,6 +227,7 @@ impl ApiError {
                 StoreError::Unavailable { .. }
                 | StoreError::Uncertain { .. }
                 | StoreError::Replaced { .. }
+                | StoreError::Level(_)
                 | StoreError::NoKey { .. },
             ) => Code::Unavailable,
             ApiError::Corrupt { .. } => Code::DataLoss,

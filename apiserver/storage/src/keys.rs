@@ -22,6 +22,13 @@ pub const SETTINGS: &str = "/minipod/settings";
 /// older API servers would drop it from that record.
 pub const ENCRYPTION_STAGE: &str = "/minipod/network/stage";
 
+/// Key of the cluster's level, see [`crate::level`]. Absent at the first level.
+pub const LEVEL: &str = "/minipod/upgrades/level";
+
+/// Exists while all API servers support a higher level than the cluster's. Its value is that level, a space, and since
+/// when, in seconds since the Unix epoch.
+pub const UNFINISHED_UPGRADE: &str = "/minipod/upgrades/unfinished";
+
 /// Key that identifies the datastore's history, see [`crate::timelines`].
 pub const TIMELINES: &str = "/minipod/history/timelines";
 
@@ -56,6 +63,8 @@ pub enum ParsedKey<'a> {
     Leader,
     /// The rollout stage of node-to-node encryption.
     EncryptionStage,
+    /// The cluster's level.
+    Level,
     /// The timelines of the datastore's history.
     Timelines,
     /// A key that this version does not know.
@@ -203,6 +212,7 @@ pub fn parse(key: &[u8]) -> ParsedKey<'_> {
         "rules" if rest == "announced" => ParsedKey::RegisteredRules,
         "controllers" if rest == "leader" => ParsedKey::Leader,
         "network" if rest == "stage" => ParsedKey::EncryptionStage,
+        "upgrades" if rest == "level" => ParsedKey::Level,
         "history" if rest == "timelines" => ParsedKey::Timelines,
         "turns" => ParsedKey::ConflictKey(rest),
         DOCUMENTS => {
@@ -360,6 +370,7 @@ mod tests {
         assert_eq!(parse(&registered_rules()), ParsedKey::RegisteredRules);
         assert_eq!(parse(&conflict_key(7)), ParsedKey::ConflictKey("07"));
         assert_eq!(parse(ENCRYPTION_STAGE.as_bytes()), ParsedKey::EncryptionStage);
+        assert_eq!(parse(LEVEL.as_bytes()), ParsedKey::Level);
         assert_eq!(parse(TIMELINES.as_bytes()), ParsedKey::Timelines);
         assert_eq!(parse(b"/minipod/rules/else"), ParsedKey::Unknown);
         assert_eq!(parse(b"/minipod/widgets/a"), ParsedKey::Unknown);

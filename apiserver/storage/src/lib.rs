@@ -13,6 +13,7 @@
 //! | `encryption` | encryption of Secrets at rest |
 //! | `endpoints`, `etcd_access` | connections, failover, TLS and authentication |
 //! | `cluster` | the cluster id, which detects a replaced datastore |
+//! | `level` | the cluster's level; refuses writes if this release does not support it |
 //! | `timelines` | identifies the history, which detects a datastore that has gone back in time |
 //! | `space` | rejects new objects when the quota is nearly used up |
 //! | `error`, `store_error` | API errors and datastore errors |
@@ -28,6 +29,7 @@ mod etcd_access;
 pub mod injected_bugs;
 pub mod keys;
 pub mod ledger;
+pub mod level;
 pub mod space;
 mod store_error;
 pub mod timelines;
@@ -105,6 +107,8 @@ pub struct Storage {
     ending_timeline: Arc<tokio::sync::Mutex<()>>,
     /// The encryption keys for Secrets.
     keys: SharedKeyring,
+    /// See [`Storage::with_levels`].
+    level_gate: Option<Arc<level::LevelGate>>,
 }
 
 impl Storage {
@@ -131,6 +135,7 @@ impl Storage {
             cluster: Arc::default(),
             ending_timeline: Arc::default(),
             keys: SharedKeyring::default(),
+            level_gate: None,
         }
     }
 
@@ -304,6 +309,8 @@ impl Storage {
     }
 
     async fn compact_with(&self, revision: i64, options: CompactionOptions) -> Result<(), StoreError> {
+        self.require_supported_level().await?;
+
         let compact = self.endpoints.keys("compact", Request::Read, |mut kv| {
             let options = options.clone();
             async move { kv.compact(revision, Some(options)).await }

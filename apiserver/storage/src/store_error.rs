@@ -70,6 +70,9 @@ pub enum StoreError {
         /// The id in the datastore now, if it has one.
         found: Option<String>,
     },
+    /// This server's release does not support the cluster's level. Nothing was written.
+    #[error("this API server changes nothing: {0}")]
+    Level(String),
     /// This server lacks an encryption key for Secrets. Nothing was written.
     #[error("this API server has no key to {action}: {}", minipod_apiserver_pki::keyring::RESTORE_KEYS_ADVICE)]
     NoKey {

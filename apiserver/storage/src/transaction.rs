@@ -71,7 +71,11 @@ impl Storage {
     /// # Errors
     /// [`StoreError::Uncertain`] if the writes may have happened. After any other error they have not.
     pub async fn txn(&self, guards: Vec<Guard>, writes: Vec<KeyWrite>) -> Result<CommitOutcome, StoreError> {
-        let part = StoreTransaction { guards, writes };
+        self.require_supported_level().await?;
+        self.txn_at_any_level(StoreTransaction { guards, writes }).await
+    }
+
+    pub(crate) async fn txn_at_any_level(&self, part: StoreTransaction) -> Result<CommitOutcome, StoreError> {
         if let Some(embedded) = &self.embedded {
             let (revision, response) = transact_embedded(embedded, &embedded::txn(&part)).await?;
             return Ok(self.decrypted_outcome(embedded::outcome(response, revision)));
@@ -103,6 +107,8 @@ impl Storage {
     /// # Errors
     /// As [`Storage::txn`], for all parts together.
     pub async fn txn_each(&self, parts: &[StoreTransaction]) -> Result<Vec<CommitOutcome>, StoreError> {
+        self.require_supported_level().await?;
+
         let outcomes: Vec<CommitOutcome> = if let Some(embedded) = &self.embedded {
             let (revision, txn_response) = transact_embedded(embedded, &embedded::each(parts)).await?;
             embedded::outcomes(txn_response, revision).collect()

@@ -173,6 +173,8 @@ pub fn config(etcd: &Etcd) -> Config {
         oidc: Default::default(),
         limits: Limits::default(),
         shown_flags: Default::default(),
+        levels: minipod_apiserver_storage::level::Levels::OF_THIS_RELEASE,
+        gated_features: minipod_apiserver_write::levels::GATED_FEATURES,
     }
 }
 

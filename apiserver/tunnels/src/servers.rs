@@ -7,6 +7,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Cache, ObservedReplica};
+use minipod_apiserver_storage::level::Levels;
 use minipod_proto::v1::ServerFlags;
 
 use crate::sessions::Identity;
@@ -47,6 +48,35 @@ pub fn relays_by_name(own: &Identity, cache: &Cache) -> BTreeMap<String, String>
     let mut relays = BTreeMap::from_iter(known.into_iter().map(|seen| (name(&seen.secure, &seen.relay), seen.relay)));
     relays.remove(&name(&own.secure, &own.relay));
     relays
+}
+
+/// The release of an API server.
+#[derive(Debug, Clone)]
+pub struct ServerRelease {
+    /// Empty if the release predates levels.
+    pub version: String,
+    /// The cluster levels that it supports.
+    pub levels: Levels,
+    /// Whether the server has reported recently.
+    pub is_running: bool,
+}
+
+/// The releases of this server and of all other known ones, including unreachable ones, by [`name`].
+pub fn releases(own: &Identity, cache: &Cache) -> BTreeMap<String, ServerRelease> {
+    // A server that was killed and restarted has two summaries for a while. The newer one wins.
+    let mut known = Vec::from_iter(cache.replicas().into_values());
+    known.sort_by_key(|seen| seen.revision);
+
+    let mut releases = BTreeMap::new();
+    for seen in known {
+        let is_running = seen.at.elapsed() < SUMMARY_TIMEOUT;
+        let release = ServerRelease { version: seen.version, levels: seen.levels, is_running };
+        releases.insert(name(&seen.secure, &seen.relay), release);
+    }
+
+    let version = minipod_component_base::version::full().to_owned();
+    releases.insert(name(&own.secure, &own.relay), ServerRelease { version, levels: own.levels, is_running: true });
+    releases
 }
 
 /// The TLS addresses of all known API servers, including unreachable ones. This server's address comes first.

@@ -8,7 +8,10 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Cache, ReplicaSummary, SessionRecord};
-use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_storage::{
+    error::ApiError,
+    level::{self, Levels},
+};
 use minipod_component_base::lock;
 use minipod_component_base::metrics::{Gauge, Registry as Metrics};
 use minipod_proto::v1::{NodeDeleted, OpenStream, ServerMessage, server_message};
@@ -38,6 +41,8 @@ pub struct Identity {
     pub second: String,
     /// See [`ReplicaSummary::flags`].
     pub flags: Vec<String>,
+    /// The cluster levels that this server supports.
+    pub levels: Levels,
 }
 
 impl Identity {
@@ -60,6 +65,8 @@ impl Identity {
             knows_encryption,
             knows_idle_standby: true,
             knows_publishing: true,
+            version: minipod_component_base::version::full().to_owned(),
+            levels: Some(level::to_api(self.levels)),
             ..ReplicaSummary::default()
         }
     }
@@ -70,7 +77,16 @@ impl Identity {
         let random = || uuid::Uuid::new_v4().to_string();
         let secure = String::new();
         let second = String::new();
-        Identity { id: random(), address, relay, key: random(), secure, second, flags: Vec::new() }
+        Identity {
+            id: random(),
+            address,
+            relay,
+            key: random(),
+            secure,
+            second,
+            flags: Vec::new(),
+            levels: Levels::OF_THIS_RELEASE,
+        }
     }
 }
 

@@ -5,9 +5,11 @@
 //! | `version` | parses and orders versions |
 //! | `checksums` | parses `SHA256SUMS`, and the file that identifies an unpacked release |
 //! | `signature` | verifies `SHA256SUMS.sig` |
+//! | `levels` | the cluster levels at which a release works |
 #![forbid(unsafe_code)]
 
 mod checksums;
+pub mod levels;
 mod signature;
 mod version;
 

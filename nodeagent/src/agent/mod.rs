@@ -318,6 +318,15 @@ impl Agent {
         tokio::join!(self.sessions.run(self), self.run_token_renewal(), self.follow_server_name());
     }
 
+    /// Returns once this agent supports the level of the node's files, which is normally at once. Until then it only
+    /// keeps a session, through which it reports the reason and can be upgraded.
+    pub async fn wait_for_supported_level(&self) {
+        if let Some(error) = self.sessions.cluster.level.conflict() {
+            tracing::error!(%error, "the agent changes nothing and takes no new pods; its pods run on");
+            self.sessions.run_until_level_is_supported(self).await;
+        }
+    }
+
     /// Writes the gateway's access log. Never returns.
     pub async fn keep_access_log(&self) {
         self.gateway.keep_access_log(&self.host.paths, &self.host.kubelet_dirs).await;
@@ -378,6 +387,9 @@ impl Agent {
     /// # Errors
     /// When the agent cannot start pods or cannot report their status.
     pub fn health(&self) -> Result<(), String> {
+        if let Some(error) = self.sessions.cluster.level.conflict() {
+            return Err(error.to_string());
+        }
         if !self.is_connected.load(Ordering::Relaxed) {
             return Err(format!("no session with an API server at {}", self.sessions.servers));
         }

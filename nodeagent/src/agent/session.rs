@@ -108,7 +108,8 @@ impl SessionHandler for Agent {
             // The wrong datastore knows neither all of this node's pods nor all nodes that they talk to, so the agent
             // obeys no other message from its API server.
             Some(Message::Snapshot(list)) if is_rejected => self.report_lost_pods(&list.items),
-            _ if is_rejected => {}
+            // Nor does it obey at a cluster level that it does not support, because it would misread the messages.
+            _ if !self.sessions.cluster.is_following() => {}
             Some(Message::History(position)) => self.sessions.cluster.history.advance(position),
             Some(Message::Snapshot(list)) => self.apply_snapshot(list.items).await,
             Some(Message::PodUpsert(pod)) => self.apply_pod(pod).await,

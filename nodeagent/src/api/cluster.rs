@@ -11,10 +11,12 @@ use std::sync::Mutex;
 use minipod_component_base::lock;
 use minipod_proto::conditions::{DATASTORE_WENT_BACK, OTHER_CLUSTER, of_other_cluster, went_back};
 use minipod_proto::v1::{HistoryPosition, RegisterResponse};
+use minipod_release::levels::{Levels, UNSUPPORTED_LEVEL};
 use minipod_scrub::protected::ProtectedFile;
 use tokio::sync::Notify;
 
 use super::history::{SeenHistory, Urgency};
+use super::level::KnownLevel;
 
 /// Why the node is not ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,6 +103,8 @@ impl State {
 pub struct Membership {
     /// How far the node has followed the cluster's datastore.
     pub history: SeenHistory,
+    /// The cluster's level.
+    pub level: KnownLevel,
     file: ProtectedFile,
     state: Mutex<State>,
     /// Signals that the operator has accepted the rejected datastore.
@@ -112,6 +116,7 @@ impl Membership {
     #[must_use]
     pub fn load(file: PathBuf) -> Self {
         let history = SeenHistory::load(file.with_extension("position"));
+        let level = KnownLevel::load(file.with_extension("level"), Levels::OF_THIS_RELEASE);
         let file = ProtectedFile::new(file)
             .validated_by(|bytes| Registration::parse(&String::from_utf8_lossy(bytes)).is_some())
             .editable()
@@ -119,7 +124,7 @@ impl Membership {
             .with_remedy("the agent writes it again when it reaches an API server: check with `minictl get nodes`");
         let own = file.read().ok().and_then(|bytes| Registration::parse(&String::from_utf8_lossy(&bytes)));
 
-        Self { history, file, state: Mutex::new(State { own, rejected: None }), accepted: Notify::new() }
+        Self { history, level, file, state: Mutex::new(State { own, rejected: None }), accepted: Notify::new() }
     }
 
     /// The cluster of the node's pods, if an API server has sent a cluster id.
@@ -155,6 +160,8 @@ impl Membership {
             tracing::info!(cluster = registration.cluster, "the node follows the API server's datastore");
         }
 
+        self.level.record(response.cluster_level);
+
         // API servers of version 0.1.0 send no cluster id, and later ones may send no position. In that case the node
         // keeps what it has.
         if response.history.is_some() {
@@ -172,11 +179,21 @@ impl Membership {
         lock(&self.state).rejected.as_ref().map(|rejected| rejected.mismatch)
     }
 
-    /// Describes [`Self::mismatch`] for the Ready condition of this node.
+    /// Whether the node obeys its API server: that has the right datastore, at a level that this agent supports.
+    #[must_use]
+    pub fn is_following(&self) -> bool {
+        self.mismatch().is_none() && self.level.conflict().is_none()
+    }
+
+    /// Says for the node's Ready condition why [`Self::is_following`] is false.
     #[must_use]
     pub fn not_ready_reason(&self, node: &str) -> Option<NotReadyReason> {
         let state = lock(&self.state);
-        let rejected = state.rejected.as_ref()?;
+        let Some(rejected) = state.rejected.as_ref() else {
+            let message = self.level.conflict()?.to_string();
+            return Some(NotReadyReason { reason: UNSUPPORTED_LEVEL, message });
+        };
+
         let (reason, message) = match rejected.mismatch {
             Mismatch::OtherCluster => (OTHER_CLUSTER, of_other_cluster(node)),
             Mismatch::WentBack => (DATASTORE_WENT_BACK, went_back(node, &rejected.seen, &rejected.lost_pods)),

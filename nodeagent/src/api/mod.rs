@@ -10,6 +10,7 @@ pub mod history;
 mod idle_timeout;
 pub mod image_blobs;
 pub mod leases;
+pub mod level;
 pub mod outbox;
 mod rotation;
 pub mod routes;

@@ -17,7 +17,7 @@ use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::nodes_client::NodesClient;
 use minipod_proto::v1::{
     AgentHello, AgentMessage, EncryptionStage, Heartbeat, HistoryPosition, RegisterRequest, RegisterResponse,
-    ServerMessage,
+    ServerMessage, server_message,
 };
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -76,6 +76,9 @@ pub enum SessionError {
     /// The operator has accepted the API server's datastore, so the node must register again.
     #[error("the node follows another datastore")]
     Accepted,
+    /// The agent has begun or ceased to support the cluster's level, so it must register again.
+    #[error("the cluster's level has changed")]
+    LevelChanged,
     /// The registration has failed: the agent cannot use the address ranges that the API server has assigned.
     #[error("registration: {0}")]
     Registration(String),
@@ -133,6 +136,12 @@ pub trait SessionHandler {
     fn rejected_as_duplicate(&self) -> impl Future<Output = ()>;
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Normal,
+    UntilLevelIsSupported,
+}
+
 /// The agent components that sessions use.
 #[derive(Debug)]
 pub struct Sessions {
@@ -163,10 +172,20 @@ pub struct Sessions {
 impl Sessions {
     /// Maintains a session with one of the API servers until the future is dropped.
     pub async fn run(&self, handler: &impl SessionHandler) {
+        self.run_in_mode(handler, Mode::Normal).await;
+    }
+
+    /// Maintains sessions until the cluster has a level that this agent supports. The handler gets no message that
+    /// concerns pods, so they need not be adopted yet.
+    pub async fn run_until_level_is_supported(&self, handler: &impl SessionHandler) {
+        self.run_in_mode(handler, Mode::UntilLevelIsSupported).await;
+    }
+
+    async fn run_in_mode(&self, handler: &impl SessionHandler, mode: Mode) {
         let mut rotation = Rotation::new(&self.servers, &self.node);
         let mut last_error = String::new();
 
-        loop {
+        while mode == Mode::Normal || self.cluster.level.conflict().is_some() {
             let began = Instant::now();
             let server = rotation.current().to_owned();
             let Err(error) = self.session(handler, &rotation).await;
@@ -178,16 +197,16 @@ impl Sessions {
                 rotation.set_learned(&self.known.urls());
             }
 
-            if error.is_node_removed() {
+            if mode == Mode::Normal && error.is_node_removed() {
                 handler.node_removed().await;
             }
-            if error.is_duplicate() {
+            if mode == Mode::Normal && error.is_duplicate() {
                 handler.rejected_as_duplicate().await;
             }
 
             let text = format!("{server}: {}", crate::report::chain(&error));
             match error {
-                SessionError::Accepted => continue,
+                SessionError::Accepted | SessionError::LevelChanged => continue,
                 // `Membership` has logged this already.
                 SessionError::WrongDatastore => {}
                 _ if text == last_error => tracing::debug!(error = %text, "session ended"),
@@ -249,7 +268,9 @@ impl Sessions {
 
         self.tokens.use_session(Some(channel));
         self.outbox.rewind();
-        self.sources.begin();
+        if self.cluster.is_following() {
+            self.sources.begin();
+        }
 
         tracing::info!(server, "session with the API server is up");
         self.serve(handler, server, incoming, sender, heartbeat_ms).await
@@ -291,7 +312,13 @@ impl Sessions {
 
         // An API server of another cluster assigns a different pod CIDR. The node keeps its pods, and so it also keeps
         // its pod CIDR.
-        if self.cluster.registered(&registered).is_none() {
+        let had_conflict = self.cluster.level.conflict().is_some();
+        self.cluster.registered(&registered);
+        if self.cluster.is_following() {
+            // The registration has reported the node as not ready.
+            if had_conflict {
+                return Err(SessionError::LevelChanged);
+            }
             handler.use_registration(server, &registered).await.map_err(SessionError::Registration)?;
         }
 
@@ -321,7 +348,9 @@ impl Sessions {
                     let ended = || tonic::Status::unavailable("the API server ended the session");
                     idle_timeout.reset(Instant::now());
 
-                    handler.receive(server, message.ok_or_else(ended).map_err(call("session"))?).await;
+                    let message = message.ok_or_else(ended).map_err(call("session"))?;
+                    self.follow_level(&message)?;
+                    handler.receive(server, message).await;
                 }
                 // Cancel safe, as the trait requires.
                 () = handler.report_network() => {}
@@ -358,6 +387,19 @@ impl Sessions {
         }
     }
 
+    /// Records a raised level. Only a registration lowers it, because the server's routes may lag behind the datastore.
+    fn follow_level(&self, message: &ServerMessage) -> Result<(), SessionError> {
+        let Some(server_message::Message::Routes(routes)) = &message.message else { return Ok(()) };
+        let level = &self.cluster.level;
+        if routes.cluster_level <= level.get() || self.cluster.mismatch().is_some() {
+            return Ok(());
+        }
+
+        let was_supported = level.conflict().is_none();
+        level.record(routes.cluster_level);
+        if was_supported == level.conflict().is_none() { Ok(()) } else { Err(SessionError::LevelChanged) }
+    }
+
     /// Waits until the send queue has a free slot and the outbox has a message. `None` when the connection is gone.
     async fn next_to_send<'a>(
         &self,
@@ -365,8 +407,8 @@ impl Sessions {
     ) -> Option<(mpsc::Permit<'a, AgentMessage>, Message)> {
         loop {
             let permit = sender.reserve().await.ok()?;
-            // Reports about the pods are for the datastore that the pods come from.
-            let is_rejected = self.cluster.mismatch().is_some();
+            // Reports about the pods are for the datastore that the pods come from, and in the formats of its level.
+            let is_rejected = !self.cluster.is_following();
             let next = if is_rejected { self.outbox.next_node_status() } else { self.outbox.next() };
             if let Some(message) = next {
                 return Some((permit, message));

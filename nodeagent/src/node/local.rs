@@ -10,9 +10,10 @@ use minipod_client::Servers;
 use minipod_component_base::ip::default_addresses;
 use minipod_proto::features::{IPV6_EGRESS, NETWORK_BOUNDARY};
 use minipod_proto::v1::{
-    DaemonEndpoint, EventReport, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, NodeWarnings,
-    RefusedPort, Taint,
+    DaemonEndpoint, EventReport, LevelRange, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus,
+    NodeWarnings, RefusedPort, Taint,
 };
+use minipod_release::levels::Levels;
 use tokio::sync::watch;
 
 use super::address::{addresses_towards, is_outdated, is_usable_by_peers, own_addresses};
@@ -267,9 +268,9 @@ impl LocalNode {
         self.inputs.outbox.event(event);
     }
 
-    /// False if the connected API server does not have the datastore that the node's pods come from.
+    /// See [`Membership::is_following`].
     pub fn follows_datastore(&self) -> bool {
-        self.inputs.cluster.mismatch().is_none()
+        self.inputs.cluster.is_following()
     }
 
     /// The node's conditions for memory, disk and process ids.
@@ -333,6 +334,8 @@ impl LocalNode {
             |port: u16| NodeDaemonEndpoints { kubelet_endpoint: Some(DaemonEndpoint { port: port.into() }) };
         status.daemon_endpoints = self.settings.kubelet_port.map(endpoints);
         status.declared_features.clone_from(&self.settings.features);
+        let Levels { lowest, highest } = Levels::OF_THIS_RELEASE;
+        status.levels = Some(LevelRange { lowest, highest });
         status.refused_ports = refused_ports;
         status.images_verified_at = images_verified_at;
         status.gateway = gateway.map(Box::new);

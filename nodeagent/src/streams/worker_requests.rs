@@ -30,7 +30,7 @@ pub(super) async fn while_open(
 impl Streams {
     /// Waits until the stored statuses of these pods show all that has happened so far.
     pub(super) async fn confirm_pods(&self, uids: &[String]) -> Result<(), Status> {
-        if !self.host.states.has_snapshot() || self.cluster.mismatch().is_some() {
+        if !self.host.states.has_snapshot() || !self.cluster.is_following() {
             return Err(Status::unavailable("the node does not know its pods yet"));
         }
 

@@ -20,7 +20,8 @@ use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
     AgentMessage, BlobLossAnswer, BlobLossReport, EventReport, Heartbeat, ImageChunk, LogsRequest, NamedImages,
     NamedImagesRequest, NodeCondition, NodeStatus, OpenStream, Pod, PodGone, PodList, PodStatus, PodStatusAck,
-    PodStatusReport, ReadBlobRequest, RegisterRequest, RegisterResponse, ServerMessage, Time, TunnelFrame, open_stream,
+    PodStatusReport, ReadBlobRequest, RegisterRequest, RegisterResponse, Routes, ServerMessage, Time, TunnelFrame,
+    open_stream,
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -58,6 +59,8 @@ struct State {
     /// The image blobs that other nodes hold, by digest.
     blobs: HashMap<String, Vec<u8>>,
     loss_reports: usize,
+    /// 0, as from a server that predates levels, unless a test sets it.
+    cluster_level: i32,
 }
 
 /// The API server's end of a tunnel.
@@ -146,6 +149,12 @@ impl FakeApi {
         let uid = pod.metadata.as_ref().expect("metadata").uid.clone();
         self.state.lock().expect("lock").pods.insert(uid, pod.clone());
         self.send_to_agent(ToAgent::PodUpsert(pod)).await;
+    }
+
+    /// Sets the cluster's level, and sends it to a connected agent.
+    pub async fn set_level(&self, cluster_level: i32) {
+        self.state.lock().expect("lock").cluster_level = cluster_level;
+        self.send_to_agent(ToAgent::Routes(Routes { cluster_level, ..Routes::default() })).await;
     }
 
     /// Adds or changes a ConfigMap or Secret.
@@ -342,6 +351,7 @@ impl Nodes for FakeApi {
             node,
             pod_cidr: self.pod_cidr.clone(),
             heartbeat_interval_ms: HEARTBEAT_INTERVAL_MS,
+            cluster_level: self.state.lock().expect("lock").cluster_level,
             ..RegisterResponse::default()
         }))
     }

@@ -20,6 +20,19 @@ pub struct DataFacts {
     pub servers: Vec<ApiServerFacts>,
     /// The certificates that the cluster uses or needs.
     pub certificates: Vec<CertificateFacts>,
+    /// Set while all API servers support a higher level than the cluster's.
+    pub unfinished_upgrade: Option<UnfinishedUpgrade>,
+}
+
+/// An upgrade that waits for `minictl upgrade finish`.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct UnfinishedUpgrade {
+    /// The cluster's level.
+    pub cluster_level: i32,
+    /// The highest level that all API servers support.
+    pub supported_level: i32,
+    /// Since when they do.
+    pub since: Time,
 }
 
 /// A failure that is still ongoing.

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `store.rs` | the datastore's members, space and snapshots |
 //! | `clocks.rs` | clock skew of nodes and API servers |
+//! | `upgrade.rs` | an upgrade that was not finished |
 //! | `certificates.rs` | the certificates of Ingress hosts, the CA, nodes and API servers |
 //! | `space.rs` | nearly full volumes and disks |
 //! | `damage.rs` | damaged and repaired files |
@@ -29,6 +30,7 @@ mod space;
 mod store;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use minipod_proto::{
     Kind,
@@ -40,7 +42,7 @@ pub use self::{
     clocks::OFF_SECONDS,
     facts::{
         ApiServerFacts, CertificateFacts, CertificateRole, CertificateValidity, DataFacts, OngoingFailure, StoreFacts,
-        StoreMemberFacts,
+        StoreMemberFacts, UnfinishedUpgrade,
     },
 };
 use crate::{Problem, ProblemKind, evaluation::Evaluation, problem::minictl};
@@ -72,6 +74,7 @@ pub(crate) fn find(evaluation: &mut Evaluation) {
 
     store::find(evaluation);
     clocks::find(evaluation, &nodes);
+    upgrade::find(evaluation);
     certificates::find(evaluation, &nodes);
     space::find(evaluation, &nodes);
     damage::find(evaluation, &nodes, &claims);

@@ -8,6 +8,7 @@
 mod certificates;
 mod members;
 mod servers;
+mod upgrade;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -15,9 +16,13 @@ use minipod_apiserver_claim_data::recoverability::local_datastore;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::SharedPki;
-use minipod_apiserver_problems::data::{DataFacts, OngoingFailure};
+use minipod_apiserver_problems::data::{DataFacts, OngoingFailure, UnfinishedUpgrade};
 use minipod_apiserver_recovery::Datastore;
-use minipod_apiserver_tunnels::{servers::others_running, sessions::Sessions};
+use minipod_apiserver_storage::StoreError;
+use minipod_apiserver_tunnels::{
+    servers::{others_running, releases},
+    sessions::Sessions,
+};
 use minipod_apiserver_write::registry::Registry;
 use tokio::{sync::watch, time::sleep};
 
@@ -62,6 +67,7 @@ impl DataFactsTask {
         let tick = (node_grace / 3).clamp(MIN_TICK, MAX_TICK);
         tokio::join!(
             self.poll_servers(tick),
+            self.poll_upgrade(tick),
             self.poll_store(tick * STORE_TICKS),
             self.poll_certificates(tick * CERTIFICATE_TICKS)
         );
@@ -85,6 +91,40 @@ impl DataFactsTask {
 
             sleep(interval).await;
         }
+    }
+
+    /// Reads the datastore only when the levels have changed.
+    async fn poll_upgrade(&self, interval: Duration) {
+        let cache = &self.registry.cache;
+        let mut recorded = None;
+        loop {
+            sleep(interval).await;
+
+            let cluster_level = cache.level().level;
+            let servers = releases(self.sessions.identity(), cache);
+            let supported_level = servers.values().map(|server| server.levels.highest).min().unwrap_or(cluster_level);
+            if cache.unhealthy_reason().is_some() || recorded == Some((cluster_level, supported_level)) {
+                continue;
+            }
+
+            match self.record_upgrade(cluster_level, supported_level).await {
+                Ok(()) => recorded = Some((cluster_level, supported_level)),
+                Err(error) => tracing::debug!(%error, "the state of the upgrade is not recorded yet"),
+            }
+        }
+    }
+
+    async fn record_upgrade(&self, cluster_level: i32, supported_level: i32) -> Result<(), StoreError> {
+        let storage = &self.registry.storage;
+        if supported_level <= cluster_level {
+            self.update(|facts| &mut facts.unfinished_upgrade, |_| None);
+            return upgrade::forget_start(storage).await;
+        }
+
+        let since = upgrade::record_start(storage, supported_level, self.registry.now()).await?;
+        let unfinished = UnfinishedUpgrade { cluster_level, supported_level, since };
+        self.update(|facts| &mut facts.unfinished_upgrade, |_| Some(unfinished));
+        Ok(())
     }
 
     async fn poll_store(&self, interval: Duration) {

@@ -7,6 +7,7 @@ pub mod escalation;
 pub mod exposure;
 pub mod ingress;
 pub mod ingress_class;
+pub mod levels;
 pub mod limit_range;
 pub mod pod_additions;
 pub mod pod_security;

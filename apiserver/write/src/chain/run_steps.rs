@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     admission::{
-        addresses, claim_placement, escalation, exposure, ingress, ingress_class, limit_range, pod_additions,
+        addresses, claim_placement, escalation, exposure, ingress, ingress_class, levels, limit_range, pod_additions,
         pod_security, priority, publishing, quota, resize, service_account, service_links, sidecars, signers, silences,
         storage_class,
     },
@@ -164,6 +164,9 @@ impl<'a> Admission<'a> {
 
         match step {
             Step::Validate => self.validate(old, new).await?,
+            Step::ClusterLevel if !registry.gated_features.is_empty() => {
+                Box::pin(levels::check(registry, request, old, new)).await?;
+            }
             Step::Escalation => escalation::check(&chain.access, request.user, old, new)?,
             Step::ClaimPlacement if kind == Kind::PersistentVolumeClaim => Box::pin(self.place_claim(old, new)).await?,
             Step::ParamPermissions => extensions.check_param_permissions(request.user, old, new)?,

@@ -44,6 +44,8 @@ pub enum Step {
     Prepare,
     /// Validates the object against its kind's rules.
     Validate,
+    /// Refuses the kinds, fields and annotations that need a higher cluster level.
+    ClusterLevel,
     /// Refuses a role or a binding that grants permissions which the sender lacks, and external IPs without the
     /// permission.
     Escalation,
@@ -121,6 +123,8 @@ const STEPS: &[Row] = &[
     Row { step: Step::Additions, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::Prepare, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::Validate, operations: &[Create, Update], skipped_by: NOBODY },
+    // After all steps that build the object, because a webhook or a default may add such a field.
+    Row { step: Step::ClusterLevel, operations: &[Create, Update], skipped_by: NOBODY },
     // Only clients have roles that they could exceed.
     Row { step: Step::Escalation, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::ClaimPlacement, operations: &[Create, Update], skipped_by: NOBODY },

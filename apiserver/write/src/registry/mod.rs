@@ -44,7 +44,10 @@ use minipod_proto::{
     v1::{GetRequest, Object, Time},
 };
 
-use crate::settings::SettingsSlot;
+use crate::{
+    admission::levels::{GATED_FEATURES, GatedFeature},
+    settings::SettingsSlot,
+};
 
 /// Maximum number of attempts for a write while others change the same object.
 pub const MAX_WRITE_ATTEMPTS: u32 = 32;
@@ -141,6 +144,8 @@ pub struct Registry {
     write_batcher: Arc<write_batcher::WriteBatcher>,
     /// The cluster's settings.
     pub settings: SettingsSlot,
+    /// What may be stored only from some cluster level on.
+    pub gated_features: &'static [GatedFeature],
     /// See [`crate::admission::service_links::mark_old_namespaces`].
     pub(crate) old_namespaces_marked: tokio::sync::OnceCell<()>,
     conflicts: Arc<minipod_component_base::metrics::Counter>,
@@ -159,6 +164,7 @@ impl Registry {
             write_locks: WriteLocks::default(),
             space: Arc::default(),
             settings: SettingsSlot::default(),
+            gated_features: GATED_FEATURES,
             old_namespaces_marked: tokio::sync::OnceCell::new(),
         }
     }

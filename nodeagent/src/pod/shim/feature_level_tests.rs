@@ -11,6 +11,7 @@ use minipod_podshim::protocol::{
     FEATURE_LEVEL, IdRange, Mount, Refused, Request, Response, State, Window, files, put_frame, take_frame,
 };
 use nix::fcntl::{Flock, FlockArg};
+use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 
@@ -119,7 +120,8 @@ async fn a_supervisor_only_gets_requests_that_its_feature_level_supports() {
 
     let newest = SINCE.iter().map(|(_, since)| *since).max();
     assert_eq!(newest, Some(FEATURE_LEVEL), "a new ability needs a line here");
-    for feature_level in 0..=FEATURE_LEVEL {
+    // After an upgrade is undone, supervisors are newer than the agent.
+    for feature_level in 0..=FEATURE_LEVEL + 1 {
         let supervisor = FakeSupervisor::begin(feature_level);
         let (shim, state, _events) =
             Shim::connect(supervisor.dir.path().join(protocol::files::SOCKET)).await.expect("it answers");
@@ -142,6 +144,64 @@ async fn a_supervisor_only_gets_requests_that_its_feature_level_supports() {
             }
         }
     }
+}
+
+/// Adds a field that no version of the protocol has to an encoded message.
+fn with_unknown_field(mut message: Vec<u8>) -> Vec<u8> {
+    prost::encoding::string::encode(9_999, &"from a later release".to_owned(), &mut message);
+    message
+}
+
+/// A frame with the response `id`, whose `kind` has the same field number as `like`, and this content.
+fn frame_of_newer_supervisor(id: u64, like: ResponseKind, content: Vec<u8>) -> Vec<u8> {
+    let known = Response { id: 0, kind: Some(like) }.encode_to_vec();
+    let (number, _) = prost::encoding::decode_key(&mut known.as_slice()).expect("a field");
+
+    let mut message = with_unknown_field(Response { id, kind: None }.encode_to_vec());
+    prost::encoding::bytes::encode(number, &with_unknown_field(content), &mut message);
+
+    let length = u32::try_from(message.len()).expect("short");
+    [&b"mp"[..], &protocol::VERSION.to_le_bytes(), &length.to_le_bytes(), &message].concat()
+}
+
+#[tokio::test]
+async fn a_newer_supervisor_is_adopted_despite_unknown_fields_and_events() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let socket = dir.path().join(files::SOCKET);
+    let listener = UnixListener::bind(&socket).expect("bind");
+
+    let mut state = State { version: FEATURE_LEVEL + 1, sandbox: 1, has_deadline: true, ..State::default() };
+    state.set_phase(protocol::SandboxPhase::Up);
+    let unknown_event = ShimEvent { sequence: 1, kind: None };
+    let exit = ShimEvent { sequence: 2, kind: Some(EventKind::Ended(protocol::Ended::default())) };
+
+    let supervisor = async {
+        let (mut stream, _) = listener.accept().await.expect("the agent connects");
+        let mut bytes = Vec::new();
+        let request: Request = loop {
+            assert_ne!(stream.read_buf(&mut bytes).await.expect("read"), 0);
+            if let Some(request) = take_frame(&mut bytes).expect("a frame") {
+                break request;
+            }
+        };
+
+        let mut frames =
+            frame_of_newer_supervisor(request.id, ResponseKind::State(state.clone()), state.encode_to_vec());
+        for event in [&unknown_event, &exit] {
+            frames.extend(frame_of_newer_supervisor(0, ResponseKind::Event(event.clone()), event.encode_to_vec()));
+        }
+        stream.write_all(&frames).await.expect("answered");
+        stream
+    };
+
+    let (_stream, connected) = tokio::join!(supervisor, Shim::connect(socket));
+    let (_shim, adopted, mut events) = connected.expect("adopted");
+    assert_eq!(sandbox_state(&adopted), SandboxState::Up);
+    assert_eq!(events.recv().await.as_deref(), Some(&exit));
+
+    std::fs::write(dir.path().join(files::STATE), with_unknown_field(state.encode_to_vec())).expect("written");
+    assert_eq!(cleanup::saved_state(dir.path()), Some(state));
+    assert!(!super::lacks_deadline(dir.path(), Instant::now()));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use minipod_proto::{
 use super::{
     backups::{destination, plan},
     claims::{claim, lost, with_standby},
-    cluster::{failure, image, server},
+    cluster::{failure, image, server, unfinished_for},
     damage::{damaged, failing_for},
     *,
 };
@@ -50,6 +50,7 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
             let clock = Some(ClockOffset { ahead_seconds: 600, server: "own".into(), since: Some(ago(900)) });
             of_node(NodeWarnings { clock, ..NodeWarnings::default() })
         }
+        UpgradeUnfinished => unfinished_for(300_000),
         BackupFailed => of_plan("", "phase: Failed, failures: 9, dueAt: @9000", saved),
         BackupOverdue => of_plan("", "dueAt: @9000", saved),
         BackupBlocked => of_plan("destination: b", "", saved),

@@ -7,7 +7,7 @@ use minipod_proto::v1::{ClockOffset, Condition};
 use super::*;
 use crate::data::{
     ApiServerFacts, CertificateFacts, CertificateRole, CertificateValidity, OngoingFailure, StoreFacts,
-    StoreMemberFacts,
+    StoreMemberFacts, UnfinishedUpgrade,
 };
 
 const DAY_S: i64 = 86_400;
@@ -99,6 +99,20 @@ fn persistent_failures_of_any_api_server_are_reported() {
         let servers = vec![server("own"), ApiServerFacts { snapshot_failure, renewal_failure, ..server("other") }];
         Fixture::with_facts(DataFacts { servers, ..DataFacts::default() }).lists(want);
     }
+}
+
+pub fn unfinished_for(age_s: i64) -> Fixture {
+    let unfinished_upgrade = Some(UnfinishedUpgrade { cluster_level: 1, supported_level: 2, since: ago(age_s) });
+    Fixture::with_facts(DataFacts { unfinished_upgrade, ..DataFacts::default() })
+}
+
+#[test]
+fn an_upgrade_may_stay_unfinished_for_three_days() {
+    let mut fixture = unfinished_for(3 * DAY_S - 1);
+    fixture.lists("");
+    assert!(fixture.report().pending.is_empty());
+
+    fixture.pass(1).lists("warning UpgradeUnfinished*support level 2, but the cluster is still at level 1");
 }
 
 #[test]

@@ -1,0 +1,15 @@
+//! The problem rule for an upgrade that nobody has finished.
+
+use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation};
+
+pub(super) fn find(evaluation: &mut Evaluation) {
+    let Some(upgrade) = evaluation.facts.data.unfinished_upgrade else { return };
+
+    let cause = format!(
+        "all API servers support level {}, but the cluster is still at level {}, so the release's new features are off",
+        upgrade.supported_level, upgrade.cluster_level
+    );
+    let object = ProblemObject::of_cluster("Upgrade", "");
+    let problem = Problem::new(ProblemKind::UpgradeUnfinished, object, &cause, "minictl upgrade finish".to_owned());
+    evaluation.report(Some(upgrade.since), problem);
+}
