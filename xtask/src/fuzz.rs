@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 29] = [
+const TARGETS: [(&str, Option<&str>); 30] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
@@ -16,6 +16,7 @@ const TARGETS: [(&str, Option<&str>); 29] = [
     ("compose_values", None),
     ("kubernetes", None),
     ("job_indexes", None),
+    ("release_metadata", None),
     ("acme_settings", None),
     ("ingress_snippet", None),
     ("sleep_ignore", None),
