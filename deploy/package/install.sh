@@ -29,7 +29,7 @@ usage: install.sh [OPTIONS] [--init | TOKEN]
   TOKEN               join a cluster, as `minictl join TOKEN` does
 
 `minictl init --help` explains the options that are passed on:
-  with --init or TOKEN:  --address IP, --name NAME, --publish all|requested, --kubelet-port
+  with --init or TOKEN:  --address IP, --name NAME, --publish all|requested, --kubelet-port, --skip-preflight
   with --init:           --no-encryption, --no-node
 END
 }
@@ -70,7 +70,7 @@ set_option() {
 
 parse_arguments() {
     from='' key_file='' kind='' observe='' downgrade='' force='' action='' token=''
-    address='' name='' publish='' kubelet_port='' no_encryption='' no_node=''
+    address='' name='' publish='' kubelet_port='' no_encryption='' no_node='' skip_preflight=''
     while [ $# -gt 0 ]; do
         case $1 in
         --from=* | --key=* | --address=* | --name=* | --publish=* | --observe=*) set_option "${1%%=*}" "${1#*=}" ;;
@@ -84,6 +84,7 @@ parse_arguments() {
         --kubelet-port) kubelet_port=$1 ;;
         --no-encryption) no_encryption=$1 ;;
         --no-node) no_node=$1 ;;
+        --skip-preflight) skip_preflight=$1 ;;
         -h | --help) usage && exit ;;
         --init | ??????.*:*@*)
             [ -z "$action" ] || fail "give either --init or one token"
@@ -94,7 +95,7 @@ parse_arguments() {
         shift
     done
 
-    for option in ${address:+--address} ${name:+--name} ${publish:+--publish} $kubelet_port; do
+    for option in ${address:+--address} ${name:+--name} ${publish:+--publish} $kubelet_port $skip_preflight; do
         [ -n "$action" ] || fail "$option needs --init or a token"
     done
     for option in $no_encryption $no_node; do
@@ -486,7 +487,8 @@ start() {
     "$minictl" version --client
 
     set -- ${address:+"--address=$address"} ${name:+"--name=$name"} ${publish:+"--publish=$publish"} \
-        ${kubelet_port:+"$kubelet_port"} ${no_encryption:+"$no_encryption"} ${no_node:+"$no_node"}
+        ${kubelet_port:+"$kubelet_port"} ${no_encryption:+"$no_encryption"} ${no_node:+"$no_node"} \
+        ${skip_preflight:+"$skip_preflight"}
     case $action in
     init) "$minictl" init "$@" ;;
     join) "$minictl" join "$token" "$@" ;;

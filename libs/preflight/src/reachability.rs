@@ -14,6 +14,8 @@ pub struct InboundProbe<'a> {
     pub advertised: &'a [IpAddr],
     /// The ports on which the machine has listened, and to which the cluster could not connect.
     pub unreachable_ports: &'a [u32],
+    /// The port of the API. The member works without it, so a join with that port closed has always succeeded.
+    pub api_port: Option<u32>,
 }
 
 /// The result of connecting to a datastore member's peer port.
@@ -28,14 +30,16 @@ pub struct OutboundProbe {
 /// The findings about connections from the cluster to this machine.
 #[must_use]
 pub fn evaluate_inbound(probe: &InboundProbe<'_>) -> Vec<Finding> {
-    let InboundProbe { seen, advertised, unreachable_ports } = *probe;
+    let InboundProbe { seen, advertised, unreachable_ports, api_port } = *probe;
 
     let mut findings = Vec::new();
     for port in unreachable_ports {
         let message = format!("the cluster cannot connect to TCP port {port} of this machine at {seen} (inbound)");
         let remedy = format!("allow inbound TCP port {port} from the other API servers in this machine's firewall");
 
-        findings.push(if advertised == [seen] {
+        findings.push(if api_port == Some(*port) {
+            Finding::warning(Check::Network, format!("{message}, so nodes may not reach its API server"), remedy)
+        } else if advertised == [seen] {
             Finding::error(Check::Network, message, format!("{remedy}; behind NAT, also forward it"))
         } else {
             Finding::warning(Check::Network, format!("{message}, and cannot test the advertised address"), remedy)
@@ -92,12 +96,12 @@ mod tests {
         for (advertised, unreachable_ports, expected) in [
             (&[seen][..], &[][..], &[][..]),
             (&[other], &[], &[]),
-            (&[seen], &[6443, 7660], &[Error, Error]),
+            (&[seen], &[6443, 7660], &[Warning, Error]),
             (&[other], &[7660], &[Warning]),
             (&[seen, other], &[7660], &[Warning]),
             (&[], &[7660], &[Warning]),
         ] {
-            let probe = InboundProbe { seen, advertised, unreachable_ports };
+            let probe = InboundProbe { seen, advertised, unreachable_ports, api_port: Some(6443) };
             assert_eq!(severities(&evaluate_inbound(&probe)), expected, "{probe:?}");
         }
     }

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use super::*;
+use crate::upgrade_notes::page;
 
 #[test]
 fn the_definitions_are_sound() {
@@ -203,4 +204,16 @@ fn a_command_that_accepts_one_synonym_accepts_them_all() {
     }
 
     assert!(checked >= 17, "only {checked} commands have synonyms");
+}
+
+#[test]
+fn each_command_of_an_upgrade_note_is_accepted() {
+    let commands: Vec<String> = page::parse(page::PAGE).into_iter().flat_map(|note| note.commands).collect();
+    assert!(commands.len() > 20);
+
+    let mut minictl = command();
+    for command in commands {
+        let parsed = minictl.try_get_matches_from_mut(command.split(' '));
+        assert!(parsed.is_ok(), "{command}: {}", parsed.expect_err("rejected"));
+    }
 }

@@ -10,7 +10,7 @@
 
 mod checks;
 mod facts;
-mod page;
+pub mod page;
 mod release;
 mod report;
 #[cfg(test)]

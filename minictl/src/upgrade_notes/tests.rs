@@ -85,18 +85,6 @@ fn each_note_has_a_check_and_each_check_a_note() {
 }
 
 #[test]
-fn minictl_accepts_each_command_of_a_note() {
-    let commands: Vec<String> = page::parse(PAGE).into_iter().flat_map(|note| note.commands).collect();
-    assert!(commands.len() > 20);
-
-    let mut minictl = crate::cli::command();
-    for command in commands {
-        let parsed = minictl.try_get_matches_from_mut(command.split(' '));
-        assert!(parsed.is_ok(), "{command}: {}", parsed.expect_err("rejected"));
-    }
-}
-
-#[test]
 fn each_check_selects_its_objects_and_no_similar_ones() {
     let encrypted = || node_with(NodeNetwork { stage: EncryptionStage::On.into(), ..NodeNetwork::default() });
     let mut cases = vec![

@@ -9,13 +9,14 @@ use minipod_identity::join::{JoinToken, TokenError};
 use minipod_proto::Resource;
 use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
-use super::join::{agent_options, join_as_node, node_kubeconfig, node_name, own_server, saved_node_name};
+use super::join::{agent_options, join_as_node, node_name, saved_node_name};
 use super::join_publishing;
 use super::network::{self, EncryptOutcome};
 use super::{store, store_restore};
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::preflight::{self, Plan, Purpose};
+use crate::services::clients::{node_kubeconfig, own_server};
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
 use crate::services::{Service, address, checks, clock, dns_name, new_cluster};

@@ -16,7 +16,7 @@ use super::{join_renamed, network};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::preflight::{self, JoinPlan, Plan, Purpose};
-pub use crate::services::clients::{client_at, node_kubeconfig, own_server};
+use crate::services::clients::{client_at, node_kubeconfig};
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
 use crate::services::{DATA_DIR, Service, address, checks, clock};

@@ -14,14 +14,13 @@ use minipod_proto::v1::{JoinResponse, JoiningMachine, StoreMember};
 use minipod_store::members::host_and_port;
 
 use super::init::join_own_node;
-use super::join::{
-    agent_options, client_at, describe_machine, name_or_host, node_kubeconfig, node_name, own_server, saved_node_name,
-};
+use super::join::{agent_options, describe_machine, name_or_host, node_name, saved_node_name};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::members;
 use crate::preflight::{self, JoinPlan, Plan, Purpose};
 use crate::services::address::{self, ADVERTISE};
+use crate::services::clients::{client_at, node_kubeconfig, own_server};
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::{MemberRecord, StoreDir};
 use crate::services::{Service, checks, dns_name, new_cluster};

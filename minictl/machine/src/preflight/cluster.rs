@@ -90,7 +90,9 @@ async fn check_inbound(plan: &JoinPlan<'_>, server: &DaemonReport) -> Vec<Findin
     }
 
     let advertised = resolve(server.advertised.as_deref().unwrap_or_default()).await;
-    evaluate_inbound(&InboundProbe { seen, advertised: &advertised, unreachable_ports: &unreachable_ports })
+    let api_port =
+        server.ports.iter().find(|port| port.used_for == PortUse::Api).map(|port| port.address.port().into());
+    evaluate_inbound(&InboundProbe { seen, advertised: &advertised, unreachable_ports: &unreachable_ports, api_port })
 }
 
 /// Whether a port on `listen` can get the connections that the cluster sends to `seen`. Behind NAT, the machine does

@@ -18,6 +18,7 @@ use super::{alarms, init, join, network};
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::console::{confirm, print_escaped, print_progress, print_stderr};
 use crate::error::CliError;
+use crate::services::clients::own_server;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
 use crate::services::{Service, address, clock};
@@ -53,7 +54,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     if journal.stage < RecoveryStage::Joined {
         init::start_server(&mut server_options, &options.machine).await?;
     }
-    let server = Some(join::own_server(&store.admin_kubeconfig())?.servers());
+    let server = Some(own_server(&store.admin_kubeconfig())?.servers());
     let admin_args = ConnectionArgs { kubeconfig: Some(store.admin_kubeconfig()), server, ..ConnectionArgs::default() };
     let connection = &connection::open(&admin_args)?;
     if let Err(error) = connection.client.who_am_i().await {

@@ -6,10 +6,10 @@ use minipod_client::Client;
 use minipod_proto::v1::StoreMember;
 use minipod_store::members::parse_members;
 
-use crate::commands::join::{self, client_at};
 use crate::error::CliError;
 use crate::members::{self, MemberDeparture};
 use crate::services::Service;
+use crate::services::clients::{self, client_at};
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
 
@@ -57,7 +57,7 @@ impl MemberRemoval {
         }
 
         let Some(urls) = PeerUrls::read(&options, &dir) else { return Ok(MemberRemoval::LastServer) };
-        let own_server = join::own_server(&kubeconfig_path)?;
+        let own_server = clients::own_server(&kubeconfig_path)?;
         let clients = |addresses: Vec<String>| -> Result<Vec<Client>, CliError> {
             addresses.into_iter().map(|address| client_at(&kubeconfig_path, &[address])).collect()
         };

@@ -14,13 +14,13 @@ use minipod_release::KEYS_DIR;
 
 use self::files::remove_dir;
 use self::member::MemberRemoval;
-use super::join::node_kubeconfig;
 use super::release::system_files::{self, FILE_LIST, LOCAL_PREFIX, PACKAGE_TREE};
 use super::up::bin_dir;
 use crate::console::{confirm, print, print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::local;
 use crate::members::MemberDeparture;
+use crate::services::clients::node_kubeconfig;
 use crate::services::options::{self, OptionsFile};
 use crate::services::store_dir::StoreDir;
 use crate::services::{self, DATA_DIR, Service};
