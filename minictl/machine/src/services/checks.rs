@@ -1,6 +1,7 @@
 //! The conditions of a healthy machine, for the [wait for health](super::health).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use minipod_client::{Client, ClientError, Query};
 use minipod_installation::notify::HEALTHY;
@@ -14,6 +15,9 @@ use super::health::{self, HealthLimits, Unhealthy};
 use super::options::OptionsFile;
 use super::store_dir::StoreDir;
 use crate::error::CliError;
+
+/// A call that hangs must not delay the detection of a crash.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One condition of a machine's health.
 #[derive(Debug, Clone)]
@@ -91,7 +95,7 @@ impl HealthCheck {
         checks
     }
 
-    pub fn service(&self) -> Service {
+    fn service(&self) -> Service {
         match self {
             HealthCheck::Daemon(service) => *service,
             HealthCheck::Reads(_) => Service::ApiServer,
@@ -99,8 +103,15 @@ impl HealthCheck {
         }
     }
 
-    pub async fn run(&self) -> Result<(), Unhealthy> {
-        let outcome = match self {
+    async fn run(&self) -> Result<(), Unhealthy> {
+        tokio::time::timeout(CHECK_TIMEOUT, self.evaluate())
+            .await
+            .unwrap_or_else(|_| Err(format!("no response within {} s", CHECK_TIMEOUT.as_secs())))
+            .map_err(|problem| Unhealthy { service: self.service(), problem })
+    }
+
+    async fn evaluate(&self) -> Result<(), String> {
+        match self {
             HealthCheck::Daemon(service) => check_daemon(*service),
             HealthCheck::Reads(client) => {
                 client.get_object(Kind::Namespace, "", "default").await.map(drop).map_err(|error| error.to_string())
@@ -110,22 +121,17 @@ impl HealthCheck {
             HealthCheck::Pods(node, expected) => {
                 node.pods().await.map_err(|error| error.to_string()).and_then(|pods| check_pods(&pods, expected))
             }
-        };
-        outcome.map_err(|problem| Unhealthy { service: self.service(), problem })
+        }
     }
 }
 
-/// Waits until all checks pass.
-pub async fn wait_for(checks: &[HealthCheck], limits: HealthLimits) -> Result<(), Unhealthy> {
-    let is_checked =
-        |service: &Service| checks.iter().any(|check| matches!(check, HealthCheck::Daemon(own) if own == service));
-    let services: Vec<Service> = Service::START_ORDER.into_iter().filter(is_checked).collect();
-
-    health::wait(&services, limits, async || run_all(checks).await).await
+/// Waits until all checks pass. Fails early if one of `services` exits.
+pub async fn wait_for(services: &[Service], checks: &[HealthCheck], limits: HealthLimits) -> Result<(), Unhealthy> {
+    health::wait(services, limits, async || run_all(checks).await).await
 }
 
 /// Returns the first failure.
-pub async fn run_all(checks: &[HealthCheck]) -> Result<(), Unhealthy> {
+async fn run_all(checks: &[HealthCheck]) -> Result<(), Unhealthy> {
     for check in checks {
         check.run().await?;
     }
@@ -134,11 +140,11 @@ pub async fn run_all(checks: &[HealthCheck]) -> Result<(), Unhealthy> {
 
 /// Waits until a service that has just been set up works.
 pub async fn wait_until_healthy(service: Service) -> Result<(), CliError> {
-    Ok(wait_for(&HealthCheck::basic(&[service]).await, HealthLimits::SETUP).await?)
+    Ok(wait_for(&[service], &HealthCheck::basic(&[service]).await, HealthLimits::SETUP).await?)
 }
 
 /// A client for this machine's API server. `None` if that has no secure port, and so writes no kubeconfig.
-pub fn own_api_server() -> Option<Client> {
+fn own_api_server() -> Option<Client> {
     let path = StoreDir::of(&OptionsFile::read(Service::ApiServer).ok()?).admin_kubeconfig();
     path.exists().then(|| own_server(&path).ok())?
 }

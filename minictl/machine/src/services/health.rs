@@ -11,8 +11,6 @@ use crate::view::text;
 pub const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_INTERVAL: Duration = Duration::from_millis(100);
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(500);
-/// A probe that hangs must not delay the detection of a crash.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// When a wait ends.
 #[derive(Debug, Clone, Copy)]
@@ -99,10 +97,7 @@ pub async fn wait<T>(
     let mut history = HealthHistory::default();
 
     loop {
-        let outcome = tokio::time::timeout(PROBE_TIMEOUT, probe()).await.unwrap_or_else(|_| {
-            let service = services.first().copied().unwrap_or(Service::Agent);
-            Err(Unhealthy { service, problem: format!("no response within {} s", PROBE_TIMEOUT.as_secs()) })
-        });
+        let outcome = probe().await;
 
         for (service, before) in services.iter().copied().zip(&restarts_before) {
             if service.state().exits_since(*before) > limits.tolerated_exits {

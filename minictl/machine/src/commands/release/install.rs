@@ -139,7 +139,7 @@ async fn activate(installation: &Installation, version: &Version, observe: Durat
 
     let observe = if outdated.is_empty() { Duration::ZERO } else { observe };
     let limits = HealthLimits { timeout: START_TIMEOUT, observe, tolerated_exits: 0 };
-    checks::wait_for(&HealthCheck::basic(&services).await, limits).await?;
+    checks::wait_for(&services, &HealthCheck::basic(&services).await, limits).await?;
 
     if outdated.is_empty() {
         print(&format!("minipod {version} was installed already, and its services are healthy\n"))

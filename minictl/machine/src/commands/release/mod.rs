@@ -5,10 +5,12 @@
 //! |---|---|
 //! | `install` | copies a release that root has unpacked to `/opt/minipod`, and switches to it |
 //! | `trial` | tries a release, and rolls back |
+//! | `baseline` | what works before the switch, and so must work after it |
 //! | `preparation` | the new release's preflight check, and the datastore snapshot |
 //! | `system_files` | the systemd units, and the links in `/usr/local` |
 //! | `leave` | prepares a downgrade to a release before 0.1.3 |
 
+mod baseline;
 mod install;
 mod leave;
 mod preparation;

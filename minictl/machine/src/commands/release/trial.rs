@@ -9,16 +9,12 @@ use minipod_proto::v1::SwitchReport;
 use minipod_proto::v1::switch_report::Phase;
 use minipod_release::Version;
 
+use super::baseline::Baseline;
 use super::{failed, preparation, system_files};
 use crate::console::{print_progress, print_warning};
 use crate::error::CliError;
 use crate::services::Service;
-use crate::services::checks::{self, HealthCheck};
 use crate::services::health::{HealthLimits, Unhealthy};
-
-/// How long a check may keep failing before the switch, until it counts as an earlier problem.
-const BASELINE_LIMITS: HealthLimits =
-    HealthLimits { timeout: Duration::from_secs(5), observe: Duration::ZERO, tolerated_exits: 0 };
 
 /// Why a release has failed its trial.
 pub(super) struct TrialFailure {
@@ -75,15 +71,15 @@ pub(super) async fn run(
 
 impl Trial<'_> {
     async fn run(mut self) -> Result<(), CliError> {
-        let (required, broken) = baseline(&self.services).await;
-        if let Err(failure) = self.prepare(&required).await {
+        let baseline = Baseline::measure(&self.services).await;
+        if let Err(failure) = self.prepare(&baseline).await {
             self.record_failure(Phase::Refused, failure);
             return Ok(());
         }
 
-        match self.try_release(&required).await {
+        match self.try_release(&baseline).await {
             Ok(()) => {
-                let earlier_problem = checks::run_all(&broken).await.err();
+                let earlier_problem = baseline.remaining_problem(self.limits.timeout).await;
                 self.report.cause = earlier_problem.map(|unhealthy| unhealthy.to_string()).unwrap_or_default();
                 self.record(Phase::Succeeded);
 
@@ -92,35 +88,33 @@ impl Trial<'_> {
             }
             Err(failure) => {
                 self.record_failure(Phase::RollingBack, failure);
-                self.roll_back(&required).await
+                self.roll_back(&baseline).await
             }
         }
     }
 
-    async fn prepare(&self, required: &[HealthCheck]) -> Result<(), TrialFailure> {
+    async fn prepare(&self, baseline: &Baseline) -> Result<(), TrialFailure> {
         if !self.services.is_empty() {
             preparation::run_preflight(&self.installation.release_dir(&self.to)).await?;
         }
 
-        let server =
-            required.iter().find_map(|check| if let HealthCheck::Reads(client) = check { Some(client) } else { None });
-        match server {
+        match baseline.working_server() {
             Some(client) if self.to > self.from => preparation::save_snapshot(self.installation, client).await,
             _ => Ok(()),
         }
     }
 
-    async fn try_release(&mut self, required: &[HealthCheck]) -> Result<(), TrialFailure> {
+    async fn try_release(&mut self, baseline: &Baseline) -> Result<(), TrialFailure> {
         self.installation.set_link(Link::Fallback, &self.from).map_err(CliError::from)?;
         self.record(Phase::Starting);
         self.installation.set_link(Link::Current, &self.to).map_err(CliError::from)?;
         system_files::install(self.installation, &self.to)?;
         Service::restart_all(&self.services)?;
 
-        if !required.is_empty() {
-            checks::wait_for(required, HealthLimits { observe: Duration::ZERO, ..self.limits }).await?;
+        if !self.services.is_empty() {
+            baseline.wait(HealthLimits { observe: Duration::ZERO, ..self.limits }).await?;
             self.record(Phase::Observing);
-            checks::wait_for(required, self.limits).await?;
+            baseline.wait(self.limits).await?;
         }
 
         Ok(self.accept().map_err(CliError::from)?)
@@ -138,13 +132,13 @@ impl Trial<'_> {
         self.installation.remove_link(Link::Fallback)
     }
 
-    async fn roll_back(&mut self, required: &[HealthCheck]) -> Result<(), CliError> {
+    async fn roll_back(&mut self, baseline: &Baseline) -> Result<(), CliError> {
         select_fallback(self.installation)?;
         let restarted = Service::restart_all(&self.services);
         let limits = HealthLimits { observe: Duration::ZERO, tolerated_exits: 1, ..self.limits };
 
         let problem = match restarted {
-            Ok(()) => checks::wait_for(required, limits).await.err().map(|unhealthy| unhealthy.to_string()),
+            Ok(()) => baseline.wait(limits).await.err().map(|unhealthy| unhealthy.to_string()),
             Err(error) => Some(error.message_with_causes()),
         };
         if let Some(problem) = problem {
@@ -174,19 +168,6 @@ fn record(installation: &Installation, report: &mut SwitchReport, phase: Phase) 
     if let Err(error) = installation.save_report(report) {
         print_warning!("{}", CliError::from(error).message_with_causes());
     }
-}
-
-/// The checks that pass now, and those that do not. A new release is not blamed for the latter, and may even fix them.
-async fn baseline(services: &[Service]) -> (Vec<HealthCheck>, Vec<HealthCheck>) {
-    let mut passing = Vec::new();
-    let mut failing = Vec::new();
-    for check in HealthCheck::thorough(services).await {
-        match checks::wait_for(std::slice::from_ref(&check), BASELINE_LIMITS).await {
-            Ok(()) => passing.push(check),
-            Err(_) => failing.push(check),
-        }
-    }
-    (passing, failing)
 }
 
 /// Makes the release from before the trial the current one again, if a trial has begun.
