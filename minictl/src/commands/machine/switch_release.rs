@@ -26,7 +26,7 @@ pub enum SwitchReleaseCommand {
     /// Try a release in /opt/minipod, and roll back if it fails.
     Run {
         /// The release.
-        version: Version,
+        release: Version,
         /// Identifies the switch in its report.
         #[arg(long)]
         id: String,

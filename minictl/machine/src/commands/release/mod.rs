@@ -33,9 +33,9 @@ pub async fn run(command: &SwitchReleaseCommand) -> Result<(), CliError> {
         SwitchReleaseCommand::Install { tree, downgrade, observe } => {
             install::run(&installation, tree, *downgrade, *observe).await
         }
-        SwitchReleaseCommand::Run { version, id, timeout, observe } => {
+        SwitchReleaseCommand::Run { release, id, timeout, observe } => {
             let limits = HealthLimits { timeout: *timeout, observe: *observe, tolerated_exits: 0 };
-            trial::run(&installation, version, id, limits).await
+            trial::run(&installation, release, id, limits).await
         }
         SwitchReleaseCommand::Recover => trial::recover(&installation),
         SwitchReleaseCommand::Leave => leave::run(),
