@@ -25,11 +25,12 @@ usage: install.sh [OPTIONS] [--init | TOKEN]
   --observe DURATION  how long the restarted services must stay healthy, such as 30s
   --downgrade         allow a release that is older than the installed one
   --force             downgrade even if features in use prevent it
+  --skip-preflight    continue without the checks of `minictl preflight`
   --init              create a cluster on this machine, as `minictl init` does
   TOKEN               join a cluster, as `minictl join TOKEN` does
 
 `minictl init --help` explains the options that are passed on:
-  with --init or TOKEN:  --address IP, --name NAME, --publish all|requested, --kubelet-port, --skip-preflight
+  with --init or TOKEN:  --address IP, --name NAME, --publish all|requested, --kubelet-port
   with --init:           --no-encryption, --no-node
 END
 }
@@ -95,7 +96,7 @@ parse_arguments() {
         shift
     done
 
-    for option in ${address:+--address} ${name:+--name} ${publish:+--publish} $kubelet_port $skip_preflight; do
+    for option in ${address:+--address} ${name:+--name} ${publish:+--publish} $kubelet_port; do
         [ -n "$action" ] || fail "$option needs --init or a token"
     done
     for option in $no_encryption $no_node; do
@@ -203,6 +204,7 @@ require_openssl() {
 verify_signature() {
     signing_key=''
     if ! is_download && [ ! -e "$from/SHA256SUMS.sig" ]; then
+        [ -z "$given_key" ] || fail "--key: $from has no SHA256SUMS.sig to verify; nothing was installed"
         note "note: $from is an unsigned local build, so only its checksums are verified"
         return
     fi
@@ -292,7 +294,8 @@ examine_machine() {
     installed_kind='' installed_version='' is_legacy_machine=''
     if [ -e "$releases_root/current" ]; then
         # `minictl upgrade` bypasses dpkg, so dpkg's version may be higher or lower.
-        installed_version=$(basename -- "$(readlink "$releases_root/current")")
+        installed_version=$(sed -n 's/^# version //p' "$releases_root/current/share/minipod/release" 2>/dev/null) ||
+            installed_version=$(basename -- "$(readlink "$releases_root/current")")
     elif [ -x /usr/bin/minipod ] || [ -x /usr/local/bin/minictl ]; then
         is_legacy_machine=yes
     fi
@@ -412,7 +415,8 @@ remove_staging() {
 # The binaries of a legacy release get replaced, so there is no automatic rollback. Find the faults beforehand.
 check_legacy_machine() {
     [ -n "$(running_services)" ] || return 0
-    "$tree/bin/minictl" preflight || fail "this machine does not pass the checks of $version; nothing was installed"
+    [ -n "$skip_preflight" ] || "$tree/bin/minictl" preflight ||
+        fail "this machine does not pass the checks of $version (--skip-preflight skips them); nothing was installed"
     "$tree/bin/minictl" upgrade notes ||
         note "note: to see what this upgrade changes for your cluster, run on an API server: minictl upgrade notes"
 }
@@ -430,7 +434,8 @@ install_release() {
         tree=/usr/lib/minipod
     fi
 
-    "$tree/bin/minictl" switch-release install "$tree" ${is_downgrade:+--downgrade} ${observe:+"--observe=$observe"}
+    "$tree/bin/minictl" switch-release install "$tree" ${is_downgrade:+--downgrade} ${observe:+"--observe=$observe"} \
+        ${skip_preflight:+"$skip_preflight"}
     remove_staging
 }
 

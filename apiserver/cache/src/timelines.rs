@@ -12,6 +12,11 @@ impl Cache {
         state.timelines.position(state.revision)
     }
 
+    /// The revision of the datastore's last restore from a snapshot, or 0.
+    pub fn restored_at(&self) -> i64 {
+        self.read().timelines.restored_at()
+    }
+
     /// Like [`Cache::position`], but `None` unless the cache has all changes up to `seen`.
     pub fn position_after(&self, seen: &HistoryPosition) -> Option<HistoryPosition> {
         let state = self.read();

@@ -81,7 +81,9 @@ pub fn releases(own: &Identity, cache: &Cache) -> BTreeMap<String, ServerRelease
 
 /// The TLS addresses of all known API servers, including unreachable ones. This server's address comes first.
 pub fn secure_addresses(own: &Identity, cache: &Cache) -> Vec<String> {
-    let others = cache.replicas().into_iter().filter(|(id, _)| *id != own.id);
+    // The servers in a restored snapshot may still run the original cluster, which accepts the same credentials.
+    let restored_at = cache.restored_at();
+    let others = cache.replicas().into_iter().filter(|(id, seen)| *id != own.id && seen.revision >= restored_at);
     let all = std::iter::once(own.secure.clone()).chain(others.map(|(_, seen)| seen.secure));
     let mut found: Vec<String> = Vec::new();
     for address in all.filter(|address| !address.is_empty()) {

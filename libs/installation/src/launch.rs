@@ -10,7 +10,7 @@ use minipod_release::Version;
 use crate::{Installation, InstallationError, Link};
 
 /// minictl's hidden command for the steps of a switch. One release calls another with it, so it must stay compatible.
-pub const SWITCH_COMMAND: &str = "switch-release";
+const SWITCH_COMMAND: &str = "switch-release";
 const UNIT: &str = "minipod-switch.service";
 /// How long the unit may take to record its start, and the unit of the last switch to exit.
 const LAUNCH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -23,7 +23,7 @@ impl Installation {
     ///
     /// # Errors
     /// When the request is invalid, another switch is running, or systemd does not start the unit.
-    pub fn launch_switch(&self, request: &SwitchRelease) -> Result<(), InstallationError> {
+    pub fn launch_switch(&self, request: &SwitchRelease, skips_preflight: bool) -> Result<(), InstallationError> {
         let version: Version = request.version.parse()?;
         validate(request)?;
         let has_started = || self.saved_report().is_some_and(|report| report.id == request.id);
@@ -34,7 +34,7 @@ impl Installation {
         self.info(&version)?;
         drop(self.lock()?);
         let current = self.read_link(Link::Current).ok_or_else(|| InstallationError::NotUnpacked(version.clone()))?;
-        if self.read_link(Link::Fallback).is_some() || !wait_until(|| !is_unit_active()) {
+        if self.read_link(Link::Fallback).is_some() || !wait_until(|| !is_switch_running()) {
             return Err(InstallationError::Busy);
         }
 
@@ -48,6 +48,7 @@ impl Installation {
         command.arg(format!("--id={}", request.id));
         command.arg(format!("--timeout={}s", request.timeout_seconds));
         command.arg(format!("--observe={}s", request.observe_seconds));
+        command.args(skips_preflight.then_some("--skip-preflight"));
 
         let output = command.stdin(Stdio::null()).output();
         let output = output.map_err(|error| InstallationError::Launch(format!("run systemd-run: {error}")))?;
@@ -55,7 +56,7 @@ impl Installation {
             return Err(InstallationError::Launch(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
         }
 
-        wait_until(|| has_started() || !is_unit_active());
+        wait_until(|| has_started() || !is_switch_running());
         if has_started() { Ok(()) } else { Err(InstallationError::Launch(format!("see `journalctl -u {UNIT}` there"))) }
     }
 }
@@ -76,7 +77,9 @@ fn validate(request: &SwitchRelease) -> Result<(), InstallationError> {
     Err(InstallationError::Request(problem))
 }
 
-fn is_unit_active() -> bool {
+/// Whether the unit of a switch exists, including its recovery.
+#[must_use]
+pub fn is_switch_running() -> bool {
     let state = Command::new("systemctl").args(["show", "--value", "--property=ActiveState", UNIT]).output();
     state.is_ok_and(|state| matches!(state.stdout.trim_ascii(), b"active" | b"activating" | b"deactivating"))
 }

@@ -237,7 +237,7 @@ impl Installation {
         Ok(usage.f_bavail.saturating_mul(usage.f_frsize))
     }
 
-    /// The datastore snapshot that an API server's machine saves before it upgrades. Its directory is private to root.
+    /// The directory of the datastore snapshots that an API server's machine saves before it upgrades.
     #[must_use]
     pub fn snapshot_dir(&self) -> PathBuf {
         self.root.join("snapshot")

@@ -22,7 +22,7 @@ mod serve;
 mod tests;
 
 pub use error::InstallationError;
-pub use launch::SWITCH_COMMAND;
+pub use launch::is_switch_running;
 pub use layout::{INFO_FILE, Installation, Link, ROOT, read_info};
 pub use report::is_final;
 pub use serve::serve;

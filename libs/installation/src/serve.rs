@@ -53,7 +53,7 @@ impl Installation {
             Action::Status(_) => {}
             Action::Verify(signed) => drop(self.verify(signed)?),
             Action::Chunk(chunk) => self.receive(chunk)?,
-            Action::Switch(request) => self.launch_switch(request)?,
+            Action::Switch(request) => self.launch_switch(request, false)?,
             Action::Prune(_) => self.prune()?,
         }
 

@@ -83,8 +83,12 @@ pub(super) fn prepare_machine(config: &NetConfig, has_encryption: bool, api: Opt
     }
 
     let accepted = host_firewall::add(&rules);
-    let usable = check_nft(run_nft(&["--version"], ""), try_sample);
-    usable.and(forwarding).and(accepted)
+    check_installed_nft().and(forwarding).and(accepted)
+}
+
+/// Fails unless the machine's nft supports the agent's rules.
+pub(super) fn check_installed_nft() -> io::Result<()> {
+    check_nft(run_nft(&["--version"], ""), try_sample)
 }
 
 /// Has nft and the kernel check [`SAMPLE_RULES`] in a dry run.

@@ -3,8 +3,8 @@
 
 use std::io;
 
-use crate::Netns;
 use crate::programs::{find_program, run};
+use crate::{Netns, firewall};
 
 /// Uses NAT and connection tracking, as the rules of every node do.
 const TRIAL_RULES: &str = "\
@@ -16,12 +16,13 @@ table ip trial {
 }
 ";
 
-/// Loads firewall rules with `nft`.
+/// Loads firewall rules with `nft`, and checks that its version supports those of Services.
 ///
 /// # Errors
 /// When that fails. The kind is `NotFound` if `nft` is not installed.
 pub fn check_nft() -> io::Result<()> {
-    run_isolated("nft", &["-f", "-"], TRIAL_RULES)
+    run_isolated("nft", &["-f", "-"], TRIAL_RULES)?;
+    Netns::create()?.run(firewall::check_installed_nft)?
 }
 
 /// Creates a bridge and a veth pair with `ip`.

@@ -129,6 +129,8 @@ fn keys_are_added_and_rotated() {
 
     sandbox.assert_refuses("install --from /www/1.1 --key old.key", "want an Ed25519 public key");
     sandbox.assert_refuses("sh /www/1.1/install.sh --key other.pem", "no trusted key verifies");
+    sandbox.run("cp -r /www/1.1 /www/bare; rm /www/bare/SHA256SUMS.sig");
+    sandbox.assert_refuses("install --from /www/bare --key old.pem", "has no SHA256SUMS.sig to verify");
     sandbox.run("sed 's/$/\\r/' old.pem >windows.pem; install --from https://localhost/1.1 --key windows.pem");
     sandbox.assert_refuses("install --from https://localhost/1.2", "pass it with --key");
 

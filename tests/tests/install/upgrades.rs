@@ -50,13 +50,13 @@ fn a_release_that_fails_is_taken_back_from_all_machines() {
         cluster.a.run(UPGRADE);
         cluster.assert_all_run(NEXT_VERSION);
         cluster.a.run(
-            "test -s /opt/minipod/snapshot/snapshot.db.keys; minictl store verify /opt/minipod/snapshot/snapshot.db",
+            "test -s /opt/minipod/snapshot/latest/snapshot.db.keys; minictl store verify /opt/minipod/snapshot/latest/snapshot.db",
         );
         cluster.a.run("minictl upgrade finish; test ! -e /opt/minipod/snapshot");
         assert_eq!(cluster.d.run("ls /opt/minipod/releases").trim(), NEXT_VERSION);
 
         let refusal = cluster.a.try_run("minictl upgrade undo").expect_err("it is finished");
-        assert!(refusal.contains("there is no upgrade to undo"), "{refusal}");
+        assert!(refusal.contains("have no release from before"), "{refusal}");
         cluster.assert_apps_run([&cluster.b, &cluster.d]);
     });
 }

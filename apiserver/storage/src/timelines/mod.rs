@@ -99,6 +99,13 @@ impl Timelines {
         }
     }
 
+    /// The revision from which the datastore has continued after its last restore. 0 if it remembers none.
+    #[must_use]
+    pub fn restored_at(&self) -> i64 {
+        let restored = self.timelines.iter().rfind(|timeline| self.restores.contains(&timeline.id));
+        restored.map_or(0, |timeline| timeline.start)
+    }
+
     fn begin(&mut self, id: u64, is_restore: bool) {
         push_bounded(&mut self.timelines, Timeline { id, start: 0 }, MAX_TIMELINES);
         if is_restore {

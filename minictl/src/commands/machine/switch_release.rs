@@ -22,6 +22,9 @@ pub enum SwitchReleaseCommand {
         /// How long the restarted services must stay healthy.
         #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
         observe: Duration,
+        /// Switch without the release's preflight check.
+        #[arg(long)]
+        skip_preflight: bool,
     },
     /// Try a release in /opt/minipod, and roll back if it fails.
     Run {
@@ -36,6 +39,9 @@ pub enum SwitchReleaseCommand {
         /// How long they must then stay healthy.
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         observe: Duration,
+        /// Switch without the release's preflight check.
+        #[arg(long)]
+        skip_preflight: bool,
     },
     /// Roll back a switch that was interrupted.
     Recover,

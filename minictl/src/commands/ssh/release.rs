@@ -9,6 +9,7 @@ use std::process::Stdio;
 use minipod_release::{CHECKSUMS_FILE, Checksums, PublicKey, SIGNATURE_FILE, sha256};
 use tempfile::TempDir;
 
+use crate::console::print_note;
 use crate::error::CliError;
 
 const INSTALL_SCRIPT: &str = "install.sh";
@@ -117,6 +118,10 @@ impl Download {
                 format!("--from {url:?}: nothing would prove where the release comes from"),
                 "use an https:// URL, or an http:// URL with --key FILE",
             ));
+        }
+
+        if !has_key {
+            print_note!("only TLS vouches for the install.sh of {url}; --key FILE verifies its signature first");
         }
 
         let dir = tempfile::tempdir().map_err(CliError::file("make a directory in", std::env::temp_dir()))?;

@@ -90,6 +90,12 @@ struct SwitchArgs {
     observe: Option<Duration>,
 }
 
+impl SwitchArgs {
+    fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(TIMEOUT)
+    }
+}
+
 fn up_to_a_day(text: &str) -> Result<Duration, String> {
     let duration = args::duration(text)?;
     if duration > MAX_DURATION { Err("want at most 24h".to_owned()) } else { Ok(duration) }
@@ -143,14 +149,16 @@ async fn upgrade(connection: &Connection, mut release: Release, options: &Switch
     }
 
     transfer::send(client, &release, &waves).await?;
-    match switching::run(client, &waves, options.timeout.unwrap_or(TIMEOUT), options.observe.unwrap_or(OBSERVE)).await {
-        Ok(()) => {}
+    let observe = options.observe.unwrap_or(OBSERVE);
+    let unhealthy = match switching::run(client, &waves, options.timeout(), observe).await {
+        Ok(unhealthy) => unhealthy,
         Err(SwitchFailure::Rejected(cause)) => return Err(take_back(client, &version, options, &cause).await),
         Err(failure) => return Err(failure.into()),
-    }
+    };
 
     checks::require_manual_upgrades(&survey, &version)?;
     print(&format!("{} {version}\n", subject(&survey)))?;
+    require_health(&unhealthy)?;
     print("next: `minictl upgrade finish` once your apps work, or `minictl upgrade undo`\n")
 }
 
@@ -165,6 +173,16 @@ async fn print_notes(connection: &Connection, version: &Version) -> Result<(), C
     Ok(())
 }
 
+/// Fails if machines have switched, but are not healthy.
+fn require_health(unhealthy: &[String]) -> Result<(), CliError> {
+    if unhealthy.is_empty() {
+        return Ok(());
+    }
+
+    let message = format!("these machines still have a problem from before their switch: {}", plan::list(unhealthy));
+    Err(CliError::failed(message, "`minictl upgrade status` shows the problems"))
+}
+
 /// The start of a sentence about the release of the machines that were surveyed.
 fn subject(survey: &Survey) -> &'static str {
     if survey.missing.is_empty() { "all machines run" } else { "all reachable machines run" }
@@ -174,12 +192,15 @@ fn subject(survey: &Survey) -> &'static str {
 async fn take_back(client: &Client, failed: &Version, options: &SwitchArgs, cause: &str) -> CliError {
     let taken_back = async {
         let survey = Survey::take_when_settled(client, &options.scope).await?;
+        checks::refuse("take it back", &plan::absence_blockers(&survey, options.scope.ignore_absent_nodes))?;
+
         let waves = plan::return_waves(&survey.machines, failed);
         if !waves.is_empty() {
             print_progress!("returning the other machines to their previous release");
         }
 
-        switching::run(client, &waves, options.timeout.unwrap_or(TIMEOUT), observe_earlier_release(options)).await?;
+        let observe = options.observe.unwrap_or(OBSERVE).min(OBSERVE_EARLIER_RELEASE);
+        switching::run(client, &waves, options.timeout(), observe).await?;
         Ok::<_, CliError>(plan::without_previous(&survey.machines, failed))
     };
 
@@ -195,10 +216,6 @@ async fn take_back(client: &Client, failed: &Version, options: &SwitchArgs, caus
     CliError::failed(format!("the upgrade to {failed} has failed: {cause}"), hint)
 }
 
-fn observe_earlier_release(options: &SwitchArgs) -> Duration {
-    options.observe.unwrap_or(OBSERVE_EARLIER_RELEASE).min(OBSERVE_EARLIER_RELEASE)
-}
-
 async fn undo(client: &Client, options: &SwitchArgs) -> Result<(), CliError> {
     let survey = Survey::take_when_settled(client, &options.scope).await?;
     let level = client.cluster_level().await?.level;
@@ -209,8 +226,8 @@ async fn undo(client: &Client, options: &SwitchArgs) -> Result<(), CliError> {
 
     let waves = plan::undo_waves(&survey.machines, level).map_err(|reason| {
         CliError::failed(
-            format!("there is no upgrade to undo: {reason}"),
-            "`minictl upgrade status` shows the releases",
+            format!("cannot undo an upgrade: {reason}"),
+            "`minictl upgrade status` shows the releases; `install.sh --downgrade` works without a previous one",
         )
     })?;
     checks::warn_of_interruptions(client, &survey).await?;
@@ -219,12 +236,8 @@ async fn undo(client: &Client, options: &SwitchArgs) -> Result<(), CliError> {
         return print("nothing has changed (dry run)\n");
     }
 
-    switching::run(
-        client,
-        &waves,
-        options.timeout.unwrap_or(TIMEOUT),
-        options.observe.unwrap_or(OBSERVE_EARLIER_RELEASE),
-    )
-    .await?;
-    print(&format!("{} their previous release\n", subject(&survey)))
+    let observe = options.observe.unwrap_or(OBSERVE_EARLIER_RELEASE);
+    let unhealthy = switching::run(client, &waves, options.timeout(), observe).await?;
+    print(&format!("{} their previous release\n", subject(&survey)))?;
+    require_health(&unhealthy)
 }

@@ -23,6 +23,8 @@ use crate::view::text;
 pub(super) const MAX_CALLS: usize = 32;
 /// How long a daemon may be unreachable because it restarts.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(75);
+/// How long to wait for a switch that is running. One that is stuck must end in an error.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A machine whose daemons respond.
@@ -127,7 +129,8 @@ impl Survey {
 
     /// Like [`Survey::take`], but first waits for switches that an interrupted command has left running.
     pub async fn take_when_settled(client: &Client, scope: &ScopeArgs) -> Result<Survey, CliError> {
-        let mut deadline = Instant::now() + RESTART_TIMEOUT;
+        let started = Instant::now();
+        let mut deadline = started + RESTART_TIMEOUT;
         let mut shown = String::new();
         loop {
             let survey = Survey::take(client).await;
@@ -138,7 +141,7 @@ impl Survey {
             };
 
             if survey.as_ref().is_ok_and(|survey| survey.machines.iter().any(Machine::is_switching)) {
-                deadline = Instant::now() + RESTART_TIMEOUT;
+                deadline = (Instant::now() + RESTART_TIMEOUT).min(started + SWITCH_TIMEOUT);
             }
             let Some(awaited) = awaited else { return survey };
             if scope.dry_run || Instant::now() > deadline {

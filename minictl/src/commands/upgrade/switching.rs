@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::StreamExt;
+use futures_util::future::join_all;
 use minipod_client::Client;
 use minipod_proto::v1::machine_request::Action;
 use minipod_proto::v1::switch_report::Phase;
@@ -20,6 +20,8 @@ const MAX_SWITCHES: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Added to the time that a machine may take for a failed start and its rollback.
 const MARGIN: Duration = Duration::from_secs(30);
+/// A machine allows this long for the preflight check and a snapshot.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(660);
 
 /// Why a machine does not run the release.
 #[derive(Debug)]
@@ -42,27 +44,37 @@ impl From<SwitchFailure> for CliError {
     }
 }
 
-/// Switches one wave after the other. After a failure, the running switches complete and no other one starts.
+/// Switches one wave after the other. After a failure, the running switches complete and no other one starts. Returns the
+/// names of the machines that still have a problem from before their switch.
 pub(super) async fn run(
     client: &Client,
     waves: &[Wave],
     timeout: Duration,
     observe: Duration,
-) -> Result<(), SwitchFailure> {
+) -> Result<Vec<String>, SwitchFailure> {
+    let mut unhealthy = Vec::new();
     for batch in waves.iter().flat_map(|wave| wave.chunks(MAX_SWITCHES)) {
         if batch.iter().any(|switch| switch.machine.has_server()) {
             wait_for_members(client, timeout).await?;
         }
 
-        let switches = futures_util::stream::iter(batch).map(|switch| perform(client, switch, timeout, observe));
-        let outcomes: Vec<_> = switches.buffered(MAX_SWITCHES).collect().await;
+        let outcomes = join_all(batch.iter().map(|switch| perform(client, switch, timeout, observe))).await;
+        let mut failures = Vec::new();
+        for (switch, outcome) in batch.iter().zip(outcomes) {
+            match outcome {
+                Ok(report) if report.cause.is_empty() => {}
+                Ok(_) => unhealthy.push(switch.machine.name.clone()),
+                Err(failure) => failures.push(failure),
+            }
+        }
 
-        let failures = outcomes.into_iter().filter_map(Result::err);
-        if let Some(failure) = failures.min_by_key(|failure| matches!(failure, SwitchFailure::Interrupted(_))) {
+        if let Some(failure) =
+            failures.into_iter().min_by_key(|failure| matches!(failure, SwitchFailure::Interrupted(_)))
+        {
             return Err(failure);
         }
     }
-    Ok(())
+    Ok(unhealthy)
 }
 
 /// Waits until all members of the embedded datastore respond, so that it keeps its quorum during a restart.
@@ -84,7 +96,13 @@ async fn wait_for_members(client: &Client, timeout: Duration) -> Result<(), Swit
     }
 }
 
-async fn perform(client: &Client, switch: &Switch, timeout: Duration, observe: Duration) -> Result<(), SwitchFailure> {
+/// Returns the report of a successful switch.
+async fn perform(
+    client: &Client,
+    switch: &Switch,
+    timeout: Duration,
+    observe: Duration,
+) -> Result<SwitchReport, SwitchFailure> {
     let Switch { machine, to } = switch;
     let name = text::line(&machine.name);
     let seconds = |duration: Duration| u32::try_from(crate::args::seconds(duration)).unwrap_or(u32::MAX);
@@ -95,43 +113,47 @@ async fn perform(client: &Client, switch: &Switch, timeout: Duration, observe: D
         observe_seconds: seconds(observe),
     };
 
-    // The response may get lost although the switch has started, so only the machine's report counts.
-    let start_error = machine.call(client, &Action::Switch(request.clone())).await.err();
-
     let silence_limit = timeout * 2 + MARGIN;
-    let mut last_progress = Instant::now();
-    let mut shown = Phase::Unspecified;
+    let mut last_response = Instant::now();
+    let mut phase_start = Instant::now();
+    let mut phase = Phase::Unspecified;
+    let mut shown_problem = String::new();
     loop {
-        let problem = match machine.call(client, &Action::Status(MachineStatusRequest {})).await {
-            Err(error) => error.message_with_causes(),
-            Ok(status) => {
-                let Some(report) = status.last_switch.filter(|report| report.id == request.id) else {
-                    let cause =
-                        start_error.map_or("another switch has run".to_owned(), |error| error.message_with_causes());
-                    return Err(SwitchFailure::Rejected(format!("{name} has not switched: {cause}")));
-                };
+        // A repeated request starts no second switch, so it is sent until the machine has confirmed it.
+        let action = match phase {
+            Phase::Unspecified => Action::Switch(request.clone()),
+            _ => Action::Status(MachineStatusRequest {}),
+        };
 
-                if report.phase() != shown {
-                    shown = report.phase();
-                    last_progress = Instant::now();
+        let problem = match machine.call(client, &action).await.map(|status| status.last_switch) {
+            Err(error) => error.message_with_causes(),
+            Ok(Some(report)) if report.id == request.id => {
+                last_response = Instant::now();
+                if report.phase() != phase {
+                    phase = report.phase();
+                    phase_start = Instant::now();
                     print_progress!("{name}: {}", progress(&report, observe));
                 }
 
-                match report.phase() {
+                match phase {
                     Phase::Refused | Phase::RolledBack => return Err(SwitchFailure::Rejected(failure(&name, &report))),
                     Phase::Succeeded => match check_daemons(client, switch).await {
-                        Ok(()) => return Ok(()),
+                        Ok(()) => return Ok(report),
                         Err(problem) => problem,
                     },
-                    _ => {
-                        last_progress = Instant::now();
-                        String::new()
-                    }
+                    _ => "it makes no progress; read `journalctl -u minipod-switch` there".to_owned(),
                 }
             }
+            Ok(_) => return Err(SwitchFailure::Interrupted(format!("another switch has run on {name}"))),
         };
 
-        if last_progress.elapsed() > silence_limit {
+        if phase == Phase::Unspecified && problem != shown_problem {
+            print_progress!("{name}: has not started its switch yet: {}", text::line(&problem));
+            shown_problem.clone_from(&problem);
+        }
+
+        let phase_limit = silence_limit + if phase == Phase::Checking { CHECK_TIMEOUT } else { observe };
+        if last_response.elapsed() > silence_limit || phase_start.elapsed() > phase_limit {
             return Err(SwitchFailure::Interrupted(format!("{name} has not confirmed its switch to {to}: {problem}")));
         }
         sleep(POLL_INTERVAL).await;

@@ -6,17 +6,18 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
 
-use minipod_installation::{Installation, Link, is_final, read_info};
+use minipod_installation::{Installation, Link, is_switch_running, read_info};
 use minipod_proto::v1::SwitchRelease;
 use minipod_proto::v1::switch_report::Phase;
-use minipod_release::{Version, sha256};
+use minipod_release::{Version, VersionError, sha256};
 
-use super::{failed, system_files, trial};
+use super::trial::{self, TrialOptions};
+use super::{failed, system_files};
 use crate::console::{print, print_progress, print_warning};
 use crate::error::CliError;
+use crate::services::Service;
 use crate::services::checks::{self, HealthCheck};
-use crate::services::health::{HealthLimits, START_TIMEOUT};
-use crate::services::{self, Service};
+use crate::services::health::HealthLimits;
 use crate::view::text;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,12 +27,20 @@ pub(super) async fn run(
     installation: &Installation,
     tree: &Path,
     may_downgrade: bool,
-    observe: Duration,
+    options: TrialOptions,
 ) -> Result<(), CliError> {
     installation.create()?;
     trial::recover(installation)?;
 
     let current = installation.read_link(Link::Current).filter(|current| installation.info(current).is_ok());
+    if let Some(current) = &current
+        && system_files::has_package()
+    {
+        // dpkg has replaced the units, and the current release needs its own until a switch begins.
+        let _lock = installation.lock().map_err(failed)?;
+        system_files::install(installation, current)?;
+    }
+
     let stated = read_info(tree).map_err(failed)?.version;
     let version = choose_name(installation, tree, stated, current.as_ref(), may_downgrade)?;
     if current.as_ref() != Some(&version) {
@@ -42,13 +51,12 @@ pub(super) async fn run(
     services.iter().for_each(|service| warn_if_overridden(*service));
 
     match current {
-        Some(current) if current != version && !services.is_empty() => switch(installation, &version, observe).await,
+        Some(current) if current != version && !services.is_empty() => switch(installation, &version, options).await,
         Some(current) if current != version => {
-            let limits = HealthLimits { timeout: START_TIMEOUT, observe, tolerated_exits: 0 };
-            trial::run(installation, &version, &new_switch_id(), limits).await?;
+            trial::run(installation, &version, &new_switch_id(), options).await?;
             report_outcome(installation, "no service was running")
         }
-        _ => activate(installation, &version, observe).await,
+        _ => activate(installation, &version, options).await,
     }
 }
 
@@ -69,15 +77,20 @@ fn choose_name(
         ));
     }
 
-    let checksum = |dir: &Path| File::open(dir.join("bin/minipod")).and_then(sha256).ok();
     if stated != current_stated {
-        Ok(stated)
-    } else if checksum(tree) == checksum(&installation.release_dir(current)) {
-        Ok(current.clone())
-    } else {
-        let name = format!("{stated}+{}", minipod_component_base::clock::wall_ms());
-        name.parse().map_err(|error: minipod_release::VersionError| failed(error.into()))
+        return Ok(stated);
     }
+
+    let checksum = checksum_of_binary(tree)?;
+    if checksum_of_binary(&installation.release_dir(current)).is_ok_and(|running| running == checksum) {
+        return Ok(current.clone());
+    }
+    format!("{stated}+{checksum:.8}").parse().map_err(|error: VersionError| failed(error.into()))
+}
+
+fn checksum_of_binary(release: &Path) -> Result<String, CliError> {
+    let path = release.join("bin/minipod");
+    File::open(&path).and_then(sha256).map_err(CliError::file("read", &path))
 }
 
 fn copy_release(installation: &Installation, tree: &Path, version: &Version) -> Result<(), CliError> {
@@ -123,7 +136,7 @@ fn warn_if_overridden(service: Service) {
 }
 
 /// Selects a release without a trial, because the machine has no other one to return to. It also repairs the current one.
-async fn activate(installation: &Installation, version: &Version, observe: Duration) -> Result<(), CliError> {
+async fn activate(installation: &Installation, version: &Version, options: TrialOptions) -> Result<(), CliError> {
     let _lock = installation.lock().map_err(failed)?;
     installation.set_link(Link::Current, version)?;
     system_files::install(installation, version)?;
@@ -137,8 +150,8 @@ async fn activate(installation: &Installation, version: &Version, observe: Durat
     outdated.extend(services.iter().filter(|service| service.state().pid.is_none()));
     Service::restart_all(&outdated)?;
 
-    let observe = if outdated.is_empty() { Duration::ZERO } else { observe };
-    let limits = HealthLimits { timeout: START_TIMEOUT, observe, tolerated_exits: 0 };
+    let observe = if outdated.is_empty() { Duration::ZERO } else { options.limits.observe };
+    let limits = HealthLimits { observe, ..options.limits };
     checks::wait_for(&services, &HealthCheck::basic(&services).await, limits).await?;
 
     if outdated.is_empty() {
@@ -149,21 +162,19 @@ async fn activate(installation: &Installation, version: &Version, observe: Durat
 }
 
 /// The current release runs the trial in a unit, so that it completes even if this terminal closes.
-async fn switch(installation: &Installation, version: &Version, observe: Duration) -> Result<(), CliError> {
+async fn switch(installation: &Installation, version: &Version, options: TrialOptions) -> Result<(), CliError> {
     let seconds = |duration: Duration| u32::try_from(duration.as_secs()).unwrap_or(u32::MAX);
     let request = SwitchRelease {
         version: version.to_string(),
         id: new_switch_id(),
-        timeout_seconds: seconds(START_TIMEOUT),
-        observe_seconds: seconds(observe),
+        timeout_seconds: seconds(options.limits.timeout),
+        observe_seconds: seconds(options.limits.observe),
     };
 
-    // The package may have brought new units.
-    services::reload()?;
-    installation.launch_switch(&request).map_err(failed)?;
+    installation.launch_switch(&request, options.skips_preflight).map_err(failed)?;
     print_progress!("trying {version}; if it fails, the machine returns to its current release");
 
-    while installation.last_switch().is_some_and(|report| !is_final(report.phase())) {
+    while is_switch_running() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     report_outcome(installation, UPGRADED)
@@ -180,7 +191,8 @@ fn report_outcome(installation: &Installation, on_success: &str) -> Result<(), C
 
     match report.phase() {
         Phase::Succeeded if cause.is_empty() => {
-            let verb = if to.parse::<Version>().ok() < from.parse().ok() { "downgraded" } else { "upgraded" };
+            let is_upgrade = installation.read_link(Link::Previous).is_some();
+            let verb = if is_upgrade { "upgraded" } else { "downgraded" };
             print(&format!("minipod is {verb} to {to}, and {on_success}\n"))
         }
         Phase::Succeeded => Err(CliError::failed(
@@ -190,6 +202,10 @@ fn report_outcome(installation: &Installation, on_success: &str) -> Result<(), C
         Phase::Refused => {
             Err(CliError::failed(format!("the machine stays with {from}: {cause}"), "fix that, and install again"))
         }
+        Phase::RollingBack => Err(CliError::failed(
+            format!("{to} has failed, and the machine could not return to {from}: {cause}"),
+            "read `journalctl -u minipod-switch`, make /opt/minipod writable, and reboot",
+        )),
         _ => Err(CliError::failed(
             format!("{to} has failed, and the machine has returned to {from}: {cause}"),
             "fix the cause, and install again",

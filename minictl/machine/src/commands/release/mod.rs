@@ -21,8 +21,9 @@ use minictl::machine::SwitchReleaseCommand;
 use minipod_component_base::report;
 use minipod_installation::{Installation, InstallationError};
 
+use self::trial::TrialOptions;
 use crate::error::CliError;
-use crate::services::{self, health::HealthLimits};
+use crate::services::{self, health::START_TIMEOUT};
 
 /// Runs one step.
 pub async fn run(command: &SwitchReleaseCommand) -> Result<(), CliError> {
@@ -30,12 +31,12 @@ pub async fn run(command: &SwitchReleaseCommand) -> Result<(), CliError> {
     let installation = Installation::of_this_machine();
 
     match command {
-        SwitchReleaseCommand::Install { tree, downgrade, observe } => {
-            install::run(&installation, tree, *downgrade, *observe).await
+        SwitchReleaseCommand::Install { tree, downgrade, observe, skip_preflight } => {
+            install::run(&installation, tree, *downgrade, TrialOptions::new(START_TIMEOUT, *observe, *skip_preflight))
+                .await
         }
-        SwitchReleaseCommand::Run { release, id, timeout, observe } => {
-            let limits = HealthLimits { timeout: *timeout, observe: *observe, tolerated_exits: 0 };
-            trial::run(&installation, release, id, limits).await
+        SwitchReleaseCommand::Run { release, id, timeout, observe, skip_preflight } => {
+            trial::run(&installation, release, id, TrialOptions::new(*timeout, *observe, *skip_preflight)).await
         }
         SwitchReleaseCommand::Recover => trial::recover(&installation),
         SwitchReleaseCommand::Leave => leave::run(),

@@ -34,12 +34,35 @@ impl From<Unhealthy> for TrialFailure {
     }
 }
 
+/// How strictly a release is tried.
+#[derive(Clone, Copy)]
+pub(super) struct TrialOptions {
+    pub limits: HealthLimits,
+    pub skips_preflight: bool,
+}
+
+impl TrialOptions {
+    pub fn new(timeout: Duration, observe: Duration, skips_preflight: bool) -> TrialOptions {
+        TrialOptions { limits: HealthLimits { timeout, observe, tolerated_exits: 0 }, skips_preflight }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Forward,
+    Back,
+    /// Only restarts the services with the current release.
+    Same,
+}
+
 struct Trial<'a> {
     installation: &'a Installation,
     from: Version,
     to: Version,
     services: Vec<Service>,
+    direction: Direction,
     limits: HealthLimits,
+    skips_preflight: bool,
     report: SwitchReport,
 }
 
@@ -48,10 +71,10 @@ pub(super) async fn run(
     installation: &Installation,
     to: &Version,
     id: &str,
-    limits: HealthLimits,
+    options: TrialOptions,
 ) -> Result<(), CliError> {
     let _lock = installation.lock().map_err(failed)?;
-    installation.info(to).map_err(failed)?;
+    let stated = installation.info(to).map_err(failed)?.version;
     let from = match (installation.read_link(Link::Current), installation.read_link(Link::Fallback)) {
         (Some(current), None) => current,
         _ => return Err(failed(InstallationError::Busy)),
@@ -66,7 +89,19 @@ pub(super) async fn run(
     };
     installation.save_report(&report)?;
 
-    Trial { installation, from, to: to.clone(), services: Service::started(), limits, report }.run().await
+    // Two builds may state the same version.
+    let is_older = installation.info(&from).is_ok_and(|current| stated < current.version);
+    let direction = if *to == from {
+        Direction::Same
+    } else if is_older || installation.read_link(Link::Previous).as_ref() == Some(to) {
+        Direction::Back
+    } else {
+        Direction::Forward
+    };
+
+    let TrialOptions { limits, skips_preflight } = options;
+    let services = Service::started();
+    Trial { installation, from, to: to.clone(), services, direction, limits, skips_preflight, report }.run().await
 }
 
 impl Trial<'_> {
@@ -84,7 +119,11 @@ impl Trial<'_> {
                 self.record(Phase::Succeeded);
 
                 // After an undo, the newer release stays, so that another attempt needs no upload.
-                if self.to > self.from { Ok(self.installation.remove_unused_releases()?) } else { Ok(()) }
+                if self.direction == Direction::Forward {
+                    Ok(self.installation.remove_unused_releases()?)
+                } else {
+                    Ok(())
+                }
             }
             Err(failure) => {
                 self.record_failure(Phase::RollingBack, failure);
@@ -94,12 +133,15 @@ impl Trial<'_> {
     }
 
     async fn prepare(&self, baseline: &Baseline) -> Result<(), TrialFailure> {
-        if !self.services.is_empty() {
+        // Nothing may block the way back, least of all a state that the newer release has caused.
+        if !self.services.is_empty() && !self.skips_preflight && self.direction != Direction::Back {
             preparation::run_preflight(&self.installation.release_dir(&self.to)).await?;
         }
 
         match baseline.working_server() {
-            Some(client) if self.to > self.from => preparation::save_snapshot(self.installation, client).await,
+            Some(client) if self.direction == Direction::Forward => {
+                preparation::save_snapshot(self.installation, client).await
+            }
             _ => Ok(()),
         }
     }
@@ -122,11 +164,11 @@ impl Trial<'_> {
 
     /// Ends the trial. Only an upgrade leaves a previous release, so that a second `undo` does not upgrade again.
     fn accept(&self) -> Result<(), minipod_fs::FileError> {
-        if self.to > self.from {
+        if self.direction == Direction::Forward {
             return self.installation.move_link(Link::Fallback, Link::Previous);
         }
 
-        if self.to < self.from {
+        if self.direction == Direction::Back {
             self.installation.remove_link(Link::Previous)?;
         }
         self.installation.remove_link(Link::Fallback)
