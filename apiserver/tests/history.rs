@@ -2,9 +2,12 @@
 
 use std::process::Command;
 
-use minipod_apiserver_storage::{EtcdAccess, KeyWrite, Storage};
+use minipod_apiserver_cache::ReplicaSummary;
+use minipod_apiserver_storage::{EtcdAccess, KeyWrite, Storage, keys};
+use minipod_client::{Client, Options};
 use minipod_proto::v1::{AgentHello, AgentMessage, HistoryPosition, RegisterRequest, RegisterResponse, agent_message};
 use minipod_store::admin::RESTORED_KEY;
+use prost::Message as _;
 
 use crate::support::*;
 
@@ -74,4 +77,31 @@ async fn an_older_etcd_is_noticed_after_it_has_overtaken_the_node_unless_it_is_m
     put(RESTORED_KEY).await;
     assert!(!register_with(&cluster.server, Some(&seen)).await.has_lost_history);
     assert_eq!(storage.get(RESTORED_KEY).await.expect("read").0, None);
+}
+
+async fn until_listed(server: &Server, address: &str, is_listed: bool) {
+    let client = Client::new(&Options::servers(&format!("http://{}", server.address))).expect("an address");
+    eventually("the list of API servers", || async {
+        let servers = client.cluster_servers().await.map_err(|error| error.to_string())?;
+        if servers.iter().any(|url| url.contains(address)) == is_listed { Ok(()) } else { Err(format!("{servers:?}")) }
+    })
+    .await;
+}
+
+/// minictl remembers the listed servers, and would fall back from a restored copy to the original cluster.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_servers_from_before_a_restore_are_not_listed() {
+    const ORIGINAL: &str = "192.0.2.1:6443";
+    let cluster = Cluster::start().await;
+    let seen = register_with(&cluster.server, None).await.history;
+    let storage = Storage::connect(&[cluster.etcd.address()], &EtcdAccess::default(), 2).expect("an address");
+
+    let summary = ReplicaSummary { secure: ORIGINAL.into(), ..ReplicaSummary::default() };
+    storage.put(vec![KeyWrite::Put(keys::replica("original"), summary.encode_to_vec())]).await.expect("written");
+    until_listed(&cluster.server, ORIGINAL, true).await;
+
+    storage.put(vec![KeyWrite::Put(RESTORED_KEY.into(), b"true".into())]).await.expect("written");
+    register_with(&cluster.server, seen.as_ref()).await;
+    until_listed(&cluster.server, ORIGINAL, false).await;
+    assert!(storage.get(keys::replica("original")).await.expect("read").0.is_some(), "the record has only expired");
 }

@@ -498,7 +498,7 @@ start() {
     init) "$minictl" init "$@" ;;
     join) "$minictl" join "$token" "$@" ;;
     *)
-        [ -n "$installed_version$is_legacy_machine" ] ||
+        [ -n "$installed_version$is_legacy_machine${MINIPOD_NO_HINT:-}" ] ||
             echo "next: \`minictl up\` tries it, \`minictl init\` begins a cluster, \`minictl join TOKEN\` joins one"
         ;;
     esac

@@ -27,5 +27,6 @@ mod silences;
 mod ssh;
 mod terminal;
 mod ui;
+mod upgrade;
 mod upgrade_notes;
 mod why;

@@ -6,7 +6,7 @@ use crate::unpacked::AGENT_OPTIONS;
 use crate::{NEXT_VERSION, releases, switch_off};
 
 /// A pod on `one` calls a pod on `two` through its Service, which needs DNS, the firewall rules and the pod network.
-const CALL_SERVICE: &str = "minictl exec client -- busybox wget -qO- -T 2 http://web | grep welcome";
+const CALL_SERVICE: &str = "minictl exec client -- busybox timeout 3 busybox wget -qO- http://web/ | grep welcome";
 /// The process id of the web server.
 const WEB_PROCESS: &str = "grep -lsa '^httpd' /proc/[0-9]*/cmdline || true";
 

@@ -100,6 +100,11 @@ fn create_cluster(laptop: &Machine, first: &Machine) {
     assert!(output.contains("context is now \"first\"") && !output.contains("open TCP port"), "{output}");
     assert!(laptop.run(&as_anna(documented("minictl get nodes"))).contains("first"));
 
+    // As after an upgrade, the machine's release is newer than the laptop's.
+    first.run("sed -i.saved 's/^# version .*/# version 9/' /opt/minipod/current/share/minipod/release");
+    assert!(laptop.run(&init).contains("using the minipod that is installed"));
+    first.run("mv /opt/minipod/current/share/minipod/release{.saved,}");
+
     let identity = laptop.run(&as_anna("minictl auth whoami"));
     assert!(identity.contains("system:serviceaccount:kube-system:admin-anna-laptop"), "{identity}");
 }

@@ -129,15 +129,20 @@ fn a_full_disk_prevents_no_rollback(cluster: &Cluster) {
 #[test]
 fn an_interrupted_upgrade_completes_when_it_is_run_again() {
     with_cluster(|cluster| {
-        for step in ["sending", "checking the machine", "restarting its services", "watching for", ": runs "] {
-            cluster.start_upgrade_until(step);
-            cluster.a.run("systemctl kill --signal=KILL upgrade");
-        }
-        cluster.a.run(UPGRADE);
-        cluster.assert_all_run(NEXT_VERSION);
+        // Each run gets at least one machine further, so all steps need two upgrades.
+        for steps in [&["sending", ": runs "][..], &["checking the machine", "restarting its services", "watching for"]]
+        {
+            for step in steps {
+                cluster.start_upgrade_until(step);
+                cluster.a.run("systemctl kill --signal=KILL upgrade");
+            }
+            cluster.a.run(UPGRADE);
+            cluster.assert_all_run(NEXT_VERSION);
 
-        cluster.a.run("minictl upgrade undo --observe=0s");
-        cluster.assert_all_run(VERSION);
+            cluster.a.run("minictl upgrade undo --observe=0s");
+            cluster.assert_all_run(VERSION);
+        }
+
         a_killed_switch_rolls_back(cluster);
         cluster.assert_apps_run([&cluster.b, &cluster.d]);
 

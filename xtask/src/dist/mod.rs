@@ -66,6 +66,9 @@ fn parse(arguments: &[&str]) -> Result<Request, String> {
             ["--sign", file] => request.publisher.key = Some(SigningKey::read(Path::new(file))?),
             ["--url", url] => request.publisher.url = Some(checksums::parse_url(url)?),
             ["--version", version] if is_version(version) => request.version = Some((*version).to_owned()),
+            ["--version", version] => {
+                return Err(format!("--version {version}: want digits, letters and . + ~, such as 0.2.0 or 0.2.0~rc1"));
+            }
             _ => {
                 return Err(format!(
                     "dist {}: want [--arch arm64] [--to DIR] [--version 1.2.3] [--sign KEY.pem] [--url URL] \

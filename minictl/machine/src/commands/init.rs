@@ -24,10 +24,9 @@ use crate::services::{Service, address, checks, clock, dns_name, new_cluster};
 /// Lifetime of the join token with which this machine's own node joins, in seconds.
 const TOKEN_SECONDS: i64 = 600;
 
-const NEXT_STEPS: &str = "\
-minictl run web --image=nginx   # a first pod
-minictl token create            # prints the TOKEN for `minictl join TOKEN` on another machine
-";
+const RUN_STEP: &str = "minictl run web --image=nginx   # a first pod\n";
+const JOIN_STEP: &str =
+    "minictl token create            # prints the TOKEN for `minictl join TOKEN` on another machine\n";
 
 const STEPS_AFTER_A_MOVE: &str = "\
 minictl token create                   # for `minictl join TOKEN` on a node; its pods continue to run
@@ -111,7 +110,10 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     }
 
     print_stderr!("next:");
-    print(NEXT_STEPS)
+    if !options.no_node {
+        print(RUN_STEP)?;
+    }
+    print(JOIN_STEP)
 }
 
 fn preflight_plan(options: &InitArgs) -> Result<Plan<'static>, CliError> {

@@ -179,11 +179,14 @@ impl Service {
     }
 
     /// Restarts services, and waits until each has a new process. A failure of one does not keep the others from it.
-    pub fn restart_all(services: &[Service]) -> Result<(), CliError> {
+    pub fn restart_all(services: &[Service]) -> Result<(), Unhealthy> {
         let mut outcome = Ok(());
         for service in services {
             let restarted = service.request_restart().and_then(|()| systemctl(&["start", &service.unit()]));
-            outcome = outcome.and(restarted);
+            outcome = outcome.and(restarted.map_err(|error| {
+                let message = error.message_with_causes();
+                Unhealthy { service: *service, problem: message.lines().next().unwrap_or_default().to_owned() }
+            }));
         }
         outcome
     }

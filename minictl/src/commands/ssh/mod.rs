@@ -16,8 +16,9 @@ mod shell;
 use std::path::PathBuf;
 
 use clap::Args;
-use minipod_client::{ClientError, KUBECONFIG_VARIABLE, SERVER_VARIABLE};
-use minipod_proto::v1::CreateJoinTokenRequest;
+use minipod_client::{Client, ClientError, KUBECONFIG_VARIABLE, SERVER_VARIABLE};
+use minipod_proto::v1::{CreateJoinTokenRequest, MachineStatusRequest, machine_request};
+use minipod_release::Version;
 
 use self::credentials::{Contexts, NAMESPACE, SavedContext};
 use self::release::{KEY_FILE, Release};
@@ -39,7 +40,7 @@ const INSTALL: &str = r#"set -e;
     trap 'rm -rf "$dir"' EXIT;
     trap 'exit 1' HUP INT PIPE TERM;
     tar -xf - -C "$dir";
-    sh "$dir/install.sh" --from "$dir" ${1:+--key "$dir/$1"} </dev/null"#;
+    MINIPOD_NO_HINT=1 sh "$dir/install.sh" --from "$dir" ${1:+--key "$dir/$1"} </dev/null"#;
 const MINICTL: &str = r#"exec minictl "$@""#;
 
 /// The options that make `init` and `join` act on another machine.
@@ -66,7 +67,7 @@ pub async fn init(
     let contexts = Contexts::open(args.config.as_deref())?;
     let account = credentials::account_name();
     let kubeconfig = until_interrupted(async {
-        let session = prepare(destination, options).await?;
+        let session = prepare(destination, options, None).await?;
         let arguments = [vec!["init".to_owned()], flags].concat();
         session.run("minictl init", MINICTL, &arguments, tokio::io::empty()).await?;
         credentials::issue(&session, &account).await
@@ -122,7 +123,8 @@ pub async fn join(
     let client = &connection.client;
     client.join_tokens().await?;
     print_progress!("adding {destination} to the cluster at {}", client.current_server());
-    let session = until_interrupted(prepare(destination, options)).await?;
+    let cluster_release = release_of_cluster(client).await;
+    let session = until_interrupted(prepare(destination, options, cluster_release.as_ref())).await?;
 
     let request = CreateJoinTokenRequest { daemon: daemon.name().to_owned(), valid_seconds: TOKEN_SECONDS, uses: 1 };
     let token = client.create_join_token(&request).await?.token;
@@ -142,10 +144,48 @@ pub async fn join(
     Ok(())
 }
 
-/// Connects as root, and installs the release if there is one.
-async fn prepare(destination: &Destination, options: &SshArgs) -> Result<Session, CliError> {
-    let release = Release::find(options.from.as_deref(), options.key.as_deref()).await?;
+/// The release of an API server that `minictl upgrade` manages. `None` if that is unknown.
+async fn release_of_cluster(client: &Client) -> Option<Version> {
+    let server = machine_request::Daemon::Server(client.upgrade_servers().await.ok()?.into_iter().next()?);
+    let status = client.call_machine(&server, machine_request::Action::Status(MachineStatusRequest {})).await;
+    status.ok()?.current.parse().ok()
+}
+
+/// No agent may be newer than its API servers. An older one works until the next upgrade.
+fn compare_with_cluster(joining: &Version, cluster: &Version) -> Result<(), CliError> {
+    if joining > cluster {
+        return Err(CliError::usage(
+            format!("the machine would run {joining}, which is newer than the cluster's {cluster}"),
+            format!("run `minictl upgrade` first, or name release {cluster} with --from"),
+        ));
+    }
+
+    if joining < cluster {
+        print_warning!(
+            "the machine gets {joining}, and the cluster runs {cluster}; `minictl upgrade` updates it later"
+        );
+    }
+    Ok(())
+}
+
+/// Connects as root, and installs the release if there is one. `cluster_release` is that of the cluster to join.
+async fn prepare(
+    destination: &Destination,
+    options: &SshArgs,
+    cluster_release: Option<&Version>,
+) -> Result<Session, CliError> {
+    let mut release = Release::find(options.from.as_deref(), options.key.as_deref()).await?;
     let (mut session, facts) = Session::open(destination).await?;
+
+    // After an upgrade, the release beside minictl is older than the machine's.
+    if options.from.is_none() && release.as_ref().map(Release::version) < facts.release.as_ref() {
+        release = None;
+    }
+
+    let joining = release.as_ref().map(Release::version).or(facts.release.as_ref());
+    if let Some((joining, cluster)) = joining.zip(cluster_release) {
+        compare_with_cluster(joining, cluster)?;
+    }
 
     let Some(release) = release else {
         if !facts.has_minipod {
@@ -174,5 +214,18 @@ async fn until_interrupted<T>(work: impl Future<Output = Result<T, CliError>>) -
             Err(CliError::failed("interrupted", "run the command again to complete it"))
         }
         result = work => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_may_not_join_with_a_newer_release_than_the_clusters() {
+        let version = |text: &str| text.parse::<Version>().expect(text);
+        let is_accepted = |joining| compare_with_cluster(&version(joining), &version("0.2.0")).is_ok();
+
+        assert_eq!(["0.1.3", "0.2.0", "0.2.1"].map(is_accepted), [true, true, false]);
     }
 }

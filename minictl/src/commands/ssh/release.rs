@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use minipod_release::{CHECKSUMS_FILE, Checksums, PublicKey, SIGNATURE_FILE, sha256};
+use minipod_release::{CHECKSUMS_FILE, Checksums, PublicKey, SIGNATURE_FILE, Version, sha256};
 use tempfile::TempDir;
 
 use crate::console::print_note;
@@ -59,6 +59,10 @@ impl Release {
         }
 
         Ok(Some(Release { dir, download, key: key.map(Path::to_owned), checksums }))
+    }
+
+    pub fn version(&self) -> &Version {
+        &self.checksums.release.version
     }
 
     /// The version, and where the release comes from.

@@ -4,6 +4,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::process::{Output, Stdio};
 
+use minipod_release::Version;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -22,12 +23,14 @@ const OUTPUT_MARKER: &str = "minictl-output-follows";
 /// sudo's default path lacks this directory on some systems.
 const SET_PATH: &str = "PATH=$PATH:/usr/local/bin;";
 
-/// Prints the five lines that [`Facts::parse`] reads. `-k` ignores a cached sudo password, which could expire.
+/// Prints the six lines that [`Facts::parse`] reads. `-k` ignores a cached sudo password, which could expire.
 const PROBE: &str = r#"uname -s; uname -m; id -u;
     if command -v minictl >/dev/null; then echo yes; else echo no; fi;
     if [ "$(id -u)" = 0 ] || ! command -v sudo >/dev/null; then echo none;
     elif sudo -k -n sh -c true 2>/dev/null; then echo free;
-    else echo password; fi"#;
+    else echo password; fi;
+    program=$(readlink -f "$(command -v minictl)" 2>/dev/null);
+    echo "$(sed -n 's/^# version //p' "${program%/bin/*}/share/minipod/release" 2>/dev/null)""#;
 
 /// What minictl needs to know about a machine.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,6 +40,8 @@ pub struct Facts {
     pub architecture: String,
     /// Whether minictl is installed.
     pub has_minipod: bool,
+    /// The installed release, from version 0.1.3 on.
+    pub release: Option<Version>,
     root_access: RootAccess,
 }
 
@@ -50,7 +55,9 @@ enum RootAccess {
 
 impl Facts {
     fn parse(output: &str) -> Option<Facts> {
-        let [system, processor, user_id, minictl, sudo] = output.lines().collect::<Vec<_>>()[..] else { return None };
+        let [system, processor, user_id, minictl, sudo, release] = output.lines().collect::<Vec<_>>()[..] else {
+            return None;
+        };
         let architecture = match processor {
             "x86_64" => "amd64",
             "aarch64" => "arm64",
@@ -67,6 +74,7 @@ impl Facts {
             system: system.to_owned(),
             architecture: architecture.to_owned(),
             has_minipod: minictl == "yes",
+            release: release.parse().ok(),
             root_access,
         })
     }
@@ -283,9 +291,11 @@ mod tests {
             ("Linux\nriscv64\n1000\nno\npassword\n", "riscv64", false, RootAccess::SudoWithPassword),
             ("Linux\nx86_64\n1000\nno\nnone\n", "amd64", false, RootAccess::Missing),
         ] {
+            let version = if has_minipod { "0.2.0" } else { "" };
+            let release = version.parse().ok();
             let expected =
-                Facts { system: "Linux".into(), architecture: architecture.into(), has_minipod, root_access };
-            assert_eq!(Facts::parse(output), Some(expected));
+                Facts { system: "Linux".into(), architecture: architecture.into(), has_minipod, release, root_access };
+            assert_eq!(Facts::parse(&format!("{output}{version}\n")), Some(expected));
         }
         assert_eq!(Facts::parse("This account is not available.\n"), None);
     }

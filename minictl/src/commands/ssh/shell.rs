@@ -14,7 +14,14 @@ impl Destination {
         let host = destination.host();
 
         let has_usual_characters = rest.chars().all(|sign| sign.is_alphanumeric() || "@.-_:[]%+".contains(sign));
-        if !has_usual_characters || rest.starts_with(['-', '@']) || host.is_empty() || host.starts_with('-') {
+        // ssh would take HOST:PORT for a host name. An IPv6 address has several colons.
+        let has_bare_port = !text.starts_with("ssh://") && host.matches(':').count() == 1;
+        if has_bare_port
+            || !has_usual_characters
+            || rest.starts_with(['-', '@'])
+            || host.is_empty()
+            || host.starts_with('-')
+        {
             return Err("want USER@HOST, ssh://USER@HOST:PORT, or a host from ~/.ssh/config".to_owned());
         }
         Ok(destination)
@@ -85,7 +92,9 @@ mod tests {
 
     #[test]
     fn a_destination_cannot_be_an_option_or_a_command() {
-        for text in ["", "-V", "-Fa@b", "a@-V", "ssh://-V", "ssh://", "a@", "@b", "a b", "a;b", "$(a)", "a\n", "a/b"] {
+        for text in
+            ["", "-V", "-Fa@b", "a@-V", "ssh://-V", "ssh://", "a@", "@b", "a b", "a;b", "$(a)", "a\n", "a/b", "a@b:22"]
+        {
             assert!(Destination::parse(text).is_err(), "{text:?}");
         }
     }

@@ -41,9 +41,13 @@ pub(super) async fn run(client: &Client, scope: &ScopeArgs) -> Result<(), CliErr
         return print("nothing has changed (dry run)\n");
     }
 
+    if managed.iter().all(|machine| machine.status.previous.is_empty() && machine.status.releases.len() <= 1) {
+        return print("no machine has another release to delete\n");
+    }
+
     let prune = Action::Prune(PruneReleases {});
     let calls = futures_util::stream::iter(managed).map(|machine| machine.call(client, &prune));
     calls.buffer_unordered(MAX_CALLS).try_collect::<Vec<_>>().await?;
 
-    print("the upgrade is finished: earlier releases, and the snapshots from before it, are deleted\n")
+    print("the upgrade is finished: the other releases and the snapshots in /opt/minipod are deleted\n")
 }

@@ -32,6 +32,7 @@ pub(super) struct Release {
 impl Release {
     /// Reads the checksums and their signature.
     pub async fn open(location: &str) -> Result<Release, CliError> {
+        let location = folder_or_url(location)?;
         let checksums = read(location, CHECKSUMS_FILE, MAX_METADATA_BYTES).await?;
         let checksums =
             checksums.ok_or_else(|| CliError::usage(format!("{location} has no {CHECKSUMS_FILE}"), RELEASE_HINT))?;
@@ -83,9 +84,26 @@ impl Release {
     }
 }
 
+fn is_url(location: &str) -> bool {
+    location.starts_with("https://") || location.starts_with("http://")
+}
+
+/// Like `install.sh`, accepts a release's archive or package in place of its folder.
+fn folder_or_url(location: &str) -> Result<&str, CliError> {
+    let is_file = [".tar.gz", ".deb"].iter().any(|suffix| location.ends_with(suffix));
+    if !is_url(location) && !Path::new(location).exists() {
+        return Err(CliError::usage(
+            format!("there is no folder {location:?}"),
+            "name a release's folder or URL, or a subcommand: status, undo (to roll back), finish or notes",
+        ));
+    }
+
+    Ok(if is_file { location.rsplit_once('/').map_or(".", |(folder, _)| folder) } else { location })
+}
+
 /// A file of the release, or `None` if it does not exist.
 async fn read(location: &str, name: &str, max_bytes: usize) -> Result<Option<Bytes>, CliError> {
-    if location.starts_with("https://") || location.starts_with("http://") {
+    if is_url(location) {
         let url = format!("{}/{name}", location.trim_end_matches('/'));
         let downloaded = download(&url, max_bytes).await;
         return downloaded

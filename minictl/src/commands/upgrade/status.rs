@@ -128,7 +128,7 @@ fn summary(report: &Report) -> String {
     let level = report.level;
 
     if versions.any(|version| Some(version) != first) {
-        format!("level {level}; the releases differ: run `minictl upgrade` again, or `minictl upgrade undo`")
+        format!("level {level}; the releases differ: run `minictl upgrade` with the newest one")
     } else if report.highest_level > level {
         format!("level {level}; `minictl upgrade finish` enables the formats of level {}", report.highest_level)
     } else if !report.machines.is_empty() && report.machines.iter().all(|machine| machine.previous.is_some()) {

@@ -220,6 +220,9 @@ async fn ask(client: &Client, daemon: Daemon, kind: MissingKind) -> Result<(Daem
         Err(ClientError::Unsupported { .. }) => {
             Err(MissingDaemon { name, kind: MissingKind::TooOld, reason: "its release is older than 0.1.3".to_owned() })
         }
+        Err(ClientError::Refused { .. }) if kind == MissingKind::AbsentNode => {
+            Err(MissingDaemon { name, kind, reason: "it is out of contact".to_owned() })
+        }
         Err(ClientError::Refused { message, .. }) => Err(MissingDaemon { name, kind, reason: message }),
         Err(error) => Err(MissingDaemon { name, kind, reason: error.to_string() }),
     }

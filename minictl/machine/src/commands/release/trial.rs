@@ -11,7 +11,7 @@ use minipod_release::Version;
 
 use super::baseline::Baseline;
 use super::{failed, preparation, system_files};
-use crate::console::{print_progress, print_warning};
+use crate::console::print_warning;
 use crate::error::CliError;
 use crate::services::Service;
 use crate::services::health::{HealthLimits, Unhealthy};
@@ -24,7 +24,10 @@ pub(super) struct TrialFailure {
 
 impl From<CliError> for TrialFailure {
     fn from(error: CliError) -> TrialFailure {
-        TrialFailure { cause: error.message_with_causes(), log: String::new() }
+        // The error of a command may have several lines.
+        let message = error.message_with_causes();
+        let (cause, log) = message.split_once('\n').unwrap_or((&message, ""));
+        TrialFailure { cause: cause.to_owned(), log: log.to_owned() }
     }
 }
 
@@ -176,14 +179,13 @@ impl Trial<'_> {
 
     async fn roll_back(&mut self, baseline: &Baseline) -> Result<(), CliError> {
         select_fallback(self.installation)?;
-        let restarted = Service::restart_all(&self.services);
         let limits = HealthLimits { observe: Duration::ZERO, tolerated_exits: 1, ..self.limits };
 
-        let problem = match restarted {
-            Ok(()) => baseline.wait(limits).await.err().map(|unhealthy| unhealthy.to_string()),
-            Err(error) => Some(error.message_with_causes()),
+        let recovered = match Service::restart_all(&self.services) {
+            Ok(()) => baseline.wait(limits).await,
+            failure => failure,
         };
-        if let Some(problem) = problem {
+        if let Err(problem) = recovered {
             self.report.cause += &format!("; after the rollback to {}, {problem}", self.from);
         }
 
@@ -205,7 +207,9 @@ impl Trial<'_> {
 /// A full disk must not stop a switch halfway, so an error is only logged.
 fn record(installation: &Installation, report: &mut SwitchReport, phase: Phase) {
     report.set_phase(phase);
-    print_progress!("from {} to {}: {phase:?} {}", report.from, report.to, report.cause);
+    if !report.cause.is_empty() {
+        print_warning!("switch from {} to {}: {}", report.from, report.to, report.cause);
+    }
 
     if let Err(error) = installation.save_report(report) {
         print_warning!("{}", CliError::from(error).message_with_causes());

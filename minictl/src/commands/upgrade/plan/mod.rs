@@ -128,8 +128,8 @@ pub(super) fn release_blockers(machines: &[Machine], release: &ReleaseInfo, leve
     let newer: Vec<String> = newer.map(|machine| machine.name.clone()).collect();
     if !newer.is_empty() {
         blockers.push(format!(
-            "these machines run a newer release than {version}: {}; use `minictl upgrade undo`, or `install.sh \
-             --downgrade` on each",
+            "these machines run a newer release than {version}: {}; upgrade to theirs, or take it back with \
+             `minictl upgrade undo` (or `install.sh --downgrade` on a machine without a previous release)",
             list(&newer)
         ));
     }
