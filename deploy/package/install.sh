@@ -360,9 +360,11 @@ check_archive_requirements() {
 
 # ---- Installation ----
 
-# Without NEEDRESTART_SUSPEND, Ubuntu would restart minipod's services in the middle of an upgrade.
+# Without NEEDRESTART_SUSPEND, Ubuntu would restart minipod's services in the middle of an upgrade. On a new
+# machine, unattended-upgrades often has dpkg's lock.
 apt_get() {
-    DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get --yes --quiet --quiet "$@" </dev/null
+    DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get --yes --quiet --quiet -o DPkg::Lock::Timeout=300 \
+        "$@" </dev/null
 }
 
 apt_install() {

@@ -10,6 +10,7 @@ fn a_command_for_a_linux_machine_says_where_it_runs() {
         "init",
         &join,
         "preflight",
+        "switch-release undo",
         "uninstall --yes",
         "up",
         "down",

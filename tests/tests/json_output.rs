@@ -21,7 +21,7 @@ const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, anno
     rollout pause, rollout restart, rollout resume, rollout undo, run, scale, secrets rotate-key, silence add, silence \
     remove, store member add, store member remove, store restore, store snapshot, taint, token create, token delete, \
     uncordon, uninstall, up, volume discard, volume export, volume import, volume move, volume promote, volume undo, \
-    volume remove-orphan, wait, wake, restart";
+    volume remove-orphan, wait, wake, restart, switch-release, upgrade finish, upgrade undo";
 /// The commands that stream, or whose output is the content of a file with its own format.
 const STREAMS: &str = "attach, backup password, completion, compose exec, compose logs, compose run, debug, exec, \
     gateway ca, kubeconfig, port-forward, store dump, ui";

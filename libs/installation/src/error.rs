@@ -48,6 +48,9 @@ pub enum InstallationError {
         /// The space that is needed, with a reserve.
         needed_mb: u64,
     },
+    /// The release's preflight check has failed, with this output.
+    #[error("the release refuses the machine: {0:.2000}")]
+    Preflight(String),
     /// The release of a switch is missing.
     #[error("release {0} is not on the machine")]
     NotUnpacked(Version),

@@ -9,7 +9,7 @@ use minipod_release::Version;
 
 use crate::{Installation, InstallationError, Link};
 
-/// minictl's hidden command for the steps of a switch. One release calls another with it, so it must stay compatible.
+/// minictl's command for the steps of a switch. One release calls another with it, so it must stay compatible.
 const SWITCH_COMMAND: &str = "switch-release";
 const UNIT: &str = "minipod-switch.service";
 /// How long the unit may take to record its start, and the unit of the last switch to exit.
@@ -75,6 +75,15 @@ fn validate(request: &SwitchRelease) -> Result<(), InstallationError> {
     };
 
     Err(InstallationError::Request(problem))
+}
+
+/// Whether this process is one of the daemons that a switch restarts.
+pub(crate) fn is_system_service() -> bool {
+    let units = ["minipod-apiserver.service", "minipod-nodeagent.service"];
+    let shown = Command::new("systemctl").args(["show", "--value", "--property=MainPID"]).args(units).output();
+
+    let own = std::process::id().to_string();
+    shown.is_ok_and(|shown| String::from_utf8_lossy(&shown.stdout).lines().any(|pid| pid == own))
 }
 
 /// Whether the unit of a switch exists, including its recovery.

@@ -9,12 +9,14 @@
 //! ```
 
 use std::fs::{self, File, Permissions, TryLockError};
+use std::io;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use minipod_fs::replace::sync_parent;
 use minipod_fs::{FileError, file_error, ignore_absence};
 use minipod_release::{KEYS_DIR, ReleaseInfo, Version};
+use rustix::fs::StatVfsMountFlags;
 
 use crate::InstallationError;
 
@@ -60,11 +62,15 @@ impl Installation {
     /// Creates the directories, so that every user can run the binaries in them.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// When the disk cannot be written, or is mounted `noexec`.
     pub fn create(&self) -> Result<(), FileError> {
         for dir in [self.root.clone(), self.root.join(RELEASES)] {
             fs::create_dir_all(&dir).map_err(file_error("create", &dir))?;
             fs::set_permissions(&dir, Permissions::from_mode(0o755)).map_err(file_error("set the mode of", &dir))?;
+        }
+
+        if rustix::fs::statvfs(&self.root).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::NOEXEC)) {
+            return Err(file_error("run binaries in", &self.root)(io::Error::other("it is mounted noexec")));
         }
         Ok(())
     }
@@ -204,14 +210,18 @@ impl Installation {
         self.clear_incoming()
     }
 
-    /// Removes the releases that no link selects.
+    /// Removes the releases that no link selects, and that no agent runs. One of `minictl up` needs its release for each
+    /// new pod.
     ///
     /// # Errors
     /// When the disk cannot be written.
     pub fn remove_unused_releases(&self) -> Result<(), FileError> {
-        let used = [Link::Current, Link::Previous, Link::Fallback].map(|link| self.read_link(link));
+        let linked = [Link::Current, Link::Previous, Link::Fallback].map(|link| self.read_link(link));
+        let running = running_agents().into_iter().map(|program| self.release_of(&program));
+        let used: Vec<Version> = linked.into_iter().chain(running).flatten().collect();
+
         for version in self.releases() {
-            if !used.iter().flatten().any(|linked| *linked == version) {
+            if !used.contains(&version) {
                 self.remove_release(&version)?;
             }
         }
@@ -251,6 +261,15 @@ impl Installation {
 pub fn read_info(dir: &Path) -> Result<ReleaseInfo, InstallationError> {
     let path = dir.join(INFO_FILE);
     Ok(ReleaseInfo::parse(&fs::read_to_string(&path).map_err(file_error("read", &path))?)?)
+}
+
+/// The binary of each agent on this machine.
+fn running_agents() -> Vec<PathBuf> {
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
+    // The kernel keeps 15 bytes of a process's name.
+    let agents = processes.filter(|dir| fs::read(dir.join("comm")).is_ok_and(|name| name == b"minipod-nodeage\n"));
+
+    agents.filter_map(|dir| fs::read_link(dir.join("exe")).ok()).collect()
 }
 
 fn rename_durably(from: &Path, to: &Path) -> Result<(), FileError> {

@@ -54,9 +54,7 @@ impl Installation {
         }
 
         // This also covers a repeated last chunk.
-        let version = &checksums.release.version;
-        let is_unpacked = checksums.archive_checksum(architecture()) == self.archive_checksum(version).as_deref();
-        if is_unpacked || self.read_link(Link::Current).as_ref() == Some(version) {
+        if self.has_uploaded(&checksums) || self.read_link(Link::Current).as_ref() == Some(&checksums.release.version) {
             return Ok(());
         }
 
@@ -66,6 +64,11 @@ impl Installation {
             let _ = self.clear_incoming();
         }
         stored
+    }
+
+    /// Whether exactly this build has been unpacked.
+    pub(crate) fn has_uploaded(&self, checksums: &Checksums) -> bool {
+        checksums.archive_checksum(architecture()) == self.archive_checksum(&checksums.release.version).as_deref()
     }
 
     /// The checksum of the archive that a release was unpacked from. `None` unless it was uploaded.

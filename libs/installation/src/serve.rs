@@ -1,15 +1,17 @@
 //! Handles the requests of `minictl upgrade` in an agent or an API server.
 
 use std::fs;
-use std::path::Path;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
 use minipod_component_base::{report, version};
 use minipod_fs::{file_error, ignore_absence};
 use minipod_proto::v1::machine_request::Action;
 use minipod_proto::v1::{LevelRange, MachineRequest, MachineStatus, UnpackedRelease};
-use minipod_release::{Version, sha256};
+use minipod_release::{Checksums, Version, sha256};
 use tonic::Status;
 
+use crate::launch::is_system_service;
 use crate::{Installation, InstallationError, Link, ROOT};
 
 const HOSTNAME: &str = "/proc/sys/kernel/hostname";
@@ -26,7 +28,9 @@ pub async fn serve(request: MachineRequest) -> Result<MachineStatus, Status> {
     })?;
 
     let handled = tokio::task::spawn_blocking(move || {
-        Installation::of_this_machine().handle(&std::env::current_exe().unwrap_or_default(), &action)
+        let daemon =
+            Daemon { program: std::env::current_exe().unwrap_or_default(), is_system_service: is_system_service() };
+        Installation::of_this_machine().handle(&daemon, &action)
     });
 
     match handled.await.map_err(|_| Status::unavailable("the daemon is stopping"))? {
@@ -38,11 +42,21 @@ pub async fn serve(request: MachineRequest) -> Result<MachineStatus, Status> {
     }
 }
 
+/// The process that has received a request.
+pub(crate) struct Daemon {
+    pub program: PathBuf,
+    /// The daemons of `minictl up` run the same binary, but their cluster must not change the machine's release.
+    pub is_system_service: bool,
+}
+
 impl Installation {
-    /// `program` is the binary of the daemon that has received the request.
-    pub(crate) fn handle(&self, program: &Path, action: &Action) -> Result<MachineStatus, InstallationError> {
-        let Some(running) = self.release_of(program) else {
-            let reason = format!("its daemons do not run from {ROOT}, but from {}", program.display());
+    pub(crate) fn handle(&self, daemon: &Daemon, action: &Action) -> Result<MachineStatus, InstallationError> {
+        let (Some(running), true) = (self.release_of(&daemon.program), daemon.is_system_service) else {
+            let reason = if daemon.is_system_service {
+                format!("its daemons do not run from {ROOT}, but from {}", daemon.program.display())
+            } else {
+                "its daemons are not minipod's systemd services".to_owned()
+            };
             return match action {
                 Action::Status(_) => Ok(MachineStatus { unmanaged_reason: reason, ..identity(version::full()) }),
                 _ => Err(InstallationError::Unmanaged(reason)),
@@ -51,13 +65,34 @@ impl Installation {
 
         match action {
             Action::Status(_) => {}
-            Action::Verify(signed) => drop(self.verify(signed)?),
+            Action::Verify(signed) => self.run_preflight(&self.verify(signed)?)?,
             Action::Chunk(chunk) => self.receive(chunk)?,
             Action::Switch(request) => self.launch_switch(request, false)?,
             Action::Prune(_) => self.prune()?,
         }
 
         self.status(&running)
+    }
+
+    /// Lets a release check the machine, if it has been uploaded. So a fault shows before any machine switches.
+    fn run_preflight(&self, checksums: &Checksums) -> Result<(), InstallationError> {
+        if !self.has_uploaded(checksums) {
+            return Ok(());
+        }
+
+        let minictl = self.release_dir(&checksums.release.version).join("bin/minictl");
+        let mut command = Command::new("timeout");
+        command.args(["--kill-after=5", "60"]).arg(&minictl).arg("preflight").stdin(Stdio::null());
+        // The daemon's own options must not reach the checks.
+        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+
+        let output = command.output().map_err(file_error("run", &minictl))?;
+        if output.status.success() {
+            return Ok(());
+        }
+
+        let printed = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+        Err(InstallationError::Preflight(if printed.is_empty() { output.status.to_string() } else { printed }))
     }
 
     fn status(&self, running: &Version) -> Result<MachineStatus, InstallationError> {

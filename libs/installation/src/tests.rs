@@ -14,6 +14,7 @@ use minipod_release::sha256;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use tempfile::TempDir;
 
+use crate::serve::Daemon;
 use crate::{INFO_FILE, Installation, Link};
 
 const TRUSTED: u8 = 1;
@@ -89,7 +90,9 @@ impl Machine {
 
     fn call(&self, action: &Action) -> Result<MachineStatus, String> {
         let program = self.dir.path().canonicalize().expect("a path").join("opt/releases/1.0/bin/minipod");
-        self.installation.handle(&program, action).map_err(|error| report::chain(&error))
+        self.installation
+            .handle(&Daemon { program, is_system_service: true }, action)
+            .map_err(|error| report::chain(&error))
     }
 
     fn versions(&self) -> Vec<String> {
@@ -189,11 +192,29 @@ fn no_release_changes_during_a_trial() {
 }
 
 #[test]
-fn a_daemon_from_elsewhere_only_reports() {
+fn a_daemon_from_elsewhere_or_outside_the_services_only_reports() {
     let machine = Machine::new();
-    let call = |action| machine.installation.handle("/usr/bin/minipod".as_ref(), &action);
+    let installed = machine.dir.path().canonicalize().expect("a path").join("opt/releases/1.0/bin/minipod");
 
-    let status = call(Action::Status(MachineStatusRequest {})).expect("a status");
-    assert!(status.unmanaged_reason.contains("/usr/bin/minipod"), "{status:?}");
-    assert!(call(release("2.0", "2.0", TRUSTED).whole()).is_err());
+    for (daemon, reason) in [
+        (Daemon { program: "/usr/bin/minipod".into(), is_system_service: true }, "from /usr/bin/minipod"),
+        (Daemon { program: installed, is_system_service: false }, "not minipod's systemd services"),
+    ] {
+        let status = machine.installation.handle(&daemon, &Action::Status(MachineStatusRequest {})).expect("a status");
+        assert!(status.unmanaged_reason.contains(reason) && status.current.is_empty(), "{status:?}");
+        assert!(machine.installation.handle(&daemon, &release("2.0", "2.0", TRUSTED).whole()).is_err());
+    }
+}
+
+#[test]
+fn an_uploaded_release_checks_the_machine() {
+    let machine = Machine::new();
+    let release = release("2.0", "2.0", TRUSTED);
+    let verify = Action::Verify(release.signed.clone());
+    machine.call(&verify).expect("only the signature counts before the upload");
+
+    // The release has no minictl, so its check fails.
+    machine.call(&release.whole()).expect("unpacked");
+    let error = machine.call(&verify).expect_err("the check has run");
+    assert!(error.contains("the release refuses the machine") && error.contains("2.0/bin/minictl"), "{error}");
 }

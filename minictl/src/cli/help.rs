@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 10] = [
     ("Node management commands", "node cordon uncordon taint drain evict image"),
     (
         "Cluster management commands",
-        "init token join preflight network address upgrade uninstall auth secrets gateway store",
+        "init token join preflight network address upgrade switch-release uninstall auth secrets gateway store",
     ),
     ("Settings commands", "config kubeconfig completion version"),
 ];

@@ -200,7 +200,7 @@ fn the_oldest_daemon_decides() {
     let nodes = ["v1.36.0+minipod.0.1.3", "", "v1.36.0+minipod.0.1.2.05f262c"].map(|version| {
         let mut node = Node::default();
         let info = NodeSystemInfo { kubelet_version: version.to_owned(), ..NodeSystemInfo::default() };
-        node.status_mut().node_info = Some(info.into());
+        node.status_mut().node_info = Some(info);
         node
     });
 

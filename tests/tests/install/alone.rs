@@ -15,6 +15,10 @@ pub fn install_debian_package(page: &Page, network: &Network) {
     let example = cluster.usage.lines().find(|line| line.contains("helloworld")).expect("an example");
     cluster.run(&format!("{example}\nminictl wait pod/helloworld --for=condition=Ready --timeout=1m"));
     runs_pods_on_both_nodes(&cluster);
+    let refusal = cluster.run("minictl upgrade new-release 2>&1 || true");
+    assert!(refusal.contains("its daemons are not minipod's systemd services"), "{refusal}");
+    assert!(!cluster.usage.contains("/opt/minipod/releases"), "an upgrade deletes that: {}", cluster.usage);
+
     let offered = cluster.run(
         "source /usr/share/bash-completion/completions/minictl
          COMP_WORDS=(minictl logs hello); COMP_CWORD=2; _clap_complete_minictl minictl hello; echo $COMPREPLY",

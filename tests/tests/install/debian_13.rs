@@ -41,6 +41,8 @@ fn a_cluster_is_installed_upgraded_and_removed() {
     for machine in [&one, &two] {
         assert!(machine.run("readlink /opt/minipod/current").contains(NEXT_VERSION));
     }
+    two.run("/opt/minipod/previous/bin/minictl switch-release undo");
+    assert!(!two.run("readlink /opt/minipod/current").contains(NEXT_VERSION));
     one.until(CALL_SERVICE);
     assert_eq!(two.run(WEB_PROCESS), web_process, "the upgrade has restarted a container");
 

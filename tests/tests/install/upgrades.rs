@@ -90,8 +90,9 @@ fn a_wrong_option_stops_the_switch(cluster: &Cluster) {
         server.run("echo MINIPOD_POD_SECURITY=stricter >>/etc/minipod/apiserver.env");
     }
 
-    let output = cluster.failed_upgrade();
-    assert!(output.contains("stricter") && !output.contains("restarting its services"), "{output}");
+    let output = cluster.a.try_run(UPGRADE).expect_err("a wrong option");
+    assert!(output.contains("stricter") && !output.contains("checking the machine"), "{output}");
+    assert_eq!(output.matches("the release refuses the machine").count(), 3, "{output}");
 
     // The node `a` has the Debian package, and `c` the archive.
     for machine in [&cluster.a, &cluster.c] {

@@ -29,6 +29,10 @@ pub(super) async fn forget_start(storage: &Storage) -> Result<(), StoreError> {
 }
 
 fn start_in(item: &Item, level: i32) -> Option<Time> {
-    let seconds = std::str::from_utf8(&item.value).ok()?.strip_prefix(&format!("{level} "))?;
+    let (stored_level, seconds) = std::str::from_utf8(&item.value).ok()?.split_once(' ')?;
+    if stored_level.parse() != Ok(level) {
+        return None;
+    }
+
     Some(Time::from_unix(seconds.parse().ok()?, 0))
 }

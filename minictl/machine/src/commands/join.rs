@@ -11,7 +11,7 @@ use minipod_proto::v1::{JoinResponse, JoiningMachine};
 use minipod_store::members::host_and_port;
 
 use super::join_publishing;
-use super::join_server::{join_as_machine, join_as_server};
+use super::join_server::{join_as_machine, join_as_server, refuse_other_cluster};
 use super::{join_renamed, network};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
@@ -84,6 +84,10 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
 /// The preflight check of a machine that joins only as a node.
 async fn check_node(token: &JoinToken, machine: &MachineArgs, examined: &JoinResponse) -> Result<(), CliError> {
     Service::Agent.require()?;
+    if Service::ApiServer.state().is_started {
+        refuse_other_cluster(token, &StoreDir::of(&OptionsFile::read(Service::ApiServer)?))?;
+    }
+
     let options = agent_options(machine)?;
     let kubeconfig = node_kubeconfig(&options);
     let mut plan =

@@ -74,16 +74,7 @@ pub async fn join_as_server(
     address::listen_on_ipv6_if_new(&mut options);
     let dir = StoreDir::of(&options);
     let kubeconfig_path = dir.admin_kubeconfig();
-    let own_ca = std::fs::read_to_string(kubeconfig_path.with_file_name(CA_CERTIFICATE));
-    if own_ca.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
-        let message = "this machine has the API server of another cluster";
-        let hint = format!(
-            "if you do not need that cluster, delete its datastore, which has no volumes: systemctl stop \
-             minipod-apiserver; rm -r {}",
-            dir.0.display()
-        );
-        return Err(CliError::usage(message, hint));
-    }
+    refuse_other_cluster(token, &dir)?;
     let name = name_or_host(machine.name.clone().or_else(|| options.get("MINIPOD_NAME")))?;
     if let Some(host) = machine.address.as_ref().and_then(Address::name) {
         dns_name::advertise(&mut options, host);
@@ -164,6 +155,21 @@ async fn check_server(
         services.push((Service::Agent, agent_options(machine)?));
     }
     preflight::require(Plan { purpose: Purpose::Setup, services, name_error: None, join: Some(join) }).await
+}
+
+/// Fails if the datastore in `dir` belongs to another cluster than the token.
+pub fn refuse_other_cluster(token: &JoinToken, dir: &StoreDir) -> Result<(), CliError> {
+    let own_ca = std::fs::read_to_string(dir.admin_kubeconfig().with_file_name(CA_CERTIFICATE));
+    if own_ca.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
+        let message = "this machine has the API server of another cluster";
+        let hint = format!(
+            "if you do not need that cluster, delete its datastore, which has no volumes: systemctl stop \
+             minipod-apiserver; rm -r {}",
+            dir.0.display()
+        );
+        return Err(CliError::usage(message, hint));
+    }
+    Ok(())
 }
 
 /// This machine's member. One that has joined is identified by its URL, because another member may have the same name.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use minictl::machine::UpArgs;
 use minipod_client::{Client, KUBECONFIG_VARIABLE, SERVER_VARIABLE};
 use minipod_identity::rbac::shell_quote;
+use minipod_installation::{Installation, Link};
 use minipod_proto::Resource;
 use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::ImageLoadStart;
@@ -112,14 +113,14 @@ pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>
     let mut lines = vec![format!("export MINIPOD_SERVER={}", cluster.server())];
     let own = std::env::current_exe().map_err(CliError::file("find", "this executable"))?;
     let own = if own.ends_with("minipod") { own.with_file_name("minictl") } else { own };
-    if local::find("minictl").as_ref() != Some(&own) {
-        lines.push(format!("alias minictl={}", own.display()));
+    if local::find("minictl").and_then(|found| found.canonicalize().ok()) != own.canonicalize().ok() {
+        lines.push(format!("alias minictl={}", lasting_path(&own).display()));
     }
 
     lines.push("minictl get nodes".to_owned());
     lines.push("minictl ui   # shows the cluster in your browser".to_owned());
     if images.iter().any(|image| image.starts_with("minipod.local/busybox")) {
-        let example = built_in::examples(programs).join("helloworld.yaml");
+        let example = lasting_path(&built_in::examples(programs).join("helloworld.yaml"));
         lines.push(format!("minictl apply -f {}   # needs no registry", example.display()));
     }
 
@@ -137,6 +138,16 @@ pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>
     lines.push(format!("minictl --kubeconfig {admin} auth whoami   # users other than root need a copy of this file"));
     lines.push(format!("minictl down {handle}   # ends this cluster and no other\n"));
     Ok(lines.join("\n"))
+}
+
+/// For a file of an installed release, the path that still works after an upgrade.
+fn lasting_path(path: &Path) -> PathBuf {
+    let installation = Installation::of_this_machine();
+    let in_release = installation
+        .release_of(path)
+        .and_then(|version| path.strip_prefix(installation.release_dir(&version).canonicalize().ok()?).ok());
+
+    in_release.map_or_else(|| path.to_owned(), |file| installation.link_path(Link::Current).join(file))
 }
 
 /// The directory with minipod's binaries: the value of `--bin-dir`, or else the directory of this executable.

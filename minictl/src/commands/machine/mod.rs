@@ -44,8 +44,8 @@ pub enum MachineCommand {
     Down(DownArgs),
     /// Run a guided tour of pod features on a temporary local cluster (requires root).
     Demo(DemoArgs),
-    /// Change the release of this machine. `minictl upgrade` and install.sh call this.
-    #[command(subcommand, hide = true)]
+    /// Change the release of only this machine, as `upgrade` and install.sh do (requires root).
+    #[command(subcommand)]
     SwitchRelease(SwitchReleaseCommand),
 }
 

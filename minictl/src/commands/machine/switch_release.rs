@@ -1,4 +1,4 @@
-//! The arguments of the hidden command `switch-release`. The package's scripts, the systemd units and other releases
+//! The arguments of the command `switch-release`. The package's scripts, the systemd units and other releases
 //! call it, so its command lines must keep working.
 
 use std::path::PathBuf;
@@ -43,6 +43,8 @@ pub enum SwitchReleaseCommand {
         #[arg(long)]
         skip_preflight: bool,
     },
+    /// Return only this machine to its previous release, without the cluster.
+    Undo,
     /// Roll back a switch that was interrupted.
     Recover,
     /// Remove the files that a release before 0.1.3 would not maintain.

@@ -177,8 +177,9 @@ async fn prepare(
     let mut release = Release::find(options.from.as_deref(), options.key.as_deref()).await?;
     let (mut session, facts) = Session::open(destination).await?;
 
-    // After an upgrade, the release beside minictl is older than the machine's.
-    if options.from.is_none() && release.as_ref().map(Release::version) < facts.release.as_ref() {
+    // A wrong destination must not upgrade a running machine. And after an upgrade, the release beside minictl is old.
+    let is_outdated = options.from.is_none() && release.as_ref().map(Release::version) < facts.release.as_ref();
+    if is_outdated || (facts.is_in_cluster && facts.release.is_some()) {
         release = None;
     }
 
@@ -192,7 +193,7 @@ async fn prepare(
             let message = format!("minipod is not installed on {destination}, and there is no release beside minictl");
             return Err(CliError::usage(message, "name a release with --from FOLDER or --from URL"));
         }
-        print_note!("using the minipod that is installed on {destination}; --from installs another release");
+        print_note!("using the minipod that is installed on {destination}");
         session.become_root(&facts).await?;
         return Ok(session);
     };

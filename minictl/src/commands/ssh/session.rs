@@ -23,14 +23,15 @@ const OUTPUT_MARKER: &str = "minictl-output-follows";
 /// sudo's default path lacks this directory on some systems.
 const SET_PATH: &str = "PATH=$PATH:/usr/local/bin;";
 
-/// Prints the six lines that [`Facts::parse`] reads. `-k` ignores a cached sudo password, which could expire.
+/// Prints the seven lines that [`Facts::parse`] reads. `-k` ignores a cached sudo password, which could expire.
 const PROBE: &str = r#"uname -s; uname -m; id -u;
     if command -v minictl >/dev/null; then echo yes; else echo no; fi;
     if [ "$(id -u)" = 0 ] || ! command -v sudo >/dev/null; then echo none;
     elif sudo -k -n sh -c true 2>/dev/null; then echo free;
     else echo password; fi;
     program=$(readlink -f "$(command -v minictl)" 2>/dev/null);
-    echo "$(sed -n 's/^# version //p' "${program%/bin/*}/share/minipod/release" 2>/dev/null)""#;
+    echo "$(sed -n 's/^# version //p' "${program%/bin/*}/share/minipod/release" 2>/dev/null)";
+    if systemctl is-active --quiet minipod-apiserver minipod-nodeagent 2>/dev/null; then echo yes; else echo no; fi"#;
 
 /// What minictl needs to know about a machine.
 #[derive(Debug, PartialEq, Eq)]
@@ -42,6 +43,8 @@ pub struct Facts {
     pub has_minipod: bool,
     /// The installed release, from version 0.1.3 on.
     pub release: Option<Version>,
+    /// Whether the machine runs an API server or a node.
+    pub is_in_cluster: bool,
     root_access: RootAccess,
 }
 
@@ -55,7 +58,8 @@ enum RootAccess {
 
 impl Facts {
     fn parse(output: &str) -> Option<Facts> {
-        let [system, processor, user_id, minictl, sudo, release] = output.lines().collect::<Vec<_>>()[..] else {
+        let [system, processor, user_id, minictl, sudo, release, services] = output.lines().collect::<Vec<_>>()[..]
+        else {
             return None;
         };
         let architecture = match processor {
@@ -75,6 +79,7 @@ impl Facts {
             architecture: architecture.to_owned(),
             has_minipod: minictl == "yes",
             release: release.parse().ok(),
+            is_in_cluster: services == "yes",
             root_access,
         })
     }
@@ -293,9 +298,15 @@ mod tests {
         ] {
             let version = if has_minipod { "0.2.0" } else { "" };
             let release = version.parse().ok();
-            let expected =
-                Facts { system: "Linux".into(), architecture: architecture.into(), has_minipod, release, root_access };
-            assert_eq!(Facts::parse(&format!("{output}{version}\n")), Some(expected));
+            let expected = Facts {
+                system: "Linux".into(),
+                architecture: architecture.into(),
+                has_minipod,
+                release,
+                is_in_cluster: false,
+                root_access,
+            };
+            assert_eq!(Facts::parse(&format!("{output}{version}\nno\n")), Some(expected));
         }
         assert_eq!(Facts::parse("This account is not available.\n"), None);
     }

@@ -7,6 +7,7 @@ use minipod_proto::v1::machine_request::Action;
 use minipod_proto::{Kind, Resource, node_loss};
 use minipod_release::{Version, space_to_unpack};
 
+use super::plan::Wave;
 use super::source::Release;
 use super::survey::{MAX_CALLS, Machine, Survey};
 use super::{ScopeArgs, plan, transfer};
@@ -49,10 +50,19 @@ pub(super) async fn before_upgrade(
     }
     refuse(&action, &blockers)?;
 
+    if let Some(machine) = due.iter().find(|machine| !machine.status.previous.is_empty()) {
+        print_note!("this upgrade ends the way back to {}, even if it fails", machine.status.previous);
+    }
     for machine in plan::needing_manual_upgrade(&survey.machines, release.version()) {
         print_warning!("{}", plan::manual_instruction(machine));
     }
     Ok(())
+}
+
+/// Fails unless the release, which the machines have by now, passes its preflight check on all of them.
+pub(super) async fn after_upload(client: &Client, waves: &[Wave], release: &Release) -> Result<(), CliError> {
+    let machines: Vec<Machine> = waves.iter().flatten().map(|switch| switch.machine.clone()).collect();
+    refuse(&format!("upgrade to {}", release.version()), &verify_on_machines(client, &machines, release).await?)
 }
 
 /// Fails if there are blockers. `action` completes "cannot …".
@@ -86,7 +96,7 @@ pub(super) async fn running_operations(client: &Client) -> Result<Vec<String>, C
     Ok(blockers)
 }
 
-/// Has each machine check the signature with its own keys.
+/// Has each machine check the signature with its own keys, and run the release's preflight check if it has the release.
 async fn verify_on_machines(client: &Client, machines: &[Machine], release: &Release) -> Result<Vec<String>, CliError> {
     let verify = Action::Verify(release.signed.clone());
     let calls = futures_util::stream::iter(machines).map(|machine| machine.call(client, &verify));

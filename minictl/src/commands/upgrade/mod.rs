@@ -120,7 +120,9 @@ pub async fn run(connection: &Connection, arguments: &UpgradeArgs) -> Result<(),
     match &arguments.command {
         Some(UpgradeCommand::Status(output)) => status::run(client, output).await,
         Some(UpgradeCommand::Notes(options)) => upgrade_notes::run(connection, options).await,
-        Some(UpgradeCommand::Undo(options)) => lease::hold(client, &options.scope, undo(client, options)).await,
+        Some(UpgradeCommand::Undo(options)) => {
+            lease::hold(client, &options.scope, undo(client, options)).await.map_err(with_local_undo_hint)
+        }
         Some(UpgradeCommand::Finish(scope)) => lease::hold(client, scope, finish::run(client, scope)).await,
         None => {
             let release = Release::open(arguments.release.as_deref().unwrap_or_default()).await?;
@@ -145,10 +147,12 @@ async fn upgrade(connection: &Connection, mut release: Release, options: &Switch
     checks::warn_of_interruptions(client, &survey).await?;
     print(&plan::describe(&waves))?;
     if options.scope.dry_run {
-        return print("nothing has changed (dry run)\n");
+        return print("nothing has changed (dry run); the release checks each machine's options after its upload\n");
     }
 
     transfer::send(client, &release, &waves).await?;
+    checks::after_upload(client, &waves, &release).await?;
+
     let observe = options.observe.unwrap_or(OBSERVE);
     let unhealthy = match switching::run(client, &waves, options.timeout(), observe).await {
         Ok(unhealthy) => unhealthy,
@@ -214,6 +218,17 @@ async fn take_back(client: &Client, failed: &Version, options: &SwitchArgs, caus
         }
     };
     CliError::failed(format!("the upgrade to {failed} has failed: {cause}"), hint)
+}
+
+/// The release that needs an undo may be why no API server responds.
+fn with_local_undo_hint(error: CliError) -> CliError {
+    match error {
+        CliError::Client(error) if survey::is_outage(&error) => CliError::failed(
+            error.to_string(),
+            "without an API server, run on each machine: /opt/minipod/previous/bin/minictl switch-release undo",
+        ),
+        other => other,
+    }
 }
 
 async fn undo(client: &Client, options: &SwitchArgs) -> Result<(), CliError> {

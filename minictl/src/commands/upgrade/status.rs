@@ -31,6 +31,7 @@ struct MachineReport {
     version: String,
     previous: Option<String>,
     unmanaged_reason: Option<String>,
+    is_switching: bool,
     last_switch: Option<LastSwitch>,
 }
 
@@ -70,6 +71,7 @@ fn of_machine(machine: Machine) -> MachineReport {
     let if_set = |text: String| (!text.is_empty()).then_some(text);
 
     MachineReport {
+        is_switching: machine.is_switching(),
         name: machine.name,
         roles: machine.daemons.iter().map(role).collect(),
         version: machine.status.running,
@@ -127,7 +129,9 @@ fn summary(report: &Report) -> String {
     let first = versions.next();
     let level = report.level;
 
-    if versions.any(|version| Some(version) != first) {
+    if report.machines.iter().any(|machine| machine.is_switching) {
+        format!("level {level}; a machine is switching between releases")
+    } else if versions.any(|version| Some(version) != first) {
         format!("level {level}; the releases differ: run `minictl upgrade` with the newest one")
     } else if report.highest_level > level {
         format!("level {level}; `minictl upgrade finish` enables the formats of level {}", report.highest_level)

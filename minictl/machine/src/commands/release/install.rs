@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
 
-use minipod_installation::{Installation, Link, is_switch_running, read_info};
+use minipod_installation::{Installation, Link, ROOT, is_switch_running, read_info};
 use minipod_proto::v1::SwitchRelease;
 use minipod_proto::v1::switch_report::Phase;
 use minipod_release::{Version, VersionError, sha256};
@@ -29,7 +29,7 @@ pub(super) async fn run(
     may_downgrade: bool,
     options: TrialOptions,
 ) -> Result<(), CliError> {
-    installation.create()?;
+    installation.create().map_err(|error| unusable_root(&error.into()))?;
     trial::recover(installation)?;
 
     let current = installation.read_link(Link::Current).filter(|current| installation.info(current).is_ok());
@@ -58,6 +58,23 @@ pub(super) async fn run(
         }
         _ => activate(installation, &version, options).await,
     }
+}
+
+/// Switches to the previous release in this process, because the current one may not work at all.
+pub(super) async fn undo(installation: &Installation, options: TrialOptions) -> Result<(), CliError> {
+    let previous = installation.read_link(Link::Previous).ok_or_else(|| {
+        CliError::failed("this machine has no previous release", "install an older one with `install.sh --downgrade`")
+    })?;
+
+    print_progress!("returning to {previous}");
+    trial::run(installation, &previous, &new_switch_id(), options).await?;
+    report_outcome(installation, UPGRADED)
+}
+
+fn unusable_root(error: &CliError) -> CliError {
+    let hint =
+        format!("{ROOT} must be writable, allow binaries and have 400 MB free; it may be a link to another disk");
+    CliError::failed(error.message_with_causes(), hint)
 }
 
 /// The name of the release's directory: its version, unless another build with that version is running.
@@ -102,7 +119,7 @@ fn copy_release(installation: &Installation, tree: &Path, version: &Version) -> 
         if let Err(error) = copy_entry(&tree.join(&name), &copy.join(&name)) {
             // A partial copy would keep a full disk full.
             let _ = installation.clear_incoming();
-            return Err(CliError::file("copy", tree.join(&name))(error));
+            return Err(unusable_root(&CliError::file("write", copy.join(&name))(error)));
         }
     }
 

@@ -17,6 +17,8 @@ mod preparation;
 pub mod system_files;
 mod trial;
 
+use std::time::Duration;
+
 use minictl::machine::SwitchReleaseCommand;
 use minipod_component_base::report;
 use minipod_installation::{Installation, InstallationError};
@@ -37,6 +39,9 @@ pub async fn run(command: &SwitchReleaseCommand) -> Result<(), CliError> {
         }
         SwitchReleaseCommand::Run { release, id, timeout, observe, skip_preflight } => {
             trial::run(&installation, release, id, TrialOptions::new(*timeout, *observe, *skip_preflight)).await
+        }
+        SwitchReleaseCommand::Undo => {
+            install::undo(&installation, TrialOptions::new(START_TIMEOUT, Duration::ZERO, true)).await
         }
         SwitchReleaseCommand::Recover => trial::recover(&installation),
         SwitchReleaseCommand::Leave => leave::run(),

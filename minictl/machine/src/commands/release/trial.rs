@@ -24,10 +24,7 @@ pub(super) struct TrialFailure {
 
 impl From<CliError> for TrialFailure {
     fn from(error: CliError) -> TrialFailure {
-        // The error of a command may have several lines.
-        let message = error.message_with_causes();
-        let (cause, log) = message.split_once('\n').unwrap_or((&message, ""));
-        TrialFailure { cause: cause.to_owned(), log: log.to_owned() }
+        TrialFailure { cause: error.message_with_causes(), log: String::new() }
     }
 }
 

@@ -178,6 +178,10 @@ fn remove_binaries(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
             }
         }
         if is_managed {
+            // These go first, because `ROOT` may be a link, whose target stays.
+            for name in ["current", "previous", "releases", "snapshot", "last-switch"] {
+                remove_dir(&Path::new(ROOT).join(name))?;
+            }
             remove_dir(Path::new(ROOT))?;
         }
         services::reload()?;
