@@ -27,8 +27,13 @@ fn a_cluster_is_installed_upgraded_and_removed() {
     one.run("minictl run client --image=nginx; minictl wait pod/client --for=condition=Ready --timeout=2m");
 
     let token = one.run("minictl token create");
-    two.run("apt-get install --yes --no-install-recommends nftables iproute2");
-    two.run(&format!("sh release/install.sh --archive '{}'", token.trim()));
+    let join = format!("sh release/install.sh --archive '{}'", token.trim());
+    two.run("apt-get install --yes --no-install-recommends nftables iproute2; sh release/install.sh --archive --init");
+    let refusal = two.try_run(&join).expect_err("it runs a cluster of its own");
+    assert!(refusal.contains("the API server of another cluster"), "{refusal}");
+
+    // The machine must keep its release key, or `minictl upgrade` below would fail.
+    two.run(&format!("minictl uninstall --yes --keep-programs; minictl join '{}'", token.trim()));
     one.run(
         "minictl cordon one; minictl run web --image=nginx --port=80; minictl expose pod/web --port=80
          minictl wait pod/web --for=condition=Ready --timeout=2m; minictl uncordon one",
