@@ -8,7 +8,7 @@ const POSTRM: &str = include_str!("../../deploy/package/postrm");
 /// The script with its paths moved below `root`.
 fn script_below(root: &str) -> String {
     let mut script = POSTRM.to_owned();
-    for top in ["/var/", "/etc/", "/run/"] {
+    for top in ["/var/", "/etc/", "/run/", "/usr/", "/opt/"] {
         script = script.replace(top, &format!("@ROOT@{top}"));
     }
 

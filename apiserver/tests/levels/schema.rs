@@ -156,7 +156,8 @@ fn everything_stored_since_the_first_level_has_a_row() {
     assert!(missing.is_empty(), "add rows to apiserver/write/src/admission/levels.rs for {missing:?}");
 
     for row in GATED_FEATURES {
-        assert!(row.level > FIRST_LEVEL && row.level <= Levels::OF_THIS_RELEASE.highest, "{row:?}");
+        assert!(row.level > FIRST_LEVEL, "{row:?}");
+        assert!(row.level <= Levels::OF_THIS_RELEASE.highest, "{row:?}");
     }
 }
 
