@@ -33,7 +33,9 @@ fn a_cluster_is_installed_upgraded_and_removed() {
     assert!(refusal.contains("the API server of another cluster"), "{refusal}");
 
     // The machine must keep its release key, or `minictl upgrade` below would fail.
-    two.run(&format!("minictl uninstall --yes --keep-programs; minictl join '{}'", token.trim()));
+    two.run("minictl uninstall --yes --keep-programs");
+    two.write("/etc/minipod/nodeagent.env", AGENT_OPTIONS);
+    two.run(&format!("minictl join '{}'", token.trim()));
     one.run(
         "minictl cordon one; minictl run web --image=nginx --port=80; minictl expose pod/web --port=80
          minictl wait pod/web --for=condition=Ready --timeout=2m; minictl uncordon one",
