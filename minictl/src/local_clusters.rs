@@ -1,5 +1,5 @@
-//! Finds the local clusters that `minictl up` and `minictl demo` have started on this machine, so that hints and URLs can
-//! refer to them. Root's clusters have fixed paths, and every other user has a private directory. The crate
+//! Finds the local clusters that `minictl up` and `minictl demo` have started on this machine, so that hints and URLs
+//! can refer to them. Root's clusters have fixed paths, and every other user has a private directory. The crate
 //! `minictl-machine` writes these files.
 
 use std::fs;

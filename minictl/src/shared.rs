@@ -1,5 +1,5 @@
-//! The items of private modules that the crate `minictl-machine` uses, under the names of their modules. All other items
-//! stay private, so that the compiler reports those that are unused.
+//! The items of private modules that the crate `minictl-machine` uses, under the names of their modules. All other
+//! items stay private, so that the compiler reports those that are unused.
 #![allow(missing_docs, reason = "the original modules have the documentation")]
 
 pub mod acceptance {

@@ -30,7 +30,10 @@ pub enum InstallationError {
     #[error("read {}", .0.display())]
     Key(PathBuf, #[source] KeyError),
     /// No key verifies the signature.
-    #[error("no key in {} verifies the release's signature: get the release again, or add its publisher's key there", .0.display())]
+    #[error(
+        "no key in {} verifies the release's signature: get the release again, or add its publisher's key there",
+        .0.display()
+    )]
     Signature(PathBuf),
     /// The release lacks the machine's architecture.
     #[error("the release has no {0}")]

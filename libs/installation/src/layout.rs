@@ -210,8 +210,8 @@ impl Installation {
         self.clear_incoming()
     }
 
-    /// Removes the releases that no link selects, and that no agent runs. One of `minictl up` needs its release for each
-    /// new pod.
+    /// Removes the releases that no link selects, and that no agent runs. One of `minictl up` needs its release for
+    /// each new pod.
     ///
     /// # Errors
     /// When the disk cannot be written.

@@ -1,5 +1,5 @@
-//! The releases that are installed on a Linux machine, in `/opt/minipod`. Agents and API servers use this crate to serve
-//! `minictl upgrade`, and minictl uses it to switch between releases. See docs/design/upgrades.md.
+//! The releases that are installed on a Linux machine, in `/opt/minipod`. Agents and API servers use this crate to
+//! serve `minictl upgrade`, and minictl uses it to switch between releases. See docs/design/upgrades.md.
 //!
 //! | module | purpose |
 //! |---|---|

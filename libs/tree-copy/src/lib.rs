@@ -12,8 +12,8 @@
 //!
 //! All access goes through directory descriptors and never follows symlinks, so a path may exceed `PATH_MAX`, up to
 //! [`MAX_DEPTH`] components. Memory grows only with the entries of the open directories and with partly visited hard
-//! links. All calls block. They need `/proc` and Linux 5.6. On other systems, the crate has only the types that describe
-//! entries, which the backup format shares.
+//! links. All calls block. They need `/proc` and Linux 5.6. On other systems, the crate has only the types that
+//! describe entries, which the backup format shares.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only `linux` uses some helpers"))]
 
 mod entry;

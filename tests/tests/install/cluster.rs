@@ -102,7 +102,8 @@ fn look_around(page: &Page, one: &Machine) {
     assert!(output.contains("found no Ingress"), "{output}");
 }
 
-/// An upgrade, its undo, upgrading the package, stopping the agent and crashing it must all leave each container and its limits unchanged.
+/// An upgrade, its undo, upgrading the package, stopping the agent and crashing it must all leave each container and
+/// its limits unchanged.
 fn upgrade(page: &Page, one: &Machine, two: &Machine) {
     two.until("grep -q start /var/tmp/stayer");
     let containers = "for process in $(grep -lsa '^sleep.1d\\|^httpd' /proc/[0-9]*/cmdline); do \

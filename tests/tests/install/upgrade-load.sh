@@ -1,6 +1,6 @@
 #!/bin/bash
-# Writes objects and sends requests to the Service `web`, for as long as it runs. Each acknowledged write is noted in the
-# file `acknowledged`, and each request in `requests`.
+# Writes objects and sends requests to the Service `web`, for as long as it runs. Each acknowledged write is noted in
+# the file `acknowledged`, and each request in `requests`.
 address=$(minictl get service web -o 'jsonpath={.spec.clusterIP}')
 
 while true; do

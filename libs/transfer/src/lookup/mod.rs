@@ -1,5 +1,5 @@
-//! Opens paths for `minictl cp` without escaping a container's root or the copied directory. `linux` and `posix` are two
-//! ways to do so, and the tests run both.
+//! Opens paths for `minictl cp` without escaping a container's root or the copied directory. `linux` and `posix` are
+//! two ways to do so, and the tests run both.
 
 #[cfg(target_os = "linux")]
 mod linux;

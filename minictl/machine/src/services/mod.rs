@@ -1,5 +1,5 @@
-//! Manages minipod's daemons as systemd services on this machine, for `init`, `join`, upgrades and `uninstall`. The units
-//! are in `deploy/systemd`. Each reads its options from a file in `/etc/minipod`, see [`options`].
+//! Manages minipod's daemons as systemd services on this machine, for `init`, `join`, upgrades and `uninstall`. The
+//! units are in `deploy/systemd`. Each reads its options from a file in `/etc/minipod`, see [`options`].
 
 pub mod address;
 pub mod checks;
@@ -29,7 +29,8 @@ use crate::local;
 
 /// This directory exists while systemd is the machine's init process (sd_booted(3)).
 const SYSTEMD: &str = "/run/systemd/system";
-/// How long a daemon may take to exit before it is killed. The units allow more, for the pods of a machine that shuts down.
+/// How long a daemon may take to exit before it is killed. The units allow more, for the pods of a machine that shuts
+/// down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How many of a service's log lines an error shows.

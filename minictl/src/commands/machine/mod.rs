@@ -1,7 +1,7 @@
 //! The commands that administer the Linux machine on which minictl runs. The crate `minictl-machine` implements them.
 //!
-//! Their arguments are defined here, so that every build of minictl has the same help, completion and usage errors. A new
-//! command needs a variant of [`MachineCommand`], and a match arm in `minictl/machine/src/lib.rs`.
+//! Their arguments are defined here, so that every build of minictl has the same help, completion and usage errors. A
+//! new command needs a variant of [`MachineCommand`], and a match arm in `minictl/machine/src/lib.rs`.
 
 mod address;
 mod local;

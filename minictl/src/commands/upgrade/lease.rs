@@ -1,5 +1,5 @@
-//! The Lease `kube-system/minipod-upgrade`, which lets only one `minictl upgrade` change a cluster at a time. It expires
-//! when it is seen unchanged for its duration, so the clocks of two workstations need not agree.
+//! The Lease `kube-system/minipod-upgrade`, which lets only one `minictl upgrade` change a cluster at a time. It
+//! expires when it is seen unchanged for its duration, so the clocks of two workstations need not agree.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! `upgrade`: moves all machines of a cluster to another release. Each machine verifies the release, tries it, and rolls
-//! back by itself; minictl only decides the order. It stores no plan, so a rerun continues. See docs/design/upgrades.md.
+//! `upgrade`: moves all machines of a cluster to another release. Each machine verifies the release, tries it, and
+//! rolls back by itself; minictl only decides the order. It stores no plan, so a rerun continues. See
+//! docs/design/upgrades.md.
 //!
 //! | module | purpose |
 //! |---|---|

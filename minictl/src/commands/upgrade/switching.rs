@@ -1,4 +1,5 @@
-//! Tells machines to switch to a release, and follows them. A machine completes or rolls back its switch without minictl.
+//! Tells machines to switch to a release, and follows them. A machine completes or rolls back its switch without
+//! minictl.
 
 use std::time::Duration;
 
@@ -44,8 +45,8 @@ impl From<SwitchFailure> for CliError {
     }
 }
 
-/// Switches one wave after the other. After a failure, the running switches complete and no other one starts. Returns the
-/// names of the machines that still have a problem from before their switch.
+/// Switches one wave after the other. After a failure, the running switches complete and no other one starts. Returns
+/// the names of the machines that still have a problem from before their switch.
 pub(super) async fn run(
     client: &Client,
     waves: &[Wave],

@@ -1,4 +1,5 @@
-//! `switch-release install`: copies a release that root has unpacked or installed to `/opt/minipod`, and switches to it.
+//! `switch-release install`: copies a release that root has unpacked or installed to `/opt/minipod`, and switches to
+//! it.
 
 use std::fs::{self, File};
 use std::io;
@@ -152,7 +153,8 @@ fn warn_if_overridden(service: Service) {
     }
 }
 
-/// Selects a release without a trial, because the machine has no other one to return to. It also repairs the current one.
+/// Selects a release without a trial, because the machine has no other one to return to. It also repairs the current
+/// one.
 async fn activate(installation: &Installation, version: &Version, options: TrialOptions) -> Result<(), CliError> {
     let _lock = installation.lock().map_err(failed)?;
     installation.set_link(Link::Current, version)?;

@@ -1,5 +1,5 @@
-//! `switch-release leave`: prepares a downgrade to a release before 0.1.3. Those do not maintain the second copies of keys
-//! and records. The next upgrade would take an outdated copy for the intact one, and bring back deleted files.
+//! `switch-release leave`: prepares a downgrade to a release before 0.1.3. Those do not maintain the second copies of
+//! keys and records. The next upgrade would take an outdated copy for the intact one, and bring back deleted files.
 
 use std::fs;
 

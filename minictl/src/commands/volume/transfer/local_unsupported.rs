@@ -1,5 +1,5 @@
-//! Takes the place of `local.rs` outside of Linux, where `minipod-tree-copy` cannot walk or write a tree. Its types have
-//! no values, so a transfer with a local path fails before it calls the API server.
+//! Takes the place of `local.rs` outside of Linux, where `minipod-tree-copy` cannot walk or write a tree. Its types
+//! have no values, so a transfer with a local path fails before it calls the API server.
 
 use std::io::{Read, Write};
 use std::path::Path;
