@@ -112,7 +112,7 @@ impl SitePorts {
         let mut records = BaseDir::Run
             .numbers()
             .into_iter()
-            .filter_map(|it| serde_json::from_slice::<SitePortsRecord>(&read(it)?).ok());
+            .filter_map(|number| serde_json::from_slice::<SitePortsRecord>(&read(number)?).ok());
         let is_meant = |own: &String| servers.split(',').any(|server| server.trim().trim_end_matches('/') == own);
         records.find(|record| record.servers.iter().any(is_meant)).map(|record| record.ports)
     }

@@ -132,7 +132,8 @@ fn parse_environment_file(text: &str) -> Vec<(String, String)> {
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let line = rest.lines().next().unwrap_or_default();
-        let Some((name, _)) = line.split_once('=').filter(|_| !line.starts_with(['#', ';'])) else {
+        let assignment = if line.starts_with(['#', ';']) { None } else { line.split_once('=') };
+        let Some((name, _)) = assignment else {
             rest = rest[line.len()..].trim_start();
             continue;
         };

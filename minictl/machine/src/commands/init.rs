@@ -9,7 +9,7 @@ use minipod_identity::join::{JoinToken, TokenError};
 use minipod_proto::Resource;
 use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
-use super::join::{agent_options, join_as_node, node_name, saved_node_name};
+use super::join::{agent_options, join_as_node, node_name};
 use super::join_publishing;
 use super::network::{self, EncryptOutcome};
 use super::{store, store_restore};
@@ -136,7 +136,7 @@ fn preflight_plan(options: &InitArgs) -> Result<Plan<'static>, CliError> {
 /// Enables network encryption in a new cluster, if this machine's node supports it.
 async fn encrypt_new_cluster(client: &Client) -> Result<(), CliError> {
     // If there are other nodes, the cluster is already in use: it predates this machine, or `init` failed long ago.
-    let own_node_name = saved_node_name(&OptionsFile::read(Service::Agent)?);
+    let own_node_name = OptionsFile::read(Service::Agent)?.node_name();
     if client.list::<Node>(&Query::all()).await?.items.iter().any(|node| Some(node.name()) != own_node_name.as_deref())
     {
         network::warn_if_unencrypted(client).await;

@@ -145,11 +145,6 @@ pub fn valid_name_or_host(name: Option<String>) -> Result<String, CliError> {
     })
 }
 
-/// The node name saved in the node agent's options.
-pub fn saved_node_name(options: &OptionsFile) -> Option<String> {
-    options.flag("--name").or_else(|| options.get("MINIPOD_NODE_NAME"))
-}
-
 /// The name that this machine's node has or will get. Fails if `machine` contradicts the agent's flags.
 pub fn node_name(machine: &MachineArgs) -> Result<String, CliError> {
     let options = OptionsFile::read(Service::Agent)?;
@@ -167,7 +162,7 @@ pub fn node_name(machine: &MachineArgs) -> Result<String, CliError> {
         return Err(CliError::usage(message, "remove one of the two names"));
     }
 
-    valid_name_or_host(machine.name.clone().or_else(|| saved_node_name(&options)))
+    valid_name_or_host(machine.name.clone().or_else(|| options.node_name()))
 }
 
 /// The details by which the cluster recognizes this machine's node and datastore member.

@@ -14,7 +14,7 @@ use minipod_proto::v1::{JoinResponse, JoiningMachine, StoreMember};
 use minipod_store::members::host_and_port;
 
 use super::init::join_own_node;
-use super::join::{agent_options, describe_machine, name_or_host, node_name, saved_node_name};
+use super::join::{agent_options, describe_machine, name_or_host, node_name};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::members;
@@ -38,7 +38,7 @@ pub async fn join_as_machine(
     Service::Agent.require()?;
     // `node remove` looks up the node and the member by a single name, so each defaults to the other's name.
     let of_server = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_NAME");
-    let of_node = saved_node_name(&OptionsFile::read(Service::Agent)?);
+    let of_node = OptionsFile::read(Service::Agent)?.node_name();
     let node = MachineArgs { name: machine.name.clone().or(of_node).or(of_server.clone()), ..machine.clone() };
     let node_name = node_name(&node)?;
     let name = machine.name.clone().or(of_server).or_else(|| Some(node_name.clone()));

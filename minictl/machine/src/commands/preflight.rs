@@ -4,7 +4,7 @@
 
 use minictl::machine::PreflightArgs;
 
-use super::join::{saved_node_name, valid_name_or_host};
+use super::join::valid_name_or_host;
 use crate::console::{print, print_json};
 use crate::error::CliError;
 use crate::preflight::{self, Plan, Purpose};
@@ -21,7 +21,7 @@ pub async fn run(options: &PreflightArgs) -> Result<(), CliError> {
     if services.is_empty() {
         services.extend(Service::START_ORDER);
         plan.purpose = Purpose::Setup;
-        plan.name_error = valid_name_or_host(saved_node_name(&OptionsFile::read(Service::Agent)?)).err();
+        plan.name_error = valid_name_or_host(OptionsFile::read(Service::Agent)?.node_name()).err();
     }
     for service in services {
         plan.services.push((service, OptionsFile::read(service)?));

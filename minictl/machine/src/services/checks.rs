@@ -48,7 +48,7 @@ impl OwnNode {
         let path = node_kubeconfig(&options);
         let client = path.exists().then(|| client_at(&path, &[]).ok())??;
 
-        let name = match options.flag("--name").or_else(|| options.get("MINIPOD_NODE_NAME")) {
+        let name = match options.node_name() {
             Some(name) => name,
             None => client.who_am_i().await.ok()?.user.strip_prefix("system:node:")?.to_owned(),
         };

@@ -63,6 +63,11 @@ impl OptionsFile {
         word.split_once('=').map(|(_, value)| value.to_owned()).or_else(|| words.next())
     }
 
+    /// The node name in the agent's options.
+    pub fn node_name(&self) -> Option<String> {
+        self.flag("--name").or_else(|| self.get("MINIPOD_NODE_NAME"))
+    }
+
     /// The agent's data directory.
     pub fn agent_data_dir(&self) -> PathBuf {
         self.flag("--data-dir").unwrap_or_else(|| DATA_DIR.to_owned()).into()

@@ -187,7 +187,7 @@ fn verify(key: &Path, sums: &[u8], signature: &[u8], script: &[u8]) -> Result<()
 fn folder_beside(minictl: &Path) -> Option<PathBuf> {
     let owner = fs::metadata(minictl).ok()?.uid();
     let dir = minictl.parent()?;
-    let above_archive = dir.ancestors().nth(2).filter(|_| dir.ends_with("bin"));
+    let above_archive = if dir.ends_with("bin") { dir.ancestors().nth(2) } else { None };
 
     let is_owned = |path: PathBuf| fs::symlink_metadata(path).is_ok_and(|file| file.uid() == owner);
     [dir.join("release"), dir.to_owned()]
