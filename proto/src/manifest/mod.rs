@@ -8,6 +8,7 @@ mod body;
 mod check;
 mod export;
 mod json;
+mod normal_form;
 mod plain;
 mod print;
 mod spaces;
@@ -25,7 +26,7 @@ pub use self::{
 };
 use self::{check::Checker, tree::Map};
 pub use crate::problem::{Problem, Problems};
-use crate::{Kind, autoscaler_v1, claim_class, problem::near, v1::Object};
+use crate::{Kind, autoscaler_v1, claim_class, problem::near, schema, v1::Object};
 
 /// Reads all objects from YAML or JSON. The input may have several documents, and it may contain lists of objects
 /// (`kind: List`, `kind: PodList`).
@@ -84,6 +85,15 @@ pub fn from_value(kind: Kind, json: Json) -> Result<Object, Problems> {
 /// # Errors
 /// As [`parse`].
 pub fn from_request(kind: Kind, json: Json) -> Result<Object, Problems> {
+    // A JSON-encoded object would keep the nulls that the checker removes.
+    if !kind.is_document() && schema::message(kind.name()).is_some_and(|message| normal_form::matches(message, &json)) {
+        return deserialize(kind, json).map_err(|message| Problem::new("", message).into());
+    }
+
+    check_request(kind, json)
+}
+
+fn check_request(kind: Kind, json: Json) -> Result<Object, Problems> {
     let mut checker = Checker::default();
     let node = Node::from_value(json, 0)?;
     let object = checker.exported(|checker| read_object(checker, kind, &node));
@@ -252,13 +262,8 @@ fn read_object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object>
         return None;
     }
 
-    let has_empty_class = claim_class::is_stated_empty(kind, &json);
-    match Object::from_json(kind, json) {
-        Ok(mut object) => {
-            if has_empty_class {
-                claim_class::mark_empty(&mut object);
-            }
-
+    match deserialize(kind, json) {
+        Ok(object) => {
             if let Some(check) = checker.more_checks
                 && kind != Kind::Custom
                 && kind.is_open()
@@ -270,12 +275,23 @@ fn read_object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object>
 
             Some(object)
         }
-        // This should not happen: the schema and the Rust types are generated from the same .proto files.
-        Err(error) => {
-            checker.problem(node.line, format!("cannot be read as a {kind}: {error}"));
+        Err(message) => {
+            checker.problem(node.line, message);
             None
         }
     }
+}
+
+/// Reads JSON that matches the schema. That should not fail, because the schema and the Rust types are generated from
+/// the same .proto files.
+fn deserialize(kind: Kind, json: Json) -> Result<Object, String> {
+    let has_empty_class = claim_class::is_stated_empty(kind, &json);
+    let mut object = Object::from_json(kind, json).map_err(|error| format!("cannot be read as a {kind}: {error}"))?;
+
+    if has_empty_class {
+        claim_class::mark_empty(&mut object);
+    }
+    Ok(object)
 }
 
 /// Checks an object's JSON for unknown fields and wrong types.
