@@ -199,11 +199,14 @@ fn port(validator: &mut Validator, port: &ContainerPort, host_network: bool) {
 /// Reports a problem unless exactly one of the `fields` is set. Each entry has a field's name and whether it is set.
 pub(super) fn exactly_one(validator: &mut Validator, fields: &[(&str, bool)]) {
     let names = || fields.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-    let set: Vec<&str> = fields.iter().filter(|(_, set)| *set).map(|(name, _)| *name).collect();
-    match set.as_slice() {
-        [_] => {}
-        [] => validator.missing("", &format!("want exactly one of {}", names())),
-        several => validator.forbidden("", format!("has {}, want exactly one of them", several.join(" and "))),
+    let set = fields.iter().filter(|(_, set)| *set).map(|(name, _)| *name);
+    match set.clone().count() {
+        0 => validator.missing("", &format!("want exactly one of {}", names())),
+        1 => {}
+        _ => {
+            let several = set.collect::<Vec<_>>().join(" and ");
+            validator.forbidden("", format!("has {several}, want exactly one of them"));
+        }
     }
 }
 

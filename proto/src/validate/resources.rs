@@ -22,9 +22,13 @@ fn can_overcommit(name: &str) -> bool {
 }
 
 /// Checks the names and the quantities in a map of resources, such as `limits`.
-pub(super) fn quantities(validator: &mut Validator, field: &str, map: &BTreeMap<String, String>) {
-    for (name, text) in map {
-        let path = format!("{field}.{name}");
+pub(super) fn quantities<'a>(
+    validator: &mut Validator,
+    field: &str,
+    amounts: impl IntoIterator<Item = (&'a String, &'a String)>,
+) {
+    for (name, text) in amounts {
+        let path = || format!("{field}.{name}");
         if !can_overcommit(name) && !is_huge_pages(name) && (qualified_name(name).is_err() || !name.contains('/')) {
             validator.invalid(
                 field,
@@ -36,17 +40,17 @@ pub(super) fn quantities(validator: &mut Validator, field: &str, map: &BTreeMap<
         let amount = match text.parse::<Quantity>() {
             Ok(amount) => amount,
             Err(error) => {
-                validator.report(&path, error.to_string());
+                validator.report(&path(), error.to_string());
                 continue;
             }
         };
 
         if amount.sign() < 0 {
-            validator.invalid(&path, text, "must be greater than or equal to 0");
+            validator.invalid(&path(), text, "must be greater than or equal to 0");
         } else if name == CPU && !amount.is_whole_in(1000) {
-            validator.invalid(&path, text, "want no finer than 1m");
+            validator.invalid(&path(), text, "want no finer than 1m");
         } else if !can_overcommit(name) && !amount.is_whole_in(1) {
-            validator.invalid(&path, text, "want a whole number");
+            validator.invalid(&path(), text, "want a whole number");
         }
     }
 }
@@ -54,22 +58,21 @@ pub(super) fn quantities(validator: &mut Validator, field: &str, map: &BTreeMap<
 fn requirements(validator: &mut Validator, resources: &ResourceRequirements) {
     quantities(validator, "limits", &resources.limits);
     // Defaulting copies a limit to a missing request. The limit was already checked, so an equal request is skipped.
-    let same = |(name, text): &(&String, &String)| resources.limits.get(*name) == Some(*text);
-    let own = resources.requests.iter().filter(|pair| !same(pair)).map(|(name, text)| (name.clone(), text.clone()));
-    quantities(validator, "requests", &own.collect());
+    let own = resources.requests.iter().filter(|(name, text)| resources.limits.get(*name) != Some(*text));
+    quantities(validator, "requests", own);
 
     let parsed = |map: &BTreeMap<String, String>, name: &str| map.get(name)?.parse::<Quantity>().ok();
     for (name, text) in &resources.requests {
         let request = parsed(&resources.requests, name);
         let limit = parsed(&resources.limits, name);
-        let path = format!("requests.{name}");
+        let path = || format!("requests.{name}");
         match (request, limit) {
             (Some(request), Some(limit)) if request > limit => {
-                validator.invalid(&path, text, format!("must be less than or equal to {name} limit of {limit}"));
+                validator.invalid(&path(), text, format!("must be less than or equal to {name} limit of {limit}"));
             }
             (Some(request), Some(limit)) if request != limit && !can_overcommit(name) => {
                 validator.invalid(
-                    &path,
+                    &path(),
                     text,
                     format!("want the limit of {limit}, there is no more of {name} than there is"),
                 );

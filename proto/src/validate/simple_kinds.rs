@@ -114,8 +114,7 @@ pub(super) fn node(validator: &mut Validator, node: &Node) {
     });
     validator.if_set("status", node.status.as_ref(), |validator, status| {
         for (field, map) in [("capacity", &status.capacity), ("allocatable", &status.allocatable)] {
-            let others = map.iter().filter(|(name, _)| *name != PODS).map(|(k, v)| (k.clone(), v.clone())).collect();
-            quantities(validator, field, &others);
+            quantities(validator, field, map.iter().filter(|(name, _)| *name != PODS));
             if let Some(text) = map.get(PODS)
                 && text.parse::<Quantity>().map_or(true, |pods| pods.sign() < 0 || !pods.is_whole_in(1))
             {

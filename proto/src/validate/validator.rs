@@ -1,7 +1,10 @@
 //! Collects an object's validation errors (`Problem`) with their field paths. Also has format checks for file paths and
 //! IP addresses.
 
-use std::{collections::HashSet, fmt};
+use std::{
+    collections::HashSet,
+    fmt::{self, Write as _},
+};
 
 use crate::{
     names::Check,
@@ -18,12 +21,9 @@ pub(super) struct Validator {
 
 impl Validator {
     fn join(&self, field: &str) -> String {
-        match (self.path.is_empty(), field.is_empty()) {
-            (_, true) => self.path.clone(),
-            (true, _) => field.to_owned(),
-            (false, _) if field.starts_with('[') => format!("{}{field}", self.path),
-            _ => format!("{}.{field}", self.path),
-        }
+        let mut path = self.path.clone();
+        append(&mut path, field);
+        path
     }
 
     fn push(&mut self, problem: Problem) {
@@ -85,7 +85,7 @@ impl Validator {
     /// Appends `field` to the current path, calls `run`, and restores the path.
     pub fn within<T>(&mut self, field: &str, run: impl FnOnce(&mut Validator) -> T) -> T {
         let length = self.path.len();
-        self.path = self.join(field);
+        append(&mut self.path, field);
         let result = run(self);
         self.path.truncate(length);
         result
@@ -106,7 +106,11 @@ impl Validator {
         mut run: impl FnMut(&mut Validator, &'a T),
     ) {
         for (index, item) in items.into_iter().enumerate() {
-            self.within(&format!("{field}[{index}]"), |validator| run(validator, item));
+            self.within(field, |validator| {
+                // Writing to a string cannot fail.
+                let _ = write!(validator.path, "[{index}]");
+                run(validator, item);
+            });
         }
     }
 
@@ -159,6 +163,14 @@ impl Validator {
             }
         }
     }
+}
+
+/// Appends a field's name or an index such as `[0]` to a field path.
+fn append(path: &mut String, field: &str) {
+    if !path.is_empty() && !field.is_empty() && !field.starts_with('[') {
+        path.push('.');
+    }
+    path.push_str(field);
 }
 
 /// Checks that a path is absolute and has no `..`.
