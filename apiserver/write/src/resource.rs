@@ -69,7 +69,11 @@ impl ApiResource {
 
     /// The schema of a built-in kind; `None` for a custom kind.
     pub fn built_in_schema(&self) -> Option<&'static Message> {
-        Message::of_kind(self.api_version(), self.kind_name()).filter(|_| self.custom().is_none())
+        match self {
+            ApiResource::BuiltIn(kind) => Message::of(*kind),
+            ApiResource::EventsV1 | ApiResource::AutoscalerV1 => Message::of_kind(self.api_version(), self.kind_name()),
+            ApiResource::Custom(_) => None,
+        }
     }
 
     /// The field `apiVersion` of the objects.

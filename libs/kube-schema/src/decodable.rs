@@ -76,6 +76,10 @@ fn object(collector: &mut ProblemCollector, message: &'static Message, json: &Js
 }
 
 fn value(collector: &mut ProblemCollector, field: &Field, json: &Json) {
+    if let Some(message) = field.message() {
+        return object(collector, message, json);
+    }
+
     let is_int32 = json.as_i64().is_some_and(|number| i32::try_from(number).is_ok());
     let wanted = match (field.value, json) {
         (Type::Message(name), _) => {

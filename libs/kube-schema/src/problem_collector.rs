@@ -9,6 +9,9 @@ use std::fmt::{Display, Write as _};
 use minipod_proto::problem::{MAX_PROBLEMS, Problem};
 use serde_json::Value as Json;
 
+/// Maximum length of one field name in a path.
+const MAX_NAME_CHARS: usize = 100;
+
 /// The path of the field being visited, and the errors found so far.
 #[derive(Default)]
 pub struct ProblemCollector {
@@ -20,21 +23,25 @@ pub struct ProblemCollector {
 impl ProblemCollector {
     /// Calls `walk` with the field `name` appended to the current path.
     pub fn field<T>(&mut self, name: &str, walk: impl FnOnce(&mut ProblemCollector) -> T) -> T {
-        let dot = if self.path.is_empty() { "" } else { "." };
-        self.below(format_args!("{dot}{name:.100}"), walk)
+        let parent_bytes = self.path.len();
+        if parent_bytes > 0 {
+            self.path.push('.');
+        }
+        self.path.push_str(name.char_indices().nth(MAX_NAME_CHARS).map_or(name, |(end, _)| &name[..end]));
+
+        let result = walk(self);
+        self.path.truncate(parent_bytes);
+        result
     }
 
     /// Calls `walk` with the list index `index` appended to the current path.
     pub fn element<T>(&mut self, index: usize, walk: impl FnOnce(&mut ProblemCollector) -> T) -> T {
-        self.below(format_args!("[{index}]"), walk)
-    }
-
-    fn below<T>(&mut self, step: impl Display, walk: impl FnOnce(&mut ProblemCollector) -> T) -> T {
-        let length = self.path.len();
+        let parent_bytes = self.path.len();
         // Writing to a string cannot fail.
-        let _ = write!(self.path, "{step}");
+        let _ = write!(self.path, "[{index}]");
+
         let result = walk(self);
-        self.path.truncate(length);
+        self.path.truncate(parent_bytes);
         result
     }
 

@@ -3,16 +3,17 @@
 //! its default and its allowed values) come from `facts.txt`.
 
 use std::collections::HashMap;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
-use minipod_proto::pod_defaults;
+use minipod_proto::{Kind, pod_defaults};
 
 use crate::facts::{FACTS, FieldFacts, name_in_facts, read_facts};
 use crate::json_names::{INLINE, RENAMED};
 
 static TABLE: &str = include_str!(concat!(env!("OUT_DIR"), "/table.txt"));
 static TEXTS: &str = include_str!(concat!(env!("OUT_DIR"), "/texts.txt"));
-static MESSAGES: LazyLock<HashMap<&str, Message>> = LazyLock::new(read);
+/// Sorted by name.
+static MESSAGES: LazyLock<Vec<Message>> = LazyLock::new(read);
 
 /// The message name of `metadata`.
 pub(crate) const OBJECT_META: &str = "apimachinery.pkg.apis.meta.v1.ObjectMeta";
@@ -42,6 +43,8 @@ pub struct Field {
     pub(crate) shape: Shape,
     /// The type of each value.
     pub(crate) value: Type,
+    /// The position of [`Field::message`] in `MESSAGES`.
+    message_index: Option<u16>,
     /// How a strategic merge patch changes the field: any of `merge` and `retainKeys`, separated by commas.
     pub(crate) patch_strategy: &'static str,
     /// The field by which a strategic merge patch identifies an element of this list.
@@ -106,12 +109,14 @@ impl Message {
 
     /// The message of one of the kinds that minipod knows; `None` for custom resources.
     #[must_use]
-    pub fn of(kind: minipod_proto::Kind) -> Option<&'static Message> {
-        Message::of_kind(kind.api_version(), kind.name())
+    pub fn of(kind: Kind) -> Option<&'static Message> {
+        static BY_KIND: [OnceLock<Option<&Message>>; Kind::COUNT] = [const { OnceLock::new() }; Kind::COUNT];
+
+        *BY_KIND[kind as usize].get_or_init(|| Message::of_kind(kind.api_version(), kind.name()))
     }
 
     pub(crate) fn named(name: &str) -> Option<&'static Message> {
-        MESSAGES.get(name)
+        position(&MESSAGES, name).map(|index| &MESSAGES[index])
     }
 
     /// The name without its package, such as `Pod`.
@@ -129,10 +134,7 @@ impl Field {
     /// The message of the field's values, if they are objects with known fields. `None` also for the schema in a
     /// CustomResourceDefinition, because that schema is validated separately.
     pub(crate) fn message(&self) -> Option<&'static Message> {
-        match self.value {
-            Type::Message(name) if !name.contains("JSONSchemaProps") => Message::named(name),
-            _ => None,
-        }
+        self.message_index.map(|index| &MESSAGES[usize::from(index)])
     }
 
     /// The name of the field's message, if JSON flattens that message into the parent (see `INLINE`).
@@ -159,7 +161,11 @@ pub(crate) fn descriptions() -> Vec<&'static str> {
     TEXTS.lines().collect()
 }
 
-fn read() -> HashMap<&'static str, Message> {
+fn position(sorted: &[Message], name: &str) -> Option<usize> {
+    sorted.binary_search_by_key(&name, |message| message.name).ok()
+}
+
+fn read() -> Vec<Message> {
     let mut messages: Vec<Message> = Vec::new();
     for (line, text) in TABLE.lines().enumerate() {
         match (text.strip_prefix(' '), messages.last_mut()) {
@@ -172,19 +178,22 @@ fn read() -> HashMap<&'static str, Message> {
         }
     }
 
-    let mut messages: HashMap<&str, Message> = messages.into_iter().map(|message| (message.name, message)).collect();
+    messages.sort_unstable_by_key(|message| message.name);
+    link_fields(&mut messages);
+
     let facts: HashMap<(&str, &str), FieldFacts> = FACTS.lines().map(read_facts).collect();
-    for name in messages.keys().copied().collect::<Vec<_>>() {
+    for index in 0..messages.len() {
+        let name = messages[index].name;
         let mut members = members(&messages, name);
         let short = name_in_facts(name);
         members.iter_mut().for_each(|field| field.facts = facts.get(&(short, field.name)).copied().unwrap_or_default());
-        messages.entry(name).and_modify(|message| message.members = members);
+        messages[index].members = members;
     }
 
     // Templates take these defaults from the same table as Pods. A test compares that table with `facts.txt`.
     for shared in pod_defaults::ALL {
-        if let Some(message) = messages.get_mut(format!("api.core.v1.{}", shared.message).as_str())
-            && let Some(field) = message.members.iter_mut().find(|field| field.name == shared.field)
+        if let Some(index) = position(&messages, &format!("api.core.v1.{}", shared.message))
+            && let Some(field) = messages[index].members.iter_mut().find(|field| field.name == shared.field)
         {
             field.facts.default = shared.json;
         }
@@ -193,8 +202,22 @@ fn read() -> HashMap<&'static str, Message> {
     messages
 }
 
-fn members(messages: &HashMap<&str, Message>, name: &str) -> Vec<Field> {
-    let fields = messages.get(name).into_iter().flat_map(|message| &message.fields);
+/// Resolves the message of each field once, so that a walk through an object looks up no names.
+fn link_fields(sorted: &mut [Message]) {
+    let names: Vec<&str> = sorted.iter().map(|message| message.name).collect();
+
+    for field in sorted.iter_mut().flat_map(|message| &mut message.fields) {
+        if let Type::Message(name) = field.value
+            && !name.contains("JSONSchemaProps")
+            && let Ok(index) = names.binary_search(&name)
+        {
+            field.message_index = Some(u16::try_from(index).expect("the table has far fewer messages"));
+        }
+    }
+}
+
+fn members(messages: &[Message], name: &str) -> Vec<Field> {
+    let fields = position(messages, name).into_iter().flat_map(|index| &messages[index].fields);
     fields
         .flat_map(|field| field.inline().map_or_else(|| vec![field.clone()], |inner| members(messages, inner)))
         .collect()
@@ -230,12 +253,25 @@ fn read_field(words: &'static str, line: usize) -> Field {
     let number = number.parse().unwrap_or_default();
     let is_atomic = map_type == "atomic";
     let facts = FieldFacts::default();
-    Field { name, number, shape, value, patch_strategy, merge_key, list_type, list_keys, is_atomic, facts, line }
+    Field {
+        name,
+        number,
+        shape,
+        value,
+        message_index: None,
+        patch_strategy,
+        merge_key,
+        list_type,
+        list_keys,
+        is_atomic,
+        facts,
+        line,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::{Kind, schema};
+    use minipod_proto::schema;
 
     use super::*;
 
@@ -275,12 +311,13 @@ mod tests {
         missing.dedup();
         assert_eq!(missing.join(" "), "");
         assert_eq!(descriptions().len(), TABLE.lines().count());
+        assert!(MESSAGES.is_sorted_by(|earlier, later| earlier.name < later.name), "no name occurs twice");
     }
 
     #[test]
     fn every_fact_is_about_a_field_of_the_table() {
         for ((name, field), _) in FACTS.lines().map(read_facts) {
-            let message = MESSAGES.values().find(|message| message.name.ends_with(&format!(".{name}")));
+            let message = MESSAGES.iter().find(|message| message.name.ends_with(&format!(".{name}")));
             assert!(message.and_then(|message| message.field(field)).is_some(), "{name} {field}");
         }
     }
