@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use minipod_api_types::ClusterView;
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_proto::{
     Kind, Resource, claims,
     network_names::PROJECT_LABEL,
     templates,
-    v1::{ObjectMeta, PersistentVolumeClaim as Claim, Pod, ProblemSubject, Time},
+    v1::{Object, ObjectMeta, PersistentVolumeClaim as Claim, Pod, ProblemSubject, Time},
 };
 
 /// The kind of an app that is a Compose project. Its name is that of its namespace.
@@ -20,8 +20,7 @@ pub(crate) struct App {
     pub subject: ProblemSubject,
     /// The workloads of a project.
     pub members: Vec<ProblemSubject>,
-    /// The pods that have not terminated, and placeholders for those that the workloads would create.
-    pub pods: Vec<Pod>,
+    pods: Vec<SharedObject>,
     pub claims: Vec<Claim>,
     /// When the newest of its workloads and PVCs was created. An older backup lacks that object.
     pub created: Time,
@@ -30,6 +29,11 @@ pub(crate) struct App {
 impl App {
     pub fn namespace(&self) -> &str {
         &self.subject.namespace
+    }
+
+    /// The pods that have not terminated, and placeholders for those that the workloads would create.
+    pub fn pods(&self) -> impl Iterator<Item = &Pod> {
+        self.pods.iter().filter_map(|object| object.as_pod())
     }
 
     fn note_creation(&mut self, meta: &ObjectMeta) {
@@ -105,7 +109,7 @@ impl AppIndex {
                 if templates::is_current(&workload) {
                     let app = self.app(app_subject);
                     app.note_creation(meta);
-                    app.pods.extend(templates::pods_of(&workload));
+                    app.pods.extend(templates::pods_of(&workload).into_iter().map(|pod| Object::from(pod).into()));
                     app.members.extend(project.is_some().then_some(own));
                 }
             }
@@ -113,10 +117,10 @@ impl AppIndex {
     }
 
     fn add_pods(&mut self, view: &dyn ClusterView, namespace: &str) {
-        let objects = view.list(Kind::Pod, namespace);
-        let pods = objects.iter().filter_map(|object| object.as_pod());
+        let mut pods = view.list(Kind::Pod, namespace);
+        pods.retain(|object| object.as_pod().is_some_and(|pod| !pod.is_terminal() && !pod.is_terminating()));
 
-        for pod in pods.filter(|pod| !pod.is_terminal() && !pod.is_terminating()) {
+        for pod in pods {
             let meta = pod.meta();
             let app = match (self.owner_of(meta).or_else(|| project_of(meta)), meta.controller()) {
                 (Some(owner), _) => self.app(owner),
@@ -132,7 +136,7 @@ impl AppIndex {
                 }
             };
 
-            app.pods.push(pod.clone());
+            app.pods.push(pod);
         }
     }
 
@@ -143,7 +147,7 @@ impl AppIndex {
 
         let mut used = BTreeSet::new();
         for app in self.apps.values_mut() {
-            let names = app.pods.iter().flat_map(claims::of_pod);
+            let names = app.pods().flat_map(claims::of_pod);
             let keys: BTreeSet<String> = names.map(|name| format!("{}/{name}", app.namespace())).collect();
             for claim in keys.iter().filter_map(|key| all.get(key)) {
                 app.add_claim(claim);
@@ -159,5 +163,41 @@ impl AppIndex {
                 self.app(owner).add_claim(claim);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::selector::LabelSelector;
+
+    use super::*;
+
+    struct OnePod(SharedObject);
+
+    impl ClusterView for OnePod {
+        fn get(&self, _: Kind, _: &str) -> Option<SharedObject> {
+            None
+        }
+
+        fn select(&self, kind: Kind, _: &str, _: &LabelSelector) -> Vec<SharedObject> {
+            if kind == Kind::Pod { vec![self.0.clone()] } else { Vec::new() }
+        }
+
+        fn dependents(&self, _: &str) -> Vec<SharedObject> {
+            Vec::new()
+        }
+
+        fn obeys_owners(&self, _: &str) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn apps_share_their_pods_with_the_view() {
+        let view = OnePod(Object::empty(Kind::Pod).into());
+
+        let apps = list(&view, "");
+
+        assert!(std::ptr::eq(apps[0].pods().next().expect("a pod"), view.0.as_pod().expect("a pod")));
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn assess(context: &Context<'_>, app: &App, claim: &Claim) -> Part {
 
 /// A node creates a PVC's directory when the first pod starts, and reports that only later.
 fn has_data(app: &App, claim: &Claim) -> bool {
-    let mut users = app.pods.iter().filter(|pod| claims::of_pod(pod).contains(claim.name()));
+    let mut users = app.pods().filter(|pod| claims::of_pod(pod).contains(claim.name()));
     let is_made = claim.directory() != Directory::NotMade || claim.host_paths().is_some();
 
     claim.node().is_some() && (is_made || users.any(|pod| pod.node_name().is_some() && !pod.uid().is_empty()))

@@ -99,7 +99,7 @@ struct PathUsers<'a> {
 /// One part for each uncovered path. The covered ones are assessed with their PVC.
 pub(crate) fn assess(context: &Context<'_>, app: &App) -> Vec<Part> {
     let mut paths = BTreeMap::<&str, PathUsers<'_>>::new();
-    for pod in &app.pods {
+    for pod in app.pods() {
         for used in uncovered(pod, &app.claims) {
             let users = paths.entry(used.path).or_default();
             users.nodes.extend(pod.node_name());

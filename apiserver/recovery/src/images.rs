@@ -43,7 +43,7 @@ impl ImageSources {
 
     /// One part for each image of an app, and for each architecture of a cluster image.
     pub fn assess(&self, context: &Context<'_>, app: &App) -> Vec<Part> {
-        let used = app.pods.iter().flat_map(|pod| images::of_spec(pod.spec()));
+        let used = app.pods().flat_map(|pod| images::of_spec(pod.spec()));
         let references: BTreeSet<&str> = used.map(|(reference, _policy)| reference).collect();
 
         // A pod may name the same image as its template, with a digest.
@@ -149,7 +149,7 @@ fn node_local_gap(context: &Context<'_>, app: &App, reference: &str) -> Gap {
 
 /// A node with many images lists only some of them.
 fn is_running(app: &App, reference: &str) -> bool {
-    let running = app.pods.iter().filter(|pod| pod.phase() == Phase::Running);
+    let running = app.pods().filter(|pod| pod.phase() == Phase::Running);
 
     running.flat_map(|pod| images::of_spec(pod.spec())).any(|(image, _policy)| image == reference)
 }
