@@ -1,7 +1,9 @@
 //! Starts a switch between releases in the transient systemd unit `minipod-switch`. The unit outlives the daemon that
 //! starts it, and runs the current release's minictl, so a broken new release cannot prevent its own rollback.
 
-use std::process::{Command, Stdio};
+use std::io::{self, ErrorKind};
+use std::process::{Command, Output, Stdio};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use minipod_proto::v1::SwitchRelease;
@@ -79,11 +81,29 @@ fn validate(request: &SwitchRelease) -> Result<(), InstallationError> {
 
 /// Whether this process is one of the daemons that a switch restarts.
 pub(crate) fn is_system_service() -> bool {
+    static ANSWER: OnceLock<bool> = OnceLock::new();
     let units = ["minipod-apiserver.service", "minipod-nodeagent.service"];
-    let shown = Command::new("systemctl").args(["show", "--value", "--property=MainPID"]).args(units).output();
+
+    is_main_process(&ANSWER, || {
+        Command::new("systemctl").args(["show", "--value", "--property=MainPID"]).args(units).output()
+    })
+}
+
+/// Whether `show_pids` lists this process. That never changes, so `answer` remembers it, unless systemctl has failed.
+pub(crate) fn is_main_process(answer: &OnceLock<bool>, show_pids: impl FnOnce() -> io::Result<Output>) -> bool {
+    if let Some(known) = answer.get() {
+        return *known;
+    }
 
     let own = std::process::id().to_string();
-    shown.is_ok_and(|shown| String::from_utf8_lossy(&shown.stdout).lines().any(|pid| pid == own))
+    match show_pids() {
+        Ok(shown) if String::from_utf8_lossy(&shown.stdout).lines().any(|pid| pid == own) => {
+            *answer.get_or_init(|| true)
+        }
+        Ok(shown) if shown.status.success() => *answer.get_or_init(|| false),
+        Err(error) if error.kind() == ErrorKind::NotFound => *answer.get_or_init(|| false),
+        _ => false,
+    }
 }
 
 /// Whether the unit of a switch exists, including its recovery.

@@ -1,6 +1,9 @@
 //! Tests uploads and pruning in a temporary installation, through the requests that a daemon receives.
 
 use std::fs;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{ExitStatus, Output};
+use std::sync::OnceLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,6 +17,7 @@ use minipod_release::sha256;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use tempfile::TempDir;
 
+use crate::launch::is_main_process;
 use crate::serve::Daemon;
 use crate::{INFO_FILE, Installation, Link};
 
@@ -217,4 +221,19 @@ fn an_uploaded_release_checks_the_machine() {
     machine.call(&release.whole()).expect("unpacked");
     let error = machine.call(&verify).expect_err("the check has run");
     assert!(error.contains("the release refuses the machine") && error.contains("2.0/bin/minictl"), "{error}");
+}
+
+#[test]
+fn systemctl_is_asked_for_the_main_process_until_it_has_answered() {
+    let output = |code: i32, pids: &str| {
+        Ok(Output { status: ExitStatus::from_raw(code << 8), stdout: pids.into(), stderr: Vec::new() })
+    };
+
+    for (pids, is_main) in [(format!("0\n{}\n", std::process::id()), true), ("0\n0\n".to_owned(), false)] {
+        let answer = OnceLock::new();
+
+        assert!(!is_main_process(&answer, || output(1, "")));
+        assert_eq!(is_main_process(&answer, || output(0, &pids)), is_main);
+        assert_eq!(is_main_process(&answer, || panic!("systemctl runs again")), is_main);
+    }
 }
