@@ -66,7 +66,7 @@ impl Binder {
             self.registry.catch_up().await?;
             let ledger = self.registry.cache.ledgers(std::iter::once(node)).into_iter().flatten().next();
             if let Some(taken) = ledger.and_then(|(ledger, _)| ledger.taken_port(&charge)) {
-                return self.registry.insert(kind, &key, failed(pod, &taken).into(), None).await;
+                return self.registry.insert(kind, &key, Box::new(failed(pod, &taken).into()), None).await;
             }
         }
 

@@ -53,7 +53,7 @@ impl ConvertedSelector {
             for (entry, object) in chunk.iter().zip(objects(&api.chain.extensions, scope, chunk).await?) {
                 if self.fields.matches(&object) {
                     list.items.push(entry.clone());
-                    selected.push(object);
+                    selected.push(object.into_owned());
                 }
             }
             rest = tail;

@@ -1,16 +1,18 @@
 //! Writes objects in the form that the client's `Accept` header asks for: whole, as a table, or only their metadata.
 //! The encoding is JSON, which all Kubernetes clients read, or YAML on request.
 
+use std::borrow::Cow;
+
 use http_body_util::BodyExt;
 use minipod_apiserver_http::{
     HttpError, HttpResponse, Query,
     accept::{self, YAML},
-    response,
+    notes, response,
 };
-use minipod_apiserver_write::resource::ApiResource;
+use minipod_apiserver_write::{registry::CreatedObject, resource::ApiResource};
 use minipod_columns::{Columns, number_columns};
 use minipod_proto::{
-    Kind, manifest,
+    Kind, Resource as _, manifest,
     v1::{Object, Time},
 };
 use serde_json::{Value as Json, json};
@@ -21,6 +23,8 @@ use crate::scope::RequestScope;
 const META: &str = "meta.k8s.io/v1";
 /// The alternative kinds that the server can render objects as.
 pub const CONVERSIONS: [&str; 3] = ["Table", "PartialObjectMetadata", "PartialObjectMetadataList"];
+/// The initial capacity for the JSON of one object, in bytes. A small pod fits.
+const OBJECT_BYTES: usize = 2 << 10;
 
 /// The form of objects in a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,16 +73,16 @@ impl OutputFormat {
 
     /// The response with one object.
     pub fn respond(self, code: u16, scope: &RequestScope, object: Object, now: Time) -> HttpResponse {
-        minipod_apiserver_http::notes::audit(|facts| {
+        notes::audit(|facts| {
             facts.response_object = facts.wants_response_object.then(|| scope.resource.encode(&object))
         });
-        let mut out = Vec::new();
-        self.write_one(&mut out, scope, object, now);
+        let mut out = Vec::with_capacity(OBJECT_BYTES);
+        self.write_one(&mut out, scope, Cow::Owned(object), now);
         response::buffered(code, response::JSON, out)
     }
 
     /// Writes one object. In a table it is the only row.
-    pub fn write_one(self, out: &mut Vec<u8>, scope: &RequestScope, object: Object, now: Time) {
+    pub fn write_one(self, out: &mut Vec<u8>, scope: &RequestScope, object: Cow<'_, Object>, now: Time) {
         if !matches!(self, OutputFormat::Table { .. }) {
             return self.write_item(out, scope, object, now);
         }
@@ -126,9 +130,12 @@ impl OutputFormat {
     }
 
     /// Writes an item of a list.
-    pub fn write_item(self, out: &mut Vec<u8>, scope: &RequestScope, mut object: Object, now: Time) {
-        object.set_type();
-        minipod_kube_schema::timestamps::repair_timestamps(&mut object);
+    pub fn write_item(self, out: &mut Vec<u8>, scope: &RequestScope, mut object: Cow<'_, Object>, now: Time) {
+        if !is_printable_pod(&object) {
+            object.to_mut().set_type();
+            minipod_kube_schema::timestamps::repair_timestamps(object.to_mut());
+        }
+
         let start = out.len();
         match self {
             OutputFormat::Whole if matches!(scope.resource, ApiResource::EventsV1 | ApiResource::AutoscalerV1) => {
@@ -138,8 +145,10 @@ impl OutputFormat {
                 out.extend(as_go_writes(&object.to_json()).as_bytes())
             }
             OutputFormat::Whole => {
-                minipod_kube_schema::go_compat::add_null_lists(&mut object);
-                write(out, &object);
+                if object.as_document().is_some() {
+                    minipod_kube_schema::go_compat::add_null_lists(object.to_mut());
+                }
+                write(out, &*object);
             }
             OutputFormat::Metadata => {
                 out.extend(br#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":"#);
@@ -160,6 +169,49 @@ impl OutputFormat {
         }
 
         add_owners(out, start, &object.meta().managed_fields_json);
+    }
+}
+
+/// Whether an object is a pod that can be printed as it is: it has its type, and no `managedFields` to repair or add.
+fn is_printable_pod(object: &Object) -> bool {
+    object.as_pod().is_some_and(|pod| {
+        pod.api_version == Kind::Pod.api_version()
+            && pod.kind == Kind::Pod.name()
+            && pod.meta().managed_fields_json.is_empty()
+    })
+}
+
+/// The JSON of a new pod, without resourceVersion. It is written before the commit, which hands the decoded pod to the
+/// cache. Afterwards the response would have to decode the pod again.
+pub struct NewPodJson(Vec<u8>);
+
+impl NewPodJson {
+    /// `None` if the response is anything but the plain JSON of a pod.
+    pub fn render(format: OutputFormat, admitted: &Object) -> Option<NewPodJson> {
+        if format != OutputFormat::Whole || !is_printable_pod(admitted) {
+            return None;
+        }
+
+        let mut json = Vec::with_capacity(OBJECT_BYTES);
+        write(&mut json, admitted);
+        Some(NewPodJson(json))
+    }
+
+    /// The response to the creation; `None` if this JSON is from an earlier attempt, which had another uid.
+    pub fn respond(self, stored: &CreatedObject) -> Option<HttpResponse> {
+        let NewPodJson(mut json) = self;
+
+        // `resourceVersion` is the field after `uid`.
+        let uid = [r#""uid":""#, &stored.uid, r#"","#].concat();
+        let end = json.windows(uid.len()).position(|window| window == uid.as_bytes())? + uid.len();
+        json.splice(end..end, [r#""resourceVersion":""#, &stored.resource_version(), r#"","#].concat().into_bytes());
+
+        notes::audit(|facts| {
+            if facts.wants_response_object {
+                facts.response_object = serde_json::from_slice(&json).ok();
+            }
+        });
+        Some(response::buffered(201, response::JSON, json))
     }
 }
 

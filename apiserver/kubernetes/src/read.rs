@@ -1,6 +1,6 @@
 //! Serves get and list requests of the Kubernetes API.
 
-use std::{io::Write, sync::Arc};
+use std::{borrow::Cow, io::Write, sync::Arc};
 
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
@@ -240,19 +240,16 @@ pub fn chunk_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<CachedObjec
     entries.take_while(fits).count()
 }
 
-/// Decodes cache entries into objects with all their fields, and converts them to the client's version.
-pub async fn objects(
+/// The objects of cache entries, in the client's version. Those that the cache has decoded are borrowed.
+pub async fn objects<'a>(
     extensions: &Extensions,
     scope: &RequestScope,
-    entries: &[Arc<CachedObject>],
-) -> Result<Vec<Object>, ApiError> {
-    // The fallback is never used, because the cache has decoded the same bytes.
-    let whole = |entry: &Arc<CachedObject>| {
-        Object::decode_inner(scope.resource.kind(), &entry.inner).unwrap_or_else(|_| entry.object.clone())
-    };
-    let mut objects: Vec<Object> = entries.iter().map(whole).collect();
-    if let Some(served) = scope.resource.custom() {
-        extensions.convert(served, &mut objects).await?;
-    }
-    Ok(objects)
+    entries: &'a [Arc<CachedObject>],
+) -> Result<Vec<Cow<'a, Object>>, ApiError> {
+    let stored = entries.iter().map(|entry| entry.object.peek());
+    let Some(served) = scope.resource.custom() else { return Ok(stored.collect()) };
+
+    let mut objects: Vec<Object> = stored.map(Cow::into_owned).collect();
+    extensions.convert(served, &mut objects).await?;
+    Ok(objects.into_iter().map(Cow::Owned).collect())
 }

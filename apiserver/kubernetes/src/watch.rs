@@ -5,7 +5,7 @@
 //! resumed watch therefore begins with the second event of that revision. The client may get an event twice, but misses
 //! none.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{borrow::Cow, collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
@@ -190,12 +190,14 @@ impl Watch {
             };
 
             let event = match &mut self.selector {
-                Some(selector) => selector.event(delivery.kind, object),
+                Some(selector) => {
+                    selector.event(delivery.kind, object.into_owned()).map(|(kind, object)| (kind, Cow::Owned(object)))
+                }
                 None => Some((delivery.kind, object)),
             };
             if let Some((kind, mut object)) = event.filter(|_| self.known_revision.take() != Some(revision)) {
                 if kind == Type::Deleted {
-                    self.mark_if_deleted(&mut object);
+                    self.mark_if_deleted(object.to_mut());
                 }
 
                 out.extend(format!(r#"{{"type":"{}","object":"#, kind.as_str_name()).as_bytes());

@@ -5,7 +5,11 @@ use std::sync::Arc;
 use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, body, notes};
 use minipod_apiserver_kinds::{Subresource, properties_of};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::request::{Operation, WriteRequest};
+use minipod_apiserver_write::{
+    chain::CommitObserver,
+    registry::CreatedObject,
+    request::{Operation, WriteRequest},
+};
 use minipod_component_base::trace;
 use minipod_identity::User;
 use minipod_proto::{manifest, problem::Problem, v1::Object, validate};
@@ -16,7 +20,7 @@ use crate::{
     KubernetesApi, Request,
     decoding::BodyValidator,
     edit::{Apply, Edit},
-    output::OutputFormat,
+    output::{NewPodJson, OutputFormat},
     scope::RequestScope,
     user,
 };
@@ -61,6 +65,11 @@ impl WriteParams {
     }
 }
 
+/// An object from a request, without the parts that a new object cannot have.
+fn prepared(object: Object) -> Box<Object> {
+    Box::new(manifest::for_creation(object))
+}
+
 impl KubernetesApi {
     pub(super) async fn create(
         &self,
@@ -73,25 +82,50 @@ impl KubernetesApi {
         let (mut json, decoding) =
             BodyValidator::of(body::sent_object(request, scope.resource.kind_name()).await?, call)?;
         let name: String = json["metadata"]["name"].as_str().unwrap_or_default().chars().take(253).collect();
-        let created = async {
-            decoding.check(&scope.resource, &mut json, None)?;
-            self.store_new(&params.request(Operation::Create, scope), scope.object(json, call)?).await
-        };
-        let object = created.await.map_err(|error| scope.failure(error, &name))?;
+        let failure = |error| scope.failure(error, &name);
+
+        decoding.check(&scope.resource, &mut json, None).map_err(failure)?;
+        let object = scope.object(json, call).map(prepared).map_err(failure)?;
+
+        let create = params.request(Operation::Create, scope);
+        let mut pod_json = None;
+        let mut render = |admitted: &Object| pod_json = NewPodJson::render(format, admitted);
+        let stored = self.commit_new(&create, object, Some(&mut render)).await.map_err(failure)?;
+
+        if let Some(response) = pod_json.and_then(|json| json.respond(&stored)) {
+            return Ok(response);
+        }
+
+        let object = Box::pin(self.in_version_of(&create, &stored)).await.map_err(failure)?;
         Ok(format.respond(201, scope, object, self.chain.registry.now()))
     }
 
-    /// `request` is a create, or an update whose object does not exist.
-    async fn store_new(&self, request: &WriteRequest<'_>, object: Object) -> Result<Object, ApiError> {
-        let object = manifest::for_creation(object);
+    /// Creates the object that an update has not found.
+    async fn store_new(&self, update: &WriteRequest<'_>, object: Object) -> Result<Object, ApiError> {
+        let stored = self.commit_new(update, prepared(object), None).await?;
+        self.in_version_of(update, &stored).await
+    }
+
+    async fn in_version_of(&self, request: &WriteRequest<'_>, stored: &CreatedObject) -> Result<Object, ApiError> {
+        self.chain.extensions.convert_one(request.resource.custom(), stored.object()?).await
+    }
+
+    /// `request` is a create, or an update whose object does not exist. Only a create calls `observer`.
+    async fn commit_new<'a>(
+        &'a self,
+        request: &'a WriteRequest<'_>,
+        object: Box<Object>,
+        observer: Option<CommitObserver<'a>>,
+    ) -> Result<CreatedObject, ApiError> {
         let warnings = validate::warnings(&object);
         let stored = match request.operation {
-            Operation::Update => Box::pin(self.chain.create_missing(request, object)).await?,
-            _ => self.chain.create(request, object).await?,
+            Operation::Update => Box::pin(self.chain.create_missing(request, *object)).await?,
+            _ => self.chain.create_observed(request, object, observer).await?,
         };
+
         notes::audit(|facts| stored.key.rsplit('/').next().unwrap_or_default().clone_into(&mut facts.name));
         notes::add(|notes| notes.warnings.extend(warnings.iter().map(ToString::to_string)));
-        self.chain.extensions.convert_one(request.resource.custom(), stored.object()?).await
+        Ok(stored)
     }
 
     /// Updates, patches or applies an object, or one of its subresources.

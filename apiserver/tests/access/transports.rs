@@ -288,6 +288,47 @@ fn comparable(object: &Object) -> Json {
     json
 }
 
+/// The body of a successful response.
+async fn body_of(channel: &Channel, method: &str, url: &str, body: String) -> Body {
+    let request = http::Request::builder().method(method).uri(url).body(Body::new(body)).expect("a request");
+    let response = channel.clone().oneshot(request).await.expect("a response");
+
+    assert!(response.status().is_success(), "{method} {url}: {}", response.status());
+    response.into_body()
+}
+
+async fn text_of(body: Body) -> String {
+    String::from_utf8(body.collect().await.expect("a body").to_bytes().into()).expect("UTF-8")
+}
+
+/// A creation prints the pod before the commit, a get decodes the datastore's bytes, and a list and a watch print the
+/// cache's decoded pod.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_response_has_the_same_bytes_for_a_new_pod() {
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let secure = SecureCluster::with_config(|config| config.settings.values.has_controllers = false).await;
+    let channel = secure.with(&secure.authority, ("admin", MASTERS), SystemTime::now());
+    let owner = json!({"apiVersion": "example.com/v1", "kind": "Owner", "name": "a", "uid": "b"});
+
+    for metadata in [json!({"name": "a"}), json!({"generateName": "b-", "uid": "c", "ownerReferences": [owner]})] {
+        let pod = json!({"metadata": metadata, "spec": {"containers": [{"name": "a", "image": "b"}]}});
+        let created = text_of(body_of(&channel, "POST", PODS, pod.to_string()).await).await;
+        let parsed: Json = serde_json::from_str(&created).expect("JSON");
+        let name = parsed["metadata"]["name"].as_str().expect("a name");
+
+        let read = text_of(body_of(&channel, "GET", &format!("{PODS}/{name}"), String::new()).await).await;
+        assert_eq!(created, read);
+
+        let listed = text_of(body_of(&channel, "GET", PODS, String::new()).await).await;
+        assert!(listed.contains(&read), "{listed}");
+
+        let url = format!("{PODS}?watch=1&timeoutSeconds=60&fieldSelector=metadata.name={name}");
+        let mut events = body_of(&channel, "GET", &url, String::new()).await;
+        let frame = events.frame().await.expect("an event").expect("a frame").into_data().expect("data");
+        assert_eq!(frame, format!("{{\"type\":\"ADDED\",\"object\":{read}}}\n"));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn both_transports_store_and_refuse_the_same() {
     let samples: BTreeMap<String, Sample> =

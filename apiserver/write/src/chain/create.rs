@@ -17,6 +17,9 @@ use crate::{
     request::{Operation, Origin, WriteRequest},
 };
 
+/// Sees a new object as it will be stored, apart from its resourceVersion. See [`WriteChain::create_observed`].
+pub type CommitObserver<'a> = &'a mut (dyn FnMut(&Object) + Send);
+
 impl WriteChain {
     /// Creates an object, which must be of the request's resource.
     ///
@@ -27,6 +30,23 @@ impl WriteChain {
         &'a self,
         request: &'a WriteRequest<'_>,
         object: Object,
+    ) -> BoxFuture<'a, Result<CreatedObject, ApiError>> {
+        self.create_observed(request, Box::new(object), None)
+    }
+
+    /// Same as [`WriteChain::create`], but shows the admitted object to `observer` before the cache takes it over, so
+    /// that the caller need not decode the result. Each attempt to commit calls `observer`, with a new uid. Dry runs,
+    /// Services and pods that have a node never call it.
+    ///
+    /// The object is boxed, because each of the nested futures would otherwise reserve 2 kB for it.
+    ///
+    /// # Errors
+    /// Same as [`WriteChain::create`].
+    pub fn create_observed<'a>(
+        &'a self,
+        request: &'a WriteRequest<'_>,
+        object: Box<Object>,
+        observer: Option<CommitObserver<'a>>,
     ) -> BoxFuture<'a, Result<CreatedObject, ApiError>> {
         Box::pin(async move {
             let is_traced = !request.dry_run && request.resource.kind() == Kind::Pod;
@@ -39,8 +59,10 @@ impl WriteChain {
                 trace::propagated_traceparent(request.traceparent)
             };
 
-            let stored =
-                self.create_with_retries(request, object, &traceparent).await.inspect_err(|error| span.fail(error))?;
+            let stored = self
+                .create_with_retries(request, object, &traceparent, observer)
+                .await
+                .inspect_err(|error| span.fail(error))?;
             if span.is_on() {
                 let (namespace, name) = stored.key.split_once('/').unwrap_or_default();
                 span.set_pod(PodName { namespace, name, uid: &stored.uid });
@@ -60,7 +82,7 @@ impl WriteChain {
         Box::pin(async move {
             let request =
                 WriteRequest { origin: Origin::Node, ..WriteRequest::by_server(Operation::Create, Kind::Node) };
-            let mut node = Object::from(node);
+            let mut node = Box::new(Object::from(node));
             Admission::begin(self, &request).await?.run_steps(None, &mut node).await?;
 
             let stored = self.registry.insert(Kind::Node, &node.key(), node, Some(guard)).await?;
@@ -104,18 +126,28 @@ impl WriteChain {
     async fn create_with_retries(
         &self,
         request: &WriteRequest<'_>,
-        mut sent: Object,
+        sent: Box<Object>,
         traceparent: &str,
+        mut observer: Option<CommitObserver<'_>>,
     ) -> Result<CreatedObject, ApiError> {
         let kind = request.resource.kind();
         let is_name_generated = sent.meta().name.is_empty();
         let may_retry = is_name_generated || kind == Kind::Service;
         let mut admission = Admission::begin(self, request).await?;
         let mut taken_key = None;
+        let mut sent = Some(sent);
 
         for _ in 0..MAX_WRITE_ATTEMPTS {
-            let new = if may_retry { sent.clone() } else { std::mem::take(&mut sent) };
-            match self.try_create(request, &mut admission, new, traceparent).await {
+            let copy = if may_retry { sent.clone() } else { sent.take() };
+            let Some(mut new) = copy else { break };
+
+            let admitted = self.admit_new(request, &mut admission, &mut new, traceparent).await;
+            let stored = match admitted {
+                Ok(()) => self.commit_new(request, new, &admission.addresses, &mut observer).await,
+                Err(error) => Err(error),
+            };
+
+            match stored {
                 Ok(Some(stored)) => return Ok(stored),
                 Ok(None) => {}
                 // A name that collides twice is not random: a webhook chose it.
@@ -131,21 +163,21 @@ impl WriteChain {
         )))
     }
 
-    /// Makes one attempt to admit and commit a new object. `None` means that the caller should retry.
-    async fn try_create(
+    /// Turns a new object, as it was sent, into the object to store.
+    async fn admit_new(
         &self,
         request: &WriteRequest<'_>,
         admission: &mut Admission<'_>,
-        mut new: Object,
+        new: &mut Object,
         traceparent: &str,
-    ) -> Result<Option<CreatedObject>, ApiError> {
-        if let Err(error) = admission.run_steps(None, &mut new).await {
+    ) -> Result<(), ApiError> {
+        if let Err(error) = admission.run_steps(None, new).await {
             if !request.dry_run
                 && let Some(pod) = new.as_pod()
             {
                 self.blame_sidecars(pod).await;
             }
-            return Err(add_sources_to_error(error, &new));
+            return Err(add_sources_to_error(error, new));
         }
 
         // The field is always overwritten, because a client may send a copy of another pod.
@@ -153,15 +185,16 @@ impl WriteChain {
             traceparent.clone_into(&mut meta.traceparent);
         }
 
-        self.commit_new(request, new, &admission.addresses).await
+        Ok(())
     }
 
     /// Returns `None` if an address of a Service was taken meanwhile.
     async fn commit_new(
         &self,
         request: &WriteRequest<'_>,
-        new: Object,
+        new: Box<Object>,
         addresses: &AddressChange,
+        observer: &mut Option<CommitObserver<'_>>,
     ) -> Result<Option<CreatedObject>, ApiError> {
         let kind = request.resource.kind();
         let key = new.key();
@@ -178,6 +211,10 @@ impl WriteChain {
             };
             CreatedObject::new(kind, key, &new, revision)?
         } else {
+            if let Some(observer) = observer {
+                observer(&new);
+            }
+
             let span = Span::child("commit", &new.meta().traceparent);
             self.registry.insert(kind, &key, new, None).await.inspect_err(|error| span.fail(error))?
         };

@@ -39,8 +39,8 @@ use minipod_proto::{
     v1::{BindBatchRequest, BindResult, Object},
 };
 
-pub use self::host_paths::HostPathUse;
 use self::steps::Step;
+pub use self::{create::CommitObserver, host_paths::HostPathUse};
 use crate::{
     admission::sidecars::Injectors,
     events::Recorder,

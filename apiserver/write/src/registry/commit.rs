@@ -27,7 +27,7 @@ const CUSTOM_LIMIT_BYTES: usize = 1_500_000;
 
 /// A change of a node's ledger.
 #[derive(Debug)]
-enum LedgerChange {
+enum LedgerChange<'a> {
     /// A pod on the node terminates or is removed.
     Release(Charge),
     /// A pod is created on the node.
@@ -35,7 +35,7 @@ enum LedgerChange {
     /// The requests or host ports of a pod change. With `must_fit`, the resources that grow must fit.
     Resize { before: Charge, after: Charge, must_fit: bool },
     /// The node object changes.
-    NodeChanged(Box<minipod_proto::v1::Node>),
+    NodeChanged(&'a minipod_proto::v1::Node),
     /// The node object is deleted.
     NodeGone,
 }
@@ -192,7 +192,7 @@ impl Registry {
         &self,
         kind: Kind,
         key: &str,
-        object: Object,
+        object: Box<Object>,
         guard: Option<Guard>,
     ) -> Result<CreatedObject, ApiError> {
         let object_key = keys::object(kind, key);
@@ -204,7 +204,7 @@ impl Registry {
         let (object_with_ledger, note) = match ledger_change(None, Some(&object))? {
             Some(_) => (Some(object), None),
             None => {
-                let decoded = DecodedValue::Object(Box::new(object));
+                let decoded = DecodedValue::Object(object);
                 (None, Some(self.cache.register_write(object_key.clone(), &value, decoded)))
             }
         };
@@ -404,7 +404,10 @@ pub fn encode(kind: Kind, key: &str, object: &Object) -> Result<Vec<u8>, ApiErro
 
 /// The ledger change that an object's change implies, with the node's name. A bound pod never changes its node, so only
 /// one ledger can change.
-fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(String, LedgerChange)>, ApiError> {
+fn ledger_change<'a>(
+    old: Option<&Object>,
+    new: Option<&'a Object>,
+) -> Result<Option<(String, LedgerChange<'a>)>, ApiError> {
     let invalid_requests = |error| ApiError::invalid_field("spec", format!("the requests cannot be summed: {error}"));
     let either = new.or(old);
     if either.is_some_and(|object| object.as_pod().is_some()) {
@@ -426,7 +429,7 @@ fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(S
     }
 
     Ok(match (old.and_then(Object::as_node), new.and_then(Object::as_node)) {
-        (_, Some(new)) => Some((new.name().to_owned(), LedgerChange::NodeChanged(Box::new(new.clone())))),
+        (_, Some(new)) => Some((new.name().to_owned(), LedgerChange::NodeChanged(new))),
         (Some(old), None) => Some((old.name().to_owned(), LedgerChange::NodeGone)),
         (None, None) => None,
     })
@@ -458,7 +461,7 @@ fn grants_resources(old: Option<&Object>, new: Option<&Object>) -> bool {
 fn apply_ledger_change(
     node: &str,
     ledger: Option<&Ledger>,
-    change: LedgerChange,
+    change: LedgerChange<'_>,
 ) -> Result<Option<Option<Ledger>>, ApiError> {
     let mut next = ledger.cloned().unwrap_or_default();
     match change {
@@ -496,7 +499,7 @@ fn apply_ledger_change(
             next.take(&after);
         }
         LedgerChange::NodeChanged(object) => {
-            next.follow(&object).map_err(|error| ApiError::invalid_field("status.allocatable", error.to_string()))?;
+            next.follow(object).map_err(|error| ApiError::invalid_field("status.allocatable", error.to_string()))?;
         }
         LedgerChange::NodeGone => next.deleting = true,
     }
