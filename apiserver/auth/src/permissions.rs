@@ -443,9 +443,13 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
 /// The permission that a Kubernetes HTTP API call needs. It is the same as for the equivalent gRPC call.
 #[must_use]
 pub fn of_call(call: &ResourceRequest) -> Permission {
-    let ResourceRequest { verb, subresource, namespace, name, .. } = call.clone();
+    let ResourceRequest { verb, subresource, .. } = *call;
+    let namespace = call.namespace.clone();
+    let name = call.name.clone();
+
     // The metrics for `kubectl top` need the same permissions as the pods or nodes that they describe.
-    let measured = Kind::ALL.into_iter().find(|kind| call.group() == METRICS && kind.plural() == call.resource);
+    let measured =
+        if call.group() == METRICS { Kind::ALL.into_iter().find(|kind| kind.plural() == call.resource) } else { None };
     match (call.kind(), measured) {
         (Some(kind), _) if matches!(verb, "list" | "watch") => {
             selected(verb, kind.name(), namespace, &call.field_selector())

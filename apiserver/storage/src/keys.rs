@@ -74,19 +74,24 @@ pub enum ParsedKey<'a> {
 /// Prefix of all objects of a kind. Objects that are stored as JSON have a prefix of their own with the API group,
 /// because kinds of different groups may have the same plural name.
 pub fn kind_prefix(kind: Kind) -> String {
+    with_kind_prefix(kind, "")
+}
+
+fn with_kind_prefix(kind: Kind, key: &str) -> String {
     if !kind.is_document() {
-        return format!("{PREFIX}{}/", kind.plural());
+        return [PREFIX, kind.plural(), "/", key].concat();
     }
     if kind == Kind::Custom {
-        return format!("{PREFIX}{DOCUMENTS}/");
+        return [PREFIX, DOCUMENTS, "/", key].concat();
     }
+
     let group = if kind.group().is_empty() { CORE } else { kind.group() };
-    format!("{PREFIX}{DOCUMENTS}/{group}/{}/", kind.plural())
+    [PREFIX, DOCUMENTS, "/", group, "/", kind.plural(), "/", key].concat()
 }
 
 /// Key of an object. `key` is `namespace/name` or `name`, and the names must have been validated.
 pub fn object(kind: Kind, key: &str) -> Vec<u8> {
-    (kind_prefix(kind) + key).into_bytes()
+    with_kind_prefix(kind, key).into_bytes()
 }
 
 /// Key of the cluster CA certificate (PEM).
@@ -106,7 +111,7 @@ pub fn ledger_prefix() -> String {
 
 /// Key of a node's ledger.
 pub fn ledger(node: &str) -> Vec<u8> {
-    format!("{PREFIX}ledger/{node}").into_bytes()
+    [PREFIX, "ledger/", node].concat().into_bytes()
 }
 
 /// Key of an API server's heartbeat record.

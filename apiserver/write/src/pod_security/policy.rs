@@ -152,8 +152,8 @@ struct Labels<'a> {
 impl Labels<'_> {
     /// `None` if there is no such label, and an error if its value is invalid.
     fn read<T: FromStr<Err = &'static str>>(&mut self, name: &str) -> Option<Result<T, ()>> {
-        let name = format!("pod-security.kubernetes.io/{name}");
-        let value = self.labels.get(&name)?;
+        let (name, value) =
+            self.labels.iter().find(|(key, _)| key.strip_prefix("pod-security.kubernetes.io/") == Some(name))?;
         Some(value.parse().map_err(|wanted| {
             self.problems.push(Problem::found(format!("metadata.labels[{name:?}]"), value, wanted));
         }))
