@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::plan::{Profile, Settings};
 use crate::run::{self, LoopHealth};
@@ -14,9 +15,12 @@ use minipod_client::daemon::{DaemonLogin, at_servers};
 use minipod_client::{Client, Options, Servers};
 use minipod_component_base::metrics::Registry;
 use minipod_component_base::shutdown::Shutdown;
-use minipod_component_base::{http, telemetry};
+use minipod_component_base::{http, memory, telemetry};
 use minipod_identity::join::JoinToken;
 use minipod_preflight::{Check, DaemonReport, Finding, Port};
+
+/// How often freed memory is returned to the kernel.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Assigns pods to nodes. Several schedulers may run at the same time: the API server checks every binding in a
 /// transaction. RUST_LOG filters the log (for example info, or warn,minipod_scheduler=debug). MINIPOD_LOG_FORMAT=json
@@ -84,7 +88,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
     let mut flags = Flags::parse_from(words);
     let done = match flags.command.take() {
         Some(Command::Sim(sim)) => sim::cli::run(sim),
-        None => match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+        None => match runtime() {
             Ok(runtime) if flags.check => return runtime.block_on(async { check(&flags) }).print("minipod-scheduler"),
             Ok(runtime) => runtime.block_on(serve(flags)),
             Err(error) => Err(format!("start the runtime: {error}")),
@@ -97,6 +101,17 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
             eprintln!("minipod-scheduler: {problem}");
             ExitCode::FAILURE
         }
+    }
+}
+
+fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_multi_thread().on_thread_park(memory::release_if_requested).enable_all().build()
+}
+
+async fn release_memory_regularly() {
+    loop {
+        tokio::time::sleep(RELEASE_INTERVAL).await;
+        memory::request_release();
     }
 }
 
@@ -158,7 +173,12 @@ async fn serve(flags: Flags) -> Result<(), String> {
         reserve_after_ms: i64::from(flags.hold_after_seconds) * 1000,
     };
     tracing::info!(name = %settings.name, server = client.servers(), "scheduling");
-    run::run(client, settings, &registry, loop_health, shutdown).await;
+
+    // The release runs on the loop's thread, which is not one of the runtime's.
+    tokio::select! {
+        () = run::run(client, settings, &registry, loop_health, shutdown) => {}
+        () = release_memory_regularly() => {}
+    }
     telemetry::flush();
     Ok(())
 }

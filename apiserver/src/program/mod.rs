@@ -16,6 +16,7 @@ use flags::{Args, FlagsError};
 use minipod_apiserver_members::joining::{MemberRecord, has_log};
 use minipod_component_base::{
     data_marker::DataMarker,
+    memory,
     shutdown::Shutdown,
     telemetry::{self, TelemetryError},
 };
@@ -94,7 +95,10 @@ fn check(args: &Args) -> Result<ExitCode, MainError> {
 
 fn run(args: Args) -> Result<(), MainError> {
     minipod_component_base::panics::abort_on_panic();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .on_thread_park(memory::release_if_requested)
+        .enable_all()
+        .build()?;
     // The connection to the trace collector needs the runtime.
     runtime.block_on(async { telemetry::init() })?;
     minipod_component_base::open_file_limit::raise_open_files();

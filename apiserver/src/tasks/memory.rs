@@ -16,7 +16,7 @@ pub async fn run(cache: Arc<Cache>) {
         let cache = Arc::clone(&cache);
         let give_back = move || {
             cache.drop_decoded();
-            memory::release_unused();
+            memory::request_release();
         };
         // This fails only while the process exits.
         let _ = tokio::task::spawn_blocking(give_back).await;

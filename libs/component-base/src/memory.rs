@@ -2,15 +2,28 @@
 //! time.
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
 use std::sync::Once;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use libmimalloc_sys::{mi_collect, mi_free, mi_malloc_aligned, mi_realloc_aligned, mi_zalloc_aligned};
+use libmimalloc_sys::{mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_realloc_aligned, mi_zalloc_aligned};
 
 /// The size of the heap's first arena, which has no huge pages. Huge pages make a large heap faster, but each one keeps
 /// 2 MiB resident. mimalloc uses whole multiples of 32 MiB; the last MiB lets it align the start.
 const FIRST_ARENA_BYTES: usize = (128 + 1) << 20;
+
+/// Every block of mimalloc has this alignment. Asking for it explicitly often yields a block of the next larger size.
+const NATURAL_ALIGNMENT: usize = size_of::<usize>();
+
+/// The number of calls of [`request_release`].
+static REQUESTED_RELEASES: AtomicU32 = AtomicU32::new(0);
+
+thread_local! {
+    /// The value of [`REQUESTED_RELEASES`] at this thread's last release.
+    static DONE_RELEASES: Cell<u32> = const { Cell::new(0) };
+}
 
 /// The global allocator of each daemon.
 pub struct Allocator;
@@ -21,12 +34,35 @@ pub fn release_unused() {
     unsafe { mi_collect(true) };
 }
 
+/// Releases the unused memory of this thread now, and that of other threads when they call [`release_if_requested`].
+///
+/// Each thread has its own part of the heap. A block that another thread has freed stays there until the owner collects
+/// it, and an idle owner never does.
+pub fn request_release() {
+    REQUESTED_RELEASES.fetch_add(1, Ordering::Relaxed);
+    release_if_requested();
+}
+
+/// Each long-lived thread calls this before it becomes idle.
+pub fn release_if_requested() {
+    let requested = REQUESTED_RELEASES.load(Ordering::Relaxed);
+    if DONE_RELEASES.replace(requested) != requested {
+        release_unused();
+    }
+}
+
 // SAFETY: mimalloc returns null or a block of the requested size and alignment, and any thread may free it.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         prepare();
         // SAFETY: takes only numbers; the alignment of a layout is a power of two.
-        unsafe { mi_malloc_aligned(layout.size(), layout.align()).cast() }
+        unsafe {
+            if layout.align() <= NATURAL_ALIGNMENT {
+                mi_malloc(layout.size()).cast()
+            } else {
+                mi_malloc_aligned(layout.size(), layout.align()).cast()
+            }
+        }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
@@ -116,6 +152,14 @@ mod tests {
         drop(block);
         release_unused();
         assert!(resident_kb() + (24 << 10) < before, "{before} kB before, {} kB now", resident_kb());
+    }
+
+    #[test]
+    fn blocks_of_one_size_lie_side_by_side() {
+        let blocks: Vec<_> = (0..100).map(|_| Vec::<u64>::with_capacity(160)).collect();
+        let distances = blocks.windows(2).map(|pair| pair[0].as_ptr().addr().abs_diff(pair[1].as_ptr().addr()));
+
+        assert_eq!(distances.min(), Some(160 * size_of::<u64>()));
     }
 
     #[test]

@@ -587,6 +587,9 @@ impl<M: Machine> Runner<M> {
         let mut next_disk_check = Instant::now() + DISK_CHECK_INTERVAL;
         let mut removed_at = None;
         loop {
+            #[cfg(target_os = "linux")]
+            minipod_component_base::memory::release_if_requested();
+
             let needs_ticks = self.core.needs_ticks() || self.stopping.is_some();
             self.inbox.take(&mut inputs, if needs_ticks { next_tick } else { next_tick + IDLE_TICK_INTERVAL });
             let now = Instant::now();
