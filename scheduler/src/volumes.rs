@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use minipod_client::cache::Delta;
-use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod};
+use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod, Taint};
 use minipod_proto::{Resource, claims, features, fill, scheduling};
 use minipod_volume_binding::{Host, Inventory, SELECTED_FOR, has_own_storage};
 
@@ -19,7 +19,7 @@ use crate::storage_watch::Change;
 pub(crate) struct Volumes {
     inventory: Inventory,
     hosts: BTreeMap<String, Host>,
-    nodes: HashMap<String, Arc<Node>>,
+    nodes: HashMap<String, NodeLimits>,
     /// All PVCs, by `namespace/name`.
     claims: HashMap<String, Arc<PersistentVolumeClaim>>,
     /// The node and PVCs of each pod that is bound, or has resources reserved while its volumes are provisioned, by
@@ -27,6 +27,22 @@ pub(crate) struct Volumes {
     uses: HashMap<String, (String, Vec<String>)>,
     /// Whether previously computed `VolumeConstraints` may be stale.
     pub(crate) has_changed: bool,
+}
+
+/// What this filter needs of a node besides its `Host`. A whole Node takes ten times the memory.
+#[derive(Debug)]
+struct NodeLimits {
+    /// Empty if the node is invalid. No pod fits then, because each requests one of the resource `pods`.
+    allocatable: Vec<(String, i64)>,
+    taints: Vec<Taint>,
+    populates_volumes: bool,
+}
+
+impl NodeLimits {
+    fn of(node: &Node) -> NodeLimits {
+        let (allocatable, taints) = NodeInfo::new(node).map(|info| (info.allocatable, info.taints)).unwrap_or_default();
+        NodeLimits { allocatable, taints, populates_volumes: node.declares(features::FILL_VOLUMES) }
+    }
 }
 
 /// The scheduling constraints that result from a pending pod's volumes. `refusals` lists the excluded nodes, each with
@@ -48,19 +64,15 @@ pub(crate) fn may_reserve(pod: &Pod) -> bool {
 
 /// Whether the pod would fit on the empty node. A pod can grow after the node was selected for its PVCs, and earlier
 /// versions let clients write that selection.
-fn could_run(pod: &Pod, node: &Node) -> bool {
-    let (Ok(requirements), Ok(info)) = (Requirements::new(pod), NodeInfo::new(node)) else { return false };
-    let has = |(name, amount): &(String, i64)| info.allocatable.iter().any(|(own, size)| own == name && size >= amount);
-    requirements.requests.iter().all(has) && scheduling::untolerated(&info.taints, &pod.spec().tolerations).is_none()
+fn could_run(pod: &Pod, node: &NodeLimits) -> bool {
+    let Ok(requirements) = Requirements::new(pod) else { return false };
+    let has = |(name, amount): &(String, i64)| node.allocatable.iter().any(|(own, size)| own == name && size >= amount);
+    requirements.requests.iter().all(has) && scheduling::untolerated(&node.taints, &pod.spec().tolerations).is_none()
 }
 
 /// Whether any of the pod's volumes must be populated with initial content.
 pub(crate) fn needs_population(pod: &Pod) -> bool {
     fill::wanted(pod.meta()).is_ok_and(|wanted| !wanted.is_empty())
-}
-
-fn populates_volumes(node: &Node) -> bool {
-    node.declares(features::FILL_VOLUMES)
 }
 
 impl Volumes {
@@ -72,8 +84,11 @@ impl Volumes {
     pub(crate) fn apply_node(&mut self, delta: &Delta<Node>) {
         match delta {
             Delta::Added(node) | Delta::Modified { new: node, .. } => {
-                let old = self.nodes.insert(node.name().to_owned(), Arc::clone(node));
-                self.has_changed |= old.is_some_and(|old| populates_volumes(&old) != populates_volumes(node));
+                let limits = NodeLimits::of(node);
+                let populates_volumes = limits.populates_volumes;
+                let old = self.nodes.insert(node.name().to_owned(), limits);
+                self.has_changed |= old.is_some_and(|old| old.populates_volumes != populates_volumes);
+
                 let before = self.hosts.insert(node.name().to_owned(), Host::of(node));
                 self.has_changed |= before.as_ref() != self.hosts.get(node.name());
             }
@@ -116,7 +131,7 @@ impl Volumes {
         if needs_population(pod) {
             // An older node agent would start the pod with empty volumes, which could then never be populated.
             let why = "its agent is too old to fill the pod's volumes, and needs an upgrade";
-            let old_nodes = self.nodes.iter().filter(|(_, node)| !populates_volumes(node));
+            let old_nodes = self.nodes.iter().filter(|(_, node)| !node.populates_volumes);
             constraints.refusals.extend(old_nodes.map(|(name, _)| (name.clone(), why.to_owned())));
         }
         constraints
@@ -163,6 +178,15 @@ impl Volumes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_node_object_is_kept() {
+        let node = Arc::new(Node::default());
+        let mut volumes = Volumes::default();
+        volumes.apply_node(&Delta::Added(Arc::clone(&node)));
+
+        assert_eq!((volumes.nodes.len(), Arc::strong_count(&node)), (1, 1));
+    }
 
     #[test]
     fn a_pod_that_needs_volume_population_avoids_older_agents() {
