@@ -32,6 +32,8 @@ pub(crate) enum IndexKey<'a> {
     WithHost(&'a str),
     /// The PVCs whose node-local directory is on this node.
     ClaimsOn(&'a str),
+    /// The nodes whose kernel has this boot id.
+    WithBootId(&'a str),
 }
 
 impl IndexKey<'_> {
@@ -49,6 +51,8 @@ impl IndexKey<'_> {
         groups.extend(meta.owner_references.iter().map(|owner| IndexKey::OwnedBy(&owner.uid)));
         groups.extend(meta.annotations.get(sleep::AFTER).map(|_| IndexKey::SleepEnabled));
         groups.extend(object.as_claim().and_then(|claim| claim.node()).map(IndexKey::ClaimsOn));
+        let node_info = object.as_node().and_then(|node| node.status().node_info.as_ref());
+        groups.extend(node_info.map(|info| IndexKey::WithBootId(&info.boot_id)));
 
         let kind = object.as_document().and_then(Document::kind_of);
         let rules = if kind == Some(Kind::Ingress) { Ingress::of(object).spec.rules } else { Vec::new() };

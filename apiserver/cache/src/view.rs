@@ -40,6 +40,11 @@ impl Cache {
         self.read().kind(Kind::PersistentVolumeClaim).in_group(IndexKey::ClaimsOn(node), "").cloned().collect()
     }
 
+    /// The nodes whose kernel has this boot id.
+    pub fn nodes_with_boot_id(&self, boot_id: &str) -> Vec<SharedObject> {
+        shared(self.read().kind(Kind::Node).in_group(IndexKey::WithBootId(boot_id), ""))
+    }
+
     /// The Ingresses that have a rule for this host, in key order. The host may be empty.
     pub fn ingresses_with_host(&self, host: &str) -> Vec<Arc<CachedObject>> {
         self.read().kind(Kind::Ingress).in_group(IndexKey::WithHost(host), "").cloned().collect()

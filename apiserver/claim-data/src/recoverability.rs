@@ -3,8 +3,8 @@
 
 use std::{fs, sync::Arc};
 
-use minipod_api_types::ClusterView;
 use minipod_apiserver_auth::{Caller, permissions::Permission};
+use minipod_apiserver_cache::Cache;
 use minipod_apiserver_recovery::{Audience, Datastore, RecoveryFacts, assess, node_of_machine};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_component_base::{grpc_service, ip};
@@ -23,10 +23,11 @@ use crate::{
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// A datastore whose only member is on this server's machine.
-pub fn local_datastore(view: &dyn ClusterView) -> Datastore {
+pub fn local_datastore(cache: &Cache) -> Datastore {
     let boot_id = fs::read_to_string(BOOT_ID).unwrap_or_default();
+    let candidates = cache.nodes_with_boot_id(boot_id.trim());
 
-    Datastore::Single { node: node_of_machine(view, boot_id.trim(), &ip::interface_addresses()) }
+    Datastore::Single { node: node_of_machine(&candidates, boot_id.trim(), &ip::interface_addresses()) }
 }
 
 grpc_service! {

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use minipod_api_types::ClusterView;
-use minipod_proto::{Kind, Resource, v1::Node};
+use minipod_api_types::SharedObject;
+use minipod_proto::{Resource, v1::Node};
 
 /// What an API server knows besides the cluster's objects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -48,9 +48,8 @@ pub enum Audience {
 
 /// The node on the machine with this boot id. Nodes in containers share their host's boot id, so among several, only
 /// one with an address of the caller counts.
-pub fn node_of_machine(view: &dyn ClusterView, boot_id: &str, own_addresses: &[IpAddr]) -> Option<String> {
-    let objects = view.list(Kind::Node, "");
-    let mut nodes: Vec<&Node> = objects.iter().filter_map(|object| object.as_node()).collect();
+pub fn node_of_machine(candidates: &[SharedObject], boot_id: &str, own_addresses: &[IpAddr]) -> Option<String> {
+    let mut nodes: Vec<&Node> = candidates.iter().filter_map(|object| object.as_node()).collect();
     nodes.retain(|node| node.status().node_info.as_ref().is_some_and(|info| info.boot_id == boot_id));
 
     if nodes.len() > 1 {

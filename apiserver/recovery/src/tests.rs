@@ -514,7 +514,7 @@ fn a_machine_is_known_by_its_boot_id_and_a_container_by_its_address() {
     for (boot_id, address, want) in
         [("1", "10.9.9.9", "a"), ("2", "10.0.0.3", "c"), ("2", "10.9.9.9", ""), ("3", "10.0.0.1", "")]
     {
-        let found = node_of_machine(&world, boot_id, &[address.parse().expect("an address")]);
+        let found = node_of_machine(&world.list(Kind::Node, ""), boot_id, &[address.parse().expect("an address")]);
         assert_eq!(found.unwrap_or_default(), want, "{boot_id} {address}");
     }
 }

@@ -374,6 +374,11 @@ impl FaultSearch<'_> {
 
     fn failing_requests(&mut self) {
         let facts = self.facts;
+        // Without routes no report counts, and reading the reports decodes every node.
+        if facts.table.notes.is_empty() {
+            return;
+        }
+
         let mut reports = node_reports(facts);
         reports.sort_by_key(|report| std::cmp::Reverse(report.span_seconds));
 

@@ -162,7 +162,7 @@ impl DataFactsTask {
     /// Notes the machine of a datastore that has only one member.
     async fn locate_store(&self) {
         let is_single = self.members.is_only_member().await;
-        let datastore = if is_single { local_datastore(&*self.registry.cache) } else { Datastore::default() };
+        let datastore = if is_single { local_datastore(&self.registry.cache) } else { Datastore::default() };
 
         self.update(|facts| &mut facts.datastore, |_| datastore);
     }
