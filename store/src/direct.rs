@@ -1,4 +1,4 @@
-//! In-process transactions for an API server that embeds the datastore.
+//! In-process transactions, lists and watches for an API server that embeds the datastore.
 //!
 //! An etcd client copies its input into messages, encodes them and decodes the response. For an API server in the
 //! datastore's process, this costs more than the datastore's own work. Here a transaction is encoded only once,
@@ -13,6 +13,8 @@ use bytes::Bytes;
 use tonic::Status;
 
 use crate::etcdapi::EtcdApi;
+use crate::etcdapi::feed::Feed;
+use crate::mvcc::RangeResult;
 use crate::replica::run::Replica;
 use crate::wire::{self, Compare, DecodeError, DeleteRange, Fields, KeyValue, Op, Put, Range, Target, Txn};
 
@@ -75,6 +77,22 @@ impl Transactor {
         let (revision, response) = self.api.transact(&Bytes::from(request)).await?;
         let response = decode_txn_result(&response).map_err(|malformed| Status::internal(malformed.to_string()))?;
         Ok((revision, response))
+    }
+
+    /// Reads a range. The result shares its bytes with the datastore.
+    ///
+    /// # Errors
+    /// The error that an etcd client would get.
+    pub async fn range(&self, range: &Range<'_>) -> Result<RangeResult, Status> {
+        self.api.read(range).await
+    }
+
+    /// Watches all keys from revision `from` on.
+    ///
+    /// # Errors
+    /// As [`EtcdApi::feed`].
+    pub fn feed(&self, from: i64) -> Result<Feed<Replica>, Status> {
+        Ok(self.api.feed(from)?)
     }
 }
 

@@ -17,7 +17,7 @@
 //! - `etcdapi`: the gRPC services KV, Watch, Lease, Cluster and Maintenance.
 //! - `wire`: zero-copy protobuf encoding of etcd's most frequent messages.
 //! - `etcd_error`: etcd's error codes and messages.
-//! - `direct`: in-process transactions that bypass the etcd client.
+//! - `direct`: in-process transactions and reads that bypass the etcd client.
 //!
 //! State:
 //! - `machine`: the traits between Raft and the state machine.

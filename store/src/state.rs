@@ -7,9 +7,12 @@ use crate::machine::{CommandOutcome, Machine, RestoreError};
 use crate::mvcc::{RangeResult, Restore, Scan, Store};
 use crate::wire::{self, Compaction, DecodeError, DeleteRange, Put, Range, Txn};
 use bytes::{BufMut, Bytes, BytesMut};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use minipod_component_base::lock;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::thread::Thread;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 
 /// Number of keys that a read visits before it releases the lock for writers. This takes well under a millisecond.
 const KEYS_PER_STEP: usize = 2_048;
@@ -86,6 +89,10 @@ pub struct SharedState {
     restores: AtomicU64,
     /// The size of the state, for callers that must not wait for a lock.
     bytes: AtomicU64,
+    /// Wakes the *feeds*, which read the revision log in this process, after each batch of applied commands.
+    changed: Notify,
+    /// The next revision that each feed will read.
+    feeds: Mutex<Vec<Arc<AtomicI64>>>,
 }
 
 impl SharedState {
@@ -157,6 +164,49 @@ impl SharedState {
         self.bytes.store(store.bytes(), Ordering::Relaxed);
     }
 
+    /// Completes at the first change after this call.
+    pub(crate) fn changed(&self) -> Notified<'_> {
+        self.changed.notified()
+    }
+
+    /// Registers a feed that reads from revision `next` on. Compacted versions stay in memory until it has read them.
+    ///
+    /// # Errors
+    /// [`EtcdError::Compacted`].
+    pub(crate) fn add_feed(&self, next: i64) -> Result<Arc<AtomicI64>, EtcdError> {
+        // The lock keeps out a compaction between the check and the registration.
+        let store = self.read();
+        if next < store.compacted() {
+            return Err(EtcdError::Compacted);
+        }
+
+        let position = Arc::new(AtomicI64::new(next));
+        lock(&self.feeds).push(Arc::clone(&position));
+        Ok(position)
+    }
+
+    /// Undoes [`Self::add_feed`].
+    pub(crate) fn remove_feed(&self, position: &Arc<AtomicI64>) {
+        lock(&self.feeds).retain(|known| !Arc::ptr_eq(known, position));
+        self.wake();
+    }
+
+    /// The number of feeds.
+    pub(crate) fn feeds(&self) -> usize {
+        lock(&self.feeds).len()
+    }
+
+    /// Whether a feed has yet to read a revision before this one.
+    pub(crate) fn has_feed_before(&self, revision: i64) -> bool {
+        lock(&self.feeds).iter().any(|next| next.load(Ordering::Acquire) < revision)
+    }
+
+    /// Wakes all readers of the revision log.
+    fn announce_change(&self) {
+        self.changed.notify_waiters();
+        self.wake();
+    }
+
     /// Sets the thread to wake when the state changes. Only the first call has an effect.
     pub fn wake_with(&self, thread: Thread) {
         let _ = self.hub.set(thread);
@@ -209,7 +259,7 @@ impl Machine for StateMachine {
     }
 
     fn batch_applied(&mut self) {
-        self.shared.wake();
+        self.shared.announce_change();
     }
 
     fn snapshot(&self) -> Box<dyn Iterator<Item = Bytes> + Send> {
@@ -234,7 +284,7 @@ impl Machine for StateMachine {
         // for a continuation of the old state.
         self.shared.restores.fetch_add(1, Ordering::Release);
         drop(state);
-        self.shared.wake();
+        self.shared.announce_change();
 
         // Frees the old state after the lock is released, because this takes a while if the state is large.
         drop(old);

@@ -18,6 +18,7 @@ mod differential;
 mod etcd_api;
 mod etcdctl;
 mod etcdctl_binary;
+mod feed;
 mod linearizable;
 mod memory;
 mod model;

@@ -5,6 +5,7 @@ use super::codec::{EncodedResponse, RawCodec};
 use super::{EtcdApi, REQUEST_OVERHEAD_BYTES, check};
 use crate::etcd_error::EtcdError;
 use crate::machine::Replicator;
+use crate::mvcc::RangeResult;
 use crate::state::{CommandKind, request_command};
 use crate::wire::{self, Compaction, DecodeError, DeleteRange, Put, Range, Txn};
 use bytes::Bytes;
@@ -166,6 +167,15 @@ impl<R: Replicator> EtcdApi<R> {
         let mut out = Vec::new();
         result.encode(&mut out);
         Ok(self.reply(result.revision, out))
+    }
+
+    /// A linearizable read for a caller in the same process.
+    pub(crate) async fn read(&self, range: &Range<'_>) -> Result<RangeResult, Status> {
+        self.admit(&MetadataMap::new())?;
+        check::range(range)?;
+        self.catch_up().await?;
+
+        Ok(self.shared.range(range)?)
     }
 
     async fn put(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {

@@ -3,13 +3,14 @@
 //! KV and Watch carry most of the traffic, so they read and write the encoded messages themselves (`kv`, `watch`, with
 //! `codec`). Lease, Cluster and Maintenance implement the traits that etcd-client generates (`services`). Auth only
 //! reports that authentication is disabled. Lock and Election are not implemented, so tonic returns UNIMPLEMENTED.
-//! `probes` serves health checks over plain HTTP.
+//! `probes` serves health checks over plain HTTP, and `feed` is a watch for a reader in the same process.
 //!
 //! Each member runs one background task, [`EtcdApi::run_lease_loop`]. While this member is the leader, the task
 //! proposes lease expiries and checkpoints (which persist a lease's remaining TTL).
 
 pub mod check;
 mod codec;
+pub mod feed;
 mod kv;
 mod probes;
 mod services;

@@ -26,7 +26,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 /// How often to check for a leader on streams whose client requires one. The stream is closed after two consecutive
 /// checks without a leader.
-const LEADER_CHECK: Duration = Duration::from_secs(2);
+pub(super) const LEADER_CHECK: Duration = Duration::from_secs(2);
 
 /// `etcdserverpb.Watch`.
 #[derive(Debug)]

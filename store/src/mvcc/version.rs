@@ -1,6 +1,7 @@
 //! The unit of storage in the MVCC store: the value of a key after one write, kept in its wire encoding.
 
 use crate::wire::{KeyValue, put_varint, varint_len};
+use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
 
@@ -70,6 +71,11 @@ impl Version {
             }
         }
         &[]
+    }
+
+    /// The value, which shares this version's memory; `None` for a tombstone.
+    pub fn shared_value(&self) -> Option<Bytes> {
+        (!self.is_tombstone).then(|| Bytes::from_owner(Arc::clone(&self.encoded)).slice_ref(self.kv().value))
     }
 
     /// Whether the key was created in the revision of this version. The event of such a version has no previous value,

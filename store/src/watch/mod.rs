@@ -98,9 +98,10 @@ impl Watches {
         WatchStream { watches: Arc::clone(self), response_queue, handle }
     }
 
-    /// The number of watches, and how many of them lag.
+    /// The number of watches, including the feeds within this process, and how many of them lag.
     pub fn watchers(&self) -> (usize, usize) {
-        self.hub().watchers()
+        let (watchers, lagging) = self.hub().watchers();
+        (watchers + self.shared.feeds(), lagging)
     }
 }
 
@@ -208,6 +209,8 @@ impl HubThread {
                 next_progress = now + config.progress_interval;
             }
             if !busy {
+                #[cfg(target_os = "linux")]
+                minipod_component_base::memory::release_if_requested();
                 // A wake-up that came during this iteration is not lost: `park_timeout` then returns immediately.
                 std::thread::park_timeout(next_progress - now);
             }
@@ -260,6 +263,11 @@ impl HubThread {
         if store.compacted() > hub.position() + 1 {
             return true;
         }
+        // A feed wakes this thread when it has read on.
+        if self.shared.has_feed_before(store.compacted()) {
+            return false;
+        }
+
         let more = store.sweep(SWEEP_VERSIONS);
         self.shared.update_size(&store);
         more
