@@ -96,7 +96,7 @@ impl World {
             }
             (ParsedKey::Object(Kind::Pod, key), None) => drop(self.pods.remove(key)),
             (ParsedKey::Ledger(node), Some(value)) => {
-                self.ledgers.insert(node.to_owned(), Ledger::decode(value.as_slice()).expect("a ledger"));
+                self.ledgers.insert(node.to_owned(), Ledger::decode(value.as_ref()).expect("a ledger"));
             }
             (ParsedKey::Ledger(node), None) => drop(self.ledgers.remove(node)),
             _ => {}

@@ -105,14 +105,14 @@ async fn a_claim_stays_on_one_node_with_concurrent_binders() {
             let Some(value) = &event.value else { continue };
             match keys::parse(&event.key) {
                 ParsedKey::Object(Kind::PersistentVolumeClaim, _) => {
-                    let claim = <PersistentVolumeClaim as prost::Message>::decode(value.as_slice()).expect("a claim");
+                    let claim = <PersistentVolumeClaim as prost::Message>::decode(value.as_ref()).expect("a claim");
                     if let Some(node) = claim.node() {
                         let home = homes.entry(claim.name().to_owned()).or_insert_with(|| node.to_owned());
                         assert_eq!(home, node, "{} has moved at revision {revision}", claim.name());
                     }
                 }
                 ParsedKey::Object(Kind::Pod, _) => {
-                    bound.push(<Pod as prost::Message>::decode(value.as_slice()).expect("a pod"));
+                    bound.push(<Pod as prost::Message>::decode(value.as_ref()).expect("a pod"));
                 }
                 _ => {}
             }

@@ -103,6 +103,31 @@ async fn direct_and_client_transactions_have_the_same_result() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn direct_and_client_lists_and_watches_have_the_same_events() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (store, by_client) = open(dir.path()).await;
+    let own = by_client.clone().with_embedded(store.transactor());
+    let mut test_rng = TestRng(3);
+    for _ in 0..50 {
+        own.txn(Vec::new(), part(&mut test_rng, 0..KEYS, &[0; KEYS]).writes).await.expect("carried out");
+    }
+    let last = own.revision().await.expect("read");
+
+    let mut results = Vec::new();
+    for storage in [by_client, own] {
+        let mut events = Vec::new();
+        storage.list_for_watch("/minipod/", 20, |page| events.extend(page)).await.expect("listed");
+        let mut watch = storage.watch_from(21).await.expect("followed");
+        while events.last().is_none_or(|event| event.revision < last) {
+            events.extend(watch.next().await.expect("events").events);
+        }
+        results.push(events);
+    }
+    assert!(results[0].len() > 100 && results[0].iter().any(|event| event.value.is_none()));
+    assert_eq!(results[0], results[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn concurrent_first_requests_agree_on_the_cluster_id() {
     for _ in 0..20 {
         let dir = tempfile::tempdir().expect("a directory");

@@ -30,5 +30,6 @@ mod resize;
 mod retained_logs;
 mod rules;
 mod sessions;
+mod stalled_watches;
 mod volumes;
 mod write_batching;

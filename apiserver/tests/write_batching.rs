@@ -45,7 +45,7 @@ async fn stored_pods(cluster: &Cluster) -> BTreeMap<String, (i64, String)> {
         for event in events {
             let key = String::from_utf8(event.key).expect("text");
             let (Some(name), Some(value)) = (key.strip_prefix("/minipod/pods/"), event.value) else { continue };
-            let pod = <Pod as prost::Message>::decode(value.as_slice()).expect("a pod");
+            let pod = <Pod as prost::Message>::decode(value.as_ref()).expect("a pod");
             let uid = pod.metadata.expect("metadata").uid;
             assert!(stored_pods.insert(name.to_owned(), (revision, uid)).is_none(), "{name} was written twice");
         }

@@ -17,18 +17,29 @@ pub struct CacheChange {
     last: Arc<CachedObject>,
     /// See [`CacheChange::departed`]. All watchers share it.
     departed: OnceLock<Arc<CachedObject>>,
+    /// See [`CacheChange::last_undecoded`]. All watchers share it.
+    last_undecoded: OnceLock<Arc<CachedObject>>,
 }
 
 impl CacheChange {
     /// A creation or an update.
     pub(crate) fn write(revision: i64, before: Option<Arc<CachedObject>>, after: Arc<CachedObject>) -> CacheChange {
-        CacheChange { revision, before, after: Some(Arc::clone(&after)), last: after, departed: OnceLock::new() }
+        CacheChange::new(revision, before, Some(Arc::clone(&after)), after)
     }
 
     /// A deletion.
     pub(crate) fn deletion(revision: i64, before: Arc<CachedObject>) -> CacheChange {
         let last = Arc::clone(&before);
-        CacheChange { revision, before: Some(before), after: None, last, departed: OnceLock::new() }
+        CacheChange::new(revision, Some(before), None, last)
+    }
+
+    fn new(
+        revision: i64,
+        before: Option<Arc<CachedObject>>,
+        after: Option<Arc<CachedObject>>,
+        last: Arc<CachedObject>,
+    ) -> CacheChange {
+        CacheChange { revision, before, after, last, departed: OnceLock::new(), last_undecoded: OnceLock::new() }
     }
 
     /// If a write replaces an object by one with the same name and another uid, splits the change into a deletion and a
@@ -42,6 +53,11 @@ impl CacheChange {
     /// The newest state of the object: the one after the change, or the one before a deletion.
     pub fn last(&self) -> &Arc<CachedObject> {
         &self.last
+    }
+
+    /// A copy of [`CacheChange::last`] that holds only the encoded bytes.
+    pub(crate) fn last_undecoded(&self) -> &Arc<CachedObject> {
+        self.last_undecoded.get_or_init(|| Arc::new(self.last.undecoded()))
     }
 
     /// The object of a DELETED event: the state before the change, with the revision of the change. As in Kubernetes,

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{Kind, v1::watch_event::Type};
 
-use crate::{Limits, change::CacheChange, entry::CachedObject, filter::Filter, rules::counter, watcher};
+use crate::{Cache, Limits, change::CacheChange, entry::CachedObject, filter::Filter, rules::counter, watcher};
 
 /// Memory overhead per change, on top of its encoded bytes: the structs below, the key, and allocator overhead.
 /// Measured and rounded up.
@@ -27,10 +27,14 @@ const CHANGE_BYTES: usize = 256;
 /// a busy cluster, and uses at most about 15 MB.
 pub(super) const MAX_RECENT_CHANGES: usize = 1_024;
 
+/// A compaction leaves this many changes of each kind, as Kubernetes' watch cache does. A client that asks for no
+/// bookmarks resumes at its last event, however old that is.
+pub(super) const MIN_CHANGES: usize = 100;
+
 /// The state of an object at a revision, encoded.
 #[derive(Debug)]
 struct Version {
-    /// The encoded object, with its resourceVersion.
+    /// The stored value.
     inner: Bytes,
     revision: i64,
 }
@@ -74,17 +78,23 @@ impl HistoryEntry {
     ///
     /// # Errors
     /// When a version cannot be decoded.
-    pub fn event_for(&self, kind: Kind, filter: &Filter) -> Result<Option<(Type, Arc<CachedObject>)>, ApiError> {
+    pub fn event_for(
+        &self,
+        cache: &Cache,
+        kind: Kind,
+        filter: &Filter,
+    ) -> Result<Option<(Type, Arc<CachedObject>)>, ApiError> {
         if !filter.has_key(&self.key) {
             return Ok(None);
         }
 
-        let decode = |version: &Version, revision| CachedObject::decode(kind, &self.key, &version.inner, revision);
+        let decode =
+            |version: &Version| CachedObject::decode_shared(kind, &self.key, version.inner.clone(), version.revision);
         // Without selectors every version matches and need not be decoded.
         let matches = |version: &Option<Version>| match version {
             None => Ok(false),
             Some(_) if !filter.selects() => Ok(true),
-            Some(version) => decode(version, version.revision).map(|entry| filter.matches(&entry)),
+            Some(version) => decode(version).map(|entry| filter.matches(&entry)),
         };
         let Some(event) = watcher::event(matches(&self.before)?, matches(&self.after)?) else {
             return Ok(None);
@@ -93,7 +103,16 @@ impl HistoryEntry {
         // See `CacheChange::departed` for the state that a DELETED event shows.
         let shown = if event == Type::Deleted { &self.before } else { &self.after };
         let Some(shown) = shown else { return Ok(None) };
-        Ok(Some((event, Arc::new(decode(shown, self.revision)?))))
+        Ok(Some((event, self.entry(cache, kind, shown)?)))
+    }
+
+    /// A version as of this change. A stalled watcher holds a whole transaction of these, so it gets the cache's own
+    /// entry if that is still current, and otherwise one that is not decoded.
+    fn entry(&self, cache: &Cache, kind: Kind, version: &Version) -> Result<Arc<CachedObject>, ApiError> {
+        match cache.get(kind, &self.key) {
+            Some(current) if current.revision == self.revision && current.inner == version.inner => Ok(current),
+            _ => CachedObject::undecoded_from(kind, &self.key, version.inner.clone(), self.revision).map(Arc::new),
+        }
     }
 }
 
@@ -144,6 +163,12 @@ impl ChangeHistory {
         self.bytes
     }
 
+    /// The number of changes for which the queues have space.
+    #[cfg(test)]
+    pub fn capacity(&self) -> usize {
+        self.kinds.iter().map(|changes| changes.queue.capacity()).sum()
+    }
+
     /// The oldest revision that a watch of this kind can be resumed from.
     pub fn oldest(&self, kind: Kind) -> i64 {
         self.kinds[kind as usize].oldest
@@ -153,6 +178,19 @@ impl ChangeHistory {
     pub fn after(&self, kind: Kind, revision: i64) -> VecDeque<Arc<HistoryEntry>> {
         let queue = &self.kinds[kind as usize].queue;
         queue.range(queue.partition_point(|past| past.revision <= revision)..).cloned().collect()
+    }
+
+    /// Drops the transactions before a revision, apart from the last [`MIN_CHANGES`] changes of each kind.
+    pub fn compact(&mut self, revision: i64) {
+        for changes in &mut self.kinds {
+            let Some(first_kept) = changes.queue.iter().nth_back(MIN_CHANGES - 1) else { continue };
+            let end = revision.min(first_kept.revision);
+
+            while changes.queue.front().is_some_and(|past| past.revision < end) {
+                self.bytes -= changes.drop_oldest();
+            }
+            changes.queue.shrink_to(2 * changes.queue.len());
+        }
     }
 
     /// Adds a change. If the history exceeds a limit, it drops the oldest changes of the kind that uses the most

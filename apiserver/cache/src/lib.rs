@@ -47,6 +47,7 @@ mod subscription;
 mod test_rng;
 mod timelines;
 mod view;
+mod watch_queue;
 mod watcher;
 pub mod wire;
 
@@ -189,7 +190,8 @@ pub struct Limits {
     pub history: usize,
     /// Maximum memory for these changes, across all kinds.
     pub history_bytes: usize,
-    /// Maximum number of transactions queued for one watcher. A watch that falls further behind is terminated.
+    /// Maximum number of transactions queued for one watcher. A watch that falls further behind is paused or
+    /// terminated.
     pub queue: usize,
     /// How many of the most recently written objects stay decoded.
     pub decoded: usize,
@@ -607,6 +609,24 @@ impl Cache {
     /// Sends every watcher a bookmark: the revision up to which it has received all events.
     pub fn bookmark(&self) {
         self.write().bookmark();
+    }
+
+    /// Frees the unread events of each [pausable](Subscription::pausable) watch whose reader has made no progress
+    /// since the last call. Returns whether another call may pause a watch even if nothing changes.
+    fn pause_stalled_watches(&self) -> bool {
+        self.write().pause_stalled_watches()
+    }
+
+    /// Continues a paused watch with the changes after a revision.
+    fn continue_watch(&self, kind: Kind, id: u64, after: i64) {
+        if !self.write().continue_watch(kind, id, after) {
+            self.metrics.terminated_watches.increment();
+        }
+    }
+
+    /// Frees most changes before a revision, which the datastore compacts too. A watch from there must relist.
+    pub fn compact_history(&self, revision: i64) {
+        self.write().history.compact(revision);
     }
 
     /// Registers a value that is about to be written, so that the reflector need not decode it. `decoded` must be what

@@ -2,7 +2,7 @@
 //! uses all cores while later pages are being read. *Locked* Secrets, which this server cannot decrypt, are collected
 //! separately.
 
-use minipod_apiserver_storage::Item;
+use minipod_apiserver_storage::RawEvent;
 use tokio::task::JoinHandle;
 
 use crate::{
@@ -32,7 +32,7 @@ impl ListDecoder {
     }
 
     /// Starts decoding the next page.
-    pub fn add(&mut self, mut page: Vec<Item>) {
+    pub fn add(&mut self, mut page: Vec<RawEvent>) {
         self.items += page.len();
         self.locked.extend(LockedSecrets::take_from(&mut page));
         let keeps_decoded = self.items <= self.max_decoded;

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use minipod_apiserver_storage::{Item, RawEvent, SECRETS, StoreError, error::ApiError, is_locked};
+use minipod_apiserver_storage::{RawEvent, SECRETS, StoreError, error::ApiError, is_locked};
 use minipod_proto::Kind;
 
 use crate::{Cache, state::key_prefix};
@@ -19,6 +19,10 @@ fn name(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key.strip_prefix(SECRETS.as_bytes())?).ok()
 }
 
+fn has_locked_value(event: &RawEvent) -> bool {
+    event.value.as_ref().is_some_and(|value| is_locked(&event.key, value))
+}
+
 impl FromIterator<String> for LockedSecrets {
     fn from_iter<I: IntoIterator<Item = String>>(secrets: I) -> LockedSecrets {
         LockedSecrets(Arc::new(secrets.into_iter().collect()))
@@ -27,15 +31,14 @@ impl FromIterator<String> for LockedSecrets {
 
 impl LockedSecrets {
     /// Removes the locked Secrets from the listed items, and returns their names.
-    pub(super) fn take_from(items: &mut Vec<Item>) -> Vec<String> {
-        let locked = items.extract_if(.., |item| is_locked(&item.key, &item.value));
+    pub(super) fn take_from(items: &mut Vec<RawEvent>) -> Vec<String> {
+        let locked = items.extract_if(.., |item| has_locked_value(item));
         locked.filter_map(|item| name(&item.key).map(str::to_owned)).collect()
     }
 
     /// Whether an event adds, changes or removes a locked Secret.
     pub(super) fn is_changed_by(&self, event: &RawEvent) -> bool {
-        name(&event.key).is_some_and(|name| self.contains(name))
-            || event.value.as_ref().is_some_and(|value| is_locked(&event.key, value))
+        name(&event.key).is_some_and(|name| self.contains(name)) || has_locked_value(event)
     }
 
     /// Whether this server can decrypt all Secrets.

@@ -16,7 +16,7 @@ use minipod_apiserver_storage::ledger::Ledger;
 use minipod_component_base::lock;
 use minipod_proto::v1::Object;
 
-use crate::entry::{ObjectSummary, SUFFIX_BYTES};
+use crate::entry::ObjectSummary;
 
 /// Maximum number of entries, roughly what the in-flight transactions can hold. Other values are decoded normally.
 const LIMIT: usize = 8_192;
@@ -77,20 +77,17 @@ impl PendingWrites {
             return PendingWriteGuard { pending: Arc::clone(self), key: None, number };
         }
 
-        let mut copy = Vec::with_capacity(value.len() + SUFFIX_BYTES);
-        copy.extend_from_slice(value);
-        writes.by_key.insert(key.clone(), Write { number, value: copy, decoded });
+        writes.by_key.insert(key.clone(), Write { number, value: value.to_vec(), decoded });
         PendingWriteGuard { pending: Arc::clone(self), key: Some(key), number }
     }
 
-    /// Removes the entry for a value. Returns the decoded form, and the value with spare capacity for its
-    /// resourceVersion.
-    pub fn take(&self, key: &[u8], value: &[u8]) -> Option<(DecodedValue, Vec<u8>)> {
+    /// Removes the entry for a value. Returns the decoded form.
+    pub fn take(&self, key: &[u8], value: &[u8]) -> Option<DecodedValue> {
         let mut writes = lock(&self.writes);
         if writes.by_key.get(key)?.value != value {
             return None;
         }
-        writes.by_key.remove(key).map(|write| (write.decoded, write.value))
+        writes.by_key.remove(key).map(|write| write.decoded)
     }
 
     /// Removes all entries. After a relist, the watch does not report earlier writes.
@@ -130,8 +127,7 @@ mod tests {
         pending.register_write(b"a".to_vec(), b"one", ledger()).written();
         assert!(pending.take(b"b", b"one").is_none());
         assert!(pending.take(b"a", b"another's").is_none());
-        let (_, value) = pending.take(b"a", b"one").expect("it is there after others' writes of the key");
-        assert!(value == b"one" && value.capacity() >= 3 + SUFFIX_BYTES);
+        assert!(pending.take(b"a", b"one").is_some(), "it is there after others' writes of the key");
         assert!(pending.take(b"a", b"one").is_none());
     }
 

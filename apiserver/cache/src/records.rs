@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use minipod_apiserver_storage::{
-    Item, RawEvent,
+    RawEvent,
     error::ApiError,
     keys::{self, ParsedKey},
     ledger::Ledger,
@@ -134,26 +135,24 @@ pub(super) enum StoreRecord {
 }
 
 /// Decodes a page of a list. Without `keeps_decoded`, the entries keep only their bytes.
-pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<DecodedChange> {
-    let entry: MakeEntry = if keeps_decoded { CachedObject::decode } else { CachedObject::undecoded_from };
-    // Each item is freed immediately, so that later objects can reuse its memory.
-    items.into_iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision, entry)).collect()
+pub(super) fn decode_items(items: Vec<RawEvent>, keeps_decoded: bool) -> Vec<DecodedChange> {
+    let entry: MakeEntry = if keeps_decoded { CachedObject::decode_shared } else { CachedObject::undecoded_from };
+    items.into_iter().filter_map(|item| decode(&item, entry)).collect()
 }
 
 /// Creates an object's cache entry from its kind, key, value and revision.
-type MakeEntry = fn(Kind, &str, &[u8], i64) -> Result<CachedObject, ApiError>;
+type MakeEntry = fn(Kind, &str, Bytes, i64) -> Result<CachedObject, ApiError>;
 
 pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<DecodedChange> {
-    let decoded = |event: &RawEvent| {
-        take_own_write(event, pending)
-            .or_else(|| decode(&event.key, event.value.as_deref(), event.revision, CachedObject::decode))
-    };
+    let decoded =
+        |event: &RawEvent| take_own_write(event, pending).or_else(|| decode(event, CachedObject::decode_shared));
     events.iter().filter_map(decoded).collect()
 }
 
 /// Takes the decoded form of an event's value, if this server wrote the value itself.
 fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<DecodedChange> {
-    let (decoded, value) = pending.take(&event.key, event.value.as_deref()?)?;
+    let value = event.value.clone()?;
+    let decoded = pending.take(&event.key, &value)?;
     let stored = |kind, key: &str, entry| StoreRecord::Object(kind, key.into(), Some(Arc::new(entry)));
     let content = match (keys::parse(&event.key), decoded) {
         (ParsedKey::Object(kind, key), DecodedValue::Object(object)) => {
@@ -168,10 +167,14 @@ fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<DecodedCh
     Some(DecodedChange { revision: event.revision, content })
 }
 
-fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> Option<DecodedChange> {
+fn decode(event: &RawEvent, entry: MakeEntry) -> Option<DecodedChange> {
+    let key = event.key.as_slice();
+    let value = event.value.as_deref();
+    let revision = event.revision;
+
     let content = match keys::parse(key) {
         ParsedKey::Object(kind, key) => {
-            let entry = value.map(|value| entry(kind, key, value, revision)).transpose();
+            let entry = event.value.clone().map(|value| entry(kind, key, value, revision)).transpose();
             // A corrupt value is skipped: the cache keeps the object's previous state, if it has one.
             let entry = entry.inspect_err(|error| tracing::error!(%error, "an object is not served")).ok()?;
             StoreRecord::Object(kind, key.into(), entry.map(Arc::new))

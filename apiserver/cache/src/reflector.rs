@@ -20,6 +20,9 @@ const LOOK_BACK_KEYS: usize = 8_192;
 /// How often watchers get a bookmark, an event that only reports the current revision.
 const BOOKMARK: Duration = Duration::from_secs(10);
 
+/// A client's watch is paused after one to two of these intervals without a read, see [`Cache::pause_stalled_watches`].
+const STALL_CHECK: Duration = Duration::from_secs(2);
+
 /// Keeps the cache in sync with the datastore until shutdown.
 pub async fn sync_with_store(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
     let bookmarks = async {
@@ -34,7 +37,18 @@ pub async fn sync_with_store(cache: Arc<Cache>, storage: Storage, shutdown: Shut
     tokio::select! {
         () = run(&cache, &storage) => {}
         () = bookmarks => {}
+        () = pause_stalled_watches(&cache) => {}
         () = shutdown.requested() => {}
+    }
+}
+
+async fn pause_stalled_watches(cache: &Cache) {
+    loop {
+        let revision = cache.revision();
+        if !cache.pause_stalled_watches() {
+            cache.wait_past_revision(revision).await;
+        }
+        tokio::time::sleep(STALL_CHECK).await;
     }
 }
 
@@ -120,7 +134,7 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
 
 async fn list_at(cache: &Cache, storage: &Storage, revision: i64) -> Result<(), StoreError> {
     let mut listing = ListDecoder::new(cache.read().limits.decoded);
-    let revision = storage.each_page(PREFIX, revision, |page| listing.add(page)).await?;
+    storage.list_for_watch(PREFIX, revision, |page| listing.add(page)).await?;
     let ended = || StoreError::Unavailable { operation: "list", detail: "this server is going down".to_owned() };
     let listed = listing.finish().await.ok_or_else(ended)?;
     tracing::info!(items = listed.records.len(), revision, "the datastore is listed");

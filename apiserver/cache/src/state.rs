@@ -8,7 +8,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque, btree_map},
     ops::Bound,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
     time::Instant,
 };
 
@@ -20,7 +20,6 @@ use minipod_proto::{
     selector::LabelSelector,
     v1::{Pod, watch_event::Type},
 };
-use tokio::sync::mpsc;
 
 use crate::{
     Cache, ChangeListener, ConflictKeyReservation, Limits, LockedSecrets, ObservedLeader, ObservedReplica,
@@ -36,6 +35,7 @@ use crate::{
     rules::counter::ChangesSince,
     secondary_index::{IndexKey, SecondaryIndex},
     subscription::Subscription,
+    watch_queue::{StallCheck, WatchQueue},
     watcher::{self, Delivery, WatchSender, WatchTermination},
 };
 
@@ -212,26 +212,24 @@ impl CacheState {
         from: i64,
     ) -> Result<Subscription, ApiError> {
         let revision = self.revision;
-        let mut backlog = VecDeque::new();
-        let mut past = VecDeque::new();
+        let mut backlog = None;
+        let queue = Arc::new(WatchQueue::default());
         if from == 0 {
             let present = self.candidates(kind, &filter).into_iter().filter(|entry| filter.selects_entry(entry));
             let mut initial: Vec<Delivery> =
                 present.map(|entry| Delivery { kind: Type::Added, entry: Some(entry), revision: 0 }).collect();
             initial.push(Delivery { kind: Type::Bookmark, entry: None, revision });
-            backlog.push_back(initial);
+            backlog = Some(initial);
         } else {
             let oldest = self.history.oldest(kind);
             if from < oldest {
                 return Err(watcher::expired(oldest));
             }
-            past = self.history.after(kind, from);
+            queue.start(self.history.after(kind, from));
         }
 
         let id = self.next_watcher;
         self.next_watcher += 1;
-        let (sender, queue) = mpsc::channel(self.limits.queue);
-        let end = Arc::new(Mutex::new(None));
         let state = &mut self.kinds[kind as usize];
         state.index_of(&filter).insert(id);
 
@@ -240,12 +238,47 @@ impl CacheState {
             filter: filter.clone(),
             from: start,
             delivered: start,
-            queue: sender,
-            end: Arc::clone(&end),
+            queue: Arc::clone(&queue),
             wants_bookmarks: true,
+            is_pausable: false,
+            is_paused: false,
+            unread_events: 0,
         };
         state.watchers.insert(id, watcher);
-        Ok(Subscription { cache: Arc::clone(cache), kind, id, filter, backlog, past, queue, end, revision })
+        Ok(Subscription { cache: Arc::clone(cache), kind, id, filter, backlog, queue, revision })
+    }
+
+    /// See [`Cache::pause_stalled_watches`].
+    pub fn pause_stalled_watches(&mut self) -> bool {
+        let mut has_suspects = false;
+        let watchers = self.kinds.iter_mut().flat_map(|state| state.watchers.values_mut());
+        for watcher in watchers.filter(|watcher| watcher.is_pausable) {
+            match watcher.queue.check_for_stall() {
+                StallCheck::NothingUnread => {}
+                StallCheck::Suspect => has_suspects = true,
+                StallCheck::Paused => watcher.is_paused = true,
+            }
+        }
+        has_suspects
+    }
+
+    /// Continues a paused watch with the changes after a revision. Returns false if it has terminated the watch
+    /// instead, because the history no longer has them.
+    pub fn continue_watch(&mut self, kind: Kind, id: u64, after: i64) -> bool {
+        let state = &mut self.kinds[kind as usize];
+        // A missing watcher has been terminated by a relist.
+        let Some(watcher) = state.watchers.get_mut(&id) else { return true };
+
+        let oldest = self.history.oldest(kind);
+        if after < oldest {
+            watcher.queue.terminate(WatchTermination::Relisted { oldest });
+            state.remove(id);
+            return false;
+        }
+
+        watcher.queue.start(self.history.after(kind, after));
+        watcher.is_paused = false;
+        true
     }
 
     /// Sends a bookmark to each watcher whose queue has space.
@@ -253,21 +286,15 @@ impl CacheState {
         let revision = self.revision;
         for state in &mut self.kinds {
             state.recent.tick(revision);
-            for watcher in
-                state.watchers.values_mut().filter(|watcher| watcher.wants_bookmarks && watcher.from <= revision)
-            {
-                let bookmark = Delivery { kind: Type::Bookmark, entry: None, revision };
-                // A full queue needs no bookmark, because its events have revisions too.
-                if watcher.queue.try_send(vec![bookmark]).is_ok() {
-                    watcher.delivered = revision;
-                }
+            for watcher in state.watchers.values_mut() {
+                watcher.offer_bookmark(revision, self.limits.queue);
             }
         }
     }
 
     pub fn replace(&mut self, decoded: Vec<DecodedChange>, revision: i64) {
         for watcher in self.kinds.iter().flat_map(|state| state.watchers.values()) {
-            watcher.terminate(WatchTermination::Relisted { oldest: revision });
+            watcher.queue.terminate(WatchTermination::Relisted { oldest: revision });
         }
 
         self.listeners.iter().for_each(|listener| listener.miss());
@@ -303,8 +330,8 @@ impl CacheState {
         budgets.iter().for_each(|entry| self.count(None, Some(entry)));
     }
 
-    /// Applies changes and sends their events. Returns the number of watches terminated because their clients were too
-    /// slow or had disconnected.
+    /// Applies changes and sends their events. Returns the number of watches terminated because their readers were too
+    /// slow.
     pub fn apply(&mut self, decoded: Vec<DecodedChange>, revision: i64) -> u64 {
         let mut termination = 0;
         let now_us = minipod_component_base::clock::wall_us();
@@ -344,10 +371,10 @@ impl CacheState {
             for change in change.per_object() {
                 self.listeners.iter().for_each(|listener| listener.offer(kind, &change, has_policies));
                 for id in state.concerned(&change) {
-                    let Some(watcher) = state.watchers.get(&id).filter(|watcher| watcher.from < revision) else {
+                    let Some(watcher) = state.watchers.get(&id).filter(|watcher| watcher.wants(revision)) else {
                         continue;
                     };
-                    if let Some((event, entry)) = watcher::event_for_change(&watcher.filter, &change) {
+                    if let Some((event, entry)) = watcher.event_for(&change, self.limits.decoded) {
                         let delivery = Delivery { kind: event, entry: Some(entry), revision };
                         pending.entry((kind, id)).or_default().push(delivery);
                     }
@@ -358,11 +385,12 @@ impl CacheState {
             }
         }
 
+        let limit = self.limits.queue;
         let mut termination = 0;
         for ((kind, id), mut deliveries) in pending {
             watcher::set_resume_revisions(&mut deliveries, revision);
             let state = &mut self.kinds[kind as usize];
-            let keep = state.watchers.get_mut(&id).is_none_or(|watcher| watcher.offer(deliveries, revision));
+            let keep = state.watchers.get_mut(&id).is_none_or(|watcher| watcher.offer(deliveries, revision, limit));
             if !keep {
                 state.remove(id);
                 termination += 1;
@@ -388,8 +416,9 @@ impl CacheState {
         };
 
         // Most writes to a running pod are status updates, which edit its bytes. So a large cache frees the decoded pod
-        // as soon as the watchers have it.
-        let keeps_bytes = entry.summary.has_container_statuses && objects.len() > self.limits.decoded;
+        // as soon as the watchers have it. Most Events are never read or written again.
+        let is_running_in_large_cache = entry.summary.has_container_statuses && objects.len() > self.limits.decoded;
+        let keeps_bytes = is_running_in_large_cache || kind == Kind::Event;
         let kept =
             |entry: &Arc<CachedObject>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
 

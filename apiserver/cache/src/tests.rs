@@ -2,8 +2,9 @@
 //! watches, an object's *summary* holds the fields that are readable without decoding it, and a *routine* change is a
 //! pod status update that does not affect scheduling.
 
-use minipod_apiserver_storage::Item;
 use minipod_proto::v1::{Node, Object, Pod, Time, watch_event::Type};
+
+mod memory;
 
 use super::*;
 use crate::entry::ObjectSummary;
@@ -30,7 +31,7 @@ fn pod_bytes(name: &str, node: &str, app: &str) -> Vec<u8> {
 
 fn put(revision: i64, name: &str, node: &str, app: &str) -> RawEvent {
     let key = minipod_apiserver_storage::keys::object(Kind::Pod, &format!("d/{name}"));
-    RawEvent { key, value: Some(pod_bytes(name, node, app)), revision }
+    RawEvent { key, value: Some(pod_bytes(name, node, app).into()), revision }
 }
 
 fn gone(revision: i64, name: &str) -> RawEvent {
@@ -70,7 +71,7 @@ async fn next(subscription: &mut Subscription) -> String {
 }
 
 fn idle(subscription: &mut Subscription) -> bool {
-    subscription.backlog.is_empty() && subscription.past.is_empty() && subscription.queue.is_empty()
+    subscription.backlog.is_none() && subscription.queue.is_empty()
 }
 
 #[tokio::test]
@@ -154,7 +155,8 @@ async fn an_object_that_leaves_a_selector_is_deleted_in_its_last_matching_state(
         let deliveries = watch.next().await.expect("an event");
         assert_eq!(shown(&deliveries), "-a@12>12");
         let entry = deliveries[0].entry.as_ref().expect("a pod");
-        let sent = Object::decode_inner(Kind::Pod, &entry.inner).expect("a pod");
+        let event = wire::EncodedEvent { kind: Kind::Pod, delivery: deliveries[0].clone() };
+        let sent = wire::decoded::<minipod_proto::v1::WatchEvent>(&event).expect("an event").object.expect("a pod");
         assert_eq!(sent.meta().labels["app"], "x");
         assert_eq!(sent, *entry.object);
     }
@@ -171,10 +173,7 @@ async fn a_pod_with_a_damaged_container_is_not_served() {
 
     for max_decoded in [0, 10] {
         let mut listing = listing::ListDecoder::new(max_decoded);
-        listing.add(vec![
-            Item { key: gone(0, "a").key, value: value.clone(), revision: 11 },
-            Item { key: gone(0, "b").key, value: pod_bytes("b", "n", "x"), revision: 11 },
-        ]);
+        listing.add(vec![RawEvent { value: Some(value.clone().into()), ..gone(11, "a") }, put(11, "b", "n", "x")]);
         let cache = cache(Limits::default());
         cache.replace(listing.finish().await.expect("a list"), 11);
         let names: Vec<String> = cache.all(Kind::Pod).iter().map(|entry| entry.object.meta().name.clone()).collect();
@@ -244,7 +243,7 @@ async fn a_resumed_watch_gets_the_same_events_as_a_live_one() {
     let mut resumed = filters.map(|filter| subscribe(filter).expect("opens"));
     let mut told = 0;
     for (filter, (open, resumed)) in filters.into_iter().zip(open.iter_mut().zip(&mut resumed)) {
-        while let Ok(deliveries) = open.queue.try_recv() {
+        while let watch_queue::Next::Live(deliveries) = open.queue.pop() {
             let again = tokio::time::timeout(TIMEOUT, resumed.next()).await;
             let again = again.expect("as much as before").expect("kept");
             assert_eq!(shown(&again), shown(&deliveries), "{filter:?}");
@@ -269,7 +268,7 @@ async fn the_history_is_bounded_and_trims_the_largest_kind() {
     let limits = Limits { history_bytes: 64 << 10, ..Limits::default() };
     let cache = cache(limits);
     let namespace = minipod_proto::v1::Namespace::default();
-    let value = Some(Object::from(namespace).encode_inner());
+    let value = Some(Object::from(namespace).encode_inner().into());
     cache.apply(
         vec![RawEvent { key: minipod_apiserver_storage::keys::object(Kind::Namespace, "d"), value, revision: 11 }],
         11,
@@ -330,7 +329,7 @@ fn the_age_of_a_spec_resets_only_with_its_generation() {
 
     let mut pod = Pod::decode_from(&pod_bytes("a", "", "x"));
     pod.metadata.get_or_insert_default().generation = 2;
-    let value = Some(Object::from(pod).encode_inner());
+    let value = Some(Object::from(pod).encode_inner().into());
     cache.apply(
         vec![RawEvent { key: minipod_apiserver_storage::keys::object(Kind::Pod, "d/a"), value, revision: 13 }],
         13,
@@ -403,7 +402,7 @@ fn labels_of_namespaces_have_a_revision() {
         meta.name = "d".into();
         meta.labels.insert("team".into(), team.into());
         meta.annotations.insert("note".into(), note.into());
-        let value = Some(Object::from(namespace).encode_inner());
+        let value = Some(Object::from(namespace).encode_inner().into());
         RawEvent { key: minipod_apiserver_storage::keys::object(Kind::Namespace, "d"), value, revision }
     };
     for (revision, team, note, want) in [(11, "x", "", 11), (12, "x", "seen", 11), (13, "y", "seen", 13)] {
@@ -462,14 +461,14 @@ fn incremental_budget_counts_match_a_full_recount() {
         }
 
         let key = minipod_apiserver_storage::keys::object(kind, &format!("{namespace}/{name}"));
-        let value = (!test_rng.one_in(5)).then(|| object.encode_inner());
+        let value = (!test_rng.one_in(5)).then(|| object.encode_inner().into());
         cache.apply(vec![RawEvent { key, value, revision }], revision);
         if test_rng.one_in(500) {
             // Relist, as after a gap in the watch.
             let all = Kind::ALL.into_iter().flat_map(|kind| {
-                let item = move |entry: Arc<CachedObject>| Item {
+                let item = move |entry: Arc<CachedObject>| RawEvent {
                     key: minipod_apiserver_storage::keys::object(kind, &entry.key),
-                    value: entry.inner.to_vec(),
+                    value: Some(entry.inner.clone()),
                     revision: entry.revision,
                 };
                 cache.all(kind).into_iter().map(item).collect::<Vec<_>>()
@@ -537,7 +536,7 @@ async fn a_large_cache_keeps_the_bytes_of_a_running_pod() {
     let cache = cache(Limits { decoded: 0, ..Limits::default() });
     cache.apply(vec![put(11, "b", "n", "x")], 11);
     let mut watch = cache.subscribe(Kind::Pod, pods("", "", ""), 11).expect("a watch");
-    cache.apply(vec![RawEvent { value: Some(running_pod_bytes()), ..gone(12, "a") }], 12);
+    cache.apply(vec![RawEvent { value: Some(running_pod_bytes().into()), ..gone(12, "a") }], 12);
     let delivered = watch.next().await.expect("an event").remove(0).entry.expect("a pod");
     let cached = cache.get(Kind::Pod, "d/a").expect("the pod");
     assert!(delivered.object.is_decoded() && !cached.object.is_decoded());
@@ -549,7 +548,7 @@ fn a_pending_write_with_a_summary_is_not_decoded() {
     let cache = cache(Limits::default());
     let value = running_pod_bytes();
     let whole = CachedObject::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
-    let event = RawEvent { value: Some(value.clone()), ..gone(11, "a") };
+    let event = RawEvent { value: Some(value.clone().into()), ..gone(11, "a") };
     cache.register_write(event.key.clone(), &value, DecodedValue::Summary(ObjectSummary::of(&whole.object))).written();
     cache.apply(vec![event], 11);
 
@@ -566,12 +565,16 @@ async fn a_large_list_is_indexed_and_sent_to_nodes_without_staying_decoded() {
         let mut pod = Object::decode_inner(Kind::Pod, &pod_bytes(name, node, "x")).expect("decodes");
         let owner = OwnerReference { uid: format!("owner-of-{node}"), ..OwnerReference::default() };
         pod.meta_mut().expect("metadata").owner_references.push(owner);
-        Item { key: gone(0, name).key, value: pod.encode_inner(), revision: 11 }
+        RawEvent { value: Some(pod.encode_inner().into()), ..gone(11, name) }
     };
     let cache = cache(Limits::default());
     let mut listing = listing::ListDecoder::new(1);
     listing.add(vec![item("a", "n")]);
-    listing.add(vec![item("b", "m"), Item { value: vec![0xff], ..item("damaged", "n") }, item("c", "n")]);
+    listing.add(vec![
+        item("b", "m"),
+        RawEvent { value: Some(vec![0xff].into()), ..item("damaged", "n") },
+        item("c", "n"),
+    ]);
     cache.replace(listing.finish().await.expect("a list"), 11);
 
     let mut watch = cache.subscribe(Kind::Pod, pods("", "", "spec.nodeName=n"), 0).expect("a watch");
@@ -588,7 +591,7 @@ fn every_reader_gets_all_fields_of_a_running_pod() {
     let whole = CachedObject::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
     for decoded in [0, 10] {
         let cache = cache(Limits { decoded, ..Limits::default() });
-        cache.apply(vec![RawEvent { value: Some(value.clone()), ..gone(11, "a") }], 11);
+        cache.apply(vec![RawEvent { value: Some(value.clone().into()), ..gone(11, "a") }], 11);
         let reads = [cache.pods_of("n").pop(), cache.all(Kind::Pod).pop(), cache.get(Kind::Pod, "d/a")];
         for entry in reads {
             assert_eq!(*entry.expect("the pod").object, *whole.object);
@@ -625,7 +628,7 @@ async fn a_watch_can_skip_the_changes_that_mean_nothing_to_a_scheduler() {
     let mut events_after = async |change: fn(&mut Pod)| {
         change(&mut pod);
         revision += 1;
-        cache.apply(vec![RawEvent { value: Some(pod.encode_to_vec()), ..gone(revision, "a") }], revision);
+        cache.apply(vec![RawEvent { value: Some(pod.encode_to_vec().into()), ..gone(revision, "a") }], revision);
         let mut deliveries = watch.next().await.expect("an event");
         skipping.remove_routine_pod_updates(&mut deliveries);
         shown(&deliveries)
@@ -670,7 +673,7 @@ fn put_node(revision: i64, (ready, is_tainted): (&str, bool)) -> RawEvent {
         minipod_proto::node_loss::set_unreachable(&mut node, Time::from_unix(1, 0));
     }
     let key = minipod_apiserver_storage::keys::object(Kind::Node, "n");
-    RawEvent { key, value: Some(Object::from(node).encode_inner()), revision }
+    RawEvent { key, value: Some(Object::from(node).encode_inner().into()), revision }
 }
 
 #[test]

@@ -1,13 +1,12 @@
-//! The sending side of a watch on the API server's cache: turns changes into events, queues them, and terminates
-//! watches that fall behind. A [`Subscription`](crate::Subscription) reads the queue.
+//! The sending side of a watch on the API server's cache: turns changes into events, queues them, and pauses or
+//! terminates watches that fall behind. A [`Subscription`](crate::Subscription) reads the queue.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::v1::watch_event::Type;
-use tokio::sync::mpsc;
 
-use crate::{change::CacheChange, entry::CachedObject, filter::Filter};
+use crate::{change::CacheChange, entry::CachedObject, filter::Filter, watch_queue::WatchQueue};
 
 /// One event for one watcher.
 #[derive(Debug, Clone)]
@@ -30,7 +29,8 @@ pub enum WatchTermination {
         /// The revision to resume from. All events up to it were delivered.
         resume: i64,
     },
-    /// The server missed changes and had to relist the datastore.
+    /// The server missed changes and had to relist the datastore, or the history no longer has the changes that a
+    /// paused watch needs.
     Relisted {
         /// The oldest revision that a watch can resume from.
         oldest: i64,
@@ -61,14 +61,6 @@ pub(super) fn event(before: bool, after: bool) -> Option<Type> {
     }
 }
 
-/// The event that a watcher with this filter gets for a change; `None` if it gets none.
-pub(super) fn event_for_change(filter: &Filter, change: &CacheChange) -> Option<(Type, Arc<CachedObject>)> {
-    let matches = |entry: &Option<Arc<CachedObject>>| entry.as_ref().is_some_and(|entry| filter.matches(entry));
-    let event = event(matches(&change.before), matches(&change.after))?;
-    let shown = if event == Type::Deleted { change.departed()? } else { change.last() };
-    Some((event, Arc::clone(shown)))
-}
-
 /// Makes the deliveries of one transaction resumable, see [`Delivery::revision`].
 pub(super) fn set_resume_revisions(deliveries: &mut [Delivery], revision: i64) {
     let count = deliveries.len();
@@ -84,29 +76,63 @@ pub(super) struct WatchSender {
     pub from: i64,
     /// The last revision whose events are all in the queue.
     pub delivered: i64,
-    pub queue: mpsc::Sender<Vec<Delivery>>,
-    pub end: Arc<Mutex<Option<WatchTermination>>>,
+    pub queue: Arc<WatchQueue>,
     pub wants_bookmarks: bool,
+    /// See [`Subscription::pausable`](crate::Subscription::pausable).
+    pub is_pausable: bool,
+    /// A paused watcher gets neither events nor bookmarks.
+    pub is_paused: bool,
+    /// The number of events in the queue when the last one was added.
+    pub unread_events: usize,
 }
 
 impl WatchSender {
-    /// Queues the events of one transaction. Returns false if the watcher has to be removed.
-    pub fn offer(&mut self, deliveries: Vec<Delivery>, revision: i64) -> bool {
-        match self.queue.try_send(deliveries) {
-            Ok(()) => {
-                self.delivered = revision;
-                true
-            }
-            Err(mpsc::error::TrySendError::Full(_)) => {
-                self.terminate(WatchTermination::Slow { resume: self.delivered });
-                false
-            }
-            // The receiver is closed, because its subscription is being dropped.
-            Err(mpsc::error::TrySendError::Closed(_)) => false,
-        }
+    /// Whether the changes of this revision belong in the queue.
+    pub fn wants(&self, revision: i64) -> bool {
+        self.from < revision && !self.is_paused
     }
 
-    pub fn terminate(&self, termination: WatchTermination) {
-        *self.end.lock().unwrap_or_else(PoisonError::into_inner) = Some(termination);
+    /// The event that this watcher gets for a change; `None` if it gets none. Behind `max_decoded` unread events, the
+    /// object is not decoded: the queue would keep that form in memory long after the cache has dropped it.
+    pub fn event_for(&self, change: &CacheChange, max_decoded: usize) -> Option<(Type, Arc<CachedObject>)> {
+        let matches =
+            |entry: &Option<Arc<CachedObject>>| entry.as_ref().is_some_and(|entry| self.filter.matches(entry));
+        let event = event(matches(&change.before), matches(&change.after))?;
+
+        let shown = match event {
+            Type::Deleted => change.departed()?,
+            _ if self.unread_events > max_decoded => change.last_undecoded(),
+            _ => change.last(),
+        };
+        Some((event, Arc::clone(shown)))
+    }
+
+    /// Queues the events of one transaction, unless `limit` transactions are unread. Returns false if the watcher has
+    /// to be removed.
+    pub fn offer(&mut self, deliveries: Vec<Delivery>, revision: i64, limit: usize) -> bool {
+        if let Some(unread_events) = self.queue.push(revision - 1, deliveries, limit) {
+            self.delivered = revision;
+            self.unread_events = unread_events;
+        } else if self.is_pausable {
+            self.is_paused = true;
+            self.queue.pause_after(revision - 1);
+        } else {
+            self.queue.terminate(WatchTermination::Slow { resume: self.delivered });
+            return false;
+        }
+        true
+    }
+
+    /// Queues a bookmark. A full queue needs none, because its events have revisions too.
+    pub fn offer_bookmark(&mut self, revision: i64, limit: usize) {
+        if !self.wants_bookmarks || self.is_paused || self.from > revision {
+            return;
+        }
+
+        let bookmark = Delivery { kind: Type::Bookmark, entry: None, revision };
+        if let Some(unread_events) = self.queue.push(revision, vec![bookmark], limit) {
+            self.delivered = revision;
+            self.unread_events = unread_events;
+        }
     }
 }

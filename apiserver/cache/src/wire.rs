@@ -16,12 +16,18 @@ use tonic::Status;
 
 use crate::{
     Delivery,
-    entry::CachedObject,
+    entry::{CachedObject, put_revision, revision_len},
     field_numbers::{list_response, object, pod_list, server_message, watch_event},
 };
 
 /// Maximum request size. The transport rejects a larger request with OUT_OF_RANGE before decoding it.
 pub const REQUEST_LIMIT_BYTES: usize = 4 * 1024 * 1024;
+
+/// The default size limit of an HTTP/2 frame. Each frame costs a system call.
+pub const FRAME_BYTES: usize = 16 << 10;
+/// A chunk of a streamed response ends with the event that takes it to this size, so that it usually fits into one
+/// frame. hyper holds two chunks for a client that does not read.
+pub const FULL_CHUNK_BYTES: usize = 14 << 10;
 
 /// A value that can be written as one encoded protobuf message.
 pub trait Encoded: Send + 'static {
@@ -109,16 +115,27 @@ fn object_field(kind: Kind) -> u32 {
     }
 }
 
+/// The size of an object's own message, such as a Pod, with its resourceVersion.
+fn message_len(entry: &CachedObject) -> usize {
+    entry.inner.len() + revision_len(entry.revision)
+}
+
+/// Appends an object's own message, with its resourceVersion, as the field with this number.
+fn put_message(out: &mut impl BufMut, field: u32, entry: &CachedObject) {
+    put_head(out, field, message_len(entry));
+    out.put_slice(&entry.inner);
+    put_revision(out, entry.revision);
+}
+
 /// An object's encoded size within a list.
 pub fn listed_len(entry: &CachedObject) -> usize {
-    delimited(list_response::ITEMS, delimited(object_field(entry.object.stored_kind()), entry.inner.len()))
+    delimited(list_response::ITEMS, delimited(object_field(entry.object.stored_kind()), message_len(entry)))
 }
 
 /// Appends an `Object` as the field with this number.
 fn put_object(out: &mut impl BufMut, field: u32, kind: Kind, entry: &CachedObject) {
-    put_head(out, field, delimited(object_field(kind), entry.inner.len()));
-    put_head(out, object_field(kind), entry.inner.len());
-    out.put_slice(&entry.inner);
+    put_head(out, field, delimited(object_field(kind), message_len(entry)));
+    put_message(out, object_field(kind), entry);
 }
 
 impl Encoded for EncodedList {
@@ -155,17 +172,13 @@ impl Encoded for EncodedMessage {
     fn put(&self, out: &mut impl BufMut) {
         match self {
             EncodedMessage::Snapshot(entries) => {
-                let length = entries.iter().map(|entry| delimited(pod_list::ITEMS, entry.inner.len())).sum();
+                let length = entries.iter().map(|entry| delimited(pod_list::ITEMS, message_len(entry))).sum();
                 put_head(out, server_message::SNAPSHOT, length);
                 for entry in entries {
-                    put_head(out, pod_list::ITEMS, entry.inner.len());
-                    out.put_slice(&entry.inner);
+                    put_message(out, pod_list::ITEMS, entry);
                 }
             }
-            EncodedMessage::Upsert(entry) => {
-                put_head(out, server_message::POD_UPSERT, entry.inner.len());
-                out.put_slice(&entry.inner);
-            }
+            EncodedMessage::Upsert(entry) => put_message(out, server_message::POD_UPSERT, entry),
             EncodedMessage::Routes(pieces) => {
                 put_head(out, server_message::ROUTES, pieces.iter().map(Bytes::len).sum());
                 pieces.iter().for_each(|piece| out.put_slice(piece));
@@ -228,6 +241,16 @@ mod tests {
         let got: ServerMessage = decoded(&EncodedMessage::Upsert(Arc::clone(&entries[1]))).expect("reads");
         let Some(server_message::Message::PodUpsert(pod)) = got.message else { panic!("{got:?}") };
         assert_eq!(Object::from(pod), want[1]);
+    }
+
+    #[test]
+    fn a_resource_version_may_have_any_length() {
+        for revision in [0, 9, 10, 999, 1_000, i64::MAX] {
+            let entry = Arc::new(entry("a").at_revision(revision));
+            let delivery = Delivery { kind: Type::Added, entry: Some(entry), revision };
+            let got: WatchEvent = decoded(&EncodedEvent { kind: Kind::Pod, delivery }).expect("reads");
+            assert_eq!(got.object.expect("a pod").meta().resource_version, revision.to_string());
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Buf;
-use minipod_apiserver_cache::wire::{Encoded, EncodedList, EncodedObject};
+use minipod_apiserver_cache::wire::{Encoded, EncodedEvent, EncodedList, EncodedObject};
 use minipod_apiserver_nodes::reports::{Inbound, InboundStream};
 use minipod_proto::v1::{
     CreateRequest, ListRequest, WatchRequest, nodes_server::NodesServer, objects_server::ObjectsServer,
@@ -28,11 +28,7 @@ use tonic::{
 use tower::service_fn;
 
 use crate::decode::WriteParams;
-use crate::{
-    REQUEST_LIMIT_BYTES, frames,
-    nodes::NodesApi,
-    objects::{EventStream, ObjectsApi},
-};
+use crate::{REQUEST_LIMIT_BYTES, frames, nodes::NodesApi, objects::ObjectsApi};
 
 /// A codec that writes [`Encoded`] messages and reads prost messages.
 struct PreEncodedCodec<E, D>(PhantomData<fn() -> (E, D)>);
@@ -111,8 +107,12 @@ impl NamedService for Objects {
     const NAME: &'static str = <ObjectsServer<ObjectsApi> as NamedService>::NAME;
 }
 
-async fn watch(api: Arc<ObjectsApi>, request: Request<WatchRequest>) -> Result<Response<EventStream>, Status> {
-    Ok(Response::new(api.open_watch(request.into_inner()).await?))
+async fn watch(api: &ObjectsApi, body: Body) -> Result<http::Response<Body>, Status> {
+    let decoder = PreEncodedCodec::<EncodedEvent, WatchRequest>(PhantomData);
+    let request = Streaming::new_request(decoder, body, None, Some(REQUEST_LIMIT_BYTES)).message().await?;
+    let request = request.ok_or_else(|| Status::internal("the request has no message"))?;
+
+    Ok(frames::response(api.open_watch(request).await?))
 }
 
 async fn list(api: Arc<ObjectsApi>, request: Request<ListRequest>) -> Result<Response<EncodedList>, Status> {
@@ -137,8 +137,7 @@ impl Service<http::Request<Body>> for Objects {
         let api = Arc::clone(&self.api);
         match request.uri().path() {
             "/minipod.v1.Objects/Watch" => {
-                let method = service_fn(move |call| watch(Arc::clone(&api), call));
-                Box::pin(async move { Ok(grpc().server_streaming(method, request).await) })
+                Box::pin(async move { Ok(watch(&api, request.into_body()).await.unwrap_or_else(Status::into_http)) })
             }
             "/minipod.v1.Objects/Create" => {
                 let method = service_fn(move |call| create(Arc::clone(&api), call));

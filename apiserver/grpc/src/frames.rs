@@ -13,11 +13,9 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::BoxStream};
 use http_body::Frame;
-use minipod_apiserver_cache::wire::Encoded;
+use minipod_apiserver_cache::wire::{Encoded, FULL_CHUNK_BYTES};
 use tonic::{Status, body::Body, codegen::http, metadata::GRPC_CONTENT_TYPE};
 
-/// Messages that are ready to send are collected in one frame until the frame has at least this size.
-const FULL_BYTES: usize = 32 << 10;
 /// The size of each message's prefix: a one-byte compression flag (always off), and a four-byte length.
 const PREFIX_BYTES: usize = 5;
 
@@ -41,7 +39,7 @@ impl<E: Encoded> http_body::Body for Frames<E> {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let mut data = Vec::new();
-        while data.len() < FULL_BYTES
+        while data.len() < FULL_CHUNK_BYTES
             && let Some(messages) = &mut self.messages
             && let Poll::Ready(next) = messages.poll_next_unpin(cx)
         {

@@ -3,10 +3,14 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use futures_util::StreamExt;
+use futures_util::{
+    StreamExt, TryStreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_cache::{
-    Cache, Filter, RoutineChangeFilter, Subscription,
+    Delivery, Filter, RoutineChangeFilter, Subscription,
     wire::{self, EncodedEvent, EncodedList, EncodedObject},
 };
 use minipod_apiserver_kinds::{Subresource, with_stored_metadata};
@@ -25,8 +29,7 @@ use minipod_proto::{
         WatchEvent, WatchRequest, objects_server,
     },
 };
-use tokio::sync::mpsc;
-use tokio_stream::{Stream, wrappers::ReceiverStream};
+use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 
 use crate::decode::{self, WriteParams};
@@ -41,12 +44,8 @@ const CREATE_LIMIT: usize = 1_000;
 /// Maximum number of concurrent writes per CreateMany: about as many as fit into one datastore transaction.
 const CREATE_AT_ONCE: usize = 128;
 
-/// Maximum number of encoded events queued for a connection. It is small, so that the cache's queue sets the limit for
-/// a slow watcher.
-const MAX_QUEUED_EVENTS: usize = 32;
-
 /// The events of a watch.
-pub type EventStream = ReceiverStream<Result<EncodedEvent, Status>>;
+pub type EventStream = BoxStream<'static, Result<EncodedEvent, Status>>;
 
 /// The `Objects` gRPC service.
 pub struct ObjectsApi {
@@ -115,13 +114,19 @@ impl ObjectsApi {
     pub async fn open_watch(&self, request: WatchRequest) -> Result<EventStream, ApiError> {
         let kind = keys::kind(&request.kind)?;
         let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
-        let subscription = self.registry.subscribe(kind, filter, request.revision).await?;
+        let subscription = self.registry.subscribe(kind, filter, request.revision).await?.pausable();
 
-        let (sender, receiver) = mpsc::channel(MAX_QUEUED_EVENTS);
-        // A routine change is a pod status update that does not affect scheduling.
-        let routine_filter = request.skip_routine_changes.then(RoutineChangeFilter::default);
-        tokio::spawn(forward_events(kind, Arc::clone(&self.registry.cache), subscription, routine_filter, sender));
-        Ok(ReceiverStream::new(receiver))
+        let cache = Arc::clone(&self.registry.cache);
+        let watch = Watch {
+            subscription,
+            // A routine change is a pod status update that does not affect scheduling.
+            routine_filter: request.skip_routine_changes.then(RoutineChangeFilter::default),
+            disconnected: Box::pin(async move { cache.watchers_disconnected().await }),
+            waiting: Vec::new().into_iter(),
+        };
+        let deliveries =
+            stream::try_unfold(watch, async |mut watch| watch.next().await.map(|next| Some((next, watch))));
+        Ok(deliveries.map_ok(move |delivery| EncodedEvent { kind, delivery }).map_err(Status::from).boxed())
     }
 }
 
@@ -160,37 +165,35 @@ fn create_result(stored: Result<CreatedObject, ApiError>) -> CreateResult {
     }
 }
 
-async fn forward_events(
-    kind: Kind,
-    cache: Arc<Cache>,
-    mut subscription: Subscription,
-    mut routine_filter: Option<RoutineChangeFilter>,
-    out: mpsc::Sender<Result<EncodedEvent, Status>>,
-) {
-    let mut disconnected = std::pin::pin!(cache.watchers_disconnected());
-    loop {
-        // All arms are cancel safe. The second one ends the watch of a closed connection even if there are no events.
-        let next = tokio::select! {
-            next = subscription.next() => next.map_err(ApiError::from),
-            () = out.closed() => return,
-            error = &mut disconnected => Err(error),
-        };
-        let mut events = match next {
-            Ok(events) => events,
-            Err(error) => {
-                // Ignore the error if the client has disconnected.
-                let _ = out.send(Err(error.into())).await;
-                return;
-            }
-        };
-        if let Some(routine_filter) = &mut routine_filter {
-            routine_filter.remove_routine_pod_updates(&mut events);
-        }
+/// An open watch.
+struct Watch {
+    subscription: Subscription,
+    routine_filter: Option<RoutineChangeFilter>,
+    /// See `Cache::watchers_disconnected`.
+    disconnected: BoxFuture<'static, ApiError>,
+    /// The rest of the current transaction.
+    waiting: std::vec::IntoIter<Delivery>,
+}
 
-        for delivery in events {
-            if out.send(Ok(EncodedEvent { kind, delivery })).await.is_err() {
-                return;
+impl Watch {
+    async fn next(&mut self) -> Result<Delivery, ApiError> {
+        loop {
+            if let Some(delivery) = self.waiting.next() {
+                self.subscription.note_progress();
+                return Ok(delivery);
             }
+
+            // The first transaction may have had an event for every object.
+            self.waiting = Vec::new().into_iter();
+            // Both arms are cancel safe.
+            let mut events = tokio::select! {
+                next = self.subscription.next() => next?,
+                error = &mut self.disconnected => return Err(error),
+            };
+            if let Some(routine_filter) = &mut self.routine_filter {
+                routine_filter.remove_routine_pod_updates(&mut events);
+            }
+            self.waiting = events.into_iter();
         }
     }
 }
@@ -234,7 +237,7 @@ impl ObjectsApi {
             )));
         }
 
-        let results = futures_util::stream::iter(objects)
+        let results = stream::iter(objects)
             .map(|object| async move { create_result(self.create_one(object, dry_run, params).await) })
             .buffered(CREATE_AT_ONCE)
             .collect()

@@ -9,7 +9,10 @@ use std::{borrow::Cow, collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use minipod_apiserver_cache::{Delivery, Subscription, WatchTermination};
+use minipod_apiserver_cache::{
+    Delivery, Subscription, WatchTermination,
+    wire::{FRAME_BYTES, FULL_CHUNK_BYTES},
+};
 use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, response};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::resource::ApiResource;
@@ -82,7 +85,7 @@ impl KubernetesApi {
             Err(error @ ApiError::Expired(_)) => {
                 return Ok(response::buffered(200, response::JSON, error_event(&error.into())));
             }
-            other => other?,
+            other => other?.pausable(),
         };
 
         let cache = Arc::clone(&self.chain.registry.cache);
@@ -111,12 +114,13 @@ impl KubernetesApi {
             marks_initial_events,
             end: end.boxed(),
         };
-        let chunks = futures_util::stream::unfold(Some(watch), async |watch| {
+        let chunks = futures_util::stream::unfold(Some(Box::new(watch)), async |watch| {
             let mut watch = watch?;
-            Some(match watch.next_chunk().await {
-                Ok(chunk) => (Ok(chunk), Some(watch)),
-                Err(end) => (Ok(error_event(&end?)), None),
-            })
+            let mut chunk = Vec::new();
+            let Err(end) = watch.fill(&mut chunk).await else { return Some((Ok(chunk.into()), Some(watch))) };
+
+            chunk.extend(end.iter().flat_map(error_event));
+            (!chunk.is_empty()).then(|| (Ok(chunk.into()), None))
         });
         Ok(response::streamed(response::JSON, chunks))
     }
@@ -143,33 +147,60 @@ struct Watch {
 }
 
 impl Watch {
-    /// Waits for events, and returns their lines. An error terminates the watch, see [`Watch::end`].
-    async fn next_chunk(&mut self) -> Result<Bytes, Option<HttpError>> {
-        let mut out = Vec::new();
-        while out.is_empty() {
-            // All arms are cancel safe.
-            tokio::select! {
-                biased;
-                end = &mut self.end, if self.waiting.is_empty() => return Err(end),
-                next = self.subscription.next(), if self.waiting.is_empty() => match next {
-                    Ok(deliveries) => {
-                        deliveries.iter().for_each(|delivery| self.renewals.note(delivery));
-                        self.waiting = deliveries.into();
-                    }
-                    // End the watch without an error. The slow client then resumes it, and need not list again.
-                    Err(WatchTermination::Slow { .. }) => return Err(None),
-                    Err(cut) => return Err(Some(ApiError::from(cut).into())),
-                },
-                deliveries = self.renewals.next(), if self.waiting.is_empty() => self.waiting = deliveries.into(),
-                else => {}
+    /// Waits for an event, and writes its line and those of the following events that are ready, until the chunk is
+    /// full. An error terminates the watch after the lines written so far, see [`Watch::end`].
+    async fn fill(&mut self, chunk: &mut Vec<u8>) -> Result<(), Option<HttpError>> {
+        self.subscription.note_progress();
+
+        while chunk.len() < FULL_CHUNK_BYTES {
+            if self.waiting.is_empty() {
+                // The first transaction may have had an event for every object.
+                self.waiting = VecDeque::new();
+                let received =
+                    if chunk.is_empty() { Some(self.receive().await) } else { self.receive().now_or_never() };
+                let Some(deliveries) = received else { break };
+                self.waiting = deliveries?.into();
             }
-            self.write_events(&mut out).await.map_err(|error| Some(error.into()))?;
+
+            if chunk.len() > FRAME_BYTES / 4 {
+                // Growing by doubling would overshoot.
+                chunk.reserve_exact(FRAME_BYTES - chunk.len());
+            }
+            self.write_events(chunk).await.map_err(|error| Some(error.into()))?;
         }
 
-        Ok(out.into())
+        Ok(())
     }
 
-    /// Writes as many of the waiting events as fit into one chunk.
+    /// Waits for events. Cancel safe.
+    async fn receive(&mut self) -> Result<Vec<Delivery>, Option<HttpError>> {
+        // All arms are cancel safe.
+        tokio::select! {
+            biased;
+            end = &mut self.end => Err(end),
+            next = self.subscription.next() => match next {
+                Ok(deliveries) => {
+                    deliveries.iter().for_each(|delivery| self.renewals.note(delivery));
+                    Ok(deliveries)
+                }
+                // End the watch without an error. The slow client then resumes it, and need not list again.
+                Err(WatchTermination::Slow { .. }) => Err(None),
+                Err(cut) => Err(Some(ApiError::from(cut).into())),
+            },
+            deliveries = self.renewals.next() => Ok(deliveries),
+        }
+    }
+
+    /// The number of waiting events that are written together. Each batch of custom resources may call a webhook.
+    fn batch_length(&self) -> usize {
+        if self.scope.resource.custom().is_some() {
+            chunk_length(self.waiting.iter().map(|delivery| delivery.entry.as_ref()))
+        } else {
+            self.waiting.len().min(1)
+        }
+    }
+
+    /// Writes the next batch of the waiting events.
     async fn write_events(&mut self, out: &mut Vec<u8>) -> Result<(), ApiError> {
         if let ApiResource::Custom(served) = &mut self.scope.resource {
             // With an outdated CRD, the client would not get new fields.
@@ -178,7 +209,7 @@ impl Watch {
             newest.into_iter().for_each(|newest| *served = newest);
         }
 
-        let count = chunk_length(self.waiting.iter().map(|delivery| delivery.entry.as_ref()));
+        let count = self.batch_length();
         let deliveries: Vec<Delivery> = self.waiting.drain(..count).collect();
         let entries: Vec<_> = deliveries.iter().filter_map(|delivery| delivery.entry.clone()).collect();
         let mut objects = objects(&self.api.chain.extensions, &self.scope, &entries).await?.into_iter();

@@ -14,7 +14,7 @@ use minipod_apiserver_members::{
     joining::{self, MemberAdmission, MemberRecord, MemberSettings, MembershipError},
     peers::PeersApi,
 };
-use minipod_apiserver_storage::{self as storage, Storage};
+use minipod_apiserver_storage::Storage;
 use minipod_apiserver_tunnels::{
     Tunnels,
     relay::{Dialer, RelayApi},
@@ -79,9 +79,9 @@ pub async fn open(
         }
     };
 
+    // The watch bypasses the client, so it needs none of its own.
     let client = store.client(None).await?;
-    let watch_client = store.client(Some(storage::watch_client_options())).await?;
-    let storage = Storage::from_clients(&client, &watch_client, config.max_txn_ops).with_embedded(store.transactor());
+    let storage = Storage::from_clients(&client, &client, config.max_txn_ops).with_embedded(store.transactor());
     Ok(OpenStore { storage, members, embedded: Some(store) })
 }
 

@@ -1,4 +1,5 @@
-//! Compacts the datastore's MVCC history. Compaction is idempotent, so several servers may run it.
+//! Compacts the datastore's MVCC history, and that of the watch cache. Compaction is idempotent, so several servers may
+//! run it.
 
 use std::{
     collections::VecDeque,
@@ -26,6 +27,7 @@ pub async fn run(storage: Storage, cache: Arc<Cache>, keep: Duration) {
         if revisions.len() > ROUNDS as usize
             && let Some(revision) = revisions.pop_front().filter(|revision| *revision != compacted)
         {
+            cache.compact_history(revision);
             match storage.compact(revision).await {
                 Ok(()) => compacted = revision,
                 Err(error) => tracing::warn!(%error, "the datastore's past is not compacted"),

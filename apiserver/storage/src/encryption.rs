@@ -51,7 +51,7 @@ pub fn is_locked(key: &[u8], value: &[u8]) -> bool {
     is_encrypted(value) && key.starts_with(SECRETS.as_bytes())
 }
 
-pub(super) fn decrypt(keys: &SharedKeyring, key: &[u8], value: &mut Vec<u8>) {
+fn decrypt(keys: &SharedKeyring, key: &[u8], value: &mut Vec<u8>) {
     if is_locked(key, value)
         && let Some(plain) = keys.borrow().decrypt(key, value)
     {

@@ -1,6 +1,6 @@
 //! The API server's storage layer. All reads, writes and watches of the datastore go through [`Storage`]. It uses an
 //! etcd client for both an external etcd and the embedded datastore, minipod's in-process etcd replacement. With the
-//! latter, transactions and single-key reads bypass the client ([`embedded`]).
+//! latter, transactions, single-key reads and the watch cache's list and watch bypass the client ([`embedded`]).
 //!
 //! A transaction consists of guards and writes. A [`Guard`] is an etcd compare: it requires that a key has not changed
 //! since a revision. The writes are applied atomically if all guards hold.
@@ -66,6 +66,10 @@ pub const EMBEDDED_MAX_OPS: usize = 1_024;
 
 /// The timeout for a read or write.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Items per page: large enough to read thousands of pods in a few requests, and small enough for the datastore's
+/// response limits.
+const PAGE_ITEMS: u16 = 2_000;
 
 /// The maximum datastore response size. It allows for a page of the largest objects, or a burst of watch events.
 const RESPONSE_LIMIT_BYTES: usize = 512 * 1024 * 1024;
@@ -262,10 +266,6 @@ impl Storage {
         revision: i64,
         mut on_page: impl FnMut(Vec<Item>),
     ) -> Result<i64, StoreError> {
-        // Items per page: large enough to read thousands of pods in a few requests, and small enough for the
-        // datastore's response limits.
-        const PAGE: i64 = 2_000;
-
         // The datastore counts all remaining keys for every page, so a long range uses larger pages rather than more
         // pages.
         const MAX_PAGES: i64 = 16;
@@ -273,7 +273,7 @@ impl Storage {
         let end = prefix_end(prefix);
         let mut at = revision;
         let mut from = prefix.as_bytes().to_vec();
-        let mut limit = PAGE;
+        let mut limit = i64::from(PAGE_ITEMS);
 
         loop {
             let page = self.page(from, end.clone(), limit, at).await?;

@@ -17,18 +17,20 @@ use super::pod_bytes;
 pub struct LazyObject {
     kind: Kind,
     encoded: Bytes,
+    /// The resourceVersion, which `encoded` lacks.
+    revision: i64,
     decoded: OnceLock<Box<DecodedObject>>,
 }
 
 impl LazyObject {
-    /// `object` must be what `encoded` decodes to.
-    pub(super) fn new(kind: Kind, encoded: Bytes, object: Object) -> LazyObject {
-        LazyObject { kind, encoded, decoded: Box::new(DecodedObject::from(object)).into() }
+    /// `object` must be what `encoded` decodes to, with `revision` as its resourceVersion.
+    pub(super) fn new(kind: Kind, encoded: Bytes, revision: i64, object: Object) -> LazyObject {
+        LazyObject { kind, encoded, revision, decoded: Box::new(DecodedObject::from(object)).into() }
     }
 
     /// An object that is not decoded yet. `encoded` must be valid.
-    pub(super) fn from_bytes(kind: Kind, encoded: Bytes) -> LazyObject {
-        LazyObject { kind, encoded, decoded: OnceLock::new() }
+    pub(super) fn from_bytes(kind: Kind, encoded: Bytes, revision: i64) -> LazyObject {
+        LazyObject { kind, encoded, revision, decoded: OnceLock::new() }
     }
 
     /// The kind under which the object is stored.
@@ -61,7 +63,8 @@ impl LazyObject {
         if self.kind != Kind::Pod || self.is_decoded() {
             return self.peek();
         }
-        Cow::Owned(self.expect_valid(pod_bytes::decode(&self.encoded, pod_bytes::for_head)).into())
+        let head = self.expect_valid(pod_bytes::decode(&self.encoded, pod_bytes::for_head));
+        Cow::Owned(self.with_resource_version(head.into()))
     }
 
     /// The object's labels. It decodes nothing else, so a selector can scan many objects quickly.
@@ -78,7 +81,14 @@ impl LazyObject {
     }
 
     fn decode(&self) -> Object {
-        self.expect_valid(Object::decode_inner(self.kind, &self.encoded))
+        self.with_resource_version(self.expect_valid(Object::decode_inner(self.kind, &self.encoded)))
+    }
+
+    fn with_resource_version(&self, mut object: Object) -> Object {
+        if let Some(meta) = object.meta_mut() {
+            meta.resource_version = self.revision.to_string();
+        }
+        object
     }
 
     /// The bytes were valid when the entry was created, so an error means a bug or memory corruption. The server must
@@ -109,7 +119,8 @@ mod tests {
         for kind in Kind::ALL {
             let mut object = Object::empty(kind);
             object.meta_mut().expect("metadata").labels.insert("app".into(), "web".into());
-            let lazy = LazyObject::from_bytes(kind, object.encode_inner().into());
+            let lazy = LazyObject::from_bytes(kind, object.encode_inner().into(), 7);
+            object.meta_mut().expect("metadata").resource_version = "7".into();
             assert_eq!((&*lazy.labels(), &*lazy.peek()), (&object.meta().labels, &object), "{kind}");
             assert!(!lazy.is_decoded(), "{kind}");
             assert!(*lazy == object && lazy.is_decoded(), "{kind}");
@@ -123,7 +134,8 @@ mod tests {
         head.status = Some(PodStatus { phase: "Failed".into(), pod_ip: "10.0.0.2".into(), ..PodStatus::default() });
         let mut pod = head.clone();
         (pod.spec_mut().node_name, pod.status_mut().reason) = ("node".into(), "Evicted".into());
-        let lazy = LazyObject::from_bytes(Kind::Pod, pod.encode_to_vec().into());
+        let lazy = LazyObject::from_bytes(Kind::Pod, pod.encode_to_vec().into(), 7);
+        head.metadata.get_or_insert_default().resource_version = "7".into();
         assert_eq!((&*lazy.peek_metadata(), lazy.is_decoded()), (&head.into(), false));
     }
 }

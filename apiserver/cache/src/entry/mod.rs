@@ -4,7 +4,7 @@ mod lazy;
 pub mod pod_bytes;
 mod summary;
 
-use std::sync::Arc;
+use std::{io::Write, sync::Arc};
 
 use bytes::{BufMut, Bytes};
 pub use lazy::LazyObject;
@@ -12,13 +12,10 @@ use minipod_api_types::{DecodedObject, KindContent};
 use minipod_apiserver_pki::keyring::is_encrypted;
 use minipod_apiserver_storage::{StoreError, error::ApiError, keys};
 use minipod_proto::{Kind, v1::Object};
-use prost::encoding::{WireType, encode_key, encode_varint, string};
+use prost::encoding::{WireType, encode_key, encode_varint, key_len};
 pub use summary::{ObjectSummary, SchedulingStatus};
 
 use crate::field_numbers::{object_meta, pod};
-
-/// Spare capacity for the resourceVersion that [`with_revision`] appends.
-pub(crate) const SUFFIX_BYTES: usize = 24;
 
 /// The state of an object at a revision.
 #[derive(Debug)]
@@ -29,8 +26,8 @@ pub struct CachedObject {
     pub summary: Arc<ObjectSummary>,
     /// `namespace/name` or `name`.
     pub key: String,
-    /// The encoded message of the object's kind (such as a Pod, without the `Object` around it), with its
-    /// resourceVersion.
+    /// The stored value: the encoded message of the object's kind (such as a Pod, without the `Object` around it). It
+    /// lacks the resourceVersion, so that it can share its memory with the embedded datastore.
     pub inner: Bytes,
     /// The revision of the last write.
     pub revision: i64,
@@ -57,16 +54,20 @@ impl CachedObject {
     /// # Errors
     /// When the value cannot be decoded, or is a *locked* Secret: one whose encryption key this server lacks.
     pub fn decode(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<CachedObject, ApiError> {
-        let object = decode_object(kind, key, value)?;
-        Ok(CachedObject::new(kind, key, object, with_revision(value, revision), revision))
+        CachedObject::decode_shared(kind, key, Bytes::copy_from_slice(value), revision)
     }
 
-    /// Like [`CachedObject::decode`], but the entry keeps only the bytes until `object` is first used.
-    pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<CachedObject, ApiError> {
+    /// Like [`CachedObject::decode`], without copying the value.
+    pub(crate) fn decode_shared(kind: Kind, key: &str, value: Bytes, revision: i64) -> Result<CachedObject, ApiError> {
+        let object = decode_object(kind, key, &value)?;
+        Ok(CachedObject::new(kind, key, object, value, revision))
+    }
+
+    /// Like [`CachedObject::decode_shared`], but the entry keeps only the bytes until `object` is first used.
+    pub(crate) fn undecoded_from(kind: Kind, key: &str, value: Bytes, revision: i64) -> Result<CachedObject, ApiError> {
         // The whole object is decoded, because `LazyObject` relies on valid bytes.
-        let summary = ObjectSummary::of(&decode_object(kind, key, value)?);
-        let inner = with_revision(value, revision);
-        Ok(CachedObject::from_parts(key, LazyObject::from_bytes(kind, inner.clone()), summary, inner, revision))
+        let summary = ObjectSummary::of(&decode_object(kind, key, &value)?);
+        Ok(CachedObject::from_summary(kind, key, summary, value, revision))
     }
 
     /// Like [`CachedObject::undecoded_from`], without decoding: `summary` must be that of `value`.
@@ -74,11 +75,11 @@ impl CachedObject {
         kind: Kind,
         key: &str,
         summary: ObjectSummary,
-        value: Vec<u8>,
+        value: Bytes,
         revision: i64,
     ) -> CachedObject {
-        let inner = append_revision(value, revision);
-        CachedObject::from_parts(key, LazyObject::from_bytes(kind, inner.clone()), summary, inner, revision)
+        let object = LazyObject::from_bytes(kind, value.clone(), revision);
+        CachedObject::from_parts(key, object, summary, value, revision)
     }
 
     fn from_parts(key: &str, object: LazyObject, summary: ObjectSummary, inner: Bytes, revision: i64) -> CachedObject {
@@ -89,13 +90,13 @@ impl CachedObject {
     }
 
     /// Creates an entry without decoding: `object` must be what `value` decodes to.
-    pub(crate) fn from_decoded(kind: Kind, key: &str, object: Object, value: Vec<u8>, revision: i64) -> CachedObject {
+    pub(crate) fn from_decoded(kind: Kind, key: &str, object: Object, value: Bytes, revision: i64) -> CachedObject {
         debug_assert_eq!(
             Object::decode_inner(kind, &value).as_ref().ok(),
             Some(&object),
             "{kind} {key}: what was written is not what was noted"
         );
-        CachedObject::new(kind, key, object, append_revision(value, revision), revision)
+        CachedObject::new(kind, key, object, value, revision)
     }
 
     fn new(kind: Kind, key: &str, mut object: Object, inner: Bytes, revision: i64) -> CachedObject {
@@ -104,7 +105,7 @@ impl CachedObject {
         }
         object.shrink_to_fit();
         let summary = ObjectSummary::of(&object);
-        CachedObject::from_parts(key, LazyObject::new(kind, inner.clone(), object), summary, inner, revision)
+        CachedObject::from_parts(key, LazyObject::new(kind, inner.clone(), revision, object), summary, inner, revision)
     }
 
     /// Whether the change from `before` to this version is *routine*: it affects only a pod's status, and not its
@@ -120,18 +121,14 @@ impl CachedObject {
 
     /// A copy that holds only the encoded bytes until `object` is first used.
     pub(crate) fn undecoded(&self) -> CachedObject {
-        self.with_bytes(self.inner.clone())
-    }
-
-    /// `inner` may differ from this version's bytes only in the resourceVersion.
-    fn with_bytes(&self, inner: Bytes) -> CachedObject {
-        let object = LazyObject::from_bytes(self.object.stored_kind(), inner.clone());
-        CachedObject { object, summary: Arc::clone(&self.summary), key: self.key.clone(), inner, ..*self }
+        self.at_revision(self.revision)
     }
 
     /// The same object with a later revision as its resourceVersion.
     pub(crate) fn at_revision(&self, revision: i64) -> CachedObject {
-        CachedObject { revision, ..self.with_bytes(with_revision(&self.inner, revision)) }
+        let inner = self.inner.clone();
+        let object = LazyObject::from_bytes(self.object.stored_kind(), inner.clone(), revision);
+        CachedObject { object, summary: Arc::clone(&self.summary), key: self.key.clone(), inner, revision, ..*self }
     }
 
     /// The object's content as type `T`, which stays parsed as long as the object stays decoded. `None` for another
@@ -158,19 +155,33 @@ fn decode_object(kind: Kind, key: &str, value: &[u8]) -> Result<Object, ApiError
     Object::decode_inner(kind, value).map_err(|source| ApiError::Corrupt { kind: kind.name(), key: key.into(), source })
 }
 
+/// An encoded object with its resourceVersion.
+pub fn with_revision(value: &[u8], revision: i64) -> Bytes {
+    let mut bytes = Vec::with_capacity(value.len() + revision_len(revision));
+    bytes.put_slice(value);
+    put_revision(&mut bytes, revision);
+    bytes.into()
+}
+
 /// Appends `metadata.resourceVersion` to an encoded object. Protobuf merges a message field that appears twice, and the
 /// last value of a scalar field is used ("Last One Wins" in its encoding guide). `metadata` has the same field number
 /// in every kind.
-pub fn with_revision(value: &[u8], revision: i64) -> Bytes {
-    let mut bytes = Vec::with_capacity(value.len() + SUFFIX_BYTES);
-    bytes.put_slice(value);
-    append_revision(bytes, revision)
+pub(crate) fn put_revision(out: &mut impl BufMut, revision: i64) {
+    let digits = digit_count(revision);
+    encode_key(pod::METADATA, WireType::LengthDelimited, out);
+    encode_varint((key_len(object_meta::RESOURCE_VERSION) + 1 + digits) as u64, out);
+    encode_key(object_meta::RESOURCE_VERSION, WireType::LengthDelimited, out);
+    encode_varint(digits as u64, out);
+
+    // This cannot fail, because the buffer grows.
+    let _ = write!(out.writer(), "{}", revision.unsigned_abs());
 }
 
-fn append_revision(mut bytes: Vec<u8>, revision: i64) -> Bytes {
-    let text = revision.to_string();
-    encode_key(pod::METADATA, WireType::LengthDelimited, &mut bytes);
-    encode_varint(string::encoded_len(object_meta::RESOURCE_VERSION, &text) as u64, &mut bytes);
-    string::encode(object_meta::RESOURCE_VERSION, &text, &mut bytes);
-    Bytes::from(bytes)
+/// The number of bytes that [`put_revision`] appends. Both of its lengths fit into one byte.
+pub(crate) fn revision_len(revision: i64) -> usize {
+    key_len(pod::METADATA) + 1 + key_len(object_meta::RESOURCE_VERSION) + 1 + digit_count(revision)
+}
+
+fn digit_count(revision: i64) -> usize {
+    revision.unsigned_abs().checked_ilog10().unwrap_or(0) as usize + 1
 }

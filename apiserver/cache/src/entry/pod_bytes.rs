@@ -132,8 +132,8 @@ impl<'a> Field<'a> {
     }
 }
 
-/// Splits a pod into the bytes before its status, and the status. The status is the last field of a stored pod, so only
-/// an appended resourceVersion is dropped. `None` if the pod has no status.
+/// Splits a pod into the bytes before its status, and the status. The status is the last field of a stored pod. `None`
+/// if the pod has no status.
 pub fn split(pod: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut rest = pod;
     loop {
@@ -145,8 +145,7 @@ pub fn split(pod: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
-/// Replaces the pod's status, and drops any appended resourceVersion. `None` if the pod has no status, or it is
-/// unchanged.
+/// Replaces the pod's status. `None` if the pod has no status, or it is unchanged.
 pub fn with_status(pod: &[u8], status: &PodStatus) -> Option<Vec<u8>> {
     let (before, old) = split(pod)?;
     let mut new = Vec::with_capacity(pod.len() + old.len());
