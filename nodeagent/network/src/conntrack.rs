@@ -14,8 +14,9 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
+use netlink_sys::Socket;
 
-use crate::nfnetlink::{self, attribute, message, message_for_family, receive};
+use crate::nfnetlink::{self, NESTED, attribute, encode, message, message_for_family, receive};
 
 /// `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_DELETE` of `NFNL_SUBSYS_CTNETLINK`.
 const GET: u16 = 1 << 8 | 1;
@@ -34,6 +35,13 @@ const CTA_PROTOINFO: u16 = 4;
 const CTA_PROTOINFO_TCP: u16 = 1;
 const CTA_PROTOINFO_TCP_STATE: u16 = 1;
 const CTA_MARK: u16 = 8;
+const CTA_FILTER: u16 = 25;
+const CTA_FILTER_ORIG_FLAGS: u16 = 1;
+const CTA_FILTER_REPLY_FLAGS: u16 = 2;
+/// `CTA_FILTER_F_CTA_IP_SRC` of net/netfilter/nf_internals.h: the filter compares only the source address.
+const FILTER_BY_SOURCE: u32 = 1;
+/// For more addresses than this, one dump of the table is faster than the kernel's two passes for each address.
+const MAX_FLUSHED_ADDRESSES: usize = 16;
 /// `TCP_CONNTRACK_SYN_RECV` to `TCP_CONNTRACK_CLOSE_WAIT`: at least one side can still send.
 const OPEN_STATES: std::ops::RangeInclusive<u8> = 2..=5;
 /// IPPROTO_UDP.
@@ -62,23 +70,43 @@ pub(super) struct Connection {
 /// # Errors
 /// An error from netlink.
 pub(super) fn delete_entries(is_stale: impl Fn(&Connection) -> bool) -> io::Result<()> {
-    delete_where(|entry| parse_entry(entry).filter(|(connection, _)| is_stale(connection)).map(|(_, tuple)| tuple))
+    delete_where(&nfnetlink::open()?, nfnetlink::AF_INET, |entry| {
+        parse_entry(entry).filter(|(connection, _)| is_stale(connection)).map(|(_, tuple)| tuple)
+    })
 }
 
 /// Deletes the entries of all protocols that have one of these addresses as the source in either direction.
 ///
 /// # Errors
 /// An error from netlink.
-pub(super) fn delete_entries_of(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()> {
+pub(super) fn delete_entries_of(socket: &Socket, addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()> {
+    if addresses.len() <= MAX_FLUSHED_ADDRESSES && addresses.iter().all(|address| flush(socket, *address).is_ok()) {
+        return Ok(());
+    }
+
     let sender = |entry: &[u8], direction| -> Option<Ipv4Addr> {
         let (pair, _) = attribute(attribute(entry, direction)?.0, CTA_TUPLE_IP)?;
         <[u8; 4]>::try_from(attribute(pair, CTA_IP_V4_SRC)?.0).ok().map(Ipv4Addr::from)
     };
-    delete_where(|entry| {
+    delete_where(socket, nfnetlink::AF_INET, |entry| {
         let mut senders = [CTA_TUPLE_ORIG, CTA_TUPLE_REPLY].into_iter().filter_map(|it| sender(entry, it));
         let (_, tuple) = attribute(entry, CTA_TUPLE_ORIG)?;
         senders.any(|sender| addresses.contains(&sender)).then_some(tuple)
     })
+}
+
+/// Lets the kernel find and delete the entries that have this address as the source in either direction. That is much
+/// faster than a dump, which locks each bucket of the hash table, even the empty ones. Linux before 6.12 takes the
+/// address for the incomplete identifier of one entry, and refuses the request.
+fn flush(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
+    let source = encode(CTA_TUPLE_IP | NESTED, &encode(CTA_IP_V4_SRC, &address.octets()));
+    for (direction, flags) in [(CTA_TUPLE_ORIG, CTA_FILTER_ORIG_FLAGS), (CTA_TUPLE_REPLY, CTA_FILTER_REPLY_FLAGS)] {
+        let filter = encode(CTA_FILTER | NESTED, &encode(flags, &FILTER_BY_SOURCE.to_ne_bytes()));
+        socket.send(&message(DELETE, NLM_F_ACK, &[encode(direction | NESTED, &source), filter].concat()), 0)?;
+        receive(socket, |_| {})?;
+    }
+
+    Ok(())
 }
 
 /// Deletes the entries of all connections that this address has opened.
@@ -86,7 +114,7 @@ pub(super) fn delete_entries_of(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()
 /// # Errors
 /// An error from netlink.
 pub(super) fn delete_ipv6_entries_of(address: Ipv6Addr) -> io::Result<()> {
-    delete_in_family(nfnetlink::AF_INET6, |entry| {
+    delete_where(&nfnetlink::open()?, nfnetlink::AF_INET6, |entry| {
         let (tuple, with_header) = attribute(entry, CTA_TUPLE_ORIG)?;
         let (sender, _) = attribute(attribute(tuple, CTA_TUPLE_IP)?.0, CTA_IP_V6_SRC)?;
         (*sender == address.octets()).then_some(with_header)
@@ -113,20 +141,15 @@ pub(super) fn for_open_connections(mut visit: impl FnMut(SocketAddrV4, SocketAdd
     receive(&socket, |entry| ends(entry).into_iter().for_each(|(from, to, mark)| visit(from, to, mark)))
 }
 
-/// Deletes each IPv4 entry for which `stale_tuple` returns the attribute that identifies it.
-fn delete_where(stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
-    delete_in_family(nfnetlink::AF_INET, stale_tuple)
-}
-
-fn delete_in_family(family: u8, stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
-    let socket = nfnetlink::open()?;
+/// Deletes each entry of a family for which `stale_tuple` returns the attribute that identifies it.
+fn delete_where(socket: &Socket, family: u8, stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
     let mut stale = Vec::new();
     socket.send(&message_for_family(family, GET, NLM_F_DUMP, &[]), 0)?;
-    receive(&socket, |body| stale.extend(stale_tuple(body).map(<[u8]>::to_vec)))?;
+    receive(socket, |body| stale.extend(stale_tuple(body).map(<[u8]>::to_vec)))?;
     for tuple in stale {
         socket.send(&message_for_family(family, DELETE, NLM_F_ACK, &tuple), 0)?;
         // The entry may have expired in the meantime.
-        minipod_fs::ignore_absence(receive(&socket, |_| {}))?;
+        minipod_fs::ignore_absence(receive(socket, |_| {}))?;
     }
 
     Ok(())
@@ -175,7 +198,6 @@ impl Tuple {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nfnetlink::encode;
 
     #[test]
     fn open_connections_are_identified_by_initiator_and_port() {

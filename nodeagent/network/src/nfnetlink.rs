@@ -16,6 +16,8 @@ pub(crate) const AF_BRIDGE: u8 = 7;
 pub(crate) const AF_INET6: u8 = 10;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
+const NFNL_MSG_BATCH_BEGIN: u16 = 16;
+const NFNL_MSG_BATCH_END: u16 = 17;
 /// The upper byte of nftables message types.
 pub(crate) const NFNL_SUBSYS_NFTABLES: u16 = 10;
 /// The flag of an attribute whose value is a list of attributes.
@@ -41,6 +43,13 @@ pub(crate) fn message_about(resource: u16, kind: u16, flags: u16, attributes: &[
     build_message(AF_INET, resource, kind, flags, attributes)
 }
 
+/// Joins nftables requests into one transaction.
+pub(crate) fn batch(requests: &[Vec<u8>]) -> Vec<u8> {
+    let begin = message_about(NFNL_SUBSYS_NFTABLES, NFNL_MSG_BATCH_BEGIN, 0, &[]);
+    let end = message_about(NFNL_SUBSYS_NFTABLES, NFNL_MSG_BATCH_END, 0, &[]);
+    [begin, requests.concat(), end].concat()
+}
+
 fn build_message(family: u8, resource: u16, kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADERS + attributes.len());
     let length = u32::try_from(HEADERS + attributes.len()).unwrap_or(u32::MAX);
@@ -56,7 +65,7 @@ fn build_message(family: u8, resource: u16, kind: u16, flags: u16, attributes: &
     bytes
 }
 
-/// Encodes an attribute with its header and padding. The agent only sends short values.
+/// Encodes an attribute with its header and padding. The value must be shorter than 64 KiB.
 pub(crate) fn encode(kind: u16, value: &[u8]) -> Vec<u8> {
     let length = u16::try_from(4 + value.len()).unwrap_or(u16::MAX);
     let mut bytes = [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat();

@@ -4,11 +4,12 @@
 //! The *group* of a veth is a number that the kernel stores for each link. The agent derives it from the pod's address.
 //! So the rules know the real sender of a frame, and need no update for a new pod that no policy selects.
 
-use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
+use minipod_proto::policies::Members;
+
 use super::table_name;
+use super::transaction::{SetKind, Transaction};
 use crate::{Cidr, firewall, mac_of};
 
 /// A packet mark bit: a pod has sent the packet with its own address. Encryption uses this bit and the next one too,
@@ -20,13 +21,16 @@ const ADDRESS_BITS: u32 = 0x00ff_ffff;
 /// The maximum number of pod addresses that are checked for spoofing. Each is a set element.
 const MAX_SENDERS: u32 = 1 << 16;
 
+/// The chains that are attached to hooks.
+pub(super) const BASE_CHAINS: [&str; 2] = ["from_links", "between_pods"];
+
 /// The contents of the table.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) struct BridgeFilter {
     /// The node's pod CIDR.
     pub range: Cidr,
-    pub no_ingress: BTreeSet<Ipv4Addr>,
-    pub no_egress: BTreeSet<Ipv4Addr>,
+    pub no_ingress: Members,
+    pub no_egress: Members,
 }
 
 /// The group of the veth of the pod with this address.
@@ -36,32 +40,28 @@ pub(crate) fn group_of(address: Ipv4Addr) -> u32 {
 
 /// Removes the table.
 pub(crate) fn remove(bridge: &str) {
-    if let Err(error) = firewall::nft(&changes(&table_name(bridge), None, None)) {
+    if let Err(error) = firewall::nft(&delete_table(&table_name(bridge))) {
         tracing::debug!(%error, "the firewall rules of the bridge are not removed");
     }
 }
 
-pub(super) fn exists(name: &str) -> bool {
-    firewall::nft(&format!("list chain bridge {name} between_pods\n")).is_ok()
+fn delete_table(name: &str) -> String {
+    format!("table bridge {name}\ndelete table bridge {name}\n")
 }
 
-/// The nft commands that turn the table `old` into `new`. Without `old` they work whatever the kernel has.
-pub(super) fn changes(name: &str, old: Option<&BridgeFilter>, new: Option<&BridgeFilter>) -> String {
-    let delete = format!("table bridge {name}\ndelete table bridge {name}\n");
-    let Some(new) = new else { return delete };
-    let mut out = match old {
-        Some(old) if old.range == new.range => {
-            format!("flush set bridge {name} no_ingress\nflush set bridge {name} no_egress\n")
-        }
-        _ => delete + &rules(name, new.range),
-    };
-    for (set, addresses) in [("no_ingress", &new.no_ingress), ("no_egress", &new.no_egress)] {
-        if let Some(groups) = firewall::set_of(addresses.iter().copied().map(group_of)) {
-            let _ = writeln!(out, "add element bridge {name} {set} {groups}");
-        }
+/// Adds the changes that turn the table `old` into `new`. Without `old` they work whatever the kernel has.
+pub(super) fn add_changes(name: &str, old: Option<&BridgeFilter>, new: Option<&BridgeFilter>, out: &mut Transaction) {
+    let old = old.filter(|old| new.is_some_and(|new| new.range == old.range));
+    if old.is_none() {
+        out.commands += &delete_table(name);
+        out.commands.extend(new.map(|new| rules(name, new.range)));
     }
 
-    out
+    let Some(new) = new else { return };
+    let empty = BridgeFilter { range: new.range, no_ingress: Members::default(), no_egress: Members::default() };
+    let old = old.unwrap_or(&empty);
+    out.change_set("no_ingress", SetKind::Group, &old.no_ingress, &new.no_ingress);
+    out.change_set("no_egress", SetKind::Group, &old.no_egress, &new.no_egress);
 }
 
 /// Chain `from_pod`: a pod sends only with its own addresses. An IPv4 packet for a neighbour's MAC address goes to the

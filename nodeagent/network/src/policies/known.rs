@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::net::Ipv4Addr;
 
-use minipod_proto::policies::{Members, NamedPort, PolicySet};
-use minipod_proto::v1::{NetworkRules, Pod, PodPolicy};
+use minipod_proto::policies::{Member, Members, NamedPort, PolicySet};
+use minipod_proto::v1::{NetworkRules, Pod, PodPolicy, SelectingPolicy};
 
 use super::PolicyPlan;
 use super::bridge_filter::BridgeFilter;
 use super::ipv6::Ipv6Policies;
 use super::table::{Direction, Selected, Table};
 use crate::Cidr;
+
+/// The most policies that keep their rules although they select no pod any more. Each costs a new connection one lookup.
+pub(super) const MAX_UNUSED_POLICIES: usize = 32;
 
 /// The directions in which a pod is limited to the connections that a rule allows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -52,6 +55,8 @@ pub struct KnownPolicies {
     pods: BTreeMap<String, LocalPod>,
     awaits_pods: bool,
     freed: BTreeSet<Ipv4Addr>,
+    /// The keys of the policies in the last plan, in the order of their rules.
+    planned: Vec<String>,
 }
 
 impl KnownPolicies {
@@ -193,27 +198,63 @@ impl KnownPolicies {
         self.selecting.named_groups()
     }
 
-    /// The rules for a node with this pod CIDR.
-    pub fn plan(&mut self, range: Cidr) -> PolicyPlan {
-        let mut table = Table::default();
-        let mut ipv6 = Ipv6Policies::default();
+    /// Leaves the policies that select no pod out of the next plan. Call it when a plan could not be loaded, because one
+    /// of them may be the cause.
+    pub fn drop_unused(&mut self) {
+        self.planned.clear();
+    }
+
+    /// The policies that need rules, each with the pods that it selects. A policy of the last plan keeps its rules and
+    /// their position, so that its next pod only adds set elements.
+    fn policies_to_load(&self) -> Vec<(&SelectingPolicy, Vec<Selected<'_>>)> {
+        let positions: BTreeMap<&str, usize> = self.planned.iter().map(String::as_str).zip(0..).collect();
         let mut by_namespace: BTreeMap<&str, Vec<(&LocalPod, Ipv4Addr)>> = BTreeMap::new();
+        for (namespace, _) in self.planned.iter().filter_map(|key| key.split_once('/')) {
+            by_namespace.entry(namespace).or_default();
+        }
         for pod in self.pods.values() {
             let Some(address) = pod.address else { continue };
             by_namespace.entry(&pod.namespace).or_default().push((pod, address));
+        }
+
+        let mut policies = Vec::new();
+        for (namespace, pods) in by_namespace {
+            for policy in self.selecting.in_namespace(namespace) {
+                let selected: Vec<Selected> = pods
+                    .iter()
+                    .filter(|(pod, _)| policy.selects(&pod.labels))
+                    .map(|(pod, address)| Selected { address: *address, ports: &pod.ports })
+                    .collect();
+                if !selected.is_empty() || positions.contains_key(policy.message.key.as_str()) {
+                    policies.push((&policy.message, selected));
+                }
+            }
+        }
+
+        if policies.iter().filter(|(_, pods)| pods.is_empty()).count() > MAX_UNUSED_POLICIES {
+            policies.retain(|(_, pods)| !pods.is_empty());
+        }
+        policies.sort_by_key(|(policy, _)| positions.get(policy.key.as_str()).copied().unwrap_or(usize::MAX));
+        policies
+    }
+
+    /// The rules for a node with this pod CIDR.
+    pub fn plan(&mut self, range: Cidr) -> PolicyPlan {
+        let mut table = Table::default();
+        for pod in self.pods.values() {
+            let Some(address) = pod.address else { continue };
             table.isolate(address, isolation(&self.selecting, pod));
         }
 
-        for (namespace, pods) in by_namespace {
-            for policy in self.selecting.in_namespace(namespace) {
-                let own = pods.iter().filter(|(pod, _)| policy.selects(&pod.labels));
-                let own: Vec<Selected> =
-                    own.map(|(pod, address)| Selected { address: *address, ports: &pod.ports }).collect();
-                table.allow(Direction::Ingress, &policy.message, &own, &self.selecting);
-                table.allow(Direction::Egress, &policy.message, &own, &self.selecting);
-                ipv6.allow(&policy.message, &own);
-            }
+        let mut ipv6 = Ipv6Policies::default();
+        let mut planned = Vec::new();
+        for (policy, pods) in self.policies_to_load() {
+            table.allow(Direction::Ingress, policy, &pods, &self.selecting);
+            table.allow(Direction::Egress, policy, &pods, &self.selecting);
+            ipv6.allow(policy, &pods);
+            planned.push(policy.key.clone());
         }
+        self.planned = planned;
 
         for policy in self.resolved.values() {
             table.add_resolved(policy, range);
@@ -223,10 +264,11 @@ impl KnownPolicies {
         let has_policies = !(table.is_empty() && self.selecting.is_empty() && self.resolved.is_empty());
         let bridge_filter = has_policies.then(|| BridgeFilter {
             range,
-            no_ingress: table.isolated(Direction::Ingress).clone(),
-            no_egress: table.isolated(Direction::Egress).clone(),
+            no_ingress: table.isolated(Direction::Ingress),
+            no_egress: table.isolated(Direction::Egress),
         });
-        ipv6.isolated.clone_from(table.isolated(Direction::Egress));
+        ipv6.isolated =
+            table.isolated(Direction::Egress).iter().map(|member| Member::unpack(*member).address).collect();
         PolicyPlan { table, bridge_filter, freed: mem::take(&mut self.freed), ipv6 }
     }
 }

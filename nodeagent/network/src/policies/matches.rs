@@ -5,12 +5,12 @@ use std::fmt::Display;
 use std::net::Ipv4Addr;
 
 use minipod_proto::cidr::{self, IpNet};
-use minipod_proto::policies::{Member, PROTOCOLS, protocol_number};
+use minipod_proto::policies::{PROTOCOLS, protocol_number};
 use minipod_proto::v1::selecting_policy::Port;
 
 use crate::firewall::set_of;
 
-/// The packet fields that a port [`element`] is matched against.
+/// The packet fields that a set of ports is matched against.
 pub(super) const PORT_FIELDS: &str = "ip daddr . meta l4proto . th dport";
 
 /// The first and the last number of a range.
@@ -75,14 +75,6 @@ fn ranges<T: Display>(spans: &[Span], shown: impl Fn(u32) -> T) -> Option<String
     set_of(spans.iter().map(|&(first, last)| {
         if first == last { shown(first).to_string() } else { format!("{}-{}", shown(first), shown(last)) }
     }))
-}
-
-/// Formats a packed member of a peer group (an address, or an address with a port) as a set element.
-pub(super) fn element(packed: u64) -> String {
-    match Member::unpack(packed) {
-        Member { address, protocol: 0, .. } => address.to_string(),
-        Member { address, protocol, port } => format!("{address} . {protocol} . {port}"),
-    }
 }
 
 #[cfg(test)]

@@ -6,15 +6,19 @@
 //! | `matches.rs` | formats addresses and ports as nftables matches |
 //! | `table.rs` | generates the table that filters connections, and the commands that update it |
 //! | `bridge_filter.rs` | generates the bridge table, which stops pods from bypassing the first one |
+//! | `transaction.rs` | describes a change to both tables |
+//! | `kernel.rs` | changes set elements and checks the tables over netlink, without nft |
 //! | `ipv6.rs` | extracts the rules for outgoing IPv6 connections |
 
 pub(crate) mod bridge_filter;
 mod ipv6;
+mod kernel;
 mod known;
 mod matches;
 mod table;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,8 +26,10 @@ use std::net::Ipv4Addr;
 
 use bridge_filter::BridgeFilter;
 pub(crate) use ipv6::Ipv6Policies;
+use kernel::{Connection, TableHandle};
 pub use known::{Isolation, KnownPolicies};
 use table::Table;
+use transaction::{Family, Transaction};
 
 use crate::{conntrack, firewall};
 
@@ -44,91 +50,143 @@ impl PolicyPlan {
     }
 }
 
+/// The handles of the two tables. A table that is missing or has been emptied has none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Handles {
+    table: Option<TableHandle>,
+    bridge_filter: Option<TableHandle>,
+}
+
 /// The rules that this agent has loaded into the kernel. The kernel keeps them when the agent exits.
 #[derive(Debug)]
 pub struct PolicyRules {
     bridge: String,
     /// `None`: the kernel's tables are not known, and have to be replaced.
     applied: Option<PolicyPlan>,
+    /// As they were after the last run of nft.
+    handles: Handles,
     /// Whether the kernel has refused the bridge table.
     lacks_bridge_filter: bool,
+    connection: Connection,
 }
 
 impl PolicyRules {
     /// Changes nothing in the kernel yet.
     #[must_use]
     pub fn new(bridge: &str) -> Self {
-        Self { bridge: bridge.to_owned(), applied: None, lacks_bridge_filter: false }
+        Self {
+            bridge: bridge.to_owned(),
+            applied: None,
+            handles: Handles::default(),
+            lacks_bridge_filter: false,
+            connection: Connection::default(),
+        }
     }
 
-    /// Makes the kernel's rules match the plan, in one transaction. It runs nft only if something has changed.
+    /// Makes the kernel's rules match the plan, in one transaction. It does not run nft if only pods and peers have
+    /// changed.
     ///
     /// # Errors
     /// An error from nft. The old rules stay, and the next call replaces them all.
     pub fn apply(&mut self, plan: PolicyPlan) -> io::Result<()> {
         let old = self.applied.take();
-        let has_changed = old.as_ref().is_some_and(|old| {
-            let commands = self.changes(old, &plan);
-            // This fails if another process has deleted the tables.
-            commands.is_empty() || firewall::nft(&commands).is_ok()
+        let is_updated = old.as_ref().is_some_and(|old| {
+            let changes = self.changes(old, &plan);
+            changes.is_empty() || (self.is_intact(old) && self.commit(&changes).is_ok())
         });
-        if !has_changed {
+        if !is_updated {
             self.replace(&plan)?;
         }
 
         // Otherwise the next pod with such an address could take over the peer's connections.
         let was_peer = |address: &&Ipv4Addr| old.as_ref().is_some_and(|old| old.table.has_peer(**address));
-        Self::forget_connections(&plan.freed.iter().filter(was_peer).copied().collect());
+        self.forget_connections(&plan.freed.iter().filter(was_peer).copied().collect());
         self.applied = Some(plan);
         Ok(())
     }
 
-    /// Checks whether another process has deleted the rules. Then the next [`PolicyRules::apply`] recreates them.
+    /// Checks whether another process has deleted, emptied or replaced the tables. Then the next [`PolicyRules::apply`]
+    /// recreates them.
     pub fn check(&mut self) {
-        let Some(applied) = &self.applied else { return };
-        let name = table_name(&self.bridge);
-        let is_whole = match &applied.bridge_filter {
-            Some(bridge_filter) if self.lacks_bridge_filter => {
-                self.lacks_bridge_filter =
-                    firewall::nft(&bridge_filter::changes(&name, None, Some(bridge_filter))).is_err();
-                true
-            }
-            Some(_) => bridge_filter::exists(&name),
-            None => true,
-        };
-        if !is_whole || !(applied.table.is_empty() || firewall::table_exists(&name).unwrap_or(false)) {
-            self.applied = None;
+        let Some(applied) = self.applied.take() else { return };
+        if self.lacks_bridge_filter && applied.bridge_filter.is_some() {
+            let mut load = Transaction::default();
+            bridge_filter::add_changes(&table_name(&self.bridge), None, applied.bridge_filter.as_ref(), &mut load);
+
+            // Only the bridge table may get a new handle here.
+            let table = self.handles.table;
+            self.lacks_bridge_filter = self.commit(&load).is_err();
+            self.handles.table = table;
+        }
+
+        if self.is_intact(&applied) {
+            self.applied = Some(applied);
         }
     }
 
     /// Deletes the conntrack entries of these addresses, so that their next packets are evaluated against the rules.
-    pub fn forget_connections(addresses: &BTreeSet<Ipv4Addr>) {
+    pub fn forget_connections(&mut self, addresses: &BTreeSet<Ipv4Addr>) {
         if !addresses.is_empty()
-            && let Err(error) = conntrack::delete_entries_of(addresses)
+            && let Err(error) = self.connection.with_socket(|socket| conntrack::delete_entries_of(socket, addresses))
         {
             tracing::warn!(%error, "a new pod may inherit connections of the former pod with its address");
         }
     }
 
-    fn changes(&self, old: &PolicyPlan, new: &PolicyPlan) -> String {
-        let name = table_name(&self.bridge);
-        let mut commands = new.table.changes_since(&old.table, &name, &self.bridge);
-        if !self.lacks_bridge_filter && old.bridge_filter != new.bridge_filter {
-            commands += &bridge_filter::changes(&name, old.bridge_filter.as_ref(), new.bridge_filter.as_ref());
+    /// Whether the kernel still has the tables that were loaded for this plan. A successful change of elements does not
+    /// prove that: the sets survive `nft flush table`, and a firewall may restore a saved copy with outdated ones.
+    fn is_intact(&mut self, applied: &PolicyPlan) -> bool {
+        if applied.bridge_filter.is_none() {
+            return true;
         }
-        commands
+
+        let Ok(found) = self.read_handles() else { return false };
+        found == self.handles
+            && (found.table.is_some() || applied.table.is_empty())
+            && (found.bridge_filter.is_some() || self.lacks_bridge_filter)
+    }
+
+    fn read_handles(&mut self) -> io::Result<Handles> {
+        let name = table_name(&self.bridge);
+        Ok(Handles {
+            table: self.connection.find_table(Family::Ip, &name, &table::BASE_CHAINS)?,
+            bridge_filter: self.connection.find_table(Family::Bridge, &name, &bridge_filter::BASE_CHAINS)?,
+        })
+    }
+
+    fn changes(&self, old: &PolicyPlan, new: &PolicyPlan) -> Transaction {
+        let name = table_name(&self.bridge);
+        let mut changes = Transaction::default();
+        new.table.add_changes(&old.table, &name, &self.bridge, &mut changes);
+        if !self.lacks_bridge_filter && (old.bridge_filter.is_some() || new.bridge_filter.is_some()) {
+            bridge_filter::add_changes(&name, old.bridge_filter.as_ref(), new.bridge_filter.as_ref(), &mut changes);
+        }
+        changes
+    }
+
+    fn commit(&mut self, transaction: &Transaction) -> io::Result<()> {
+        let name = table_name(&self.bridge);
+        let element_count: usize = transaction.elements.iter().map(|change| change.members.len()).sum();
+        if transaction.commands.is_empty() && element_count <= kernel::MAX_ELEMENTS {
+            return self.connection.change_elements(&name, &transaction.elements);
+        }
+
+        firewall::nft(&transaction.to_text(&name))?;
+        // After an error, the tables do not count as intact.
+        self.handles = self.read_handles().unwrap_or_default();
+        Ok(())
     }
 
     fn replace(&mut self, plan: &PolicyPlan) -> io::Result<()> {
         let name = table_name(&self.bridge);
-        let table = firewall::delete_table(&name) + &plan.table.changes_since(&Table::default(), &name, &self.bridge);
-        let Err(error) = firewall::nft(&(bridge_filter::changes(&name, None, plan.bridge_filter.as_ref()) + &table))
-        else {
+        let mut both = self.replacement_of_table(plan);
+        bridge_filter::add_changes(&name, None, plan.bridge_filter.as_ref(), &mut both);
+        let Err(error) = self.commit(&both) else {
             self.lacks_bridge_filter = false;
             return Ok(());
         };
 
-        firewall::nft(&table)?;
+        self.commit(&self.replacement_of_table(plan))?;
         if !std::mem::replace(&mut self.lacks_bridge_filter, true) {
             tracing::warn!(
                 %error,
@@ -137,6 +195,14 @@ impl PolicyRules {
         }
 
         Ok(())
+    }
+
+    /// Loads the table that filters connections, whatever the kernel has.
+    fn replacement_of_table(&self, plan: &PolicyPlan) -> Transaction {
+        let name = table_name(&self.bridge);
+        let mut load = Transaction { commands: firewall::delete_table(&name), elements: Vec::new() };
+        plan.table.add_changes(&Table::default(), &name, &self.bridge, &mut load);
+        load
     }
 }
 

@@ -3,8 +3,10 @@
 //! backend. Connections between a pod and its own node always pass.
 //!
 //! Each direction has a base chain, so `accept` ends the evaluation of that direction only. The base chain jumps to the
-//! chains of the pod's policies. These test the peers of each rule, and jump to a chain with the rule's ports. So the
-//! table has each peer and each port once. A group of peers is a named set, whose elements change one by one.
+//! list of policies, and from there to the chains of the pod's policies. These test the peers of each rule, and jump to
+//! a chain with the rule's ports. So the table has each peer and each port once.
+//!
+//! No rule contains the address of a pod. These are all in named sets, so a pod that comes or goes changes only elements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -20,11 +22,13 @@ use sha2::{Digest as _, Sha256};
 
 use super::Isolation;
 use super::matches::{self, PORT_FIELDS};
-use crate::Cidr;
-use crate::firewall::{self, set_of};
+use super::transaction::{SetKind, Transaction};
+use crate::{Cidr, firewall};
 
-/// The prefix of the sets that have ports. The other sets have addresses.
-const PORT_SET: &str = "ports_";
+/// The chains that are attached to hooks.
+pub(super) const BASE_CHAINS: [&str; 2] = [Direction::Egress.chain(), Direction::Ingress.chain()];
+/// The set that matches the packets of an isolated pod to itself.
+const TO_ITSELF: &str = "to_itself";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
@@ -35,8 +39,21 @@ pub(super) enum Direction {
 impl Direction {
     const BOTH: [Self; 2] = [Self::Egress, Self::Ingress];
 
-    fn chain(self) -> &'static str {
-        if self == Self::Ingress { "to_pods" } else { "from_pods" }
+    const fn chain(self) -> &'static str {
+        match self {
+            Self::Egress => "from_pods",
+            Self::Ingress => "to_pods",
+        }
+    }
+
+    /// The chain with one jump for each policy.
+    fn policy_list(self) -> String {
+        format!("{}_policies", self.chain())
+    }
+
+    /// The set of the pods that are isolated in this direction.
+    fn isolated_set(self) -> String {
+        format!("{}_isolated", self.chain())
     }
 
     /// The packet field that holds the selected pod's address.
@@ -55,51 +72,79 @@ pub(super) struct Selected<'a> {
     pub ports: &'a [NamedPort],
 }
 
-/// The contents of a base chain.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Base {
-    isolated: BTreeSet<Ipv4Addr>,
-    jumps: Vec<String>,
+/// A named set.
+#[derive(Debug)]
+struct Set {
+    kind: SetKind,
+    members: Members,
+    /// Whether the members are peers, which the API server has resolved. Otherwise they are pods of this node.
+    has_peers: bool,
 }
 
 /// The contents of the table.
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    /// By direction.
-    bases: [Base; 2],
-    /// The rules of the other chains, by name.
+    /// The rules of all chains except the base chains, by name.
     chains: BTreeMap<String, Vec<String>>,
-    sets: BTreeMap<String, Members>,
+    sets: BTreeMap<String, Set>,
 }
 
 impl Table {
-    /// Whether no pod is isolated. The kernel has no table then.
+    /// Whether there is neither an isolated pod nor a policy. The kernel has no table then.
     pub fn is_empty(&self) -> bool {
-        self.bases.iter().all(|base| base.isolated.is_empty())
+        self.sets.is_empty()
     }
 
-    pub fn isolated(&self, direction: Direction) -> &BTreeSet<Ipv4Addr> {
-        &self.bases[direction as usize].isolated
+    pub fn isolated(&self, direction: Direction) -> Members {
+        self.sets.get(&direction.isolated_set()).map(|set| Arc::clone(&set.members)).unwrap_or_default()
     }
 
     pub fn has_peer(&self, address: Ipv4Addr) -> bool {
-        self.sets.values().any(|members| members.range(Member::between(address, address)).next().is_some())
+        let mut groups = self.sets.values().filter(|set| set.has_peers);
+        groups.any(|set| set.members.range(Member::between(address, address)).next().is_some())
     }
 
     /// Drops the connections of a pod that no rule allows.
     pub fn isolate(&mut self, address: Ipv4Addr, isolation: Isolation) {
-        self.bases[Direction::Ingress as usize].isolated.extend(isolation.ingress.then_some(address));
-        self.bases[Direction::Egress as usize].isolated.extend(isolation.egress.then_some(address));
+        for (direction, is_isolated) in [(Direction::Egress, isolation.egress), (Direction::Ingress, isolation.ingress)]
+        {
+            if is_isolated {
+                self.add_base();
+                self.extend_set(&direction.isolated_set(), SetKind::Address, [Member::at(address)]);
+                self.extend_set(TO_ITSELF, SetKind::AddressPair, [Member::at(address)]);
+            }
+        }
     }
 
-    /// Adds a policy's rules of one direction for these pods.
+    /// Adds the chains and sets that the base chains refer to.
+    fn add_base(&mut self) {
+        if !self.is_empty() {
+            return;
+        }
+
+        self.extend_set(TO_ITSELF, SetKind::AddressPair, []);
+        for direction in Direction::BOTH {
+            self.extend_set(&direction.isolated_set(), SetKind::Address, []);
+            self.chains.insert(direction.policy_list(), Vec::new());
+        }
+    }
+
+    /// Adds pods of this node to a set, and creates the set if it is missing.
+    fn extend_set(&mut self, name: &str, kind: SetKind, members: impl IntoIterator<Item = Member>) {
+        let empty = || Set { kind, members: Members::default(), has_peers: false };
+        let set = self.sets.entry(name.to_owned()).or_insert_with(empty);
+        Arc::make_mut(&mut set.members).extend(members.into_iter().map(Member::pack));
+    }
+
+    /// Adds a policy's rules of one direction for these pods. The rules are the same for any pods, and for none.
     pub fn allow(&mut self, direction: Direction, policy: &SelectingPolicy, pods: &[Selected], set: &PolicySet) {
         let rules = match direction {
-            Direction::Ingress if policy.isolates_ingress && !pods.is_empty() => &policy.ingress,
-            Direction::Egress if policy.isolates_egress && !pods.is_empty() => &policy.egress,
+            Direction::Ingress if policy.isolates_ingress => &policy.ingress,
+            Direction::Egress if policy.isolates_egress => &policy.egress,
             _ => return,
         };
 
+        self.add_base();
         let name = chain_name(direction, &policy.key);
         let mut lines = Vec::new();
         for (index, rule) in rules.iter().enumerate() {
@@ -107,139 +152,166 @@ impl Table {
                 "accept".to_owned()
             } else {
                 let mut ports = matches::ports(&rule.ports);
-                ports.extend(match direction {
-                    Direction::Ingress => own_ports(rule, pods),
-                    Direction::Egress => {
-                        self.group(PORT_SET, rule.port_group, set).map(|it| format!("{PORT_FIELDS} {it}"))
-                    }
-                });
+                let named_ports = match direction {
+                    Direction::Ingress => self.own_ports(&format!("{name}_{index}_ports"), rule, pods),
+                    Direction::Egress => self.group(SetKind::Port, rule.port_group, set),
+                };
+                ports.extend(named_ports.map(|set| format!("{PORT_FIELDS} {set}")));
                 self.chains.insert(format!("{name}_{index}"), ports.into_iter().map(|it| it + " accept").collect());
                 format!("jump {name}_{index}")
             };
 
             let blocks = rule.blocks.iter().flat_map(|it| matches::without(slice::from_ref(&it.cidr), &it.except));
             let blocks = matches::addresses(direction.peer(), blocks.collect());
-            let group = self.group("peers_", rule.peer_group, set).map(|it| format!("ip {} {it}", direction.peer()));
+            let group =
+                self.group(SetKind::Address, rule.peer_group, set).map(|set| format!("ip {} {set}", direction.peer()));
             lines.extend(blocks.into_iter().chain(group).map(|peers| format!("{peers} {verdict}")));
         }
 
-        self.add_policy(direction, name, pods.iter().map(|pod| pod.address).collect(), lines);
+        self.add_policy(direction, name, pods.iter().map(|pod| pod.address), lines);
     }
 
     /// Adds a policy from an API server of version 0.1.1, for those of its pods that are in `range`.
     pub fn add_resolved(&mut self, policy: &PodPolicy, range: Cidr) {
         let pods = policy.pods.iter().filter_map(|text| text.parse().ok());
         let pods: BTreeSet<Ipv4Addr> = pods.filter(|address| range.contains(*address)).collect();
+        for pod in &pods {
+            self.isolate(*pod, Isolation { ingress: policy.isolates_ingress, egress: policy.isolates_egress });
+        }
+
         for direction in Direction::BOTH {
             let permits = match direction {
                 Direction::Ingress if policy.isolates_ingress && !pods.is_empty() => &policy.ingress,
                 Direction::Egress if policy.isolates_egress && !pods.is_empty() => &policy.egress,
                 _ => continue,
             };
-            self.bases[direction as usize].isolated.extend(&pods);
             let lines = permits.iter().filter_map(|permit| permit_rule(permit, direction)).collect();
-            self.add_policy(direction, chain_name(direction, &policy.key), pods.clone(), lines);
+            self.add_policy(direction, chain_name(direction, &policy.key), pods.iter().copied(), lines);
         }
     }
 
-    fn add_policy(&mut self, direction: Direction, chain: String, pods: BTreeSet<Ipv4Addr>, lines: Vec<String>) {
-        if let Some(pods) = set_of(pods).filter(|_| !lines.is_empty()) {
-            self.bases[direction as usize].jumps.push(format!("ip {} {pods} jump {chain}", direction.own()));
-            self.chains.insert(chain, lines);
+    fn add_policy(
+        &mut self,
+        direction: Direction,
+        chain: String,
+        pods: impl Iterator<Item = Ipv4Addr>,
+        lines: Vec<String>,
+    ) {
+        if lines.is_empty() {
+            return;
         }
+
+        let set = format!("{chain}_pods");
+        self.extend_set(&set, SetKind::Address, pods.map(Member::at));
+
+        let jump = format!("ip {} @{set} jump {chain}", direction.own());
+        self.chains.entry(direction.policy_list()).or_default().push(jump);
+        self.chains.insert(chain, lines);
     }
 
     /// Adds the set for a peer group, and returns the reference to use in a rule. The id 0 means no group.
-    fn group(&mut self, prefix: &str, id: u64, set: &PolicySet) -> Option<String> {
+    fn group(&mut self, kind: SetKind, id: u64, set: &PolicySet) -> Option<String> {
         if id == 0 {
             return None;
         }
-        self.sets.insert(format!("{prefix}{id}"), set.members(id));
-        Some(format!("@{prefix}{id}"))
+
+        let name = if kind == SetKind::Port { format!("ports_{id}") } else { format!("peers_{id}") };
+        let reference = format!("@{name}");
+        self.sets.insert(name, Set { kind, members: set.members(id), has_peers: true });
+        Some(reference)
     }
 
-    /// The nft commands that turn the table `old` into this one.
-    pub fn changes_since(&self, old: &Table, name: &str, bridge: &str) -> String {
-        if self.is_empty() {
-            return if old.is_empty() { String::new() } else { firewall::delete_table(name) };
+    /// Adds the set for a rule's named ports, as these pods define them, and returns the reference to use in a rule.
+    fn own_ports(&mut self, name: &str, rule: &Rule, pods: &[Selected]) -> Option<String> {
+        if rule.ports.iter().all(|port| port.name.is_empty()) {
+            return None;
         }
 
-        let mut out = String::new();
+        let mut members = Vec::new();
+        for pod in pods {
+            members.extend(pod.ports.iter().filter_map(|port| port.wanted_by(&rule.ports, pod.address)));
+        }
+        self.extend_set(name, SetKind::Port, members);
+        Some(format!("@{name}"))
+    }
+
+    /// Adds the changes that turn the table `old` into this one.
+    pub fn add_changes(&self, old: &Table, name: &str, bridge: &str, out: &mut Transaction) {
+        if self.is_empty() {
+            if !old.is_empty() {
+                out.commands += &firewall::delete_table(name);
+            }
+            return;
+        }
+
         if old.is_empty() {
-            let _ = writeln!(out, "add table ip {name}");
+            let _ = writeln!(out.commands, "add table ip {name}");
+        }
+        self.change_sets(old, name, out);
+        self.change_chains(old, name, &mut out.commands);
+        if old.is_empty() {
             for direction in Direction::BOTH {
-                let hook = format!("type filter hook forward priority {}; policy accept;", direction as u8);
-                let _ = writeln!(out, "add chain ip {name} {} {{ {hook} }}", direction.chain());
+                add_base_chain(direction, name, bridge, &mut out.commands);
             }
         }
 
-        self.change_sets(old, name, &mut out);
+        // The kernel deletes only a set that no rule refers to.
+        for set in old.sets.keys().filter(|set| !self.sets.contains_key(*set)) {
+            let _ = writeln!(out.commands, "delete set ip {name} {set}");
+        }
+    }
+
+    fn change_sets(&self, old: &Table, name: &str, out: &mut Transaction) {
+        for (set_name, set) in &self.sets {
+            match old.sets.get(set_name) {
+                Some(before) if Arc::ptr_eq(&before.members, &set.members) => {}
+                Some(before) => out.change_set(set_name, set.kind, &before.members, &set.members),
+                None => {
+                    let _ = writeln!(out.commands, "add set ip {name} {set_name} {{ type {}; }}", set.kind.type_name());
+                    out.change_set(set_name, set.kind, &BTreeSet::new(), &set.members);
+                }
+            }
+        }
+    }
+
+    fn change_chains(&self, old: &Table, name: &str, out: &mut String) {
         for chain in self.chains.keys().filter(|chain| !old.chains.contains_key(*chain)) {
             let _ = writeln!(out, "add chain ip {name} {chain}");
         }
 
-        let mut fill = |chain: &str, lines: &[String]| {
-            let _ = writeln!(out, "flush chain ip {name} {chain}");
-            for line in lines {
+        for (chain, lines) in &self.chains {
+            // Appending is faster than refilling: after deleting a rule, nft waits for an RCU grace period.
+            let appended = lines.strip_prefix(old.chains.get(chain).map_or(&[][..], Vec::as_slice));
+            if appended.is_none() {
+                let _ = writeln!(out, "flush chain ip {name} {chain}");
+            }
+            for line in appended.unwrap_or(lines) {
                 let _ = writeln!(out, "add rule ip {name} {chain} {line}");
             }
-        };
-        for (chain, lines) in self.chains.iter().filter(|(chain, lines)| old.chains.get(*chain) != Some(lines)) {
-            fill(chain, lines);
         }
 
-        for direction in Direction::BOTH {
-            let base = &self.bases[direction as usize];
-            if *base != old.bases[direction as usize] {
-                fill(direction.chain(), &base.rules(direction, bridge));
-            }
-        }
-
-        // The kernel deletes only a chain or a set that no rule refers to.
-        let removed: Vec<&String> = old.chains.keys().filter(|chain| !self.chains.contains_key(*chain)).collect();
-        for chain in &removed {
-            fill(chain, &[]);
-        }
-        for chain in removed {
-            let _ = writeln!(out, "delete chain ip {name} {chain}");
-        }
-        for set in old.sets.keys().filter(|set| !self.sets.contains_key(*set)) {
-            let _ = writeln!(out, "delete set ip {name} {set}");
-        }
-
-        out
-    }
-
-    fn change_sets(&self, old: &Table, name: &str, out: &mut String) {
-        for (set, members) in &self.sets {
-            let before = old.sets.get(set).cloned().unwrap_or_else(|| {
-                let fields = if set.starts_with(PORT_SET) { " . inet_proto . inet_service" } else { "" };
-                let _ = writeln!(out, "add set ip {name} {set} {{ type ipv4_addr{fields}; }}");
-                Members::default()
-            });
-            if Arc::ptr_eq(&before, members) {
-                continue;
-            }
-
-            for (verb, changed) in [("delete", before.difference(members)), ("add", members.difference(&before))] {
-                if let Some(elements) = set_of(changed.copied().map(matches::element)) {
-                    let _ = writeln!(out, "{verb} element ip {name} {set} {elements}");
-                }
+        // The kernel deletes only a chain that no rule refers to.
+        for verb in ["flush", "delete"] {
+            for chain in old.chains.keys().filter(|chain| !self.chains.contains_key(*chain)) {
+                let _ = writeln!(out, "{verb} chain ip {name} {chain}");
             }
         }
     }
 }
 
-impl Base {
-    fn rules(&self, direction: Direction, bridge: &str) -> Vec<String> {
-        let Some(isolated) = set_of(&self.isolated) else { return Vec::new() };
-        let mut rules = vec!["ct state established,related accept".to_owned()];
-        // As in Kubernetes, a pod always reaches itself, also through a Service.
-        let pairs = set_of(self.isolated.iter().map(|address| format!("{address} . {address}")));
-        rules.extend(pairs.map(|pairs| format!("iifname \"{bridge}\" ip saddr . ip daddr {pairs} accept")));
-        rules.extend(self.jumps.iter().cloned());
-        rules.push(format!("ip {} {isolated} drop", direction.own()));
-        rules
+/// A base chain never changes. As in Kubernetes, a pod always reaches itself, also through a Service.
+fn add_base_chain(direction: Direction, name: &str, bridge: &str, out: &mut String) {
+    let chain = direction.chain();
+    let hook = format!("type filter hook forward priority {}; policy accept;", direction as u8);
+    let _ = writeln!(out, "add chain ip {name} {chain} {{ {hook} }}");
+
+    for rule in [
+        "ct state established,related accept".to_owned(),
+        format!("iifname \"{bridge}\" ip saddr . ip daddr @{TO_ITSELF} accept"),
+        format!("jump {}", direction.policy_list()),
+        format!("ip {} @{} drop", direction.own(), direction.isolated_set()),
+    ] {
+        let _ = writeln!(out, "add rule ip {name} {chain} {rule}");
     }
 }
 
@@ -247,15 +319,6 @@ impl Base {
 fn chain_name(direction: Direction, key: &str) -> String {
     let digest = Sha256::digest(key).first_chunk().copied().map_or(0, u128::from_be_bytes);
     format!("{}_{digest:032x}", direction.chain())
-}
-
-/// The match for the rule's named ports, as these pods define them.
-fn own_ports(rule: &Rule, pods: &[Selected]) -> Option<String> {
-    let mut members = BTreeSet::new();
-    for pod in pods {
-        members.extend(pod.ports.iter().filter_map(|port| port.wanted_by(&rule.ports, pod.address)).map(Member::pack));
-    }
-    Some(format!("{PORT_FIELDS} {}", set_of(members.into_iter().map(matches::element))?))
 }
 
 /// `None` if the permit (a rule already resolved to addresses and ports) matches no IPv4 connection.

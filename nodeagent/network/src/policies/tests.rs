@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use minipod_proto::policies::Member;
@@ -13,7 +12,12 @@ use minipod_proto::v1::{
     pod_policy::Permit,
 };
 
+use nix::mount::{MsFlags, mount, umount};
+use nix::sched::{CloneFlags, unshare};
+
+use super::known::MAX_UNUSED_POLICIES;
 use super::*;
+use crate::programs::find_program;
 use crate::tests::{ip_output, netns, on_a_node, open, wait_until};
 use crate::{Cidr, Netns, Network, PortMapping, Protocol};
 
@@ -115,6 +119,17 @@ impl Node {
         self.apply_message(message(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() }));
     }
 
+    /// Takes a pod out of the rules, as after its last process has exited.
+    fn depart(&mut self, name: &str) {
+        self.known.release(name);
+        self.apply_message(NetworkRules::default());
+    }
+
+    fn arrive(&mut self, name: &str, index: usize) {
+        assert!(self.known.assign_address(&pod(name), ip(index)));
+        self.apply_message(NetworkRules::default());
+    }
+
     fn socket(&self, pod: usize, address: IpAddr, port: u16) -> UdpSocket {
         // A process that another test starts holds a copy of the last socket at this port for a moment.
         let mut socket = None;
@@ -182,6 +197,148 @@ fn a_rule_allows_its_peers_at_its_ports() {
         node.set(Vec::new(), Vec::new());
         assert_eq!(ruleset(), Vec::<String>::new());
     });
+}
+
+/// Runs `work` while this thread cannot execute nft.
+fn without_nft(work: impl FnOnce()) {
+    let nft = find_program("nft").expect("install nftables");
+    unshare(CloneFlags::CLONE_NEWNS).expect("a mount namespace");
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).expect("private");
+    mount(Some("/dev/null"), nft.as_str(), None::<&str>, MsFlags::MS_BIND, None::<&str>).expect("hidden");
+    assert!(firewall::nft("").is_err());
+
+    work();
+    umount(nft.as_str()).expect("visible");
+}
+
+#[test]
+fn pods_and_peers_come_and_go_without_nft() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        let from_peers = vec![Rule { peer_group: 1, ports: vec![dns()], ..Rule::default() }];
+        let to_peers = vec![Rule { peer_group: 1, ports: vec![dns()], port_group: 2, ..Rule::default() }];
+        node.set(vec![policy("b", Some(from_peers), Some(to_peers))], Vec::new());
+
+        without_nft(|| {
+            node.depart("b");
+            node.expect(C, B, 54, true);
+            node.expect(B, C, 54, true);
+
+            node.arrive("b", B);
+            node.expect(A, B, 53, false);
+            node.expect(B, A, 53, false);
+
+            let groups = vec![group(1, Member::at(ip(A))), group(2, Member { address: ip(A), protocol: 17, port: 53 })];
+            node.apply_message(message(PolicyChanges { groups, ..PolicyChanges::default() }));
+            for (from, to, port, arrives) in
+                [(A, B, 53, true), (B, A, 53, true), (A, B, 54, false), (B, A, 54, false), (C, B, 53, false)]
+            {
+                node.expect(from, to, port, arrives);
+            }
+
+            let receiver = node.socket(B, Ipv4Addr::UNSPECIFIED.into(), 53);
+            node.socket(A, ip(A).into(), 0).send_to(b"x", (Ipv4Addr::BROADCAST, 53)).expect("sent");
+            expect_packet(&receiver, false, "a broadcast");
+            node.socket(B, ip(B).into(), 0).send_to(b"x", (range().gateway(), 5353)).expect("sent");
+            expect_packet(&receiver, true, "to itself");
+
+            node.rules.check();
+            assert!(node.rules.applied.is_some());
+        });
+    });
+}
+
+#[test]
+fn a_new_pod_is_isolated_after_other_software_has_changed_the_tables() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        node.set(["b", "c"].map(|app| policy(app, Some(Vec::new()), None)).into(), Vec::new());
+        let wanted = ruleset();
+
+        node.depart("b");
+        node.depart("c");
+        let saved = firewall::run_nft(&["list", "ruleset"], "").expect("listed");
+        node.arrive("c", C);
+
+        let name = table_name(BRIDGE);
+        for damage in [
+            format!("delete table ip {name}"),
+            format!("flush table ip {name}"),
+            format!("delete table bridge {name}"),
+            format!("flush table bridge {name}"),
+            format!("flush ruleset\n{saved}"),
+        ] {
+            firewall::nft(&damage).expect("damaged");
+            node.arrive("b", B);
+            node.expect(A, B, 80, false);
+            assert_eq!(ruleset(), wanted, "a new pod after {damage}");
+
+            firewall::nft(&damage).expect("damaged");
+            node.rules.check();
+            node.apply_message(NetworkRules::default());
+            assert_eq!(ruleset(), wanted, "the check after {damage}");
+            node.depart("b");
+        }
+
+        // The kernel refuses the transaction, because it deletes an element that is missing.
+        node.arrive("b", B);
+        firewall::nft(&format!("flush set ip {name} to_pods_isolated")).expect("damaged");
+        node.depart("b");
+        node.expect(A, C, 80, false);
+    });
+}
+
+#[test]
+fn few_policies_without_pods_keep_their_rules() {
+    let mut known = KnownPolicies::default();
+    let rules = PolicyRules::new(BRIDGE);
+    let mut old = known.plan(range());
+    for number in 0..=MAX_UNUSED_POLICIES {
+        // Each name sorts before the earlier ones.
+        let name = (1_000 - number).to_string();
+        let policies = vec![policy(&name, Some(vec![Rule { peer_group: 1, ..Rule::default() }]), None)];
+        known.apply_message(message(PolicyChanges { policies, ..PolicyChanges::default() }));
+        known.assign_address(&pod(&name), ip(A));
+        let commands = rules.changes(&old, &known.plan(range())).commands;
+        assert!(commands.contains("add chain") && !commands.contains("flush"), "{commands}");
+
+        known.release(&name);
+        old = known.plan(range());
+        assert_eq!(old.table.is_empty(), number == MAX_UNUSED_POLICIES);
+    }
+
+    known.assign_address(&pod("1000"), ip(A));
+    known.plan(range());
+    known.release("1000");
+    known.drop_unused();
+    assert!(known.plan(range()).table.is_empty());
+}
+
+#[test]
+fn only_the_connections_of_the_given_addresses_are_forgotten() {
+    // Many addresses need a dump of the table.
+    for other_addresses in [0, 100] {
+        on_a_node(|dir| {
+            let mut node = Node::new(dir);
+            let mut connections = Vec::new();
+            for (port, from, to, survives) in [(80, A, B, false), (81, B, A, false), (82, C, B, true)] {
+                let client = node.socket(from, ip(from).into(), port);
+                let server = node.socket(to, ip(to).into(), port);
+                for (sender, receiver) in [(&client, &server), (&server, &client)] {
+                    sender.send_to(b"x", receiver.local_addr().expect("bound")).expect("sent");
+                    expect_packet(receiver, true, "without a policy");
+                }
+                connections.push((client, server, survives));
+            }
+
+            node.set(vec![policy("b", Some(Vec::new()), Some(Vec::new()))], Vec::new());
+            node.rules.forget_connections(&(10..10 + other_addresses).chain([A]).map(ip).collect());
+            for (client, server, survives) in connections {
+                client.send_to(b"x", server.local_addr().expect("bound")).expect("sent");
+                expect_packet(&server, survives, &format!("{client:?}, {other_addresses} other addresses"));
+            }
+        });
+    }
 }
 
 #[test]
@@ -306,13 +463,23 @@ fn no_sort_of_packet_gets_past_a_policy() {
     }
 }
 
-/// The tokens of the kernel's rules, in a fixed order.
+/// The chains and sets of the kernel's policy tables, in a fixed order.
 fn ruleset() -> Vec<String> {
-    let listed = Command::new("nft").args(["list", "ruleset"]).output().expect("install nftables");
-    let text = String::from_utf8_lossy(&listed.stdout).replace(',', " ");
-    let mut words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-    words.sort();
-    words
+    let listed = firewall::run_nft(&["list", "ruleset"], "").expect("install nftables");
+    let mut objects = Vec::new();
+    for table in listed.split("table ").filter(|table| table.contains(&table_name(BRIDGE))) {
+        let (header, body) = table.trim_end().trim_end_matches('}').split_once('{').expect("a table");
+        for object in body.split("\n\n") {
+            let mut words: Vec<&str> = object.split([',', ' ', '\t', '\n']).filter(|word| !word.is_empty()).collect();
+            if words.first() == Some(&"set") {
+                words[2..].sort_unstable();
+            }
+            objects.push(format!("{header}{}", words.join(" ")));
+        }
+    }
+
+    objects.sort();
+    objects
 }
 
 fn random_rule(rng: &mut fastrand::Rng, is_egress: bool) -> Rule {
@@ -325,6 +492,37 @@ fn random_rule(rng: &mut fastrand::Rng, is_egress: bool) -> Rule {
     }
 }
 
+/// Changes a policy, the peers or a pod.
+fn random_edit(rng: &mut fastrand::Rng, known: &mut KnownPolicies) {
+    let index = rng.usize(..3);
+    let name = ["a", "b", "c"][index];
+    let mut changes = PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() };
+    match rng.u8(..12) {
+        0 => changes.removed_policies.push(format!("n/{name}")),
+        1..=3 => {
+            let mut some =
+                |is_egress| rng.bool().then(|| (0..rng.u8(..4)).map(|_| random_rule(rng, is_egress)).collect());
+            let mut policy = policy(name, some(false), some(true));
+            if index == C {
+                policy.pod_selector = Some(LabelSelector::default());
+            }
+            changes.policies.push(policy);
+        }
+        4..=6 => {
+            let member = |rng: &mut fastrand::Rng| Member::at(ip(rng.usize(..4)));
+            let removed = vec![member(rng).pack()];
+            changes.groups.push(Group { removed, ..group(rng.u64(1..3), member(rng)) });
+            changes.groups.push(group(3, Member { protocol: 17, port: 53, ..member(rng) }));
+        }
+        _ if known.address(name).is_some() => known.release(name),
+        _ => {
+            known.assign_address(&pod(name), ip(index));
+        }
+    }
+
+    known.apply_message(message(changes));
+}
+
 #[test]
 fn incremental_changes_give_the_same_rules_as_a_full_rebuild() {
     on_a_node(|_| {
@@ -332,32 +530,39 @@ fn incremental_changes_give_the_same_rules_as_a_full_rebuild() {
         let mut known = KnownPolicies::default();
         let mut rules = PolicyRules::new(BRIDGE);
         let mut old = known.plan(range());
-        for step in 0..40 {
-            let index = rng.usize(..2);
-            let name = ["a", "b"][index];
-            let mut changes = PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() };
-            let mut some =
-                |is_egress| rng.bool().then(|| (0..rng.u8(..4)).map(|_| random_rule(&mut rng, is_egress)).collect());
-            changes.policies.push(policy(name, some(false), some(true)));
 
-            let member = |rng: &mut fastrand::Rng| Member::at(ip(rng.usize(..4)));
-            let removed = vec![member(&mut rng).pack()];
-            changes.groups.push(Group { removed, ..group(rng.u64(1..3), member(&mut rng)) });
-            changes.groups.push(group(3, Member { protocol: 17, port: 53, ..member(&mut rng) }));
-            known.apply_message(message(changes));
-            known.update_pod(&pod(name));
-            known.assign_address(&pod(name), ip(index));
-            if rng.u8(..5) == 0 {
-                known.release(name);
-            }
-
+        let other_node = netns();
+        let mut steps_without_nft = 0;
+        for step in 0..80 {
+            random_edit(&mut rng, &mut known);
             let new = known.plan(range());
-            let commands = rules.changes(&old, &new);
-            firewall::nft(&commands).unwrap_or_else(|error| panic!("step {step}: {error}\n{commands}"));
-            let changed = ruleset();
-            rules.replace(&new).expect("replaced");
-            assert_eq!(changed, ruleset(), "step {step}: {commands}");
+            let changes = rules.changes(&old, &new);
+            rules.commit(&changes).unwrap_or_else(|error| panic!("step {step}: {error}\n{changes:?}"));
+            steps_without_nft += usize::from(changes.commands.is_empty() && !changes.is_empty());
+
+            let rebuilt = other_node.run(|| PolicyRules::new(BRIDGE).replace(&new).map(|()| ruleset()));
+            assert_eq!(ruleset(), rebuilt.flatten().expect("replaced"), "step {step}: {changes:?}");
             old = new;
+        }
+        assert!(steps_without_nft >= 20, "{steps_without_nft}");
+    });
+}
+
+#[test]
+fn a_change_of_any_size_needs_no_rebuild() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        node.set(vec![policy("b", Some(vec![Rule { peer_group: 1, ..Rule::default() }]), None)], Vec::new());
+        let handles = node.rules.handles;
+
+        let mut addresses = (0x0b00_0000..).map(|bits| Member::at(Ipv4Addr::from_bits(bits)));
+        let mut total = 0;
+        for count in [kernel::MAX_ELEMENTS, 5_000] {
+            let groups = addresses.by_ref().take(count).map(|member| group(1, member)).collect();
+            node.apply_message(message(PolicyChanges { groups, ..PolicyChanges::default() }));
+            total += count;
+            assert_eq!(ruleset().concat().matches(" 11.0.").count(), total);
+            assert_eq!(node.rules.handles, handles);
         }
     });
 }
@@ -384,13 +589,13 @@ fn the_commands_grow_with_the_policy_and_with_the_change() {
     known.apply_message(message(PolicyChanges { policies, groups, ..PolicyChanges::default() }));
     let rules = PolicyRules::new(BRIDGE);
     let large = known.plan(range());
-    let bytes = rules.changes(&empty, &large).len();
+    let bytes = rules.changes(&empty, &large).to_text(&table_name(BRIDGE)).len();
     assert!(bytes < 40_000, "{bytes} bytes");
 
     known.apply_message(message(PolicyChanges {
         groups: vec![group(1, Member::at(ip(B)))],
         ..PolicyChanges::default()
     }));
-    let commands = rules.changes(&large, &known.plan(range()));
+    let commands = rules.changes(&large, &known.plan(range())).to_text(&table_name(BRIDGE));
     assert_eq!(commands, "add element ip minipod_mptest0_policies peers_1 { 10.99.0.3 }\n");
 }

@@ -10,13 +10,11 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE};
 
 use super::queue::number_of;
 use crate::firewall;
-use crate::nfnetlink::{NESTED, NFNL_SUBSYS_NFTABLES, encode, message, message_about, request, text};
+use crate::nfnetlink::{NESTED, NFNL_SUBSYS_NFTABLES, batch, encode, message, request, text};
 
 /// The chain of a table that gets the rule.
 pub(crate) const CHAIN: &str = "waiting";
 
-const NFNL_MSG_BATCH_BEGIN: u16 = 16;
-const NFNL_MSG_BATCH_END: u16 = 17;
 const NFT_MSG_NEWRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 6;
 const NFTA_RULE_TABLE: u16 = 1;
 const NFTA_RULE_CHAIN: u16 = 2;
@@ -55,10 +53,5 @@ fn insert_target(table: &str, number: u16, without_agent: WithoutAgent) -> io::R
     let expression = [text(NFTA_EXPR_NAME, "target"), encode(NFTA_EXPR_DATA | NESTED, &target.concat())];
     let expressions = encode(NFTA_RULE_EXPRESSIONS | NESTED, &encode(NFTA_LIST_ELEM | NESTED, &expression.concat()));
     let rule = [text(NFTA_RULE_TABLE, table), text(NFTA_RULE_CHAIN, CHAIN), expressions];
-    let transaction = [
-        message_about(NFNL_SUBSYS_NFTABLES, NFNL_MSG_BATCH_BEGIN, 0, &[]),
-        message(NFT_MSG_NEWRULE, NLM_F_CREATE | NLM_F_ACK, &rule.concat()),
-        message_about(NFNL_SUBSYS_NFTABLES, NFNL_MSG_BATCH_END, 0, &[]),
-    ];
-    request(&transaction.concat())
+    request(&batch(&[message(NFT_MSG_NEWRULE, NLM_F_CREATE | NLM_F_ACK, &rule.concat())]))
 }

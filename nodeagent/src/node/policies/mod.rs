@@ -204,7 +204,7 @@ impl NodePolicies {
 
         drop(state);
         if is_new {
-            PolicyRules::forget_connections(&BTreeSet::from([address]));
+            lock(&self.rules).forget_connections(&BTreeSet::from([address]));
         }
         self.reconcile(network)
             .map_err(|error| format!("load the firewall rules of the pod's NetworkPolicies: {error}"))
@@ -264,6 +264,10 @@ impl NodePolicies {
 
         network.set_ipv6_policies(&plan);
         let outcome = rules.apply(plan).map_err(|error| error.to_string());
+        if outcome.is_err() {
+            self.state().known.drop_unused();
+        }
+
         self.network.problems.record(Subsystem::Policies, outcome.clone());
         outcome
     }

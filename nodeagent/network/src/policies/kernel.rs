@@ -1,0 +1,121 @@
+//! Sends the frequent requests about the tables of NetworkPolicies over one netlink socket, which stays open. Starting
+//! nft takes several milliseconds. Closing any netfilter socket after a deletion takes even longer, because the kernel
+//! then waits for an RCU grace period.
+//!
+//! The constants are those of linux/netfilter/nf_tables.h.
+
+use std::io;
+
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP};
+use netlink_sys::Socket;
+
+use super::transaction::{ElementChange, Family, Verb};
+use crate::nfnetlink::{self, NESTED, NFNL_SUBSYS_NFTABLES, attribute, encode, message_for_family, receive, text};
+
+/// The most elements in one batch. More might not fit into an attribute (64 KiB) or the socket's send buffer.
+pub(super) const MAX_ELEMENTS: usize = 512;
+
+const NFT_MSG_GETTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 1;
+const NFT_MSG_GETRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 7;
+const NFT_MSG_NEWSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 12;
+const NFT_MSG_DELSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 14;
+const NFTA_TABLE_NAME: u16 = 1;
+const NFTA_TABLE_HANDLE: u16 = 4;
+const NFTA_RULE_TABLE: u16 = 1;
+const NFTA_RULE_CHAIN: u16 = 2;
+const NFTA_SET_ELEM_LIST_TABLE: u16 = 1;
+const NFTA_SET_ELEM_LIST_SET: u16 = 2;
+const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
+const NFTA_LIST_ELEM: u16 = 1;
+const NFTA_SET_ELEM_KEY: u16 = 1;
+const NFTA_DATA_VALUE: u16 = 1;
+
+/// The number that the kernel gives a table. A table that is created again gets a new one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct TableHandle(u64);
+
+/// The socket. It belongs to the network namespace of the thread that sends the first request.
+#[derive(Debug, Default)]
+pub(super) struct Connection {
+    socket: Option<Socket>,
+}
+
+impl Connection {
+    /// Runs requests on the socket. An error closes it, because replies may be left unread.
+    pub fn with_socket<T>(&mut self, requests: impl FnOnce(&Socket) -> io::Result<T>) -> io::Result<T> {
+        let socket = self.socket.take().map_or_else(nfnetlink::open, Ok)?;
+        let result = requests(&socket)?;
+        self.socket = Some(socket);
+        Ok(result)
+    }
+
+    /// Changes the elements of existing sets, in one transaction.
+    pub fn change_elements(&mut self, table: &str, changes: &[ElementChange]) -> io::Result<()> {
+        let Some((last, others)) = changes.split_last() else { return Ok(()) };
+        // The kernel reports errors in order. So the first reply is an error, or the last message's acknowledgement.
+        let mut messages: Vec<Vec<u8>> = others.iter().map(|change| element_message(table, change, 0)).collect();
+        messages.push(element_message(table, last, NLM_F_ACK));
+
+        self.with_socket(|socket| {
+            socket.send(&nfnetlink::batch(&messages), 0)?;
+            receive(socket, |_| {})
+        })
+    }
+
+    /// `None` if the table is missing, or if one of `chains` has no rules, as after `nft flush table`.
+    pub fn find_table(&mut self, family: Family, table: &str, chains: &[&str]) -> io::Result<Option<TableHandle>> {
+        let family = family_number(family);
+        self.with_socket(|socket| {
+            for chain in chains {
+                if !has_rules(socket, family, table, chain)? {
+                    return Ok(None);
+                }
+            }
+
+            let mut handle = None;
+            socket.send(&message_for_family(family, NFT_MSG_GETTABLE, NLM_F_ACK, &text(NFTA_TABLE_NAME, table)), 0)?;
+            receive(socket, |reply| handle = parse_handle(reply))?;
+            Ok(handle)
+        })
+    }
+}
+
+fn family_number(family: Family) -> u8 {
+    match family {
+        Family::Ip => nfnetlink::AF_INET,
+        Family::Bridge => nfnetlink::AF_BRIDGE,
+    }
+}
+
+fn has_rules(socket: &Socket, family: u8, table: &str, chain: &str) -> io::Result<bool> {
+    let filter = [text(NFTA_RULE_TABLE, table), text(NFTA_RULE_CHAIN, chain)].concat();
+    socket.send(&message_for_family(family, NFT_MSG_GETRULE, NLM_F_DUMP, &filter), 0)?;
+
+    let mut has_rules = false;
+    receive(socket, |_| has_rules = true)?;
+    Ok(has_rules)
+}
+
+fn parse_handle(table: &[u8]) -> Option<TableHandle> {
+    let (value, _) = attribute(table, NFTA_TABLE_HANDLE)?;
+    Some(TableHandle(u64::from_be_bytes(value.try_into().ok()?)))
+}
+
+fn element_message(table: &str, change: &ElementChange, flags: u16) -> Vec<u8> {
+    let mut elements = Vec::new();
+    for member in &change.members {
+        let value = encode(NFTA_DATA_VALUE, &change.kind.key(*member));
+        elements.extend(encode(NFTA_LIST_ELEM | NESTED, &encode(NFTA_SET_ELEM_KEY | NESTED, &value)));
+    }
+
+    let attributes = [
+        text(NFTA_SET_ELEM_LIST_TABLE, table),
+        text(NFTA_SET_ELEM_LIST_SET, &change.set),
+        encode(NFTA_SET_ELEM_LIST_ELEMENTS | NESTED, &elements),
+    ];
+    let (kind, flags) = match change.verb {
+        Verb::Add => (NFT_MSG_NEWSETELEM, flags | NLM_F_CREATE),
+        Verb::Delete => (NFT_MSG_DELSETELEM, flags),
+    };
+    message_for_family(family_number(change.kind.family()), kind, flags, &attributes.concat())
+}
