@@ -7,49 +7,56 @@
 use std::io;
 use std::net::Ipv4Addr;
 
-use crate::{DNS_PORT, Netns, firewall};
+use crate::nftables::{Field, Hook, Transport, add_base_chain, add_table, append_rule, flush_table};
+use crate::{DNS_PORT, Netns, nfnetlink};
 
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+const PORT: u16 = 53;
 const TABLE: &str = "minipod_nameserver";
 
-/// Adds the rules to a pod's network namespace. `node` is the address of the bridge. It runs nft, and so blocks for some
-/// milliseconds.
+/// Adds the rules to a pod's network namespace. `node` is the address of the bridge. Each start of a Compose pod waits
+/// for this, so it does not run nft.
 ///
 /// # Errors
-/// When the namespace cannot be entered, or an error from nft.
+/// When the namespace cannot be entered, or an error from netlink.
 pub fn add_docker_nameserver(netns: &Netns, pod: Ipv4Addr, node: Ipv4Addr) -> io::Result<()> {
-    netns.run(|| firewall::nft(&rules(pod, node)))?
+    let transaction = nfnetlink::batch(requests(pod, node));
+    netns.run(|| nfnetlink::request(&transaction))?
 }
 
 /// Chain `query` runs before, and chain `response` after, any firewall that the pod sets up itself. The pod's ordinary
 /// queries go to another address, so their responses do not match.
-fn rules(pod: Ipv4Addr, node: Ipv4Addr) -> String {
-    let mut queries = String::new();
-    let mut responses = String::new();
-    for protocol in ["udp", "tcp"] {
-        queries += &format!(
-            "ip daddr {ADDRESS} {protocol} dport 53 ip saddr set {pod} ip daddr set {node} {protocol} dport set {DNS_PORT}\n"
-        );
-        responses += &format!(
-            "ip saddr {node} {protocol} sport {DNS_PORT} ip saddr set {ADDRESS} ip daddr set 127.0.0.1 {protocol} sport set 53\n"
-        );
+fn requests(pod: Ipv4Addr, node: Ipv4Addr) -> Vec<Vec<u8>> {
+    let mut requests = vec![
+        add_table(TABLE),
+        flush_table(TABLE),
+        add_base_chain(TABLE, "query", "route", Hook::Output, -310),
+        add_base_chain(TABLE, "response", "filter", Hook::Input, 310),
+    ];
+
+    for transport in [Transport::Udp, Transport::Tcp] {
+        let query = [
+            Field::DESTINATION.matches(&ADDRESS.octets()),
+            transport.matches(),
+            Field::destination_port(transport).matches(&PORT.to_be_bytes()),
+            Field::SOURCE.set(&pod.octets()),
+            Field::DESTINATION.set(&node.octets()),
+            Field::destination_port(transport).set(&DNS_PORT.to_be_bytes()),
+        ];
+        requests.push(append_rule(TABLE, "query", &query));
+
+        let response = [
+            Field::SOURCE.matches(&node.octets()),
+            transport.matches(),
+            Field::source_port(transport).matches(&DNS_PORT.to_be_bytes()),
+            Field::SOURCE.set(&ADDRESS.octets()),
+            Field::DESTINATION.set(&Ipv4Addr::LOCALHOST.octets()),
+            Field::source_port(transport).set(&PORT.to_be_bytes()),
+        ];
+        requests.push(append_rule(TABLE, "response", &response));
     }
 
-    format!(
-        "table ip {TABLE}
-flush table ip {TABLE}
-table ip {TABLE} {{
-    chain query {{
-        type route hook output priority -310; policy accept;
-        {queries}
-    }}
-    chain response {{
-        type filter hook input priority 310; policy accept;
-        {responses}
-    }}
-}}
-"
-    )
+    requests
 }
 
 #[cfg(test)]
@@ -61,6 +68,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::firewall;
+    use crate::tests::{on_a_node, without_nft};
 
     const NODE: Ipv4Addr = Ipv4Addr::new(10, 42, 0, 1);
     const POD: Ipv4Addr = Ipv4Addr::new(10, 42, 0, 2);
@@ -69,6 +78,41 @@ mod tests {
     fn shell(netns: &Netns, script: &str) {
         let status = netns.run(|| Command::new("sh").args(["-ec", script]).status()).expect("the namespace");
         assert!(status.expect("a shell").success(), "{script}");
+    }
+
+    /// The rules with the kernel's expressions, which include the updates of checksums.
+    fn listed(netns: &Netns) -> Vec<String> {
+        let list = || firewall::run_nft(&["--debug=netlink", "list", "ruleset"], "");
+        let text = netns.run(list).flatten().expect("listed");
+        // The other lines have the rules' handles.
+        text.lines().filter(|line| line.starts_with([' ', '\t'])).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn the_rules_need_no_nft_and_replace_earlier_ones() {
+        let wanted = "table ip minipod_nameserver {
+            chain query {
+                type route hook output priority -310; policy accept;
+                ip daddr 127.0.0.11 udp dport 53 ip saddr set 10.42.0.2 ip daddr set 10.42.0.1 udp dport set 7653
+                ip daddr 127.0.0.11 tcp dport 53 ip saddr set 10.42.0.2 ip daddr set 10.42.0.1 tcp dport set 7653
+            }
+            chain response {
+                type filter hook input priority 310; policy accept;
+                ip saddr 10.42.0.1 udp sport 7653 ip saddr set 127.0.0.11 ip daddr set 127.0.0.1 udp sport set 53
+                ip saddr 10.42.0.1 tcp sport 7653 ip saddr set 127.0.0.11 ip daddr set 127.0.0.1 tcp sport set 53
+            }
+        }";
+
+        on_a_node(|_| {
+            let old_pod = Netns::create().expect("a namespace");
+            old_pod.run(|| firewall::nft(wanted)).flatten().expect("loaded");
+            let wanted = listed(&old_pod);
+
+            for pod in [Netns::create().expect("a namespace"), old_pod] {
+                without_nft(|| add_docker_nameserver(&pod, POD, NODE).expect("the rules"));
+                assert_eq!(listed(&pod), wanted);
+            }
+        });
     }
 
     #[test]

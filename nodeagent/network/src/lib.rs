@@ -28,7 +28,7 @@
 //! | `reachability`, `echo`, `path_mtu`, `unencrypted_mtu` | ICMP probes and path MTU discovery |
 //! | `firewall`, `host_firewall`, `conntrack`, `sysctls` | nftables, iptables and kernel settings |
 //! | `ipv6` | the pods' outgoing IPv6 connections |
-//! | `netlink`, `nfnetlink`, `links`, `requests` | netlink sockets and messages |
+//! | `netlink`, `nfnetlink`, `nftables`, `links`, `requests` | netlink sockets and messages |
 //! | `cidr`, `error`, `programs` | address ranges, errors, and running external commands |
 //!
 //! # Threads
@@ -63,6 +63,7 @@ mod netlink;
 mod netns;
 mod network;
 mod nfnetlink;
+mod nftables;
 mod nodes;
 mod path_mtu;
 mod pod_probes;

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use netlink_packet_core::NLM_F_REQUEST;
+use netlink_packet_core::{NLM_F_ACK, NLM_F_REQUEST};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
@@ -11,6 +11,8 @@ use crate::netlink::{RECEIVE_BUFFER_BYTES, connect_to_kernel};
 
 /// Bytes of `nlmsghdr` and `nfgenmsg`.
 const HEADERS: usize = 16 + 4;
+/// The position of `nlmsg_flags` in a message.
+const FLAGS: std::ops::Range<usize> = 6..8;
 pub(crate) const AF_INET: u8 = 2;
 pub(crate) const AF_BRIDGE: u8 = 7;
 pub(crate) const AF_INET6: u8 = 10;
@@ -43,8 +45,14 @@ pub(crate) fn message_about(resource: u16, kind: u16, flags: u16, attributes: &[
     build_message(AF_INET, resource, kind, flags, attributes)
 }
 
-/// Joins nftables requests into one transaction.
-pub(crate) fn batch(requests: &[Vec<u8>]) -> Vec<u8> {
+/// Joins nftables requests into one transaction. Only the last one is acknowledged. The kernel reports errors in order,
+/// so its first reply is the outcome.
+pub(crate) fn batch(mut requests: Vec<Vec<u8>>) -> Vec<u8> {
+    if let Some(flags) = requests.last_mut().and_then(|last| last.get_mut(FLAGS)) {
+        let with_ack = u16::from_ne_bytes([flags[0], flags[1]]) | NLM_F_ACK;
+        flags.copy_from_slice(&with_ack.to_ne_bytes());
+    }
+
     let begin = message_about(NFNL_SUBSYS_NFTABLES, NFNL_MSG_BATCH_BEGIN, 0, &[]);
     let end = message_about(NFNL_SUBSYS_NFTABLES, NFNL_MSG_BATCH_END, 0, &[]);
     [begin, requests.concat(), end].concat()

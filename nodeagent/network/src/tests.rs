@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::mount::{MsFlags, mount, umount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::TcpMaxSeg;
@@ -33,6 +34,18 @@ pub(crate) fn on_a_node(test: impl FnOnce(&Path) + Send) {
         });
         node.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     });
+}
+
+/// Runs `work` while this thread cannot execute nft.
+pub(crate) fn without_nft(work: impl FnOnce()) {
+    let nft = crate::programs::find_program("nft").expect("install nftables");
+    unshare(CloneFlags::CLONE_NEWNS).expect("a mount namespace");
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).expect("private");
+    mount(Some("/dev/null"), nft.as_str(), None::<&str>, MsFlags::MS_BIND, None::<&str>).expect("hidden");
+    assert!(firewall::nft("").is_err());
+
+    work();
+    umount(nft.as_str()).expect("visible");
 }
 
 /// A new network namespace. It exists as long as the returned value.

@@ -11,6 +11,7 @@ use netlink_sys::Socket;
 
 use super::transaction::{ElementChange, Family, Verb};
 use crate::nfnetlink::{self, NESTED, NFNL_SUBSYS_NFTABLES, attribute, encode, message_for_family, receive, text};
+use crate::nftables::{NFTA_LIST_ELEM, data};
 
 /// The most elements in one batch. More might not fit into an attribute (64 KiB) or the socket's send buffer.
 pub(super) const MAX_ELEMENTS: usize = 512;
@@ -26,9 +27,7 @@ const NFTA_RULE_CHAIN: u16 = 2;
 const NFTA_SET_ELEM_LIST_TABLE: u16 = 1;
 const NFTA_SET_ELEM_LIST_SET: u16 = 2;
 const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
-const NFTA_LIST_ELEM: u16 = 1;
 const NFTA_SET_ELEM_KEY: u16 = 1;
-const NFTA_DATA_VALUE: u16 = 1;
 
 /// The number that the kernel gives a table. A table that is created again gets a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,13 +50,13 @@ impl Connection {
 
     /// Changes the elements of existing sets, in one transaction.
     pub fn change_elements(&mut self, table: &str, changes: &[ElementChange]) -> io::Result<()> {
-        let Some((last, others)) = changes.split_last() else { return Ok(()) };
-        // The kernel reports errors in order. So the first reply is an error, or the last message's acknowledgement.
-        let mut messages: Vec<Vec<u8>> = others.iter().map(|change| element_message(table, change, 0)).collect();
-        messages.push(element_message(table, last, NLM_F_ACK));
+        if changes.is_empty() {
+            return Ok(());
+        }
 
+        let batch = nfnetlink::batch(changes.iter().map(|change| element_message(table, change)).collect());
         self.with_socket(|socket| {
-            socket.send(&nfnetlink::batch(&messages), 0)?;
+            socket.send(&batch, 0)?;
             receive(socket, |_| {})
         })
     }
@@ -101,11 +100,10 @@ fn parse_handle(table: &[u8]) -> Option<TableHandle> {
     Some(TableHandle(u64::from_be_bytes(value.try_into().ok()?)))
 }
 
-fn element_message(table: &str, change: &ElementChange, flags: u16) -> Vec<u8> {
+fn element_message(table: &str, change: &ElementChange) -> Vec<u8> {
     let mut elements = Vec::new();
     for member in &change.members {
-        let value = encode(NFTA_DATA_VALUE, &change.kind.key(*member));
-        elements.extend(encode(NFTA_LIST_ELEM | NESTED, &encode(NFTA_SET_ELEM_KEY | NESTED, &value)));
+        elements.extend(encode(NFTA_LIST_ELEM | NESTED, &data(NFTA_SET_ELEM_KEY, &change.kind.key(*member))));
     }
 
     let attributes = [
@@ -114,8 +112,8 @@ fn element_message(table: &str, change: &ElementChange, flags: u16) -> Vec<u8> {
         encode(NFTA_SET_ELEM_LIST_ELEMENTS | NESTED, &elements),
     ];
     let (kind, flags) = match change.verb {
-        Verb::Add => (NFT_MSG_NEWSETELEM, flags | NLM_F_CREATE),
-        Verb::Delete => (NFT_MSG_DELSETELEM, flags),
+        Verb::Add => (NFT_MSG_NEWSETELEM, NLM_F_CREATE),
+        Verb::Delete => (NFT_MSG_DELSETELEM, 0),
     };
     message_for_family(family_number(change.kind.family()), kind, flags, &attributes.concat())
 }

@@ -12,13 +12,9 @@ use minipod_proto::v1::{
     pod_policy::Permit,
 };
 
-use nix::mount::{MsFlags, mount, umount};
-use nix::sched::{CloneFlags, unshare};
-
 use super::known::MAX_UNUSED_POLICIES;
 use super::*;
-use crate::programs::find_program;
-use crate::tests::{ip_output, netns, on_a_node, open, wait_until};
+use crate::tests::{ip_output, netns, on_a_node, open, wait_until, without_nft};
 use crate::{Cidr, Netns, Network, PortMapping, Protocol};
 
 const BRIDGE: &str = "mptest0";
@@ -197,18 +193,6 @@ fn a_rule_allows_its_peers_at_its_ports() {
         node.set(Vec::new(), Vec::new());
         assert_eq!(ruleset(), Vec::<String>::new());
     });
-}
-
-/// Runs `work` while this thread cannot execute nft.
-fn without_nft(work: impl FnOnce()) {
-    let nft = find_program("nft").expect("install nftables");
-    unshare(CloneFlags::CLONE_NEWNS).expect("a mount namespace");
-    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).expect("private");
-    mount(Some("/dev/null"), nft.as_str(), None::<&str>, MsFlags::MS_BIND, None::<&str>).expect("hidden");
-    assert!(firewall::nft("").is_err());
-
-    work();
-    umount(nft.as_str()).expect("visible");
 }
 
 #[test]

@@ -6,22 +6,14 @@
 
 use std::io;
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE};
-
 use super::queue::number_of;
 use crate::firewall;
-use crate::nfnetlink::{NESTED, NFNL_SUBSYS_NFTABLES, batch, encode, message, request, text};
+use crate::nfnetlink::{batch, encode, request, text};
+use crate::nftables::{expression, insert_rule, number};
 
 /// The chain of a table that gets the rule.
 pub(crate) const CHAIN: &str = "waiting";
 
-const NFT_MSG_NEWRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 6;
-const NFTA_RULE_TABLE: u16 = 1;
-const NFTA_RULE_CHAIN: u16 = 2;
-const NFTA_RULE_EXPRESSIONS: u16 = 4;
-const NFTA_LIST_ELEM: u16 = 1;
-const NFTA_EXPR_NAME: u16 = 1;
-const NFTA_EXPR_DATA: u16 = 2;
 const NFTA_TARGET_NAME: u16 = 1;
 const NFTA_TARGET_REV: u16 = 2;
 const NFTA_TARGET_INFO: u16 = 3;
@@ -42,16 +34,9 @@ pub(crate) fn insert(table: &str, bridge: &str, without_agent: WithoutAgent) -> 
         .map_err(|error| io::Error::new(error.kind(), format!("the kernel needs nft_queue or xt_NFQUEUE: {error}")))
 }
 
-fn insert_target(table: &str, number: u16, without_agent: WithoutAgent) -> io::Result<()> {
+fn insert_target(table: &str, queue: u16, without_agent: WithoutAgent) -> io::Result<()> {
     // `struct xt_NFQ_info_v3`: the first queue, the number of queues and the flags. Its padding follows.
-    let info = [number, 1, u16::from(without_agent == WithoutAgent::Pass), 0].map(u16::to_ne_bytes).concat();
-    let target = [
-        text(NFTA_TARGET_NAME, "NFQUEUE"),
-        encode(NFTA_TARGET_REV, &3_u32.to_be_bytes()),
-        encode(NFTA_TARGET_INFO, &info),
-    ];
-    let expression = [text(NFTA_EXPR_NAME, "target"), encode(NFTA_EXPR_DATA | NESTED, &target.concat())];
-    let expressions = encode(NFTA_RULE_EXPRESSIONS | NESTED, &encode(NFTA_LIST_ELEM | NESTED, &expression.concat()));
-    let rule = [text(NFTA_RULE_TABLE, table), text(NFTA_RULE_CHAIN, CHAIN), expressions];
-    request(&batch(&[message(NFT_MSG_NEWRULE, NLM_F_CREATE | NLM_F_ACK, &rule.concat())]))
+    let info = [queue, 1, u16::from(without_agent == WithoutAgent::Pass), 0].map(u16::to_ne_bytes).concat();
+    let target = [text(NFTA_TARGET_NAME, "NFQUEUE"), number(NFTA_TARGET_REV, 3), encode(NFTA_TARGET_INFO, &info)];
+    request(&batch(vec![insert_rule(table, CHAIN, &[expression("target", &target)])]))
 }
