@@ -121,6 +121,15 @@ pub fn mac_of(ip: Ipv4Addr) -> [u8; 6] {
     [0x0a, 0x58, a, b, c, d]
 }
 
+/// The interface group of the veth of the pod with this address. Firewall rules identify a frame's sender by it.
+pub(crate) fn group_of(address: Ipv4Addr) -> u32 {
+    /// The highest byte of all groups: the ASCII code of "m".
+    const GROUP_MARK: u32 = 0x6d00_0000;
+    const ADDRESS_BITS: u32 = 0x00ff_ffff;
+
+    GROUP_MARK | (address.to_bits() & ADDRESS_BITS)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -109,7 +109,8 @@ fn flush(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes the entries of all connections that this address has opened.
+/// Deletes the entries of all connections that this address has opened. It cannot use [`flush`]: many kernels invert a
+/// filter's comparison of IPv6 addresses, and would delete all other entries.
 ///
 /// # Errors
 /// An error from netlink.

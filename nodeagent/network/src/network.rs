@@ -20,7 +20,7 @@ use nix::errno::Errno;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
-use super::cidr::mac_of;
+use super::cidr::{group_of, mac_of};
 use super::encryption::{self, Stage};
 use super::ipam::{Ipam, check_uid};
 use super::ipv6::rules::BlockedNodes;
@@ -600,7 +600,7 @@ impl Shared {
     ) -> Result<Option<Link>, NetError> {
         let pair = VethPair {
             host_name: name,
-            host_group: bridge_filter::group_of(ip),
+            host_group: group_of(ip),
             bridge_index: self.bridge_index,
             pod_name: POD_IFNAME,
             pod_mac: mac_of(ip),
@@ -624,7 +624,7 @@ impl Shared {
         let state = &mut *self.lock();
         for link in self.veths(&mut state.netlink)? {
             let Some(ip) = link.alias.strip_prefix(ALIAS).and_then(|uid| state.ipam.get(uid)) else { continue };
-            let grouped = state.netlink.call(links::set_group(&link.name, bridge_filter::group_of(ip)), 0);
+            let grouped = state.netlink.call(links::set_group(&link.name, group_of(ip)), 0);
             // The veth of a terminating pod may be gone by now.
             ignore_errno(grouped, Errno::ENODEV).map_err(|e| netlink_error("set the group of veth", &link.name, e))?;
         }

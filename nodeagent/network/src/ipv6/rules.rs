@@ -8,11 +8,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::addresses::{PodRange, embedded_ipv4};
 use crate::Cidr;
+use crate::cidr::group_of;
 use crate::encryption::Stage;
 use crate::encryption::saved::ClusterView;
 use crate::firewall::{self, nft_address, set_of};
 use crate::policies::Ipv6Policies;
-use crate::policies::bridge_filter::{SENDER_MARK, group_of};
+use crate::policies::bridge_filter::SENDER_MARK;
 
 /// A packet mark bit: the packet may be routed from or to a pod.
 pub(super) const ROUTING_MARK: u32 = 0x1000_0000;

@@ -12,9 +12,9 @@ use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::errno::Errno;
 
+use crate::cidr::group_of;
 use crate::links::{self, Link, VethPair};
 use crate::netlink::Netlink;
-use crate::policies::bridge_filter;
 use crate::requests::{delete_link_named, find_link, ignore_errno, netlink_error};
 use crate::{Cidr, NetConfig, NetError, Netns, mac_of, veth_names};
 
@@ -54,7 +54,7 @@ pub(super) fn create(config: &NetConfig) -> Result<Netns, NetError> {
     let bridge = existing_link(&mut host, &config.bridge)?;
     let pair = VethPair {
         host_name: &name,
-        host_group: bridge_filter::group_of(ip),
+        host_group: group_of(ip),
         bridge_index: bridge.index,
         pod_name: IFNAME,
         pod_mac: mac_of(ip),

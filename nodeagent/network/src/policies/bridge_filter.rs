@@ -10,14 +10,12 @@ use minipod_proto::policies::Members;
 
 use super::table_name;
 use super::transaction::{SetKind, Transaction};
+use crate::cidr::group_of;
 use crate::{Cidr, firewall, mac_of};
 
 /// A packet mark bit: a pod has sent the packet with its own address. Encryption uses this bit and the next one too,
 /// but only for IPv4.
 pub(crate) const SENDER_MARK: u32 = 0x0400_0000;
-/// The highest byte of all groups: the ASCII code of "m".
-const GROUP_MARK: u32 = 0x6d00_0000;
-const ADDRESS_BITS: u32 = 0x00ff_ffff;
 /// The maximum number of pod addresses that are checked for spoofing. Each is a set element.
 const MAX_SENDERS: u32 = 1 << 16;
 
@@ -31,11 +29,6 @@ pub(super) struct BridgeFilter {
     pub range: Cidr,
     pub no_ingress: Members,
     pub no_egress: Members,
-}
-
-/// The group of the veth of the pod with this address.
-pub(crate) fn group_of(address: Ipv4Addr) -> u32 {
-    GROUP_MARK | (address.to_bits() & ADDRESS_BITS)
 }
 
 /// Removes the table.

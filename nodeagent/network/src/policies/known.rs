@@ -13,7 +13,7 @@ use super::ipv6::Ipv6Policies;
 use super::table::{Direction, Selected, Table};
 use crate::Cidr;
 
-/// The most policies that keep their rules although they select no pod any more. Each costs a new connection one lookup.
+/// The most policies that keep their rules after their last pod. Each costs a new connection one lookup.
 pub(super) const MAX_UNUSED_POLICIES: usize = 32;
 
 /// The directions in which a pod is limited to the connections that a rule allows.
@@ -198,8 +198,8 @@ impl KnownPolicies {
         self.selecting.named_groups()
     }
 
-    /// Leaves the policies that select no pod out of the next plan. Call it when a plan could not be loaded, because one
-    /// of them may be the cause.
+    /// Leaves the policies that select no pod out of the next plan. Call it when a plan could not be loaded, because
+    /// one of them may be the cause.
     pub fn drop_unused(&mut self) {
         self.planned.clear();
     }

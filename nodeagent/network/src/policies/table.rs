@@ -6,7 +6,7 @@
 //! list of policies, and from there to the chains of the pod's policies. These test the peers of each rule, and jump to
 //! a chain with the rule's ports. So the table has each peer and each port once.
 //!
-//! No rule contains the address of a pod. These are all in named sets, so a pod that comes or goes changes only elements.
+//! No rule contains the address of a pod. Addresses are in named sets, so a pod changes only their elements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

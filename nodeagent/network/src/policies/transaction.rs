@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use minipod_proto::policies::Member;
 
-use super::bridge_filter::group_of;
+use crate::cidr::group_of;
 use crate::firewall::set_of;
 
 /// Identifies one of the two tables, which have the same name.
