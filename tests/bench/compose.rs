@@ -12,7 +12,8 @@ use minipod_tests::plane::http_get;
 use minipod_tests::port::free_port;
 use minipod_tests::wait::WAIT_TIMEOUT;
 
-use super::{millis, one_node, percentile, print_measurement};
+use super::pods::one_node;
+use super::{millis, percentile, print_measurement};
 
 /// The first round is a warm-up, and is not measured.
 const ROUNDS: usize = 11;

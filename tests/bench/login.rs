@@ -15,7 +15,8 @@ use minipod_tests::e2e::{measure, workload};
 use minipod_tests::kernel;
 use minipod_tests::plane::Port;
 
-use super::{delete, measured_pod, millis, one_node, percentile, print_measurement, settle, start_pod};
+use super::pods::{delete, measured_pod, one_node, settle, start_pod};
+use super::{millis, percentile, print_measurement};
 
 /// The `schedule-e2e` workload that makes the most API calls: it creates each pod with a separate call.
 const WORKLOAD: &str = "basic_5000";

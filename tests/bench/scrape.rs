@@ -7,7 +7,8 @@ use minipod_tests::kernel;
 use minipod_tests::rest::RestClient;
 use minipod_tests::target::Target;
 
-use super::{TICKS_PER_S, dense_node, print_measurement};
+use super::pods::dense_node;
+use super::{TICKS_PER_S, print_measurement};
 
 const PODS: usize = 250;
 /// Number of scrapes. The kernel counts CPU time in steps of 10 ms, so the average is exact to 0.25 ms.

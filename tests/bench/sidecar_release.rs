@@ -13,7 +13,8 @@ use minipod_proto::{Kind, Resource, manifest};
 use minipod_tests::cluster::pod;
 use minipod_tests::{kernel, wait};
 
-use super::{dense_node, print_measurement, run_concurrently};
+use super::pods::{dense_node, run_concurrently};
+use super::print_measurement;
 
 /// The container fields of the app and the sidecar. Both exit on SIGTERM, so no result includes a grace period.
 const CONTAINER: &str =

@@ -8,7 +8,8 @@ use minipod_tests::cluster::{Cluster, image};
 use minipod_tests::kernel;
 use minipod_tests::sleeper::{SleepingApp, get};
 
-use super::{one_node, percentile, print_measurement};
+use super::pods::one_node;
+use super::{percentile, print_measurement};
 
 /// The number of measured apps per sleep mode. Each wakes once per round while the others are idle.
 const MEASURED: u16 = 10;

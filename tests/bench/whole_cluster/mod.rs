@@ -16,7 +16,8 @@ use clap::{Args, ValueEnum};
 use minipod_tests::rest::RestClient;
 use minipod_tests::target::Target;
 
-use crate::{one_node, percentile, print_measurement};
+use crate::pods::one_node;
+use crate::{percentile, print_measurement};
 
 const MINIPOD_DAEMONS: &[&str] = &["minipod-apiserver", "minipod-scheduler", "minipod-nodeagent"];
 /// How many trailing lines of each log to print on failure.
