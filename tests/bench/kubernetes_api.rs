@@ -55,6 +55,7 @@ async fn measure(prefix: &str, mut plane: ControlPlane) -> Result<(), String> {
     report("pods_s", PODS as f64 / start.elapsed().as_secs_f64());
     report("cpu_us_per_pod", (servers_cpu() - cpu_before) * 1e6 / PODS as f64);
     report("loaded_mb", plane.resident_mb());
+    report("loaded_anonymous_mb", plane.anonymous_mb());
 
     let start = Instant::now();
     let mut kubectl = Command::new(ControlPlane::kubernetes_binary("kubectl")?);
@@ -72,7 +73,10 @@ async fn measure(prefix: &str, mut plane: ControlPlane) -> Result<(), String> {
         return Err(format!("kubectl has printed {lines} lines for {PODS} pods"));
     }
     report("kubectl_get_ms", millis(start.elapsed()));
-    report("watched_mb", with_watchers(&plane, &rest).await?);
+
+    let watched = with_watchers(&plane, &rest).await?;
+    report("watched_mb", watched.resident_mb);
+    report("watched_anonymous_mb", watched.anonymous_mb);
     Ok(())
 }
 
@@ -111,8 +115,13 @@ pub async fn until_bound(rest: &RestClient, pods: &str, count: usize) -> Result<
     }
 }
 
+struct Memory {
+    resident_mb: f64,
+    anonymous_mb: f64,
+}
+
 /// Measures memory use during pod creation, while many clients watch all pods without reading any events.
-async fn with_watchers(plane: &ControlPlane, rest: &RestClient) -> Result<f64, String> {
+async fn with_watchers(plane: &ControlPlane, rest: &RestClient) -> Result<Memory, String> {
     let (_, list) = rest.send("GET", &format!("{POD_PATH}?limit=1"), JSON, String::new()).await?;
     let list: Json = serde_json::from_slice(&list).map_err(|error| format!("the list of pods: {error}"))?;
     let path = format!(
@@ -130,5 +139,5 @@ async fn with_watchers(plane: &ControlPlane, rest: &RestClient) -> Result<f64, S
 
     create_all(rest, POD_PATH, 200, |number| pod(PODS + number)).await?;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    Ok(plane.resident_mb())
+    Ok(Memory { resident_mb: plane.resident_mb(), anonymous_mb: plane.anonymous_mb() })
 }

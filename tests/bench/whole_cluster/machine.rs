@@ -72,6 +72,11 @@ pub fn pss_kb() -> f64 {
     processes().iter().filter_map(|process| kernel::pss_kb(process.pid)).sum::<u64>() as f64
 }
 
+/// The anonymous memory of all [`processes`], in kB.
+pub fn anonymous_kb() -> f64 {
+    processes().iter().filter_map(|process| kernel::anonymous_kb(process.pid)).sum::<u64>() as f64
+}
+
 /// The CPU time that this private machine has used so far, including exited processes but excluding the benchmark.
 pub fn cpu_time() -> Result<Duration, String> {
     let root = Cgroups::detect().map_err(|error| error.to_string())?.root("");

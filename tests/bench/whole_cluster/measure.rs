@@ -8,7 +8,7 @@ use minipod_tests::rest::{JSON, RestClient};
 use minipod_tests::wait;
 use serde_json::{Value as Json, json};
 
-use super::{Load, machine};
+use super::{Load, churn, machine};
 use crate::{millis, percentile, print_measurement};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -33,6 +33,7 @@ pub async fn run(rest: &RestClient, load: &Load, daemons: &[&str]) -> Result<(),
     tokio::time::sleep(rest_time).await;
     let idle_cores = meter.cpu_s()? / meter.elapsed_s();
     let idle_kb = machine::pss_kb();
+    let idle_anonymous_kb = machine::anonymous_kb();
 
     let meter = CpuMeter::start()?;
     let mut times_ms = Vec::new();
@@ -47,10 +48,31 @@ pub async fn run(rest: &RestClient, load: &Load, daemons: &[&str]) -> Result<(),
     let loaded_kb = machine::pss_kb();
     check_processes(daemons, load.pods.into())?;
     print_measurement("idle_mb", idle_kb / 1024.0);
+    print_measurement("idle_anonymous_mb", idle_anonymous_kb / 1024.0);
     print_measurement("idle_cpu", idle_cores * 100.0);
     print_measurement("start_p50_ms", percentile(&mut times_ms, 50));
     print_measurement("start_cpu_ms", starts_cpu_s * 1000.0 / f64::from(pods));
     print_measurement("pod_kb", (loaded_kb - idle_kb) / f64::from(pods));
+
+    if load.churn_pods > 0 {
+        measure_after_churn(rest, load, daemons).await?;
+    }
+    Ok(())
+}
+
+/// Prints the memory of the side when it has no pods again, after many have come and gone.
+async fn measure_after_churn(rest: &RestClient, load: &Load, daemons: &[&str]) -> Result<(), String> {
+    let began = Instant::now();
+    churn::run(rest, load.churn_pods).await?;
+    let churn_time = began.elapsed();
+    tokio::time::sleep(Duration::from_secs(load.churn_rest_s)).await;
+
+    let used_kb = machine::pss_kb();
+    let used_anonymous_kb = machine::anonymous_kb();
+    check_processes(daemons, 0)?;
+    print_measurement("churn_s", churn_time.as_secs_f64());
+    print_measurement("used_mb", used_kb / 1024.0);
+    print_measurement("used_anonymous_mb", used_anonymous_kb / 1024.0);
     Ok(())
 }
 

@@ -4,6 +4,7 @@
 //! For each run, this binary re-executes itself in a private [`machine`], an isolated set of Linux namespaces. There it
 //! starts minipod or [`kubernetes`], and [`measure`] prints the results.
 
+mod churn;
 mod kubernetes;
 mod machine;
 mod measure;
@@ -25,7 +26,7 @@ const LOG_LINES: usize = 10;
 
 #[derive(Debug, Args)]
 pub struct Flags {
-    /// How often each side runs. The results are medians.
+    /// How often each side runs. The results are medians, except that only the last turn has the churn.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     turns: u8,
     #[command(flatten)]
@@ -41,6 +42,13 @@ pub struct Load {
     /// The length of each of the three idle periods, in seconds. Some work of the daemons comes only once a minute.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600))]
     rest_s: u64,
+    /// How many Job pods then come and go, before memory is measured again. 0 leaves that out.
+    #[arg(long, default_value_t = 1000)]
+    churn_pods: u32,
+    /// The idle period after the churn, in seconds. Both sides keep history for five minutes, and Kubernetes discards
+    /// it only every five minutes.
+    #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    churn_rest_s: u64,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -53,10 +61,18 @@ pub enum Side {
 pub async fn run(flags: &Flags) -> Result<(), String> {
     let mut samples: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for turn in 1..=flags.turns {
+        // The churn takes longer than all the rest, and memory does not depend on the machine's speed.
+        let churn_pods = if turn == flags.turns { flags.load.churn_pods } else { 0 };
+
         for (side, prefix) in [("minipod", ""), ("kubernetes", "peer_")] {
-            let command =
-                format!("whole-cluster-side {side} --pods={} --rest-s={}", flags.load.pods, flags.load.rest_s);
-            let arguments: Vec<String> = command.split(' ').map(str::to_owned).collect();
+            let arguments = [
+                "whole-cluster-side".to_owned(),
+                side.to_owned(),
+                format!("--pods={}", flags.load.pods),
+                format!("--rest-s={}", flags.load.rest_s),
+                format!("--churn-pods={churn_pods}"),
+                format!("--churn-rest-s={}", flags.load.churn_rest_s),
+            ];
             let output = machine::run(&arguments).await.map_err(|error| format!("{side}: {error}"))?;
             eprintln!("turn {turn}, {side}: {}", output.lines().collect::<Vec<_>>().join(", "));
             for line in output.lines() {
