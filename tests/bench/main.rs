@@ -3,6 +3,7 @@
 //! JSON file.
 
 mod compose;
+mod costs;
 mod density;
 mod endurance;
 mod failover;
@@ -44,6 +45,8 @@ const TICKS_PER_S: f64 = 100.0;
 enum Bench {
     /// Latency from pod creation to Running, compared with podman.
     Podstart,
+    /// Allocations, datastore transactions, system calls and processes for the creation, binding and start of a pod.
+    Costs(costs::Flags),
     /// Memory and CPU time of daemons and idle pods, compared with podman.
     Footprint,
     /// A thousand pods on one node: startup and deletion rates, and idle cost.
@@ -126,6 +129,7 @@ async fn main() -> ExitCode {
             podstart::run().await;
             Ok(())
         }),
+        Bench::Costs(flags) => ("costs", costs::run(&flags).await.map_err(|error| error.to_string())),
         Bench::Footprint => ("footprint", {
             footprint::run().await;
             Ok(())

@@ -1,5 +1,4 @@
-//! `cargo xtask bench NAME`: runs a release binary that prints `key value` lines, and turns them into a table and a
-//! JSON file.
+//! `cargo xtask bench NAME`: runs a binary that prints `key value` lines, and turns them into a table and a JSON file.
 
 use crate::dist::Profile;
 use crate::docker::Daemon;
@@ -20,6 +19,8 @@ struct Bench {
 
 const QUICK_BUILD: &str = "--quick-build";
 const DEBUG_BUILD: &str = "--debug-build";
+/// The benchmark that counts work instead of timing it, and so needs no optimised build.
+const COSTS: &str = "costs";
 
 /// Which build of the binaries a benchmark runs.
 #[derive(Clone, Copy)]
@@ -30,11 +31,16 @@ enum Build {
 }
 
 impl Build {
-    fn chosen_by(arguments: &[&str]) -> Build {
+    fn chosen_by(name: &str, arguments: &[&str]) -> Build {
         if arguments.contains(&DEBUG_BUILD) {
-            return Build::Debug;
+            Build::Debug
+        } else if arguments.contains(&QUICK_BUILD) {
+            Build::Optimised(Profile::Quick)
+        } else if name == COSTS {
+            Build::Debug
+        } else {
+            Build::Optimised(Profile::Release)
         }
-        Build::Optimised(if arguments.contains(&QUICK_BUILD) { Profile::Quick } else { Profile::Release })
     }
 
     /// The key that marks results as not coming from a release build.
@@ -46,15 +52,18 @@ impl Build {
         }
     }
 
-    /// Builds `binary` and minipod's binaries. Returns the path of `binary`, and the directory of minipod's binaries.
-    fn make(self, binary: &str) -> Result<(PathBuf, PathBuf), String> {
+    /// Builds the benchmark and minipod. Returns the benchmark's binary, and the directory of minipod's binaries.
+    fn make(self, bench: &Bench) -> Result<(PathBuf, PathBuf), String> {
+        let binary = bench.binary;
+        let binaries: &[&str] = if bench.name == COSTS { &[binary, "minipod-counted"] } else { &[binary] };
+
         let Build::Optimised(profile) = self else {
-            programs::build_binaries(&[programs::OF_CLUSTER, &[binary]].concat())?;
+            programs::build_binaries(&[programs::OF_CLUSTER, binaries].concat())?;
             images::build_base()?;
             return Ok((run::bin_dir().join(binary), run::bin_dir()));
         };
 
-        dist::build(Platform::Native, profile, &[binary])?;
+        dist::build(Platform::Native, profile, binaries)?;
         images::build_base()?;
 
         // Measure the binaries as they are shipped: stripped, with all daemons in one file.
@@ -65,6 +74,7 @@ impl Build {
 
 const BENCHES: &[Bench] = &[
     Bench { name: "podstart", binary: "minipod-bench", arguments: &["podstart"], needs: setup::PODMAN },
+    Bench { name: COSTS, binary: "minipod-bench", arguments: &[COSTS], needs: setup::COSTS },
     Bench { name: "footprint", binary: "minipod-bench", arguments: &["footprint"], needs: setup::PODMAN },
     Bench { name: "density", binary: "minipod-bench", arguments: &["density"], needs: &[] },
     Bench { name: "sidecar-release", binary: "minipod-bench", arguments: &["sidecar-release"], needs: &[] },
@@ -99,15 +109,15 @@ pub fn names() -> String {
     BENCHES.iter().map(|bench| bench.name).collect::<Vec<_>>().join(", ")
 }
 
-/// Builds for release, runs one benchmark, prints a table and writes `target/bench/NAME.json`. The benchmark gets the
+/// Builds and runs one benchmark, prints a table and writes `target/bench/NAME.json`. The benchmark gets the
 /// arguments after its name, except `--quick-build` and `--debug-build`, which choose another build.
 ///
 /// # Errors
 /// When something cannot be installed or built, or the benchmark fails.
 pub fn run(arguments: &[&str]) -> Result<(), String> {
-    let build = Build::chosen_by(arguments);
     let mut rest = arguments.iter().copied().filter(|argument| ![QUICK_BUILD, DEBUG_BUILD].contains(argument));
     let name = rest.next().unwrap_or_default();
+    let build = Build::chosen_by(name, arguments);
     let known = || format!("no benchmark {name:?}: there are {}", names());
     let bench = BENCHES.iter().find(|bench| bench.name == name).ok_or_else(known)?;
     setup::install(setup::BASE)?;
@@ -138,7 +148,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
 
 /// Builds the minipod and benchmark binaries, and returns the benchmark's command.
 fn prepare(bench: &Bench, build: Build) -> Result<Command, String> {
-    let (program, bin_dir) = build.make(bench.binary)?;
+    let (program, bin_dir) = build.make(bench)?;
     let mut command = if bench.name == "apiserver" { in_own_network(&program) } else { Command::new(program) };
     command.env("MINIPOD_BIN_DIR", bin_dir).env("MINIPOD_IMAGES", images::dir());
     if matches!(bench.name, "kubernetes-api" | "workloads" | "whole-cluster") {

@@ -66,7 +66,7 @@ usage: cargo xtask COMMAND
   setup                   install missing Debian packages
   images                  build target/images/*.oci.tar from Debian packages, including the tomcat-war example's images
   bench NAME [--quick-build|--debug-build]   run a benchmark on a release build, or on one that compiles faster;
-                          an unknown NAME lists the benchmarks
+                          `costs` uses the debug build; an unknown NAME lists the benchmarks
   fuzz NAME [--minutes N] fuzz a parser (default: 10 minutes); an unknown NAME lists the targets
   compose up|test [--store embedded|etcd]   start or test the containerized cluster of deploy/compose.yaml
   compose chaos [--minutes N] [--seed S]    inject faults into that cluster under load (default: 10 minutes)

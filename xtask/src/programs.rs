@@ -33,6 +33,7 @@ const STARTED_BY_TESTS: &[(&str, &str, &[&str])] = &[
     ("tests", "chaos", &["minipod-apiserver-failpoints", "minipod-nodeagent-failpoints"]),
     ("tests", "compose", &["minipod"]),
     ("tests", "install", &["minipod"]),
+    ("tests/bench", "", OF_CLUSTER),
     ("tests/operator", "", OF_CLUSTER),
 ];
 

@@ -123,6 +123,9 @@ pub const FIRST_HOUR: &[RequiredPackage] = &[
 pub const ALERTMANAGER: &[RequiredPackage] =
     &[need("prometheus-alertmanager", "prometheus-alertmanager", "its messages are the model for ours")];
 
+/// Packages that the benchmark `costs` needs.
+pub const COSTS: &[RequiredPackage] = &[need("strace", "strace", "counts system calls and processes")];
+
 /// Packages that the benchmarks against podman need.
 pub const PODMAN: &[RequiredPackage] = &[
     need("podman", "podman", "the benchmarks compare with it"),
