@@ -47,7 +47,10 @@ fn violation(bound: &Bound, samples: &[Counts], idle: &Counts) -> Option<String>
     };
 
     let limit = expected * (100.0 + tolerance_percent) / 100.0;
-    (lowest > limit).then(|| format!("{key} grew from {expected} to at least {lowest:.0}, and may reach {limit:.0}"))
+    if lowest <= limit {
+        return None;
+    }
+    Some(format!("{key} grew from {expected} to {}, and its limit is {}", lowest.ceil(), limit.floor()))
 }
 
 /// On a slow machine, each sample contains periodic work. This subtracts what idle daemons do in the time that the

@@ -17,6 +17,7 @@ mod trace;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use minipod_tests::cluster::pod;
@@ -35,6 +36,8 @@ type Failure = Box<dyn std::error::Error>;
 /// The percentile of the pods' counts that is reported. Periodic work raises some samples, and merged status reports
 /// lower a few.
 const REPORTED_PERCENTILE: usize = 25;
+/// How much the delay before a pod grows, modulo one second. This step spreads any number of pods evenly.
+const STAGGER_MS: u64 = 382;
 const ADVICE: &str = "\
 To find the new work, run `cargo xtask bench costs CASE --calls` with and without your change, and compare the results.
 If the work is needed, put the new counts into tests/bench/costs/bounds.txt, and say why in the commit.
@@ -124,6 +127,9 @@ async fn count_case(
 
     let mut results = CaseResults::default();
     for number in 0..pods {
+        // Pods that follow each other at a steady pace could all meet the same periodic work.
+        tokio::time::sleep(Duration::from_millis(u64::from(number) * STAGGER_MS % 1000)).await;
+
         let name = format!("{}-{number}", case.key());
         results.samples.push(count_pod(counted, rest, case, &name).await?);
         counted.cluster.delete_completely(&name).await;

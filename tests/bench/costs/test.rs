@@ -7,6 +7,9 @@ use std::process::Command;
 
 use trace::{Counts, Trace};
 
+/// A count, and the time that its phase took.
+type CallsAndSeconds = (f64, f64);
+
 #[test]
 fn the_costs_of_a_pod_stay_within_their_bounds() {
     let bounds = concat!(env!("CARGO_MANIFEST_DIR"), "/costs/bounds.txt");
@@ -22,10 +25,9 @@ fn costs_violate_a_bound_unless_periodic_work_explains_them() {
     let table = "# A comment.\nkey tolerance a b\n\nstart_agent_calls 10% 1 100\n";
     let bounds = bounds::parse(table, "b").expect("the table is valid");
     let idle = Counts::from([("agent_calls".to_owned(), 5.0)]);
-    let grew = "start_agent_calls grew from 100 to at least 111, and may reach 110";
+    let grew = "start_agent_calls grew from 100 to 111, and its limit is 110";
 
-    // Each sample is a count and the seconds that its phase took.
-    let cases: [(&[(f64, f64)], &[&str]); 6] = [
+    let cases: [(&[CallsAndSeconds], &[&str]); 6] = [
         (&[(110.0, 0.0)], &[]),
         (&[(300.0, 0.5), (116.0, 1.0)], &[grew]),
         (&[(300.0, 0.5), (100.0, 0.5)], &[]),
