@@ -10,6 +10,7 @@
 
 mod eviction;
 mod files;
+mod index;
 #[cfg(test)]
 mod tests;
 
@@ -23,9 +24,9 @@ use minipod_component_base::lock;
 use minipod_proto::v1::{
     FindGonePodsRequest, GonePod, GonePodList, LogsRequest, PodOrigins, Time, pod_origins::Origin,
 };
-use prost::Message;
 
 use eviction::PodUsage;
+use index::{Index, RetainedPod};
 
 /// All runs of a pod together retain at most this many times [`RetentionLimits::run_bytes`]. This bounds the work of a
 /// pod's teardown.
@@ -66,8 +67,7 @@ pub struct RetainedLogs {
 
 #[derive(Debug, Default)]
 struct RetentionState {
-    /// The oldest first.
-    pods: Vec<RetainedPod>,
+    pods: Index,
     /// For the pods that exist, by uid.
     origins: HashMap<String, Origin>,
     /// The uids of all namespaces. `None` until an API server has sent them.
@@ -75,56 +75,36 @@ struct RetentionState {
     is_paused: bool,
 }
 
-/// The in-memory entry of a pod with retained logs.
-#[derive(Debug)]
-struct RetainedPod {
-    /// The record without its containers.
-    head: GonePod,
-    /// The encoded record, which takes a fraction of the memory of a decoded one.
-    record: Box<[u8]>,
-    disk_bytes: u64,
-}
-
-impl RetainedPod {
-    fn new(pod: GonePod) -> Self {
-        let record = pod.encode_to_vec().into();
-        let disk_bytes = files::disk_bytes(&pod);
-        Self { head: GonePod { containers: Vec::new(), message: String::new(), ..pod }, record, disk_bytes }
-    }
-
-    fn removed_ms(&self) -> i64 {
-        self.head.removed_at.unwrap_or_default().unix_ms()
-    }
-
-    fn decoded(&self) -> GonePod {
-        GonePod::decode(&*self.record).unwrap_or_default()
-    }
-}
-
 impl RetentionState {
     fn is_namespace_deleted(&self, uid: &str) -> bool {
         self.namespaces.as_ref().is_some_and(|all| !all.contains(uid))
     }
 
-    /// Removes and returns the pods that must be evicted to meet `limit`. `amount_of` returns how much of the limit a
-    /// pod uses.
-    fn take_excess(&mut self, limit: u64, amount_of: fn(&RetainedPod) -> u64) -> Vec<RetainedPod> {
+    /// Removes the pods that must be evicted to meet `limit`, and returns their uids. `amount_of` returns how much of
+    /// the limit a pod uses.
+    fn take_excess(&mut self, limit: u64, amount_of: fn(RetainedPod) -> u64) -> Vec<String> {
         if self.pods.iter().map(amount_of).sum::<u64>() <= limit {
             return Vec::new();
         }
 
         let shares = self.pods.iter().map(|pod| PodUsage {
-            has_failed: pod.head.has_failed,
-            namespace_uid: &pod.head.namespace_uid,
-            workload: pod.head.workloads.first().map_or("", String::as_str),
+            has_failed: pod.has_failed,
+            namespace_uid: pod.namespace_uid,
+            workload: pod.workload,
             amount: amount_of(pod),
         });
-        let evicted: HashSet<usize> = eviction::excess(&shares.collect::<Vec<_>>(), limit).into_iter().collect();
-        let mut positions = 0..;
-        self.pods.extract_if(.., |_| positions.next().is_some_and(|position| evicted.contains(&position))).collect()
+        let evicted = eviction::excess(&shares.collect::<Vec<_>>(), limit);
+        self.pods.remove(&evicted.into_iter().collect())
     }
 
-    fn take_beyond(&mut self, limits: &RetentionLimits) -> Vec<RetainedPod> {
+    /// Removes the pods that `is_selected` picks, and returns their uids.
+    fn take_where(&mut self, is_selected: impl Fn(&Self, RetainedPod) -> bool) -> Vec<String> {
+        let selected = self.pods.iter().enumerate().filter(|(_, pod)| is_selected(self, *pod));
+        let positions = selected.map(|(position, _)| position).collect();
+        self.pods.remove(&positions)
+    }
+
+    fn take_beyond(&mut self, limits: &RetentionLimits) -> Vec<String> {
         let mut evicted = self.take_excess(limits.pods, |_| 1);
         evicted.extend(self.take_excess(limits.bytes, |pod| pod.disk_bytes));
         evicted
@@ -175,7 +155,7 @@ impl RetainedLogs {
     /// back.
     pub fn forget_logs(&self, uid: &str) {
         if files::is_path_component(uid) && self.dir.join(uid).exists() {
-            lock(&self.state).pods.retain(|retained| retained.head.uid != uid);
+            lock(&self.state).take_where(|_, retained| retained.uid == uid);
             self.remove_files(uid);
         }
     }
@@ -252,8 +232,8 @@ impl RetainedLogs {
         let pod_bytes = run_bytes.saturating_mul(MAX_FULL_RUNS_PER_POD).min(bytes / POD_SHARE_DIVISOR);
         match files::copy(&mut pod, pod_logs, &dir, (run_bytes, pod_bytes)) {
             Ok(true) => self.change(|state| {
-                state.pods.retain(|retained| retained.head.uid != pod.uid);
-                state.pods.push(RetainedPod::new(pod));
+                state.take_where(|_, retained| retained.uid == pod.uid);
+                state.pods.add(&pod);
                 state.take_beyond(&self.limits)
             }),
             Ok(false) => {}
@@ -267,15 +247,10 @@ impl RetainedLogs {
     /// Deletes expired logs, and those of deleted namespaces. `timers` is the current wall clock reading.
     pub fn prune(&self, timers: Timers) {
         self.load(timers);
-        self.change(|state| {
-            let is_over = |pod: &RetainedPod| {
-                timers.has_ended(pod.removed_ms(), self.limits.seconds)
-                    || state.is_namespace_deleted(&pod.head.namespace_uid)
-            };
-            let over: HashSet<String> =
-                state.pods.iter().filter(|pod| is_over(pod)).map(|pod| pod.head.uid.clone()).collect();
-            state.pods.extract_if(.., |pod| over.contains(&pod.head.uid)).collect()
-        });
+        let is_over = |state: &RetentionState, pod: RetainedPod| {
+            timers.has_ended(pod.removed_ms, self.limits.seconds) || state.is_namespace_deleted(pod.namespace_uid)
+        };
+        self.change(|state| state.take_where(is_over));
     }
 
     /// Deletes all logs. Returns whether there were any.
@@ -283,8 +258,9 @@ impl RetainedLogs {
         self.load(timers);
         let mut pods = 0;
         self.change(|state| {
-            pods = state.pods.len();
-            std::mem::take(&mut state.pods)
+            let evicted = state.take_where(|_, _| true);
+            pods = evicted.len();
+            evicted
         });
         if pods > 0 {
             tracing::info!(pods, "the node has given up the kept logs of pods");
@@ -297,8 +273,13 @@ impl RetainedLogs {
     #[must_use]
     pub fn find(&self, namespace_uid: &str, request: &FindGonePodsRequest, timers: Timers) -> GonePodList {
         self.load(timers);
-        let is_wanted = |pod: &&RetainedPod| pod.head.namespace_uid == namespace_uid && request.selects(&pod.head);
-        let pods = lock(&self.state).pods.iter().filter(is_wanted).map(RetainedPod::decoded).collect();
+        let pods = lock(&self.state)
+            .pods
+            .iter()
+            .filter(|pod| pod.namespace_uid == namespace_uid)
+            .map(RetainedPod::decoded)
+            .filter(|pod| request.selects(pod))
+            .collect();
         let mut list = GonePodList { pods, ..GonePodList::default() };
         list.shorten();
         list
@@ -328,8 +309,8 @@ impl RetainedLogs {
         self.load(timers);
         let mut dirs: HashSet<PathBuf> = self.directories().collect();
         let seconds = self.limits.seconds.saturating_add(PRUNE_GRACE_SECONDS);
-        for pod in lock(&self.state).pods.iter().filter(|pod| !timers.has_ended(pod.removed_ms(), seconds)) {
-            dirs.remove(&self.dir.join(&pod.head.uid));
+        for pod in lock(&self.state).pods.iter().filter(|pod| !timers.has_ended(pod.removed_ms, seconds)) {
+            dirs.remove(&self.dir.join(pod.uid));
         }
         dirs.into_iter().collect()
     }
@@ -340,33 +321,34 @@ impl RetainedLogs {
 
     fn load(&self, timers: Timers) {
         self.loading.call_once(|| {
-            let mut earlier = Vec::new();
+            let mut earlier = Index::default();
             for dir in self.directories() {
                 let record = files::read_record(&dir);
                 let uid = dir.file_name().unwrap_or_default().to_string_lossy();
                 let copied_early = lock(&self.copied_early);
                 match record {
                     _ if copied_early.as_ref().is_some_and(|uids| uids.contains(&*uid)) => {}
-                    Some(pod) => earlier.push(RetainedPod::new(pod)),
+                    Some(pod) => earlier.add(&pod),
                     None => self.remove_files(&uid),
                 }
             }
 
             *lock(&self.copied_early) = None;
             // A timestamp in the future comes from a clock that was ahead, and counts as the oldest.
-            earlier.sort_by_key(|pod| (!timers.is_ahead(pod.removed_ms()), pod.removed_ms()));
+            let mut sorted: Vec<RetainedPod> = earlier.iter().collect();
+            sorted.sort_by_key(|pod| (!timers.is_ahead(pod.removed_ms), pod.removed_ms));
             self.change(|state| {
-                state.pods.splice(..0, earlier);
+                state.pods = sorted.into_iter().chain(state.pods.iter()).collect();
                 state.take_beyond(&self.limits)
             });
         });
     }
 
-    /// Updates the state, and then deletes the files of the pods that `take_evicted` returns.
-    fn change(&self, take_evicted: impl FnOnce(&mut RetentionState) -> Vec<RetainedPod>) {
+    /// Updates the state, and then deletes the files of the pods whose uids `take_evicted` returns.
+    fn change(&self, take_evicted: impl FnOnce(&mut RetentionState) -> Vec<String>) {
         let evicted = take_evicted(&mut lock(&self.state));
-        for pod in evicted {
-            self.remove_files(&pod.head.uid);
+        for uid in evicted {
+            self.remove_files(&uid);
         }
     }
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use minipod_proto::kept_logs::MAX_RECORD_BYTES;
 use minipod_proto::v1::{GoneContainer, KeptRun};
+use prost::Message;
 use tokio_stream::StreamExt;
 
 use super::*;

@@ -1,0 +1,161 @@
+//! The in-memory list of the deleted pods whose logs the node retains.
+//!
+//! The list consists of three allocations, however long it is. Its entries outlive their pods by a day, so allocations
+//! of their own would keep the allocator from returning the pages that those pods have used.
+
+use std::collections::HashSet;
+use std::ops::Range;
+
+use minipod_proto::v1::GonePod;
+use prost::Message;
+
+use super::files;
+
+/// A pod with retained logs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct RetainedPod<'a> {
+    pub uid: &'a str,
+    pub namespace_uid: &'a str,
+    /// The top-level workload. Empty for a pod without one.
+    pub workload: &'a str,
+    pub has_failed: bool,
+    pub removed_ms: i64,
+    pub disk_bytes: u64,
+    /// The encoded [`GonePod`], which takes a fraction of the memory of a decoded one.
+    record: &'a [u8],
+}
+
+impl RetainedPod<'_> {
+    pub(super) fn decoded(self) -> GonePod {
+        GonePod::decode(self.record).unwrap_or_default()
+    }
+}
+
+/// The pods with retained logs, in the order in which they were added.
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    entries: Vec<Entry>,
+    text: String,
+    records: Vec<u8>,
+}
+
+/// A [`RetainedPod`], with ranges of [`Index::text`] and [`Index::records`] in place of its references.
+#[derive(Debug)]
+struct Entry {
+    uid: Range<usize>,
+    namespace_uid: Range<usize>,
+    workload: Range<usize>,
+    has_failed: bool,
+    removed_ms: i64,
+    disk_bytes: u64,
+    record: Range<usize>,
+}
+
+impl Index {
+    pub(super) fn add(&mut self, pod: &GonePod) {
+        self.push(RetainedPod {
+            uid: &pod.uid,
+            namespace_uid: &pod.namespace_uid,
+            workload: pod.workloads.first().map_or("", String::as_str),
+            has_failed: pod.has_failed,
+            removed_ms: pod.removed_at.unwrap_or_default().unix_ms(),
+            disk_bytes: files::disk_bytes(pod),
+            record: &pod.encode_to_vec(),
+        });
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = RetainedPod<'_>> {
+        self.entries.iter().map(|entry| RetainedPod {
+            uid: &self.text[entry.uid.clone()],
+            namespace_uid: &self.text[entry.namespace_uid.clone()],
+            workload: &self.text[entry.workload.clone()],
+            has_failed: entry.has_failed,
+            removed_ms: entry.removed_ms,
+            disk_bytes: entry.disk_bytes,
+            record: &self.records[entry.record.clone()],
+        })
+    }
+
+    /// Removes the pods at these positions, and frees their memory. Returns their uids.
+    pub(super) fn remove(&mut self, positions: &HashSet<usize>) -> Vec<String> {
+        let mut removed = Vec::new();
+        if positions.is_empty() {
+            return removed;
+        }
+
+        let before = std::mem::take(self);
+        for (position, pod) in before.iter().enumerate() {
+            if positions.contains(&position) {
+                removed.push(pod.uid.to_owned());
+            } else {
+                self.push(pod);
+            }
+        }
+
+        removed
+    }
+
+    fn push(&mut self, pod: RetainedPod) {
+        let record_start = self.records.len();
+        self.records.extend_from_slice(pod.record);
+
+        let entry = Entry {
+            uid: self.push_text(pod.uid),
+            namespace_uid: self.push_text(pod.namespace_uid),
+            workload: self.push_text(pod.workload),
+            has_failed: pod.has_failed,
+            removed_ms: pod.removed_ms,
+            disk_bytes: pod.disk_bytes,
+            record: record_start..self.records.len(),
+        };
+        self.entries.push(entry);
+    }
+
+    fn push_text(&mut self, text: &str) -> Range<usize> {
+        let start = self.text.len();
+        self.text.push_str(text);
+        start..self.text.len()
+    }
+}
+
+impl<'a> FromIterator<RetainedPod<'a>> for Index {
+    fn from_iter<I: IntoIterator<Item = RetainedPod<'a>>>(pods: I) -> Self {
+        let mut index = Self::default();
+        for pod in pods {
+            index.push(pod);
+        }
+        index
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pod(number: usize) -> GonePod {
+        GonePod {
+            uid: format!("uid-{number}"),
+            namespace_uid: format!("namespace-{number}"),
+            workloads: vec![format!("Job/{number}")],
+            ..GonePod::default()
+        }
+    }
+
+    #[test]
+    fn a_removal_keeps_the_other_pods_and_frees_the_memory() {
+        let mut index = Index::default();
+        for number in 0..1_000 {
+            index.add(&pod(number));
+        }
+
+        let removed = index.remove(&(0..1_000).filter(|position| ![7, 500].contains(position)).collect());
+        assert_eq!((removed.len(), removed[7].as_str()), (998, "uid-8"));
+
+        let keys: Vec<_> = index.iter().map(|pod| [pod.uid, pod.namespace_uid, pod.workload]).collect();
+        assert_eq!(keys, [["uid-7", "namespace-7", "Job/7"], ["uid-500", "namespace-500", "Job/500"]]);
+        assert_eq!(index.iter().map(RetainedPod::decoded).collect::<Vec<_>>(), [pod(7), pod(500)]);
+
+        let bytes = index.entries.capacity() * size_of::<Entry>() + index.text.capacity() + index.records.capacity();
+        assert!(bytes < 1_000, "{bytes} bytes for two pods");
+    }
+}
