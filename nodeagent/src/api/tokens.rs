@@ -35,8 +35,8 @@ const CLOCK_LAG_S: i64 = 300;
 pub struct Token {
     /// The JSON Web Token.
     pub text: String,
-    /// The cluster's CA certificate, in PEM format.
-    pub authority: String,
+    /// The cluster's CA certificate, in PEM format. All tokens share one copy.
+    pub authority: Arc<str>,
     /// When to renew the token, in milliseconds since the node's boot. It is counted from the token's arrival, so the
     /// clocks of node and API server need not agree.
     renew_at_ms: u64,
@@ -88,6 +88,8 @@ pub struct Tokens {
     max_age_ms: u64,
     session: watch::Sender<Option<Channel>>,
     pods: Mutex<HashMap<Uid, PodTokens>>,
+    /// The CA certificate of the newest token.
+    authority: Mutex<Arc<str>>,
 }
 
 impl Tokens {
@@ -95,7 +97,7 @@ impl Tokens {
     /// earlier.
     #[must_use]
     pub fn new(max_age_ms: u64) -> Self {
-        Self { max_age_ms, session: watch::Sender::new(None), pods: Mutex::default() }
+        Self { max_age_ms, session: watch::Sender::new(None), pods: Mutex::default(), authority: Mutex::default() }
     }
 
     /// Sets the session's connection. `None` means that the session has closed.
@@ -174,7 +176,16 @@ impl Tokens {
         let arrived_ms = boot_ms();
         let dates_s = response.expires.map(|end| end.seconds.saturating_sub(spec.life_s + CLOCK_LAG_S)..end.seconds);
         let renew_at_ms = arrived_ms + renewal_age_ms(spec.life_s, self.max_age_ms);
-        Ok(Token { text: response.token, authority: response.authority, renew_at_ms, arrived_ms, dates_s })
+        let authority = self.share_authority(&response.authority);
+        Ok(Token { text: response.token, authority, renew_at_ms, arrived_ms, dates_s })
+    }
+
+    fn share_authority(&self, certificate: &str) -> Arc<str> {
+        let mut shared = lock(&self.authority);
+        if **shared != *certificate {
+            *shared = certificate.into();
+        }
+        Arc::clone(&shared)
     }
 }
 
@@ -198,10 +209,19 @@ mod tests {
     }
 
     #[test]
+    fn tokens_share_the_ca_certificate_until_it_changes() {
+        let tokens = Tokens::new(1);
+        let [first, second, renewed] = ["old", "old", "new"].map(|text| tokens.share_authority(text));
+
+        assert!(Arc::ptr_eq(&first, &second));
+        assert_eq!([&*second, &*renewed], ["old", "new"]);
+    }
+
+    #[test]
     fn a_jump_of_the_clock_renews_a_token_soon() {
         let token = Token {
             text: String::new(),
-            authority: String::new(),
+            authority: Arc::default(),
             renew_at_ms: 1_800_000,
             arrived_ms: 0,
             dates_s: Some(0..3_600),

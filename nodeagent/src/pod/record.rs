@@ -9,6 +9,7 @@
 //! "boot clock" counts the time since the machine's boot.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
 use minipod_proto::container_exits::final_exit;
@@ -66,6 +67,14 @@ pub struct Record {
     /// continues.
     #[serde(rename = "watches", skip_serializing_if = "Observations::is_empty")]
     pub observations: Observations,
+}
+
+/// The hash of the record that was last written. The hasher's key is random, so a container cannot choose a termination
+/// message that hides a change.
+#[derive(Debug, Default)]
+pub struct LastWrite {
+    hasher: RandomState,
+    hash: Option<u64>,
 }
 
 /// A container's runs.
@@ -198,19 +207,19 @@ impl Record {
     /// # Errors
     /// When the file cannot be written.
     pub fn save(&self, dir: &Path) -> Result<(), FileError> {
-        self.save_if_changed(dir, &mut Box::default())
+        self.save_if_changed(dir, &mut LastWrite::default())
     }
 
-    /// Writes the record unless it is the same as `saved_bytes`, the contents of the last write. Then updates
-    /// `saved_bytes`.
+    /// Writes the record unless it is the same as at `last_write`, which it then updates.
     ///
     /// # Errors
     /// When the file cannot be written.
-    pub fn save_if_changed(&self, dir: &Path, saved_bytes: &mut Box<[u8]>) -> Result<(), FileError> {
+    pub fn save_if_changed(&self, dir: &Path, last_write: &mut LastWrite) -> Result<(), FileError> {
         let bytes = serde_json::to_vec(self).unwrap_or_default();
-        if bytes[..] != **saved_bytes {
+        let hash = Some(last_write.hasher.hash_one(&bytes));
+        if hash != last_write.hash {
             replace(dir, RECORD, &bytes)?;
-            *saved_bytes = bytes.into_boxed_slice();
+            last_write.hash = hash;
         }
         Ok(())
     }
@@ -400,6 +409,19 @@ mod tests {
 
         std::fs::write(dir.path().join(RECORD), b"{ broken").expect("write");
         assert_eq!(Record::load(dir.path()), Record::default());
+    }
+
+    #[test]
+    fn only_a_changed_record_is_written() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let mut last_write = LastWrite::default();
+        let mut is_written = |start_wall_ms| {
+            let record = Record { start_wall_ms, ..Record::default() };
+            record.save_if_changed(dir.path(), &mut last_write).expect("save");
+            std::fs::remove_file(dir.path().join(RECORD)).is_ok()
+        };
+
+        assert_eq!([1, 1, 2, 2, 1].map(&mut is_written), [true, false, true, false, true]);
     }
 
     /// An agent reads the records of older agents, so the serialized names must stay the same when a field is renamed.

@@ -1,6 +1,7 @@
 //! Limits the number of steps that run at the same time, for all pods together. A step is one action for a pod, such as
 //! creating its volumes or starting a container.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -12,6 +13,10 @@ use super::plan::model::Step;
 /// kernel for minutes. The limit is far above the 110 pods of a full node, so that such steps do not delay other pods.
 const MAX_STEPS: usize = 512;
 
+/// Maximum number of new pods that the node sets up at the same time. That is four for each thread of the steps'
+/// blocking work, which keeps these threads busy.
+pub const START_SLOTS: usize = 32;
+
 /// The permits for steps.
 #[derive(Debug)]
 pub struct StepPermits {
@@ -20,6 +25,8 @@ pub struct StepPermits {
     /// Like `all`, but only steps that create something take a permit. This shows whether such a step is running, in
     /// which case the agent holds off pre-starting a spare pod supervisor (shim).
     creating: Semaphore,
+    /// See [`Self::start_slots`].
+    start_slots: Arc<Semaphore>,
     /// Whether a step has requested a permit since the last call of [`Self::take_activity_flag`].
     has_worked: AtomicBool,
 }
@@ -33,7 +40,12 @@ pub struct StepPermit<'a> {
 
 impl Default for StepPermits {
     fn default() -> Self {
-        Self { all: Semaphore::new(MAX_STEPS), creating: Semaphore::new(MAX_STEPS), has_worked: AtomicBool::new(false) }
+        Self {
+            all: Semaphore::new(MAX_STEPS),
+            creating: Semaphore::new(MAX_STEPS),
+            start_slots: Arc::new(Semaphore::new(START_SLOTS)),
+            has_worked: AtomicBool::new(false),
+        }
     }
 }
 
@@ -45,6 +57,12 @@ impl StepPermits {
         // This always succeeds, because `creating` has as many permits as `all`.
         let creating = if step.creates_resources() { self.creating.try_acquire().ok() } else { None };
         Some(StepPermit { _creating: creating, _step: permit })
+    }
+
+    /// A new pod needs one of these permits before its first step.
+    #[must_use]
+    pub fn start_slots(&self) -> Arc<Semaphore> {
+        Arc::clone(&self.start_slots)
     }
 
     /// Whether a step is running that creates something.

@@ -18,6 +18,8 @@ mod draining;
 #[cfg(test)]
 mod exit_tests;
 mod lease;
+#[cfg(test)]
+mod memory_tests;
 mod outcomes;
 mod probing;
 mod reporting;
@@ -29,6 +31,7 @@ mod retry_inputs;
 mod sidecars;
 mod sleep;
 mod spawner;
+mod start_slot;
 mod steps;
 mod supervisor;
 #[cfg(test)]
@@ -36,6 +39,7 @@ mod tests;
 mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -54,7 +58,7 @@ use crate::pod::plan::model::{Image, ObservedContainer, ObservedPod, PodRejectio
 use crate::pod::plan::view::{PodView, StateView};
 use crate::pod::plan::{DEADLINE_EXCEEDED, Plan, plan, sandbox_restart, shutdown};
 use crate::pod::pods::Desired;
-use crate::pod::record::{self, Record};
+use crate::pod::record::{self, LastWrite, Record};
 use crate::pod::shim::ShimEvent;
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::pod::stages::Stages;
@@ -65,6 +69,7 @@ use probing::{ProbeResult, RunningProbes};
 use reporting::Reports;
 use retry_inputs::RetryInputs;
 use sleep::SleepTracker;
+use start_slot::StartSlot;
 use steps::RunningSteps;
 use supervisor::Supervisor;
 
@@ -87,9 +92,8 @@ struct Worker {
     observed: ObservedPod,
     /// The state that is checkpointed to disk to survive an agent restart.
     record: Record,
-    /// The bytes that were last written for `record`, to skip a write without changes. A copy of the [`Record`] would
-    /// serve too, but takes ten times the memory.
-    saved_bytes: Box<[u8]>,
+    /// Identifies what was last written for `record`, to skip a write without changes.
+    last_write: LastWrite,
     /// Whether `record` has changes whose write may wait, see [`Worker::save_and_publish`].
     has_unsaved_changes: bool,
     /// The images that were prepared, by container.
@@ -98,6 +102,7 @@ struct Worker {
     refused_on_arrival: Option<PodRejection>,
     supervisor: Supervisor,
     lease: Lease,
+    start_slot: StartSlot,
     steps: RunningSteps,
     failures: Failures,
     /// The inputs of the newest attempt to start a container, by container. An empty name stands for the attempt to
@@ -160,12 +165,13 @@ impl Worker {
             pod,
             observed: ObservedPod::default(),
             record: Record::default(),
-            saved_bytes: Box::default(),
+            last_write: LastWrite::default(),
             has_unsaved_changes: false,
             images: BTreeMap::new(),
             refused_on_arrival: None,
             supervisor: Supervisor::default(),
             lease: Lease::default(),
+            start_slot: StartSlot::Unneeded,
             steps: RunningSteps::default(),
             failures: Failures::default(),
             retry_inputs: BTreeMap::new(),
@@ -297,6 +303,7 @@ impl Worker {
             // The worker checks this only once, when the pod arrives. So the node keeps the pod even if it comes under
             // pressure while the pod's images are pulled.
             self.refused_on_arrival = admission::rejection(&self.pod, self.host.node.conditions());
+            self.start_slot = StartSlot::request(self.host.steps.start_slots(), boot_ms());
         }
 
         if self.record.start_wall_ms == 0 {
@@ -327,33 +334,7 @@ impl Worker {
 
     /// The worker's loop. Returns `true` when nothing of the pod is left, and `false` when the agent exits.
     async fn work(&mut self) -> bool {
-        loop {
-            let now_ms = boot_ms();
-            self.sync_lease();
-            let sidecars_at_ms = self.sync_sidecars(now_ms);
-            self.update_resize_state();
-            self.stop_outdated_runs();
-            self.cancel_needless_backoffs();
-
-            let mut plan = self.plan(now_ms);
-            self.sync_sleep(&mut plan, now_ms);
-
-            // This comes first, because a client may request an exec as soon as the report is sent.
-            self.publish_state(&plan.view);
-            self.report(&plan);
-            self.update_stages(&plan);
-            if plan.finished {
-                return true;
-            }
-
-            self.cancel_fetches(&plan.cancelled);
-            self.begin_steps(&plan, now_ms);
-            self.save_and_publish();
-
-            let probe_at_ms = self.begin_probes();
-            self.respond_to_requests();
-
-            let wake_at_ms = [plan.wake_at_ms, probe_at_ms, sidecars_at_ms].into_iter().flatten().min();
+        while let ControlFlow::Continue(wake_at_ms) = self.reconcile() {
             let event = self.wait(wake_at_ms).await;
             if !self.handle(event).await {
                 return false;
@@ -361,6 +342,46 @@ impl Worker {
 
             self.handle_ready_events().await;
         }
+
+        true
+    }
+
+    /// Plans, reports the status and starts the next steps. Returns the time at which to do so again even without an
+    /// event, or `Break` when nothing of the pod is left.
+    fn reconcile(&mut self) -> ControlFlow<(), Option<u64>> {
+        let now_ms = boot_ms();
+        self.sync_lease();
+        let sidecars_at_ms = self.sync_sidecars(now_ms);
+        self.update_resize_state();
+        self.stop_outdated_runs();
+        self.cancel_needless_backoffs();
+
+        let mut plan = self.plan(now_ms);
+        self.sync_sleep(&mut plan, now_ms);
+
+        // This comes first, because a client may request an exec as soon as the report is sent.
+        self.publish_state(&plan.view);
+        self.report(&plan);
+        self.update_stages(&plan);
+        if plan.finished {
+            return ControlFlow::Break(());
+        }
+
+        self.cancel_fetches(&plan.cancelled);
+        if self.is_stopping() {
+            self.start_slot = StartSlot::Unneeded;
+        }
+        if !self.start_slot.is_waiting() {
+            self.begin_steps(&plan, now_ms);
+        }
+        let slot_at_ms = self.start_slot.renew(&plan, &self.observed.in_flight, now_ms);
+        self.free_step_state();
+        self.save_and_publish();
+
+        let probe_at_ms = self.begin_probes();
+        self.respond_to_requests();
+
+        ControlFlow::Continue([plan.wake_at_ms, probe_at_ms, sidecars_at_ms, slot_at_ms].into_iter().flatten().min())
     }
 
     fn plan(&mut self, now_ms: u64) -> Plan {
@@ -424,6 +445,7 @@ impl Worker {
             Ok(()) = self.start_inputs.changed(), if waits_for_inputs => Event::PlanAgain,
             Ok(()) = self.node_ip.changed(), if self.observed.terminal.is_none() => Event::PlanAgain,
             Some(()) = self.lease.renewed() => Event::PlanAgain,
+            Some(()) = self.start_slot.granted() => Event::PlanAgain,
             Some(()) = self.sleep.changed() => Event::PlanAgain,
             () = sleep => Event::PlanAgain,
         }
@@ -439,7 +461,7 @@ impl Worker {
             Event::Shim(None) => self.handle_lost_connection().await,
             Event::Probe(result) => self.handle_probe_result(&result),
             Event::Request(request) => self.handle_request(*request),
-            // The next iteration of `Self::work` checks what has changed.
+            // The next `Self::reconcile` checks what has changed.
             Event::PlanAgain => {}
         }
 
@@ -486,7 +508,7 @@ impl Worker {
         }
 
         let dir = self.host.paths.pod(&self.uid).run;
-        if let Err(error) = self.record.save_if_changed(&dir, &mut self.saved_bytes) {
+        if let Err(error) = self.record.save_if_changed(&dir, &mut self.last_write) {
             self.warn("keep the pod's record", &error);
         }
     }

@@ -1,7 +1,7 @@
 //! Spawns a task for each step that the node agent has planned for a pod. A step is one action for the pod, such as
 //! pulling an image or starting a container.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::sync::Notify;
@@ -71,6 +71,19 @@ impl Worker {
                 let outcome = perform(context, &step).await;
                 (step, outcome)
             });
+        }
+    }
+
+    /// Frees the maps that only running steps need. A B-tree keeps its last node when it becomes empty.
+    pub(super) fn free_step_state(&mut self) {
+        if !self.observed.in_flight.is_empty() {
+            return;
+        }
+
+        self.observed.in_flight = BTreeSet::new();
+        self.steps.fetching = BTreeMap::new();
+        if self.retry_inputs.is_empty() {
+            self.retry_inputs = BTreeMap::new();
         }
     }
 

@@ -149,7 +149,8 @@ impl Worker {
 
     /// Connects to the supervisor if it is alive. Otherwise marks the supervisor and the pod's containers as dead.
     pub(super) async fn find_supervisor(&mut self) {
-        match Shim::find(&self.host.paths.pod(&self.uid)).await {
+        // Boxed, because the task of every idle pod would otherwise reserve room for this large future.
+        match Box::pin(Shim::find(&self.host.paths.pod(&self.uid))).await {
             FoundShim::Live(shim, state, events) => {
                 self.observed.shim = ShimState::Up;
                 self.observed.sandbox = sandbox_state(&state);

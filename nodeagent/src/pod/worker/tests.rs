@@ -64,7 +64,7 @@ impl Fixture {
     }
 
     /// Changes the pod in the API server and sends it to the worker.
-    fn update_pod(&mut self, change: impl FnOnce(&mut Pod)) {
+    pub(super) fn update_pod(&mut self, change: impl FnOnce(&mut Pod)) {
         self.desired.send_modify(|desired| change(Arc::make_mut(&mut desired.pod)));
         self.worker.apply_desired();
     }
