@@ -3,7 +3,7 @@
 //! old enough to be renewed. A restarted agent fetches all tokens again; meanwhile the old ones stay in the pods'
 //! volumes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl TokenError {
 pub struct Tokens {
     max_age_ms: u64,
     session: watch::Sender<Option<Channel>>,
-    pods: Mutex<HashMap<Uid, PodTokens>>,
+    pods: Mutex<BTreeMap<Uid, PodTokens>>,
     /// The CA certificate of the newest token.
     authority: Mutex<Arc<str>>,
 }

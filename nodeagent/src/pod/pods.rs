@@ -3,7 +3,7 @@
 //! If a new pod has the same name as one that is still terminating, it only gets its worker once the old pod is
 //! removed. So two pods of the same name never run on the node at the same time.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Arc, Mutex};
 
 use minipod_component_base::lock;
@@ -64,12 +64,12 @@ pub struct Pods {
 #[derive(Default)]
 struct Inner {
     /// The pods that have a worker.
-    live: HashMap<Uid, WorkerHandle>,
+    live: BTreeMap<Uid, WorkerHandle>,
     /// Pods that wait for the removal of another pod with the same name.
-    waiting: HashMap<Uid, Arc<Pod>>,
+    waiting: BTreeMap<Uid, Arc<Pod>>,
     /// Pods that are removed from the node, but that the API server has not deleted yet. Until then, the API server may
     /// send an old version of such a pod again, which must not start a new worker.
-    ended: HashSet<Uid>,
+    ended: BTreeSet<Uid>,
     /// Whether the machine is shutting down, so that new pods must not start.
     is_shutting_down: bool,
 }

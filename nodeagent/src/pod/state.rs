@@ -3,7 +3,7 @@
 //! A worker is the agent's task for one pod. A supervisor (shim) is the process that runs the pod's containers, and
 //! survives a restart of the agent. A run is one start of a container.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -104,7 +104,7 @@ pub struct LatestRun {
 /// The states of all pods on this node.
 #[derive(Debug, Default)]
 pub struct PodStates {
-    states: Mutex<HashMap<Uid, watch::Receiver<PodState>>>,
+    states: Mutex<BTreeMap<Uid, watch::Receiver<PodState>>>,
     /// Whether the API server has sent its first snapshot, the list of this node's pods.
     has_snapshot: AtomicBool,
 }

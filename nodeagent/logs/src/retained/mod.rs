@@ -14,7 +14,7 @@ mod index;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, Once};
@@ -69,7 +69,7 @@ pub struct RetainedLogs {
 struct RetentionState {
     pods: Index,
     /// For the pods that exist, by uid.
-    origins: HashMap<String, Origin>,
+    origins: BTreeMap<String, Origin>,
     /// The uids of all namespaces. `None` until an API server has sent them.
     namespaces: Option<HashSet<String>>,
     is_paused: bool,
@@ -127,7 +127,7 @@ impl RetainedLogs {
         let is_due = !all_namespaces.is_empty() || !gone_namespaces.is_empty();
         let state = &mut *lock(&self.state);
         if !all_namespaces.is_empty() {
-            (state.namespaces, state.origins) = (Some(all_namespaces.into_iter().collect()), HashMap::new());
+            (state.namespaces, state.origins) = (Some(all_namespaces.into_iter().collect()), BTreeMap::new());
         }
 
         if let Some(namespaces) = &mut state.namespaces {
