@@ -47,15 +47,15 @@ impl StartSlot {
         matches!(self, Self::Waiting(_))
     }
 
-    /// Waits until the pod has its slot. `None` if it waits for none. Cancel safe: the pod keeps its place in the queue.
+    /// Waits until the pod has its slot. `None` if it waits for none. Cancel safe: it keeps its place in the queue.
     pub(super) async fn granted(&mut self) -> Option<()> {
         let Self::Waiting(request) = self else { return None };
         *self = request.await.map_or(Self::Unneeded, |permit| Self::held(permit, boot_ms()));
         Some(())
     }
 
-    /// Call this when the steps of `plan` have begun. Gives up the slot if the pod has stalled, or if it only waits, for
-    /// example for an image, a volume or an init container. Otherwise returns the time at which it counts as stalled.
+    /// Call this when the steps of `plan` have begun. Gives up the slot if the pod has stalled, or if it only waits,
+    /// such as for an image, a volume or an init container. Otherwise returns the time at which it counts as stalled.
     pub(super) fn renew(&mut self, plan: &Plan, in_flight: &BTreeSet<Step>, now_ms: u64) -> Option<u64> {
         let Self::Held { until_ms, .. } = self else { return None };
         if !plan.steps.is_empty() {
