@@ -75,20 +75,21 @@ pub(super) fn delete_entries(is_stale: impl Fn(&Connection) -> bool) -> io::Resu
     })
 }
 
+/// A fast form of [`delete_entries_of`], for few addresses and new kernels. Returns whether it has worked.
+pub(super) fn try_flush(socket: &Socket, addresses: &BTreeSet<Ipv4Addr>) -> bool {
+    addresses.len() <= MAX_FLUSHED_ADDRESSES && addresses.iter().all(|address| flush(socket, *address).is_ok())
+}
+
 /// Deletes the entries of all protocols that have one of these addresses as the source in either direction.
 ///
 /// # Errors
 /// An error from netlink.
-pub(super) fn delete_entries_of(socket: &Socket, addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()> {
-    if addresses.len() <= MAX_FLUSHED_ADDRESSES && addresses.iter().all(|address| flush(socket, *address).is_ok()) {
-        return Ok(());
-    }
-
+pub(super) fn delete_entries_of(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()> {
     let sender = |entry: &[u8], direction| -> Option<Ipv4Addr> {
         let (pair, _) = attribute(attribute(entry, direction)?.0, CTA_TUPLE_IP)?;
         <[u8; 4]>::try_from(attribute(pair, CTA_IP_V4_SRC)?.0).ok().map(Ipv4Addr::from)
     };
-    delete_where(socket, nfnetlink::AF_INET, |entry| {
+    delete_where(&nfnetlink::open()?, nfnetlink::AF_INET, |entry| {
         let mut senders = [CTA_TUPLE_ORIG, CTA_TUPLE_REPLY].into_iter().filter_map(|it| sender(entry, it));
         let (_, tuple) = attribute(entry, CTA_TUPLE_ORIG)?;
         senders.any(|sender| addresses.contains(&sender)).then_some(tuple)

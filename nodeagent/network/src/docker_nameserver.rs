@@ -67,6 +67,8 @@ mod tests {
     use std::process::Command;
     use std::time::Duration;
 
+    use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
+
     use super::*;
     use crate::firewall;
     use crate::tests::{on_a_node, without_nft};
@@ -106,7 +108,12 @@ mod tests {
         on_a_node(|_| {
             let old_pod = Netns::create().expect("a namespace");
             old_pod.run(|| firewall::nft(wanted)).flatten().expect("loaded");
-            let wanted = listed(&old_pod);
+
+            // Before version 1.1.1, nft treats UDP's checksum like TCP's.
+            let old_form = "csum_type 1 csum_off 6 csum_flags 0x0";
+            let new_form = "csum_type 0 csum_off 0 csum_flags 0x1";
+            let wanted: Vec<String> = listed(&old_pod).iter().map(|line| line.replace(old_form, new_form)).collect();
+            assert_eq!(wanted.concat().matches(new_form).count(), 2);
 
             for pod in [Netns::create().expect("a namespace"), old_pod] {
                 without_nft(|| add_docker_nameserver(&pod, POD, NODE).expect("the rules"));
@@ -115,8 +122,8 @@ mod tests {
         });
     }
 
-    #[test]
-    fn queries_reach_the_node_from_the_address_of_the_pod() {
+    /// The namespaces of a node and of its pod, which has the rules.
+    fn node_and_pod() -> (Netns, Netns) {
         let node = Netns::create().expect("this test needs root");
         let pod = Netns::create().expect("a namespace");
         let path = format!("/proc/{}/fd/{}", std::process::id(), pod.as_fd().as_raw_fd());
@@ -126,7 +133,30 @@ mod tests {
         );
         shell(&pod, &format!("ip link set lo up; ip link set eth0 up; ip addr add {POD}/24 dev eth0"));
         add_docker_nameserver(&pod, POD, NODE).expect("the rules");
+        (node, pod)
+    }
 
+    /// A raw socket leaves the checksum to the sender, so the rules have to update it and the node verifies it.
+    #[test]
+    fn queries_arrive_with_and_without_a_checksum() {
+        let (node, pod) = node_and_pod();
+        let server = node.run(|| UdpSocket::bind((NODE, DNS_PORT))).flatten().expect("a port");
+        server.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        let open = || socket(AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Udp);
+        let client = UdpSocket::from(pod.run(open).expect("the namespace").expect("a raw socket"));
+
+        // 0xfdb4 is the checksum of this datagram from 127.0.0.1 to 127.0.0.11.
+        for checksum in [0xfdb4, 0] {
+            let datagram = [1_000, PORT, 8, checksum].map(u16::to_be_bytes).concat();
+            client.send_to(&datagram, (ADDRESS, 0)).expect("sent");
+            let (_, from) = server.recv_from(&mut [0; 8]).unwrap_or_else(|error| panic!("{checksum:#x}: {error}"));
+            assert_eq!(from, (POD, 1_000).into());
+        }
+    }
+
+    #[test]
+    fn queries_reach_the_node_from_the_address_of_the_pod() {
+        let (node, pod) = node_and_pod();
         let server = node.run(|| UdpSocket::bind((NODE, DNS_PORT))).flatten().expect("a port");
         let client = pod.run(|| UdpSocket::bind("0.0.0.0:0")).flatten().expect("a port");
         for socket in [&server, &client] {

@@ -96,7 +96,7 @@ pub use netns::Netns;
 pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, is_veth_name, remove_from_machine, veth_names};
 pub use nodes::OtherNode;
 pub use pod_probes::{PodProbeReport, PodProber};
-pub use policies::{Isolation, KnownPolicies, PolicyPlan, PolicyRules};
+pub use policies::{Isolation, KnownPolicies, PolicyPlan, PolicyRules, StaleConnections};
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;
 pub use routes::{NodeRoute, Tunnel};

@@ -140,7 +140,7 @@ pub(crate) fn attribute(bytes: &[u8], wanted: u16) -> Option<(&[u8], &[u8])> {
 }
 
 /// Splits a message into its attributes. For each: type, value, and the whole attribute with its header.
-fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
+pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(u16::from_ne_bytes(*bytes.first_chunk()?));
         // The two upper bits are flags (nested, byte order).

@@ -21,7 +21,7 @@ const NFTA_RULE_TABLE: u16 = 1;
 const NFTA_RULE_CHAIN: u16 = 2;
 const NFTA_RULE_EXPRESSIONS: u16 = 4;
 pub(crate) const NFTA_LIST_ELEM: u16 = 1;
-const NFTA_DATA_VALUE: u16 = 1;
+pub(crate) const NFTA_DATA_VALUE: u16 = 1;
 
 const NFTA_EXPR_NAME: u16 = 1;
 const NFTA_EXPR_DATA: u16 = 2;
@@ -46,6 +46,7 @@ const NFT_CMP_EQ: u32 = 0;
 const NFT_META_L4PROTO: u32 = 16;
 const NFT_PAYLOAD_NETWORK_HEADER: u32 = 1;
 const NFT_PAYLOAD_TRANSPORT_HEADER: u32 = 2;
+const NFT_PAYLOAD_CSUM_NONE: u32 = 0;
 const NFT_PAYLOAD_CSUM_INET: u32 = 1;
 const NFT_PAYLOAD_L4CSUM_PSEUDOHDR: u32 = 1;
 
@@ -69,18 +70,19 @@ pub(crate) struct Field {
     header: u32,
     offset: u32,
     length: u32,
-    checksum_offset: u32,
+    /// The position of the header's checksum. `None` for UDP, where 0 means "no checksum" and has to stay 0.
+    checksum_offset: Option<u32>,
 }
 
 impl Field {
     pub(crate) const SOURCE: Self =
-        Self { header: NFT_PAYLOAD_NETWORK_HEADER, offset: 12, length: 4, checksum_offset: 10 };
+        Self { header: NFT_PAYLOAD_NETWORK_HEADER, offset: 12, length: 4, checksum_offset: Some(10) };
     pub(crate) const DESTINATION: Self = Self { offset: 16, ..Self::SOURCE };
 
     pub(crate) fn source_port(transport: Transport) -> Self {
         let checksum_offset = match transport {
-            Transport::Tcp => 16,
-            Transport::Udp => 6,
+            Transport::Tcp => Some(16),
+            Transport::Udp => None,
         };
         Self { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 2, checksum_offset }
     }
@@ -96,14 +98,17 @@ impl Field {
 
     /// The expressions that overwrite the field, and update the packet's checksums.
     pub(crate) fn set(self, value: &[u8]) -> Vec<u8> {
-        // The checksums of TCP and UDP cover the addresses too.
-        let flags = if self.header == NFT_PAYLOAD_NETWORK_HEADER { NFT_PAYLOAD_L4CSUM_PSEUDOHDR } else { 0 };
+        // With this flag, the kernel updates the checksum of TCP or UDP by that protocol's rules. Both cover the
+        // addresses too.
+        let needs_flag = self.header == NFT_PAYLOAD_NETWORK_HEADER || self.checksum_offset.is_none();
+        let flags = if needs_flag { NFT_PAYLOAD_L4CSUM_PSEUDOHDR } else { 0 };
+        let checksum_type = if self.checksum_offset.is_some() { NFT_PAYLOAD_CSUM_INET } else { NFT_PAYLOAD_CSUM_NONE };
         let load = [number(NFTA_IMMEDIATE_DREG, NFT_REG_1), data(NFTA_IMMEDIATE_DATA, value)];
         let store = [
             number(NFTA_PAYLOAD_SREG, NFT_REG_1),
             self.position(),
-            number(NFTA_PAYLOAD_CSUM_TYPE, NFT_PAYLOAD_CSUM_INET),
-            number(NFTA_PAYLOAD_CSUM_OFFSET, self.checksum_offset),
+            number(NFTA_PAYLOAD_CSUM_TYPE, checksum_type),
+            number(NFTA_PAYLOAD_CSUM_OFFSET, self.checksum_offset.unwrap_or(0)),
             number(NFTA_PAYLOAD_CSUM_FLAGS, flags),
         ];
         [expression("immediate", &load), expression("payload", &store)].concat()

@@ -82,7 +82,7 @@ impl World {
         let plan = self.known.plan(self.network.ranges().0);
         self.node.run(|| {
             self.network.set_ipv6_policies(&plan);
-            self.policy_rules.apply(plan).expect("the policies");
+            self.policy_rules.apply(plan).expect("the policies").delete();
         });
     }
 

@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 use minipod_proto::policies::Members;
 
 use super::table_name;
-use super::transaction::{SetKind, Transaction};
+use super::transaction::{Contents, SetKind, Transaction};
 use crate::cidr::group_of;
 use crate::{Cidr, firewall, mac_of};
 
@@ -21,6 +21,8 @@ const MAX_SENDERS: u32 = 1 << 16;
 
 /// The chains that are attached to hooks.
 pub(super) const BASE_CHAINS: [&str; 2] = ["from_links", "between_pods"];
+/// The number of rules that [`rules`] generates.
+const RULE_COUNT: usize = 13;
 
 /// The contents of the table.
 #[derive(Debug)]
@@ -29,6 +31,14 @@ pub(super) struct BridgeFilter {
     pub range: Cidr,
     pub no_ingress: Members,
     pub no_egress: Members,
+}
+
+impl BridgeFilter {
+    pub fn contents(&self) -> Contents<'_> {
+        let sets =
+            vec![("no_ingress", SetKind::Group, &*self.no_ingress), ("no_egress", SetKind::Group, &*self.no_egress)];
+        Contents { rule_count: RULE_COUNT, sets }
+    }
 }
 
 /// Removes the table.

@@ -4,14 +4,16 @@
 //!
 //! The constants are those of linux/netfilter/nf_tables.h.
 
+use std::collections::BTreeSet;
 use std::io;
 
+use minipod_proto::policies::Member;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP};
 use netlink_sys::Socket;
 
-use super::transaction::{ElementChange, Family, Verb};
+use super::transaction::{Contents, ElementChange, Family, Verb};
 use crate::nfnetlink::{self, NESTED, NFNL_SUBSYS_NFTABLES, attribute, encode, message_for_family, receive, text};
-use crate::nftables::{NFTA_LIST_ELEM, data};
+use crate::nftables::{NFTA_DATA_VALUE, NFTA_LIST_ELEM, data};
 
 /// The most elements in one batch. More might not fit into an attribute (64 KiB) or the socket's send buffer.
 pub(super) const MAX_ELEMENTS: usize = 512;
@@ -19,7 +21,10 @@ pub(super) const MAX_ELEMENTS: usize = 512;
 const NFT_MSG_GETTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 1;
 const NFT_MSG_GETRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 7;
 const NFT_MSG_NEWSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 12;
+const NFT_MSG_GETSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 13;
 const NFT_MSG_DELSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 14;
+const NFT_MSG_GETGEN: u16 = NFNL_SUBSYS_NFTABLES << 8 | 16;
+const NFTA_GEN_ID: u16 = 1;
 const NFTA_TABLE_NAME: u16 = 1;
 const NFTA_TABLE_HANDLE: u16 = 4;
 const NFTA_RULE_TABLE: u16 = 1;
@@ -32,6 +37,10 @@ const NFTA_SET_ELEM_KEY: u16 = 1;
 /// The number that the kernel gives a table. A table that is created again gets a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TableHandle(u64);
+
+/// The number of the namespace's ruleset. Each transaction of any process changes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Generation(u32);
 
 /// The socket. It belongs to the network namespace of the thread that sends the first request.
 #[derive(Debug, Default)]
@@ -66,7 +75,8 @@ impl Connection {
         let family = family_number(family);
         self.with_socket(|socket| {
             for chain in chains {
-                if !has_rules(socket, family, table, chain)? {
+                let filter = [text(NFTA_RULE_TABLE, table), text(NFTA_RULE_CHAIN, chain)].concat();
+                if count_rules(socket, family, &filter)? == 0 {
                     return Ok(None);
                 }
             }
@@ -75,6 +85,30 @@ impl Connection {
             socket.send(&message_for_family(family, NFT_MSG_GETTABLE, NLM_F_ACK, &text(NFTA_TABLE_NAME, table)), 0)?;
             receive(socket, |reply| handle = parse_handle(reply))?;
             Ok(handle)
+        })
+    }
+
+    pub fn generation(&mut self) -> io::Result<Generation> {
+        self.with_socket(|socket| {
+            let mut generation = None;
+            socket.send(&nfnetlink::message(NFT_MSG_GETGEN, NLM_F_ACK, &[]), 0)?;
+            receive(socket, |reply| generation = parse_generation(reply))?;
+            generation.ok_or_else(|| io::Error::other("the kernel did not report the ruleset's generation"))
+        })
+    }
+
+    /// Whether a table has exactly these contents. A missing set is an error.
+    pub fn has_contents(&mut self, family: Family, table: &str, wanted: &Contents) -> io::Result<bool> {
+        let family = family_number(family);
+        self.with_socket(|socket| {
+            for (set, kind, members) in &wanted.sets {
+                let keys: BTreeSet<Vec<u8>> = members.iter().map(|member| kind.key(Member::unpack(*member))).collect();
+                if read_keys(socket, family, table, set)? != keys {
+                    return Ok(false);
+                }
+            }
+
+            Ok(count_rules(socket, family, &text(NFTA_RULE_TABLE, table))? == wanted.rule_count)
         })
     }
 }
@@ -86,13 +120,36 @@ fn family_number(family: Family) -> u8 {
     }
 }
 
-fn has_rules(socket: &Socket, family: u8, table: &str, chain: &str) -> io::Result<bool> {
-    let filter = [text(NFTA_RULE_TABLE, table), text(NFTA_RULE_CHAIN, chain)].concat();
-    socket.send(&message_for_family(family, NFT_MSG_GETRULE, NLM_F_DUMP, &filter), 0)?;
+/// `filter` has the attributes that name a table, and optionally a chain.
+fn count_rules(socket: &Socket, family: u8, filter: &[u8]) -> io::Result<usize> {
+    socket.send(&message_for_family(family, NFT_MSG_GETRULE, NLM_F_DUMP, filter), 0)?;
 
-    let mut has_rules = false;
-    receive(socket, |_| has_rules = true)?;
-    Ok(has_rules)
+    let mut count = 0;
+    receive(socket, |_| count += 1)?;
+    Ok(count)
+}
+
+fn read_keys(socket: &Socket, family: u8, table: &str, set: &str) -> io::Result<BTreeSet<Vec<u8>>> {
+    let filter = [text(NFTA_SET_ELEM_LIST_TABLE, table), text(NFTA_SET_ELEM_LIST_SET, set)].concat();
+    socket.send(&message_for_family(family, NFT_MSG_GETSETELEM, NLM_F_DUMP, &filter), 0)?;
+
+    let mut keys = BTreeSet::new();
+    receive(socket, |reply| {
+        let Some((elements, _)) = attribute(reply, NFTA_SET_ELEM_LIST_ELEMENTS) else { return };
+        // An element without a key matches everything. It gets an empty key, which no member has.
+        keys.extend(nfnetlink::attributes(elements).map(|(_, element, _)| parse_key(element).unwrap_or_default()));
+    })?;
+    Ok(keys)
+}
+
+fn parse_key(element: &[u8]) -> Option<Vec<u8>> {
+    let (key, _) = attribute(element, NFTA_SET_ELEM_KEY)?;
+    Some(attribute(key, NFTA_DATA_VALUE)?.0.to_vec())
+}
+
+fn parse_generation(reply: &[u8]) -> Option<Generation> {
+    let (value, _) = attribute(reply, NFTA_GEN_ID)?;
+    Some(Generation(u32::from_be_bytes(value.try_into().ok()?)))
 }
 
 fn parse_handle(table: &[u8]) -> Option<TableHandle> {

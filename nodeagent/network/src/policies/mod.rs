@@ -26,7 +26,7 @@ use std::net::Ipv4Addr;
 
 use bridge_filter::BridgeFilter;
 pub(crate) use ipv6::Ipv6Policies;
-use kernel::{Connection, TableHandle};
+use kernel::{Connection, Generation, TableHandle};
 pub use known::{Isolation, KnownPolicies};
 use table::Table;
 use transaction::{Family, Transaction};
@@ -50,6 +50,25 @@ impl PolicyPlan {
     }
 }
 
+/// Addresses whose conntrack entries can only be found with a dump of the whole table. That is slow, so the caller
+/// should unlock the [`PolicyRules`] first.
+#[derive(Debug, Default)]
+#[must_use = "the connections stay until `delete` is called"]
+pub struct StaleConnections {
+    addresses: BTreeSet<Ipv4Addr>,
+}
+
+impl StaleConnections {
+    /// Deletes the entries, in this thread's network namespace.
+    pub fn delete(self) {
+        if !self.addresses.is_empty()
+            && let Err(error) = conntrack::delete_entries_of(&self.addresses)
+        {
+            tracing::warn!(%error, "a new pod may inherit connections of the former pod with its address");
+        }
+    }
+}
+
 /// The handles of the two tables. A table that is missing or has been emptied has none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Handles {
@@ -65,6 +84,8 @@ pub struct PolicyRules {
     applied: Option<PolicyPlan>,
     /// As they were after the last run of nft.
     handles: Handles,
+    /// The ruleset in which the tables last had the right contents.
+    verified: Option<Generation>,
     /// Whether the kernel has refused the bridge table.
     lacks_bridge_filter: bool,
     connection: Connection,
@@ -78,17 +99,18 @@ impl PolicyRules {
             bridge: bridge.to_owned(),
             applied: None,
             handles: Handles::default(),
+            verified: None,
             lacks_bridge_filter: false,
             connection: Connection::default(),
         }
     }
 
     /// Makes the kernel's rules match the plan, in one transaction. It does not run nft if only pods and peers have
-    /// changed.
+    /// changed. Returns the connections of terminated peers that the caller still has to delete.
     ///
     /// # Errors
     /// An error from nft. The old rules stay, and the next call replaces them all.
-    pub fn apply(&mut self, plan: PolicyPlan) -> io::Result<()> {
+    pub fn apply(&mut self, plan: PolicyPlan) -> io::Result<StaleConnections> {
         let old = self.applied.take();
         let is_updated = old.as_ref().is_some_and(|old| {
             let changes = self.changes(old, &plan);
@@ -100,13 +122,12 @@ impl PolicyRules {
 
         // Otherwise the next pod with such an address could take over the peer's connections.
         let was_peer = |address: &&Ipv4Addr| old.as_ref().is_some_and(|old| old.table.has_peer(**address));
-        self.forget_connections(&plan.freed.iter().filter(was_peer).copied().collect());
+        let stale = self.forget_connections(plan.freed.iter().filter(was_peer).copied().collect());
         self.applied = Some(plan);
-        Ok(())
+        Ok(stale)
     }
 
-    /// Checks whether another process has deleted, emptied or replaced the tables. Then the next [`PolicyRules::apply`]
-    /// recreates them.
+    /// Checks whether another process has changed the tables. Then the next [`PolicyRules::apply`] recreates them.
     pub fn check(&mut self) {
         let Some(applied) = self.applied.take() else { return };
         if self.lacks_bridge_filter && applied.bridge_filter.is_some() {
@@ -119,31 +140,44 @@ impl PolicyRules {
             self.handles.table = table;
         }
 
-        if self.is_intact(&applied) {
+        if self.verify(&applied).unwrap_or(false) {
             self.applied = Some(applied);
         }
     }
 
     /// Deletes the conntrack entries of these addresses, so that their next packets are evaluated against the rules.
-    pub fn forget_connections(&mut self, addresses: &BTreeSet<Ipv4Addr>) {
-        if !addresses.is_empty()
-            && let Err(error) = self.connection.with_socket(|socket| conntrack::delete_entries_of(socket, addresses))
-        {
-            tracing::warn!(%error, "a new pod may inherit connections of the former pod with its address");
+    /// If the kernel has no fast way, it leaves them to the caller.
+    pub fn forget_connections(&mut self, addresses: BTreeSet<Ipv4Addr>) -> StaleConnections {
+        let is_done = addresses.is_empty()
+            || self.connection.with_socket(|socket| Ok(conntrack::try_flush(socket, &addresses))).unwrap_or(false);
+        if is_done { StaleConnections::default() } else { StaleConnections { addresses } }
+    }
+
+    /// Whether the tables are intact, and have the plan's set elements and number of rules. It reads them only if the
+    /// ruleset has changed since the last time.
+    fn verify(&mut self, applied: &PolicyPlan) -> io::Result<bool> {
+        // Read first, so that the next call notices a transaction that overlaps with this one.
+        let generation = self.connection.generation()?;
+        if self.verified == Some(generation) {
+            return Ok(true);
         }
+
+        let name = table_name(&self.bridge);
+        let bridge_filter = applied.bridge_filter.as_ref().map(BridgeFilter::contents).unwrap_or_default();
+        let is_right = self.is_intact(applied)
+            && self.connection.has_contents(Family::Ip, &name, &applied.table.contents())?
+            && (self.lacks_bridge_filter || self.connection.has_contents(Family::Bridge, &name, &bridge_filter)?);
+        self.verified = is_right.then_some(generation);
+        Ok(is_right)
     }
 
     /// Whether the kernel still has the tables that were loaded for this plan. A successful change of elements does not
     /// prove that: the sets survive `nft flush table`, and a firewall may restore a saved copy with outdated ones.
     fn is_intact(&mut self, applied: &PolicyPlan) -> bool {
-        if applied.bridge_filter.is_none() {
-            return true;
-        }
-
         let Ok(found) = self.read_handles() else { return false };
         found == self.handles
             && (found.table.is_some() || applied.table.is_empty())
-            && (found.bridge_filter.is_some() || self.lacks_bridge_filter)
+            && (found.bridge_filter.is_some() || applied.bridge_filter.is_none() || self.lacks_bridge_filter)
     }
 
     fn read_handles(&mut self) -> io::Result<Handles> {
@@ -200,7 +234,10 @@ impl PolicyRules {
     /// Loads the table that filters connections, whatever the kernel has.
     fn replacement_of_table(&self, plan: &PolicyPlan) -> Transaction {
         let name = table_name(&self.bridge);
-        let mut load = Transaction { commands: firewall::delete_table(&name), elements: Vec::new() };
+        let mut load = Transaction::default();
+        if plan.table.is_empty() {
+            load.commands = firewall::delete_table(&name);
+        }
         plan.table.add_changes(&Table::default(), &name, &self.bridge, &mut load);
         load
     }

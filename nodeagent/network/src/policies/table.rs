@@ -22,11 +22,12 @@ use sha2::{Digest as _, Sha256};
 
 use super::Isolation;
 use super::matches::{self, PORT_FIELDS};
-use super::transaction::{SetKind, Transaction};
+use super::transaction::{Contents, SetKind, Transaction};
 use crate::{Cidr, firewall};
 
 /// The chains that are attached to hooks.
 pub(super) const BASE_CHAINS: [&str; 2] = [Direction::Egress.chain(), Direction::Ingress.chain()];
+const RULES_PER_BASE_CHAIN: usize = 4;
 /// The set that matches the packets of an isolated pod to itself.
 const TO_ITSELF: &str = "to_itself";
 
@@ -77,7 +78,7 @@ pub(super) struct Selected<'a> {
 struct Set {
     kind: SetKind,
     members: Members,
-    /// Whether the members are peers, which the API server has resolved. Otherwise they are pods of this node.
+    /// Whether the members are peers of a policy that selects a pod of this node.
     has_peers: bool,
 }
 
@@ -99,6 +100,16 @@ impl Table {
         self.sets.get(&direction.isolated_set()).map(|set| Arc::clone(&set.members)).unwrap_or_default()
     }
 
+    pub fn contents(&self) -> Contents<'_> {
+        let base_rules = if self.is_empty() { 0 } else { BASE_CHAINS.len() * RULES_PER_BASE_CHAIN };
+        Contents {
+            rule_count: base_rules + self.chains.values().map(Vec::len).sum::<usize>(),
+            sets: self.sets.iter().map(|(name, set)| (name.as_str(), set.kind, &*set.members)).collect(),
+        }
+    }
+
+    /// Whether a rule may have allowed a connection between this address and a pod of this node. Policies without pods
+    /// do not count: the next pod that they select starts without connections.
     pub fn has_peer(&self, address: Ipv4Addr) -> bool {
         let mut groups = self.sets.values().filter(|set| set.has_peers);
         groups.any(|set| set.members.range(Member::between(address, address)).next().is_some())
@@ -154,7 +165,7 @@ impl Table {
                 let mut ports = matches::ports(&rule.ports);
                 let named_ports = match direction {
                     Direction::Ingress => self.own_ports(&format!("{name}_{index}_ports"), rule, pods),
-                    Direction::Egress => self.group(SetKind::Port, rule.port_group, set),
+                    Direction::Egress => self.group(SetKind::Port, rule.port_group, pods, set),
                 };
                 ports.extend(named_ports.map(|set| format!("{PORT_FIELDS} {set}")));
                 self.chains.insert(format!("{name}_{index}"), ports.into_iter().map(|it| it + " accept").collect());
@@ -163,8 +174,9 @@ impl Table {
 
             let blocks = rule.blocks.iter().flat_map(|it| matches::without(slice::from_ref(&it.cidr), &it.except));
             let blocks = matches::addresses(direction.peer(), blocks.collect());
-            let group =
-                self.group(SetKind::Address, rule.peer_group, set).map(|set| format!("ip {} {set}", direction.peer()));
+            let group = self
+                .group(SetKind::Address, rule.peer_group, pods, set)
+                .map(|set| format!("ip {} {set}", direction.peer()));
             lines.extend(blocks.into_iter().chain(group).map(|peers| format!("{peers} {verdict}")));
         }
 
@@ -210,14 +222,15 @@ impl Table {
     }
 
     /// Adds the set for a peer group, and returns the reference to use in a rule. The id 0 means no group.
-    fn group(&mut self, kind: SetKind, id: u64, set: &PolicySet) -> Option<String> {
+    fn group(&mut self, kind: SetKind, id: u64, pods: &[Selected], set: &PolicySet) -> Option<String> {
         if id == 0 {
             return None;
         }
 
         let name = if kind == SetKind::Port { format!("ports_{id}") } else { format!("peers_{id}") };
         let reference = format!("@{name}");
-        self.sets.insert(name, Set { kind, members: set.members(id), has_peers: true });
+        let group = self.sets.entry(name).or_insert_with(|| Set { kind, members: set.members(id), has_peers: false });
+        group.has_peers |= !pods.is_empty();
         Some(reference)
     }
 
@@ -235,7 +248,8 @@ impl Table {
         Some(format!("@{name}"))
     }
 
-    /// Adds the changes that turn the table `old` into this one.
+    /// Adds the changes that turn the table `old` into this one. If `old` is empty, they replace any table that the
+    /// kernel has.
     pub fn add_changes(&self, old: &Table, name: &str, bridge: &str, out: &mut Transaction) {
         if self.is_empty() {
             if !old.is_empty() {
@@ -245,6 +259,7 @@ impl Table {
         }
 
         if old.is_empty() {
+            out.commands += &firewall::delete_table(name);
             let _ = writeln!(out.commands, "add table ip {name}");
         }
         self.change_sets(old, name, out);
@@ -305,12 +320,13 @@ fn add_base_chain(direction: Direction, name: &str, bridge: &str, out: &mut Stri
     let hook = format!("type filter hook forward priority {}; policy accept;", direction as u8);
     let _ = writeln!(out, "add chain ip {name} {chain} {{ {hook} }}");
 
-    for rule in [
+    let rules: [String; RULES_PER_BASE_CHAIN] = [
         "ct state established,related accept".to_owned(),
         format!("iifname \"{bridge}\" ip saddr . ip daddr @{TO_ITSELF} accept"),
         format!("jump {}", direction.policy_list()),
         format!("ip {} @{} drop", direction.own(), direction.isolated_set()),
-    ] {
+    ];
+    for rule in rules {
         let _ = writeln!(out, "add rule ip {name} {chain} {rule}");
     }
 }

@@ -101,7 +101,7 @@ impl Node {
 
     fn apply_message(&mut self, message: NetworkRules) {
         self.known.apply_message(message);
-        self.rules.apply(self.known.plan(range())).expect("nft takes the rules");
+        self.rules.apply(self.known.plan(range())).expect("nft takes the rules").delete();
         assert!(!self.rules.lacks_bridge_filter);
     }
 
@@ -273,6 +273,79 @@ fn a_new_pod_is_isolated_after_other_software_has_changed_the_tables() {
 }
 
 #[test]
+fn a_restored_table_does_not_outlive_its_policies() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        let allowing = || vec![policy("b", Some(vec![Rule { peer_group: 1, ..Rule::default() }]), None)];
+        node.set(allowing(), vec![group(1, Member::at(ip(A)))]);
+        let restore = format!("flush ruleset\n{}", firewall::run_nft(&["list", "ruleset"], "").expect("listed"));
+        node.set(Vec::new(), Vec::new());
+
+        firewall::nft(&restore).expect("restored");
+        node.rules.check();
+        node.apply_message(NetworkRules::default());
+        assert_eq!(ruleset(), Vec::<String>::new());
+
+        // Emptied tables have no handles, but their sets keep the old peer.
+        let name = table_name(BRIDGE);
+        for damage in [restore.clone(), format!("{restore}\nflush table ip {name}\nflush table bridge {name}")] {
+            firewall::nft(&damage).expect("restored");
+            node.set(allowing(), vec![group(1, Member::at(ip(C)))]);
+            node.expect(A, B, 80, false);
+            node.expect(C, B, 80, true);
+            node.set(Vec::new(), Vec::new());
+        }
+    });
+}
+
+#[test]
+fn the_check_repairs_changed_elements_and_added_rules() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        node.set(["b", "c"].map(|app| policy(app, Some(Vec::new()), None)).into(), Vec::new());
+        let wanted = ruleset();
+
+        let name = table_name(BRIDGE);
+        let set = format!("ip {name} to_pods_isolated");
+        for damage in [
+            format!("flush set {set}"),
+            format!("delete element {set} {{ {} }}\nadd element {set} {{ {} }}", ip(B), ip(A)),
+            format!("flush set bridge {name} no_ingress"),
+            format!("insert rule ip {name} to_pods_policies accept"),
+            format!("insert rule bridge {name} from_pod accept"),
+            firewall::run_nft(&["list", "table", "ip", &name], "").expect("listed"),
+        ] {
+            firewall::nft("add table ip other\ndelete table ip other").expect("an unrelated change");
+            node.rules.check();
+            assert!(node.rules.applied.is_some(), "before {damage}");
+
+            firewall::nft(&damage).expect("damaged");
+            node.rules.check();
+            node.apply_message(NetworkRules::default());
+            assert_eq!(ruleset(), wanted, "{damage}");
+        }
+    });
+}
+
+#[test]
+fn only_policies_with_pods_have_peers() {
+    let mut known = KnownPolicies::default();
+    let policies = ["b", "c"].map(|app| policy(app, Some(vec![Rule { peer_group: 1, ..Rule::default() }]), None));
+    let groups = vec![group(1, Member::at(ip(A)))];
+    known.apply_message(message(PolicyChanges { policies: policies.into(), groups, ..PolicyChanges::default() }));
+    known.assign_address(&pod("b"), ip(B));
+    known.assign_address(&pod("c"), ip(C));
+    known.plan(range());
+
+    for (name, has_peer) in [("c", true), ("b", false)] {
+        known.release(name);
+        let table = known.plan(range()).table;
+        assert!(!table.is_empty());
+        assert_eq!(table.has_peer(ip(A)), has_peer, "without {name}");
+    }
+}
+
+#[test]
 fn few_policies_without_pods_keep_their_rules() {
     let mut known = KnownPolicies::default();
     let rules = PolicyRules::new(BRIDGE);
@@ -316,7 +389,14 @@ fn only_the_connections_of_the_given_addresses_are_forgotten() {
             }
 
             node.set(vec![policy("b", Some(Vec::new()), Some(Vec::new()))], Vec::new());
-            node.rules.forget_connections(&(10..10 + other_addresses).chain([A]).map(ip).collect());
+            let stale = node.rules.forget_connections((10..10 + other_addresses).chain([A]).map(ip).collect());
+            if other_addresses > 0 {
+                let (client, server, _) = &connections[0];
+                client.send_to(b"x", server.local_addr().expect("bound")).expect("sent");
+                expect_packet(server, true, "the dump is left to the caller");
+            }
+
+            stale.delete();
             for (client, server, survives) in connections {
                 client.send_to(b"x", server.local_addr().expect("bound")).expect("sent");
                 expect_packet(&server, survives, &format!("{client:?}, {other_addresses} other addresses"));
@@ -526,6 +606,7 @@ fn incremental_changes_give_the_same_rules_as_a_full_rebuild() {
 
             let rebuilt = other_node.run(|| PolicyRules::new(BRIDGE).replace(&new).map(|()| ruleset()));
             assert_eq!(ruleset(), rebuilt.flatten().expect("replaced"), "step {step}: {changes:?}");
+            assert!(rules.verify(&new).expect("read"), "step {step}");
             old = new;
         }
         assert!(steps_without_nft >= 20, "{steps_without_nft}");
@@ -547,6 +628,8 @@ fn a_change_of_any_size_needs_no_rebuild() {
             total += count;
             assert_eq!(ruleset().concat().matches(" 11.0.").count(), total);
             assert_eq!(node.rules.handles, handles);
+            node.rules.check();
+            assert!(node.rules.applied.is_some());
         }
     });
 }

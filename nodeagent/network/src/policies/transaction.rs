@@ -82,6 +82,14 @@ pub(super) struct ElementChange {
     pub members: Vec<Member>,
 }
 
+/// The parts of a table that are compared with the kernel's. The default describes a missing table.
+#[derive(Debug, Default)]
+pub(super) struct Contents<'a> {
+    pub rule_count: usize,
+    /// The name, kind and packed members of each set that changes with the pods.
+    pub sets: Vec<(&'a str, SetKind, &'a BTreeSet<u64>)>,
+}
+
 /// Changes that the kernel applies together or not at all.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {

@@ -204,7 +204,9 @@ impl NodePolicies {
 
         drop(state);
         if is_new {
-            lock(&self.rules).forget_connections(&BTreeSet::from([address]));
+            // The pod is not connected yet, so this needs no order with other changes of the rules.
+            let stale = lock(&self.rules).forget_connections(BTreeSet::from([address]));
+            stale.delete();
         }
         self.reconcile(network)
             .map_err(|error| format!("load the firewall rules of the pod's NetworkPolicies: {error}"))
@@ -263,12 +265,18 @@ impl NodePolicies {
         };
 
         network.set_ipv6_policies(&plan);
-        let outcome = rules.apply(plan).map_err(|error| error.to_string());
+        let applied = rules.apply(plan);
+        let outcome = applied.as_ref().map(|_| ()).map_err(ToString::to_string);
         if outcome.is_err() {
             self.state().known.drop_unused();
         }
 
         self.network.problems.record(Subsystem::Policies, outcome.clone());
+        drop(rules);
+
+        if let Ok(stale) = applied {
+            stale.delete();
+        }
         outcome
     }
 
