@@ -49,7 +49,6 @@
 //!  paths                    the agent's directory layout
 //!  freezer                  pauses pods with the cgroup freezer
 //!  connections              connection limits for unauthenticated ports
-//!  free_memory              returns freed memory to the kernel
 //!  manifest, metrics        accessors for pod specs; the agent's own metrics
 //! ```
 #![deny(unsafe_code)]
@@ -64,7 +63,6 @@ mod connections;
 mod deletion_tests;
 pub mod devices;
 mod disk_survey;
-mod free_memory;
 pub mod freezer;
 pub mod housekeeping;
 pub mod kubelet_dirs;

@@ -56,7 +56,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_keep_alive(Duration::from_secs(2))
-        .on_thread_park(crate::free_memory::release_if_requested)
+        .on_thread_park(minipod_component_base::memory::release_if_requested)
         .enable_all()
         .build();
     let outcome = match runtime {

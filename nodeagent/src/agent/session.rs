@@ -193,7 +193,7 @@ impl SessionHandler for Agent {
         // Pod operations leave freed memory in the allocator. After such work the agent returns that memory to the
         // kernel, at most once per node status refresh.
         if self.host.node.refresh_status() && self.host.steps.take_activity_flag() {
-            crate::free_memory::request_release();
+            minipod_component_base::memory::request_release();
         }
         self.update_metrics();
     }
