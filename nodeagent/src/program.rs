@@ -51,6 +51,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
         return to_exit_code(reset::run(&config, extent));
     }
 
+    minipod_component_base::memory::avoid_huge_pages();
     let _failpoints = failpoints::arm();
     // Two threads are enough: the pods' tasks mostly wait, and blocking calls have threads of their own.
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -86,12 +86,19 @@ unsafe impl GlobalAlloc for Allocator {
 #[inline]
 fn prepare() {
     static FIRST_ARENA: Once = Once::new();
-    FIRST_ARENA.call_once(add_first_arena);
+    FIRST_ARENA.call_once(|| add_arena(FIRST_ARENA_BYTES));
+}
+
+/// Keeps huge pages out of another GiB of the heap, for a daemon whose memory matters more than its speed. A dozen
+/// threads can use up the first arena's addresses with a heap of 10 MB.
+pub fn avoid_huge_pages() {
+    prepare();
+    add_arena((1024 + 1) << 20);
 }
 
 /// Gives mimalloc memory without huge pages; mimalloc requests huge pages in the arenas that it maps itself. Its own
 /// option to disable huge pages is unsuitable: child processes, and so all pods, would inherit the setting.
-fn add_first_arena() {
+fn add_arena(bytes: usize) {
     // From mimalloc.h; libmimalloc-sys does not declare this function.
     unsafe extern "C" {
         fn mi_manage_os_memory(
@@ -110,10 +117,10 @@ fn add_first_arena() {
     // SAFETY: the mapping is new, filled with zeros and never unmapped, and only mimalloc gets its address. If a call
     // fails, mimalloc maps its memory itself.
     unsafe {
-        let start = libc::mmap(null_mut(), FIRST_ARENA_BYTES, access, flags, -1, 0);
+        let start = libc::mmap(null_mut(), bytes, access, flags, -1, 0);
         if start != libc::MAP_FAILED {
-            libc::madvise(start, FIRST_ARENA_BYTES, libc::MADV_NOHUGEPAGE);
-            mi_manage_os_memory(start, FIRST_ARENA_BYTES, true, false, true, -1);
+            libc::madvise(start, bytes, libc::MADV_NOHUGEPAGE);
+            mi_manage_os_memory(start, bytes, true, false, true, -1);
         }
     }
 }
