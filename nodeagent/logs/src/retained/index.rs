@@ -15,6 +15,7 @@ use super::files;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RetainedPod<'a> {
     pub uid: &'a str,
+    pub name: &'a str,
     pub namespace_uid: &'a str,
     /// The top-level workload. Empty for a pod without one.
     pub workload: &'a str,
@@ -43,6 +44,7 @@ pub(super) struct Index {
 #[derive(Debug)]
 struct Entry {
     uid: Range<usize>,
+    name: Range<usize>,
     namespace_uid: Range<usize>,
     workload: Range<usize>,
     has_failed: bool,
@@ -55,6 +57,7 @@ impl Index {
     pub(super) fn add(&mut self, pod: &GonePod) {
         self.push(RetainedPod {
             uid: &pod.uid,
+            name: &pod.name,
             namespace_uid: &pod.namespace_uid,
             workload: pod.workloads.first().map_or("", String::as_str),
             has_failed: pod.has_failed,
@@ -67,6 +70,7 @@ impl Index {
     pub(super) fn iter(&self) -> impl Iterator<Item = RetainedPod<'_>> {
         self.entries.iter().map(|entry| RetainedPod {
             uid: &self.text[entry.uid.clone()],
+            name: &self.text[entry.name.clone()],
             namespace_uid: &self.text[entry.namespace_uid.clone()],
             workload: &self.text[entry.workload.clone()],
             has_failed: entry.has_failed,
@@ -83,16 +87,27 @@ impl Index {
             return removed;
         }
 
-        let before = std::mem::take(self);
-        for (position, pod) in before.iter().enumerate() {
+        let mut kept = Vec::new();
+        for (position, pod) in self.iter().enumerate() {
             if positions.contains(&position) {
                 removed.push(pod.uid.to_owned());
             } else {
-                self.push(pod);
+                kept.push(pod);
             }
         }
 
+        *self = Self::of(&kept);
         removed
+    }
+
+    /// An index of these pods. The records, which are most of its size, get their room at once.
+    pub(super) fn of(pods: &[RetainedPod]) -> Self {
+        let records = Vec::with_capacity(pods.iter().map(|pod| pod.record.len()).sum());
+        let mut index = Self { records, ..Self::default() };
+        for pod in pods {
+            index.push(*pod);
+        }
+        index
     }
 
     fn push(&mut self, pod: RetainedPod) {
@@ -101,6 +116,7 @@ impl Index {
 
         let entry = Entry {
             uid: self.push_text(pod.uid),
+            name: self.push_text(pod.name),
             namespace_uid: self.push_text(pod.namespace_uid),
             workload: self.push_text(pod.workload),
             has_failed: pod.has_failed,
@@ -115,16 +131,6 @@ impl Index {
         let start = self.text.len();
         self.text.push_str(text);
         start..self.text.len()
-    }
-}
-
-impl<'a> FromIterator<RetainedPod<'a>> for Index {
-    fn from_iter<I: IntoIterator<Item = RetainedPod<'a>>>(pods: I) -> Self {
-        let mut index = Self::default();
-        for pod in pods {
-            index.push(pod);
-        }
-        index
     }
 }
 

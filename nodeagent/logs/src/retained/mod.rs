@@ -276,7 +276,7 @@ impl RetainedLogs {
         let pods = lock(&self.state)
             .pods
             .iter()
-            .filter(|pod| pod.namespace_uid == namespace_uid)
+            .filter(|pod| pod.namespace_uid == namespace_uid && (request.pod.is_empty() || pod.name == request.pod))
             .map(RetainedPod::decoded)
             .filter(|pod| request.selects(pod))
             .collect();
@@ -338,7 +338,8 @@ impl RetainedLogs {
             let mut sorted: Vec<RetainedPod> = earlier.iter().collect();
             sorted.sort_by_key(|pod| (!timers.is_ahead(pod.removed_ms), pod.removed_ms));
             self.change(|state| {
-                state.pods = sorted.into_iter().chain(state.pods.iter()).collect();
+                let all: Vec<RetainedPod> = sorted.into_iter().chain(state.pods.iter()).collect();
+                state.pods = Index::of(&all);
                 state.take_beyond(&self.limits)
             });
         });

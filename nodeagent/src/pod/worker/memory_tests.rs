@@ -63,6 +63,15 @@ async fn a_deleted_pod_waits_for_no_start_slot() {
 }
 
 #[test]
+fn a_retried_fetch_does_not_extend_the_slot_of_a_stalled_pod() {
+    let mut slot = StartSlot::request(Arc::new(Semaphore::new(1)), 0);
+    let mut plan = Plan::default();
+    plan.steps.push(Planned { step: Step::PrepareVolumes, why: "a ConfigMap was missing" });
+
+    assert_eq!(slot.renew(&plan, &BTreeSet::from([Step::SpawnShim, Step::PrepareVolumes]), STALL_MS), None);
+}
+
+#[test]
 fn a_pod_keeps_its_start_slot_only_while_the_node_makes_progress_with_it() {
     let name = || "app".to_owned();
     let pull = Step::PrepareImage { name: name(), image: name() };

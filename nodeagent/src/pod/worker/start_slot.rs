@@ -58,7 +58,8 @@ impl StartSlot {
     /// such as for an image, a volume or an init container. Otherwise returns the time at which it counts as stalled.
     pub(super) fn renew(&mut self, plan: &Plan, in_flight: &BTreeSet<Step>, now_ms: u64) -> Option<u64> {
         let Self::Held { until_ms, .. } = self else { return None };
-        if !plan.steps.is_empty() {
+        // A fetch that is retried, such as for a missing ConfigMap, is no progress.
+        if plan.steps.iter().any(|planned| !planned.step.fetches()) {
             *until_ms = now_ms + STALL_MS;
         }
 
