@@ -5,7 +5,7 @@ use http_body_util::BodyExt;
 use minipod_apiserver_cache::Limits;
 use minipod_proto::{
     Resource,
-    v1::{ConfigMap, objects_client::ObjectsClient},
+    v1::{ConfigMap, CreateManyRequest, objects_client::ObjectsClient},
 };
 use serde_json::Value as Json;
 use tonic::{Code, body::Body, codegen::http, transport::Channel};
@@ -30,6 +30,15 @@ fn name(number: usize) -> String {
     format!("map-{number}")
 }
 
+fn config_map(number: usize) -> ConfigMap {
+    let mut map = ConfigMap::default();
+    map.meta_mut().namespace = "default".into();
+    map.meta_mut().name = name(number);
+    map.meta_mut().labels.insert("test".into(), String::new());
+    map.data.insert("text".into(), "x".repeat(OBJECT_BYTES));
+    map
+}
+
 /// Opens a watch with each protocol, creates all objects, and only then reads the watches.
 async fn read_after_a_stall(history: usize) -> [Received; 2] {
     let limits = Limits { history, queue: QUEUED_TRANSACTIONS, ..Limits::default() };
@@ -47,12 +56,7 @@ async fn read_after_a_stall(history: usize) -> [Received; 2] {
     let body = narrow.oneshot(request).await.expect("a watch").into_body();
 
     for number in 0..OBJECTS {
-        let mut map = ConfigMap::default();
-        map.meta_mut().namespace = "default".into();
-        map.meta_mut().name = name(number);
-        map.meta_mut().labels.insert("test".into(), String::new());
-        map.data.insert("text".into(), "x".repeat(OBJECT_BYTES));
-        objects.create(create(map)).await.expect("created");
+        objects.create(create(config_map(number))).await.expect("created");
     }
     // A list waits until the cache has all writes.
     objects.list(list("ConfigMap")).await.expect("a list");
@@ -106,4 +110,30 @@ async fn the_server_holds_two_chunks_and_its_queue_for_a_stalled_watch() {
         assert!(must_relist && names.len() <= in_window + in_chunks + QUEUED_TRANSACTIONS, "{names:?}");
         assert_eq!(names, Vec::from_iter((0..names.len()).map(name)));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_that_broke_within_a_dropped_transaction_must_relist() {
+    let cluster = Cluster::with(|config| config.limits.history = OBJECTS).await;
+    cluster.server.until_default_namespace().await;
+    let mut objects = cluster.server.objects().await;
+
+    let maps = (0..OBJECTS).map(|number| config_map(number).into()).collect();
+    let created = objects.create_many(CreateManyRequest { objects: maps, dry_run: false }).await.expect("created");
+    let results = created.into_inner().results;
+    let mut revisions: Vec<i64> = results.iter().map(|map| map.resource_version.parse().expect("a number")).collect();
+    revisions.sort_unstable();
+    let shared = revisions.windows(2).find(|pair| pair[0] == pair[1]).expect("a common transaction")[0];
+
+    // These changes push that transaction out of the history, and no later one.
+    for number in 0..revisions.partition_point(|revision| *revision <= shared) {
+        objects.create(create(config_map(OBJECTS + number))).await.expect("created");
+    }
+    objects.list(list("ConfigMap")).await.expect("a list");
+
+    let path = format!("/api/v1/configmaps?watch=1&resourceVersion={shared}");
+    let request = http::Request::get(path).body(Body::empty()).expect("a request");
+    let body = cluster.server.channel().await.oneshot(request).await.expect("a watch").into_body();
+    let received = read_lines(body).await;
+    assert!(received.must_relist && received.names.is_empty(), "{received:?}");
 }

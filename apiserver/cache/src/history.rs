@@ -123,6 +123,8 @@ struct Changes {
     bytes: usize,
     /// `queue` has every change after this revision.
     oldest: i64,
+    /// Whether the transaction of revision `oldest` is known to have had several changes.
+    is_oldest_shared: bool,
 }
 
 impl Changes {
@@ -130,6 +132,9 @@ impl Changes {
         let Some(dropped) = self.queue.pop_front() else { return 0 };
         let bytes = dropped.bytes();
         self.bytes -= bytes;
+
+        let has_next = self.queue.front().is_some_and(|next| next.revision == dropped.revision);
+        self.is_oldest_shared = has_next || dropped.revision == self.oldest;
         self.oldest = dropped.revision;
         bytes
     }
@@ -172,6 +177,12 @@ impl ChangeHistory {
     /// The oldest revision that a watch of this kind can be resumed from.
     pub fn oldest(&self, kind: Kind) -> i64 {
         self.kinds[kind as usize].oldest
+    }
+
+    /// See [`Cache::has_dropped_shared_revision`].
+    pub fn has_dropped_shared_revision(&self, kind: Kind, revision: i64) -> bool {
+        let changes = &self.kinds[kind as usize];
+        changes.oldest == revision && changes.is_oldest_shared
     }
 
     /// The changes of a kind after a revision.

@@ -193,6 +193,9 @@ pub struct Limits {
     /// Maximum number of transactions queued for one watcher. A watch that falls further behind is paused or
     /// terminated.
     pub queue: usize,
+    /// A stalled watch with up to this many unread events is not paused. That would free little, and its client would
+    /// have to relist if other objects' changes then filled the history.
+    pub unpaused_events: usize,
     /// How many of the most recently written objects stay decoded.
     pub decoded: usize,
 }
@@ -201,7 +204,7 @@ impl Default for Limits {
     /// A history of 16 MiB holds 6,000 to 16,000 changes, which covers a few minutes in a busy cluster. The queue lets
     /// a connection stall for a second at 1,000 transactions a second.
     fn default() -> Limits {
-        Limits { history: 16_384, history_bytes: 16 << 20, queue: 1_024, decoded: 1_024 }
+        Limits { history: 16_384, history_bytes: 16 << 20, queue: 1_024, unpaused_events: 16, decoded: 1_024 }
     }
 }
 
@@ -604,6 +607,12 @@ impl Cache {
         let subscription = self.write().subscribe(self, kind, filter, revision)?;
         self.metrics.watchers.add(1);
         Ok(subscription)
+    }
+
+    /// Whether the history has dropped a transaction of this revision that changed several objects of the kind. A client
+    /// whose last event has that revision may lack the others.
+    pub fn has_dropped_shared_revision(&self, kind: Kind, revision: i64) -> bool {
+        self.read().history.has_dropped_shared_revision(kind, revision)
     }
 
     /// Sends every watcher a bookmark: the revision up to which it has received all events.

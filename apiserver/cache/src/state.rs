@@ -253,8 +253,8 @@ impl CacheState {
         let mut has_suspects = false;
         let watchers = self.kinds.iter_mut().flat_map(|state| state.watchers.values_mut());
         for watcher in watchers.filter(|watcher| watcher.is_pausable) {
-            match watcher.queue.check_for_stall() {
-                StallCheck::NothingUnread => {}
+            match watcher.queue.check_for_stall(self.limits.unpaused_events) {
+                StallCheck::LittleUnread => {}
                 StallCheck::Suspect => has_suspects = true,
                 StallCheck::Paused => watcher.is_paused = true,
             }

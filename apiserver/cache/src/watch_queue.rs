@@ -99,12 +99,17 @@ impl WatchQueue {
         self.changed.notify_one();
     }
 
-    /// Drops the unread events and pauses the watch, if the reader has made no progress since the last call.
-    pub fn check_for_stall(&self) -> StallCheck {
+    /// Drops the unread events and pauses the watch, if the reader has made no progress since the last call. Up to
+    /// `unpaused_events` live events may stay unread.
+    pub fn check_for_stall(&self, unpaused_events: usize) -> StallCheck {
         let mut unread = lock(&self.unread);
+        if unread.past.is_empty() && unread.live_events <= unpaused_events {
+            return StallCheck::LittleUnread;
+        }
+
         let before_past = unread.past.front().map(|change| change.revision - 1);
         let Some(read_until) = before_past.or(unread.live.front().map(|transaction| transaction.after)) else {
-            return StallCheck::NothingUnread;
+            return StallCheck::LittleUnread;
         };
 
         if !unread.is_suspect {
@@ -154,7 +159,7 @@ impl WatchQueue {
 /// The result of [`WatchQueue::check_for_stall`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StallCheck {
-    NothingUnread,
+    LittleUnread,
     /// The next check pauses the watch, unless the reader makes progress.
     Suspect,
     Paused,

@@ -2,8 +2,8 @@
 //!
 //! A Kubernetes client resumes a watch at the resourceVersion of the last object that it got. In minipod, all objects
 //! written in one transaction have the same resourceVersion, so the client may lack the rest of that transaction. A
-//! resumed watch therefore begins with the second event of that revision. The client may get an event twice, but misses
-//! none.
+//! resumed watch therefore begins with the second event of that revision. The client may get an event twice, and must
+//! relist if the history has dropped the others. Only the last transaction before the server started is not repeated.
 
 use std::{borrow::Cow, collections::VecDeque, sync::Arc, time::Duration};
 
@@ -41,6 +41,13 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl KubernetesApi {
+    /// Whether a watch may resume after a revision whose changes the history lacks. At the current revision it always
+    /// may, because a relist would yield that revision again.
+    fn can_skip_revision(&self, kind: Kind, revision: i64) -> bool {
+        let cache = &self.chain.registry.cache;
+        revision == cache.revision() || !cache.has_dropped_shared_revision(kind, revision)
+    }
+
     pub(super) async fn watch(
         self: Arc<Self>,
         scope: RequestScope,
@@ -70,9 +77,11 @@ impl KubernetesApi {
         }
 
         let mut subscription = self.chain.registry.subscribe(scope.resource.kind(), filter.clone(), from).await;
-        if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) {
+        let kind = scope.resource.kind();
+        if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) && self.can_skip_revision(kind, resumed)
+        {
             // The history may begin exactly at the client's revision, so that only the revision before it has expired.
-            subscription = self.chain.registry.subscribe(scope.resource.kind(), filter.clone(), resumed).await;
+            subscription = self.chain.registry.subscribe(kind, filter.clone(), resumed).await;
         }
 
         let subscription = match subscription {

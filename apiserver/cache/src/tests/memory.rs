@@ -7,6 +7,11 @@ fn client_watch(cache: &Arc<Cache>, labels: &str) -> Subscription {
     cache.subscribe(Kind::Pod, pods("", labels, ""), 10).expect("opens").pausable()
 }
 
+/// Limits with which a single unread event suffices to pause a watch.
+fn pausing_at_once() -> Limits {
+    Limits { unpaused_events: 0, ..Limits::default() }
+}
+
 fn stall(cache: &Cache) {
     assert!(cache.pause_stalled_watches(), "the first check only takes note");
     assert!(!cache.pause_stalled_watches());
@@ -67,7 +72,7 @@ async fn a_watch_holds_no_more_decoded_objects_while_it_lags() {
 
 #[tokio::test]
 async fn a_stalled_watch_holds_no_object_and_misses_no_event() {
-    let cache = cache(Limits::default());
+    let cache = cache(pausing_at_once());
     let mut stalled = client_watch(&cache, "");
     cache.apply(vec![put(11, "a", "", "x")], 11);
     assert_eq!(next(&mut stalled).await, "+a@11>11");
@@ -92,7 +97,7 @@ async fn a_stalled_watch_holds_no_object_and_misses_no_event() {
 
 #[tokio::test]
 async fn a_watch_that_is_read_or_internal_is_not_paused() {
-    let cache = cache(Limits::default());
+    let cache = cache(pausing_at_once());
     let mut reading = client_watch(&cache, "");
     let mut internal = cache.subscribe(Kind::Pod, pods("", "", ""), 10).expect("opens");
     cache.apply((11..=14).map(|revision| put(revision, "a", "", "x")).collect(), 14);
@@ -107,8 +112,20 @@ async fn a_watch_that_is_read_or_internal_is_not_paused() {
 }
 
 #[tokio::test]
-async fn a_paused_watch_must_relist_if_its_changes_are_gone() {
+async fn a_stalled_watch_of_a_few_objects_outlasts_a_burst_of_others() {
     let cache = cache(Limits { history: 2, ..Limits::default() });
+    let mut stalled = client_watch(&cache, "app=x");
+    cache.apply(vec![put(11, "a", "", "x")], 11);
+
+    cache.pause_stalled_watches();
+    cache.pause_stalled_watches();
+    cache.apply((12..=20).map(|revision| put(revision, "b", "", "y")).collect(), 20);
+    assert_eq!(next(&mut stalled).await, "+a@11>11");
+}
+
+#[tokio::test]
+async fn a_paused_watch_must_relist_if_its_changes_are_gone() {
+    let cache = cache(Limits { history: 2, ..pausing_at_once() });
     let mut expired = client_watch(&cache, "");
     cache.apply((11..=13).map(|revision| put(revision, "a", "", "x")).collect(), 13);
     stall(&cache);
@@ -125,7 +142,7 @@ async fn a_paused_watch_must_relist_if_its_changes_are_gone() {
 
 #[tokio::test]
 async fn a_watch_gets_the_same_events_however_it_is_paused() {
-    let cache = cache(Limits { queue: 3, ..Limits::default() });
+    let cache = cache(Limits { queue: 3, ..pausing_at_once() });
     let mut steady = client_watch(&cache, "app=x");
     let mut erratic = client_watch(&cache, "app=x");
     let mut rng = TestRng(5);
