@@ -32,7 +32,7 @@ pub fn main() {
 /// Groups the functions that an idle cluster runs; see docs/design/code-order.md.
 fn order_code() {
     let script = Path::new(&variable("CARGO_MANIFEST_DIR")).join("code-order.ld");
-    // The package for `cargo install` omits the linker script, whose patterns match only after link-time optimisation.
+    // The package for `cargo install` omits the linker script, whose patterns fit only the workspace's release profile.
     if script.exists() {
         println!("cargo:rerun-if-changed={}", script.display());
         println!("cargo:rustc-link-arg-bins=-T{}", script.display());

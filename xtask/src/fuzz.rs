@@ -51,11 +51,8 @@ pub const PACKAGE: &str = "minipod-fuzz";
 pub const FOR_LINTS: &str = "--features=minipod-fuzz/targets";
 
 /// The settings in which the targets' build differs from a release.
-const PROFILE: [(&str, &str); 3] = [
-    ("CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS", "true"),
-    ("CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS", "true"),
-    ("CARGO_PROFILE_RELEASE_LTO", "false"),
-];
+const PROFILE: [(&str, &str); 2] =
+    [("CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS", "true"), ("CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS", "true")];
 
 /// Runs a target for ten minutes, or as long as `--minutes N` says. The fuzzer writes each failing input to
 /// `fuzz/artifacts/NAME`.

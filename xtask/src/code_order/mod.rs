@@ -2,6 +2,7 @@
 //! them side by side. docs/design/code-order.md explains why.
 
 mod script;
+mod staleness;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use crate::dist::{self, Profile};
 use crate::platform::Platform;
 use crate::{images, run, setup};
+use staleness::CodeSize;
 
 const SCRIPT: &str = "multicall/code-order.ld";
 /// This environment variable makes `multicall/build.rs` request a linker map.
@@ -50,6 +52,24 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let have_run = BTreeSet::from_iter(profiles.iter().flat_map(|profile| script::functions_of(profile)));
     images::write(&run::root().join(SCRIPT), &script::make(&map, &have_run)?)?;
     run::step(&format!("{} functions have run; the next release is linked with the new {SCRIPT}", have_run.len()));
+    Ok(())
+}
+
+/// Prints a warning if the script no longer fits the `minipod` binary in `built`.
+///
+/// # Errors
+/// When the binary or the script cannot be read.
+pub fn warn_if_stale(platform: Platform, built: &Path) -> Result<(), String> {
+    let symbols = run::output(platform.binutil("nm").arg("--no-sort").arg(built.join("minipod")))?;
+    // Only some platforms link with the script.
+    let Some(size) = CodeSize::of_symbols(&symbols) else { return Ok(()) };
+    let profiled = CodeSize::of_script(&run::read(&run::root().join(SCRIPT))?);
+    let profiled = profiled.ok_or_else(|| format!("{SCRIPT} records no size: run `cargo xtask code-order`"))?;
+
+    if let Some(drift) = size.drift_from(profiled) {
+        eprintln!("warning: {SCRIPT} is stale: {drift}. Idle daemons use more memory than they need to.");
+        eprintln!("         Run `cargo xtask code-order`, and commit the result.");
+    }
     Ok(())
 }
 

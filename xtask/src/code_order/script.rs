@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::staleness::{CodeSize, END_SYMBOL, ORDERED_END_SYMBOL, START_SYMBOL};
+
 /// A pattern may also match this many bytes of functions that have not run. A larger value gives fewer patterns.
 const SLACK_BYTES: u64 = 8_000;
 /// The longest pattern. Names of generic functions have hundreds of characters.
@@ -14,12 +16,12 @@ const COLUMNS: usize = 120;
 const HEAD: &str = "\
 /* Made by `cargo xtask code-order`; docs/design/code-order.md has the reasons. Each entry has a crate, and the
    beginnings of the names of its functions that run in a quiet cluster. A pattern without a match does no harm. */
-OVERWRITE_SECTIONS { .text : {
 ";
 
 /// The section of one function.
 struct Section<'a> {
     name: &'a str,
+    /// With the padding that its alignment causes.
     bytes: u64,
     has_run: bool,
 }
@@ -36,18 +38,31 @@ pub fn functions_of(profile: &str) -> impl Iterator<Item = &str> {
 /// When the map has none of these functions.
 pub fn make(map: &str, have_run: &BTreeSet<&str>) -> Result<String, String> {
     let mut entries = String::new();
+    let mut size = CodeSize { total_bytes: text_bytes(map), ordered_bytes: 0 };
     for (name, sections) in sections_by_crate(map, have_run) {
         let mut patterns = Vec::new();
-        add_patterns(Vec::from_iter(&sections), TEXT.len(), &mut patterns);
+        size.ordered_bytes += add_patterns(Vec::from_iter(&sections), TEXT.len(), &mut patterns);
         if !patterns.is_empty() {
-            entries.push_str(&wrapped(format!("*.{name}-*("), &patterns));
+            entries.push_str(&wrapped(format!("*lib{name}-*("), &patterns));
         }
     }
 
     if entries.is_empty() {
         return Err("the linker's map has no function of the profiles: are both of the same program?".into());
     }
-    Ok(format!("{HEAD}{entries}*(.text .text.*)\n}} }}\n"))
+
+    let ordered = format!("{START_SYMBOL} = .;\n{entries}{ORDERED_END_SYMBOL} = .;");
+    let others = format!("*(.text .text.*)\n{END_SYMBOL} = .;");
+    Ok(format!("{HEAD}{}\nOVERWRITE_SECTIONS {{ .text : {{\n{ordered}\n{others}\n}} }}\n", size.comment()))
+}
+
+/// The size of the output section that has all code.
+fn text_bytes(map: &str) -> u64 {
+    let size = map.lines().find_map(|line| match Vec::from_iter(line.split_whitespace())[..] {
+        [_, _, size, _, TEXT] => u64::from_str_radix(size, 16).ok(),
+        _ => None,
+    });
+    size.unwrap_or(0)
 }
 
 /// Reads lld's map. A line has two addresses, a size, an alignment, and either `FILE:(SECTION)` or a symbol of the
@@ -57,10 +72,11 @@ fn sections_by_crate<'a>(map: &'a str, have_run: &BTreeSet<&str>) -> BTreeMap<&'
     let mut present = None;
     for line in map.lines() {
         let words = Vec::from_iter(line.split_whitespace());
-        let [_, _, size, _, .., last] = words[..] else { continue };
+        let [_, _, size, alignment, .., last] = words[..] else { continue };
         if let Some((file, name)) = last.strip_suffix(')').and_then(|input| input.rsplit_once(":(")) {
             present = crate_of(file).filter(|_| name.starts_with(TEXT));
-            let section = Section { name, bytes: u64::from_str_radix(size, 16).unwrap_or(0), has_run: false };
+            let bytes = u64::from_str_radix(size, 16).unwrap_or(0).next_multiple_of(alignment.parse().unwrap_or(1));
+            let section = Section { name, bytes, has_run: false };
             if let Some(name) = present {
                 crates.entry(name).or_default().push(section);
             }
@@ -72,28 +88,33 @@ fn sections_by_crate<'a>(map: &'a str, have_run: &BTreeSet<&str>) -> BTreeMap<&'
     crates
 }
 
-/// With link-time optimisation, rustc names a crate's object file `minipod-HASH.CRATE-HASH.….rcgu.o`.
+/// The map names a crate's object file `DIR/libCRATE-HASH.rlib(MEMBER)`.
 fn crate_of(file: &str) -> Option<&str> {
-    let name = file.rsplit('/').next()?.strip_suffix(".rcgu.o")?;
-    Some(name.split('.').nth(1)?.split_once('-')?.0)
+    let (archive, _) = file.rsplit('/').next()?.split_once(".rlib(")?;
+    Some(archive.strip_prefix("lib")?.split_once('-')?.0)
 }
 
-/// Adds the shortest prefixes, of at least `length` characters, that cover the sections that have run.
-fn add_patterns<'a>(sections: Vec<&Section<'a>>, length: usize, patterns: &mut Vec<&'a str>) {
+/// Adds the shortest prefixes, of at least `length` characters, that cover the sections that have run. Returns the
+/// size of all sections that they match.
+fn add_patterns<'a>(sections: Vec<&Section<'a>>, length: usize, patterns: &mut Vec<&'a str>) -> u64 {
     let mut groups = BTreeMap::<&str, Vec<&Section>>::new();
     for section in sections {
         groups.entry(section.name.get(..length).unwrap_or(section.name)).or_default().push(section);
     }
 
+    let mut matched_bytes = 0;
     for (start, group) in groups.into_iter().filter(|(_, group)| group.iter().any(|section| section.has_run)) {
         let unused_bytes: u64 = group.iter().filter(|section| !section.has_run).map(|section| section.bytes).sum();
         let is_whole_name = start.len() < length || start.ends_with(HASH);
         if unused_bytes <= SLACK_BYTES || is_whole_name || length >= LONGEST_PATTERN {
             patterns.push(start);
+            matched_bytes += group.iter().map(|section| section.bytes).sum::<u64>();
         } else {
-            add_patterns(group, length + 1, patterns);
+            matched_bytes += add_patterns(group, length + 1, patterns);
         }
     }
+
+    matched_bytes
 }
 
 fn wrapped(mut text: String, patterns: &[&str]) -> String {
@@ -112,16 +133,16 @@ mod tests {
 
     const MAP: &str = "
         1000 1000 9000 64 .text
-        1000 1000 3000 16 /t/minipod-1a.store-2b.store.3c-cgu.0.rcgu.o.rcgu.o:(.text._ZN5store4read17h01E)
+        1000 1000 3000 16 /t/libstore-2b.rlib(store-2b.store.3c-cgu.0.rcgu.o):(.text._ZN5store4read17h01E)
         1000 1000 3000  1     _ZN5store4read17h01E
-        4000 4000 3000 16 /t/minipod-1a.store-2b.store.3c-cgu.0.rcgu.o.rcgu.o:(.text._ZN5store4read17h02E)
+        4000 4000 3000 16 /t/libstore-2b.rlib(store-2b.store.3c-cgu.0.rcgu.o):(.text._ZN5store4read17h02E)
         4000 4000 3000  1     _ZN5store4read17h02E
-        7000 7000 3000 16 /t/minipod-1a.store-2b.store.3c-cgu.0.rcgu.o.rcgu.o:(.text._ZN5store6repair17h03E)
+        7000 7000 3000 16 /t/libstore-2b.rlib(store-2b.store.3c-cgu.0.rcgu.o):(.text._ZN5store6repair17h03E)
         7000 7000 3000  1     _ZN5store6repair17h03E
-        a000 a000   10 16 /t/minipod-1a.small-4d.small.5e-cgu.0.rcgu.o.rcgu.o:(.text._ZN5small1a17h04E)
+        a000 a000   10 16 /t/libsmall-4d.rlib(small-4d.small.3c-cgu.0.rcgu.o):(.text._ZN5small1a17h04E)
         a000 a000   10  1     _ZN5small1a17h04E
         a000 a000   10  1     _ZN4twin1a17h05E
-        a010 a010   10 16 /t/minipod-1a.cold-6f.cold.7a-cgu.0.rcgu.o.rcgu.o:(.text._ZN4cold1a17h06E)
+        a010 a010   10 16 /t/libcold-6f.rlib(cold-6f.cold.3c-cgu.0.rcgu.o):(.text._ZN4cold1a17h06E)
         a010 a010   10  1     _ZN4cold1a17h06E
         a020 a020   10 16 /usr/lib/libc.a(malloc.o):(.text)
         a020 a020   10  1     malloc";
@@ -130,8 +151,9 @@ mod tests {
     fn patterns_cover_the_functions_that_have_run_and_have_no_hash() {
         let profile = "fl=a.rs\nfn=_ZN5store4read17h01E'2\n1 2\nfn=_ZN4twin1a17h05E\nfn=malloc\n";
         let script = make(MAP, &functions_of(profile).collect()).expect("a script");
-        let entries = "*.small-*( .text*)\n*.store-*( .text._ZN5store4read17h*)\n*(.text .text.*)\n} }\n";
-        assert_eq!(script.strip_prefix(HEAD), Some(entries));
+        let entries: Vec<&str> = script.lines().filter(|line| line.starts_with('*')).collect();
+        assert_eq!(entries, ["*libsmall-*( .text*)", "*libstore-*( .text._ZN5store4read17h*)", "*(.text .text.*)"]);
+        assert_eq!(CodeSize::of_script(&script), Some(CodeSize { total_bytes: 0x9000, ordered_bytes: 0x6010 }));
         assert!(make(MAP, &["other"].into()).is_err_and(|error| error.contains("same program")));
     }
 }

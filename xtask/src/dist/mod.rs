@@ -10,7 +10,7 @@ mod sbom;
 mod tree;
 
 use crate::platform::Platform;
-use crate::{images, run};
+use crate::{code_order, images, run};
 use checksums::{Publisher, SigningKey};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -112,7 +112,9 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let _ = fs::remove_dir_all(&release.work);
     let packed = release.pack();
     let _ = fs::remove_dir_all(&release.work);
-    packed
+    packed?;
+
+    if release.is_quick { Ok(()) } else { code_order::warn_if_stale(platform, &release.programs) }
 }
 
 /// Builds the release binaries, and the additional binaries `more`.
