@@ -70,7 +70,7 @@ pub(super) struct Connection {
 /// # Errors
 /// An error from netlink.
 pub(super) fn delete_entries(is_stale: impl Fn(&Connection) -> bool) -> io::Result<()> {
-    delete_where(&nfnetlink::open()?, nfnetlink::AF_INET, |entry| {
+    delete_where(nfnetlink::AF_INET, |entry| {
         parse_entry(entry).filter(|(connection, _)| is_stale(connection)).map(|(_, tuple)| tuple)
     })
 }
@@ -89,7 +89,7 @@ pub(super) fn delete_entries_of(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()
         let (pair, _) = attribute(attribute(entry, direction)?.0, CTA_TUPLE_IP)?;
         <[u8; 4]>::try_from(attribute(pair, CTA_IP_V4_SRC)?.0).ok().map(Ipv4Addr::from)
     };
-    delete_where(&nfnetlink::open()?, nfnetlink::AF_INET, |entry| {
+    delete_where(nfnetlink::AF_INET, |entry| {
         let mut senders = [CTA_TUPLE_ORIG, CTA_TUPLE_REPLY].into_iter().filter_map(|it| sender(entry, it));
         let (_, tuple) = attribute(entry, CTA_TUPLE_ORIG)?;
         senders.any(|sender| addresses.contains(&sender)).then_some(tuple)
@@ -116,7 +116,7 @@ fn flush(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
 /// # Errors
 /// An error from netlink.
 pub(super) fn delete_ipv6_entries_of(address: Ipv6Addr) -> io::Result<()> {
-    delete_where(&nfnetlink::open()?, nfnetlink::AF_INET6, |entry| {
+    delete_where(nfnetlink::AF_INET6, |entry| {
         let (tuple, with_header) = attribute(entry, CTA_TUPLE_ORIG)?;
         let (sender, _) = attribute(attribute(tuple, CTA_TUPLE_IP)?.0, CTA_IP_V6_SRC)?;
         (*sender == address.octets()).then_some(with_header)
@@ -144,14 +144,15 @@ pub(super) fn for_open_connections(mut visit: impl FnMut(SocketAddrV4, SocketAdd
 }
 
 /// Deletes each entry of a family for which `stale_tuple` returns the attribute that identifies it.
-fn delete_where(socket: &Socket, family: u8, stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
+fn delete_where(family: u8, stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
+    let socket = nfnetlink::open()?;
     let mut stale = Vec::new();
     socket.send(&message_for_family(family, GET, NLM_F_DUMP, &[]), 0)?;
-    receive(socket, |body| stale.extend(stale_tuple(body).map(<[u8]>::to_vec)))?;
+    receive(&socket, |body| stale.extend(stale_tuple(body).map(<[u8]>::to_vec)))?;
     for tuple in stale {
         socket.send(&message_for_family(family, DELETE, NLM_F_ACK, &tuple), 0)?;
         // The entry may have expired in the meantime.
-        minipod_fs::ignore_absence(receive(socket, |_| {}))?;
+        minipod_fs::ignore_absence(receive(&socket, |_| {}))?;
     }
 
     Ok(())

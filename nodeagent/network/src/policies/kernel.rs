@@ -13,7 +13,7 @@ use netlink_sys::Socket;
 
 use super::transaction::{Contents, ElementChange, Family, Verb};
 use crate::nfnetlink::{self, NESTED, NFNL_SUBSYS_NFTABLES, attribute, encode, message_for_family, receive, text};
-use crate::nftables::{NFTA_DATA_VALUE, NFTA_LIST_ELEM, data};
+use crate::nftables::{NFTA_DATA_VALUE, NFTA_LIST_ELEM, NFTA_RULE_CHAIN, NFTA_RULE_TABLE, NFTA_TABLE_NAME, data};
 
 /// The most elements in one batch. More might not fit into an attribute (64 KiB) or the socket's send buffer.
 pub(super) const MAX_ELEMENTS: usize = 512;
@@ -25,10 +25,7 @@ const NFT_MSG_GETSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 13;
 const NFT_MSG_DELSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 14;
 const NFT_MSG_GETGEN: u16 = NFNL_SUBSYS_NFTABLES << 8 | 16;
 const NFTA_GEN_ID: u16 = 1;
-const NFTA_TABLE_NAME: u16 = 1;
 const NFTA_TABLE_HANDLE: u16 = 4;
-const NFTA_RULE_TABLE: u16 = 1;
-const NFTA_RULE_CHAIN: u16 = 2;
 const NFTA_SET_ELEM_LIST_TABLE: u16 = 1;
 const NFTA_SET_ELEM_LIST_SET: u16 = 2;
 const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
