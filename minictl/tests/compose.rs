@@ -322,6 +322,22 @@ async fn down_works_with_broken_or_missing_files_but_guesses_no_volume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn down_without_files_names_a_command_that_deletes_the_volumes() {
+    let fake = fake().await;
+    let dir = project(WITH_BACKUP);
+    start_db(&fake, &dir).await;
+
+    let empty = tempfile::tempdir().expect("a directory");
+    let elsewhere = format!("--project-directory={}", empty.path().display());
+    let stopped = minictl(&fake, &["compose", &elsewhere, "-p", "shop", "down"]).await;
+    let hint = "`minictl compose down --volumes` with the project's Compose files: persistentvolumeclaim/data";
+    assert!(stopped.stderr.contains(hint), "{}", stopped.stderr);
+
+    ok(&compose(&fake, &dir, "down --volumes").await);
+    assert!(!has(&fake, Kind::PersistentVolumeClaim, "data"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn down_deletes_volumes_despite_errors_that_do_not_concern_them() {
     let fake = fake().await;
     let dir = project(WITH_BACKUP);

@@ -288,7 +288,9 @@ fn report_kept_data(scope: &ProjectScope) {
     }
 
     if !volumes.is_empty() {
-        print_note!("these stay until `minictl compose down --volumes`: {}", volumes.join(", "));
+        // Without files, only the services that have just been removed said which volumes are the project's.
+        let condition = if scope.has_files() { "" } else { " with the project's Compose files" };
+        print_note!("these stay until `minictl compose down --volumes`{condition}: {}", volumes.join(", "));
     }
 }
 
