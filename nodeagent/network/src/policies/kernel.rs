@@ -5,6 +5,7 @@
 //! The constants are those of linux/netfilter/nf_tables.h.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hasher as _};
 use std::io;
 
 use minipod_proto::policies::Member;
@@ -13,12 +14,16 @@ use netlink_sys::Socket;
 
 use super::transaction::{Contents, ElementChange, Family, Verb};
 use crate::nfnetlink::{self, NESTED, NFNL_SUBSYS_NFTABLES, attribute, encode, message_for_family, receive, text};
-use crate::nftables::{NFTA_DATA_VALUE, NFTA_LIST_ELEM, NFTA_RULE_CHAIN, NFTA_RULE_TABLE, NFTA_TABLE_NAME, data};
+use crate::nftables::{
+    NFTA_CHAIN_NAME, NFTA_CHAIN_TABLE, NFTA_DATA_VALUE, NFTA_LIST_ELEM, NFTA_RULE_CHAIN, NFTA_RULE_TABLE,
+    NFTA_TABLE_NAME, data,
+};
 
 /// The most elements in one batch. More might not fit into an attribute (64 KiB) or the socket's send buffer.
 pub(super) const MAX_ELEMENTS: usize = 512;
 
 const NFT_MSG_GETTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 1;
+const NFT_MSG_GETCHAIN: u16 = NFNL_SUBSYS_NFTABLES << 8 | 4;
 const NFT_MSG_GETRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 7;
 const NFT_MSG_NEWSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 12;
 const NFT_MSG_GETSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 13;
@@ -34,6 +39,11 @@ const NFTA_SET_ELEM_KEY: u16 = 1;
 /// The number that the kernel gives a table. A table that is created again gets a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TableHandle(u64);
+
+/// A hash of everything in a table except its set elements: its flags, its base chains with their default verdicts, and
+/// its rules. No rule has a counter, so packets do not change it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Fingerprint(u64);
 
 /// The number of the namespace's ruleset. Each transaction of any process changes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,6 +92,27 @@ impl Connection {
             socket.send(&message_for_family(family, NFT_MSG_GETTABLE, NLM_F_ACK, &text(NFTA_TABLE_NAME, table)), 0)?;
             receive(socket, |reply| handle = parse_handle(reply))?;
             Ok(handle)
+        })
+    }
+
+    /// A missing table or chain is an error.
+    pub fn fingerprint(&mut self, family: Family, table: &str, base_chains: &[&str]) -> io::Result<Fingerprint> {
+        let mut requests = vec![
+            (NFT_MSG_GETTABLE, NLM_F_ACK, text(NFTA_TABLE_NAME, table)),
+            (NFT_MSG_GETRULE, NLM_F_DUMP, text(NFTA_RULE_TABLE, table)),
+        ];
+        for chain in base_chains {
+            let name = [text(NFTA_CHAIN_TABLE, table), text(NFTA_CHAIN_NAME, chain)].concat();
+            requests.push((NFT_MSG_GETCHAIN, NLM_F_ACK, name));
+        }
+
+        self.with_socket(|socket| {
+            let mut hasher = DefaultHasher::new();
+            for (kind, flags, attributes) in requests {
+                socket.send(&message_for_family(family_number(family), kind, flags, &attributes), 0)?;
+                receive(socket, |reply| hasher.write(reply))?;
+            }
+            Ok(Fingerprint(hasher.finish()))
         })
     }
 

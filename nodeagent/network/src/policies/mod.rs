@@ -26,7 +26,7 @@ use std::net::Ipv4Addr;
 
 use bridge_filter::BridgeFilter;
 pub(crate) use ipv6::Ipv6Policies;
-use kernel::{Connection, Generation, TableHandle};
+use kernel::{Connection, Fingerprint, Generation, TableHandle};
 pub use known::{Isolation, KnownPolicies};
 use table::Table;
 use transaction::{Family, Transaction};
@@ -76,6 +76,13 @@ struct Handles {
     bridge_filter: Option<TableHandle>,
 }
 
+/// The fingerprints of the two tables. A table that cannot be read has none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Fingerprints {
+    table: Option<Fingerprint>,
+    bridge_filter: Option<Fingerprint>,
+}
+
 /// The rules that this agent has loaded into the kernel. The kernel keeps them when the agent exits.
 #[derive(Debug)]
 pub struct PolicyRules {
@@ -84,6 +91,8 @@ pub struct PolicyRules {
     applied: Option<PolicyPlan>,
     /// As they were after the last run of nft.
     handles: Handles,
+    /// From the same time. They take longer to read, so a change of elements does not check them.
+    fingerprints: Fingerprints,
     /// The ruleset in which the tables last had the right contents.
     verified: Option<Generation>,
     /// Whether the kernel has refused the bridge table.
@@ -99,6 +108,7 @@ impl PolicyRules {
             bridge: bridge.to_owned(),
             applied: None,
             handles: Handles::default(),
+            fingerprints: Fingerprints::default(),
             verified: None,
             lacks_bridge_filter: false,
             connection: Connection::default(),
@@ -114,7 +124,7 @@ impl PolicyRules {
         let old = self.applied.take();
         let is_updated = old.as_ref().is_some_and(|old| {
             let changes = self.changes(old, &plan);
-            changes.is_empty() || (self.is_intact(old) && self.commit(&changes).is_ok())
+            changes.is_empty() || (self.can_update(old, &changes) && self.commit(&changes).is_ok())
         });
         if !is_updated {
             self.replace(&plan)?;
@@ -134,10 +144,10 @@ impl PolicyRules {
             let mut load = Transaction::default();
             bridge_filter::add_changes(&table_name(&self.bridge), None, applied.bridge_filter.as_ref(), &mut load);
 
-            // Only the bridge table may get a new handle here.
-            let table = self.handles.table;
+            // Only the bridge table may get a new handle and fingerprint here.
+            let table = (self.handles.table, self.fingerprints.table);
             self.lacks_bridge_filter = self.commit(&load).is_err();
-            self.handles.table = table;
+            (self.handles.table, self.fingerprints.table) = table;
         }
 
         if self.verify(&applied).unwrap_or(false) {
@@ -153,8 +163,8 @@ impl PolicyRules {
         if is_done { StaleConnections::default() } else { StaleConnections { addresses } }
     }
 
-    /// Whether the tables are intact, and have the plan's set elements and number of rules. It reads them only if the
-    /// ruleset has changed since the last time.
+    /// Whether the tables are intact and unedited, and have the plan's set elements and number of rules. It reads them
+    /// only if the ruleset has changed since the last time.
     fn verify(&mut self, applied: &PolicyPlan) -> io::Result<bool> {
         // Read first, so that the next call notices a transaction that overlaps with this one.
         let generation = self.connection.generation()?;
@@ -165,10 +175,17 @@ impl PolicyRules {
         let name = table_name(&self.bridge);
         let bridge_filter = applied.bridge_filter.as_ref().map(BridgeFilter::contents).unwrap_or_default();
         let is_right = self.is_intact(applied)
+            && self.read_fingerprints() == self.fingerprints
             && self.connection.has_contents(Family::Ip, &name, &applied.table.contents())?
             && (self.lacks_bridge_filter || self.connection.has_contents(Family::Bridge, &name, &bridge_filter)?);
         self.verified = is_right.then_some(generation);
         Ok(is_right)
+    }
+
+    /// Whether `changes` can build on the kernel's tables. After a run of nft, an earlier edit by other software would
+    /// be part of the new fingerprints.
+    fn can_update(&mut self, applied: &PolicyPlan, changes: &Transaction) -> bool {
+        self.is_intact(applied) && (!needs_nft(changes) || self.read_fingerprints() == self.fingerprints)
     }
 
     /// Whether the kernel still has the tables that were loaded for this plan. A successful change of elements does not
@@ -188,6 +205,18 @@ impl PolicyRules {
         })
     }
 
+    fn read_fingerprints(&mut self) -> Fingerprints {
+        if self.handles == Handles::default() {
+            return Fingerprints::default();
+        }
+
+        let name = table_name(&self.bridge);
+        Fingerprints {
+            table: self.connection.fingerprint(Family::Ip, &name, &table::BASE_CHAINS).ok(),
+            bridge_filter: self.connection.fingerprint(Family::Bridge, &name, &bridge_filter::BASE_CHAINS).ok(),
+        }
+    }
+
     fn changes(&self, old: &PolicyPlan, new: &PolicyPlan) -> Transaction {
         let name = table_name(&self.bridge);
         let mut changes = Transaction::default();
@@ -200,14 +229,14 @@ impl PolicyRules {
 
     fn commit(&mut self, transaction: &Transaction) -> io::Result<()> {
         let name = table_name(&self.bridge);
-        let element_count: usize = transaction.elements.iter().map(|change| change.members.len()).sum();
-        if transaction.commands.is_empty() && element_count <= kernel::MAX_ELEMENTS {
+        if !needs_nft(transaction) {
             return self.connection.change_elements(&name, &transaction.elements);
         }
 
         firewall::nft(&transaction.to_text(&name))?;
         // After an error, the tables do not count as intact.
         self.handles = self.read_handles().unwrap_or_default();
+        self.fingerprints = self.read_fingerprints();
         Ok(())
     }
 
@@ -241,6 +270,12 @@ impl PolicyRules {
         plan.table.add_changes(&Table::default(), &name, &self.bridge, &mut load);
         load
     }
+}
+
+/// Whether a transaction changes more than a few set elements.
+fn needs_nft(transaction: &Transaction) -> bool {
+    let element_count: usize = transaction.elements.iter().map(|change| change.members.len()).sum();
+    !transaction.commands.is_empty() || element_count > kernel::MAX_ELEMENTS
 }
 
 /// The name of both tables.

@@ -299,7 +299,7 @@ fn a_restored_table_does_not_outlive_its_policies() {
 }
 
 #[test]
-fn the_check_repairs_changed_elements_and_added_rules() {
+fn the_check_repairs_edited_tables() {
     on_a_node(|dir| {
         let mut node = Node::new(dir);
         node.set(["b", "c"].map(|app| policy(app, Some(Vec::new()), None)).into(), Vec::new());
@@ -313,6 +313,10 @@ fn the_check_repairs_changed_elements_and_added_rules() {
             format!("flush set bridge {name} no_ingress"),
             format!("insert rule ip {name} to_pods_policies accept"),
             format!("insert rule bridge {name} from_pod accept"),
+            format!("add table ip {name} {{ flags dormant; }}"),
+            format!("add table bridge {name} {{ flags dormant; }}"),
+            format!("add chain ip {name} to_pods {{ policy drop; }}"),
+            format!("add chain ip {name} other {{ type filter hook forward priority 0; policy drop; }}"),
             firewall::run_nft(&["list", "table", "ip", &name], "").expect("listed"),
         ] {
             firewall::nft("add table ip other\ndelete table ip other").expect("an unrelated change");
@@ -324,6 +328,32 @@ fn the_check_repairs_changed_elements_and_added_rules() {
             node.apply_message(NetworkRules::default());
             assert_eq!(ruleset(), wanted, "{damage}");
         }
+    });
+}
+
+#[test]
+fn a_rule_that_was_replaced_in_place_is_restored() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        let denying = || policy("b", Some(Vec::new()), None);
+        let accept_all = |node: &Node| {
+            let name = table_name(BRIDGE);
+            let rules = firewall::run_nft(&["--handle", "list", "chain", "ip", &name, "to_pods"], "").expect("listed");
+            let (_, handle) = rules.lines().rev().find_map(|line| line.split_once("# handle ")).expect("a rule");
+            firewall::nft(&format!("replace rule ip {name} to_pods handle {handle} accept")).expect("replaced");
+            node.expect(A, B, 80, true);
+        };
+
+        node.set(vec![denying()], Vec::new());
+        accept_all(&node);
+        node.rules.check();
+        node.apply_message(NetworkRules::default());
+        node.expect(A, B, 80, false);
+
+        // Before the next check, nft loads the rule of a new policy.
+        accept_all(&node);
+        node.set(vec![denying(), policy("c", Some(vec![Rule::default()]), None)], Vec::new());
+        node.expect(A, B, 80, false);
     });
 }
 
