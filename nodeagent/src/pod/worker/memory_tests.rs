@@ -16,8 +16,8 @@ use crate::pod::step_permits::START_SLOTS;
 const MAX_TASK_BYTES: usize = 3_300;
 
 /// A worker whose pod has just arrived on a node that is setting up other pods in all of its slots.
-fn arrive_on_busy_node() -> (Fixture, OwnedSemaphorePermit) {
-    let mut fixture = Fixture::new(|_| {});
+fn arrive_on_busy_node(priority: i32) -> (Fixture, OwnedSemaphorePermit) {
+    let mut fixture = Fixture::new(|pod| pod.spec_mut().priority = Some(priority));
     std::fs::remove_dir_all(fixture.host.paths.pod(&fixture.worker.uid).run).expect("a new pod has no directory");
     let all = u32::try_from(START_SLOTS).expect("a small number");
     let slots = fixture.host.steps.start_slots().try_acquire_many_owned(all).expect("free slots");
@@ -38,7 +38,7 @@ async fn the_task_of_a_pod_is_small() {
 
 #[tokio::test]
 async fn a_new_pod_begins_when_a_start_slot_is_free() {
-    let (mut fixture, slots) = arrive_on_busy_node();
+    let (mut fixture, slots) = arrive_on_busy_node(0);
     let worker = &mut fixture.worker;
     assert!(worker.start_slot.granted().now_or_never().is_none());
     assert_eq!(worker.observed.in_flight, BTreeSet::new());
@@ -52,8 +52,14 @@ async fn a_new_pod_begins_when_a_start_slot_is_free() {
 }
 
 #[tokio::test]
+async fn a_critical_pod_waits_for_no_start_slot() {
+    let (fixture, _slots) = arrive_on_busy_node(CRITICAL_PRIORITY);
+    assert_eq!(fixture.worker.observed.in_flight, BTreeSet::from([Step::EnsurePodDir]));
+}
+
+#[tokio::test]
 async fn a_deleted_pod_waits_for_no_start_slot() {
-    let (mut fixture, _slots) = arrive_on_busy_node();
+    let (mut fixture, _slots) = arrive_on_busy_node(0);
     // After a reboot, the pod's files from before have to be removed.
     fixture.worker.observed.logs = true;
     fixture.update_pod(|pod| pod.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default()));

@@ -50,7 +50,7 @@ use tokio::sync::{mpsc, watch};
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms, wall_us};
 use crate::image::ImageRecord;
-use crate::manifest::{Uid, any_container};
+use crate::manifest::{CRITICAL_PRIORITY, Uid, any_container};
 use crate::node::admission;
 use crate::pod::execute::{StepError, StepOutput};
 use crate::pod::host::PodHost;
@@ -303,7 +303,11 @@ impl Worker {
             // The worker checks this only once, when the pod arrives. So the node keeps the pod even if it comes under
             // pressure while the pod's images are pulled.
             self.refused_on_arrival = admission::rejection(&self.pod, self.host.node.conditions());
-            self.start_slot = StartSlot::request(self.host.steps.start_slots(), boot_ms());
+
+            // The other pods may be waiting for what a critical pod provides.
+            if self.pod.spec().priority.unwrap_or(0) < CRITICAL_PRIORITY {
+                self.start_slot = StartSlot::request(self.host.steps.start_slots(), boot_ms());
+            }
         }
 
         if self.record.start_wall_ms == 0 {
