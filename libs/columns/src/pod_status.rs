@@ -72,7 +72,7 @@ pub fn summary(pod: &Pod) -> Summary {
     }
 
     // For the user, the eviction is more important than how the containers terminated.
-    if status.reason == "Evicted" {
+    if status.reason == "Evicted" || has_failed_before_start(pod) {
         summary.status.clone_from(&status.reason);
     }
 
@@ -85,6 +85,16 @@ pub fn summary(pod: &Pod) -> Summary {
     }
 
     summary
+}
+
+/// Whether the pod has failed for a reason of its own, such as its deadline, while its containers were still waiting.
+fn has_failed_before_start(pod: &Pod) -> bool {
+    let status = pod.status();
+    let containers = status.init_container_statuses.iter().chain(&status.container_statuses);
+    let mut terminations = containers.filter_map(|container| container.state.as_ref()?.terminated.as_ref());
+    let is_waiting = status.container_statuses.iter().any(|container| !waiting_reason(container).is_empty());
+
+    pod.is_terminal() && !status.reason.is_empty() && is_waiting && terminations.all(|ended| ended.exit_code == 0)
 }
 
 /// Fills in the columns from the init containers. Returns whether one of them still delays the app containers.
@@ -242,6 +252,9 @@ mod tests {
         phase=Running Initialized app:end=0/Completed app:end=1/Error app:ready            | 1/3 Error 0
         phase=Failed reason=Evicted                                         | 0/0 Evicted 0
         phase=Failed reason=Evicted app:end=137/Error*9                     | 0/1 Evicted 0
+        phase=Failed reason=DeadlineExceeded app:wait=ContainerCreating     | 0/1 DeadlineExceeded 0
+        phase=Failed reason=DeadlineExceeded init:wait=PodInitializing app:wait=PodInitializing | 0/1 DeadlineExceeded 0
+        phase=Failed reason=DeadlineExceeded init:end=137/Error app:wait=PodInitializing        | 0/1 Init:Error 0
         phase=Running Initialized deleted Ready app:ready                   | 1/1 Terminating 0
         phase=Succeeded Initialized deleted app:end=0/Completed             | 0/1 Completed 0
         phase=Running reason=NodeLost deleted app:ready                     | 1/1 Unknown 0
@@ -348,7 +361,7 @@ mod tests {
     #[test]
     fn pod_status_column_cases() {
         let lines: Vec<&str> = TABLE.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-        assert_eq!(lines.len(), 43);
+        assert_eq!(lines.len(), 46);
         for line in lines {
             let (text, expected) = line.split_once('|').unwrap();
             let summary = summary(&pod(text));
