@@ -352,7 +352,8 @@ fn a_rule_that_was_replaced_in_place_is_restored() {
 
         // Before the next check, nft loads the rule of a new policy.
         accept_all(&node);
-        node.set(vec![denying(), policy("c", Some(vec![Rule::default()]), None)], Vec::new());
+        let allowing = policy("c", Some(vec![Rule { peer_group: 1, ..Rule::default() }]), None);
+        node.set(vec![denying(), allowing], vec![group(1, Member::at(ip(A)))]);
         node.expect(A, B, 80, false);
     });
 }
