@@ -67,11 +67,10 @@ impl HistoryEntry {
         }
     }
 
-    /// The memory that this change may hold. A version counts towards both changes that it belongs to, because either
-    /// of them may be dropped first.
+    /// The memory that dropping this change frees. Its `after` stays in use: as the cache's object, or as the `before`
+    /// of a later change.
     fn bytes(&self) -> usize {
-        let versions = [&self.before, &self.after].into_iter().flatten();
-        CHANGE_BYTES + self.key.len() + versions.map(|version| version.inner.len()).sum::<usize>()
+        CHANGE_BYTES + self.key.len() + self.before.as_ref().map_or(0, |version| version.inner.len())
     }
 
     /// The event that a watcher with this filter gets for the change; `None` if it gets none.

@@ -201,7 +201,7 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// A history of 16 MiB holds 6,000 to 16,000 changes, which covers a few minutes in a busy cluster. The queue lets
+    /// A history of 16 MiB holds 12,000 to 16,000 changes, which covers a few minutes in a busy cluster. The queue lets
     /// a connection stall for a second at 1,000 transactions a second.
     fn default() -> Limits {
         Limits { history: 16_384, history_bytes: 16 << 20, queue: 1_024, unpaused_events: 16, decoded: 1_024 }

@@ -175,6 +175,17 @@ async fn a_watch_gets_the_same_events_however_it_is_paused() {
 }
 
 #[tokio::test]
+async fn a_past_version_counts_once_towards_the_limit_of_the_history() {
+    let cache = cache(Limits { history_bytes: 1_100_000, ..Limits::default() });
+    let large = "x".repeat(100_000);
+    for revision in 11..=30 {
+        cache.apply(vec![put(revision, "a", "", &large)], revision);
+    }
+
+    assert_eq!(cache.read().history.oldest(Kind::Pod), 20, "ten past versions fit");
+}
+
+#[tokio::test]
 async fn a_compaction_frees_the_history_of_a_burst() {
     let cache = cache(Limits::default());
     let burst = (11..=1_010).flat_map(|revision| ["a", "b", "c"].map(|name| put(revision, name, "", "x")));
