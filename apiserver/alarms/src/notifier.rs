@@ -125,6 +125,8 @@ pub struct Notifier {
     retry: Retry,
     /// This server does not take over from another sender before this time.
     defers_until: Duration,
+    /// Whether this server's own summary was older than `grace` at the last step, as in a full datastore.
+    was_summary_stale: bool,
     /// Changes are not saved before this time, so that a flood of problems needs few writes.
     next_save: Duration,
     next_heartbeat: Duration,
@@ -150,6 +152,7 @@ impl Notifier {
             annotations: target.metadata.annotations.clone(),
             retry: Retry::default(),
             defers_until: Duration::ZERO,
+            was_summary_stale: false,
             next_save: Duration::ZERO,
             next_heartbeat: Duration::ZERO,
             is_unreachable: false,
@@ -233,6 +236,7 @@ impl Notifier {
             return NotifierStep::Send(AlertMessage::standalone(target, self.outage.alarms.clone()));
         }
 
+        self.follow_own_summary(inputs);
         let is_sender = self.lacks_store_since.is_none() && !self.has_other_sender(inputs);
         let send_at = if is_sender { self.follow_problems(inputs) } else { None };
         if !is_sender {
@@ -271,6 +275,16 @@ impl Notifier {
         let claims =
             status != self.stored || inputs.own_heartbeat_age.is_some() || self.tracker.due(self.unit()).is_some();
         if claims { AlarmTargetStatus { sender: self.id.clone(), ..status } } else { status }
+    }
+
+    /// When summaries can be written again, the sender's may come after this server's. Only the sender knows what it
+    /// has sent in the meantime, so it gets time to show that it is alive.
+    fn follow_own_summary(&mut self, inputs: &NotifierInputs<'_>) {
+        let is_stale = inputs.own_heartbeat_age.is_some_and(|age| age > self.grace);
+        if self.was_summary_stale && !is_stale {
+            self.defers_until = inputs.now.running + self.grace;
+        }
+        self.was_summary_stale = is_stale;
     }
 
     fn has_other_sender(&self, inputs: &NotifierInputs<'_>) -> bool {

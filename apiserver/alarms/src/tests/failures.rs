@@ -156,6 +156,23 @@ fn a_sender_that_is_cut_off_leaves_the_problems_to_the_others() {
 }
 
 #[test]
+fn a_sender_that_is_last_to_write_after_a_full_store_is_not_replaced() {
+    let mut world = World::new(3);
+    world.run(30);
+    world.is_full = true;
+    assert_eq!(world.have(&[problem("StoreDown", "full")], 120), ["+full"]);
+
+    let sender = world.sender();
+    world.is_full = false;
+    world.servers[sender].is_frozen = true;
+    assert_eq!(world.run(GRACE.as_secs() - 1), SILENCE);
+    assert_eq!(world.sender(), sender);
+
+    world.servers[sender].is_frozen = false;
+    assert_eq!(world.run(120), SILENCE);
+}
+
+#[test]
 fn a_full_store_silences_no_alert() {
     let mut world = World::new(3);
     world.run(20);
