@@ -96,6 +96,10 @@ async fn check_confinement(node: &Node) {
     }
     assert_eq!(crypto_socket_under("minipod-default"), Some(Errno::EACCES));
     assert_ne!(crypto_socket_under(PROFILE), Some(Errno::EACCES));
+
+    // A container's output can precede the agent's notice of its start.
+    node.wait(uid, "the start of own", |status| running(container(status, "own")).is_some()).await;
+
     // A command that is exec'd in the container later must get the same profile.
     let command = ["cat", "/proc/self/attr/current"].map(str::to_owned).to_vec();
     let exec = ExecStart { container: "own".into(), command, ..ExecStart::default() };

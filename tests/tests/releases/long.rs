@@ -52,7 +52,9 @@ async fn kill_at_each_step(cluster: &mut Cluster, app: &App, has_ended: impl Fn(
     loop {
         let step = wait::until(&format!("the next step of {}", app.name), async || {
             let deployment = app.deployment().await;
-            let verdict = ReleaseVerdict::of(deployment.meta()).expect("a verdict");
+            let mut verdict = ReleaseVerdict::of(deployment.meta()).expect("a verdict");
+            // A restart of the server changes what the rollout waits for. As a step, it would cause endless kills.
+            verdict.waits_for = None;
             let json = deployment.to_json();
             let step = (verdict, ["replicas", "updatedReplicas"].map(|count| json["status"][count].as_i64()));
             if last.as_ref() == Some(&step) { Err(json.to_string()) } else { Ok(step) }
