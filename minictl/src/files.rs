@@ -7,7 +7,7 @@ use std::path::Path;
 use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
 use minipod_fs::{FileError, file_error};
 
-/// Like [`write`], for a file that only its owner may read.
+/// Like [`write()`], for a file that only its owner may read.
 pub fn write_private(path: &Path, content: &[u8]) -> Result<(), FileError> {
     write(path, content, ReadableBy::Owner)
 }

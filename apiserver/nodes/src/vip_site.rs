@@ -1,5 +1,5 @@
-//! Keeps the virtual IPs (VIPs) within one [site](minipod_proto::publishing::site). Two homes may use the same subnet,
-//! and each would elect an owner. No I/O.
+//! Keeps the virtual IPs (VIPs) within one [site]. Two homes may use the same subnet, and each would elect an owner. No
+//! I/O.
 //!
 //! The annotation [`SITE_LABEL`] on the pool's ConfigMap names the site. An administrator sets it, or else the API
 //! server does once two sites have held one address for a while. Until then, every node takes part: nodes with

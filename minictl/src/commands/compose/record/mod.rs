@@ -1,8 +1,8 @@
 //! The record of a project's last good `up`: its files, and each service's volumes, digests, ports and dependencies.
 //! Commands that run without the Compose files rely on it.
 //!
-//! [`format`] defines it, [`entries`] derives it from a plan, and [`store`] keeps it in the cluster. [`order`] decides
-//! in which order the services stop.
+//! [`mod@format`] defines it, [`entries`] derives it from a plan, and [`store`] keeps it in the cluster. [`order`]
+//! decides in which order the services stop.
 
 mod entries;
 mod format;
