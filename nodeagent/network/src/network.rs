@@ -607,13 +607,20 @@ impl Shared {
             mtu: self.config.mtu,
         };
 
-        match host.call(links::create_pair(&pair, netns), NLM_F_CREATE | NLM_F_EXCL) {
+        let create_pair = |host: &mut Netlink| host.call(links::create_pair(&pair, netns), NLM_F_CREATE | NLM_F_EXCL);
+        let mut created = create_pair(host);
+        if created.as_ref().is_err_and(|error| is_errno(error, Errno::EEXIST)) {
+            if let Some(link) = find_link(host, name)? {
+                return Ok(Some(link));
+            }
+            // The kernel may have just removed the veth of an earlier sandbox.
+            created = create_pair(host);
+        }
+
+        match created {
             Ok(()) => mark(host, name, alias).map(|()| None),
-            Err(error) if is_errno(&error, Errno::EEXIST) => match find_link(host, name)? {
-                Some(link) => Ok(Some(link)),
-                // The node has no such link. So the name that exists already is eth0 inside the pod.
-                None => Err(netlink_error("create eth0 for", name, error)),
-            },
+            // The node has no such link. So the name that exists already is eth0 inside the pod.
+            Err(error) if is_errno(&error, Errno::EEXIST) => Err(netlink_error("create eth0 for", name, error)),
             Err(error) => Err(creation_error("create veth", "veth", name, error)),
         }
     }
