@@ -36,7 +36,8 @@ async fn services_run_as_often_as_under_docker() {
     until_pods_are(&shell, "flaky Completed 2, seed Completed 0, worker Running 0");
     assert_eq!(["seed", "flaky", "worker"].map(last_run), ["1", "3", "1"]);
 
-    shell.output_of("minictl exec deployment/worker -n shop -- kill 1");
+    // When process 1 exits, the kernel kills the container's other processes, which may still include `kill`.
+    shell.output_of("minictl exec deployment/worker -n shop -- kill 1 || test $? = 137");
     until_pods_are(&shell, "flaky Completed 2, seed Completed 0, worker Error 0");
     let why = shell.output_of("minictl why deployment/worker -n shop; true");
     assert!(why.contains("has exited with code 7, and is not restarted"), "{why}");

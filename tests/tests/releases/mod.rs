@@ -91,7 +91,10 @@ async fn old_pods_keep_the_old_content(cluster: &Cluster, app: &App) {
     assert!(why.contains("the earlier content of ConfigMap/wrong-config is in ConfigMap/wrong-config-"), "{why}");
 
     let pods = app.until_three_pods().await;
-    cluster.exec(pods[0].name(), "web", &["kill", "1"]).await.expect("a signal");
+    // When process 1 exits, the kernel kills the container's other processes, which may still include `kill`.
+    if let Err(failure) = cluster.exec(pods[0].name(), "web", &["kill", "1"]).await {
+        assert!(failure.contains("exited with 137"), "{failure}");
+    }
     wait::until("a restart of the container", async || {
         let pod = cluster.pod(pods[0].name()).await?;
         let web = &pod.status().container_statuses[0];

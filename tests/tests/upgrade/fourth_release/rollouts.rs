@@ -74,7 +74,10 @@ pub fn complete(user: &OldUser) {
 pub fn fail_and_roll_back(user: &OldUser) {
     let before = await_pods(user, "bad", &["version 1", "version 1", "version 2"]);
 
-    user.old(&format!("exec {} -- kill 1", before[2]));
+    // When process 1 exits, the kernel kills the container's other processes. `kill` may then fail without a message.
+    if let Err(errors) = user.try_once(&["exec", &before[2], "--", "kill", "1"]) {
+        assert_eq!(errors, "");
+    }
     await_phase(user, "bad", "RolledBack");
     assert_eq!(await_pods(user, "bad", &["version 1", "version 1"]), before[..2]);
 
