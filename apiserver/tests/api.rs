@@ -669,6 +669,29 @@ async fn the_server_outlives_the_store_and_watches_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_server_replays_the_changes_since_the_last_compaction() {
+    let cluster = Cluster::start().await;
+    let storage = Storage::connect(&[cluster.etcd.address()], &Default::default(), 128).expect("the datastore");
+    create_pod(&cluster.server, pod("a", "1m", "1Mi")).await;
+    let compacted = storage.revision().await.expect("its revision");
+    for name in ["b", "c"] {
+        create_pod(&cluster.server, pod(name, "1m", "1Mi")).await;
+    }
+    storage.compact(compacted).await.expect("compacted");
+
+    let second = Server::start(config(&cluster.etcd)).await;
+    let mut objects = second.objects().await;
+    let mut resumed = objects.watch(watch("Pod", compacted)).await.expect("a resumed watch").into_inner();
+    for name in ["b", "c"] {
+        assert_eq!(next(&mut resumed).await.object.expect("object").meta().name, name);
+    }
+
+    let refused = objects.watch(watch("Pod", compacted - 1)).await.expect_err("too old");
+    assert_eq!(refused.code(), Grpc::OutOfRange, "{refused}");
+    second.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn watches_are_resumed_by_another_server_until_the_past_is_compacted() {
     let cluster = Cluster::start().await;
     let mut objects = cluster.server.objects().await;

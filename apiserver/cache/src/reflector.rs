@@ -124,7 +124,13 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
     // Only the first list reads an old revision. A later list follows a gap in the changes, which an older revision
     // would not close.
     let is_first = cache.read().revision == 0;
-    let start = if is_first { first_revision(now, storage.last_writes(PREFIX).await?) } else { now };
+    let start = if is_first {
+        let wanted = first_revision(now, storage.last_writes(PREFIX).await?);
+        oldest_readable(wanted, now, |revision| is_readable(storage, revision)).await?
+    } else {
+        now
+    };
+
     cache.write().replayed_until = now;
     match list_at(cache, storage, start).await {
         Err(StoreError::Compacted { .. }) => list_at(cache, storage, now).await,
@@ -147,6 +153,36 @@ fn first_revision(now: i64, mut last_writes: Vec<i64>) -> i64 {
     let older = last_writes.len().checked_sub(LOOK_BACK_KEYS + 1);
     let newest_left_out = older.map_or(1, |position| *last_writes.select_nth_unstable(position).1);
     newest_left_out.max(now - LOOK_BACK).min(now)
+}
+
+/// The first revision of `wanted..=now` that has not been compacted. The etcd protocol has no request for it, so this
+/// is a binary search. In a cluster that is older than `--keep-history`, it is rarely `wanted`.
+async fn oldest_readable<Check: Future<Output = Result<bool, StoreError>>>(
+    wanted: i64,
+    now: i64,
+    is_readable: impl Fn(i64) -> Check,
+) -> Result<i64, StoreError> {
+    let mut lowest = wanted;
+    let mut highest = now;
+    while lowest < highest {
+        let middle = lowest + (highest - lowest) / 2;
+        if is_readable(middle).await? {
+            highest = middle;
+        } else {
+            lowest = middle + 1;
+        }
+    }
+
+    Ok(lowest)
+}
+
+async fn is_readable(storage: &Storage, revision: i64) -> Result<bool, StoreError> {
+    // An empty end selects a single key. It need not exist.
+    match storage.page(PREFIX, "", 1, revision).await {
+        Ok(_) => Ok(true),
+        Err(StoreError::Compacted { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Applies the datastore's changes to the cache. Returns `Ok` when a change affects a locked Secret and requires a
@@ -191,5 +227,14 @@ mod tests {
         let thousand_a_revision = (1..=100).flat_map(|revision| [revision; 1_000]).collect();
         assert_eq!(first_revision(100, thousand_a_revision), 92);
         assert_eq!(first_revision(5, vec![6; 10_000]), 5, "the keys were written after `now` was read");
+    }
+
+    #[tokio::test]
+    async fn the_first_list_looks_back_to_the_last_compaction_at_most() {
+        for compacted in 0..=25 {
+            let is_readable = |revision| std::future::ready(Ok(revision >= compacted));
+            let found = oldest_readable(5, 20, is_readable).await.expect("a revision");
+            assert_eq!(found, compacted.clamp(5, 20), "compacted at {compacted}");
+        }
     }
 }

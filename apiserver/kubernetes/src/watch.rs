@@ -3,7 +3,7 @@
 //! A Kubernetes client resumes a watch at the resourceVersion of the last object that it got. In minipod, all objects
 //! written in one transaction have the same resourceVersion, so the client may lack the rest of that transaction. A
 //! resumed watch therefore begins with the second event of that revision. The client may get an event twice, and must
-//! relist if the history has dropped the others. Only the last transaction before the server started is not repeated.
+//! relist if the history has dropped the others. Only the transaction before a new server's replay is not repeated.
 
 use std::{borrow::Cow, collections::VecDeque, sync::Arc, time::Duration};
 
