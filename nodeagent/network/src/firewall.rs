@@ -5,14 +5,12 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::path::Path;
 
-use netlink_packet_core::NLM_F_ACK;
-
 use super::encryption::firewall_rules::EncryptionRules;
 use super::host_firewall::{self, SERVICE_MARK};
-use super::nfnetlink::{self, NFNL_SUBSYS_NFTABLES};
 use super::nodes::NodeRules;
 use super::ports::PortForward;
 use super::programs::{find_program, run};
+use super::table_handle::{self, TableHandle};
 use super::{Cidr, NetConfig, sysctls};
 
 /// The oldest version of nft that is known to accept all rules of the agent.
@@ -25,9 +23,6 @@ const SAMPLE_RULES: &str = "table ip minipod_sample {
     }
 }
 ";
-/// From linux/netfilter/nf_tables.h.
-const NFT_MSG_GETTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 1;
-const NFTA_TABLE_NAME: u16 = 1;
 /// This file exists only if the kernel has IPv6.
 const IPV6: &str = "/proc/net/if_inet6";
 
@@ -130,20 +125,12 @@ pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a table of the agent exists. The table can vanish, because a firewall service flushes the whole ruleset when
-/// it reloads.
-///
-/// The agent queries the kernel directly. For `nft list tables`, nft 1.0.6 reads every element of every map, which
-/// takes seconds with 5,000 Services.
+/// Finds the table that [`apply`] loads, if it is in effect.
 ///
 /// # Errors
 /// An error from netlink.
-pub(super) fn table_exists(table: &str) -> io::Result<bool> {
-    let request = nfnetlink::message(NFT_MSG_GETTABLE, NLM_F_ACK, &nfnetlink::text(NFTA_TABLE_NAME, table));
-    match nfnetlink::request(&request) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        response => response.map(|()| true),
-    }
+pub(super) fn find_table(bridge: &str) -> io::Result<Option<TableHandle>> {
+    table_handle::find_ipv4(&table_name(bridge), "guard")
 }
 
 /// Sets whether the kernel routes loopback addresses over the bridge. The node needs this to reach a `hostPort` at

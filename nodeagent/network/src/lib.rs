@@ -27,6 +27,7 @@
 //! | `location` | the machine's addresses, and the router that identifies its site |
 //! | `reachability`, `echo`, `path_mtu`, `unencrypted_mtu` | ICMP probes and path MTU discovery |
 //! | `firewall`, `host_firewall`, `conntrack`, `sysctls` | nftables, iptables and kernel settings |
+//! | `table_handle` | notices that other software has deleted, emptied or replaced a table |
 //! | `ipv6` | the pods' outgoing IPv6 connections |
 //! | `netlink`, `nfnetlink`, `nftables`, `links`, `requests` | netlink sockets and messages |
 //! | `cidr`, `error`, `programs` | address ranges, errors, and running external commands |
@@ -79,6 +80,7 @@ mod services;
 mod shadowed;
 pub mod sleep;
 mod sysctls;
+mod table_handle;
 mod unencrypted_mtu;
 mod uplink;
 pub mod virtual_ip;
@@ -103,5 +105,7 @@ pub use routes::{NodeRoute, Tunnel};
 pub use services::{ServiceChanges, ServiceExclusions, ServiceHealth, ServiceRules, WaitingPort, WaitingPorts};
 pub use uplink::source_without_vpn;
 
+#[cfg(test)]
+mod repair_tests;
 #[cfg(test)]
 mod tests;

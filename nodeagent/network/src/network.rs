@@ -35,6 +35,7 @@ use super::requests::{
 };
 use super::route_table::{self, RouteKey};
 use super::routes::{self, Tunnel};
+use super::table_handle::TableHandle;
 use super::{ApiForward, Attachment, Cidr, NetError, Netns, conntrack, firewall, host_firewall, inspect};
 
 /// The name of the interface inside every pod.
@@ -152,8 +153,20 @@ struct Shared {
     others: Mutex<Option<OtherNodes>>,
     ipv6: Mutex<PodIpv6>,
     state: Mutex<State>,
+    /// The table into which `load_rules` has last put the rules. Not in `state`, which stays locked while nft runs.
+    loaded_table: Mutex<Option<TableHandle>>,
     /// Notified when `State::detached` or `State::closed` changes.
     changed: Condvar,
+}
+
+/// What other software has done to the table with the firewall rules.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TableState {
+    Intact,
+    /// It is a copy, which may be outdated.
+    Replaced,
+    /// It is missing, empty or dormant.
+    WithoutEffect,
 }
 
 /// One lock guards all pod-related state. Several locks would not help much, because the kernel has a single lock for
@@ -210,7 +223,15 @@ impl Network {
             rules_outcome: Ok(()),
             closed: false,
         });
-        let shared = Arc::new(Shared { config, bridge_index, others, ipv6, state, changed: Condvar::new() });
+        let shared = Arc::new(Shared {
+            config,
+            bridge_index,
+            others,
+            ipv6,
+            state,
+            loaded_table: Mutex::new(None),
+            changed: Condvar::new(),
+        });
         let applied = match shared.update_others(|_| {}) {
             // The next update reports the unreachable nodes.
             Ok(()) | Err(NetError::Unreachable { .. }) => Ok(()),
@@ -441,10 +462,11 @@ impl Network {
         self.shared.lock().rules_outcome.clone()
     }
 
-    /// Whether another process has deleted the firewall rules. This costs one request to the kernel, and takes no lock.
+    /// Whether another process has deleted, emptied, disabled or replaced the firewall rules. This costs two requests
+    /// to the kernel, and does not wait for nft.
     #[must_use]
     pub fn has_lost_rules(&self) -> bool {
-        firewall::table_exists(&firewall::table_name(&self.shared.config.bridge)).is_ok_and(|there| !there)
+        self.shared.table_state() != TableState::Intact
     }
 
     /// Restores forwarding, firewall rules and routes, which other processes may have changed.
@@ -454,7 +476,7 @@ impl Network {
     pub fn repair(&self) -> Result<(), NetError> {
         // The next two calls run without the lock, because iptables waits while another process changes the rules.
         let prepared = self.shared.prepare_machine();
-        let were_gone = self.has_lost_rules();
+        let table_state = self.shared.table_state();
         let repaired = self.shared.update_others(OtherNodes::invalidate_rules);
         self.shared.ipv6().repair();
         let mut state = self.shared.lock();
@@ -463,12 +485,16 @@ impl Network {
             _ => Ok(()),
         };
 
-        if were_gone {
-            // Connections that began while the rules were missing have no address translation. The kernel does not add
-            // it later, so the agent deletes the conntrack entries for these connections.
+        if table_state != TableState::Intact {
+            // Connections that began while their rule was missing have no address translation. The kernel does not add
+            // it later, so the agent deletes the conntrack entries for these connections. An outdated copy of the table
+            // may lack a `hostPort`, but it has the rules for the pods' own connections.
             let ports: Vec<(u8, u16)> = state.ports.all().iter().filter_map(PortForward::conntrack_key).collect();
             let pods = self.shared.config.pod_cidr;
-            delete_connections(|opened| pods.contains(opened.from) || ports.contains(&(opened.protocol, opened.port)));
+            delete_connections(|opened| {
+                ports.contains(&(opened.protocol, opened.port))
+                    || (table_state == TableState::WithoutEffect && pods.contains(opened.from))
+            });
         }
 
         repaired
@@ -518,6 +544,19 @@ impl State {
 }
 
 impl Shared {
+    fn loaded_table(&self) -> MutexGuard<'_, Option<TableHandle>> {
+        self.loaded_table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A table that cannot be read counts as intact, so that no connection is dropped without cause.
+    fn table_state(&self) -> TableState {
+        match firewall::find_table(&self.config.bridge) {
+            Ok(None) => TableState::WithoutEffect,
+            Ok(found) if found != *self.loaded_table() => TableState::Replaced,
+            Ok(_) | Err(_) => TableState::Intact,
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

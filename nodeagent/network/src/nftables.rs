@@ -6,8 +6,10 @@ use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE};
 use crate::nfnetlink::{NESTED, NFNL_SUBSYS_NFTABLES, encode, message, text};
 
 const NFT_MSG_NEWTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8;
+pub(crate) const NFT_MSG_GETTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 1;
 const NFT_MSG_NEWCHAIN: u16 = NFNL_SUBSYS_NFTABLES << 8 | 3;
 const NFT_MSG_NEWRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 6;
+pub(crate) const NFT_MSG_GETRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 7;
 const NFT_MSG_DELRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 8;
 
 pub(crate) const NFTA_TABLE_NAME: u16 = 1;

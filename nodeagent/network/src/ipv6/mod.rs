@@ -38,10 +38,10 @@ use self::routing::RoutingMode;
 use self::rules::{BlockedNodes, RuleInputs};
 use crate::links::Link;
 use crate::netlink::Netlink;
-use crate::nfnetlink::{self, NFNL_SUBSYS_NFTABLES};
+use crate::nftables::{NFT_MSG_GETTABLE, NFTA_TABLE_NAME};
 use crate::policies::Ipv6Policies;
 use crate::requests::{all_links, find_link, is_errno, netlink_error};
-use crate::{Cidr, NetConfig, NetError, Netns, conntrack, firewall};
+use crate::{Cidr, NetConfig, NetError, Netns, conntrack, firewall, nfnetlink};
 
 /// The file in the agent's data directory with the [`SavedState`].
 const STATE_FILE: &str = "ipv6.json";
@@ -49,9 +49,6 @@ const STATE_FILE: &str = "ipv6.json";
 const IPV4_OUTAGE: Duration = Duration::from_secs(60);
 /// The smallest MTU of a link with IPv6, in bytes (RFC 8200).
 const MIN_MTU: u32 = 1280;
-/// From linux/netfilter/nf_tables.h.
-const NFT_MSG_GETTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 1;
-const NFTA_TABLE_NAME: u16 = 1;
 
 /// The state of outgoing IPv6 connections, for the node's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -317,6 +317,25 @@ fn other_bridges_of_the_machine_keep_working() {
 }
 
 #[test]
+fn a_repair_restores_emptied_and_dormant_tables() {
+    let mut world = World::new(Uplink::Ipv6Only);
+    world.set(Ipv6Egress::Auto);
+    let _pod = world.start("a");
+
+    for table in ["ip6 minipod_mptest0_ipv6", "bridge minipod_mptest0_ipv6"] {
+        let list = || shell(&world.node.netns, &format!("nft list table {table}"));
+        let intact = list();
+
+        for damage in [format!("flush table {table}"), format!("add table {table} {{ flags dormant; }}")] {
+            nft(&world.node.netns, &damage);
+            assert_ne!(list(), intact, "{damage}");
+            world.node.run(|| world.network.repair()).expect(&damage);
+            assert_eq!(list(), intact, "{damage}");
+        }
+    }
+}
+
+#[test]
 fn nothing_passes_without_the_firewall_rules() {
     let mut world = World::new(Uplink::Ipv6Only);
     world.set(Ipv6Egress::Auto);

@@ -229,6 +229,9 @@ impl Shared {
     fn load_rules(&self, rules: &NodeRules) -> std::io::Result<()> {
         let mut state = self.lock();
         state.node_rules = rules.clone();
-        firewall::apply(&self.config, &state.rules())
+        firewall::apply(&self.config, &state.rules())?;
+
+        *self.loaded_table() = firewall::find_table(&self.config.bridge).unwrap_or_default();
+        Ok(())
     }
 }

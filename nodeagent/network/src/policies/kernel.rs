@@ -15,30 +15,24 @@ use netlink_sys::Socket;
 use super::transaction::{Contents, ElementChange, Family, Verb};
 use crate::nfnetlink::{self, NESTED, NFNL_SUBSYS_NFTABLES, attribute, encode, message_for_family, receive, text};
 use crate::nftables::{
-    NFTA_CHAIN_NAME, NFTA_CHAIN_TABLE, NFTA_DATA_VALUE, NFTA_LIST_ELEM, NFTA_RULE_CHAIN, NFTA_RULE_TABLE,
-    NFTA_TABLE_NAME, data,
+    NFT_MSG_GETRULE, NFT_MSG_GETTABLE, NFTA_CHAIN_NAME, NFTA_CHAIN_TABLE, NFTA_DATA_VALUE, NFTA_LIST_ELEM,
+    NFTA_RULE_TABLE, NFTA_TABLE_NAME, data,
 };
+use crate::table_handle::{self, TableHandle, count_rules};
 
 /// The most elements in one batch. More might not fit into an attribute (64 KiB) or the socket's send buffer.
 pub(super) const MAX_ELEMENTS: usize = 512;
 
-const NFT_MSG_GETTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 1;
 const NFT_MSG_GETCHAIN: u16 = NFNL_SUBSYS_NFTABLES << 8 | 4;
-const NFT_MSG_GETRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 7;
 const NFT_MSG_NEWSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 12;
 const NFT_MSG_GETSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 13;
 const NFT_MSG_DELSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 14;
 const NFT_MSG_GETGEN: u16 = NFNL_SUBSYS_NFTABLES << 8 | 16;
 const NFTA_GEN_ID: u16 = 1;
-const NFTA_TABLE_HANDLE: u16 = 4;
 const NFTA_SET_ELEM_LIST_TABLE: u16 = 1;
 const NFTA_SET_ELEM_LIST_SET: u16 = 2;
 const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
 const NFTA_SET_ELEM_KEY: u16 = 1;
-
-/// The number that the kernel gives a table. A table that is created again gets a new one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct TableHandle(u64);
 
 /// A hash of everything in a table except its set elements: its flags, its base chains with their default verdicts, and
 /// its rules. No rule has a counter, so packets do not change it.
@@ -77,22 +71,9 @@ impl Connection {
         })
     }
 
-    /// `None` if the table is missing, or if one of `chains` has no rules, as after `nft flush table`.
+    /// See [`table_handle::find`].
     pub fn find_table(&mut self, family: Family, table: &str, chains: &[&str]) -> io::Result<Option<TableHandle>> {
-        let family = family_number(family);
-        self.with_socket(|socket| {
-            for chain in chains {
-                let filter = [text(NFTA_RULE_TABLE, table), text(NFTA_RULE_CHAIN, chain)].concat();
-                if count_rules(socket, family, &filter)? == 0 {
-                    return Ok(None);
-                }
-            }
-
-            let mut handle = None;
-            socket.send(&message_for_family(family, NFT_MSG_GETTABLE, NLM_F_ACK, &text(NFTA_TABLE_NAME, table)), 0)?;
-            receive(socket, |reply| handle = parse_handle(reply))?;
-            Ok(handle)
-        })
+        self.with_socket(|socket| table_handle::find(socket, family_number(family), table, chains))
     }
 
     /// A missing table or chain is an error.
@@ -148,15 +129,6 @@ fn family_number(family: Family) -> u8 {
     }
 }
 
-/// `filter` has the attributes that name a table, and optionally a chain.
-fn count_rules(socket: &Socket, family: u8, filter: &[u8]) -> io::Result<usize> {
-    socket.send(&message_for_family(family, NFT_MSG_GETRULE, NLM_F_DUMP, filter), 0)?;
-
-    let mut count = 0;
-    receive(socket, |_| count += 1)?;
-    Ok(count)
-}
-
 fn read_keys(socket: &Socket, family: u8, table: &str, set: &str) -> io::Result<BTreeSet<Vec<u8>>> {
     let filter = [text(NFTA_SET_ELEM_LIST_TABLE, table), text(NFTA_SET_ELEM_LIST_SET, set)].concat();
     socket.send(&message_for_family(family, NFT_MSG_GETSETELEM, NLM_F_DUMP, &filter), 0)?;
@@ -178,11 +150,6 @@ fn parse_key(element: &[u8]) -> Option<Vec<u8>> {
 fn parse_generation(reply: &[u8]) -> Option<Generation> {
     let (value, _) = attribute(reply, NFTA_GEN_ID)?;
     Some(Generation(u32::from_be_bytes(value.try_into().ok()?)))
-}
-
-fn parse_handle(table: &[u8]) -> Option<TableHandle> {
-    let (value, _) = attribute(table, NFTA_TABLE_HANDLE)?;
-    Some(TableHandle(u64::from_be_bytes(value.try_into().ok()?)))
 }
 
 fn element_message(table: &str, change: &ElementChange) -> Vec<u8> {

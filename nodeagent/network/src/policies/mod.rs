@@ -26,11 +26,12 @@ use std::net::Ipv4Addr;
 
 use bridge_filter::BridgeFilter;
 pub(crate) use ipv6::Ipv6Policies;
-use kernel::{Connection, Fingerprint, Generation, TableHandle};
+use kernel::{Connection, Fingerprint, Generation};
 pub use known::{Isolation, KnownPolicies};
 use table::Table;
 use transaction::{Family, Transaction};
 
+use crate::table_handle::TableHandle;
 use crate::{conntrack, firewall};
 
 /// The rules that the kernel should have.

@@ -124,7 +124,7 @@ mod tests {
                 NetworkLayout { bridge: "mp0".into(), pods: range("10.42.0.0/24"), cluster: range("10.42.0.0/16") };
             let routes = [web, dns].map(|route| restricted(route, "", "127.0.0.1"));
             let delta = self.routing.change(changes(routes), Some(machine("")));
-            let (table, commands) = Table::after(self.table.take(), &layout, self.routing.frontends(), &delta);
+            let (mut table, commands) = Table::after(self.table.take(), &layout, self.routing.frontends(), &delta);
             table.load(&commands).expect(&commands);
             self.table = Some(table);
         }

@@ -202,19 +202,21 @@ impl ServiceRules {
         self.routing.refused()
     }
 
-    /// Checks whether another process has deleted the rules. Then the next [`ServiceRules::apply`] recreates them.
+    /// Checks whether another process has deleted, emptied, disabled or replaced the rules. Then the next
+    /// [`ServiceRules::apply`] recreates them.
     ///
     /// # Errors
     /// An error from netlink.
     pub fn check(&mut self) -> io::Result<()> {
-        let name = firewall::table_name(&self.bridge) + firewall::SERVICES;
-        if self.table.as_ref().is_some_and(|table| table.exists) && !firewall::table_exists(&name)? {
+        if let Some(table) = &self.table
+            && !table.is_intact()?
+        {
             self.table = None;
         }
         Ok(())
     }
 
-    /// As [`ServiceRules::check`]. Returns whether this call has found the rules deleted.
+    /// As [`ServiceRules::check`]. Returns whether this call has found that the rules must be recreated.
     pub fn has_lost_rules(&mut self) -> bool {
         self.table.is_some() && self.check().is_ok() && self.table.is_none()
     }

@@ -23,6 +23,7 @@ use super::targets::Target;
 use super::{NetworkLayout, loopback, removal};
 use crate::encryption::boundary::{OUTSIDER_MARK, OUTSIDER_PRIORITY};
 use crate::sleep::queue_rule::CHAIN;
+use crate::table_handle::{self, TableHandle};
 use crate::{Cidr, firewall};
 
 /// The packet mark bit for "goes to a backend", set from backend selection until the packet leaves. kube-proxy uses the
@@ -191,7 +192,7 @@ fn affinity_chains(frontends: &Frontends) -> impl Iterator<Item = AffinityChain>
 pub(super) struct Table {
     layout: NetworkLayout,
     /// A node without Services has no table.
-    pub exists: bool,
+    exists: bool,
     groups: BTreeSet<Group>,
     /// Each gate with the number of its frontends.
     gates: BTreeMap<Gate, usize>,
@@ -202,6 +203,8 @@ pub(super) struct Table {
     own_backends: BTreeMap<Ipv4Addr, usize>,
     /// Whether the last commands replace the kernel's table instead of updating it.
     is_replaced: bool,
+    /// The kernel's number for the table, from the time of its creation.
+    handle: Option<TableHandle>,
     /// Whether the agent has tried to add the rule that sends packets to its NFQUEUE.
     pub has_queue: bool,
 }
@@ -296,6 +299,7 @@ impl Table {
             has_loopback: false,
             own_backends: BTreeMap::new(),
             is_replaced: true,
+            handle: None,
             has_queue: false,
         };
         let commands = if exists { rules(layout) + &table.change(&Frontends::default(), all) } else { String::new() };
@@ -307,13 +311,31 @@ impl Table {
         self.is_replaced && self.exists
     }
 
-    /// Applies the last commands to the kernel, in one transaction. A new table takes over the session affinity sets,
-    /// so the clients keep their backends when the agent restarts.
-    pub fn load(&self, commands: &str) -> io::Result<()> {
-        if !self.is_replaced {
-            return if commands.is_empty() { Ok(()) } else { firewall::nft(commands) };
+    /// Whether the kernel's table is the one that was loaded, and still in effect. Without Services, none may be.
+    pub fn is_intact(&self) -> io::Result<bool> {
+        let found = self.find()?;
+        Ok(found == self.handle && found.is_some() == self.exists)
+    }
+
+    fn find(&self) -> io::Result<Option<TableHandle>> {
+        table_handle::find_ipv4(&self.layout.table(), "frontends")
+    }
+
+    /// Applies the last commands to the kernel, in one transaction.
+    pub fn load(&mut self, commands: &str) -> io::Result<()> {
+        if self.is_replaced {
+            self.replace(commands)?;
+            // After an error, the table does not count as intact.
+            self.handle = self.find().unwrap_or_default();
+        } else if !commands.is_empty() {
+            firewall::nft(commands)?;
         }
 
+        Ok(())
+    }
+
+    /// A new table takes over the session affinity sets, so the clients keep their backends when the agent restarts.
+    fn replace(&self, commands: &str) -> io::Result<()> {
         let name = self.layout.table();
         let mut failure = None;
         if !self.affinity.sets.is_empty() {
@@ -634,7 +656,7 @@ mod tests {
             let endpoints = ends.into_iter().map(|end| endpoint(&format!("10.42.0.{end}"), "a")).collect();
             let route = ServiceRoute { is_sticky: true, sticky_seconds, endpoints, ..service("s 80 30001", 9) };
             let delta = self.routing.change(changes([route]), Some(machine("")));
-            let (table, commands) = Table::after(self.table.take(), &self.layout, self.routing.frontends(), &delta);
+            let (mut table, commands) = Table::after(self.table.take(), &self.layout, self.routing.frontends(), &delta);
             table.load(&commands).expect(&commands);
             if table.is_new() {
                 firewall::nft(&failover(&self.layout)).expect("the rules for a dead backend");
@@ -719,14 +741,14 @@ mod tests {
             for seed in 0..30 {
                 let mut rng = fastrand::Rng::with_seed(seed);
                 let delta = routing.change(random_changes(&mut rng), Some(random_machine(&mut rng)));
-                let (table, commands) = Table::after(old, &layout, routing.frontends(), &delta);
+                let (mut table, commands) = Table::after(old, &layout, routing.frontends(), &delta);
                 table.load(&commands).expect(&commands);
                 let changed = elements();
                 changes += usize::from(!table.is_replaced);
 
                 let nothing = Delta::default();
                 assert_eq!(Table::after(Some(table), &layout, routing.frontends(), &nothing).1, "");
-                let (fresh, commands) = Table::after(None, &layout, routing.frontends(), &nothing);
+                let (mut fresh, commands) = Table::after(None, &layout, routing.frontends(), &nothing);
                 fresh.load(&commands).expect(&commands);
                 if fresh.is_new() {
                     firewall::nft(&failover(&layout)).expect("the rules for a dead backend");

@@ -15,6 +15,7 @@ use super::ignored::IgnoredTraffic;
 use super::probes::{PROBE_MARK, PROBE_MASK, for_connections_of_clients};
 use super::queue_rule::{self, CHAIN, WithoutAgent};
 use crate::firewall;
+use crate::table_handle::{self, TableHandle};
 
 /// A pod's network activity at the time of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,13 +46,20 @@ pub struct SleepRules {
     name: String,
     /// `None` while the kernel has no table, or an unknown one.
     applied: Option<WatchedPods>,
+    /// The kernel's number for the table that `applied` describes.
+    handle: Option<TableHandle>,
 }
 
 impl SleepRules {
     /// Changes nothing in the kernel yet.
     #[must_use]
     pub fn new(bridge: &str) -> Self {
-        Self { bridge: bridge.to_owned(), name: firewall::table_name(bridge) + firewall::SLEEP, applied: None }
+        Self {
+            bridge: bridge.to_owned(),
+            name: firewall::table_name(bridge) + firewall::SLEEP,
+            applied: None,
+            handle: None,
+        }
     }
 
     /// Removes the table left by a previous agent run.
@@ -59,17 +67,20 @@ impl SleepRules {
     /// # Errors
     /// An error from nft.
     pub fn remove_old(&self) -> io::Result<()> {
-        if firewall::table_exists(&self.name).unwrap_or(false) {
-            firewall::nft(&firewall::delete_table(&self.name))
-        } else {
-            Ok(())
-        }
+        if self.find().is_some() { firewall::nft(&firewall::delete_table(&self.name)) } else { Ok(()) }
     }
 
-    /// Whether the kernel has had the table since the last call of [`SleepRules::apply`].
+    /// Whether the kernel's table is still the one that [`SleepRules::apply`] has loaded, and in effect.
     pub fn is_intact(&mut self) -> bool {
-        self.applied.take_if(|_| !firewall::table_exists(&self.name).unwrap_or(false));
+        if self.applied.is_some() && self.find().is_none_or(|found| Some(found) != self.handle) {
+            self.applied = None;
+        }
         self.applied.is_some()
+    }
+
+    /// `None` also if the kernel cannot be asked.
+    fn find(&self) -> Option<TableHandle> {
+        table_handle::find_ipv4(&self.name, "postrouting").unwrap_or_default()
     }
 
     /// Makes the kernel watch these pods. The table is kept even without pods, because the kernel drops all queued
@@ -83,6 +94,7 @@ impl SleepRules {
             None => {
                 firewall::nft(&(firewall::delete_table(&self.name) + &rules(&self.name)))?;
                 queue_rule::insert(&self.name, &self.bridge, WithoutAgent::Pass)?;
+                self.handle = self.find();
                 WatchedPods::default()
             }
         };

@@ -36,7 +36,7 @@ use crate::report::chain;
 
 /// Minimum delay before the nftables sets are updated, so that nft does not slow the request that woke a pod.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// How often the agent checks that no other software has deleted the nftables table, without which no pod would wake.
+/// How often the agent checks that its nftables table is intact, without which no pod would wake.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The back-off after a failure, such as a kernel without NFQUEUE.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
