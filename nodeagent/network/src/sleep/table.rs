@@ -62,7 +62,7 @@ impl SleepRules {
         }
     }
 
-    /// Removes the table left by a previous agent run.
+    /// Removes the table left by a previous agent run, or a saved copy of it, if it is in effect.
     ///
     /// # Errors
     /// An error from nft.

@@ -38,6 +38,8 @@ use crate::report::chain;
 const DEBOUNCE: Duration = Duration::from_millis(100);
 /// How often the agent checks that its nftables table is intact, without which no pod would wake.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// How often a node without pods that may sleep looks for a saved copy of the table, which a firewall reload can load.
+const CLEAN_UP_EVERY: Duration = Duration::from_secs(30);
 /// The back-off after a failure, such as a kernel without NFQUEUE.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -201,6 +203,10 @@ impl NodeSleep {
 
     /// Puts pods to sleep when their idle timeout expires. Never returns.
     pub async fn run_idle_detection(self: &Arc<Self>) {
+        self.run_rounds(CLEAN_UP_EVERY).await;
+    }
+
+    async fn run_rounds(self: &Arc<Self>, clean_up_every: Duration) {
         let this = Arc::clone(self);
         if let Ok(Err(error)) = spawn_blocking(move || lock(&this.rules).remove_old()).await {
             tracing::warn!(%error, "the firewall rules for the sleeping pods of the last agent stay");
@@ -209,14 +215,14 @@ impl NodeSleep {
         loop {
             let poll_at = {
                 let tracker = lock(&self.tracker);
-                let check_at = (!tracker.is_empty()).then(|| Instant::now() + CHECK_EVERY);
-                check_at.into_iter().chain(tracker.next_check()).min()
+                let check_at = Instant::now() + if tracker.is_empty() { clean_up_every } else { CHECK_EVERY };
+                tracker.next_check().map_or(check_at, |due_at| due_at.min(check_at))
             };
 
             // Both arms are cancel safe: `Notify` stores a permit.
             tokio::select! {
                 () = self.tracker_changed.notified() => {}
-                () = tokio::time::sleep_until(poll_at.unwrap_or_else(Instant::now).into()), if poll_at.is_some() => {}
+                () = tokio::time::sleep_until(poll_at.into()) => {}
             }
             tokio::time::sleep(DEBOUNCE).await;
 
@@ -235,7 +241,7 @@ impl NodeSleep {
         let mut rules = lock(&self.rules);
         if !rules.is_intact() {
             if lock(&self.tracker).is_empty() {
-                return Ok(());
+                return rules.remove_old();
             }
             // Without the table, the kernel has neither recorded the pods' activity nor held their packets.
             let frozen = lock(&self.tracker).wake_all(None, Instant::now());
@@ -330,5 +336,42 @@ impl NodeSleep {
             let _ = std::thread::Builder::new().name("thaw".to_owned()).spawn(move || drop(frozen));
         }
         self.tracker_changed.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+
+    fn nft(command: &str) -> String {
+        let output = Command::new("nft").arg(command).output().expect("run nft; install nftables");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// A firewall reload may load a saved copy of the table, whose rules would apply to other pods by now.
+    #[tokio::test]
+    async fn a_restored_table_is_removed_from_a_node_without_sleeping_pods() {
+        unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace; this test needs root");
+        let sleep = Arc::new(NodeSleep::new("mptest0", Freezer::new("unused")));
+
+        let reloads = async {
+            // The second reload certainly comes after the agent's startup, which removes the table too.
+            for _ in 0..2 {
+                let chain = "chain postrouting { type filter hook postrouting priority 0; counter; }";
+                nft(&format!("table ip minipod_mptest0_sleep {{ {chain}; }}"));
+                while !nft("list tables").is_empty() {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            }
+        };
+        tokio::select! {
+            () = sleep.run_rounds(Duration::from_millis(10)) => unreachable!("it never returns"),
+            removed = tokio::time::timeout(Duration::from_secs(60), reloads) => removed.expect("the table is removed"),
+        }
     }
 }
