@@ -159,16 +159,6 @@ struct Shared {
     changed: Condvar,
 }
 
-/// What other software has done to the table with the firewall rules.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TableState {
-    Intact,
-    /// It is a copy, which may be outdated.
-    Replaced,
-    /// It is missing, empty or dormant.
-    WithoutEffect,
-}
-
 /// One lock guards all pod-related state. Several locks would not help much, because the kernel has a single lock for
 /// its links too.
 #[derive(Debug)]
@@ -466,7 +456,12 @@ impl Network {
     /// to the kernel, and does not wait for nft.
     #[must_use]
     pub fn has_lost_rules(&self) -> bool {
-        self.shared.table_state() != TableState::Intact
+        match firewall::find_table(&self.shared.config.bridge) {
+            Ok(None) => true,
+            Ok(found) => found != *self.shared.loaded_table(),
+            // No connection may be dropped without cause.
+            Err(_) => false,
+        }
     }
 
     /// Restores forwarding, firewall rules and routes, which other processes may have changed.
@@ -476,7 +471,7 @@ impl Network {
     pub fn repair(&self) -> Result<(), NetError> {
         // The next two calls run without the lock, because iptables waits while another process changes the rules.
         let prepared = self.shared.prepare_machine();
-        let table_state = self.shared.table_state();
+        let were_lost = self.has_lost_rules();
         let repaired = self.shared.update_others(OtherNodes::invalidate_rules);
         self.shared.ipv6().repair();
         let mut state = self.shared.lock();
@@ -485,16 +480,12 @@ impl Network {
             _ => Ok(()),
         };
 
-        if table_state != TableState::Intact {
+        if were_lost {
             // Connections that began while their rule was missing have no address translation. The kernel does not add
-            // it later, so the agent deletes the conntrack entries for these connections. An outdated copy of the table
-            // may lack a `hostPort`, but it has the rules for the pods' own connections.
+            // it later, so the agent deletes the conntrack entries for these connections.
             let ports: Vec<(u8, u16)> = state.ports.all().iter().filter_map(PortForward::conntrack_key).collect();
             let pods = self.shared.config.pod_cidr;
-            delete_connections(|opened| {
-                ports.contains(&(opened.protocol, opened.port))
-                    || (table_state == TableState::WithoutEffect && pods.contains(opened.from))
-            });
+            delete_connections(|opened| pods.contains(opened.from) || ports.contains(&(opened.protocol, opened.port)));
         }
 
         repaired
@@ -546,15 +537,6 @@ impl State {
 impl Shared {
     fn loaded_table(&self) -> MutexGuard<'_, Option<TableHandle>> {
         self.loaded_table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// A table that cannot be read counts as intact, so that no connection is dropped without cause.
-    fn table_state(&self) -> TableState {
-        match firewall::find_table(&self.config.bridge) {
-            Ok(None) => TableState::WithoutEffect,
-            Ok(found) if found != *self.loaded_table() => TableState::Replaced,
-            Ok(_) | Err(_) => TableState::Intact,
-        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

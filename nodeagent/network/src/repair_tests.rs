@@ -9,7 +9,7 @@ use minipod_proto::v1::ServiceRoute;
 use minipod_proto::v1::service_route::{Endpoint, Port};
 
 use crate::sleep::{SleepRules, WatchedPods};
-use crate::tests::{BRIDGE, netns, on_a_node, open, wait_until};
+use crate::tests::{BRIDGE, netns, on_a_node, open, wait_until, wire};
 use crate::{PortMapping, Protocol, ServiceChanges, ServiceExclusions, ServiceRules, firewall};
 
 const SERVICE: &str = "10.43.0.9:80";
@@ -131,6 +131,37 @@ fn the_table_of_the_network_is_repaired() {
             network.repair().expect(&damage);
             wait_until(&damage, reaches_pod);
         }
+    });
+}
+
+#[test]
+fn udp_flows_are_repaired_also_if_a_pod_start_has_restored_the_table() {
+    on_a_node(|dir| {
+        let network = open(dir);
+        let outside = netns();
+        wire(("up0", "192.168.77.1/24"), ("up0", "192.168.77.2/24"), &outside);
+        let server = outside.run(|| UdpSocket::bind("192.168.77.2:514")).expect("entered").expect("a port");
+        server.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+
+        let pod = netns();
+        let pod_ip = network.attach("pod", &pod, &[]).expect("attached").ip;
+        let sender = pod.run(|| UdpSocket::bind((pod_ip, 0))).expect("entered").expect("a port");
+        let source_seen = || {
+            sender.send_to(b"word", "192.168.77.2:514").expect("sent");
+            let (_, source) = server.recv_from(&mut [0; 8]).expect("received");
+            source.ip()
+        };
+
+        // Like most firewalls, this one tracks connections.
+        let chain = "chain forward { type filter hook forward priority 0; ct state invalid drop; }";
+        firewall::nft(&format!("flush ruleset\ntable ip own {{ {chain}; }}\n")).expect("reloaded");
+        assert_eq!(source_seen(), pod_ip);
+
+        let mapping = PortMapping { protocol: Protocol::Tcp, host_ip: None, host_port: 80, port: 8080 };
+        let second_pod = netns();
+        network.attach("second", &second_pod, &[mapping]).expect("attached");
+        network.repair().expect("repaired");
+        assert_eq!(source_seen(), Ipv4Addr::new(192, 168, 77, 1));
     });
 }
 

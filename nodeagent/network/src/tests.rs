@@ -385,7 +385,7 @@ fn nodes_reach_each_others_pods_with_masquerade_beyond() {
 }
 
 /// Connects this thread's namespace with another one.
-fn wire(here: (&str, &str), there: (&str, &str), other: &Netns) {
+pub(crate) fn wire(here: (&str, &str), there: (&str, &str), other: &Netns) {
     plug(here.0, 0, there, other);
     ip(&["addr", "add", here.1, "dev", here.0]);
 }
