@@ -1,6 +1,7 @@
 //! Tests of the API server with a real etcd: requests for objects, bindings of pods to nodes, and their errors.
 
 mod deletions;
+mod startup;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use minipod_apiserver_storage::{KeyWrite, Storage, StoreError};

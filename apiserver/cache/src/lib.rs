@@ -362,6 +362,14 @@ impl Cache {
         Err(ApiError::Unavailable(format!("revision {revision} was not reached within 5 s: {why}")))
     }
 
+    /// Waits until the cache has listed the datastore and replayed its history. Before that, it is empty or outdated.
+    ///
+    /// # Errors
+    /// As [`Cache::wait_for_revision`].
+    pub async fn wait_until_loaded(&self) -> Result<(), ApiError> {
+        if self.revision() > 0 { Ok(()) } else { self.wait_for_revision(1).await }
+    }
+
     /// Waits until the cache has a later revision than this one. Cancel safe.
     pub async fn wait_past_revision(&self, revision: i64) {
         // This cannot fail: the cache owns the sender.

@@ -25,6 +25,8 @@ grpc_service! {
 impl ClusterFeaturesApi {
     async fn list(&self, _: Request<ListClusterFeaturesRequest>) -> Result<Response<ClusterFeatureList>, Status> {
         let cache = &self.0.cache;
+        cache.wait_until_loaded().await?;
+
         // All of these features came with the same release as restricted publishing.
         if !without_publishing(cache).is_empty() {
             return Ok(Response::new(ClusterFeatureList::default()));

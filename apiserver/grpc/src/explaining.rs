@@ -201,6 +201,7 @@ impl ExplainingApi {
         let request = request.into_inner();
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
         let name = format!("{}/{}", request.namespace, request.pod);
+        self.chain.registry.cache.wait_until_loaded().await?;
         let entry = self.chain.registry.cache.get(Kind::Pod, &key);
         let pod = entry.as_ref().and_then(|entry| entry.object.as_pod());
         let pod = pod.ok_or(ApiError::NotFound { kind: Kind::Pod, key: name.clone() })?;

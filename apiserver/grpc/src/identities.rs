@@ -322,6 +322,7 @@ impl IdentitiesApi {
         request: Request<ReviewTokenRequest>,
     ) -> Result<Response<ReviewTokenResponse>, Status> {
         let ReviewTokenRequest { token, audiences } = request.into_inner();
+        self.chain.registry.cache.wait_until_loaded().await?;
         Ok(Response::new(self.chain.access.review_token(&token, audiences).await))
     }
 
@@ -342,6 +343,7 @@ impl IdentitiesApi {
             return Err(wrong(format!("uses: {uses}, want 0 to {MAX_TOKEN_USES}; 0 is one machine")));
         }
 
+        self.chain.registry.cache.wait_until_loaded().await?;
         if daemon == Daemon::Machine
             && let Some(old) = without_encryption(&self.chain.registry.cache).first()
         {

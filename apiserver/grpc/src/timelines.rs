@@ -93,6 +93,7 @@ impl TimelinesApi {
         let request = request.into_inner();
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
         let cache = &*self.registry.cache;
+        cache.wait_until_loaded().await?;
         let entry = cache.get(Kind::Pod, &key).ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
         let node = entry.node();
         let meta = entry.object.meta();

@@ -68,6 +68,7 @@ impl OpenPortsApi {
 
         let request = request.into_inner();
         let cache = Arc::clone(&self.chain.registry.cache);
+        cache.wait_until_loaded().await?;
         if !request.node.is_empty() && !cache.has(Kind::Node, &request.node) {
             return Err(Status::not_found(format!("there is no node {:?}; see: minictl get nodes", request.node)));
         }
@@ -132,6 +133,7 @@ pub(crate) async fn join_preview(
     has_api_server: bool,
 ) -> Result<JoinPreview, Status> {
     let cache = Arc::clone(&registry.cache);
+    cache.wait_until_loaded().await?;
     let mut labels = joining.node_labels;
     let name = labels.get(HOSTNAME_LABEL).cloned().unwrap_or_default();
 

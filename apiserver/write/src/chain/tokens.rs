@@ -28,6 +28,7 @@ impl WriteChain {
     /// # Errors
     /// When the request is invalid, one of its objects does not exist, or a webhook or a policy refuses it.
     pub async fn issue_token(&self, user: &User, request: CreateTokenRequest) -> Result<TokenResponse, ApiError> {
+        self.registry.cache.wait_until_loaded().await?;
         let account = self.account_id(&request.namespace, &request.name).await?;
         let mut objects =
             BoundObjects { namespace: request.namespace.clone(), serviceaccount: account, ..BoundObjects::default() };

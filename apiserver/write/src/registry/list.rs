@@ -43,8 +43,8 @@ impl Registry {
 
         if !request.allow_stale {
             self.catch_up().await?;
-        } else if self.cache.revision() == 0 {
-            self.cache.wait_for_revision(1).await?;
+        } else {
+            self.cache.wait_until_loaded().await?;
         }
 
         let cache = &self.cache;
@@ -130,9 +130,8 @@ impl Registry {
         if revision == 0 {
             self.catch_up().await?;
         } else {
-            // Wait until the cache has loaded the datastore for the first time. Before that, it would refuse a watch
-            // that it can serve a moment later.
-            self.cache.wait_for_revision(1).await?;
+            // A cache that is not loaded would refuse a watch that it can serve a moment later.
+            self.cache.wait_until_loaded().await?;
             if self.cache.revision() < revision {
                 let now = self.storage.revision().await?;
                 // If the client's revision is later than that of the datastore, it comes from a datastore that was
