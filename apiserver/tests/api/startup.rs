@@ -27,7 +27,7 @@ async fn an_administrator_gets_no_answer_from_an_empty_cache() {
     let channel = second.channel().await;
 
     let explain = ExplainRequest { namespace: "default".into(), pod: "web".into() };
-    let pod_use = PodUseRequest { namespace: "default".into(), pod: "web".into(), ..Default::default() };
+    let pod_use = PodUseRequest { namespace: "default".into(), pod: "web".into() };
     let token = CreateTokenRequest { namespace: "default".into(), name: "app".into(), ..Default::default() };
     let join_token = CreateJoinTokenRequest { daemon: "node".into(), ..Default::default() };
     let identities = || IdentitiesClient::new(channel.clone());
