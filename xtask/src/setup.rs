@@ -13,7 +13,7 @@ pub struct RequiredPackage {
     why: &'static str,
 }
 
-const fn need(package: &'static str, proof: &'static str, why: &'static str) -> RequiredPackage {
+pub const fn need(package: &'static str, proof: &'static str, why: &'static str) -> RequiredPackage {
     RequiredPackage { package, proof, why }
 }
 
