@@ -1,15 +1,17 @@
 # Tests every push and pull request. All logic is in xtask, so the same commands work on a developer's machine.
-# The release workflow calls this one with `--all`.
+# It runs with `--all` each night, and when the release workflow calls it.
 name: test
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 1 * * *"
   workflow_call:
     inputs:
       all:
-        description: Also run the long tests and all shards
+        description: Also run the long tests
         type: boolean
         default: false
 
@@ -25,28 +27,42 @@ jobs:
     # The tests need root on Debian 12, with namespaces and cgroups.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --cgroupns=host
-      # Pods mount overlays there, which the container's own overlay cannot hold.
-      volumes: [/tmp, /var/tmp, /var/lib/docker]
+      options: --privileged --cgroupns=host --init
+      volumes:
+        # Pods mount overlays there, which the container's own overlay cannot hold.
+        - /tmp
+        - /var/tmp
+        - /var/lib/docker
+        # The container's own /dev does not show the loop devices that tests create.
+        - /dev:/dev
     env:
+      # The runner mounts its host's socket at the default path, but the tests cannot reach that daemon's containers.
+      # xtask starts a daemon on this socket.
+      DOCKER_HOST: unix:///run/minipod-docker.sock
       # The checkout belongs to the runner's user, not to root.
       GIT_CONFIG_COUNT: "1"
       GIT_CONFIG_KEY_0: safe.directory
       GIT_CONFIG_VALUE_0: "*"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # The upgrade tests build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
       - run: cargo xtask release tools
-      - run: cargo xtask test ${{ inputs.all && '--all' || '' }}
+      - run: cargo xtask test ${{ (inputs.all || github.event_name == 'schedule') && '--all' || '' }}
 
   macos-client:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
       - run: cargo xtask release tools
       - run: cargo xtask release macos

@@ -33,8 +33,7 @@ usage: cargo xtask COMMAND
   test NAME...            run the tests whose names contain a NAME, building only what they need
                           (--exact, --skip PART, --ignored and --include-ignored work as in `cargo test`)
   test --changed [COMMIT] run rustfmt, clippy and the tests affected by changes since upstream main, or since COMMIT
-  test [--third N]        run what CI runs: all quick tests, and one of three shards of the slow ones
-                          (the commit selects the shard by default)
+  test                    run what CI runs
   test --all              run every test that needs no release build
   test STEP...            run these steps: format lints unit crates node clusters demo compose chaos more-chaos heavy vm
                           clusters-etcd compose-etcd rustdoc long

@@ -8,7 +8,8 @@ use std::process::Command;
 /// A Debian package, and how to detect that it is installed: `proof` is a command name or a file's full path. The file
 /// name may contain one `*` wildcard. If the package name ends in `-static`, the binary must be statically linked.
 pub struct RequiredPackage {
-    package: &'static str,
+    /// The name in Debian.
+    pub package: &'static str,
     proof: &'static str,
     why: &'static str,
 }

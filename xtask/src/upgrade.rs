@@ -86,6 +86,20 @@ pub fn earlier_release_binaries() -> Result<Vec<(&'static str, PathBuf)>, String
     RELEASES.iter().map(|release| Ok((release.variable, programs(release)?))).collect()
 }
 
+/// Checks that git has the commit of each earlier release whose binaries are not supplied.
+///
+/// # Errors
+/// With the first commit that is missing.
+pub fn check_history() -> Result<(), String> {
+    for Release { commit, variable, .. } in
+        RELEASES.iter().filter(|release| std::env::var_os(release.variable).is_none())
+    {
+        run::git(&["cat-file", "-e", commit])
+            .map_err(|_| format!("git lacks commit {commit}: run `git fetch --unshallow`, or set {variable}"))?;
+    }
+    Ok(())
+}
+
 /// All releases with this version or commit.
 fn find(name: &str) -> Result<Vec<&'static Release>, String> {
     let found: Vec<_> = RELEASES.iter().filter(|release| name == release.version || name == release.commit).collect();

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 const HEADER: &str = "\
 # Wall time and CPU time of each job that takes a second or more, in seconds. `cargo xtask test --save-costs` writes
-# this file. It decides the order of the jobs, their weights, and the thirds. A job without a line gets an estimate.
+# this file. It decides the order of the jobs and their weights. A job without a line gets an estimate.
 ";
 /// Jobs that finish faster than this are not recorded.
 const MIN_SAVED_SECONDS: f64 = 1.0;

@@ -25,8 +25,9 @@ const ALSO_ON_ETCD: &[&str] = &[
     "secrets::a_server_without_the_key",
 ];
 
-/// The chaos tests that every run includes, by name prefix. They kill each daemon, cut a node off, receive alerts, and
-/// show that the checks can fail. The other chaos tests form the step `more-chaos`, unless [`LONG`] lists them.
+/// The chaos tests that every run includes, by name prefix. They kill each daemon, cut a node off, cut the power,
+/// disturb each operation on volumes, receive alerts, and show that the checks can fail. The other chaos tests form the
+/// step `more-chaos`, unless [`LONG`] lists them.
 const CHAOS_OF_EVERY_RUN: &[&str] = &[
     "alarms::a_crash_loop",
     "alarms::table::",
@@ -35,8 +36,14 @@ const CHAOS_OF_EVERY_RUN: &[&str] = &[
     "faults::f03",
     "faults::f12",
     "faults::f15",
+    "faults::f25",
+    "faults::f38",
+    "faults::f39",
+    "faults::f40",
+    "faults::f41",
     "mix::a_seed_decides",
     "planted::an_agent_that_forgets",
+    "planted::detects_a_promotion",
 ];
 
 /// The tests of the step `heavy`, as test binary and name prefix. These tests are slow because of their size: six
@@ -48,7 +55,6 @@ const HEAVY: &[(&str, &str)] = &[
     ("tests", "gateway::continuity::none_of_100_000"),
     ("tests", "sidecars::fleet::"),
     ("tests install", "anywhere::"),
-    ("tests install", "recovery::"),
     ("tests install", "the_commands_of_the_installation"),
     ("tests install", "troubles::a_machine_waits"),
     ("tests install", "troubles::a_taken_name"),
@@ -65,19 +71,15 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "clocks::every_jump"),
     ("tests", "compose::daily::long::"),
     ("tests", "compose::data::long::"),
-    ("tests", "compose::first_hour::"),
     ("tests", "compose::from_docker::"),
     ("tests", "compose::judge::long::"),
-    ("tests", "compose::pull::"),
     ("tests", "corruption::long::"),
     ("tests", "encryption::firewalls::"),
     ("tests", "gateway::browser::"),
     ("tests", "gateway::hung_daemons::"),
     ("tests", "page::"),
     ("tests", "releases::acknowledgements::several_api_servers"),
-    ("tests", "releases::image_updates::"),
     ("tests", "releases::long::"),
-    ("tests", "releases::undo_and_restore::"),
     ("tests", "store_failed_disk::long::"),
     ("tests chaos", "alarms::long::"),
     ("tests install", "changes::"),
@@ -97,6 +99,7 @@ const RUN_BY_COMMANDS: &[(&str, &str, &str)] = &[
     ("tests chaos", "faults::outage", "chaos outage"),
     ("tests install", "binaries_from_cargo_install", "install-test"),
     ("tests install", "earlier_release::", "upgrade-test"),
+    ("tests install", "previous_release::", "upgrade-test"),
     ("tests kubectl", "", "judge"),
     ("tests upgrade", "", "upgrade-test"),
 ];
@@ -118,14 +121,14 @@ const OF_XTASK: &[(Step, &str)] = &[
     (Step::Compose, "compose test"),
     (Step::ComposeOnEtcd, "compose test --store etcd"),
     (Step::Vm, "vm-test --selection"),
-    (Step::Vm, "vm-test --clock"),
+    (Step::Long, "vm-test --clock"),
     (Step::Long, "vm-test"),
     (Step::Long, "vm-test --features"),
     (Step::Long, "vm-test --nfs"),
     (Step::Long, "vm-test --power"),
     (Step::Long, "vm-test --wireguard"),
     (Step::Long, "chaos outage"),
-    // This command runs all rounds of these faults, and the step `more-chaos` only the first ones.
+    // This command runs all rounds of these faults, and the step `chaos` only the first ones.
     (Step::Long, "chaos f38"),
     (Step::Long, "chaos f39"),
     (Step::Long, "chaos f40"),
@@ -259,19 +262,19 @@ pub fn commands(costs: &Costs) -> Vec<Job> {
 
 /// The jobs of one test: one on the default datastore, and for some tests another on etcd.
 pub fn of_test(program: &TestBinary, test: &str, costs: &Costs) -> Vec<Job> {
-    let step = step_of(program, test);
     let work = Work::Test { may_repeat: MAY_REPEAT.contains(&(&program.dir, group_of(&program.name, test))) };
-    let job = |step: Step, suffix: &str, store: Option<&str>| {
+
+    let mut jobs = Vec::new();
+    for step in steps_of(&program.dir, &program.name, program.kind, test) {
+        let mut name = format!("{} {test}", title(&program.dir, &program.name));
         let mut command = program.command();
         command.args(["--exact", test, "--include-ignored", "--nocapture"]);
-        command.envs(store.map(|store| ("MINIPOD_TEST_STORE", store)));
-        Job::new(format!("{} {test}{suffix}", title(program)), step, work, command, costs)
-    };
-    let mut jobs = vec![job(step, "", None)];
-    if step == Step::Clusters && begins_with_one_of(test, ALSO_ON_ETCD) {
-        jobs.push(job(Step::ClustersOnEtcd, " on etcd", Some("etcd")));
+        if step == Step::ClustersOnEtcd {
+            name.push_str(" on etcd");
+            command.env("MINIPOD_TEST_STORE", "etcd");
+        }
+        jobs.push(Job::new(name, step, work, command, costs));
     }
-
     jobs
 }
 
@@ -280,25 +283,35 @@ pub fn of_test(program: &TestBinary, test: &str, costs: &Costs) -> Vec<Job> {
 /// # Errors
 /// When no command runs it.
 pub fn command_for_ignored(program: &TestBinary, test: &str) -> Result<&'static str, String> {
-    let row = RUN_BY_COMMANDS.iter().find(|(owner, start, _)| *owner == title(program) && test.starts_with(start));
+    let title = title(&program.dir, &program.name);
+    let row = RUN_BY_COMMANDS.iter().find(|(owner, start, _)| *owner == title && test.starts_with(start));
     let advice = "add the command that runs it to RUN_BY_COMMANDS in xtask/src/suite/jobs.rs";
-    row.map(|row| row.2).ok_or_else(|| format!("the test {} {test} is ignored: {advice}", title(program)))
+    row.map(|row| row.2).ok_or_else(|| format!("the test {title} {test} is ignored: {advice}"))
 }
 
 /// The crate's directory, and the test binary's name unless it is the usual one.
-fn title(program: &TestBinary) -> String {
-    if program.name == INTEGRATION { program.dir.clone() } else { format!("{} {}", program.dir, program.name) }
+fn title(dir: &str, binary: &str) -> String {
+    if binary == INTEGRATION { dir.to_owned() } else { format!("{dir} {binary}") }
 }
 
-fn step_of(program: &TestBinary, test: &str) -> Step {
-    match program.dir.split('/').next() {
-        _ if program.kind != TargetKind::Test => Step::Unit,
-        _ if HEAVY.iter().any(|(owner, start)| *owner == title(program) && test.starts_with(start)) => Step::Heavy,
-        _ if LONG.iter().any(|(owner, start)| *owner == title(program) && test.starts_with(start)) => Step::Long,
+/// The steps that run a test of this test binary in the crate at `dir`. The first uses the default datastore.
+pub fn steps_of(dir: &str, binary: &str, kind: TargetKind, test: &str) -> Vec<Step> {
+    match main_step(dir, binary, kind, test) {
+        Step::Clusters if begins_with_one_of(test, ALSO_ON_ETCD) => vec![Step::Clusters, Step::ClustersOnEtcd],
+        step => vec![step],
+    }
+}
+
+fn main_step(dir: &str, binary: &str, kind: TargetKind, test: &str) -> Step {
+    let title = title(dir, binary);
+    match dir.split('/').next() {
+        _ if kind != TargetKind::Test => Step::Unit,
+        _ if HEAVY.iter().any(|(owner, start)| *owner == title && test.starts_with(start)) => Step::Heavy,
+        _ if LONG.iter().any(|(owner, start)| *owner == title && test.starts_with(start)) => Step::Long,
         // These tests only read the sources.
         Some("xtask") => Step::Unit,
         Some("tests") if test.starts_with("structure::") => Step::Unit,
-        Some("tests") if program.name != chaos::PROGRAM => Step::Clusters,
+        Some("tests") if binary != chaos::PROGRAM => Step::Clusters,
         Some("tests") if begins_with_one_of(test, CHAOS_OF_EVERY_RUN) => Step::Chaos,
         Some("tests") => Step::MoreChaos,
         Some("nodeagent") => Step::Node,
@@ -315,6 +328,7 @@ mod tests {
     use super::super::sources;
     use super::*;
     use crate::workspace;
+    use std::path::PathBuf;
 
     fn program(dir: &str, name: &str) -> TestBinary {
         let kind = if name == workspace::LIBRARY { TargetKind::Library } else { TargetKind::Test };
@@ -343,6 +357,39 @@ mod tests {
         assert_eq!(["top::a", "recovery::top"].map(work), [true, false].map(|may_repeat| Work::Test { may_repeat }));
     }
 
+    /// The files with a test of the default run.
+    fn files_of_default_run() -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        for target in workspace::crates().expect("crates").into_iter().flat_map(|member| member.targets) {
+            for (file, tests) in sources::tests_by_file(&target) {
+                if tests.iter().any(|test| main_step(&target.dir, &target.name, target.kind, test).runs_by_default()) {
+                    files.push(file);
+                }
+            }
+        }
+        files
+    }
+
+    #[test]
+    fn the_default_run_has_a_listed_test_of_each_invariant() {
+        let page = include_str!("../../../ARCHITECTURE.md");
+        let (_, section) = page.split_once("## Invariants").expect("the section");
+        let (table, _) = section.split_once("## Glossary").expect("the next section");
+        let root = run::root().canonicalize().expect("the root");
+        let files = files_of_default_run();
+        let runs_by_default = |path: &str| files.iter().any(|file| file.starts_with(root.join(path)));
+
+        // A row without paths refers to another row or page.
+        let test_cells = table.lines().filter_map(|row| row.strip_suffix("` |")?.rsplit(" | ").next());
+        let test_cells: Vec<&str> = test_cells.collect();
+        assert!(test_cells.len() > 30, "{test_cells:?}");
+
+        let is_covered = |cell: &str| cell.split('`').skip(1).step_by(2).any(runs_by_default);
+        let uncovered: Vec<&str> = test_cells.into_iter().filter(|cell| !is_covered(cell)).collect();
+        assert_eq!(uncovered, [""; 0]);
+        assert!(!runs_by_default("tests/tests/page"));
+    }
+
     #[test]
     fn the_tests_for_etcd_exist() {
         assert_found("tests", INTEGRATION, ALSO_ON_ETCD);
@@ -354,8 +401,8 @@ mod tests {
     }
 
     #[test]
-    fn the_heavy_tests_exist() {
-        for (owner, start) in HEAVY {
+    fn the_heavy_and_the_long_tests_exist() {
+        for (owner, start) in HEAVY.iter().chain(LONG) {
             let (dir, name) = owner.split_once(' ').unwrap_or((owner, INTEGRATION));
             assert_found(dir, name, &[start]);
         }
@@ -384,7 +431,7 @@ mod tests {
         ] {
             let jobs = of_test(&program(dir, name), test, &Costs::default());
             assert_eq!(jobs.iter().map(|job| job.step).collect::<Vec<_>>(), steps, "{dir} {test}");
-            assert_eq!(step_of(&program(dir, workspace::LIBRARY), test), Step::Unit);
+            assert_eq!(steps_of(dir, workspace::LIBRARY, TargetKind::Library, test), [Step::Unit]);
         }
     }
 }

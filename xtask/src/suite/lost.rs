@@ -14,7 +14,7 @@ const DOC_TESTS: [&str; 5] = ["", "rust", "no_run", "should_panic", "compile_fai
 /// When a source of these crates has such a test.
 pub fn check(crates: &[Crate]) -> Result<(), String> {
     let targets = crates.iter().flat_map(|member| &member.targets);
-    let compiled: BTreeSet<PathBuf> = targets.flat_map(|target| sources::contents_of(target).files).collect();
+    let compiled: BTreeSet<PathBuf> = targets.flat_map(|target| sources::tests_by_file(target).into_keys()).collect();
     let mut files = BTreeSet::new();
     crates.iter().try_for_each(|member| add_sources(&run::root().join(&member.dir), &mut files))?;
     let mut problems = Vec::new();

@@ -7,7 +7,7 @@
 //! | `plan.rs` | builds and lists the tests, with `sources.rs` for a name and `changed.rs` for a change |
 //! | `readers.rs` | finds the sources that read or include a changed file |
 //! | `lost.rs` | finds tests that no job would run |
-//! | `jobs.rs`, `shards.rs` | the jobs, and the shard of the slowest ones that a default run includes |
+//! | `jobs.rs`, `prerequisites.rs` | the jobs, their steps, and what they need of the machine |
 //! | `queue.rs`, `process.rs` | run and measure the jobs, with the CPU estimates from `costs.rs` |
 //! | `sweeper.rs` | cleans up what the jobs have left behind |
 //! | `report.rs` | the times and the failures |
@@ -17,12 +17,12 @@ mod costs;
 mod jobs;
 mod lost;
 mod plan;
+mod prerequisites;
 mod process;
 mod queue;
 mod readers;
 mod report;
 mod request;
-mod shards;
 mod sources;
 mod steps;
 pub mod sweeper;
@@ -30,6 +30,7 @@ pub mod sweeper;
 use crate::{images, run, setup, upgrade};
 use costs::{Cost, Costs};
 use jobs::{Job, Work};
+use plan::Plan;
 use queue::Capacity;
 use report::{Outcome, Report};
 use request::{Request, Scope};
@@ -38,7 +39,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
-use steps::{Frequency, STEPS, Step};
+use steps::Step;
 use sweeper::Sweeper;
 
 /// Maximum number of failed tests that are retried. More failures mean that the code is broken.
@@ -70,8 +71,8 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     setup::install(setup::BASE)?;
     setup::install(setup::QUEUE)?;
     let mut costs = Costs::load()?;
-    let planned = plan(&request.scope, &costs)?;
-    let (jobs, turn) = choose(&request.scope, &planned);
+    let Plan { jobs: planned, docker: _docker } = plan(&request.scope, &costs)?;
+    let jobs = choose(&request.scope, &planned);
     if request.only_lists {
         jobs.iter().for_each(|job| run::print(&format!("{}\t{}\n", job.step.name(), job.name)));
         return Ok(());
@@ -81,7 +82,6 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
         upgrade::earlier_release_binaries()?;
     }
 
-    run::print(&turn);
     let build = so_far();
     let (outcomes, flaky) = run_jobs(&jobs, &request)?;
     let report = Report { build, total: so_far(), outcomes, flaky };
@@ -91,7 +91,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
         costs.save()?;
     }
 
-    run::print(&format!("\n{turn}==> the times of all jobs are in {}\n{}\n", table.display(), report.summary()));
+    run::print(&format!("\n==> the times of all jobs are in {}\n{}\n", table.display(), report.summary()));
     let failed = report.failed();
     if failed.is_empty() { Ok(()) } else { Err(format!("these jobs have failed:\n  {}", failed.join("\n  "))) }
 }
@@ -110,30 +110,19 @@ fn lock(path: &Path) -> Result<File, String> {
     locked.map_err(|e| format!("lock {}: {e}", path.display()))
 }
 
-fn plan(scope: &Scope<'_>, costs: &Costs) -> Result<Vec<Job>, String> {
+fn plan(scope: &Scope<'_>, costs: &Costs) -> Result<Plan, String> {
     match scope {
-        Scope::Plain { .. } => {
-            let steps = STEPS.iter().map(|(_, step)| *step).filter(|step| step.frequency() != Frequency::OnRequest);
-            plan::all(&steps.collect::<Vec<_>>(), costs)
-        }
         Scope::Steps(steps) => plan::all(steps, costs),
         Scope::Named { names, flags } => plan::named(names, flags, costs),
         Scope::Changed { since } => plan::changed(*since, costs),
     }
 }
 
-/// Selects the jobs to run. For a default run, also returns a description of its shard.
-fn choose<'a>(scope: &Scope<'_>, planned: &'a [Job]) -> (Vec<&'a Job>, String) {
+/// Selects the jobs to run.
+fn choose<'a>(scope: &Scope<'_>, planned: &'a [Job]) -> Vec<&'a Job> {
     match scope {
-        Scope::Plain { third } => {
-            let third = third.unwrap_or_else(shards::of_commit);
-            let jobs = shards::plain(planned, third);
-            let in_turn = jobs.iter().filter(|job| job.step.frequency() == Frequency::InTurns);
-            let names: String = in_turn.map(|job| format!("    {}\n", job.name)).collect();
-            (jobs, format!("==> of the slowest jobs, this run has the third {third} (`--third {third}`):\n{names}"))
-        }
-        Scope::Steps(steps) => (planned.iter().filter(|job| steps.contains(&job.step)).collect(), String::new()),
-        Scope::Named { .. } | Scope::Changed { .. } => (planned.iter().collect(), String::new()),
+        Scope::Steps(steps) => planned.iter().filter(|job| steps.contains(&job.step)).collect(),
+        Scope::Named { .. } | Scope::Changed { .. } => planned.iter().collect(),
     }
 }
 

@@ -3,26 +3,39 @@
 use super::changed::{self, AffectedChecks};
 use super::costs::Costs;
 use super::jobs::{self, Job};
+use super::prerequisites::Prerequisites;
 use super::steps::Step;
 use super::{lost, readers, sources};
+use crate::docker::Daemon;
 use crate::programs::{self, TestBinary};
-use crate::workspace::{self, Crate, Target, TargetKind};
-use crate::{compose, images, run, setup, vm};
+use crate::workspace::{self, Crate, Target};
+use crate::{images, run};
 use std::collections::BTreeMap;
+
+/// Jobs that are ready to run.
+#[derive(Default)]
+pub struct Plan {
+    pub jobs: Vec<Job>,
+    /// All jobs share one daemon, so that none stops it while another uses it.
+    pub docker: Option<Daemon>,
+}
 
 /// All jobs that exist. Unless the `steps` only read the sources, this builds everything.
 ///
 /// # Errors
-/// When a build or a download fails, or a test is one that no command would run or find.
-pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
+/// When a prerequisite is missing, a build fails, or a test is one that no command would run or find.
+pub fn all(steps: &[Step], costs: &Costs) -> Result<Plan, String> {
+    let crates = workspace::crates()?;
+    let prerequisites = prerequisites_of(steps, &crates);
+    let docker = prerequisites.provide()?;
+
     let mut all = Vec::from(jobs::lints(&[], costs));
     if steps.iter().all(|step| step.only_reads()) {
-        return Ok(all);
+        return Ok(Plan { jobs: all, docker });
     }
 
-    let crates = workspace::crates()?;
     lost::check(&crates)?;
-    let built = beside(|| download(steps), programs::build_everything)?;
+    let built = beside(|| prerequisites.build_images(), programs::build_everything)?;
     images::write(&super::built_file(), &built.report)?;
     all.extend(jobs::commands(costs));
     for target in crates.iter().flat_map(|member| &member.targets) {
@@ -31,7 +44,22 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
         all.extend(active.iter().flat_map(|test| jobs::of_test(&program, test, costs)));
     }
 
-    Ok(all)
+    Ok(Plan { jobs: all, docker })
+}
+
+/// What the jobs of these steps need, judged by the sources.
+pub fn prerequisites_of(steps: &[Step], crates: &[Crate]) -> Prerequisites {
+    let mut prerequisites = Prerequisites::default();
+    for step in steps {
+        prerequisites.add_commands(*step);
+    }
+
+    for (target, test) in tests_in_sources(crates) {
+        if jobs::steps_of(&target.dir, &target.name, target.kind, &test).iter().any(|step| steps.contains(step)) {
+            prerequisites.add_test(target, &test);
+        }
+    }
+    prerequisites
 }
 
 /// The tests of a test binary that are not ignored.
@@ -52,7 +80,7 @@ fn active_tests(target: &Target, program: &TestBinary) -> Result<Vec<String>, St
 ///
 /// # Errors
 /// When one of the names matches no test, no test is left to run, or a build fails.
-pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, String> {
+pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Plan, String> {
     let is_exact = flags.contains(&"--exact");
     let fits = |test: &str, name: &str| if is_exact { test == name } else { test.contains(name) };
     let matches = |_: &Target, test: &str| names.is_empty() || names.iter().any(|name| fits(test, name));
@@ -65,7 +93,8 @@ pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, 
 
     let mut jobs = Vec::new();
     let mut advice = String::new();
-    for (_, program) in build_matching(&tests, matches)? {
+    let Binaries { programs, docker } = build_matching(&tests, Prerequisites::default(), matches)?;
+    for (_, program) in programs {
         let (active, ignored) = program.active_and_ignored(&[names, flags].concat())?;
         for test in ignored {
             advice += &format!("\n{test} runs with `cargo xtask {}`", jobs::command_for_ignored(&program, &test)?);
@@ -78,39 +107,46 @@ pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, 
     }
 
     eprint!("{advice}{}", if advice.is_empty() { "" } else { "\n" });
-    Ok(jobs)
+    Ok(Plan { jobs, docker })
 }
 
 /// The formatting, lint and test jobs for the changes since a commit.
 ///
 /// # Errors
 /// When git does not know the commit, or a build fails.
-pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
+pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Plan, String> {
     let files = changed::files(since)?;
     let crates = workspace::crates()?;
     if files.is_empty() {
-        return Ok(Vec::new());
+        return Ok(Plan::default());
     }
 
     lost::check(&crates)?;
     let concerns = AffectedChecks::of(&readers::with_readers(files), &crates);
     let packages: Vec<&str> = concerns.crates.iter().map(|member| member.package.as_str()).collect();
     run::step(&format!("changed crates: {packages:?}; tests of clusters: {:?}", concerns.cluster_tests));
+
     let mut jobs = Vec::new();
+    let mut prerequisites = Prerequisites::default();
     if !packages.is_empty() {
         jobs.extend(jobs::lints(&packages, costs).into_iter().filter(|job| job.step != Step::Rustdoc));
+        jobs.iter().for_each(|job| prerequisites.add_commands(job.step));
     }
 
-    for (target, program) in build_matching(&tests_in_sources(&crates), |target, test| concerns.includes(target, test))?
-    {
-        for test in active_tests(&target, &program)?.iter().filter(|test| concerns.includes(&target, test)) {
+    let is_chosen = |target: &Target, test: &str| concerns.includes(target, test) && !is_very_slow(target, test);
+    let Binaries { programs, docker } = build_matching(&tests_in_sources(&crates), prerequisites, is_chosen)?;
+    for (target, program) in programs {
+        for test in active_tests(&target, &program)?.iter().filter(|test| is_chosen(&target, test)) {
             jobs.extend(jobs::of_test(&program, test, costs).into_iter().take(1));
         }
     }
 
-    // These would take most of an hour.
-    jobs.retain(|job| !matches!(job.step, Step::MoreChaos | Step::Long));
-    Ok(jobs)
+    Ok(Plan { jobs, docker })
+}
+
+/// Together, these tests would take most of an hour.
+fn is_very_slow(target: &Target, test: &str) -> bool {
+    matches!(jobs::steps_of(&target.dir, &target.name, target.kind, test)[0], Step::MoreChaos | Step::Long)
 }
 
 /// Each test that the sources have, with its target.
@@ -119,61 +155,34 @@ fn tests_in_sources(crates: &[Crate]) -> Vec<(&Target, String)> {
     targets.flat_map(|target| sources::tests_of(target).into_iter().map(move |test| (target, test))).collect()
 }
 
-/// Builds only the test binaries whose sources have a test that `matches`, and what these tests need.
+/// Built test binaries, and the daemon that their tests need.
+struct Binaries {
+    programs: Vec<(Target, TestBinary)>,
+    docker: Option<Daemon>,
+}
+
+/// Builds only the test binaries whose sources have a test that `matches`. Provides what these tests need, along with
+/// the other `prerequisites`.
 fn build_matching(
     tests: &[(&Target, String)],
+    mut prerequisites: Prerequisites,
     matches: impl Fn(&Target, &str) -> bool,
-) -> Result<Vec<(Target, TestBinary)>, String> {
+) -> Result<Binaries, String> {
     let mut chosen: BTreeMap<Target, Vec<String>> = BTreeMap::new();
     for (target, test) in tests.iter().filter(|(target, test)| matches(target, test)) {
         chosen.entry((*target).clone()).or_default().extend(test.split("::").next().map(str::to_owned));
+        prerequisites.add_test(target, test);
     }
 
-    let browsers = ["gateway::browser::", "page::"].map(|module| (module, setup::BROWSER));
-    let others = [("compose::first_hour::", setup::FIRST_HOUR), ("alertmanager::", setup::ALERTMANAGER)];
-    for (module, needs) in browsers.into_iter().chain(others) {
-        if tests.iter().any(|(target, test)| test.starts_with(module) && matches(target, test)) {
-            setup::install(needs)?;
-        }
-    }
+    let docker = prerequisites.provide()?;
+    let built = beside(|| prerequisites.build_images(), || programs::build(&chosen))?;
 
-    if tests.iter().any(|(target, test)| test.starts_with("encryption::firewalls::") && matches(target, test)) {
-        crate::debian_root::build_with_firewalls()?;
+    let mut programs = Vec::new();
+    for target in chosen.into_keys() {
+        let program = built.program(&target.dir, &target.name)?;
+        programs.push((target, program));
     }
-
-    if tests.iter().any(|(target, test)| test.starts_with("debian_13::") && matches(target, test)) {
-        crate::debian_root::build_13()?;
-    }
-
-    if tests.iter().any(|(target, test)| test.starts_with("laptop::") && matches(target, test)) {
-        crate::debian_root::build_with_ssh()?;
-    }
-
-    let needs_images = chosen.keys().any(|target| {
-        target.kind == TargetKind::Test && matches!(target.dir.split('/').next(), Some("tests" | "nodeagent"))
-    });
-    let built = beside(|| if needs_images { download(&[]) } else { Ok(()) }, || programs::build(&chosen))?;
-    chosen.into_keys().map(|target| built.program(&target.dir, &target.name).map(|program| (target, program))).collect()
-}
-
-/// Installs the packages of the tests and of these steps, and builds the images. Jobs cannot do that themselves,
-/// because only one apt can run at a time.
-fn download(steps: &[Step]) -> Result<(), String> {
-    setup::install(setup::CHAOS)?;
-    images::build_all()?;
-    if steps.contains(&Step::Compose) || steps.contains(&Step::ComposeOnEtcd) {
-        compose::install()?;
-    }
-
-    if steps.contains(&Step::Long) {
-        setup::install(setup::BROWSER)?;
-        setup::install(setup::FIRST_HOUR)?;
-        setup::install(setup::ALERTMANAGER)?;
-        crate::debian_root::build_13()?;
-        crate::debian_root::build_with_firewalls()?;
-        crate::debian_root::build_with_ssh()?;
-    }
-    if steps.contains(&Step::Vm) || steps.contains(&Step::Long) { vm::install() } else { Ok(()) }
+    Ok(Binaries { programs, docker })
 }
 
 /// Runs the downloads, which mostly wait, concurrently with the build.

@@ -21,11 +21,6 @@ pub struct Request<'a> {
 /// Which tests run.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Scope<'a> {
-    /// The default run, as in CI. It includes one third of the slowest tests: this shard (1 to 3), or one chosen by the
-    /// commit.
-    Plain {
-        third: Option<usize>,
-    },
     Steps(Vec<Step>),
     /// The tests whose names contain one of `names`. `flags` are the test harness flags that select tests.
     Named {
@@ -40,12 +35,12 @@ pub enum Scope<'a> {
 
 impl Default for Scope<'_> {
     fn default() -> Self {
-        Scope::Plain { third: None }
+        Scope::Steps(steps::of_default_run())
     }
 }
 
-const WITH_VALUE: [&str; 4] = ["--changed", "--third", "--test-threads", "--skip"];
-const WANTED: &str = "want one of NAME..., STEP..., --changed [COMMIT], --all and --third N; see `cargo xtask help`";
+const WITH_VALUE: [&str; 3] = ["--changed", "--test-threads", "--skip"];
+const WANTED: &str = "want one of NAME..., STEP..., --changed [COMMIT] and --all; see `cargo xtask help`";
 
 /// Reads the arguments after `cargo xtask test`.
 ///
@@ -64,7 +59,6 @@ pub fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
         match argument {
             "--all" => scopes.push(Scope::Steps(STEPS.map(|(_, step)| step).into())),
             "--changed" => scopes.push(Scope::Changed { since: rest.next_if(|next| !next.starts_with('-')) }),
-            "--third" => scopes.push(Scope::Plain { third: Some(number(argument, rest.next(), 3)?) }),
             "--list" => request.only_lists = true,
             "--beside-load" => request.has_load = true,
             "--save-costs" => request.saves_costs = true,
@@ -115,8 +109,8 @@ mod tests {
     #[test]
     fn arguments_are_steps_or_a_filter() {
         let scope = |line: &'static str| parse(&line.split_whitespace().collect::<Vec<_>>()).map(|read| read.scope);
-        assert_eq!(scope(""), Ok(Scope::Plain { third: None }));
-        assert_eq!(scope("--third=2 --list"), Ok(Scope::Plain { third: Some(2) }));
+        assert_eq!(scope(""), Ok(Scope::Steps(steps::of_default_run())));
+        assert_eq!(scope("--test-threads=2 --list"), scope(""));
         assert_eq!(scope("more-chaos"), Ok(Scope::Steps(vec![Step::MoreChaos])));
         assert_eq!(scope("unit vm"), Ok(Scope::Steps(vec![Step::Unit, Step::Vm])));
         assert_eq!(scope("fuzz-targets"), Ok(Scope::Steps(vec![Step::Lints])));
@@ -134,7 +128,7 @@ mod tests {
             ("--list=yes", "no such flag"),
             ("unit --skip a", "want NAME... --skip"),
             ("--all --exact", "want NAME... --exact"),
-            ("--third 4", "from 1 to 3"),
+            ("--test-threads 0", "from 1 to 1000"),
             ("--all recovery::", "want one of"),
             ("--save-costs --beside-load", "falsify"),
         ] {

@@ -5,22 +5,17 @@
 
 use crate::run;
 use crate::workspace::Target;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The full names of the tests that a target may have.
 pub fn tests_of(target: &Target) -> Vec<String> {
-    contents_of(target).tests
+    tests_by_file(target).into_values().flatten().collect()
 }
 
 /// The files of a target, and the full names of their tests.
-#[derive(Default)]
-pub struct TargetContents {
-    pub files: Vec<PathBuf>,
-    pub tests: Vec<String>,
-}
-
-pub fn contents_of(target: &Target) -> TargetContents {
-    let mut found = TargetContents::default();
+pub fn tests_by_file(target: &Target) -> BTreeMap<PathBuf, Vec<String>> {
+    let mut found = BTreeMap::new();
     search(&target.source, true, "", &mut found);
     found
 }
@@ -32,11 +27,13 @@ pub fn marks_test(line: &str) -> bool {
 
 /// Adds a file, its child modules and their tests to `found`. `prefix` is the file's module path. The child modules of
 /// a file that `owns_folder` are next to it, and those of other files are in a directory named after the file.
-fn search(file: &Path, owns_folder: bool, prefix: &str, found: &mut TargetContents) {
+fn search(file: &Path, owns_folder: bool, prefix: &str, found: &mut BTreeMap<PathBuf, Vec<String>>) {
     // A missing file is left to the compiler, so that it does not stop the tests of other crates.
     let Outline { tests, modules } = Outline::of(&run::read(file).unwrap_or_default());
-    found.files.extend(file.canonicalize());
-    found.tests.extend(tests.iter().map(|test| format!("{prefix}{test}")));
+    if let Ok(file) = file.canonicalize() {
+        found.entry(file).or_default().extend(tests.iter().map(|test| format!("{prefix}{test}")));
+    }
+
     let beside = file.parent().unwrap_or(file);
     let folder = if owns_folder { beside.to_owned() } else { file.with_extension("") };
 

@@ -1,4 +1,4 @@
-//! The steps of `cargo xtask test`: groups of jobs that a user can select, and how often each runs.
+//! The steps of `cargo xtask test`: groups of jobs that a user can select, and those of the default run.
 
 /// A part of `cargo xtask test` that can run alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,14 +41,9 @@ pub const STEPS: [(&str, Step); 16] = [
     ("long", Step::Long),
 ];
 
-/// How often `cargo xtask test` without arguments runs a job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Frequency {
-    Always,
-    /// On one third of the commits.
-    InTurns,
-    /// Only with `--all`, or by the name of the step.
-    OnRequest,
+/// The steps of `cargo xtask test` without arguments.
+pub fn of_default_run() -> Vec<Step> {
+    STEPS.iter().map(|(_, step)| *step).filter(|step| step.runs_by_default()).collect()
 }
 
 /// Looks up a step by its command-line name.
@@ -63,12 +58,10 @@ impl Step {
         STEPS.iter().find(|(_, step)| *step == self).map_or("", |(name, _)| name)
     }
 
-    pub fn frequency(self) -> Frequency {
-        match self {
-            Self::MoreChaos | Self::Heavy | Self::Vm | Self::ClustersOnEtcd | Self::ComposeOnEtcd => Frequency::InTurns,
-            Self::Rustdoc | Self::Long => Frequency::OnRequest,
-            _ => Frequency::Always,
-        }
+    /// The other steps run only with `--all`, or by their names.
+    pub fn runs_by_default(self) -> bool {
+        use Step::{ClustersOnEtcd, ComposeOnEtcd, Heavy, Long, MoreChaos, Rustdoc};
+        !matches!(self, MoreChaos | Heavy | ClustersOnEtcd | ComposeOnEtcd | Rustdoc | Long)
     }
 
     /// Whether the step only reads the sources, and needs no compiled binary.
