@@ -74,7 +74,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "compose::from_docker::"),
     ("tests", "compose::judge::long::"),
     ("tests", "corruption::long::"),
-    ("tests", "encryption::firewalls::"),
+    ("tests", "encryption::firewalls::long::"),
     ("tests", "gateway::browser::"),
     ("tests", "gateway::hung_daemons::"),
     ("tests", "page::"),

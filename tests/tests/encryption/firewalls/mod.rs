@@ -73,9 +73,20 @@ impl Cell {
 }
 
 #[test]
-fn pods_work_or_a_problem_names_the_firewall() {
+fn beside_ufw_the_pods_work_and_only_the_listed_ports_answer() {
+    run_cells(selected_cells("ufw/after"));
+}
+
+mod long {
+    #[test]
+    fn pods_work_or_a_problem_names_the_firewall() {
+        let selection = std::env::var("MINIPOD_FIREWALL_CELLS").unwrap_or_default();
+        super::run_cells(super::selected_cells(&selection));
+    }
+}
+
+fn run_cells(cells: Vec<Cell>) {
     WanCluster::run(&[Site::Home], |world| {
-        let cells = selected_cells();
         ports::publish(world);
         let _talkers = Talkers::start(world);
         let checks = PodChecks::new(world);
@@ -99,8 +110,7 @@ fn pods_work_or_a_problem_names_the_firewall() {
     });
 }
 
-fn selected_cells() -> Vec<Cell> {
-    let selection = std::env::var("MINIPOD_FIREWALL_CELLS").unwrap_or_default();
+fn selected_cells(selection: &str) -> Vec<Cell> {
     let mut cells = Vec::new();
     for program in PROGRAMS {
         cells.extend([true, false].map(|is_before_agent| Cell { program, is_before_agent }));
