@@ -6,6 +6,7 @@ use crate::docker::Daemon;
 use crate::workspace::{Target, TargetKind};
 use crate::{compose, debian_root, images, run, setup, upgrade, vm};
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,7 +115,8 @@ impl Prerequisite {
         match self {
             Self::Rustfmt => check_component("fmt", "rustfmt"),
             Self::Clippy => check_component("clippy", "clippy"),
-            Self::Pods => check_namespaces(),
+            Self::Pods => check_namespaces().and_then(|()| check_devices()),
+            Self::DebianWithFirewalls => check_cgroup2(),
             Self::Micromamba if run::find("micromamba").is_none() => {
                 Err("micromamba is not in PATH: install it, to fetch Docker Compose v2 and Kubernetes".to_owned())
             }
@@ -149,6 +151,21 @@ fn check_namespaces() -> Result<(), String> {
         Ok(_) => Ok(()),
         Err(_) => Err("cannot create namespaces: run as root, on a machine or in a privileged container".to_owned()),
     }
+}
+
+/// Tests put failing disks on loop devices, and wireguard-go needs a TUN device.
+fn check_devices() -> Result<(), String> {
+    match ["/dev/loop-control", "/dev/net/tun"].into_iter().find(|device| !Path::new(device).exists()) {
+        Some(device) => Err(format!("{device} is missing: load its kernel module, or mount /dev into the container")),
+        None => Ok(()),
+    }
+}
+
+fn check_cgroup2() -> Result<(), String> {
+    if run::read(Path::new("/proc/self/mounts"))?.contains(" cgroup2 ") {
+        return Ok(());
+    }
+    Err("no cgroup2 file system is mounted, which systemd needs: mount one, at /sys/fs/cgroup/unified".to_owned())
 }
 
 #[cfg(test)]
