@@ -74,40 +74,39 @@ impl Cell {
 
 #[test]
 fn beside_ufw_the_pods_work_and_only_the_listed_ports_answer() {
-    run_cells(selected_cells("ufw/after"));
+    WanCluster::run(&[Site::Home], |world| run_cells(world, "ufw/after"));
 }
 
 mod long {
+    use super::*;
+
     #[test]
     fn pods_work_or_a_problem_names_the_firewall() {
-        let selection = std::env::var("MINIPOD_FIREWALL_CELLS").unwrap_or_default();
-        super::run_cells(super::selected_cells(&selection));
+        WanCluster::run(&[Site::Home], |world| {
+            run_cells(world, &std::env::var("MINIPOD_FIREWALL_CELLS").unwrap_or_default());
+        });
     }
 }
 
-fn run_cells(cells: Vec<Cell>) {
-    WanCluster::run(&[Site::Home], |world| {
-        ports::publish(world);
-        let _talkers = Talkers::start(world);
-        let checks = PodChecks::new(world);
+fn run_cells(world: &mut WanCluster, selection: &str) {
+    let cells = selected_cells(selection);
+    ports::publish(world);
+    let _talkers = Talkers::start(world);
+    let checks = PodChecks::new(world);
 
-        // The tested machine reaches the VPN's server through the backbone, like any other site.
-        let vpn_server = Host::boot(&world.internet().router(Site::Cabin));
-        vpn_server.run("start_vpn_server");
+    // The tested machine reaches the VPN's server through the backbone, like any other site.
+    let vpn_server = Host::boot(&world.internet().router(Site::Cabin));
+    vpn_server.run("start_vpn_server");
 
-        world.part("the control of the capture", markers::the_capture_sees_plain_text);
-        world.part("the ports without a firewall", |world| {
-            for site in [TESTED, Site::Hub, Site::Home] {
-                ports::until_list_matches_scan(
-                    world,
-                    Exposure { site, publishes_only_requested: false, admitted: None },
-                );
-            }
-        });
-
-        let summary = Vec::from_iter(cells.into_iter().map(|cell| run_cell(world, &checks, cell)));
-        eprintln!("--- the cells\n{}", summary.join("\n"));
+    world.part("the control of the capture", markers::the_capture_sees_plain_text);
+    world.part("the ports without a firewall", |world| {
+        for site in [TESTED, Site::Hub, Site::Home] {
+            ports::until_list_matches_scan(world, Exposure { site, publishes_only_requested: false, admitted: None });
+        }
     });
+
+    let summary = Vec::from_iter(cells.into_iter().map(|cell| run_cell(world, &checks, cell)));
+    eprintln!("--- the cells\n{}", summary.join("\n"));
 }
 
 fn selected_cells(selection: &str) -> Vec<Cell> {
