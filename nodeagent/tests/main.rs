@@ -20,6 +20,7 @@ mod fill;
 mod hostile;
 mod image_pins;
 mod images;
+mod in_container;
 mod injected_sidecars;
 mod kubelet_dirs;
 mod levels;

@@ -94,6 +94,7 @@ pub fn check_cgroups(root: &str) -> Result<(), String> {
     if group.directories().is_empty() {
         group.create(&Limits::default()).map_err(|error| chain(&error))?;
     }
+    group.retain_controllers().map_err(|error| chain(&error))?;
 
     // With cgroup v1, containers can run without the hierarchies that are used only for reporting.
     let needed = group.directories().into_iter().filter(|(name, _)| !["cpuacct", "cpuset"].contains(&name.as_str()));

@@ -3,12 +3,18 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::Duration;
 
 use minipod_fs::{FileError, file_error};
 
 /// The cgroup v2 controllers that a cgroup enables for its children. `io` is only used for accounting, in the node's
 /// metrics.
 const V2_CONTROLLERS: [&str; 5] = ["cpu", "memory", "pids", "cpuset", "io"];
+
+/// How often to move the processes out of a cgroup before giving up. A process that forks meanwhile leaves its child
+/// behind, and one that is exiting cannot be moved.
+const MAX_MOVE_ROUNDS: usize = 100;
 
 /// Creates a v1 cgroup and its parents. Returns false if the cgroup exists already.
 pub(super) fn create_v1(dir: &Path) -> Result<bool, FileError> {
@@ -38,30 +44,38 @@ fn create_if_missing(dir: &Path) -> Result<(), FileError> {
 }
 
 /// Enables the controllers that minipod uses for the children of a cgroup.
-fn enable_controllers(dir: &Path) -> Result<(), FileError> {
-    let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
-    let words = |text: &str| text.split_ascii_whitespace().map(str::to_owned).collect::<Vec<_>>();
-    let available = words(&read("cgroup.controllers"));
-    let enabled = words(&read("cgroup.subtree_control"));
+pub(super) fn enable_controllers(dir: &Path) -> Result<(), FileError> {
     let path = dir.join("cgroup.subtree_control");
+    let available = fs::read_to_string(dir.join("cgroup.controllers")).unwrap_or_default();
+    let enabled = fs::read_to_string(&path).unwrap_or_default();
+    let Some(request) = enable_request(&available, &enabled) else { return Ok(()) };
 
-    for name in V2_CONTROLLERS {
-        if !available.iter().any(|word| word == name) || enabled.iter().any(|word| word == name) {
-            continue;
+    // A cgroup that has processes cannot enable controllers. This happens if the agent runs in a container: the top
+    // cgroup then contains the agent itself.
+    let mut result = write_value(&path, &request);
+    for _ in 0..MAX_MOVE_ROUNDS {
+        if !result.as_ref().is_err_and(is_busy) {
+            break;
         }
-
-        let word = format!("+{name}");
-        let mut result = write_value(&path, &word);
-        if result.as_ref().is_err_and(is_busy) {
-            // A cgroup that has processes cannot enable controllers. This happens if the agent runs in a container: the
-            // top cgroup then contains the agent itself.
-            move_processes_down(dir)?;
-            result = write_value(&path, &word);
-        }
-        result.map_err(file_error("hand down controllers in", &path))?;
+        move_processes_down(dir)?;
+        sleep(Duration::from_millis(1));
+        result = write_value(&path, &request);
     }
 
-    Ok(())
+    result.map_err(file_error("hand down controllers in", &path))
+}
+
+/// The text for `cgroup.subtree_control` that enables the missing controllers, if there are any.
+///
+/// They must be in one request, which the kernel grants or refuses as a whole. It would grant `+cpu` alone even to a
+/// cgroup with processes. That makes the cgroup the root of a threaded subtree, which can never have `memory`
+/// (cgroups(7), "Cgroups version 2 thread mode").
+fn enable_request(available: &str, enabled: &str) -> Option<String> {
+    let has = |list: &str, name: &str| list.split_ascii_whitespace().any(|word| word == name);
+    let missing = V2_CONTROLLERS.into_iter().filter(|name| has(available, name) && !has(enabled, name));
+    let words: Vec<String> = missing.map(|name| format!("+{name}")).collect();
+
+    (!words.is_empty()).then(|| words.join(" "))
 }
 
 /// Moves the processes of a cgroup to a new child cgroup, `minipod-init`.
@@ -134,5 +148,21 @@ pub(super) fn remove_dir(dir: &Path) -> io::Result<()> {
             minipod_fs::ignore_absence(fs::remove_dir(dir))
         }
         result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_missing_controllers_are_requested_at_once() {
+        for (available, enabled, request) in [
+            ("cpuset cpu io memory hugetlb pids\n", "", Some("+cpu +memory +pids +cpuset +io")),
+            ("cpuset memory pids\n", "memory pids\n", Some("+cpuset")),
+            ("memory pids\n", "memory pids\n", None),
+        ] {
+            assert_eq!(enable_request(available, enabled).as_deref(), request, "{available}");
+        }
     }
 }

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use minipod_fs::mountinfo::{self, MountLine};
 use minipod_fs::{FileError, file_error};
-use nix::mount::{MsFlags, mount};
 
 use super::CgroupHandle;
+use crate::mounts;
 
 /// The v1 controllers that minipod can use.
 pub(super) const V1_CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "memory", "pids", "freezer", "cpuset"];
@@ -39,9 +39,7 @@ impl Cgroups {
         let path = Path::new(mountinfo::OF_PROCESS);
         let mounts = fs::read(path).map_err(file_error("read", path))?;
         let Some(point) = hierarchy_outside_namespace(&mounts) else { return Ok(()) };
-        let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-        mount(Some("cgroup2"), point.as_path(), Some("cgroup2"), flags, None::<&str>)
-            .map_err(|errno| file_error("mount the container's own cgroups on", &point)(errno.into()))
+        cover_with_own_hierarchy(&point).map_err(file_error("mount the container's own cgroups on", &point))
     }
 
     /// Reads the mounted hierarchies.
@@ -127,12 +125,29 @@ fn check_controllers(point: &Path, controllers: &str) -> Result<(), String> {
     ))
 }
 
-/// The mount point of the cgroup v2 hierarchy, if the root of that mount is outside this process's cgroup namespace.
-/// The kernel shows such a root as `/..` (cgroup_namespaces(7)).
+/// The mount point of the cgroup v2 hierarchy that [`Cgroups::detect`] uses, if the root of the mount there is outside
+/// this process's cgroup namespace. The kernel shows such a root as `/..` (cgroup_namespaces(7)).
 fn hierarchy_outside_namespace(mounts: &[u8]) -> Option<PathBuf> {
-    // The last mount shadows the earlier ones.
-    let last = mountinfo::parse(mounts).rfind(|mount| mount.file_system == b"cgroup2")?;
-    last.root().starts_with("/..").then(|| last.point())
+    let of_version_2 = || mountinfo::parse(mounts).filter(|mount| mount.file_system == b"cgroup2");
+    let point = of_version_2().next()?.point();
+
+    // The last mount at a point shadows the earlier ones.
+    let visible = of_version_2().rfind(|mount| mount.point() == point)?;
+    visible.root().starts_with("/..").then_some(point)
+}
+
+/// Mounts the subtree of this process's cgroup namespace on top of the cgroup v2 mount at `point`.
+///
+/// mount(2) refuses to stack a file system on its own root, but move_mount(2) does it. Unmounting first would be
+/// unsafe: an unmount can propagate to the container's host, and cannot be undone if the new mount then fails.
+fn cover_with_own_hierarchy(point: &Path) -> io::Result<()> {
+    let restrictions = libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOEXEC;
+    let own = mounts::new_mount(c"cgroup2", &[], restrictions)?;
+
+    // If the covered mount stayed shared, the new one would cover the host's hierarchy too.
+    let covered = fs::File::open(point)?;
+    mounts::set_attributes(&covered, false, 0, libc::MS_PRIVATE)?;
+    Ok(mounts::attach(own, covered)?)
 }
 
 #[cfg(test)]
@@ -206,6 +221,11 @@ mod tests {
         let own = "41 40 0:26 / /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw,nsdelegate\n";
         assert_eq!(hierarchy_outside_namespace(outside.as_bytes()), Some(PathBuf::from("/sys/fs/cgroup")));
         assert_eq!(hierarchy_outside_namespace(format!("{outside}{own}").as_bytes()), None);
+
+        // A volume with the host's files is not the hierarchy that the agent uses.
+        let volume = "42 30 0:26 /../.. /host/sys/fs/cgroup ro - cgroup2 cgroup rw,nsdelegate\n";
+        assert_eq!(hierarchy_outside_namespace(format!("{own}{volume}").as_bytes()), None);
+        assert_eq!(hierarchy_outside_namespace(format!("{outside}{volume}").as_bytes()), Some("/sys/fs/cgroup".into()));
         assert_eq!(
             (hierarchy_outside_namespace(own.as_bytes()), hierarchy_outside_namespace(V1.as_bytes())),
             (None, None)

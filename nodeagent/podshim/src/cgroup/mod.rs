@@ -28,7 +28,8 @@ use minipod_fs::{FileError, file_error};
 
 use self::capacity::UNLIMITED_BYTES;
 use self::dirs::{
-    create_v1, create_v2, find_process, has_enabled_controllers, is_busy, pids, remove_dir, thaw, write_value,
+    create_v1, create_v2, enable_controllers, find_process, has_enabled_controllers, is_busy, pids, remove_dir, thaw,
+    write_value,
 };
 pub use self::hierarchies::Cgroups;
 use self::limits::{fill_cpuset, has_cpuset, removals, settings_of};
@@ -101,6 +102,20 @@ impl CgroupHandle {
         self.set_limits(limits)?;
         // The cgroup existed before, so `kill` may have set `pids.max` to 0. Allow new processes again.
         pids_max_to_reset.map_or(Ok(()), |path| write_value(&path, "max").map_err(file_error("set", &path)))
+    }
+
+    /// Enables the cgroup v2 controllers for future children of this cgroup, which then cannot have processes itself.
+    ///
+    /// systemd disables a controller at the top of the hierarchy when its own units no longer need it, for example
+    /// `cpu` after the last user has logged out. The kernel prevents that only while a child has enabled it too.
+    ///
+    /// # Errors
+    /// If a controller cannot be enabled.
+    pub fn retain_controllers(&self) -> Result<(), FileError> {
+        if !self.v2 {
+            return Ok(());
+        }
+        self.dirs.iter().try_for_each(|(_, dir)| create_v2(dir).and_then(|()| enable_controllers(dir)))
     }
 
     /// Sets limits of an existing cgroup.
@@ -374,7 +389,117 @@ fn is_informational(controller: &str, limits: &Limits) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+    use std::process::{Child, Command};
+
     use super::*;
+
+    /// A cgroup in the machine's real hierarchies. Dropping it kills its processes and removes it.
+    struct LiveCgroup(CgroupHandle);
+
+    impl LiveCgroup {
+        fn create(test: &str, limits: &Limits) -> Self {
+            let name = format!("minipod-test-{test}-{}", std::process::id());
+            let group = Cgroups::detect().expect("cgroups are mounted").root(&name);
+            group.create(limits).expect("create (needs root and a writable /sys/fs/cgroup)");
+            Self(group)
+        }
+
+        /// Runs a shell script whose process has joined the cgroup first, and waits until it has printed a line.
+        fn start(&self, script: &str) -> Child {
+            let script = format!("for dir; do echo $$ >$dir/cgroup.procs; done; {script}");
+            let mut shell = Command::new("sh");
+            shell.args(["-c", &script, "sh"]).args(self.0.directories().into_iter().map(|(_, dir)| dir));
+            let mut child = shell.stdout(std::process::Stdio::piped()).spawn().expect("a shell");
+
+            io::Read::read_exact(child.stdout.as_mut().expect("a pipe"), &mut [0]).expect("a line");
+            child
+        }
+    }
+
+    impl Drop for LiveCgroup {
+        fn drop(&mut self) {
+            let _ = self.0.kill_until_empty();
+            let _ = self.0.remove_when_empty();
+        }
+    }
+
+    fn cpu_and_memory() -> Limits {
+        Limits { cpu_quota_us: Some(50_000), memory_limit_bytes: Some(64 << 20), ..Limits::default() }
+    }
+
+    /// The top cgroup of a container is like that.
+    #[test]
+    fn a_cgroup_with_forking_processes_gets_children_with_limits() {
+        let top = LiveCgroup::create("busy", &Limits::default());
+        let mut shell = top.start("echo; while sleep 0; do :; done");
+
+        let pod = top.0.child("pods").child("pod");
+        pod.create(&cpu_and_memory()).expect("create");
+        assert_eq!((pod.cpu_quota_us(), pod.memory_limit_bytes()), (Some(50_000), Some(64 << 20)));
+        assert!(top.0.processes().contains(&shell.id()) && pod.is_empty());
+
+        drop(top);
+        shell.wait().expect("killed");
+    }
+
+    #[test]
+    fn systemd_cannot_take_a_controller_away_before_the_first_pod() {
+        let top = LiveCgroup::create("retain", &Limits::default());
+        let all_pods = top.0.child("pods");
+        all_pods.create(&Limits::default()).expect("create");
+
+        // This happens both before and after the agent's start. Cgroup v1 has no such file.
+        let disable_cpu = || write_value(&top.0.dirs[0].1.join("cgroup.subtree_control"), "-cpu").is_ok();
+        assert_eq!(disable_cpu(), top.0.v2);
+        all_pods.retain_controllers().expect("retain");
+        assert!(!disable_cpu());
+
+        let pod = all_pods.child("pod");
+        pod.create(&cpu_and_memory()).expect("create");
+        assert_eq!(pod.cpu_quota_us(), Some(50_000));
+    }
+
+    #[test]
+    fn a_live_cgroup_reports_its_limits_and_usage() {
+        let limits =
+            Limits { pids_limit: Some(50), cpuset_cpus: "0".into(), cpuset_mems: "0".into(), ..cpu_and_memory() };
+        let live = LiveCgroup::create("usage", &limits);
+        let group = &live.0;
+        let mut shell = live.start("text=$(yes | head -c 1000000); sleep 1000 & echo; wait");
+
+        assert_eq!(group.effective_memory_limit_bytes(), Some(64 << 20));
+        assert_eq!((group.cpu_limit_milli(), group.processors(), group.pids_limit()), (Some(500), Some(1), Some(50)));
+        assert_eq!((group.tasks(), group.oom_kills()), (2, 0));
+        assert!(group.cpu_used_us() > Some(0));
+        for bytes in [group.working_set_bytes(), group.unreclaimable_bytes()] {
+            assert!((500_000..32 << 20).contains(&bytes), "{bytes}");
+        }
+
+        group.remove_pids_limit().expect("remove the limit");
+        assert_eq!(group.pids_limit(), None);
+        drop(live);
+        shell.wait().expect("killed");
+    }
+
+    /// `cgroup.kill` came with Linux 5.14, and `memory.swap.max` needs swap accounting.
+    #[test]
+    fn version_2_works_without_the_files_that_some_kernels_lack() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut child = Command::new("sleep").arg("60").spawn().expect("sleep");
+        for (name, content) in [("cgroup.procs", child.id().to_string()), ("memory.max", String::new())] {
+            fs::write(dir.path().join(name), content).expect("a file");
+        }
+
+        let group = Cgroups::V2(dir.path().to_owned()).root("");
+        group.kill();
+        assert_eq!(child.wait().expect("wait").signal(), Some(libc::SIGKILL));
+
+        let limits = Limits { memory_limit_bytes: Some(4096), oom_group: true, ..Limits::default() };
+        group.set_limits(&limits).expect("set");
+        assert_eq!(group.memory_limit_bytes(), Some(4096));
+        assert!(group.set_limits(&cpu_and_memory()).is_err(), "cpu.max is required");
+    }
 
     /// Uses the machine's real hierarchies, of either version.
     #[test]
