@@ -65,7 +65,11 @@ pub fn build_with_ssh() -> Result<(), String> {
     build_with("ssh", &["openssh-server", "openssh-client", "sudo"])
 }
 
-fn build_with(name: &str, packages: &[&str]) -> Result<(), String> {
+/// Creates `target/images/debian-NAME`, unless it exists: the clean Debian with `packages` installed.
+///
+/// # Errors
+/// When this machine's package archive cannot be reached.
+pub fn build_with(name: &str, packages: &[&str]) -> Result<(), String> {
     let root = images::dir().join(format!("debian-{name}"));
     let draft = images::dir().join(format!("debian-{name}.new"));
     if root.is_dir() {

@@ -15,7 +15,7 @@ const DISK: &str = "3G";
 const BOOT_MODULES: [&str; 4] = ["virtio_pci", "virtio_blk", "crc32c_generic", "ext4"];
 /// Directories of kernel modules. The kernel loads a module from them when a process first uses its file system, link
 /// type or firewall rule.
-const MODULES: [&str; 6] = ["arch", "crypto", "fs", "lib", "net", "drivers/net"];
+const MODULES: [&str; 7] = ["arch", "crypto", "fs", "lib", "net", "drivers/block", "drivers/net"];
 /// Tools that the tests and the agent run.
 const PROGRAMS: [&str; 9] =
     ["ip", "nft", "iptables", "unshare", "nsenter", "umount", "apparmor_parser", "wg", "wireguard-go"];
@@ -271,8 +271,7 @@ fn copy_test_data(root: &Path) -> Result<(), String> {
 
     copy_tree(root, Path::new(XTABLES))?;
     // This directory is cargo's `CARGO_TARGET_TMPDIR`.
-    let tests = run::bin_dir().with_file_name("tmp");
-    make_dir(&root.join(tests.strip_prefix("/").unwrap_or(&tests)))
+    make_dir(&place_in(root, &run::bin_dir().with_file_name("tmp")))
 }
 
 /// Copies the kernel's modules to `/lib/modules`.
@@ -294,8 +293,16 @@ pub fn modules(kernel: &Kernel, root: &Path) -> Result<(), String> {
 }
 
 /// Copies a directory to the same path below `root`.
-fn copy_tree(root: &Path, dir: &Path) -> Result<(), String> {
-    copy(dir, &root.join(dir.strip_prefix("/").unwrap_or(dir)))
+///
+/// # Errors
+/// When a file cannot be copied.
+pub fn copy_tree(root: &Path, dir: &Path) -> Result<(), String> {
+    copy(dir, &place_in(root, dir))
+}
+
+/// The file below `root` that has this path in the machine.
+pub fn place_in(root: &Path, path: &Path) -> PathBuf {
+    root.join(path.strip_prefix("/").unwrap_or(path))
 }
 
 fn copy(from: &Path, to: &Path) -> Result<(), String> {

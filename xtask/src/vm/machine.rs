@@ -24,11 +24,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between the line [`CUT`] and the kill, for the first, second and third cut. The times are chosen to hit the
 /// tested node agent while it downloads, unpacks or flushes a container image.
 const CUT_AFTER_MS: [u64; 3] = [400, 1_500, 4_000];
-/// The machine's memory. It can be small: tests fill only 64 MB at a time, and the test binaries are on the disk.
-const MEMORY_MB: u32 = 2048;
 /// The machine's processors, one for each of the two test threads.
 const PROCESSORS: u32 = 2;
-/// With [`Time::Counted`], a busy machine's heartbeats come less often. This factor allows for that.
+/// With counted time, a busy machine's heartbeats come less often. This factor allows for that.
 const COUNTED_SLOWNESS: u32 = 5;
 /// Maximum number of console lines that wait to be printed.
 const LINES: usize = 1024;
@@ -40,6 +38,7 @@ pub struct Machine<'a> {
     pub initramfs: &'a Path,
     /// The root file system. The machine writes to it.
     pub disk: Disk<'a>,
+    pub memory_mb: u32,
     /// The time limit of each boot.
     pub time_limit: Duration,
     pub time: Time,
@@ -64,6 +63,8 @@ pub enum Time {
     /// Each instruction takes 2 ns, however slow the emulation is. With real time on a slow or busy host, the nodes'
     /// leases, API server sessions and tunnels time out.
     Counted,
+    /// Each instruction takes 1 ns. Whole clusters of debug binaries need that speed to stay within the tests' timeouts.
+    CountedFast,
 }
 
 /// The image of a root file system.
@@ -112,7 +113,7 @@ pub fn run(machine: &Machine) -> Result<(), String> {
 /// Boots the machine once. After a request for a power cut, the machine keeps running for `cut_after` and is then
 /// killed.
 fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
-    run::step(&format!("boot a machine (at most {} s, {MEMORY_MB} MB)", machine.time_limit.as_secs()));
+    run::step(&format!("boot a machine (at most {} s, {} MB)", machine.time_limit.as_secs(), machine.memory_mb));
     let mut qemu = command(machine);
     let child = qemu.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let mut running = Running(child.map_err(|e| format!("start {}: {e}", qemu.get_program().display()))?);
@@ -131,7 +132,7 @@ fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
         }
     });
 
-    let silence_limit = if machine.time == Time::Counted { SILENCE_LIMIT * COUNTED_SLOWNESS } else { SILENCE_LIMIT };
+    let silence_limit = if machine.time == Time::Real { SILENCE_LIMIT } else { SILENCE_LIMIT * COUNTED_SLOWNESS };
     let end = follow(&lines, machine.time_limit, silence_limit);
     if end.is_err() {
         print_state(&mut input, &lines);
@@ -208,8 +209,9 @@ fn command(machine: &Machine) -> Command {
         Time::Real => qemu.args(["-smp", &PROCESSORS.to_string()]),
         // Processors share the counted time, so a second one would add no speed.
         Time::Counted => qemu.args(["-smp", "1", "-icount", "shift=1"]),
+        Time::CountedFast => qemu.args(["-smp", "1", "-icount", "shift=0"]),
     };
-    qemu.args(["-m", &MEMORY_MB.to_string()]);
+    qemu.args(["-m", &machine.memory_mb.to_string()]);
     qemu.arg("-kernel").arg(machine.kernel).arg("-initrd").arg(machine.initramfs);
 
     // When qemu is killed, a qcow2 image loses data that the machine has written but not flushed, because the tables

@@ -5,6 +5,7 @@
 //! console. The machine's only network is its loopback.
 
 pub mod arm;
+mod debian;
 mod disk;
 mod machine;
 mod nfs;
@@ -26,6 +27,9 @@ use std::time::Duration;
 const FULL_TIME_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// Time limit of the selection that `cargo xtask test` runs. A slow CI machine still finishes within it.
 const QUICK_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
+
+/// The memory of a machine. It can be small: tests fill only 64 MB at a time, and the test binaries are on the disk.
+const MEMORY_MB: u32 = 2048;
 
 /// The binaries that a node needs.
 const BINARIES: [&str; 3] = ["minipod-podshim", "minipod-pause", "minipod-nodeagent"];
@@ -66,6 +70,8 @@ const ALL: &[Suite] = &[
     suite(NODEAGENT, "spare", &[]),
     suite(NODEAGENT, "change", &[]),
     suite(NODEAGENT, "bounds", &[]),
+    suite(NODEAGENT, "in_container", &[]),
+    suite(NODEAGENT, "check", &[]),
     suite(NODEAGENT, "files", &[]),
     suite(NODEAGENT, "status_details", &[]),
     suite(NODEAGENT, "conformance", &[]),
@@ -91,8 +97,8 @@ const FEATURES: &[Suite] = &[
     suite("tests", "shutdown", &["pods_end_in_order"]),
 ];
 
-/// The suites of `--selection`. They show early whether cgroup version 2 works: limits, running out of memory, kills and
-/// cleaning up.
+/// The suites of `--selection`. They show early whether cgroup version 2 works: limits, running out of memory, kills,
+/// cleaning up, and nodes in containers.
 const SELECTION: &[Suite] = &[
     suite(PODSHIM, LIBRARY, &["cgroup::"]),
     // The skipped test swaps symlinks in and out for half a minute, and does not depend on the cgroup version.
@@ -100,6 +106,7 @@ const SELECTION: &[Suite] = &[
     suite(PODSHIM, "lifecycle", &[]),
     suite(PODSHIM, "spare", &[]),
     suite(PODSHIM, "users", &[]),
+    suite(NODEAGENT, "in_container", &[]),
 ];
 
 /// The chaos test that sets the clock.
@@ -118,7 +125,8 @@ const WIREGUARD: Suite =
 
 /// Runs the suites. With filters, only tests whose names contain one of them run. `--quick` runs `--selection` and the
 /// chaos test `--clock`. `--power` runs the test of power cuts, and `--nfs` that of NFS. `--features` runs the tests of
-/// features that use cgroups, and `--wireguard` those of encryption, which can be filtered too.
+/// features that use cgroups, and `--wireguard` those of encryption, which can be filtered too. `--docker` and
+/// `--cluster` use [a machine with Debian](debian).
 ///
 /// # Errors
 /// When something is missing, a test fails in the machine, or the machine does not finish in time.
@@ -132,6 +140,8 @@ pub fn test(filters: &[&str]) -> Result<(), String> {
         ["--features"] => return suites(FEATURES, &[], FULL),
         ["--wireguard"] => return suites(&[WIREGUARD], &[], FULL),
         ["--wireguard", names @ ..] => return suites(&[WIREGUARD], &[&["--include-ignored"], names].concat(), FULL),
+        ["--docker", scenarios @ ..] => return debian::docker(scenarios),
+        ["--cluster", arguments @ ..] => return debian::cluster(arguments),
         [] => return suites(ALL, &[], FULL),
         _ => {}
     }
@@ -235,6 +245,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
         kernel: &kernel.image,
         initramfs: &initramfs,
         disk,
+        memory_mb: MEMORY_MB,
         time_limit,
         time,
     })
@@ -288,7 +299,7 @@ impl Drop for Work {
 
 /// Copies a file to the same path below `root` and creates the missing directories.
 fn copy_into(root: &Path, file: &Path) -> Result<PathBuf, String> {
-    let place = root.join(file.strip_prefix("/").unwrap_or(file));
+    let place = disk::place_in(root, file);
     disk::make_dir(place.parent().unwrap_or(root))?;
     std::fs::copy(file, &place).map_err(|e| format!("copy {} to {}: {e}", file.display(), place.display()))?;
     Ok(place)

@@ -17,7 +17,8 @@ mount -t devpts none /dev/pts
 mount -t tmpfs none /dev/shm
 mount -t mqueue none /dev/mqueue
 mount -t tmpfs none /run
-mount -t cgroup2 none /sys/fs/cgroup || end 90
+# As with systemd, processes cannot leave their cgroup namespace.
+mount -t cgroup2 -o nsdelegate none /sys/fs/cgroup || end 90
 # Programs load AppArmor profiles through this file system.
 mount -t securityfs none /sys/kernel/security || end 92
 export MINIPOD_HAS_APPARMOR=1

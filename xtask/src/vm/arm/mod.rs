@@ -7,7 +7,7 @@ mod debian;
 
 use super::disk::{self, Kernel};
 use super::machine::{self, Disk, Guest, Machine, Time};
-use super::{FULL_TIME_LIMIT, Work, quoted};
+use super::{FULL_TIME_LIMIT, MEMORY_MB, Work, quoted};
 use crate::platform::{Platform, packages};
 use crate::{dist, images, programs, run, setup};
 use std::path::Path;
@@ -44,6 +44,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
             kernel: &kernel.image,
             initramfs: &initramfs,
             disk,
+            memory_mb: MEMORY_MB,
             time_limit: FULL_TIME_LIMIT,
             time: Time::Real,
         })
