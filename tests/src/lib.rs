@@ -13,6 +13,7 @@
 //! - [`wire`] makes cheap gRPC calls, so that a benchmark measures the servers and not its own client.
 //!
 //! Workloads and mocks:
+//! - [`filebox`] is the reference app of real programs, with a client that records its writes and a check of its data.
 //! - [`databases`] runs PostgreSQL and SQLite on persistent volumes, and records acknowledged transactions.
 //! - [`web`] has a web site with routes and clients, and `sleeper` an app that is paused or scaled to zero when idle.
 //! - [`storage`] has a CSI driver, and [`alarm_receiver`] an alert webhook.
@@ -42,6 +43,7 @@ pub mod docker;
 pub mod e2e;
 pub mod failing_disk;
 pub mod faults;
+pub mod filebox;
 pub mod hollow;
 pub mod kernel;
 pub mod manual;

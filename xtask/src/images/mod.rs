@@ -6,9 +6,11 @@
 //! - `minipod.local/pause`, for Kubernetes' pods in the benchmark `whole-cluster`.
 //! - `minipod.local/nginx`, for the example release-proxy: see [`nginx`].
 //! - `minipod.local/tomcat` and `minipod.local/sample`, for the example tomcat-war: see [`tomcat`].
+//! - `minipod.local/filebox-app`, `-db` and `-proxy`, for the example filebox: see [`filebox`].
 //!
 //! The archives are OCI layouts. The same packages always give the same bytes.
 
+pub mod filebox;
 mod nginx;
 mod tomcat;
 
@@ -34,6 +36,7 @@ pub fn build_all() -> Result<(), String> {
     crate::kubernetes_tools::unpack_kubectl()?;
     setup::install(setup::TOMCAT)?;
     crate::debian_root::build()?;
+    filebox::build()?;
     tomcat::build()
 }
 

@@ -33,21 +33,28 @@ pub fn build() -> Result<(), String> {
 }
 
 fn build_in(work: &Path, to: &Path) -> Result<(), String> {
-    let unpacked = work.join("unpacked");
     let base = work.join("busybox");
     let root = work.join("nginx");
-
-    // Installing the package would start a web server on this machine.
-    setup::unpack(&["nginx"], &work.join("packages"), &unpacked)?;
-    let nginx = unpacked.join("usr/sbin/nginx");
-
-    // The image gets this machine's libraries. If one is missing, this command fails and names it.
-    run::output(Command::new(&nginx).arg("-v"))?;
-    copy_with_libraries(Native, &nginx, &root, "bin/nginx")?;
-    DIRECTORIES.iter().try_for_each(|destination| make_dir(&root.join(destination)))?;
+    install(&root)?;
     busybox_rootfs(Native, &base)?;
 
     let base = Layer::pack(&base, &work.join("busybox.tar"))?;
     let top = Layer::pack(&root, &work.join("nginx.tar"))?;
     archive(Native, "minipod.local/nginx:latest", &[&base, &top], PROCESS, &work.join("nginx-layout"), to)
+}
+
+/// Adds nginx to an image's `root`. The package is unpacked beside that directory.
+///
+/// # Errors
+/// When the package cannot be fetched, or a file cannot be written.
+pub fn install(root: &Path) -> Result<(), String> {
+    // Installing the package would start a web server on this machine.
+    let unpacked = root.with_file_name("unpacked");
+    setup::unpack(&["nginx"], &root.with_file_name("packages"), &unpacked)?;
+    let nginx = unpacked.join("usr/sbin/nginx");
+
+    // The image gets this machine's libraries. If one is missing, this command fails and names it.
+    run::output(Command::new(&nginx).arg("-v"))?;
+    copy_with_libraries(Native, &nginx, root, "bin/nginx")?;
+    DIRECTORIES.iter().try_for_each(|destination| make_dir(&root.join(destination)))
 }
