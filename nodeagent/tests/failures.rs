@@ -58,8 +58,8 @@ fn nothing_waits_for_an_image_that_is_no_longer_needed() {
     on_a_node(|| async {
         let registry = endless_registry();
         let mut node = node_with(&registry).await;
-        // The third request is for the layer, whose download never finishes. Later pulls wait for the same layer.
-        let fetching = || (registry.requests() >= 3).then_some(());
+        // The fourth request is for the layer, whose download never finishes. Later pulls wait for the same layer.
+        let fetching = || (registry.requests() >= 4).then_some(());
 
         node.api.put(with_image_from(&registry, scripts("uid-deleted", "Always", 30, &[("a:app", SLEEP)]))).await;
         node.api.wait_for("the pull", fetching, || node.agent_log()).await;
@@ -136,7 +136,8 @@ fn unrelated_changes_cause_no_extra_registry_requests() {
             node.wait_log(runs, "app", &format!("colour-{colour}")).await;
         }
 
-        let more = registry.requests() - before;
+        // Each attempt sends a HEAD and a GET.
+        let more = (registry.requests() - before).div_ceil(2);
         let due = began.elapsed().as_secs() / 10;
         assert!(more as u64 <= due, "asked {more} times in {:?}, where every 10 s would do", began.elapsed());
 

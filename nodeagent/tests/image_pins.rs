@@ -67,7 +67,7 @@ fn queries_report_typed_causes_and_obey_rate_limits() {
         for (tag, reply) in [
             ("1", Reply::GetOnly(manifest.clone(), "405 Method Not Allowed")),
             ("private", Reply::Unauthorized("Basic realm=\"test\"".into())),
-            ("broken", Reply::Status("500 Internal Server Error", Vec::new())),
+            ("broken", Reply::Status("400 Bad Request", Vec::new())),
             ("busy", Reply::Status("429 Too Many Requests\r\nRetry-After: 900", Vec::new())),
         ] {
             replies.insert(format!("/v2/a/b/manifests/{tag}"), reply);

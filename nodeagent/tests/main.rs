@@ -29,6 +29,7 @@ mod power_cut;
 mod pressure;
 mod probes;
 mod pull;
+mod registry_requests;
 mod resize;
 mod retained_logs;
 mod runc;

@@ -24,7 +24,7 @@ use crate::support::fake_registry::{
 use crate::support::registry::Registry;
 use crate::support::{Node, container, ended, on_a_node, pod, terminated};
 
-fn store(dir: &Path) -> Arc<ImageStore> {
+pub fn store(dir: &Path) -> Arc<ImageStore> {
     let options = StoreOptions { durable: false, ..StoreOptions::default() };
     ImageStore::open(dir, options).expect("a store in an empty directory")
 }
@@ -47,7 +47,7 @@ fn puller_with_timeout(dir: &Path, registry: &str, time_limit: Duration) -> (Arc
     (store.clone(), Puller::new(store, registries))
 }
 
-async fn pull(puller: &Puller, reference: &str) -> Result<ImageRecord, PullError> {
+pub async fn pull(puller: &Puller, reference: &str) -> Result<ImageRecord, PullError> {
     puller.pull(reference, &Keyring::default(), &Progress::default()).await
 }
 
@@ -101,6 +101,7 @@ async fn images_come_from_a_real_registry_by_tag_and_digest_and_share_layers() {
     assert_eq!(c.expect("pulled").id, busybox.id);
     assert_eq!(d.expect("pulled").id, toolbox.id);
     assert_eq!(toolbox.layers[0], busybox.layers[0], "the images share a layer");
+    assert_eq!(registry.manifest_gets().len(), 2, "{:?}", registry.manifest_gets());
     // Every pull fetches the small config, but each layer is fetched only once.
     let layers: Vec<usize> = registry.fetches().into_values().collect();
     assert_eq!(layers.iter().filter(|count| **count == 1).count(), 2, "{:?}", registry.fetches());
@@ -288,8 +289,8 @@ async fn a_registry_on_this_machine_needs_no_tls() {
     let dir = tempfile::tempdir().expect("a directory");
     let puller = Puller::new(store(dir.path()), Registries::default());
     pull(&puller, &format!("127.0.0.1:{port}/a/b:1")).await.expect("pulled");
-    // One request each for manifest, config and layer, and one attempt to use TLS.
-    assert_eq!(fake_registry.requests(), 4);
+    // One attempt to use TLS, HEAD and GET for the manifest, and one request each for config and layer.
+    assert_eq!(fake_registry.requests(), 5);
 }
 
 /// This test is single-threaded. With several threads, hyper can lose a request that is queued just as the connection's
@@ -1006,20 +1007,20 @@ async fn every_registry_operation_is_bounded() {
     // For each case: a description, the changed replies, the expected error and the maximum number of requests.
     type Overrides = Vec<(String, Reply)>;
     let cases: Vec<(&str, Overrides, &str, usize)> = vec![
-        ("endless manifest", vec![(tag.clone(), Reply::Endless("200 OK"))], "more than 4194304 bytes", 1),
-        ("dripping manifest", vec![(tag.clone(), Reply::Drips(manifest.clone()))], "not complete after 4 s", 1),
-        ("endless error", vec![(tag.clone(), Reply::Endless("500 Oops"))], "answers 500", 1),
-        ("endless config", vec![(url_path("blobs", &digest(&config)), Reply::Endless("200 OK"))], "longer", 2),
-        ("endless layer", vec![(layer_at.clone(), Reply::Endless("200 OK"))], "longer", 3),
-        ("dripping layer", vec![(layer_at.clone(), Reply::Drips(layer_bytes.clone()))], "not complete after 4 s", 3),
-        ("a config of any size", vec![(tag.clone(), manifest_with((u64::MAX, small.1), 1))], "limit of 4194304", 1),
+        ("endless manifest", vec![(tag.clone(), Reply::Endless("200 OK"))], "more than 4194304 bytes", 2),
+        ("dripping manifest", vec![(tag.clone(), Reply::Drips(manifest.clone()))], "not complete after 4 s", 2),
+        ("endless error", vec![(tag.clone(), Reply::Endless("500 Oops"))], "answers 500", 7),
+        ("endless config", vec![(url_path("blobs", &digest(&config)), Reply::Endless("200 OK"))], "longer", 3),
+        ("endless layer", vec![(layer_at.clone(), Reply::Endless("200 OK"))], "longer", 4),
+        ("dripping layer", vec![(layer_at.clone(), Reply::Drips(layer_bytes.clone()))], "not complete after 4 s", 4),
+        ("a config of any size", vec![(tag.clone(), manifest_with((u64::MAX, small.1), 1))], "limit of 4194304", 2),
         (
             "a layer of any size",
             vec![(tag.clone(), manifest_with((small.0, u64::MAX), 2))],
             "layers of 1844674407370955",
-            2,
+            3,
         ),
-        ("any number of layers", vec![(tag.clone(), manifest_with(small, 5000))], "limit of 128 layers", 2),
+        ("any number of layers", vec![(tag.clone(), manifest_with(small, 5000))], "limit of 128 layers", 3),
         ("never enough tokens", vec![(tag.clone(), bearer()), token], "credentials", 3),
         (
             "an endless token",
@@ -1091,13 +1092,7 @@ async fn a_registry_cannot_redirect_to_host_local_addresses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_redirect_target_gets_no_credentials() {
-    let stranger = FakeRegistry::start(
-        [
-            ("/x".to_owned(), Reply::Unauthorized("Bearer realm=\"http://HOST/token\"".to_owned())),
-            ("/token".to_owned(), Reply::Body("application/json", br#"{"token": "x"}"#.to_vec())),
-        ]
-        .into(),
-    );
+    let stranger = FakeRegistry::start([("/x".to_owned(), Reply::Unauthorized("Basic realm=\"x\"".to_owned()))].into());
     let sends = Reply::Redirect(format!("http://{}/x", stranger.host));
     let fake_registry = FakeRegistry::start([("/v2/a/b/manifests/1".to_owned(), sends)].into());
     let dir = tempfile::tempdir().expect("a directory");
@@ -1108,8 +1103,7 @@ async fn a_redirect_target_gets_no_credentials() {
     let refused = puller.pull(&format!("{}/a/b:1", fake_registry.host), &keys, &Progress::default()).await;
     assert!(matches!(refused, Err(PullError::Unauthorized { .. })), "{refused:?}");
 
-    // The client must stop after the other server's first response, which demands a token. A token request would
-    // contain the password.
+    // The client must stop after the other server's first response, which demands the password.
     assert_eq!((fake_registry.requests(), stranger.requests()), (1, 1));
 }
 
@@ -1174,8 +1168,9 @@ async fn progress_includes_a_layer_that_another_pull_fetches() {
     assert!(between.iter().all(|now| now.of_bytes == size && now.bytes < size), "{between:?}");
     assert_eq!([one.now().bytes, two.now().bytes], [size, size]);
 
-    // Two requests for manifests, two for configs, one for the layer.
-    assert_eq!(fake_registry.requests(), 5);
+    // Each pull asks twice for the manifest, because HEAD tells no digest, and once for the config. The layer
+    // is shared.
+    assert_eq!(fake_registry.requests(), 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -1189,8 +1184,8 @@ async fn an_interrupted_layer_download_resumes() {
     puller.pull(&format!("{}/a/b:1", fake_registry.host), &Keyring::default(), &progress).await.expect("pulled");
     assert_eq!(progress.now().bytes, layer.len() as u64, "nothing counts twice");
 
-    // One request for the manifest, one for the config, and four for parts of the layer.
-    assert_eq!(fake_registry.requests(), 6);
+    // Two requests for the manifest, one for the config, and four for parts of the layer.
+    assert_eq!(fake_registry.requests(), 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -1199,7 +1194,7 @@ async fn a_layer_is_complete_despite_an_unclean_close_after_its_last_byte() {
     replies.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), Reply::NoFinalChunk(layer));
     let (outcome, requests) = pull_from(replies, "HOST/a/b:1").await;
     outcome.expect("all of it is here");
-    assert_eq!(requests, 3);
+    assert_eq!(requests, 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -1211,7 +1206,7 @@ async fn transient_registry_failures_are_retried() {
     let replies = good.clone().into_iter().map(|(path, reply)| (path, in_turn(reply))).collect();
     let (outcome, requests) = pull_from(replies, "HOST/a/b:1").await;
     outcome.expect("it has it in the end");
-    assert_eq!(requests, 12);
+    assert_eq!(requests, 13);
 
     // If a registry requests a long delay, the pull fails at once. The pod's next attempt comes later.
     let away = Reply::Status("503 Service Unavailable\r\nRetry-After: 3600", Vec::new());
@@ -1232,7 +1227,7 @@ async fn a_pull_resumes_from_the_previous_failed_pull() {
     let manifest = manifest_of(&config, config.len() as u64, &layers);
     let blob = |bytes: &[u8]| format!("/v2/a/b/blobs/{}", digest(bytes));
     let (may_answer, of_small, of_large): (Arc<AtomicBool>, Arc<AtomicUsize>, Arc<AtomicUsize>) = Default::default();
-    let broken = Reply::Status("500 Internal Server Error", Vec::new());
+    let broken = Reply::Status("400 Bad Request", Vec::new());
 
     // The last response is cut off after 600,000 bytes, so the pull succeeds only if it requests the rest of the layer
     // rather than all of it.
@@ -1263,7 +1258,7 @@ async fn a_pull_resumes_from_the_previous_failed_pull() {
         may_answer.store(true, Ordering::Relaxed);
     });
     let text = minipod_nodeagent::report::chain(&first.expect_err("it is broken"));
-    assert!(text.contains("it answers 500"), "{text}");
+    assert!(text.contains("it answers 400"), "{text}");
 
     puller.pull(&reference, &no_credentials, &progress).await.expect("pulled");
     assert_eq!((of_small.load(Ordering::Relaxed), of_large.load(Ordering::Relaxed)), (1, 3));
@@ -1291,7 +1286,7 @@ async fn a_slow_registry_blocks_no_other() {
 
     // Wait for the requests for the manifest, the config and the layer, which never arrives completely.
     let began = Instant::now();
-    while slow.requests() < 3 {
+    while slow.requests() < 4 {
         assert!(began.elapsed() < WAIT_TIMEOUT && !stuck.is_finished(), "it does not get to the layer");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

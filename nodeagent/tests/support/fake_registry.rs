@@ -1,12 +1,13 @@
 //! A fake image registry that can misbehave: a small HTTP server with a scripted reply for each path.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use minipod_component_base::lock;
 use minipod_nodeagent::image::Digest;
 use sha2::{Digest as _, Sha256};
 
@@ -21,6 +22,8 @@ const TLS_HANDSHAKE: u8 = 22;
 pub enum Reply {
     /// Sends this content type and body.
     Body(&'static str, Vec<u8>),
+    /// As `Body`, with the header that tells the digest.
+    Manifest(&'static str, Vec<u8>),
     /// A manifest that the server sends for GET requests. It rejects HEAD requests with this status.
     GetOnly(Vec<u8>, &'static str),
     /// Sends the whole body but announces this length. If the length is greater, the connection closes too early.
@@ -31,6 +34,8 @@ pub enum Reply {
     Hangs(Vec<u8>),
     /// Sends the body only to requests with this `Authorization` header. All others get status 401 with this challenge.
     Secret(String, String, Vec<u8>),
+    /// As `Secret`, for any reply.
+    Protected(String, String, Box<Reply>),
     /// Always responds with status 401 and this challenge.
     Unauthorized(String),
     /// Responds with this status and an endless body.
@@ -56,11 +61,21 @@ pub enum Reply {
     Form(&'static [&'static str], Vec<u8>),
 }
 
+/// A request that the server has received.
+#[derive(Debug, Clone)]
+pub struct LoggedRequest {
+    pub is_get: bool,
+    /// With its query.
+    pub path: String,
+    pub authorization: Option<String>,
+}
+
 pub struct FakeRegistry {
     /// The server's address, as `host:port`.
     pub host: String,
     /// The number of connections so far.
     requests: Arc<AtomicUsize>,
+    log: Arc<Mutex<Vec<LoggedRequest>>>,
 }
 
 impl FakeRegistry {
@@ -70,26 +85,50 @@ impl FakeRegistry {
         let requests = Arc::new(AtomicUsize::new(0));
         let own_host = host.clone();
         let count = requests.clone();
+        let log = Arc::new(Mutex::new(Vec::new()));
+        let shared_log = log.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 // Count every connection, even if no request follows.
                 count.fetch_add(1, Ordering::Relaxed);
                 let own_host = own_host.clone();
                 let replies = replies.clone();
-                std::thread::spawn(move || handle_connection(stream, &own_host, &replies));
+                let log = shared_log.clone();
+                std::thread::spawn(move || handle_connection(stream, &own_host, &replies, &log));
             }
         });
-        FakeRegistry { host, requests }
+        FakeRegistry { host, requests, log }
     }
 
     /// The number of connections so far. Each connection has at most one request.
     pub fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
     }
+
+    pub fn log(&self) -> Vec<LoggedRequest> {
+        lock(&self.log).clone()
+    }
+
+    /// The paths of the requests that Docker Hub would count as pulls, in order.
+    pub fn manifest_gets(&self) -> Vec<String> {
+        let gets = self.log().into_iter().filter(|request| request.is_get && request.path.contains("/manifests/"));
+        gets.map(|request| request.path).collect()
+    }
+
+    /// The distinct `Authorization` headers so far, sorted.
+    pub fn authorizations(&self) -> Vec<String> {
+        let headers: BTreeSet<String> = self.log().into_iter().filter_map(|request| request.authorization).collect();
+        headers.into_iter().collect()
+    }
 }
 
 /// Handles one request on one connection. Returns `None` if the client has closed the connection.
-fn handle_connection(mut stream: TcpStream, own_host: &str, replies: &BTreeMap<String, Reply>) -> Option<()> {
+fn handle_connection(
+    mut stream: TcpStream,
+    own_host: &str,
+    replies: &BTreeMap<String, Reply>,
+    log: &Mutex<Vec<LoggedRequest>>,
+) -> Option<()> {
     let mut request = Vec::new();
     while !request.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
@@ -107,6 +146,12 @@ fn handle_connection(mut stream: TcpStream, own_host: &str, replies: &BTreeMap<S
     let request = String::from_utf8_lossy(&request).into_owned();
     let path_and_query = request.split(' ').nth(1)?;
     let path = path_and_query.split('?').next()?;
+    let authorization = header(&request, "authorization");
+    lock(log).push(LoggedRequest {
+        is_get: request.starts_with("GET "),
+        path: path_and_query.to_owned(),
+        authorization: authorization.clone(),
+    });
 
     // Some registries follow the `Accept` header strictly. They reject a layer request that accepts only manifests.
     if path.contains("/blobs/") && !header(&request, "accept").is_some_and(|types| types.contains("*/*")) {
@@ -130,6 +175,7 @@ fn handle_connection(mut stream: TcpStream, own_host: &str, replies: &BTreeMap<S
                 }
                 Some(reply.as_ref())
             }
+            Some(Reply::Protected(wanted, _, reply)) if authorization.as_ref() == Some(wanted) => Some(reply.as_ref()),
             _ => break,
         };
     }
@@ -173,6 +219,10 @@ fn send_response(
             send(ok_head(kind, body.len()).as_bytes())?;
             send(body)
         }
+        Some(Reply::Manifest(kind, body)) => {
+            send(ok_head(&format!("{kind}\r\nDocker-Content-Digest: {}", digest(body)), body.len()).as_bytes())?;
+            send(body)
+        }
         Some(Reply::GetOnly(_, status)) if !request.starts_with("GET ") => {
             send(head(status, "Content-Length: 0").as_bytes())
         }
@@ -202,7 +252,7 @@ fn send_response(
             send(ok_head(MANIFEST, body.len()).as_bytes())?;
             send(body)
         }
-        Some(Reply::Secret(_, challenge, _) | Reply::Unauthorized(challenge)) => {
+        Some(Reply::Secret(_, challenge, _) | Reply::Protected(_, challenge, _) | Reply::Unauthorized(challenge)) => {
             send(unauthorized_head(challenge, own_host).as_bytes())
         }
         Some(Reply::Endless(status)) => {

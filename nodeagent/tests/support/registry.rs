@@ -145,6 +145,23 @@ impl Registry {
         }
         counts
     }
+
+    /// The successful GETs of manifests, which Docker Hub would count as pulls: each client's address and the path.
+    ///
+    /// # Panics
+    /// When the registry's log cannot be read.
+    pub fn manifest_gets(&self) -> Vec<(String, String)> {
+        let mut gets = Vec::new();
+        for line in self.log().lines() {
+            // The Common Log Format: client, identity, user, time, time zone, request and status.
+            if let [client, _, _, _, _, "\"GET", path, _, "200", ..] = line.split(' ').collect::<Vec<_>>()[..]
+                && path.contains("/manifests/")
+            {
+                gets.push((client.to_owned(), path.to_owned()));
+            }
+        }
+        gets
+    }
 }
 
 fn loopback() -> SocketAddr {

@@ -1,6 +1,8 @@
 //! Tests when a Compose service gets a new version of a registry image. The user has only the `edit` role, and the
 //! registry requires credentials.
 
+use std::collections::BTreeSet;
+
 use minipod_tests::app_registry::{push_version, start_with_registry};
 use minipod_tests::registry::Registry;
 
@@ -96,6 +98,11 @@ async fn only_a_pull_changes_the_version_of_a_service() {
     let updated = after(&shell, "up");
     assert_eq!(updated.version, "18");
     assert_eq!(after(&shell, "up"), updated);
+
+    // Each node may fetch the index and the manifest of each of the three versions once.
+    let gets = registry.manifest_gets();
+    assert!(gets.len() >= 6 && gets.iter().all(|(_, path)| path.contains("/manifests/sha256:")), "{gets:#?}");
+    assert_eq!(BTreeSet::from_iter(&gets).len(), gets.len(), "{gets:#?}");
 
     drop(registry);
     let failure = shell.run(&compose("up")).expect_err("an outage");

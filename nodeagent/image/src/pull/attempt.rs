@@ -13,8 +13,8 @@ use crate::access::PodCredentials;
 use crate::archive::{self, Descriptor};
 use crate::error::{io_error, too_big};
 use crate::registries::Credentials;
-use crate::registry::{Registry, RegistryError, Retries, is_transient};
-use crate::{Digest, ImageError, Reference};
+use crate::registry::{Registry, RegistryError, Retries};
+use crate::{Digest, Reference};
 
 /// The minimum average download speed for a blob. Without it, a registry could trickle bytes for years.
 const MIN_BYTES_PER_S: u64 = 16 << 10;
@@ -57,28 +57,6 @@ impl PullAttempt<'_> {
     pub(super) fn manifest_reference(&self) -> String {
         let tag = || self.image.tag.clone().unwrap_or_else(|| "latest".to_owned());
         self.image.digest.as_ref().map_or_else(tag, Digest::to_string)
-    }
-
-    /// Asks the registry which manifest digest the image's reference resolves to. If the registry does not send the
-    /// digest, the agent fetches the manifest (at most `limit` bytes) and computes the digest.
-    pub(super) async fn digest(&self, limit: u64) -> Result<Digest, PullError> {
-        let failed = |error| self.error("look up the manifest", error);
-        let digest_header = match self.client.digest(&self.manifest_reference()).await {
-            // Some registries and proxies do not support the request for the digest alone (404, 405, 501). Then the
-            // agent fetches the manifest.
-            Err(RegistryError::NotFound) => None,
-            Err(RegistryError::Status { status, .. }) if !is_transient(status) => None,
-            digest_header => digest_header.map_err(failed)?,
-        };
-
-        match digest_header {
-            Some(text) => Digest::parse(&text)
-                .ok_or_else(|| ImageError::Malformed(format!("digest {text:?} of a registry")).into()),
-            None => {
-                let manifest = self.client.manifest(&self.manifest_reference(), limit).await.map_err(failed)?;
-                Ok(Digest::of(&manifest))
-            }
-        }
     }
 
     /// Fetches a small blob, such as an image's config, into memory. `limit` is its maximum size in bytes.

@@ -3,7 +3,7 @@
 //! The steps of a pull: fetch the manifest and the config, find out which layers are missing on the node, fetch these
 //! into a temporary directory (the *layout*, in OCI's format for archives), and load the layout into the image store.
 //! So every image enters the store in the same way. A *blob* is a file in the registry, named by its digest. A blob
-//! that several pulls need at the same time is fetched once.
+//! that several pulls need at the same time is fetched once, and so is each manifest, see `ManifestCache`.
 //!
 //! For each image the node agent tries the registry's mirrors first and then the registry itself, each with all
 //! credentials that match, see `PullAttempts`.
@@ -13,6 +13,7 @@ mod attempts;
 mod blobs;
 mod error;
 mod inspect;
+mod manifests;
 mod rate_limits;
 mod repair;
 
@@ -28,6 +29,7 @@ use self::attempt::PullAttempt;
 use self::attempts::PullAttempts;
 use self::blobs::{Blob, Blobs, Key};
 pub use self::error::PullError;
+use self::manifests::{ManifestCache, RawManifest};
 use self::rate_limits::RateLimits;
 use super::access::PodCredentials;
 use super::archive::{self, Descriptor, MAX_INDEX_DEPTH, ManifestContent};
@@ -62,6 +64,7 @@ pub struct Puller {
     store: Arc<ImageStore>,
     registries: Registries,
     clients: OnceLock<Result<Arc<Clients>, String>>,
+    manifests: ManifestCache,
     blobs: Arc<Blobs>,
     /// By registry: the free slots for fetching layers.
     download_slots: Mutex<HashMap<String, Weak<Semaphore>>>,
@@ -86,11 +89,13 @@ impl Puller {
     pub fn new(store: Arc<ImageStore>, registries: Registries) -> Self {
         // An error means that the process has already chosen its TLS provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
+        let manifests = ManifestCache::new(store.limits().metadata_bytes);
         let blobs = Arc::new(Blobs::new(store.clone()));
         Self {
             store,
             registries,
             clients: OnceLock::new(),
+            manifests,
             blobs,
             download_slots: Mutex::default(),
             rate_limits: Mutex::default(),
@@ -186,7 +191,7 @@ impl Puller {
         mut attempts: PullAttempts<'_>,
     ) -> Result<(Digest, Option<PodCredentials>), PullError> {
         while let Some(attempt) = attempts.next() {
-            match attempt.digest(self.store.limits().metadata_bytes).await {
+            match self.manifests.resolve(&attempt).await {
                 Ok(digest) => return Ok((digest, attempt.pod_credentials)),
                 Err(error) => attempts.failed(&attempt, error),
             }
@@ -357,15 +362,9 @@ impl Puller {
     async fn fetch_manifests(&self, attempt: &PullAttempt<'_>, layout: &Layout) -> Result<Manifest, PullError> {
         let mut reference = attempt.manifest_reference();
         let mut requires_native_arch = false;
-        let mut expected = attempt.image.digest.clone();
         let mut digests = Vec::new();
         for depth in 0..=MAX_INDEX_DEPTH {
-            let response = attempt.client.manifest(&reference, self.store.limits().metadata_bytes).await;
-            let bytes = response.map_err(|error| attempt.error("get the manifest", error))?;
-            let digest = Digest::of(&bytes);
-            if let Some(expected) = expected.filter(|expected| *expected != digest) {
-                return Err(archive::mismatch("manifest", &expected, &digest).into());
-            }
+            let RawManifest { digest, bytes } = self.manifests.fetch(attempt, &reference).await?;
 
             let (media_type, artifact_type) = manifest_types(&bytes);
             run_blocking(|| {
@@ -381,7 +380,6 @@ impl Puller {
                 ManifestContent::Index(inner) => {
                     requires_native_arch = !inner.has_platform();
                     reference = inner.digest.to_string();
-                    expected = Some(inner.digest);
                 }
             }
         }

@@ -2,12 +2,13 @@
 //! token authentication).
 //!
 //! A pod can specify any registry, so the node agent trusts none of them. Every response except a layer has a size
-//! limit and a timeout. A registry may ask for credentials once per request. The agent checks the target of each
+//! limit and a timeout. A server may ask for authorization once per request. The agent checks the target of each
 //! redirect: the target must speak TLS, and must not have a loopback or link-local address, such as that of a cloud's
 //! metadata service. Hosts that the node's operator has configured are exempt from this check.
 //!
 //! The *idle timeout* is how long a registry may send nothing. The other time limits are derived from it.
 
+mod authorization;
 mod challenge;
 mod clients;
 mod error;
@@ -18,12 +19,13 @@ mod trust;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, LOCATION, RANGE, WWW_AUTHENTICATE};
+use minipod_component_base::lock;
+use reqwest::header::{ACCEPT, LOCATION, RANGE};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url};
 
-use self::challenge::Challenge;
+use self::authorization::Authorization;
 pub(super) use self::clients::Clients;
 use self::clients::is_local_address;
 use self::error::tls_error;
@@ -34,26 +36,17 @@ use super::registries::{Address, Credentials, Registries};
 
 /// Maximum number of redirects that one request follows, as in browsers and other container tools.
 const MAX_REDIRECTS: usize = 10;
-/// Maximum size of the response to a token request. Real responses have a few kilobytes.
-const MAX_TOKEN_BYTES: u64 = 1 << 20;
+/// How many servers may ask for authorization during one request: the registry, and the one that it redirects to.
+const MAX_CHALLENGES: usize = 2;
 /// Time limit for a complete response that is not a layer, as a multiple of the idle timeout.
 const RESPONSE_TIMEOUT_FACTOR: u32 = 4;
 /// The first back-off before a retry is the idle timeout divided by this: 250 ms for 30 s.
 const FIRST_BACKOFF_DIVISOR: u32 = 120;
-/// The client id that the agent sends to token servers that use OAuth.
-const CLIENT_ID: &str = "minipod";
 /// The accepted media types. Manifests are listed, because some registries choose the format by this header. Configs
 /// and layers have many types, so everything else is accepted too.
 const ACCEPTED: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
                         application/vnd.docker.distribution.manifest.list.v2+json, \
                         application/vnd.docker.distribution.manifest.v2+json, */*";
-
-/// The credentials or token in a request's `Authorization` header. It has no `Debug`, so that no log shows them.
-#[derive(Clone)]
-enum Authorization {
-    Basic(Credentials),
-    Bearer(String),
-}
 
 /// The image that the agent requests from a registry.
 #[derive(Debug, Clone, Copy)]
@@ -79,7 +72,8 @@ pub(super) struct Registry {
     repository: String,
     mirror_of: Option<String>,
     credentials: Option<Credentials>,
-    authorization: Mutex<Option<Authorization>>,
+    /// By origin (scheme, host and port): what that server has asked for. No other server gets it.
+    authorizations: Mutex<HashMap<String, Authorization>>,
     /// Whether the agent may fall back to plain HTTP if the registry has no TLS.
     may_use_http: bool,
     /// Whether the agent has fallen back to plain HTTP.
@@ -117,7 +111,7 @@ impl Registry {
             && address.is_loopback()
             && base.port().is_some();
 
-        let (clients_with_certs, authorization, uses_http, has_responded) = Default::default();
+        let (clients_with_certs, authorizations, uses_http, has_responded) = Default::default();
         Ok(Self {
             clients,
             base,
@@ -127,7 +121,7 @@ impl Registry {
             repository: address.repository(image.path),
             mirror_of: image.mirror_of.map(str::to_owned),
             credentials,
-            authorization,
+            authorizations,
             may_use_http,
             uses_http,
             has_responded,
@@ -138,23 +132,27 @@ impl Registry {
     ///
     /// # Errors
     /// See [`RegistryError`].
-    pub(super) async fn manifest(&self, reference: &str, limit: u64) -> Result<Vec<u8>, RegistryError> {
-        let mut retries = Retries::default();
+    pub(super) async fn manifest(
+        &self,
+        reference: &str,
+        limit: u64,
+        retries: &mut Retries,
+    ) -> Result<Vec<u8>, RegistryError> {
         loop {
-            let response = self.request(Method::GET, &format!("manifests/{reference}"), 0, &mut retries).await?;
+            let response = self.request(Method::GET, &format!("manifests/{reference}"), 0, retries).await?;
             match self.with_timeout(body(response, limit)).await {
-                Err(error) => self.wait(&mut retries, error).await?,
+                Err(error) => self.wait(retries, error).await?,
                 read => return read,
             }
         }
     }
 
-    /// Requests the digest of a tag. `None` if the registry does not send it.
+    /// Sends a HEAD for a manifest, by tag or digest, and returns its digest. `None` if the registry does not send it.
     ///
     /// # Errors
     /// See [`RegistryError`].
-    pub(super) async fn digest(&self, tag: &str) -> Result<Option<String>, RegistryError> {
-        let response = self.request(Method::HEAD, &format!("manifests/{tag}"), 0, &mut Retries::default()).await?;
+    pub(super) async fn digest(&self, reference: &str, retries: &mut Retries) -> Result<Option<String>, RegistryError> {
+        let response = self.request(Method::HEAD, &format!("manifests/{reference}"), 0, retries).await?;
         let digest = response.headers().get("docker-content-digest");
         Ok(digest.and_then(|digest| digest.to_str().ok()).map(str::to_owned))
     }
@@ -225,24 +223,29 @@ impl Registry {
         }
     }
 
-    /// Sends a request. If the registry asks for credentials, sends the request once more with credentials. Fails if
-    /// the registry rejects the second request too.
+    /// Sends a request, and sends it again after a server has asked for authorization. Fails if that server asks again.
     async fn request_once(&self, method: &Method, resource: &str, from: u64) -> Result<Response, RegistryError> {
         let url = self.url(resource)?;
-        let cached = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let mut response = self.send(method, url.clone(), cached, from).await?;
+        let mut response = self.send(method, url.clone(), from).await?;
 
-        // Only the registry itself may ask for credentials. A server that it redirected to must not get them, nor
-        // choose the token server (CVE-2020-15157).
-        if response.status() == StatusCode::UNAUTHORIZED && self.is_own_host(response.url()) {
-            let authorization = self.authorize(response.headers()).await?;
-            *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = Some(authorization.clone());
-            response = self.send(method, url, Some(authorization), from).await?;
+        let mut answered = Vec::new();
+        while response.status() == StatusCode::UNAUTHORIZED && answered.len() < MAX_CHALLENGES {
+            let origin = origin_of(response.url());
+            if answered.contains(&origin) {
+                break;
+            }
+
+            let authorization = self.authorize(response).await?;
+            lock(&self.authorizations).insert(origin.clone(), authorization);
+            answered.push(origin);
+            response = self.send(method, url.clone(), from).await?;
         }
 
         match response.status() {
             status if status.is_success() => Ok(response),
             StatusCode::NOT_FOUND => Err(RegistryError::NotFound),
+            // This may be about the method: some proxies allow only GET, and so does a signed URL.
+            StatusCode::FORBIDDEN if method == Method::HEAD => Err(status_error(response).await),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(RegistryError::Unauthorized),
             _ => Err(status_error(response).await),
         }
@@ -276,23 +279,33 @@ impl Registry {
         is_allowed && !self.uses_http.swap(true, Ordering::Relaxed)
     }
 
-    /// Sends a request and follows its redirects. Only the registry itself receives the credentials or token.
-    async fn send(
+    /// Sends a request and follows its redirects.
+    async fn send(&self, method: &Method, url: Url, from: u64) -> Result<Response, RegistryError> {
+        self.follow_redirects(url, |client, url| self.build_request(client, method, url, from)).await
+    }
+
+    /// A server gets only the authorization that it has asked for itself.
+    fn build_request(&self, client: &Client, method: &Method, url: Url, from: u64) -> RequestBuilder {
+        let origin = origin_of(&url);
+        let mut request = client.request(method.clone(), url).header(ACCEPT, ACCEPTED);
+        if from > 0 {
+            request = request.header(RANGE, format!("bytes={from}-"));
+        }
+
+        match lock(&self.authorizations).get(&origin) {
+            Some(authorization) => authorization.apply_to(request),
+            None => request,
+        }
+    }
+
+    /// Sends the request that `build` makes for `url`, and for each allowed URL that it is redirected to.
+    async fn follow_redirects(
         &self,
-        method: &Method,
         mut url: Url,
-        authorization: Option<Authorization>,
-        from: u64,
+        build: impl Fn(&Client, Url) -> RequestBuilder,
     ) -> Result<Response, RegistryError> {
         for _ in 0..=MAX_REDIRECTS {
-            let mut request = self.client_for(&url)?.request(method.clone(), url.clone()).header(ACCEPT, ACCEPTED);
-            if from > 0 {
-                request = request.header(RANGE, format!("bytes={from}-"));
-            }
-            if let Some(authorization) = authorization.as_ref().filter(|_| self.is_own_host(&url)) {
-                request = authorization.apply_to(request);
-            }
-
+            let request = build(&self.client_for(&url)?, url.clone());
             let response = request.send().await.map_err(|error| self.connection_error(&url, error))?;
             self.has_responded.store(true, Ordering::Relaxed);
             if !response.status().is_redirection() {
@@ -337,7 +350,7 @@ impl Registry {
         }
 
         let host = host_of(url);
-        let mut cached = self.clients_with_certs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = lock(&self.clients_with_certs);
         if let Some(client) = cached.get(&host) {
             return Ok(client.clone());
         }
@@ -387,82 +400,10 @@ impl Registry {
         let named = |plain: &String| *plain == format!("{host}:{port}") || (port == 80 && plain == host);
         url.scheme() == "http" && self.plain_http.iter().any(named)
     }
-
-    /// Responds to the registry's `WWW-Authenticate` headers: with the credentials themselves (Basic), or with a token
-    /// from the server that the header specifies (Bearer).
-    async fn authorize(&self, headers: &HeaderMap) -> Result<Authorization, RegistryError> {
-        let texts = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|text| text.to_str().ok());
-        let challenges: Vec<Challenge<'_>> = texts.filter_map(Challenge::read).collect();
-        if let Some(bearer) = challenges.iter().find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer")) {
-            return self.token(bearer).await.map(Authorization::Bearer);
-        }
-        let is_basic = challenges.iter().any(|challenge| challenge.scheme.eq_ignore_ascii_case("basic"));
-        // An identity token is only for a token server. It does not work as a password.
-        let credentials = self.credentials.clone().filter(|own| is_basic && own.identity_token().is_none());
-        credentials.map(Authorization::Basic).ok_or(RegistryError::Unauthorized)
-    }
-
-    async fn token(&self, challenge: &Challenge<'_>) -> Result<String, RegistryError> {
-        #[derive(serde::Deserialize)]
-        struct TokenResponse {
-            token: Option<String>,
-            access_token: Option<String>,
-        }
-
-        let realm = challenge.get("realm").and_then(|realm| Url::parse(realm).ok());
-        let realm = realm.ok_or(RegistryError::Malformed("it wants a token and does not say from where"))?;
-        let request = self.token_request(realm.clone(), challenge.get("service"))?;
-
-        // This client follows no redirect, because the request contains credentials.
-        let response = request.send().await.map_err(|error| self.connection_error(&realm, error))?;
-        match response.status() {
-            status if status.is_success() => {}
-            // The token server is down or rate-limiting. Other credentials would not help.
-            status if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
-                return Err(status_error(response).await);
-            }
-            _ => return Err(RegistryError::Unauthorized),
-        }
-
-        let bytes = body(response, MAX_TOKEN_BYTES).await?;
-        let no_token = RegistryError::Malformed("no token comes from where it sends us for one");
-        let Ok(response) = serde_json::from_slice::<TokenResponse>(&bytes) else { return Err(no_token) };
-        response.token.or(response.access_token).ok_or(no_token)
-    }
-
-    /// Builds the request for a token: GET with a password (Docker's token authentication), POST with an identity token
-    /// (its OAuth form).
-    fn token_request(&self, mut realm: Url, service: Option<&str>) -> Result<RequestBuilder, RegistryError> {
-        let client = self.client_for(&realm)?;
-        let scope = format!("repository:{}:pull", self.repository);
-        let mut parameters = vec![("scope", scope.as_str())];
-        parameters.extend(service.map(|service| ("service", service)));
-        let Some(identity) = self.credentials.as_ref().and_then(Credentials::identity_token) else {
-            realm.query_pairs_mut().extend_pairs(parameters);
-            let request = client.get(realm);
-            return Ok(match &self.credentials {
-                Some(credentials) => Authorization::Basic(credentials.clone()).apply_to(request),
-                None => request,
-            });
-        };
-
-        parameters.extend([("grant_type", "refresh_token"), ("client_id", CLIENT_ID), ("refresh_token", identity)]);
-        // A form has the same encoding as a URL's query.
-        let mut form = realm.clone();
-        form.set_query(None);
-        form.query_pairs_mut().extend_pairs(parameters);
-        let form = form.query().unwrap_or_default().to_owned();
-        Ok(client.post(realm).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form))
-    }
 }
 
-impl Authorization {
-    fn apply_to(&self, request: RequestBuilder) -> RequestBuilder {
-        match self {
-            Self::Basic(Credentials { user, password }) => request.basic_auth(user, Some(password)),
-            Self::Bearer(token) => request.bearer_auth(token),
-        }
-    }
+fn origin_of(url: &Url) -> String {
+    url.origin().ascii_serialization()
 }
 
 /// `host[:port]` of a URL. The port is left out if it is the scheme's default.

@@ -48,12 +48,13 @@ impl Retries {
     }
 }
 
-/// Whether the same request may succeed a moment later.
+/// Whether the same request may succeed a moment later. Docker Hub answers single requests with 500.
 pub(crate) fn is_transient(status: StatusCode) -> bool {
     matches!(
         status,
         StatusCode::REQUEST_TIMEOUT
             | StatusCode::TOO_MANY_REQUESTS
+            | StatusCode::INTERNAL_SERVER_ERROR
             | StatusCode::BAD_GATEWAY
             | StatusCode::SERVICE_UNAVAILABLE
             | StatusCode::GATEWAY_TIMEOUT
@@ -80,13 +81,14 @@ mod tests {
 
         let growing = [250, 500, 1000, 2000, 4000];
         assert_eq!(delays(&status(StatusCode::SERVICE_UNAVAILABLE, None)), growing);
+        assert_eq!(delays(&status(StatusCode::INTERNAL_SERVER_ERROR, None)), growing);
         assert_eq!(delays(&status(StatusCode::BAD_GATEWAY, Some(0))), growing);
         assert_eq!(delays(&RegistryError::Truncated { bytes: 1, of_bytes: 2 }), growing);
         assert_eq!(delays(&status(StatusCode::TOO_MANY_REQUESTS, Some(3))), [3000, 3000, 3000, 3000, 4000]);
 
         for permanent_error in [
             status(StatusCode::TOO_MANY_REQUESTS, Some(3600)),
-            status(StatusCode::INTERNAL_SERVER_ERROR, None),
+            status(StatusCode::NOT_IMPLEMENTED, None),
             status(StatusCode::BAD_REQUEST, Some(1)),
             RegistryError::TimedOut(Duration::from_secs(1)),
             RegistryError::NotFound,
