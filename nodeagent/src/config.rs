@@ -107,7 +107,8 @@ pub struct Config {
     /// The node's IP address [default: the one that it uses to reach the first API server].
     #[arg(long, env = "MINIPOD_NODE_IP")]
     pub node_ip: Option<IpAddr>,
-    /// File with the nameservers and search domains for pods that use the node's DNS settings.
+    /// File with the nameservers and search domains for pods that use the node's DNS settings. With /dev/null, names
+    /// outside the cluster do not exist.
     #[arg(long, default_value = "/etc/resolv.conf")]
     pub resolv_conf: PathBuf,
     /// Maximum back-off before a crash-looping container is restarted, in milliseconds.

@@ -33,6 +33,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use clients::{ClientDirectory, is_compose_pod};
 pub use probe::probe;
+pub use resolver::Nameservers;
 pub use rules_file::{RulesReader, RulesWriter, split_message};
 pub use server::{Server, Settings, Sockets};
 pub use zone::TTL_S;

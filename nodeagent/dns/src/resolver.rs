@@ -27,21 +27,22 @@ const MAX_ALIASES: usize = 8;
 const PAYLOAD_BYTES: u16 = DATAGRAM_BYTES as u16;
 
 /// Returns the machine's nameservers.
-pub(crate) type Nameservers = Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>;
+pub type Nameservers = Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>;
 
 /// Answers queries.
 pub(crate) struct Resolver {
     source: Mutex<ZoneSource>,
     clients: ClientDirectory,
     forwarder: Forwarder,
-    nameservers: Nameservers,
+    /// `None` if only the cluster's names exist.
+    nameservers: Option<Nameservers>,
 }
 
 /// The result of looking up a name in the cluster zone.
 enum ZoneLookup {
     /// The name exists, and has these records of all types.
     Records(Vec<RData>),
-    /// The name is in the cluster's domain or a short name, and does not exist.
+    /// The name does not exist, and no upstream nameserver is responsible for it.
     Missing,
     /// The name is in the cluster's domain, and the Services are not loaded yet.
     NotLoaded,
@@ -51,7 +52,7 @@ enum ZoneLookup {
 
 impl Resolver {
     /// Loads the Services, so that the first query does not wait for that.
-    pub fn new(mut source: ZoneSource, clients: ClientDirectory, nameservers: Nameservers) -> Self {
+    pub fn new(mut source: ZoneSource, clients: ClientDirectory, nameservers: Option<Nameservers>) -> Self {
         source.zone();
         Self { source: Mutex::new(source), clients, forwarder: Forwarder::new(), nameservers }
     }
@@ -66,7 +67,7 @@ impl Resolver {
             _ if request.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
             _ if request.version() > 0 => ResponseCode::BADVERS,
             [query] => match self.find(&query.name, client.as_ref()) {
-                ZoneLookup::External => match self.forwarder.forward(bytes, is_tcp, &self.nameservers).await {
+                ZoneLookup::External => match self.forward(bytes, is_tcp).await {
                     Some(whole) if whole.len() <= limit_bytes.into() => return Some(whole),
                     Some(whole) => return encode(&Message::from_vec(&whole).ok()?, limit_bytes),
                     None => ResponseCode::ServFail,
@@ -83,6 +84,10 @@ impl Resolver {
         encode(&answer, limit_bytes)
     }
 
+    async fn forward(&self, question: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
+        self.forwarder.forward(question, is_tcp, self.nameservers.as_ref()?).await
+    }
+
     fn find(&self, name: &Name, client: Option<&Client>) -> ZoneLookup {
         let name = normalized_name(name);
         let mut source = lock(&self.source);
@@ -95,7 +100,9 @@ impl Resolver {
 
         match zone.map(|zone| zone.find(&name)) {
             Some(Some(records)) => ZoneLookup::Records(records),
-            _ if !zone::is_cluster_name(&name) => ZoneLookup::External,
+            _ if !zone::is_cluster_name(&name) && self.nameservers.is_some() => ZoneLookup::External,
+            // After `ServFail`, musl would wait for its whole timeout.
+            _ if !zone::is_cluster_name(&name) => ZoneLookup::Missing,
             Some(None) => ZoneLookup::Missing,
             None => ZoneLookup::NotLoaded,
         }
@@ -155,7 +162,7 @@ impl Resolver {
         question.metadata.recursion_desired = true;
         question.edns.clone_from(&answer.edns);
         question.add_query(query);
-        let bytes = self.forwarder.forward(&question.to_vec().ok()?, false, &self.nameservers).await?;
+        let bytes = self.forward(&question.to_vec().ok()?, false).await?;
         let outside = Message::from_vec(&bytes).ok()?;
         answer.metadata.truncation = outside.metadata.truncation;
         answer.answers.extend(outside.answers);

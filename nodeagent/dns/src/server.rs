@@ -12,7 +12,7 @@ use tokio::{
 use crate::{
     clients::ClientDirectory,
     forward::{self, DATAGRAM_BYTES},
-    resolver::Resolver,
+    resolver::{Nameservers, Resolver},
     source::ZoneSource,
 };
 
@@ -29,8 +29,9 @@ pub struct Settings {
     pub services: PathBuf,
     /// Where the agent records the addresses of Compose pods.
     pub clients: ClientDirectory,
-    /// Returns the upstream nameservers, which get the queries for names outside the cluster.
-    pub upstream: Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>,
+    /// Returns the upstream nameservers, which get the queries for names outside the cluster. With `None`, such
+    /// names do not exist. An empty list is a temporary failure.
+    pub upstream: Option<Nameservers>,
 }
 
 /// The sockets of the server. Several servers may share them, and each query then goes to one of these servers.

@@ -16,7 +16,7 @@ use tokio::{
     sync::oneshot,
 };
 
-use crate::{ClientDirectory, Server, Settings, Sockets, forward, zone};
+use crate::{ClientDirectory, Nameservers, Server, Settings, Sockets, forward, zone};
 
 /// The kernel picks a free TCP port, but another process may be using the same UDP port.
 fn sockets() -> Sockets {
@@ -24,10 +24,18 @@ fn sockets() -> Sockets {
 }
 
 fn start(file: &Path, upstream: Vec<SocketAddr>, end: impl Future<Output = ()> + Send + 'static) -> SocketAddr {
+    start_with(file, Some(Box::new(move || upstream.clone())), end)
+}
+
+fn start_with(
+    file: &Path,
+    upstream: Option<Nameservers>,
+    end: impl Future<Output = ()> + Send + 'static,
+) -> SocketAddr {
     let sockets = sockets();
     let address = sockets.udp.local_addr().expect("an address");
     let clients = ClientDirectory::new(file.with_extension("clients"));
-    let settings = Settings { services: file.to_owned(), clients, upstream: Box::new(move || upstream.clone()) };
+    let settings = Settings { services: file.to_owned(), clients, upstream };
     tokio::spawn(Server::new(settings, sockets).expect("a server").run(end));
     address
 }
@@ -300,6 +308,16 @@ async fn the_response_format_matches_the_query() {
         // BADVERS has the same number as another code.
         assert_eq!(u16::from(exchange(server, &odd, Transport::Edns).await.metadata.response_code), u16::from(code));
     }
+}
+
+#[tokio::test]
+async fn outside_names_do_not_exist_only_if_forwarding_is_off() {
+    let without = start_with(Path::new("/nowhere"), None, std::future::pending());
+    assert_eq!(ask(without, "a.test", RecordType::A, Transport::Udp).await, "NXDomain");
+
+    // A machine's resolv.conf is empty while it waits for DHCP.
+    let waiting = start(Path::new("/nowhere"), Vec::new(), std::future::pending());
+    assert_eq!(ask(waiting, "a.test", RecordType::A, Transport::Udp).await, "ServFail");
 }
 
 #[tokio::test]

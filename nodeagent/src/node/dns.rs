@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use minipod_nodeagent_dns::{ClientDirectory, Server, Settings, Sockets, is_compose_pod};
+use minipod_nodeagent_dns::{ClientDirectory, Nameservers, Server, Settings, Sockets, is_compose_pod};
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 use nix::sys::socket::{SockType, getsockopt, sockopt};
@@ -102,10 +102,8 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
 
     // The server works without its process name, so ignore an error.
     let _ = nix::sys::prctl::set_name(c"minipod-dns");
-    let resolv_conf = resolv_conf.clone();
-    let upstream = move || files::nameservers(&fs::read_to_string(&resolv_conf).unwrap_or_default());
     let clients = ClientDirectory::new(clients.into());
-    let settings = Settings { services: services.into(), clients, upstream: Box::new(upstream) };
+    let settings = Settings { services: services.into(), clients, upstream: upstream(resolv_conf.into()) };
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
     let lock = Path::new(lock);
@@ -116,4 +114,12 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     daemon::announce(server.as_ref().err().map(String::as_str));
     runtime.block_on(server?.run(replaced));
     Ok(())
+}
+
+/// Reads the nameservers for each query. Any other file than /dev/null may get some later.
+fn upstream(resolv_conf: PathBuf) -> Option<Nameservers> {
+    if resolv_conf == Path::new("/dev/null") {
+        return None;
+    }
+    Some(Box::new(move || files::nameservers(&fs::read_to_string(&resolv_conf).unwrap_or_default())))
 }
