@@ -1,12 +1,14 @@
 //! Clusters on one machine. The tests check that their pods reach each other, also behind Docker's firewall rules, and
-//! that two clusters share no user ids.
+//! that two clusters share no user ids, and that a start does not wait for a node that cannot work.
+
+mod isolation;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use minipod_tests::cluster::{Cluster, pod, text};
+use minipod_tests::cluster::{Cluster, bin_dir, pod, text};
 use minipod_tests::wait;
 
 /// This environment variable is set for the inner test process, which runs in the network namespace with Docker's
@@ -117,6 +119,17 @@ async fn pods_of_two_nodes_meet() {
         cluster.delete_completely(name).await;
     }
     cluster.local.stop().expect("taken down");
+}
+
+#[test]
+fn up_fails_at_once_on_a_machine_without_writable_cgroups() {
+    let script = "for point in $(findmnt -rn -t cgroup,cgroup2 -o TARGET); do mount -o remount,bind,ro $point; done
+        exec timeout -s INT 120 \"$0\" up --isolated --node=a";
+    let minictl = bin_dir().join("minictl");
+    let failed = run("unshare", &["--mount", "--propagation=slave", "sh", "-ec", script, &minictl.to_string_lossy()]);
+
+    let said = text(&failed.stderr);
+    assert!(failed.status.code() == Some(1) && said.contains("a (pods cannot get cgroups"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,6 @@
 //! A running cluster on this machine: starts its daemons in order, and restarts or stops them. Its `ClusterSlot` is a
 //! locked cluster number, from which its names, addresses and directories are derived. The optional *uplink* gives the
-//! nodes NAT access to outside networks.
+//! nodes NAT access to outside networks. Without it, the cluster is isolated.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -17,6 +17,7 @@ use minipod_proto::{Kind, Resource, unwritable};
 use super::allocation::allocate;
 use super::directories;
 use super::error::LocalError;
+use super::isolation;
 use super::network;
 use super::options::{Options, Store};
 use super::pki::{self, LocalPki};
@@ -40,7 +41,11 @@ const FIRST_OBJECTS: [(Kind, &str, &str); 4] = [
     (Kind::ClusterRole, "", "view"),
 ];
 /// Waiting does not help a node that is not ready for one of these reasons.
-const FINAL_REASONS: [&str; 2] = [KERNEL_UNUSABLE, unwritable::REASON];
+const FINAL_REASONS: [&str; 3] = [KERNEL_UNUSABLE, "CgroupsUnusable", unwritable::REASON];
+/// These reasons mean that the kernel lacks a feature of nftables, if they outlast [`RULES_TIMEOUT`].
+const RULES_REASONS: [&str; 3] = ["PacketRulesFailed", "ServiceRulesFailed", "PolicyRulesFailed"];
+/// An agent retries its firewall rules at least every 10 s.
+const RULES_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The objects that a starting cluster waits for.
 #[derive(Default)]
@@ -116,6 +121,9 @@ impl LocalCluster {
     async fn start_all(&mut self, etcd: Option<PathBuf>, servers: &[ServerAddresses]) -> Result<(), LocalError> {
         if !self.options.is_on_loopback {
             network::create(&self.slot, self.options.machines())?;
+        }
+        if self.options.is_isolated() {
+            isolation::create(&self.slot, self.options.nodes.len())?;
         }
 
         let etcd = etcd.map(|etcd| self.start_etcd(&etcd)).transpose()?;
@@ -217,6 +225,8 @@ impl LocalCluster {
             let file = slot.run().join(format!("resolv-{index}.conf"));
             std::fs::write(&file, text).map_err(LocalError::file("write", &file))?;
             arguments.push(format!("--resolv-conf={}", file.display()));
+        } else if self.options.is_isolated() {
+            arguments.push(isolation::AGENT_FLAG.to_owned());
         }
 
         // The node agent rejects these flags if they are given twice.
@@ -252,13 +262,19 @@ impl LocalCluster {
         let slot = &self.slot;
         let node = machine.and_then(|index| self.options.nodes.get(index));
         let own_variables = node.into_iter().flat_map(|node| &node.environment);
-        let launch = DaemonCommand {
+        let mut launch = DaemonCommand {
             program: program.to_owned(),
             arguments: arguments.to_vec(),
             environment: self.options.environment.iter().chain(own_variables).cloned().collect(),
+            hidden_variables: &[],
+            group: None,
             netns: machine.map(|index| slot.netns_path(index)),
             log: slot.data().join(format!("{name}.log")),
         };
+        if self.options.is_isolated() {
+            isolation::confine(slot, &mut launch);
+        }
+
         let daemon = launch.start()?;
         slot.record_pid(daemon.pid(), daemon.start_ticks())?;
         self.daemons.insert(name.to_owned(), daemon);
@@ -296,15 +312,22 @@ impl LocalCluster {
         let (index, agent) =
             index.zip(self.daemons.get_mut(node)).ok_or_else(|| LocalError::NoSuchDaemon(node.to_owned()))?;
         agent.kill();
-        power_off(&self.slot, index)
+        power_off(&self.slot, index)?;
+        if self.options.is_isolated() {
+            isolation::prepare_node(&self.slot, index)?;
+        }
+        Ok(())
     }
 
     async fn wait_ready(&mut self) -> Result<(), LocalError> {
         let start = Instant::now();
         loop {
             self.check_alive()?;
-            let missing =
-                if self.options.is_on_loopback { self.missing_objects().await } else { self.unready_nodes().await };
+            let missing = if self.options.is_on_loopback {
+                self.missing_objects().await
+            } else {
+                self.unready_nodes(start.elapsed()).await
+            };
             let (state, is_final) = match missing {
                 Ok(missing) if missing.names.is_empty() => return Ok(()),
                 Ok(missing) => (format!("not ready: {}", missing.names.join(", ")), missing.is_final),
@@ -330,7 +353,7 @@ impl LocalCluster {
         Ok(missing)
     }
 
-    async fn unready_nodes(&self) -> Result<Missing, ClientError> {
+    async fn unready_nodes(&self, waited: Duration) -> Result<Missing, ClientError> {
         // A node is still stored as it was in the last run. Only a response shows that its agent has registered.
         let mut silent = Vec::new();
         if self.options.keeps_data {
@@ -350,7 +373,9 @@ impl LocalCluster {
             match node.and_then(|node| node.condition("Ready")) {
                 Some(ready) => {
                     missing.names.push(format!("{name} ({})", ready.message));
-                    missing.is_final |= FINAL_REASONS.contains(&ready.reason.as_str());
+                    let reason = ready.reason.as_str();
+                    missing.is_final |= FINAL_REASONS.contains(&reason);
+                    missing.is_final |= RULES_REASONS.contains(&reason) && waited > RULES_TIMEOUT;
                 }
                 None => missing.names.push(name.clone()),
             }

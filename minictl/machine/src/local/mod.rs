@@ -5,7 +5,8 @@
 //! - [`allocation`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number,
 //!   so they are unique on this machine. [`directories`] has the directories of root and of other users.
 //! - [`network`] connects the nodes: one bridge, and one veth pair for each node. [`uplink`] lets the nodes reach other
-//!   machines. [`site_ports`] lets a browser on this machine reach the nodes' ingress proxies.
+//!   machines, or else [`isolation`] confines the cluster to this one. [`firewall`] loads the rules of both.
+//!   [`site_ports`] lets a browser on this machine reach the nodes' ingress proxies.
 //! - [`servers`] computes the flags of one or several API servers. [`pki`] generates certificates for all daemons.
 //! - [`saved`] marks a cluster's data as saved, so that the data survives the cluster's removal.
 //! - [`process`] starts, stops and finds processes. [`port`] reserves their ports.
@@ -18,6 +19,8 @@ mod allocation;
 mod cluster;
 mod directories;
 mod error;
+mod firewall;
+mod isolation;
 mod network;
 mod options;
 mod pki;

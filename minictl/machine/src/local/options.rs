@@ -54,8 +54,8 @@ pub struct Options {
     /// registry. They connect without TLS, to this machine's address in the nodes' network. The registry may start
     /// later than the cluster.
     pub registry_port: Option<u16>,
-    /// Whether the nodes can reach the networks that this machine reaches, such as the internet. This changes the
-    /// machine's own firewall rules.
+    /// Whether the nodes can reach the networks that this machine reaches, such as the internet. Otherwise the
+    /// cluster reaches only this machine, unless it [is on loopback](Options::is_on_loopback).
     pub has_uplink: bool,
     /// Whether the datastore, images and volumes stay on disk when the cluster is removed. The cluster needs a name for
     /// that.
@@ -96,6 +96,11 @@ impl Options {
         let store = if self.store == Store::Etcd { "etcd" } else { "embedded" };
         let nodes: String = self.nodes.iter().map(|node| format!(" --node={}", node.name)).collect();
         format!("--store={store} --apiservers={}{nodes}", self.apiservers)
+    }
+
+    /// Whether the cluster is confined to this machine. That needs root, which a cluster on loopback may lack.
+    pub(super) fn is_isolated(&self) -> bool {
+        !self.has_uplink && !self.is_on_loopback
     }
 
     /// The number of network namespaces for nodes and API servers.

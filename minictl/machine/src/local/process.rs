@@ -23,6 +23,10 @@ pub struct DaemonCommand {
     pub arguments: Vec<String>,
     /// Environment variables that the daemon gets in addition to those of this process.
     pub environment: Vec<(String, String)>,
+    /// Environment variables of this process that the daemon does not inherit.
+    pub(super) hidden_variables: &'static [&'static str],
+    /// The daemon's group id, if it is not that of this process.
+    pub(super) group: Option<u32>,
     pub(super) netns: Option<PathBuf>,
     pub(super) log: PathBuf,
 }
@@ -51,6 +55,13 @@ impl DaemonCommand {
             }
             None => Command::new(&self.program),
         };
+        if let Some(group) = self.group {
+            command.gid(group);
+        }
+        for name in self.hidden_variables {
+            command.env_remove(name);
+        }
+
         command.args(&self.arguments).envs(self.environment.iter().map(|(name, value)| (name, value)));
         command.stdin(Stdio::null()).stdout(output).stderr(errors).process_group(0);
 

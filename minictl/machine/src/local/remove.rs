@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use super::directories::{self, BaseDir};
 use super::error::LocalError;
 use super::slot::{ClusterSlot, saved_file};
-use super::{network, process, uplink};
+use super::{isolation, network, process, uplink};
 
 /// How long a daemon may take to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
@@ -37,6 +37,7 @@ pub fn remove(slot: &ClusterSlot) -> Result<(), LocalError> {
         kill_pods(&slot.run(), || cgroups(slot));
         leftovers.extend(network::remove(slot));
         leftovers.extend(uplink::remove(slot).err().map(|error| error.to_string()));
+        leftovers.extend(isolation::remove(slot).err().map(|error| error.to_string()));
         leftovers.extend(remove_cgroups(cgroups(slot)));
     }
 

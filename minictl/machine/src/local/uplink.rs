@@ -9,13 +9,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::process::Command;
 
 use super::error::LocalError;
+use super::firewall::{self, HostTable};
 use super::process;
 use super::slot::ClusterSlot;
 
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
-/// The file in the cluster's run directory with the nftables rules. If the file is missing, the cluster has installed
-/// no rules.
-const RULES_FILE: &str = "uplink.nft";
+const TABLE: HostTable = HostTable { family: "ip", purpose: "uplink" };
 
 /// The destination of the nodes' DNS queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,25 +66,19 @@ impl Nameservers {
 
 /// Connects the first `nodes` namespaces of a cluster to the machine's networks.
 pub(super) fn create(slot: &ClusterSlot, nodes: usize, nameservers: &Nameservers) -> Result<(), LocalError> {
-    let nft = process::find("nft").ok_or(LocalError::NotInstalled("nft", "nftables"))?;
-    let table = table(slot);
     let link = slot.host_link();
-    let file = slot.run().join(RULES_FILE);
-    let rules = format!(
-        "table ip {table} {{
-            chain postrouting {{
-                type nat hook postrouting priority srcnat; policy accept;
-                ip saddr 172.29.{}.0/24 oifname != \"{link}\" masquerade
-            }}
-            chain forward {{
-                type filter hook forward priority filter; policy accept;
-                oifname \"{link}\" iifname != \"{link}\" ct state new drop
-            }}
-        }}\n",
+    let chains = format!(
+        "chain postrouting {{
+            type nat hook postrouting priority srcnat; policy accept;
+            ip saddr 172.29.{}.0/24 oifname != \"{link}\" masquerade
+        }}
+        chain forward {{
+            type filter hook forward priority filter; policy accept;
+            oifname \"{link}\" iifname != \"{link}\" ct state new drop
+        }}",
         slot.number()
     );
-    fs::write(&file, rules).map_err(LocalError::file("write", &file))?;
-    process::run(Command::new(&nft).arg("--file").arg(&file), "nft")?;
+    TABLE.load(slot, &chains)?;
     if fs::read_to_string(IP_FORWARD).is_ok_and(|value| value.trim() != "1") {
         fs::write(IP_FORWARD, "1").map_err(LocalError::file("write", IP_FORWARD))?;
     }
@@ -99,7 +92,6 @@ pub(super) fn create(slot: &ClusterSlot, nodes: usize, nameservers: &Nameservers
     (0..nodes).try_for_each(|index| {
         // The agent reads the machine's /etc/resolv.conf, so its DNS queries go to 127.0.0.0/8. These rules redirect
         // them to `address`.
-        let script = "echo 1 >/proc/sys/net/ipv4/conf/eth0/route_localnet && exec \"$@\"";
         let rules = format!(
             "add table ip names; \
              add chain ip names output {{ type nat hook output priority -100; }}; \
@@ -108,25 +100,21 @@ pub(super) fn create(slot: &ClusterSlot, nodes: usize, nameservers: &Nameservers
              add rule ip names postrouting ip saddr 127.0.0.0/8 oifname eth0 masquerade"
         );
 
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", slot.netns_path(index).display())).args(["sh", "-c", script, "sh"]);
-        process::run(command.arg(&nft).arg(rules), "nft in a node")
+        firewall::load_in_node(slot, index, ("ipv4/conf/eth0/route_localnet", 1), &rules)
     })
 }
 
 /// Removes the cluster's firewall rules from the machine.
 pub(super) fn remove(slot: &ClusterSlot) -> Result<(), LocalError> {
-    let Some(nft) = process::find("nft").filter(|_| slot.run().join(RULES_FILE).exists()) else { return Ok(()) };
+    if !TABLE.was_loaded(slot) {
+        return Ok(());
+    }
+
     let chain = forward_chain();
     for rule in accepting_rules(slot).iter().filter(|rule| chain.lines().any(|line| line == *rule)) {
         iptables(&rule.replacen("-A", "-D", 1))?;
     }
-    // `add table` comes first, so that `delete table` does not fail if the table is missing.
-    process::run(Command::new(nft).arg(format!("add table ip {0}; delete table ip {0}", table(slot))), "nft")
-}
-
-fn table(slot: &ClusterSlot) -> String {
-    format!("minipod_uplink_{}", slot.number())
+    TABLE.remove(slot)
 }
 
 /// The rules for the machine's own FORWARD chain, as `iptables -S` prints them.

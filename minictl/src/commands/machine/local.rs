@@ -41,8 +41,9 @@ pub struct UpArgs {
     /// --name, the cluster is named default.
     #[arg(long)]
     pub keep_data: bool,
-    /// Let the nodes reach only this machine, and leave its firewall rules and IP forwarding unchanged.
-    #[arg(long)]
+    /// Let the nodes, pods and control plane reach only this machine, and leave IP forwarding unchanged. Other
+    /// addresses and names fail at once.
+    #[arg(long, conflicts_with = "no_nodes")]
     pub isolated: bool,
     /// Serve kubelet metrics on port 10250 of each node, for monitoring systems that scrape nodes directly.
     #[arg(long)]
