@@ -41,7 +41,9 @@ fn rule_of(path: &[&str]) -> KeyRule {
             | ["deploy", "labels"] => KeyRule::Pairs,
             ["networks" | "models"] => KeyRule::Names,
             ["depends_on"] => KeyRule::Dependencies,
-            ["dns" | "dns_opt" | "dns_search" | "env_file" | "label_file" | "tmpfs"] => KeyRule::Items,
+            ["dns" | "dns_opt" | "dns_search" | "env_file" | "label_file" | "tmpfs"] | ["build", "no_cache_filter"] => {
+                KeyRule::Items
+            }
             ["extra_hosts"] | ["build", "extra_hosts"] => KeyRule::Hosts,
             ["build"] => KeyRule::Build,
             ["command" | "entrypoint"] | ["healthcheck", "test"] | ["ulimits", _] => KeyRule::Whole,

@@ -31,6 +31,8 @@ pub struct ImageBuild {
     pub network: Option<String>,
     pub shm_size_bytes: Option<u64>,
     pub no_cache: bool,
+    /// The stages that are built without the cache.
+    pub no_cache_filter: Vec<String>,
     pub pull: bool,
 }
 

@@ -33,6 +33,7 @@ pub(super) fn read_build(fields: &MapReader, directory: &Path) -> Option<ImageBu
         network: fields.value("network", &FieldReader::non_empty_text),
         shm_size_bytes: fields.value("shm_size", &FieldReader::bytes),
         no_cache: fields.is_set("no_cache"),
+        no_cache_filter: fields.plain_texts("no_cache_filter"),
         pull: fields.is_set("pull"),
     };
     if build.dockerfile.is_some() && build.dockerfile_inline.is_some() {

@@ -256,6 +256,11 @@ impl BuildCall {
             call.add("secret", [format!("id={},{source}", secret.target)]);
         }
 
+        // Docker refuses the two flags together.
+        if !build.no_cache {
+            call.add("no-cache-filter", &build.no_cache_filter);
+        }
+
         let switches = [("--no-cache", build.no_cache), ("--pull", build.pull)];
         call.arguments.extend(switches.into_iter().filter(|(_, is_on)| *is_on).map(|(switch, _)| switch.into()));
         call.arguments.extend(["--".into(), build.context.clone()]);

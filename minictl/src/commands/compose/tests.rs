@@ -496,6 +496,20 @@ fn the_images_of_docker_and_podman_are_found() {
 }
 
 #[test]
+fn a_build_skips_the_cache_for_the_named_stages() {
+    for (keys, flags) in [
+        ("no_cache_filter: fetch", "--no-cache-filter=fetch"),
+        ("no_cache_filter: [fetch, test]", "--no-cache-filter=fetch|--no-cache-filter=test"),
+        ("no_cache_filter: [fetch], no_cache: true", "--no-cache"),
+    ] {
+        let project = project(&[&format!("web: {{build: {{context: app, {keys}}}}}")]);
+        let build = &project.services["web"].build.as_ref().expect("a build").value;
+        let call = BuildCall::new(&project, ("shop-web", build), None, |_| Some("unused"));
+        assert_eq!(call.arguments.join("|"), format!("build|--tag=shop-web|{flags}|--|/shop/app"));
+    }
+}
+
+#[test]
 fn a_build_gets_its_keys_and_no_secret_as_an_argument() {
     let keys = "context: app, dockerfile: B, target: t, args: {A: b c}, secrets: [key], no_cache: true";
     let project = project(&[
