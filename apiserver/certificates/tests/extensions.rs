@@ -7,7 +7,7 @@ use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use rcgen::{CertificateParams, CertificateSigningRequestParams, Issuer, KeyIdMethod, KeyPair};
 use serde_json::{Value as Json, json};
 
-use crate::host::Host;
+use crate::host::{Host, serve};
 
 /// The ARI id of every certificate that [`sign`] issues.
 const ID: &str = "AQID.BAUG";
@@ -29,6 +29,10 @@ fn sign(request: Vec<u8>) -> String {
 /// A host whose CA suggests this renewal window, and the orders that the CA receives. The CA refuses to replace a
 /// certificate.
 async fn start(window: [&'static str; 2]) -> (Host, Receiver<Json>) {
+    start_with_advice_at("URL/advice/".to_owned(), window).await
+}
+
+async fn start_with_advice_at(advice_url: String, window: [&'static str; 2]) -> (Host, Receiver<Json>) {
     let (sender, orders) = channel();
     let mut certificate = String::new();
     let response = move |path: &str, request: &str| {
@@ -37,7 +41,7 @@ async fn start(window: [&'static str; 2]) -> (Host, Receiver<Json>) {
         let body = match path {
             "/directory" => json!({
                 "newNonce": "URL/nonce", "newAccount": "URL/account", "newOrder": "URL/order",
-                "renewalInfo": "URL/advice/", "meta": {"profiles": {"short": "six days"}},
+                "renewalInfo": advice_url, "meta": {"profiles": {"short": "six days"}},
             }),
             "/order" => {
                 sender.send(payload.clone()).expect("the test runs");
@@ -74,6 +78,23 @@ async fn the_renewal_info_decides_between_an_order_and_the_next_poll() {
         host.ask().await;
         assert_eq!(host.pause(), delay, "{window:?}");
     }
+}
+
+#[tokio::test]
+async fn the_renewal_info_may_come_from_another_host() {
+    let (url, certificate) = serve("127.0.0.2", |path, _| {
+        assert_eq!(path, format!("/{ID}"));
+        let window = json!({"start": "1974-01-01T00:00:00Z", "end": "1974-01-02T00:00:00Z"});
+        ("200 OK".to_owned(), json!({"suggestedWindow": window}).to_string())
+    })
+    .await;
+    let (mut host, _orders) = start_with_advice_at(url, ["", ""]).await;
+    let bundle = format!("{}{certificate}", host.settings["acme-ca"]);
+    host.set(&[("acme-ca", &bundle)]);
+
+    assert_eq!(host.attempt().await, Ok(()));
+    host.ask().await;
+    assert_eq!(host.pause(), 3_600, "the window has passed, so an order follows at the earliest time");
 }
 
 #[tokio::test]

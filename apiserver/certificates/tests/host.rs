@@ -40,26 +40,9 @@ impl Host {
     }
 
     /// A host whose CA responds as in [`answer_once`]. `URL` in a body stands for the CA's server.
-    pub async fn with_ca(mut respond: impl FnMut(&str, &str) -> (String, String) + Send + 'static) -> Host {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let url = format!("https://{}", listener.local_addr().expect("bound"));
-        let (certificate, key) = identity("127.0.0.1");
-        let host = Host::new(&format!("{url}/directory"), &certificate, watch::Sender::new(None));
-        let tls = acceptor(&certificate, &key, "http/1.1");
-        let mut respond = move |path: &str, request: &str| {
-            let (status, body) = respond(path, request);
-            let body = body.replace("\"URL", &format!("\"{url}"));
-            (format!("{status}\r\nreplay-nonce: 1\r\nlocation: {url}{path}"), body)
-        };
-        tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                if let Ok(stream) = tls.accept(stream).await {
-                    // The client closes the connection if a response is too large.
-                    let _ = answer_once(stream, &mut respond).await;
-                }
-            }
-        });
-        host
+    pub async fn with_ca(respond: impl FnMut(&str, &str) -> (String, String) + Send + 'static) -> Host {
+        let (url, certificate) = serve("127.0.0.1", respond).await;
+        Host::new(&format!("{url}/directory"), &certificate, watch::Sender::new(None))
     }
 
     /// Starts over with a different hostname.
@@ -116,4 +99,31 @@ impl Journal for Host {
         self.published.send_replace(challenge);
         if self.is_cut_off && self.record.challenge.is_some() { Err(AcmeError::transient("cut off")) } else { Ok(()) }
     }
+}
+
+/// Starts a server of a CA at a loopback address. Returns its URL and its certificate.
+pub async fn serve(
+    address: &str,
+    mut respond: impl FnMut(&str, &str) -> (String, String) + Send + 'static,
+) -> (String, String) {
+    let listener = TcpListener::bind((address, 0)).await.expect("a port");
+    let url = format!("https://{}", listener.local_addr().expect("bound"));
+    let (certificate, key) = identity(address);
+    let served = (url.clone(), certificate.clone());
+
+    let tls = acceptor(&certificate, &key, "http/1.1");
+    let mut respond = move |path: &str, request: &str| {
+        let (status, body) = respond(path, request);
+        let body = body.replace("\"URL", &format!("\"{url}"));
+        (format!("{status}\r\nreplay-nonce: 1\r\nlocation: {url}{path}"), body)
+    };
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            if let Ok(stream) = tls.accept(stream).await {
+                // The client closes the connection if a response is too large.
+                let _ = answer_once(stream, &mut respond).await;
+            }
+        }
+    });
+    served
 }

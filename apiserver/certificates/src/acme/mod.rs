@@ -110,7 +110,8 @@ impl Client {
     pub async fn advice(&self, pair: &CertificatePair) -> Result<Option<RenewalWindow>, AcmeError> {
         let (transport, directory) = self.server().await?;
         let Some((url, id)) = directory.renewal_info.as_ref().zip(pair.id()) else { return Ok(None) };
-        let response = transport.get(&format!("{}/{id}", url.trim_end_matches('/'))).await?;
+        let response =
+            transport.get_renewal_info(&self.settings, &format!("{}/{id}", url.trim_end_matches('/'))).await?;
         let window = response.json::<RenewalInfo>()?.suggested_window;
         match [window.start, window.end].map(|time| time.parse().map(Timestamp::as_second)) {
             [Ok(start), Ok(end)] if start < end => {

@@ -4,7 +4,7 @@ use std::error::Error;
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use reqwest::{
-    Method, StatusCode, Url,
+    Method, RequestBuilder, StatusCode, Url,
     header::{CONTENT_TYPE, HeaderMap},
 };
 use ring::{
@@ -12,6 +12,7 @@ use ring::{
     rand::SystemRandom,
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
 };
+use rustls::RootCertStore;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
@@ -65,10 +66,7 @@ pub(super) struct Session<'a> {
 impl Transport {
     /// `key` is PKCS #8.
     pub fn new(settings: &AcmeSettings, key: &[u8]) -> Result<Transport, Box<dyn Error>> {
-        let roots = match &settings.ca_bundle {
-            Some(pem) => roots(pem).ok_or("acme-ca has no certificate")?,
-            None => machine_roots().clone(),
-        };
+        let roots = trusted_roots(settings)?;
         let directory = Url::parse(&settings.directory)?;
         let http = http::client(&directory, roots).map_err(|error| error.to_string())?;
         let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, key, &SystemRandom::new());
@@ -78,6 +76,17 @@ impl Transport {
     /// Reads a resource that needs no account.
     pub async fn get(&self, url: &str) -> Result<AcmeResponse, AcmeError> {
         self.send(Method::GET, url, None).await?.accepted()
+    }
+
+    /// Reads renewal information, which some CAs serve from another host. The request carries no credentials.
+    pub async fn get_renewal_info(&self, settings: &AcmeSettings, url: &str) -> Result<AcmeResponse, AcmeError> {
+        let is_elsewhere = |parsed: &Url| parsed.origin() != self.directory.origin() && url.len() <= URL_BYTES;
+        let Some(parsed) = Url::parse(url).ok().filter(is_elsewhere) else { return self.get(url).await };
+
+        let roots = trusted_roots(settings).map_err(AcmeError::permanent)?;
+        let http = http::client_for_referral(&parsed, &self.directory, roots)
+            .map_err(|error| AcmeError::permanent(format!("the CA names the URL {url}: {error}")))?;
+        exchange(http.get(parsed)).await?.accepted()
     }
 
     /// The external account binding: the account's public key, signed with the external account's key. `url` is the
@@ -115,19 +124,29 @@ impl Transport {
             request = request.header(CONTENT_TYPE, "application/jose+json").body(body);
         }
 
-        let mut response = request.send().await.map_err(no_response)?;
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(no_response)? {
-            if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
-                return Err(AcmeError::permanent(format!(
-                    "the CA's response has more than {MAX_RESPONSE_BYTES} bytes"
-                )));
-            }
-            body.extend_from_slice(&chunk);
-        }
-
-        Ok(AcmeResponse { status: response.status(), headers: response.headers().clone(), body })
+        exchange(request).await
     }
+}
+
+fn trusted_roots(settings: &AcmeSettings) -> Result<RootCertStore, &'static str> {
+    match &settings.ca_bundle {
+        Some(pem) => roots(pem).ok_or("acme-ca has no certificate"),
+        None => Ok(machine_roots().clone()),
+    }
+}
+
+/// Sends a request, and reads a response of limited size.
+async fn exchange(request: RequestBuilder) -> Result<AcmeResponse, AcmeError> {
+    let mut response = request.send().await.map_err(no_response)?;
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(no_response)? {
+        if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
+            return Err(AcmeError::permanent(format!("the CA's response has more than {MAX_RESPONSE_BYTES} bytes")));
+        }
+        body.extend_from_slice(&chunk);
+    }
+
+    Ok(AcmeResponse { status: response.status(), headers: response.headers().clone(), body })
 }
 
 fn no_response(error: reqwest::Error) -> AcmeError {
