@@ -185,6 +185,7 @@ impl Client {
         let mut tries = RetryState::new(shared.servers.len(), retry);
         let begun = Instant::now();
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        let mut may_renew = shared.options.token_source.is_some();
         self.choose().await;
 
         loop {
@@ -201,6 +202,12 @@ impl Client {
                 // TLS.
                 Ok(Err(status)) if was_plaintext && status.metadata().contains_key(USE_TLS) => {
                     shared.servers[index].change_to_tls(&shared.options)?;
+                    continue;
+                }
+                // The server has not executed this request either, and the token's source may have a new one.
+                Ok(Err(status)) if may_renew && status.code() == Code::Unauthenticated => {
+                    may_renew = false;
+                    self.report_rejection(&status);
                     continue;
                 }
                 Ok(Err(status)) => status,
@@ -283,7 +290,18 @@ impl Client {
             let reason = "something else listens there, which speaks no HTTP/2".to_owned();
             return ClientError::Unreachable { operation, servers: self.servers(), reason };
         }
+
+        self.report_rejection(&status);
         ClientError::from_status(operation, &status)
+    }
+
+    /// Informs the token's source if a server has not accepted the credentials.
+    fn report_rejection(&self, status: &Status) {
+        if let Some(source) = &self.shared.options.token_source
+            && status.code() == Code::Unauthenticated
+        {
+            source.rejected();
+        }
     }
 
     /// Switches from the server at `index`, which does not respond, to the next server.

@@ -19,6 +19,9 @@ pub const SERVER_VARIABLE: &str = "MINIPOD_SERVER";
 pub trait TokenSource: std::fmt::Debug + Send + Sync {
     /// The token for the next request, if there is one. The request waits for this call.
     fn token(&self) -> Option<Secret>;
+
+    /// Tells the source that a server has not accepted the credentials (401). A call is then repeated once.
+    fn rejected(&self) {}
 }
 
 /// Settings of a client.

@@ -68,6 +68,20 @@ fn an_expired_token_is_replaced_before_the_next_request() {
 }
 
 #[test]
+fn a_rejected_token_is_replaced_once() {
+    let user = User::with_exec(&json!({}));
+    for (run, token) in [(1, "revoked-1"), (2, "new"), (3, "revoked-3"), (4, "revoked-4"), (5, "too-late")] {
+        user.set_output(run, &json!({"token": token}));
+    }
+
+    assert!(ok(&user.home.run(WHOAMI)).starts_with("user:   new\n"));
+    assert_eq!(user.home.read("runs").lines().count(), 2);
+
+    assert_fails(&user.home.run(WHOAMI), "the token is revoked");
+    assert_eq!(user.home.read("runs").lines().count(), 4);
+}
+
+#[test]
 fn a_plugin_that_cannot_supply_credentials_is_reported() {
     for (changes, why) in [
         (json!({"command": "minipod-test-login", "installHint": "ask the help desk"}), "hint: ask the help desk"),

@@ -1,4 +1,5 @@
-//! Runs a kubeconfig's credential plugin: once before the command, and again whenever its credentials have expired.
+//! Runs a kubeconfig's credential plugin: once before the command, and again whenever its credentials have expired or
+//! were rejected.
 
 use std::io::{self, ErrorKind, IsTerminal, Read};
 use std::process::{Command, Stdio};
@@ -17,7 +18,7 @@ use crate::view::text;
 
 /// Limit for a plugin's output. A certificate chain with its key has a few kilobytes.
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
-/// A plugin that fails, or prints expired credentials, runs at most this often.
+/// A plugin that fails, or prints expired or rejected credentials, runs at most this often.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs the plugin before a command begins, when standard input is still free for its prompts.
@@ -66,7 +67,8 @@ fn run(plugin: &CredentialPlugin, has_terminal: bool) -> Result<PluginCredential
 /// Keeps a plugin's credentials valid during a long command.
 ///
 /// It renews them at the first request after they expire, and not earlier, because plugins return a cached token until
-/// then. The plugin gets no terminal, because the command may be using it.
+/// then. Credentials need not state when they expire, so a rejection by the server counts too. The plugin gets no
+/// terminal, because the command may be using it.
 #[derive(Debug)]
 pub(super) struct Renewal {
     plugin: CredentialPlugin,
@@ -79,6 +81,10 @@ pub(super) struct Renewal {
 struct State {
     credentials: PluginCredentials,
     last_failure: Option<Instant>,
+    /// Whether a server has rejected `credentials`.
+    is_rejected: bool,
+    /// When the plugin last ran because of a rejection.
+    last_replacement: Option<Instant>,
 }
 
 impl Renewal {
@@ -87,7 +93,12 @@ impl Renewal {
         Renewal {
             plugin,
             certificate: in_use.and_then(|credentials| credentials.own.clone()),
-            state: Mutex::new(State { credentials: first, last_failure: None }),
+            state: Mutex::new(State {
+                credentials: first,
+                last_failure: None,
+                is_rejected: false,
+                last_replacement: None,
+            }),
         }
     }
 
@@ -103,17 +114,29 @@ impl Renewal {
 impl TokenSource for Renewal {
     fn token(&self) -> Option<Secret> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let may_run = state.last_failure.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL);
-        if may_run && has_expired(&state.credentials) {
+        if is_long_ago(state.last_failure) && (state.is_rejected || has_expired(&state.credentials)) {
             match self.renew() {
                 Ok(credentials) => state.credentials = credentials,
-                Err(error) => print_warning!("your credentials have expired: {}", error.message_with_causes()),
+                Err(error) => print_warning!("your credentials are no longer valid: {}", error.message_with_causes()),
+            }
+            if std::mem::take(&mut state.is_rejected) {
+                state.last_replacement = Some(Instant::now());
             }
             state.last_failure = has_expired(&state.credentials).then(Instant::now);
         }
 
         state.credentials.token.clone().map(Secret)
     }
+
+    fn rejected(&self) {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        // Concurrent requests with the old credentials fail one after another, and must not each run the plugin.
+        state.is_rejected |= is_long_ago(state.last_replacement);
+    }
+}
+
+fn is_long_ago(time: Option<Instant>) -> bool {
+    time.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL)
 }
 
 fn has_expired(credentials: &PluginCredentials) -> bool {

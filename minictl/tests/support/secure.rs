@@ -100,7 +100,8 @@ async fn serve(stream: TcpStream, acceptor: TlsAcceptor, state: Arc<Mutex<State>
 
 type FakeResponse = Response<BoxBody<Bytes, Infallible>>;
 
-/// The caller's name is that of the certificate, or else the token itself.
+/// The caller's name is that of the certificate, or else the token itself. A token that starts with `revoked` is
+/// rejected.
 async fn respond(
     request: Request<Incoming>,
     certified: Option<String>,
@@ -117,6 +118,9 @@ async fn respond(
         "api" => {
             let entry = |url: &String| json!({"serverAddress": url.trim_start_matches("https://")});
             json_response(&json!({"serverAddressByClientCIDRs": Vec::from_iter(state.servers.iter().map(entry))}))
+        }
+        _ if token.is_some_and(|token| token.starts_with("revoked")) => {
+            tonic::Status::unauthenticated("the token is revoked").into_http()
         }
         "WhoAmI" => {
             let user = certified.or(token.map(str::to_owned)).unwrap_or_default();
