@@ -131,9 +131,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let docker = (name == "compose").then(|| compose::install().and_then(|()| Daemon::ensure())).transpose()?;
     run::step(&format!("measure {name}"));
     let done = command.stdin(Stdio::null()).output();
-    if let Some(daemon) = docker {
-        daemon.stop();
-    }
+    drop(docker);
 
     let done = done.map_err(|e| format!("start {}: {e}", run::shown(&command)))?;
     let mut measurements = measurements(&String::from_utf8_lossy(&done.stdout))?;

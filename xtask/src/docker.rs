@@ -75,9 +75,6 @@ impl Daemon {
             eprintln!("docker's daemon was not running and runs now; to end it: kill {}", child.id());
         }
     }
-
-    /// Stops the daemon if xtask started it.
-    pub fn stop(self) {}
 }
 
 impl Drop for Daemon {
