@@ -148,7 +148,8 @@ impl Receiver {
         let cause = std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string);
         if let Some(status) = error.status().map(u16::from) {
             // The server's text often has a session ID, so it is not part of the stored reason.
-            let failed = Delivery::failed(format!("the mail server responds with {status}"), advice_for(status));
+            let failed =
+                Delivery::failed(format!("the mail server responds with {status}"), advice_for(status, &cause));
             Delivery { status, answer: self.shown(&cause), ..failed }
         } else if error.is_client() {
             Delivery::failed(
@@ -163,11 +164,34 @@ impl Receiver {
     }
 }
 
-/// The reply codes are from RFC 5321 and RFC 4954.
-fn advice_for(status: u16) -> &'static str {
+/// The reply codes are from RFC 5321 and RFC 4954. `text` starts with the enhanced status code (RFC 3463), if the server
+/// sends one.
+fn advice_for(status: u16, text: &str) -> &'static str {
+    let enhanced = text.split_whitespace().next().unwrap_or_default();
     match status {
+        // Outlook.com and Microsoft 365.
+        _ if matches!((status, enhanced), (550, "5.7.30") | (535, "5.7.139")) => {
+            "this account accepts only OAuth, which minipod lacks: use another SMTP service"
+        }
         530 | 534 | 535 => "check the user and the password; many providers require an app password",
         ..500 => "the mail server reports a temporary failure: try again later",
         _ => "check the from= and to= addresses, and that the user may send from that address",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::advice_for;
+
+    #[test]
+    fn a_server_that_accepts_no_password_gets_advice_of_its_own() {
+        for (status, text, advice) in [
+            (550, "5.7.30 Basic authentication is not supported", "another SMTP service"),
+            (535, "5.7.139 Authentication unsuccessful", "another SMTP service"),
+            (535, "5.7.8 Wrong password", "app password"),
+            (550, "5.7.300 Other", "from= and to="),
+        ] {
+            assert!(advice_for(status, text).contains(advice), "{status} {text}");
+        }
     }
 }
