@@ -110,6 +110,8 @@ pub mod commands {
     }
 
     pub mod store {
-        pub use crate::commands::store::keys::{has_keys, restore as restore_keys};
+        pub use crate::commands::store::keys::{
+            has_keys, is_of_other_cluster, restore as restore_keys, verify as verify_keys,
+        };
     }
 }

@@ -21,6 +21,7 @@ mod encryption;
 mod examples;
 mod gangs_and_preemption;
 mod gateway;
+mod join;
 mod json_output;
 mod local_network;
 mod logins;

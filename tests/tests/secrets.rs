@@ -107,6 +107,41 @@ fn a_new_cluster_leaks_no_secret_to_files_logs_or_errors() {
 }
 
 #[test]
+fn a_snapshot_with_unusable_keys_is_neither_verified_nor_restored() {
+    let root = temporary();
+    let [own, other] = ["own", "other"].map(|name| {
+        let mut server = Server::new(&root, name);
+        server.start_embedded(&SECURE);
+        server.plant("one");
+        server.stdout_of(&["store", "snapshot", path_str(&root.path().join(format!("{name}.db")))]);
+        server
+    });
+    drop(other);
+
+    let [snapshot, keys, rotated, target] =
+        ["own.db", "own.db.keys", "own.db.rotated-keys", "target"].map(|name| root.path().join(name));
+    let verify = ["store", "verify", path_str(&snapshot)];
+    assert_eq!(own.stderr_of(&verify), "");
+
+    let intact = fs::read(&keys).expect("the keys");
+    let foreign = fs::read(root.path().join("other.db.keys")).expect("the keys");
+    for (file, content, why) in [
+        (&keys, &intact[..500], "own.db.keys: the cluster's keys are damaged"),
+        (&keys, &foreign[..], "own.db.keys: these are the keys of another cluster"),
+        (&rotated, &b"1 c2hvcnQ"[..], "own.db.rotated-keys: line 1 is no key"),
+    ] {
+        fs::write(file, content).expect("written");
+        for words in [&verify[..], &["store", "restore", path_str(&snapshot), "--data-dir", path_str(&target)]] {
+            let refusal = own.refused(words);
+            assert!(refusal.contains(why) && !target.exists(), "{words:?}: {refusal}");
+        }
+        fs::remove_file(file).expect("removed");
+    }
+
+    assert!(own.stderr_of(&verify).contains("own.db.keys is missing"));
+}
+
+#[test]
 fn a_backup_includes_its_keys_and_only_secrets_need_them() {
     let root = temporary();
     let [old, new, keys] = ["old.db", "new.db", "new.db.keys"].map(|name| root.path().join(name));

@@ -318,8 +318,9 @@ fn validator(name: &str) -> fn(&[u8]) -> bool {
     }
 }
 
-/// `None` for a damaged backup, which must not displace good files.
-fn parse_backup(json: &str) -> Option<SharedFiles> {
+/// Parses the keys that are saved with a snapshot. `None` for a damaged backup, which must not displace good files.
+#[must_use]
+pub fn parse_backup(json: &str) -> Option<SharedFiles> {
     let mut texts: HashMap<String, String> = serde_json::from_str(json).ok()?;
     let mut take = |name| texts.remove(name).filter(|text| validator(name)(text.as_bytes()));
     let files = SharedFiles {

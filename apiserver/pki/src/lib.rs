@@ -38,7 +38,7 @@ use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 use tokio::sync::watch;
 
 use crate::keyring::{KeyError, SharedKeyring};
-pub use files::{FilesError, PkiDirectory, ProvidedFiles, create, provided_file_remedy};
+pub use files::{FilesError, PkiDirectory, ProvidedFiles, create, parse_backup, provided_file_remedy};
 pub use serving::hosts;
 
 /// Everything that needs the CA. It exists once this server has the shared files.

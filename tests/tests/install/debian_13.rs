@@ -30,7 +30,7 @@ fn a_cluster_is_installed_upgraded_and_removed() {
     let join = format!("sh release/install.sh --archive '{}'", token.trim());
     two.run("apt-get install --yes --no-install-recommends nftables iproute2; sh release/install.sh --archive --init");
     let refusal = two.try_run(&join).expect_err("it runs a cluster of its own");
-    assert!(refusal.contains("the API server of another cluster"), "{refusal}");
+    assert!(refusal.contains("belongs to another cluster"), "{refusal}");
 
     // The machine must keep its release key, or `minictl upgrade` below would fail.
     two.run("minictl uninstall --yes --keep-programs");

@@ -11,12 +11,13 @@ use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
 use super::join::{agent_options, join_as_node, node_name};
 use super::join_publishing;
+use super::membership::{self, TargetCluster};
 use super::network::{self, EncryptOutcome};
 use super::{store, store_restore};
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::preflight::{self, Plan, Purpose};
-use crate::services::clients::{node_kubeconfig, own_server};
+use crate::services::clients::own_server;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
 use crate::services::{Service, address, checks, clock, dns_name, new_cluster};
@@ -53,6 +54,8 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
 
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
     let kubeconfig_path = StoreDir::of(&server_options).admin_kubeconfig();
+    check_membership(options, &kubeconfig_path)?;
+
     let address_before = own_server(&kubeconfig_path).ok().map(|client| client.servers());
     address::listen_on_ipv6_if_new(&mut server_options);
     if let Some(snapshot) = &options.restore {
@@ -60,11 +63,6 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
         // A progress journal left by an earlier `backup recover` does not apply to this datastore. Most machines have
         // none.
         let _ = std::fs::remove_dir_all(StoreDir::of(&server_options).recovery());
-    } else if node_kubeconfig(&OptionsFile::read(Service::Agent)?).exists() && !kubeconfig_path.exists() {
-        return Err(CliError::usage(
-            "this machine is a node of a cluster already",
-            "to add an API server to that cluster: minictl join TOKEN; to leave it: minictl uninstall",
-        ));
     }
 
     if options.no_encryption {
@@ -114,6 +112,27 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
         print(RUN_STEP)?;
     }
     print(JOIN_STEP)
+}
+
+/// Fails if this machine is a node of another cluster than the one that `init` would start.
+fn check_membership(options: &InitArgs, admin_kubeconfig: &Path) -> Result<(), CliError> {
+    let node_kubeconfig = membership::agent_kubeconfig()?;
+    let is_new_cluster = options.restore.is_none() && !admin_kubeconfig.exists();
+    if is_new_cluster && node_kubeconfig.exists() && !options.machine.leave_cluster {
+        return Err(CliError::usage(
+            "this machine is a node of a cluster already",
+            "to add an API server to that cluster: minictl join TOKEN; to leave it: minictl uninstall",
+        ));
+    }
+    if options.no_node {
+        return Ok(());
+    }
+
+    let target = match &options.restore {
+        Some(snapshot) => TargetCluster::Snapshot(snapshot),
+        None => TargetCluster::Kubeconfig(admin_kubeconfig),
+    };
+    membership::protect(&node_kubeconfig, target, &options.machine)
 }
 
 fn preflight_plan(options: &InitArgs) -> Result<Plan<'static>, CliError> {
@@ -201,6 +220,7 @@ pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), 
 
     // A corrupt snapshot must not take down a working server.
     minipod_store::admin::verify_snapshot(snapshot)?;
+    store::verify_keys(snapshot)?;
     Service::ApiServer.stop()?;
     new_cluster::clear_encryption_pending()?;
     let dir = StoreDir::of(server_options);

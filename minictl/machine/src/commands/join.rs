@@ -1,7 +1,7 @@
 //! `join`: adds this machine to a cluster. The token determines its role: a node, an API server, both, or a scheduler.
 //! [`super::join_server`] has the steps for an API server.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use minictl::machine::{Address, JoinArgs, MachineArgs, PublishPolicy, machine_name};
 use minipod_client::daemon::{self, DaemonLogin};
@@ -12,6 +12,7 @@ use minipod_store::members::host_and_port;
 
 use super::join_publishing;
 use super::join_server::{join_as_machine, join_as_server, refuse_other_cluster};
+use super::membership::{self, TargetCluster};
 use super::{join_renamed, network};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
@@ -29,6 +30,13 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     let token = &options.token()?;
     clock::require_set()?;
     let examined = daemon::examine(token).await?;
+    let kubeconfig = match (examined.daemon.as_str(), data_dir) {
+        (_, Some(dir)) => dir.join("node.conf"),
+        ("scheduler", None) => scheduler_kubeconfig(&OptionsFile::read(Service::Scheduler)?),
+        (_, None) => membership::agent_kubeconfig()?,
+    };
+    membership::protect(&kubeconfig, TargetCluster::Token(token), machine)?;
+
     match (examined.daemon.as_str(), data_dir) {
         ("node", _) if machine.address.as_ref().is_some_and(|address| address.name().is_some()) => {
             Err(CliError::usage(
@@ -209,6 +217,10 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     Ok(name)
 }
 
+fn scheduler_kubeconfig(options: &OptionsFile) -> PathBuf {
+    options.get("MINIPOD_KUBECONFIG").map_or_else(|| Path::new(DATA_DIR).join("scheduler.conf"), PathBuf::from)
+}
+
 async fn join_as_scheduler(token: &JoinToken, skip_preflight: bool) -> Result<(), CliError> {
     Service::Scheduler.require()?;
     let mut options = OptionsFile::read(Service::Scheduler)?;
@@ -217,9 +229,9 @@ async fn join_as_scheduler(token: &JoinToken, skip_preflight: bool) -> Result<()
         preflight::require(Plan { purpose: Purpose::Setup, services, name_error: None, join: None }).await?;
     }
 
-    let kubeconfig_path = options.get("MINIPOD_KUBECONFIG").unwrap_or_else(|| format!("{DATA_DIR}/scheduler.conf"));
-    DaemonLogin::join(Path::new(&kubeconfig_path), token, "").await?;
-    options.set("MINIPOD_KUBECONFIG", &kubeconfig_path);
+    let kubeconfig_path = scheduler_kubeconfig(&options);
+    DaemonLogin::join(&kubeconfig_path, token, "").await?;
+    options.set("MINIPOD_KUBECONFIG", &kubeconfig_path.to_string_lossy());
     options.save()?;
     Service::Scheduler.start()?;
     checks::wait_until_healthy(Service::Scheduler).await?;

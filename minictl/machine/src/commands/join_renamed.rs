@@ -10,7 +10,7 @@ use minipod_fs::ignore_absence;
 use minipod_identity::Certificate;
 use minipod_identity::connect::own_address;
 use minipod_identity::join::JoinToken;
-use minipod_identity::kubeconfig::Kubeconfig;
+use minipod_identity::kubeconfig::{Kubeconfig, Login};
 use minipod_proto::v1::JoiningMachine;
 use minipod_scrub::Area;
 use minipod_scrub::protected::ProtectedFile;
@@ -70,11 +70,15 @@ pub async fn join(
     Ok(())
 }
 
+/// The credentials in a daemon's kubeconfig, or in its second copy. `None` if both are missing or unusable.
+pub fn saved_login(kubeconfig: &Path) -> Option<Login> {
+    let file = Kubeconfig::from_bytes(protected(kubeconfig).read().ok()?, kubeconfig).ok()?;
+    file.login(None, kubeconfig).ok()
+}
+
 /// The node name in the certificate of a kubeconfig. `None` if there is no such certificate.
 fn certified_name(kubeconfig: &Path) -> Option<String> {
-    let login = Kubeconfig::from_bytes(protected(kubeconfig).read().ok()?, kubeconfig)
-        .and_then(|file| file.login(None, kubeconfig))
-        .ok()?;
+    let login = saved_login(kubeconfig)?;
     let certificate = Certificate::from_pem(&login.certificate?.certificate).ok()?;
     certificate.user.node_name().map(str::to_owned)
 }

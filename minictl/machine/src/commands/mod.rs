@@ -8,6 +8,7 @@ pub mod join;
 mod join_publishing;
 mod join_renamed;
 mod join_server;
+mod membership;
 pub mod preflight;
 pub mod recover;
 pub mod release;

@@ -28,6 +28,7 @@ pub fn run(options: &StoreRestoreArgs) -> Result<(), CliError> {
         None => Cluster::SingleMember { peer_urls: Vec::new() },
     };
 
+    store::verify_keys(snapshot)?;
     if *set_aside && data_dir.exists() {
         set_store_aside(snapshot, data_dir)?;
     }

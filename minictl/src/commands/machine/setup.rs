@@ -134,12 +134,16 @@ pub struct MachineArgs {
     /// `requested` [default: all; on a terminal, `join` asks if the machine has a public address].
     #[arg(long, value_enum, value_name = "SERVICES")]
     pub publish: Option<PublishPolicy>,
+    /// Replace this machine's credentials for another cluster, which then loses the machine. Its pods run until
+    /// `minictl node accept` terminates them.
+    #[arg(long)]
+    pub leave_cluster: bool,
 }
 
 impl MachineArgs {
     /// The options as words of a command line.
     pub(crate) fn flags(&self) -> Vec<String> {
-        let MachineArgs { name, address, kubelet_port, publish } = self;
+        let MachineArgs { name, address, kubelet_port, publish, leave_cluster } = self;
         let address = address.as_ref().map(|address| match address {
             Address::Ip(ip) => format!("--address={ip}"),
             Address::Name(name) => format!("--address={name}"),
@@ -150,6 +154,7 @@ impl MachineArgs {
             address,
             kubelet_port.then(|| "--kubelet-port".to_owned()),
             publish.map(|policy| format!("--publish={}", policy.name())),
+            leave_cluster.then(|| "--leave-cluster".to_owned()),
         ];
         flags.into_iter().flatten().collect()
     }

@@ -13,6 +13,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use minipod_apiserver_pki::keyring::Keyring;
+use minipod_apiserver_pki::parse_backup;
 use minipod_identity::cluster_keys::{self, BACKUP, SECRETS_KEYS};
 use minipod_store::admin::salvage_dir;
 
@@ -31,6 +33,10 @@ fn keys_file(snapshot: &Path) -> PathBuf {
     snapshot.with_added_extension("keys")
 }
 
+fn rotated_keys_file(snapshot: &Path) -> PathBuf {
+    snapshot.with_added_extension("rotated-keys")
+}
+
 /// Whether the cluster's keys are beside a snapshot.
 pub fn has_keys(snapshot: &Path) -> bool {
     keys_file(snapshot).exists()
@@ -40,6 +46,46 @@ fn contains(snapshot: &Path, text: &str) -> Result<bool, CliError> {
     let bytes = fs::read(snapshot).map_err(CliError::file("read", snapshot))?;
     let text = text.as_bytes();
     Ok(!text.is_empty() && bytes.windows(text.len()).any(|window| window[0] == text[0] && window == text))
+}
+
+/// Whether a snapshot has a CA, and it is not the one with this certificate (PEM).
+pub fn is_of_other_cluster(snapshot: &Path, ca_certificate: &str) -> Result<bool, CliError> {
+    Ok(contains(snapshot, CA_STORE_KEY)? && !contains(snapshot, ca_certificate.trim())?)
+}
+
+/// Fails if the key file that a restore would use is damaged, or belongs to another cluster than the snapshot.
+pub fn verify(snapshot: &Path) -> Result<(), CliError> {
+    let file = keys_file(snapshot);
+    let rotated = rotated_keys_file(snapshot);
+    let hint = "replace it with that of a later snapshot of the same cluster, or move it away to restore without it";
+
+    if file.exists() {
+        let Some(keys) = parse_backup(&read_text(&file)?) else {
+            return Err(CliError::failed(format!("{}: the cluster's keys are damaged", file.display()), hint));
+        };
+        if is_of_other_cluster(snapshot, &keys.authority_certificate)? {
+            return Err(CliError::failed(format!("{}: these are the keys of another cluster", file.display()), hint));
+        }
+    } else if rotated.exists()
+        && let Err(error) = read_text(&rotated)?.parse::<Keyring>()
+    {
+        return Err(CliError::failed(format!("{}: {error}", rotated.display()), hint));
+    }
+    Ok(())
+}
+
+/// Warns if a snapshot needs keys, and has none beside it.
+pub fn warn_if_missing(snapshot: &Path) -> Result<(), CliError> {
+    if !has_keys(snapshot) && !rotated_keys_file(snapshot).exists() && contains(snapshot, CA_STORE_KEY)? {
+        let file = keys_file(snapshot);
+        print_warning!("{} is missing, and a restore needs it or {FILES}", file.display());
+    }
+    Ok(())
+}
+
+/// Invalid UTF-8 is damage, which the caller's parser reports.
+fn read_text(file: &Path) -> Result<String, CliError> {
+    Ok(String::from_utf8_lossy(&fs::read(file).map_err(CliError::file("read", file))?).into_owned())
 }
 
 /// Saves the keys beside a snapshot, unless `is_wanted` is false. If the API server does not return the keys, this only
@@ -85,7 +131,7 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
     let file = keys_file(snapshot);
     let dir = data_dir.join("pki");
     let target = dir.join(BACKUP);
-    let rotated = snapshot.with_added_extension("rotated-keys");
+    let rotated = rotated_keys_file(snapshot);
 
     if file.exists() {
         let keys = fs::read(&file).map_err(CliError::file("read", &file))?;

@@ -1,4 +1,4 @@
-//! `minictl store verify`: verifies a datastore directory or snapshot.
+//! `minictl store verify`: verifies a datastore directory, or a snapshot with its keys.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -9,6 +9,7 @@ use minipod_store::remote::MemberClient;
 use serde::Serialize;
 
 use super::args::StoreTlsArgs;
+use super::keys;
 use crate::args::JsonArgs;
 use crate::console::{print, print_json, print_stderr};
 use crate::error::CliError;
@@ -79,6 +80,8 @@ pub async fn run(options: &VerifyArgs) -> Result<(), CliError> {
         (report.to_string(), Verified::from(report))
     } else {
         let report = admin::verify_snapshot(path)?;
+        keys::verify(path)?;
+        keys::warn_if_missing(path)?;
         if !report.is_checked {
             print_stderr!(
                 "{}: this copy of a database has no digest: damage inside of values would not show",

@@ -14,6 +14,7 @@ use minipod_proto::v1::{BackupName, Time};
 use minipod_proto::{Kind, Resource};
 
 use super::backup::{self, BackupSelector, FailureCounter, LATEST, RestoreRun, workloads};
+use super::membership::{self, TargetCluster};
 use super::{alarms, init, join, network};
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::console::{confirm, print_escaped, print_progress, print_stderr};
@@ -115,7 +116,9 @@ async fn restore_store(
     journal.backup = backup.name;
     journal.time = Some(time);
 
-    let restored = confirm_that_old_is_off(options)
+    let restored = membership::agent_kubeconfig()
+        .and_then(|kubeconfig| membership::protect(&kubeconfig, TargetCluster::Snapshot(&snapshot), &options.machine))
+        .and_then(|()| confirm_that_old_is_off(options))
         .and_then(|()| journal.save_stage(RecoveryStage::Fetched))
         .and_then(|()| Service::Scheduler.stop())
         .and_then(|()| init::restore(&snapshot, server_options))
