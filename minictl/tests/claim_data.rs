@@ -128,9 +128,12 @@ async fn errors_for_unknown_names_list_the_valid_ones() {
 #[tokio::test]
 async fn drain_evicts_a_pod_with_a_claim_only_if_no_node_fits() {
     let fake = cluster().await;
-    let words = ["drain", "node-a"];
+    let words = ["drain", "node-a", "--force"];
     let key = "default/data";
-    assert!(ok(&minictl(&fake, &["drain", "node-a", "--dry-run"]).await).contains("\"default/data\" would be moved"));
+    assert!(
+        ok(&minictl(&fake, &["drain", "node-a", "--force", "--dry-run"]).await)
+            .contains("\"default/data\" would be moved")
+    );
     let failed = json!({"phase": "Failed", "message": "the disk is full"});
     let (ran, ()) = tokio::join!(minictl(&fake, &words), end(&fake, Kind::VolumeMove, key, failed));
     fails_with(&ran, "the disk is full");

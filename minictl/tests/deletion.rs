@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use minipod_client::fake::Fake;
-use minipod_proto::v1::{Object, Secret};
+use minipod_proto::v1::{Object, OwnerReference, Secret};
 use minipod_proto::{Kind, Resource, manifest};
 
 use crate::support::{WAIT_TIMEOUT, command, fake, fake_pod, minictl, ok, pod, ran};
@@ -169,10 +169,47 @@ async fn a_drain_spares_empty_dirs_and_similar_nodes() {
         until(|| fake.calls("delete") > 0).await;
         fake.remove(Kind::Pod, "default/here");
     };
-    let (drained, ()) = tokio::join!(minictl(&fake, &["drain", "node-a", "--delete-emptydir-data"]), stop_pod);
+    let (drained, ()) =
+        tokio::join!(minictl(&fake, &["drain", "node-a", "--delete-emptydir-data", "--force"]), stop_pod);
 
     ok(&drained);
     assert!(!fake_pod(&fake, "there").await.is_terminating());
+}
+
+#[tokio::test]
+async fn a_drain_deletes_a_pod_without_a_controller_only_with_force() {
+    let fake = fake().await;
+    for (name, owner, phase) in [
+        ("bare", "", "Running"),
+        ("orphan", "DaemonSet", "Running"),
+        ("web", "ReplicaSet", "Running"),
+        ("done", "", "Succeeded"),
+    ] {
+        put(&fake, Kind::Pod, &format!("default/{name}"), "spec: {nodeName: node-a}");
+        let mut object = fake_pod(&fake, name).await;
+        object.status_mut().phase = phase.into();
+        if !owner.is_empty() {
+            let controller = OwnerReference {
+                kind: owner.into(),
+                uid: "gone".into(),
+                controller: Some(true),
+                ..OwnerReference::default()
+            };
+            object.meta_mut().owner_references.push(controller);
+        }
+        fake.put(object);
+    }
+
+    for words in [&["drain", "node-a"][..], &["drain", "node-a", "--dry-run"], &["node", "remove", "node-a"]] {
+        let refused = minictl(&fake, words).await;
+        assert_eq!(refused.code, Some(2), "{words:?}: {}", refused.stderr);
+        assert!(refused.stderr.contains("deleted: default/bare, default/orphan\n"), "{}", refused.stderr);
+        assert!(refused.stderr.contains("add --force"), "{}", refused.stderr);
+    }
+    assert_eq!(["evict", "delete", "patch", "update"].map(|call| fake.calls(call)), [0; 4]);
+
+    let forced = minictl(&fake, &["drain", "node-a", "--force", "--timeout=1s"]).await;
+    assert!(forced.stdout.contains("\"default/bare\" evicted"), "{}{}", forced.stdout, forced.stderr);
 }
 
 #[tokio::test]

@@ -284,14 +284,14 @@ async fn victims_terminate_gracefully_while_their_capacity_stays_reserved() {
         !evicted.status.success() && err.contains("the disruption budget all needs 1 healthy pods and has 1"),
         "{out}{err}"
     );
-    let drained = cluster.minictl(&["drain", "node-a", "--timeout", "2s"]);
+    let drained = cluster.minictl(&["drain", "node-a", "--force", "--timeout", "2s"]);
     let err = text(&drained.stderr);
     assert!(!drained.status.success() && err.contains("would violate the pod's disruption budget"), "{err}");
     let shown = text(&cluster.minictl(&["get", "pdb"]).stdout);
     assert!(shown.contains("ALLOWED DISRUPTIONS") && shown.contains("all"), "{shown}");
     let deleted = cluster.minictl(&["delete", "pdb", "all"]);
     assert!(deleted.status.success(), "{}", text(&deleted.stderr));
-    let drained = cluster.minictl(&["drain", "node-a"]);
+    let drained = cluster.minictl(&["drain", "node-a", "--force"]);
     let out = text(&drained.stdout);
     let err = text(&drained.stderr);
     assert!(

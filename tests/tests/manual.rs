@@ -45,8 +45,8 @@ const BEFORE: [(&str, &str); 5] = [
     ),
     ("attach -it desk", "minictl wait pod/desk --for=condition=Ready --timeout=1m"),
     ("image save", "tar -cf root.tar -C deploy examples && minictl image load root.tar --name nginx"),
-    // `drain` refuses pods with emptyDir volumes.
-    ("drain", "minictl delete pod/helloworld pod/copy --grace-period=1"),
+    // `drain` refuses pods without a controller.
+    ("drain", "minictl delete pods --all --grace-period=1"),
 ];
 
 /// The commands in the page's code blocks, without their comments.

@@ -147,8 +147,7 @@ enum Command {
     /// Drain nodes in preparation for maintenance.
     ///
     /// Cordons the nodes, evicts their pods as PodDisruptionBudgets allow, and waits until the pods are deleted. Their
-    /// PersistentVolumeClaims move with them. Other pods are recreated only by a controller. DaemonSet pods keep
-    /// running.
+    /// PersistentVolumeClaims move with them. Pods without a controller need --force. DaemonSet pods keep running.
     Drain(drain::DrainArgs),
     /// Manage pod network encryption, and show open ports and the connectivity between nodes.
     #[command(subcommand)]

@@ -49,8 +49,8 @@ pub struct DrainArgs {
     /// Accepted for kubectl compatibility: DaemonSet pods are always ignored.
     #[arg(long, hide = true)]
     pub ignore_daemonsets: bool,
-    /// Accepted for kubectl compatibility: pods without a controller are always evicted.
-    #[arg(long, hide = true)]
+    /// Also evict pods without a controller. Nothing recreates them, unless their PVCs move.
+    #[arg(long)]
     pub force: bool,
     /// Only print which pods would be evicted and which PVCs would move.
     #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
@@ -65,16 +65,18 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
         // Checks all names before it cordons the first node.
         connection.client.get::<Node>("", name).await?;
     }
-    if !options.leave_claims {
-        wake_owners_of_claims(connection, &nodes, options.dry_run).await?;
-    }
 
     let (before_cordon, terminating, last_reason) = Default::default();
     let moves = VolumeMoves::new(connection, options.leave_claims);
     let mut drain = Drain { connection, options, nodes, moves, before_cordon, terminating, last_reason };
+    check_losses(&drain.pods().await?, options, "nothing was changed")?;
+    if !options.leave_claims {
+        wake_owners_of_claims(connection, &drain.nodes, options.dry_run).await?;
+    }
+
     let pods = drain.pods().await?;
     drain.before_cordon = pods.iter().map(|pod| pod.uid().to_owned()).collect();
-    check_data(&pods, options, "nothing was changed")?;
+    check_losses(&pods, options, "no node was cordoned")?;
     drain.moves.announce(&drain.nodes, &pods, &options.pod_selector, options.dry_run).await?;
     loaded_images::warn_of_last_copies(&connection.client, &drain.nodes).await;
 
@@ -101,18 +103,34 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
     Ok(())
 }
 
-/// Fails if an eviction would destroy data in emptyDir volumes, unless the user allows that. The error contains
-/// `state`, which describes what `drain` has changed so far.
-fn check_data(pods: &[Pod], options: &DrainArgs, state: &str) -> Result<(), CliError> {
-    if options.delete_emptydir_data {
+/// Fails if an eviction would destroy data in emptyDir volumes or a pod without a controller, unless the user allows
+/// that. The error contains `state`, which describes what `drain` has changed so far.
+fn check_losses(pods: &[Pod], options: &DrainArgs, state: &str) -> Result<(), CliError> {
+    let mut losses = Vec::new();
+    let mut flags = Vec::new();
+
+    let with_data = Vec::from_iter(pods.iter().filter(|pod| has_data(pod)).map(Resource::key));
+    if !with_data.is_empty() && !options.delete_emptydir_data {
+        losses.push(format!("pods with data in emptyDir volumes, which would be lost: {}", with_data.join(", ")));
+        flags.push("--delete-emptydir-data");
+    }
+
+    let standalone = Vec::from_iter(pods.iter().filter(|pod| is_standalone(pod)).map(Resource::key));
+    if !standalone.is_empty() && !options.force {
+        losses.push(format!("pods without a controller, which would be deleted: {}", standalone.join(", ")));
+        flags.push("--force");
+    }
+
+    if losses.is_empty() {
         return Ok(());
     }
-    let keys: Vec<String> = pods.iter().filter(|pod| has_data(pod)).map(Resource::key).collect();
-    if keys.is_empty() {
-        return Ok(());
-    }
-    let message = format!("pods with data in emptyDir volumes, which would be lost: {}", keys.join(", "));
-    Err(CliError::usage(message, format!("say --delete-emptydir-data to lose it; {state}")))
+    Err(CliError::usage(losses.join("; "), format!("add {} to accept that; {state}", flags.join(" "))))
+}
+
+/// Whether a pod still runs, and no controller would replace it. A drain lists a pod of a DaemonSet only if that
+/// DaemonSet is gone.
+fn is_standalone(pod: &Pod) -> bool {
+    !pod.is_terminal() && !pod.is_terminating() && pod.meta().controller().is_none_or(|owner| owner.kind == "DaemonSet")
 }
 
 /// Whether a pod has data in an emptyDir volume. Volumes that belong to an injected sidecar (`helpers` in the API) do
@@ -172,7 +190,7 @@ impl Drain<'_> {
         // Its creator would replace it after an eviction, so it stays.
         pods.retain(|pod| self.before_cordon.contains(pod.uid()) || !tolerates_unschedulable(&pod.spec().tolerations));
         self.report_deleted(&pods)?;
-        check_data(&pods, self.options, "the nodes stay cordoned")?;
+        check_losses(&pods, self.options, "the nodes stay cordoned")?;
         self.moves.advance(&pods).await?;
 
         let moving = self.moves.unfinished();

@@ -35,7 +35,8 @@ async fn pvcs_move_with_their_pods() {
     web.write(&cluster, "of the Deployment").await;
     bare.write(&cluster, "of the bare pod").await;
 
-    admin.ok("drain node-a");
+    admin.refused("drain node-a", "pods without a controller, which would be deleted: default/bare");
+    admin.ok("drain node-a --force");
     for (volume_pod, note) in [(&web, "of the Deployment"), (&bare, "of the bare pod")] {
         assert_eq!(volume_pod.running(&cluster).await.node_name(), Some("node-b"));
         assert_eq!(volume_pod.read(&cluster).await, note);
@@ -253,7 +254,7 @@ async fn host_paths_hold_a_removal_and_a_failover_but_no_recovery(cluster: &mut 
     admin.refused("node remove node-b", reason);
     assert!(!admin.ok("get node node-b").contains("SchedulingDisabled"));
     admin.ok("annotate pvc/node-paths --overwrite compose.minipod.dev/paths-copied-to=misspelled");
-    admin.refused("node remove node-b", "could not follow the copied host paths");
+    admin.refused("node remove node-b --force", "could not follow the copied host paths");
 
     until_standby_has(cluster, "rows", now_ms()).await;
     cluster.local.daemon("node-b").expect("it runs").kill();
@@ -276,7 +277,7 @@ async fn a_drain_can_leave_the_claims(cluster: &Cluster, web: &VolumePod) {
     let admin = User::admin(cluster);
     let before = web.running(cluster).await;
     let moves_before = moves(cluster, "").await.len();
-    admin.ok("drain node-b --leave-claims");
+    admin.ok("drain node-b --leave-claims --force");
     tokio::time::sleep(TIME_FOR_A_MOVE).await;
     assert_eq!(moves(cluster, "").await.len(), moves_before);
     assert_eq!(node_of(cluster, "web").await, "node-b");
@@ -290,9 +291,9 @@ async fn a_drain_can_leave_the_claims(cluster: &Cluster, web: &VolumePod) {
     assert!(!node.contains("\"minipod.dev/leave-claims\""), "a later drain would leave the claims too: {node}");
 
     // The second drain finds no pod on the node, only one that waits for it.
-    admin.ok("drain node-b --leave-claims");
+    admin.ok("drain node-b --leave-claims --force");
     admin.until_says("get pods --field-selector spec.nodeName=", &["web"]).await;
-    assert_has(&admin.ok("drain node-b"), &["moved to node-a"]);
+    assert_has(&admin.ok("drain node-b --force"), &["moved to node-a"]);
     assert_eq!(web.running(cluster).await.node_name(), Some("node-a"));
     assert_eq!(web.read(cluster).await, "before the eviction");
 }

@@ -339,7 +339,7 @@ fn remove_the_cabin(world: &mut WanCluster) {
     let key = world.node(Site::Cabin).expect("the node").network().expect("its network").public_key.clone();
     let peers = |site| world.internet().machine(site).run(&format!("wg show {DEVICE} peers"));
     assert_has(&peers(Site::Hub), &[&key]);
-    world.minictl("node remove cabin");
+    world.minictl("node remove cabin --force");
     for site in world.members.iter().copied().filter(|&site| site != Site::Cabin) {
         until("the key to go", || if peers(site).contains(&key) { Err(format!("{site:?} has it")) } else { Ok(()) });
     }

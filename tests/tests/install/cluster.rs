@@ -169,7 +169,7 @@ fn remove_a_node(page: &Page, one: &Machine, two: &Machine) {
     // `drain` refuses a pod with an emptyDir volume.
     one.run("minictl delete pod stayer; minictl cordon one; minictl run last --image=nginx");
     one.run("minictl wait pod/last --for=condition=Ready --timeout=2m");
-    let output = page.run_with(one, "node remove", &[("NAME", "two")]);
+    let output = page.run_with(one, "node remove", &[("NAME", "two --force")]);
     assert!(output.contains("node/two drained") && output.contains("node/two deleted"), "{output}");
 
     two.run("mkdir -p /var/lib/minipod/claims/shop_db_1");

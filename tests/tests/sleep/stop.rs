@@ -193,7 +193,7 @@ async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
     shell.output_of("minictl uncordon a");
     a_user_with_few_rights(cluster, shell, &app_with_data).await;
 
-    let said = shell.output_of("minictl drain b");
+    let said = shell.output_of("minictl drain b --force");
     assert!(said.contains(r#"claim "default/data" moved to a"#), "{said}");
     assert!(get(app_with_data.address(cluster, 0)).await.expect("an answer").starts_with("keeper-"));
 }
@@ -214,7 +214,7 @@ async fn a_user_with_few_rights(cluster: &Cluster, shell: &Shell, app_with_data:
 
     // Otherwise the volume would leave the cordoned node by itself.
     shell.output_of("minictl cordon a");
-    let said = shell.output_of(&format!("{as_bob} drain b 2>&1"));
+    let said = shell.output_of(&format!("{as_bob} drain b --force 2>&1"));
     assert!(said.contains("keeper sleeps on") && said.contains("node/b drained"), "{said}");
 
     app_with_data.is(cluster, State::Stopped).await.expect("the drain has not woken it");

@@ -20,6 +20,8 @@ use crate::{loaded_images, targets};
 
 /// Interval at which minictl checks, during the drain, whether the node is still ready.
 const READY_CHECK: Duration = Duration::from_secs(1);
+/// How long a ready node may fail to respond before minictl drains it anyway. A dead one becomes NotReady sooner.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
@@ -28,6 +30,9 @@ pub struct RemoveArgs {
     /// Also evict pods with emptyDir volumes, whose data is deleted.
     #[arg(long)]
     delete_emptydir_data: bool,
+    /// Also evict pods without a controller from a ready node. Nothing recreates them, unless their PVCs move.
+    #[arg(long)]
+    force: bool,
 }
 
 /// Removes the machine. After a failure, a rerun resumes the removal.
@@ -86,16 +91,17 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
         );
     }
 
-    if node.is_ready() {
+    if node.is_ready() && is_alive(client, name).await {
         let anchored = AnchoredClaims::check_movable(connection, name).await?;
         let drain_options = DrainArgs {
             nodes: NodesArgs { nodes: vec![name.to_owned()], selector: None },
             delete_emptydir_data: options.delete_emptydir_data,
+            force: options.force,
             timeout: Duration::MAX,
             ..DrainArgs::default()
         };
 
-        // A machine that has just died still appears ready for a few seconds, and will never terminate its pods.
+        // A machine that dies now will never terminate its pods.
         tokio::select! {
             drained = drain::run(connection, &drain_options) => {
                 drained?;
@@ -113,8 +119,31 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
     print(&format!("node/{} deleted\n", text::line(name)))
 }
 
+/// A node that has just died, or that exists only in a restored datastore, appears ready for a few seconds. It needs no
+/// drain, and so none of the drain's flags.
+async fn is_alive(client: &Client, name: &str) -> bool {
+    tokio::select! {
+        _ = tokio::time::timeout(RESPONSE_TIMEOUT, until_responding(client, name)) => {}
+        () = until_not_ready(client, name) => {}
+    }
+    !is_not_ready(client, name).await
+}
+
+async fn is_not_ready(client: &Client, name: &str) -> bool {
+    client.get::<Node>("", name).await.is_ok_and(|node| !node.is_ready())
+}
+
+/// Any request that the node's agent must answer will do. Returns at once if the API server refuses it.
+async fn until_responding(client: &Client, name: &str) {
+    while let Ok(listed) = client.list_images(vec![name.to_owned()]).await
+        && listed.nodes.iter().any(|response| !response.error.is_empty())
+    {
+        tokio::time::sleep(READY_CHECK).await;
+    }
+}
+
 async fn until_not_ready(client: &Client, name: &str) {
-    while !client.get::<Node>("", name).await.is_ok_and(|node| !node.is_ready()) {
+    while !is_not_ready(client, name).await {
         tokio::time::sleep(READY_CHECK).await;
     }
 }

@@ -124,7 +124,7 @@ pub async fn update_drain_and_sleep(run: &mut Run) {
     run.minictl(&["backup", "create", "cluster", "--cluster", "--schedule=* * * * *"]).await;
     update(run, &rolling).await;
 
-    run.minictl(&["drain", &drained, "--timeout=1m"]).await;
+    run.minictl(&["drain", &drained, "--force", "--timeout=1m"]).await;
     run.inject(&Disruption::PowerOff(drained.clone()));
     for app in [STOPPING, freezing] {
         app.until_asleep(run).await;

@@ -23,7 +23,8 @@ impl AdminCommand {
     pub fn begin_with_claims(run: &mut Run, user: &User) -> AdminCommand {
         if run.rng.bool() {
             let node = run.any_node();
-            let admin_command = AdminCommand::begin(run, user, format!("drain {node} --pod-selector team=shop"));
+            let admin_command =
+                AdminCommand::begin(run, user, format!("drain {node} --force --pod-selector team=shop"));
             return AdminCommand { drained: Some(node), ..admin_command };
         }
         let app = run.rng.choice(WITH_DATA).expect("an app");
