@@ -11,12 +11,14 @@ TIMEOUT_S = 30
 DOCUMENT_PATH = re.compile(r"/documents/([\w.-]{1,200})", re.ASCII)
 STATUSES = {grpc.StatusCode.NOT_FOUND: "404 Not Found", grpc.StatusCode.ALREADY_EXISTS: "409 Conflict"}
 
-# By default, gRPC waits up to two minutes before it reconnects, and 30 s before it resolves the name again.
+# By default, gRPC waits up to two minutes before it reconnects, and 30 s before it resolves the name again. It then
+# needs up to 5 s to notice the new connection.
+os.environ["GRPC_CLIENT_CHANNEL_BACKUP_POLL_INTERVAL_MS"] = "100"
 channel = grpc.insecure_channel(
     os.environ.get("BACKEND", "backend:50051"),
     options=[
         ("grpc.initial_reconnect_backoff_ms", 100),
-        ("grpc.max_reconnect_backoff_ms", 1000),
+        ("grpc.max_reconnect_backoff_ms", 250),
         ("grpc.dns_min_time_between_resolutions_ms", 1000),
     ],
 )
