@@ -103,7 +103,7 @@ fn blockers_of(pod: &Pod) -> Vec<StartupBlocker> {
     let is_of_job = pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name());
     let is_working = is_of_job && pod.phase() == Phase::Running;
     let diagnosis = diagnose(pod, &Context::default());
-    if is_working || matches!(diagnosis.state(), State::Ready | State::Asleep) {
+    if is_working || matches!(diagnosis.state(), State::Ready | State::Asleep | State::Done) {
         return Vec::new();
     }
 
@@ -186,6 +186,22 @@ mod tests {
         for (were_ready, want) in [(None, 0), (Some(&other), 0), (Some(&own), 1)] {
             let watched = WatchedApps::Cluster { claims: BTreeSet::new(), were_ready };
             assert_eq!(watched.blockers(&[], &[pod.clone().into()]).len(), want);
+        }
+    }
+
+    #[test]
+    fn a_compose_service_that_has_exited_blocks_only_if_it_has_failed() {
+        for (code, want) in [(0, 0), (3, 1)] {
+            let json = serde_json::json!({
+                "metadata": {"annotations": {"minipod.dev/container-exits": r#"{"seed": {"restart": "Never"}}"#}},
+                "spec": {"nodeName": "a", "containers": [{"name": "seed"}]},
+                "status": {
+                    "phase": "Running",
+                    "containerStatuses": [{"name": "seed", "state": {"terminated": {"exitCode": code}}}],
+                },
+            });
+            let pod = Object::from_json(Kind::Pod, json).expect("a pod");
+            assert_eq!(blockers_of(pod.as_pod().expect("a pod")).len(), want, "exit code {code}");
         }
     }
 
