@@ -2,6 +2,8 @@
 #
 # The machine is a set of namespaces, so its paths, addresses and ports are the same in every run, and it reaches no
 # network. Its disk is /mnt. Its processes and mounts end with the script.
+#
+# The commands that are stored in the samples call `minictl`, `prints` and `fetch`.
 
 # Starts the calling script again as the machine's first process. Arguments: the directory for the disk, and the
 # script's arguments.
@@ -69,6 +71,11 @@ eventually() {
 prints() {
     local output
     output=$("${@:2}") && echo "$output" && [[ $output =~ $1 ]]
+}
+
+# Prints the page at an address, or nothing if its port is closed.
+fetch() {
+    timeout 10 busybox wget -Y off -qO- "http://$1/" || true
 }
 
 start_apiserver() {

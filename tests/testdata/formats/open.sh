@@ -21,7 +21,22 @@ report_blog() {
     minictl exec -n blog deployment/app -- cat /data/file /uploads/file
 }
 
+# Uses what the daemons read only on request: checksums, automatic snapshots, and a backup of host paths.
+report_recovery() {
+    minictl scrub -o json >scrub.json
+    minictl problems -A -o json >problems.json
+
+    for snapshot in "${recorded_snapshots[@]}"; do
+        minictl store restore "$snapshot" --data-dir "/run/${snapshot##*/}"
+    done
+
+    minipod-scheduler 2>>scheduler.log &
+    echo 'written after the backup' >wiki/pages/file
+    minictl backup restore latest -n wiki --claim project-paths --overwrite
+}
+
 boot "$2"
+recorded_snapshots=(store/snapshots/auto-*.db)
 
 # The daemons' clock continues at the time of the recording. So no certificate expires, and no schedule comes due.
 export MINIPOD_CLOCK_SHIFTS=/run/clock
@@ -45,3 +60,5 @@ if grep -q ' -n blog ' commands.txt; then
     await_controllers probe-after-up
     report_blog >blog-after-up.txt
 fi
+
+if [ -d wiki ]; then report_recovery; fi

@@ -28,18 +28,19 @@ if [ $$ != 1 ]; then
     exit
 fi
 
-# Adds a command whose output must be the same in every later release.
+# Adds a command whose output must be the same in every later release. So it should print data, and no wording.
 expect_same() {
     echo "$*" >>commands.txt
 }
 
-# Loads the image minipod.local/app. The argument is its tag, which is also in its file /version.
+# Loads the image minipod.local/app. Arguments: its tag, the name in its file /version if that differs, and the flags
+# of `image load`.
 load_image() {
     mkdir -p /run/image/bin
     for name in sh cat sleep true; do ln -sf busybox /run/image/bin/$name; done
-    echo "image $1" >/run/image/version
+    echo "image ${2:-$1}" >/run/image/version
     tar -C /run/image -cf /run/image.tar .
-    minictl image load /run/image.tar --name "minipod.local/app:$1"
+    minictl image load /run/image.tar --name "minipod.local/app:$1" "${@:3}"
 }
 
 await_reason() {
@@ -99,6 +100,22 @@ add_format_4() {
 }
 
 add_format_5() {
+    add_wiki
+    add_pinned_revisions
+    add_publishing
+    add_alerts
+    load_image expiring expiring --expire-after 72h
+
+    # This includes the project's directory.
+    minictl backup create paths -n wiki
+    expect_same "minictl backup list -n wiki | grep -o '^paths[^ ]*'"
+
+    # The daemons write these by themselves, as they do the copies of their keys and the checksums of layers.
+    eventually compgen -G 'store/snapshots/auto-*.db'
+    eventually grep -qr /minipod/history/timelines store/snapshots
+}
+
+add_wiki() {
     mkdir -p /mnt/wiki/pages
     cp /run/recipe/wiki.yaml /mnt/wiki/compose.yaml
     local wiki='minictl compose -f /mnt/wiki/compose.yaml'
@@ -110,9 +127,46 @@ add_format_5() {
 
     # The service "seed" has exited, and adds a line to its file if it runs again.
     expect_same minictl exec -n wiki deployment/app -- cat /pages/file /pages/runs
-    expect_same "$wiki data"
+    expect_same "$wiki data | grep -oE 'Local|/mnt/wiki/pages'"
     expect_same "$wiki ps --services --status exited"
-    expect_same 'minictl compose -p wiki down --dry-run | grep deployment/'
+    expect_same 'minictl compose -p wiki down --dry-run | grep -o "deployment/[a-z]*"'
+}
+
+add_pinned_revisions() {
+    load_image moving pinned
+    minictl apply -f /run/recipe/5.yaml
+    minictl rollout status -n shop deployment/pinned
+    minictl patch configmap page -n shop -p '{"data": {"index.html": "second revision\n"}}'
+    eventually prints second minictl exec -n shop deployment/pinned -- cat /page/index.html
+    minictl rollout status -n shop deployment/pinned
+
+    load_image moving moved
+    expect_same minictl exec -n shop deployment/pinned -- cat /version /page/index.html
+}
+
+add_publishing() {
+    minictl label node sample minipod.dev/site=home minipod.dev/publish=requested
+    eventually prints '^$' fetch 192.0.2.10:8084
+    for address in 127.0.0.1:8082 192.0.2.10:8083; do
+        eventually prints revision fetch $address
+        expect_same "prints revision fetch $address"
+    done
+
+    expect_same fetch 192.0.2.10:8082
+    expect_same fetch 192.0.2.10:8084
+}
+
+# Nothing listens at the receivers' addresses.
+add_alerts() {
+    echo only-for-this-sample >/run/token
+    minictl alerts add mail 'smtp://me@example.org@127.0.0.1:9?to=me@example.org' --token-file /run/token --no-test
+    minictl alerts add telegram 'https://127.0.0.1:9/bot1:sample/sendMessage?chat_id=1' --format telegram --no-test
+    minictl alerts add discord https://127.0.0.1:9/api/webhooks/1/sample --format discord --no-test
+    minictl alerts add gotify https://127.0.0.1:9/message --format gotify --token-file /run/token --no-test
+
+    minictl silence add deployment/web -n shop --kind PodNotReady --comment known-problem
+    minictl silence add --cluster --for 2h --comment planned-work
+    expect_same "minictl silence list -A | grep -oE 'known-problem|planned-work' | sort"
 }
 
 # Prints the kinds that have objects, as arguments for `minictl get`.

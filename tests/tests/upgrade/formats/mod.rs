@@ -8,6 +8,8 @@ use std::path::Path;
 use std::process::Command;
 
 use minipod_tests::cluster::bin_dir;
+use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::daemons::run;
 use crate::support::temporary;
@@ -37,10 +39,31 @@ fn format_version_4_is_fully_readable() {
     assert_opens_whole(4);
 }
 
-fn assert_opens_whole(version: u32) {
+#[test]
+fn format_version_5_is_fully_readable() {
+    let directory = assert_opens_whole(5);
+    let disk = directory.path();
+
+    // The scrubber would also succeed after a repair.
+    let scrub = read_json(disk, "scrub.json");
+    for daemon in scrub["items"].as_array().expect("daemons") {
+        assert_eq!(daemon["findings"], Value::Array(Vec::new()), "{daemon:#}");
+    }
+
+    let problems = read(disk, "problems.json");
+    assert!(!problems.contains("DatastoreWentBack"), "{problems}");
+    assert_eq!(read(disk, "wiki/pages/file"), "written in place\n", "the restored host path");
+}
+
+/// Returns the sample's directory, with the reports of the current binaries.
+fn assert_opens_whole(version: u32) -> TempDir {
+    assert_sample_opens_whole(&version.to_string(), version)
+}
+
+fn assert_sample_opens_whole(sample: &str, version: u32) -> TempDir {
     let directory = temporary();
     let disk = directory.path();
-    open(version, disk);
+    open(sample, disk);
 
     let intended = intended_changes(version);
     let recorded = Objects::parse(&read(disk, "objects.json"));
@@ -55,12 +78,14 @@ fn assert_opens_whole(version: u32) {
     if version >= FIRST_WITH_COMPOSE {
         assert_eq!(read(disk, "blog-after-up.txt"), read(disk, "blog-before-up.txt"), "an unchanged `compose up`");
     }
+
+    directory
 }
 
 /// Unpacks a sample, and runs the current binaries on it. They leave their reports in `disk`.
-fn open(version: u32, disk: &Path) {
+fn open(sample: &str, disk: &Path) {
     let mut unpack = Command::new("tar");
-    unpack.args(["--xattrs", "--xattrs-include=*", "-xf", &format!("{SAMPLES}/{version}.tar.xz")]).current_dir(disk);
+    unpack.args(["--xattrs", "--xattrs-include=*", "-xf", &format!("{SAMPLES}/{sample}.tar.xz")]).current_dir(disk);
     run(&mut unpack).expect("a sample");
 
     if let Err(error) = run(Command::new("bash").arg(format!("{SAMPLES}/open.sh")).arg(disk).arg(bin_dir())) {
@@ -86,6 +111,10 @@ fn intended_changes(version: u32) -> Vec<String> {
 fn assert_only_intended(mut changes: Vec<String>, intended: &[String], daemon: &str) {
     changes.retain(|change| !intended.iter().any(|prefix| change.starts_with(prefix)));
     assert!(changes.is_empty(), "changes after the start of {daemon} that changes.txt lacks:\n{}", changes.join("\n"));
+}
+
+fn read_json(directory: &Path, name: &str) -> Value {
+    serde_json::from_str(&read(directory, name)).expect(name)
 }
 
 fn read(directory: &Path, name: &str) -> String {
