@@ -32,7 +32,8 @@ async fn only_the_notes_that_concern_the_cluster_are_printed() {
 
     let ran = notes(&fake, "--from 0.1.2").await;
     assert!(ok(&ran).contains("Upgrade minictl") && !ran.stdout.contains("ingress shop/web"), "{}", ran.stdout);
-    assert_eq!(ok(&notes(&fake, "--from 0.1.3").await), "No upgrade note concerns this cluster.\n");
+    assert!(ok(&notes(&fake, "--from 0.1.3").await).contains("For other changes since 0.1.3,"));
+    assert_eq!(ok(&notes(&fake, "--from 0.2.0").await), "No upgrade note concerns this cluster.\n");
 
     let ran = notes(&fake, "--from latest").await;
     assert!(ran.code == Some(2) && ran.stderr.contains("such as 0.2.0"), "{}", ran.stderr);

@@ -84,6 +84,8 @@ fn section_of(title: &[&str]) -> Option<Section> {
         ["From", "version", "0.1.0"] => Some(Section::UpgradeFrom(Release::V010)),
         ["From", "version", "0.1.1"] => Some(Section::UpgradeFrom(Release::Early012)),
         ["From", "version", "0.1.2"] => Some(Section::UpgradeFrom(Release::V012)),
+        ["From", "version", "0.1.3"] => Some(Section::UpgradeFrom(Release::V013)),
+        ["Downgrade", "to", "0.1.3"] => Some(Section::DowngradeTo(Release::V013)),
         ["Downgrade", "to", "0.1.2"] => Some(Section::DowngradeTo(Release::V012)),
         ["Downgrade", "to", "earlier", "releases"] => Some(Section::DowngradeTo(Release::Early012)),
         _ => None,

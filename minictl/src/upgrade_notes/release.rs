@@ -18,7 +18,8 @@ pub enum Release {
     /// Version 0.1.2 before commit 05f262cb, such as bd4dcf0b. It has only some of the changes since 0.1.1.
     Early012,
     V012,
-    /// 0.1.3 or later.
+    V013,
+    /// 0.2.0 or later.
     Current,
 }
 
@@ -44,6 +45,7 @@ impl Release {
             [0, 1, 1] => Release::V011,
             [0, 1, 2] if has_commit(COMMIT_OF_0_1_2) || build.iter().copied().any(is_time_since_0_1_2) => Release::V012,
             [0, 1, 2] => Release::Early012,
+            [0, 1, _] => Release::V013,
             _ => Release::Current,
         }
     }
@@ -54,7 +56,8 @@ impl Release {
             Release::V011 => "0.1.1",
             Release::Early012 => "0.1.2 (before commit 05f262cb)",
             Release::V012 => "0.1.2",
-            Release::Current => "0.1.3 or later",
+            Release::V013 => "0.1.3",
+            Release::Current => "0.2.0 or later",
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::view::text;
 const MAX_NAMES: usize = 4;
 const WIDTH: usize = 100;
 const INDENT: &str = "    ";
+const NO_NOTES: &str = "No upgrade note concerns this cluster.";
 
 /// The change of version that the user intends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,11 +113,11 @@ impl Report {
 
     fn summary(&self) -> String {
         match (self.direction, self.outcome()) {
-            (Direction::UpgradeFrom(Release::Current), _) => "No upgrade note concerns this cluster.".to_owned(),
-            (Direction::UpgradeFrom(release), _) => format!(
-                "For other changes since {}, such as those for scripts, see docs/reference/behaviour-changes.md.",
-                release.name()
-            ),
+            (Direction::UpgradeFrom(Release::Current), _) => NO_NOTES.to_owned(),
+            (Direction::UpgradeFrom(release), _) if self.items.is_empty() => {
+                format!("{NO_NOTES}\n{}", other_changes(release))
+            }
+            (Direction::UpgradeFrom(release), _) => other_changes(release),
             (Direction::DowngradeTo(release), Outcome::Possible) => {
                 format!("No feature in use prevents a downgrade to {}.", release.name())
             }
@@ -128,6 +129,11 @@ impl Report {
             }
         }
     }
+}
+
+fn other_changes(since: Release) -> String {
+    let since = since.name();
+    format!("For other changes since {since}, such as those for scripts, see docs/reference/behaviour-changes.md.")
 }
 
 /// `None` if the note is known not to concern the cluster.

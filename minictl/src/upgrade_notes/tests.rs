@@ -183,9 +183,11 @@ fn versions_identify_their_releases() {
         ("v1.36.0+minipod.0.1.2.05f262c", Release::V012),
         ("0.1.2+20261230101010.05f262c", Release::V012),
         ("0.1.2+20270102090000.1234567", Release::V012),
-        ("v1.36.0+minipod.0.1.3", Release::Current),
-        ("0.1.3~rc1", Release::Current),
-        ("0.1.10", Release::Current),
+        ("v1.36.0+minipod.0.1.3", Release::V013),
+        ("0.1.3~rc1", Release::V013),
+        ("0.1.10", Release::V013),
+        ("v1.36.0+minipod.0.2.0", Release::Current),
+        (env!("CARGO_PKG_VERSION"), Release::Current),
         ("1.0.0+05f262c", Release::Current),
         ("unknown", Release::V010),
     ] {
@@ -205,7 +207,7 @@ fn the_oldest_daemon_decides() {
     });
 
     assert_eq!(oldest_with_nodes(Release::Current, &nodes), Release::V012);
-    assert_eq!(oldest_with_nodes(Release::Current, &nodes[..2]), Release::Current);
+    assert_eq!(oldest_with_nodes(Release::Current, &nodes[..2]), Release::V013);
     assert_eq!(oldest_with_nodes(Release::V011, &nodes), Release::V011);
 }
 
