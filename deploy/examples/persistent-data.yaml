@@ -7,7 +7,7 @@
 #   minictl logs visits            # start 2
 #   minictl delete pod/visits pvc/visits   # deletes the data. The PVC stays Terminating while a pod uses it
 #
-# For a database, use accessModes: [ReadWriteOncePod], so that a second pod waits until the first has terminated.
+# Run a database as a Deployment with one replica: its next pod waits until the previous one has stopped.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

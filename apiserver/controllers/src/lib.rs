@@ -14,6 +14,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `replica_set`, `deployment`, `stateful_set`, `daemon_set`, `job`, `cron_job` | the pods and status of each kind |
+//! | `one_writer` | keeps two pods of a one-replica Deployment from writing to the same volume |
 //! | `sources` | versions ConfigMaps, Secrets and images for guarded rollouts, which roll back on failure |
 //! | `image_updates` | automatic image updates of guarded Deployments and Sidecars |
 //! | `endpoints` | the EndpointSlices, Endpoints and status of a Service |
@@ -45,6 +46,7 @@ mod fake;
 mod image_updates;
 mod job;
 pub mod network;
+mod one_writer;
 #[cfg(test)]
 mod pods_tests;
 mod quota;
@@ -68,6 +70,7 @@ pub mod volumes;
 pub mod wake_check;
 mod workload;
 
+pub use deployment::NextPod;
 pub use job::{TRACKING as JOB_TRACKING, indexes as job_indexes};
 use minipod_api_types::{ClusterView, ReplicaSet, ReplicationController, SharedObject, SpecAndStatus};
 use minipod_decisions::{

@@ -6,7 +6,7 @@ use minipod_api_types::{ReplicaSetStatus, SpecAndStatus, WorkloadFields, templat
 use minipod_proto::{Kind, Resource, releases::READY_LIMIT, v1::Object};
 
 use crate::{
-    Conditions, ControllerPlan, PlanContext, SharedObject,
+    Conditions, ControllerPlan, PlanContext, SharedObject, one_writer,
     owner::{count, count_to_usize, creation_order},
     pods::{self, BURST, counts_as_ready, is_active, is_available},
     sleep::{self, SleepEffect},
@@ -67,8 +67,11 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     let pins = reconcile_pins(set, context.view, plan);
     let may_create = present < wanted && !copies.has_pending_copy() && !sleep::awaits_predecessor(&owned);
     if may_create && !pods::waits_after_failures(&owned, context, plan) {
-        let pod = copies.new_pod(&pins, context.view, plan).map(|pod| Object::from(order.mark(pod)));
-        plan.create_pods(pod.into_iter().cycle().take(count_to_usize(wanted - present).min(BURST)), &why);
+        if let Some(mut pod) = copies.new_pod(&pins, context.view, plan) {
+            let missing = count_to_usize(wanted - present).min(BURST);
+            let allowed = one_writer::limit_creation(&mut pod, missing, set, context, plan);
+            plan.create_pods(std::iter::repeat_n(Object::from(order.mark(pod)), allowed), &why);
+        }
     } else if present > wanted {
         pods::sort_for_deletion(&mut active);
         plan.delete_pods(active.iter().map(|(pod, _)| *pod).take(count_to_usize(present - wanted).min(BURST)), &why);
@@ -80,6 +83,10 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     copies.provide(&owned, plan);
     forget_old_failures(&owned, context, plan);
     pin_existing_pods(set, &owned, &pins, plan);
+    // Admission may refuse every update of a pod, and a refused update cancels the plan's deletions.
+    if present <= wanted {
+        one_writer::release_volumes(set, &owned, context.view, plan);
+    }
 }
 
 fn forget_old_failures(owned: &[SharedObject], context: &PlanContext, plan: &mut ControllerPlan) {

@@ -6,7 +6,7 @@ use minipod_proto::v1::Time;
 
 use crate::{
     ControllerPlan,
-    node_queries::{NO_RESPONSES, NodeQuery, NodeQueryResult, NodeResponses},
+    node_queries::{NO_RESPONSES, NodeQuery, NodeQueryResult, NodeRequest, NodeResponses},
 };
 
 /// Everything that a controller knows when it computes a plan.
@@ -34,6 +34,32 @@ impl<'a> PlanContext<'a> {
         let outcome = self.node_responses.get(&query);
         plan.node_queries.insert(query);
         outcome
+    }
+
+    /// Sends a request, and returns its newest outcome. `repeat_after_s` gets the number of outcomes so far and the newest
+    /// one, and returns the delay before the request is sent again, if it should be.
+    pub fn poll_node(
+        &self,
+        node: &str,
+        request: &NodeRequest,
+        repeat_after_s: impl FnOnce(u32, &NodeQueryResult) -> Option<u32>,
+        plan: &mut ControllerPlan,
+    ) -> Option<&'a NodeQueryResult> {
+        let newest = self
+            .node_responses
+            .iter()
+            .filter(|(query, _)| query.node == node && query.request.split_delay().1 == request)
+            .max_by_key(|(query, _)| query.attempt);
+        let Some((query, outcome)) = newest else {
+            return self.query_node(NodeQuery { node: node.to_owned(), request: request.clone(), attempt: 1 }, plan);
+        };
+
+        plan.node_queries.insert(query.clone());
+        if let Some(delay_s) = repeat_after_s(u32::try_from(query.attempt).unwrap_or(u32::MAX), outcome) {
+            let request = NodeRequest::Delayed(delay_s, Box::new(request.clone()));
+            plan.node_queries.insert(NodeQuery { node: node.to_owned(), request, attempt: query.attempt + 1 });
+        }
+        Some(outcome)
     }
 
     /// The clock for timers that must survive wall clock jumps.

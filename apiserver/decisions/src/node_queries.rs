@@ -4,14 +4,15 @@
 //! A response is kept for as long as every plan of the task repeats its query. A query that a plan omits is cancelled
 //! and forgotten. Nothing is stored, so a new leader sends the queries again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::image_pins::ImagePin;
+use minipod_proto::v1::Pod;
 
 /// A request to one node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeQuery {
-    /// The node's name.
+    /// The node's name. Empty for a request to the API server itself.
     pub node: String,
     /// What the node should do.
     pub request: NodeRequest,
@@ -32,6 +33,22 @@ pub enum NodeRequest {
     /// Waits until the controllers' view shows all that had happened to the pods with these uids when the node received
     /// the request. The response is [`NodeResponse::Confirmed`].
     ConfirmPods(Vec<String>),
+    /// Has the API server admit the next pod of the ReplicaSet with this key, in a dry run without quotas. The response
+    /// is [`NodeResponse::Admitted`]. A refusal is the error [`NodeQueryErrorKind::AccessDenied`].
+    AdmitPod(String),
+    /// Sends a request after this many seconds.
+    Delayed(u32, Box<NodeRequest>),
+}
+
+impl NodeRequest {
+    /// The delay in seconds, and the request that is sent after it.
+    #[must_use]
+    pub fn split_delay(&self) -> (u32, &NodeRequest) {
+        match self {
+            NodeRequest::Delayed(delay_s, request) => (*delay_s, request),
+            request => (0, request),
+        }
+    }
 }
 
 /// An image as a pod would request it.
@@ -46,12 +63,23 @@ pub struct WantedImage {
 }
 
 /// A node's response to a [`NodeRequest`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum NodeResponse {
     /// The content of the requested image.
     Image(ImagePin),
     /// The pods' statuses are up to date.
     Confirmed,
+    /// Admission accepts the pod.
+    Admitted(Box<AdmittedPod>),
+}
+
+/// The result of [`NodeRequest::AdmitPod`].
+#[derive(Debug, Clone, PartialEq)]
+pub struct AdmittedPod {
+    /// The pod as it would be stored.
+    pub pod: Pod,
+    /// The nodes that have no room for it even without the other pods of its Deployment.
+    pub full_nodes: BTreeSet<String>,
 }
 
 /// Why a query has failed.
@@ -72,7 +100,7 @@ pub enum NodeQueryErrorKind {
     Unsupported,
     /// The image does not exist, or not for the node's architecture.
     ImageNotFound,
-    /// The registry has refused the credentials.
+    /// The registry has refused the credentials, or admission the pod.
     AccessDenied,
     /// The reference or the image's content is invalid.
     InvalidImage,

@@ -12,6 +12,7 @@ use minipod_proto::{
     problem::{Problem, near},
     releases::{self, IGNORES, READY_LIMIT, RECORD, RELEASE, ReleaseSettings, SETTINGS},
 };
+use minipod_volume_binding::writers::ALLOW_OVERLAP;
 
 use crate::{Generation, KindProperties, MetadataField, ObjectDraft, WriteContext, shared::sleep, strategy::Strategy};
 
@@ -110,6 +111,10 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
 
     let mut problems = ReleaseSettings::problems(&meta.annotations);
     problems.extend(meta.annotations.get(REQUEST).and_then(|text| request_problem(text)));
+    if let Some(value) = meta.annotations.get(ALLOW_OVERLAP).filter(|value| !matches!(value.as_str(), "true" | "false"))
+    {
+        problems.push(Problem::invalid(releases::path_of(ALLOW_OVERLAP), value, r#"want "true" or "false""#));
+    }
 
     let wrong = rollout_sources::ignored(meta).find_map(|entry| match entry {
         Ok(source) => names::dns_subdomain(&source.name).is_err().then(|| source.to_string()),
@@ -119,20 +124,26 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
     let wanted = "want a list such as Secret/tls,ConfigMap/flags";
     problems.extend(wrong.map(|entry| Problem::found(releases::path_of(IGNORES), entry, wanted)));
     let of_pods = &object.content()["spec"]["template"]["metadata"]["annotations"];
-    problems.extend(SETTINGS.into_iter().filter(|name| !of_pods[name].is_null()).map(|name| {
+    problems.extend(settings().filter(|name| !of_pods[name].is_null()).map(|name| {
         let path = format!("spec.template.metadata.annotations[{name}]");
         Problem::forbidden(path, "it has no effect on pods: move it to metadata.annotations of the Deployment")
     }));
     problems
 }
 
+/// The annotations with which a user configures a Deployment's rollouts.
+fn settings() -> impl Iterator<Item = &'static str> + Clone {
+    SETTINGS.into_iter().chain([ALLOW_OVERLAP])
+}
+
 /// A warning for each annotation of a Deployment that looks like a misspelled rollout annotation.
 #[must_use]
 pub fn misspelled_rollout_annotations(object: &ObjectDraft) -> Vec<String> {
     let is_deployment = object.kind_of() == Some(Kind::Deployment);
-    let names = object.meta().annotations.keys().filter(|name| is_deployment && !SETTINGS.contains(&name.as_str()));
+    let names =
+        object.meta().annotations.keys().filter(|name| is_deployment && !settings().any(|known| known == *name));
     let warning = |name: &String| {
-        let meant = near(name, SETTINGS.into_iter())?;
+        let meant = near(name, settings())?;
         Some(format!("metadata.annotations[{name}] has no effect: did you mean {meant}?"))
     };
     names.filter_map(warning).collect()

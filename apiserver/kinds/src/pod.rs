@@ -37,7 +37,7 @@ impl Strategy for PodStrategy {
             Subresource::Resize,
             Subresource::Status,
         ],
-        server_annotations: &[OF_POD, "minipod.dev/successor-waits"],
+        server_annotations: &[OF_POD, "minipod.dev/successor-waits", minipod_volume_binding::writers::SOLE_WRITER_OF],
         has_field_owners: false,
         returns_deleted_object: true,
         ..KindProperties::DEFAULT

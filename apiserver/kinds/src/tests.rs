@@ -266,7 +266,7 @@ fn no_client_writes_a_record_of_the_server() {
     let by_client = WriteContext { client: Some(&user), ..WriteContext::default() };
     for (kind, names) in [
         (Kind::PersistentVolumeClaim, "selected-for"),
-        (Kind::Pod, "sleep successor-waits"),
+        (Kind::Pod, "sleep successor-waits sole-writer-of"),
         (Kind::Service, "ports-added-at listed-nodes copied-labels copied-annotations"),
         (Kind::EndpointSlice, "wake-timeout sleep-ignored"),
         (Kind::Node, "agent agent-resources outside-of-range"),

@@ -9,9 +9,10 @@ use std::{
 use minipod_identity::rbac::shell_quote;
 use minipod_proto::{
     Kind, Resource, claims,
-    host_paths::{ANNOTATION, HostPaths, INITIAL_NODE, is_within},
-    v1::{HostPathVolumeSource, PersistentVolumeClaim as Claim, Pod, recovery_gap::Effect, recovery_part},
+    host_paths::{ANNOTATION, HostPaths, INITIAL_NODE},
+    v1::{PersistentVolumeClaim as Claim, Pod, recovery_gap::Effect, recovery_part},
 };
+use minipod_volume_binding::writers::may_have_data;
 use serde_json::json;
 
 use crate::{
@@ -21,37 +22,6 @@ use crate::{
     need::{Content, Need},
     report::{Gap, GapReason, Part},
 };
-
-/// Paths that belong to the operating system or the container runtime, with everything in them.
-const SYSTEM_PATHS: [&str; 25] = [
-    "/bin",
-    "/boot",
-    "/dev",
-    "/etc/cni",
-    "/etc/group",
-    "/etc/hostname",
-    "/etc/hosts",
-    "/etc/localtime",
-    "/etc/machine-id",
-    "/etc/os-release",
-    "/etc/passwd",
-    "/etc/resolv.conf",
-    "/etc/ssl/certs",
-    "/etc/timezone",
-    "/lib",
-    "/proc",
-    "/run",
-    "/sys",
-    "/usr/bin",
-    "/usr/lib",
-    "/usr/share",
-    "/var/lib/docker/containers",
-    "/var/lib/kubelet",
-    "/var/log",
-    "/var/run",
-];
-/// Desktops mount removable disks here.
-const REMOVABLE_DISKS: &str = "/run/media";
 
 /// A hostPath volume that may have data.
 pub struct HostPathUse<'a> {
@@ -80,13 +50,6 @@ pub fn uncovered<'a>(pod: &'a Pod, all_claims: &[Claim]) -> Vec<HostPathUse<'a>>
     }
 
     uses
-}
-
-fn may_have_data(source: &HostPathVolumeSource) -> bool {
-    let path = source.path.as_str();
-    let is_system = path == "/" || SYSTEM_PATHS.iter().any(|system| is_within(path, system));
-
-    !matches!(source.r#type.as_str(), "Socket" | "CharDevice") && (!is_system || is_within(path, REMOVABLE_DISKS))
 }
 
 /// How the pods of an app use one path.

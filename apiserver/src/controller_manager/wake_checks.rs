@@ -27,7 +27,7 @@ use minipod_proto::{Kind, Resource, templates::SLEEPING_KINDS, v1::Pod};
 use prost::Message;
 use tokio::sync::Notify;
 
-use super::{Controllers, queue::TaskOutcome};
+use super::{Controllers, WriteChain, queue::TaskOutcome};
 
 /// The interval between rounds is [`INTERVAL_FACTOR`] times the duration of a round, within these limits.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
@@ -165,20 +165,8 @@ impl Controllers {
         let next = subject.next_pods(&self.context(None));
         let mut pods = Vec::new();
         for pod in next {
-            let by_tag = without_pinned_digests(&pod);
-            let mut result = self.chain.dry_run_without_quotas(pod.into()).await;
-            // The real creation makes this second attempt too.
-            if matches!(result, Err(ApiError::Denied(_)))
-                && let Some(by_tag) = by_tag
-            {
-                result = self.chain.dry_run_without_quotas(by_tag.into()).await;
-            }
-
-            match result {
-                Ok(admitted) => pods.push(admitted.as_pod()?.encode_to_vec()),
-                Err(ApiError::Store(_) | ApiError::Unavailable(_) | ApiError::NamespaceTerminating { .. }) => {
-                    return None;
-                }
+            match dry_run(&self.chain, pod).await? {
+                Ok(admitted) => pods.push(admitted.encode_to_vec()),
                 Err(refusal) => {
                     let pods = Err(wake_check::refused(&refusal.to_string()));
                     return Some(AdmissionResult { pods, inputs, expires: Instant::now() + REFUSED_FOR });
@@ -205,6 +193,24 @@ impl Controllers {
     }
 }
 
+/// Runs a pod through admission, except for the quotas. `None` if the result cannot be determined right now.
+pub(super) async fn dry_run(chain: &WriteChain, pod: Pod) -> Option<Result<Pod, ApiError>> {
+    let by_tag = without_pinned_digests(&pod);
+    let mut result = chain.dry_run_without_quotas(pod.into()).await;
+    // The real creation makes this second attempt too.
+    if matches!(result, Err(ApiError::Denied(_)))
+        && let Some(by_tag) = by_tag
+    {
+        result = chain.dry_run_without_quotas(by_tag.into()).await;
+    }
+
+    match result {
+        Ok(admitted) => Pod::try_from(admitted).ok().map(Ok),
+        Err(ApiError::Store(_) | ApiError::Unavailable(_) | ApiError::NamespaceTerminating { .. }) => None,
+        Err(refusal) => Some(Err(refusal)),
+    }
+}
+
 /// A digest that changes whenever an object read by pod admission in this namespace changes.
 fn digest_of_rules(view: &dyn ClusterView, namespace: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -218,7 +224,7 @@ fn digest_of_rules(view: &dyn ClusterView, namespace: &str) -> u64 {
 
 /// Whether the pod fits in the node's ledger (its record of allocated resources). Capacity used by terminating pods, or
 /// by pods that this one would preempt, counts as free.
-fn has_room(cache: &Cache, node: &str, pod: &Pod, leaving: &[SharedObject]) -> bool {
+pub(super) fn has_room(cache: &Cache, node: &str, pod: &Pod, leaving: &[SharedObject]) -> bool {
     let stored = cache.ledgers(std::iter::once(node)).pop().flatten();
     let (Some((stored, _)), Ok(charge)) = (stored, ledger::charge(pod)) else { return true };
     let fits =

@@ -8,6 +8,7 @@
 //! | [`class`] | which StorageClasses use the built-in provisioner |
 //! | [`removal`] | which pods block the deletion of a PVC |
 //! | [`anchor`] | the PVC that pins a Compose project to the node with its host paths |
+//! | [`writers`] | which pods of a Deployment must not write to a volume at the same time |
 //! | `driver` | volume limits and capacity of CSI drivers |
 //! | `inventory` | all of a cluster's storage objects |
 //! | `index` | lookup of related objects |
@@ -25,6 +26,7 @@ pub mod removal;
 mod tests;
 pub mod volume;
 mod wait;
+pub mod writers;
 
 pub use fit::{Host, VolumeChoice, has_own_storage};
 pub use index::{HANDLE, StorageIndex, StorageQuery};

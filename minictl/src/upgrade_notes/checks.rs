@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use minipod_api_types::{Service, ServiceType, image_updates, inactive};
+use minipod_api_types::{Deployment, DeploymentStrategyType, Service, ServiceType, image_updates, inactive};
 use minipod_cluster_images::ClusterImage;
 use minipod_compose::data_layout::{IMAGE_VOLUME_OF, NODE_CLAIM, TREE_CLAIM};
 use minipod_proto::alarms::AlarmTarget;
@@ -13,7 +13,8 @@ use minipod_proto::data_kinds::{BackupDestination, PLAN_KINDS, VolumeMove, Volum
 use minipod_proto::encryption::NETWORK_UNAVAILABLE_TAINT;
 use minipod_proto::runtime_settings::{DEVICES_ANNOTATION_PREFIX, ULIMITS_ANNOTATION_PREFIX};
 use minipod_proto::v1::{EncryptionStage, Node, Object, Pod, object};
-use minipod_proto::{Kind, Resource, network_names, publishing, releases, silences, sleep};
+use minipod_proto::{Kind, Resource, network_names, publishing, releases, silences, sleep, templates};
+use minipod_volume_binding::writers;
 
 use crate::check::inactive_feature;
 
@@ -73,6 +74,7 @@ pub const CHECKS: &[(&str, Check)] = &[
     ("image-update-authors", Objects(&image_updates::KINDS, |object| is_annotated(object, image_updates::AUTHOR))),
     ("image-updates", Objects(&image_updates::KINDS, |object| is_annotated(object, image_updates::SCHEDULE))),
     ("log-collectors", Objects(PODS, |object| pod(object).is_some_and(mounts_kubelet_directory))),
+    ("one-writer-deployments", Objects(&[Kind::Deployment], has_one_writer)),
     ("pods", Objects(PODS, any)),
     ("runtime-settings", Objects(PODS, has_runtime_settings)),
     ("stateful-sets", Objects(&[Kind::StatefulSet], any)),
@@ -185,6 +187,15 @@ fn may_stay_exited(pod: &Pod) -> bool {
 fn mounts_kubelet_directory(pod: &Pod) -> bool {
     let mut host_paths = pod.spec().volumes.iter().filter_map(|volume| volume.host_path.as_ref());
     host_paths.any(|source| source.path.starts_with("/var/log") || source.path.starts_with("/var/lib/kubelet"))
+}
+
+/// Whether a rolling update of a Deployment may now stop the old pod first.
+fn has_one_writer(object: &Object) -> bool {
+    let spec = Deployment::of(object).spec;
+    spec.replicas == 1
+        && spec.strategy.r#type != DeploymentStrategyType::Recreate
+        && !writers::allows_overlap(object.meta())
+        && templates::pod_of(object).is_some_and(|pod| writers::written_by(&pod).next().is_some())
 }
 
 fn has_runtime_settings(object: &Object) -> bool {

@@ -5,6 +5,7 @@ use minipod_api_types::{DaemonSet, Deployment, DeploymentCondition, StatefulSet,
 use minipod_proto::Kind;
 use minipod_proto::sleep::CannotWake;
 use minipod_proto::v1::Object;
+use minipod_volume_binding::writers::NEXT_POD_WAITING;
 
 use super::guarded_rollout;
 
@@ -29,11 +30,15 @@ struct UpdateFacts {
     strategy: UpdateStrategyType,
     is_paused: bool,
     missed_deadline: Option<DeploymentCondition>,
+    /// What the next pod waits for, if it must not share a volume with the old one.
+    next_pod_wait: Option<String>,
 }
 
 impl UpdateFacts {
     fn of_deployment(Deployment { spec, status, .. }: Deployment) -> UpdateFacts {
+        let waiting = status.conditions.iter().find(|condition| condition.r#type == NEXT_POD_WAITING);
         UpdateFacts {
+            next_pod_wait: waiting.map(|condition| condition.message.clone()),
             observed_generation: status.observed_generation,
             pods: [spec.replicas, status.replicas, status.updated_replicas, status.available_replicas],
             is_paused: spec.paused,
@@ -84,7 +89,9 @@ pub fn of(workload: &Object) -> UpdateProgress {
     } else if let Some(failure) = guarded_rollout::failure(workload) {
         UpdateProgress::Stuck(format!("is not rolled out: {failure}"))
     } else if let Some(late) = facts.missed_deadline {
-        UpdateProgress::Stuck(format!("is stuck: {}", late.message))
+        UpdateProgress::Stuck(format!("is stuck: {}", facts.next_pod_wait.unwrap_or(late.message)))
+    } else if let Some(wait) = facts.next_pod_wait {
+        in_progress(wait)
     } else if let Some(blocker) = CannotWake::while_down(&workload.to_json()["status"]) {
         UpdateProgress::InProgress(format!("cannot wake: {}", blocker.message))
     } else if updated < to_update && facts.strategy == UpdateStrategyType::OnDelete {

@@ -38,6 +38,8 @@ pub struct PodState {
     /// Whether the pod is stopped for a node shutdown: it has no processes left, and its status report is queued for
     /// the API server.
     pub is_stopped: bool,
+    /// Whether the pod has no process, and will never have one again.
+    pub has_ended: bool,
     /// Ids of the images that the pod uses.
     pub images: BTreeSet<String>,
     /// The stages of the pod's first start.
@@ -144,6 +146,11 @@ impl PodStates {
         lock(&self.states).iter().map(|(uid, state)| (uid.clone(), state.borrow().clone())).collect()
     }
 
+    /// The first result of `describe` for a pod other than `own`.
+    pub fn find_other<T>(&self, own: &Uid, describe: impl Fn(&PodState) -> Option<T>) -> Option<T> {
+        lock(&self.states).iter().filter(|(uid, _)| *uid != own).find_map(|(_, state)| describe(&state.borrow()))
+    }
+
     /// Waits until the agent knows the state of a pod, and returns it. After an agent restart this takes until the
     /// pod's supervisor has responded. If that takes too long, returns the incomplete state, with `is_known: false`.
     /// `None` if the pod is not on this node.
@@ -245,6 +252,7 @@ mod tests {
             runs: BTreeMap::new(),
             is_known,
             is_stopped: false,
+            has_ended: false,
             images: [image(number).as_str().to_owned()].into(),
             stages: Stages::default(),
             worker: None,

@@ -18,6 +18,7 @@ mod import_export;
 mod mirrors;
 mod moves;
 mod namespace_password;
+mod one_writer;
 mod recoverability;
 mod standby;
 mod stopped;

@@ -4,11 +4,13 @@
 //! The annotations and conditions are those that `kubectl rollout` reads. The `guarded` module adds guarded rollouts
 //! (`release` in the API), which observe each new pod and roll back automatically. A guarded Deployment's revisions
 //! also include its *sources*: the ConfigMaps and Secrets that its pods reference, and its images. The `desired`
-//! module chooses among such revisions.
+//! module chooses among such revisions. `handover` stops the old pod first if it shares a volume with the new one.
 
 mod desired;
 mod guarded;
+mod handover;
 mod history;
+mod preflight;
 mod scaling;
 mod status;
 #[cfg(test)]
@@ -20,6 +22,7 @@ use desired::{DesiredRevision, RevisionChooser};
 use guarded::GuardedRollout;
 pub(crate) use guarded::wanted_images;
 pub(crate) use guarded::{FINAL_STATUS, WatchedSets, prefer_pulled_nodes, release_final_status};
+use handover::Handover;
 use minipod_api_types::{
     Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec,
     image_pins::ImagePins,
@@ -34,6 +37,8 @@ use minipod_proto::{
     silences,
     v1::ObjectMeta,
 };
+use minipod_volume_binding::writers::ALLOW_OVERLAP;
+pub use preflight::NextPod;
 use scaling::{Limits, PodCounts, Size};
 use serde_json::json;
 
@@ -109,6 +114,7 @@ struct RolloutState<'a> {
     /// `None` if the Deployment is not guarded.
     desired: Option<DesiredRevision>,
     sources: WantedSources,
+    handover: Handover,
     /// The number of the last good revision of a guarded Deployment.
     stable_number: Option<i64>,
     view: &'a dyn ClusterView,
@@ -163,7 +169,9 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         Some(release)
     });
     let stable_number = sets.iter().find(|set| set.name() == verdict.stable).map(|set| number(set, REVISION));
-    let rollout = RolloutState { deployment, limits: Limits::of(spec), release, desired, sources, stable_number, view };
+    let handover = Handover::of(deployment, &sets, new, release.as_ref(), context, plan);
+    let limits = Limits::of(spec);
+    let rollout = RolloutState { deployment, limits, release, desired, sources, handover, stable_number, view };
     let release = rollout.release.as_ref();
 
     let alteration = describe_alteration(&found, &sets);
@@ -251,6 +259,7 @@ fn next_step<'a>(
 
     let mut sizes: Vec<Size> = (0..sets.len()).map(|index| size(&sets[index], rollout.counts(sets, index))).collect();
     let recreates = spec.strategy.r#type == DeploymentStrategyType::Recreate;
+    let stops_first = recreates || rollout.handover.stops_first;
     let rollback_target = release.and_then(|release| release.rollback_target(sets, spec.paused));
     let awaits_images =
         rollback_target.is_none() && release.is_some_and(|release| release.awaits_images || new.is_none());
@@ -261,12 +270,12 @@ fn next_step<'a>(
         if awaits_images && let Some(new) = new {
             sizes[new].replicas = sizes[new].replicas.min(sets[new].spec().replicas);
         }
-    } else if awaits_images {
-        // No pod starts or stops until the new ReplicaSet has its pins, and the nodes have the images.
+    } else if awaits_images || rollout.handover.keeps_old_pods {
+        // No pod starts or stops until the new ReplicaSet has its pins, and its pods could start on their nodes.
         if let NewSet::Missing(hash) = found {
             return RolloutStep::Create { hash, replicas: 0 };
         }
-    } else if recreates && left().any(|index| sizes[index].replicas > 0 || has_pods(&sets[index], context)) {
+    } else if stops_first && left().any(|index| sizes[index].replicas > 0 || has_pods(&sets[index], context)) {
         left().for_each(|index| sizes[index].replicas = 0);
     } else if let Some(stable) = rollback_target {
         scaling::roll_back(&mut sizes, stable, limits);
@@ -367,11 +376,12 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Stored
 }
 
 /// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. The settings for sleep
-/// (pausing or scaling to zero while idle), guarded rollouts and silences are not part of a revision, so every
-/// ReplicaSet has the current settings.
+/// (pausing or scaling to zero while idle), guarded rollouts, overlap and silences are not part of a revision, so
+/// every ReplicaSet has the current settings.
 fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment) {
     let is_setting = |name: &str| {
         sleep::is_setting(name)
+            || name == ALLOW_OVERLAP
             || releases::SETTINGS.contains(&name)
             || image_updates::SETTINGS.contains(&name)
             || silences::parse_key(name).is_some()
@@ -506,7 +516,10 @@ fn update(
 
     note_settings(&mut meta.annotations, deployment);
     guarded::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
-    guarded::note_pulled_nodes(release.as_ref(), set.name(), &mut meta.annotations);
+    match release {
+        Some(release) => guarded::note_pulled_nodes(release, set.name(), &mut meta.annotations),
+        None => rollout.handover.note_pulled_node(set, revision.is_some(), &mut meta.annotations),
+    }
     guarded::note_failure(release.as_ref(), set.name(), &mut meta.annotations);
 
     let resolved = release.as_ref().map(|release| release.resolved_pins.clone()).unwrap_or_default();

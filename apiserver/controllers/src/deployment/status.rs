@@ -117,6 +117,7 @@ pub(super) fn write(
         Some(message) => conditions.set(TEMPLATE_CHANGED, "True", TEMPLATE_CHANGED, message),
         None => conditions.remove(TEMPLATE_CHANGED),
     }
+    facts.handover.report(&mut conditions, plan);
     facts.sources.note_observed(&mut conditions);
     of_sleep.write(&mut conditions);
     let status = with_conditions(&counts, conditions);

@@ -25,6 +25,8 @@ pub struct Agent {
     pub is_old: bool,
     /// How long it takes to provide an image.
     pub pull_s: i64,
+    /// Whether it has no room for a new pod, even without the pod's predecessor.
+    pub is_full: bool,
     /// Whether it sends nothing, although its node is ready.
     pub(super) is_stalled: bool,
     /// After a stall, it responds from this second on, when it has sent its pods' statuses.
@@ -82,7 +84,8 @@ impl Nodes {
             return Err(query_error(NodeQueryErrorKind::Unsupported, "the node's agent is too old"));
         }
 
-        match &query.request {
+        match query.request.split_delay().1 {
+            NodeRequest::AdmitPod(_) | NodeRequest::Delayed(..) => panic!("a node got {query:?}"),
             NodeRequest::ConfirmPods(_) => Ok(NodeResponse::Confirmed),
             NodeRequest::ResolveImage(wanted) => self.resolve(node, wanted, view).map(NodeResponse::Image),
             NodeRequest::ProvideImage(wanted, pin) => {

@@ -3,10 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_decisions::node_queries::{NodeQuery, NodeQueryResult, NodeRequest, NodeResponses};
+use minipod_decisions::node_queries::{
+    AdmittedPod, NodeQuery, NodeQueryErrorKind, NodeQueryResult, NodeRequest, NodeResponse, NodeResponses,
+};
+use minipod_proto::{Kind, v1::Pod};
 
-use super::{Cluster, agents::is_ready};
-use crate::ControllerTask;
+use super::{Cluster, agents::is_ready, images::query_error};
+use crate::{ClusterView, ControllerTask, NextPod};
 
 /// How long a query waits for a stalled agent.
 pub const QUERY_TIMEOUT_S: i64 = 30;
@@ -51,7 +54,10 @@ impl Cluster {
         let (task, query, _) = pending.into_iter().find(|(_, query, sent_s)| self.is_finished(query, *sent_s))?;
 
         let overridden = self.query_hook.as_mut().and_then(|hook| hook(&query));
-        let outcome = overridden.unwrap_or_else(|| self.nodes.respond(&query, &self.objects));
+        let outcome = overridden.unwrap_or_else(|| match query.request.split_delay().1 {
+            NodeRequest::AdmitPod(set) => self.admit_pod(set),
+            _ => self.nodes.respond(&query, &self.objects),
+        });
 
         let queries = self.queries.get_mut(&task)?;
         queries.pending.remove(&query);
@@ -59,16 +65,31 @@ impl Cluster {
         Some(task)
     }
 
-    fn is_finished(&mut self, query: &NodeQuery, sent_s: i64) -> bool {
+    fn admit_pod(&mut self, set: &str) -> NodeQueryResult {
+        let next = NextPod::of(set, &self.objects).ok_or(query_error(NodeQueryErrorKind::Unavailable, "it is gone"))?;
+        let stored = self.mutated(&next.pod.into());
+        if let Some(refusal) = self.admission.and_then(|admission| admission(self, &stored)) {
+            return Err(query_error(NodeQueryErrorKind::AccessDenied, refusal));
+        }
+
+        let nodes = self.objects.list(Kind::Node, "");
+        let full_nodes = nodes.iter().map(|node| node.key()).filter(|node| self.nodes.agent(node).is_full).collect();
+        let pod = Pod::try_from(stored).expect("a pod");
+        Ok(NodeResponse::Admitted(Box::new(AdmittedPod { pod, full_nodes })))
+    }
+
+    fn is_finished(&mut self, query: &NodeQuery, planned_s: i64) -> bool {
+        let (delay_s, request) = query.request.split_delay();
+        let sent_s = planned_s + i64::from(delay_s);
         if !is_ready(&query.node, &self.objects) {
-            return true;
+            return self.now.seconds >= sent_s || delay_s == 0;
         }
 
         let agent = self.nodes.agent(&query.node);
-        let duration_s = match query.request {
+        let duration_s = match request {
             _ if agent.is_stalled => QUERY_TIMEOUT_S,
             NodeRequest::ProvideImage(..) => agent.pull_s,
-            NodeRequest::ResolveImage(_) | NodeRequest::ConfirmPods(_) => 0,
+            _ => 0,
         };
         self.now.seconds >= agent.caught_up_s.max(sent_s + duration_s)
     }

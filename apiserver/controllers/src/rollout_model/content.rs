@@ -155,6 +155,7 @@ pub fn deployment(app: &str, template: Template, setup: Setup) -> String {
     let mut pod = json!({"containers": [template.to_container(setup.origin)]});
     if setup.volume {
         pod["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": app}}]);
+        pod["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     }
 
     let document = json!({

@@ -4,6 +4,8 @@
 //! The API server runs [`CheckedWorkload::next_pods`] through admission, passes the result to
 //! [`CheckedWorkload::find`], and executes [`CheckedWorkload::plan`]. The workload's controller then acts on the
 //! `CannotWake` condition. When in doubt, the check reports nothing: a failed wake reveals the remaining cases.
+//!
+//! A rollout that must stop its old pod first looks for the same obstacles (`deployment/preflight.rs`).
 
 mod placement;
 #[cfg(test)]
@@ -74,38 +76,14 @@ impl CheckedWorkload {
 
         let sets =
             ReconciledObject::<ReplicaSet>::read_all(self.workload.children(context.view, Kind::ReplicaSet), unused);
-        let of_set = |set: &ReconciledObject<ReplicaSet>| {
-            let pins = reconcile_pins(set, context.view, unused);
-            let mut pod = CopiesOfSet::of(set, context.view).new_pod(&pins, context.view, unused)?;
-            // Admission errors contain the pod's name, so a random name would change them each time.
-            pod.meta_mut().name = name_with_suffix(set.name(), "xxxxx", 63);
-            Some(pod)
-        };
-        sets.iter().flatten().filter(|set| set.spec().replicas > 0).filter_map(of_set).collect()
+        let scaled_up = sets.iter().flatten().filter(|set| set.spec().replicas > 0);
+        scaled_up.filter_map(|set| next_pod_of(set, context.view)).collect()
     }
 
     /// The first obstacle for the `admitted` pods: [`CheckedWorkload::next_pods`] after admission.
     #[must_use]
     pub fn find(&self, admitted: &[Pod], view: &dyn ClusterView, has_capacity: HasCapacity<'_>) -> Option<WakeFinding> {
-        let present = self.present_pods(view);
-        let quotas = view.list(Kind::ResourceQuota, &self.workload.meta().namespace);
-        let first = admitted.first()?;
-        let refusal = quotas.iter().find_map(|it| quota::refusal_of_successor(it, &present, first, view));
-        refusal.map(|why| refused(&why)).or_else(|| {
-            admitted.iter().find_map(|pod| {
-                let essential = essential_part(pod);
-                let search = placement::NodeSearch {
-                    pod,
-                    essential: &essential,
-                    present: &present,
-                    is_down: self.state.is_down(),
-                    view,
-                    has_capacity,
-                };
-                let missing = needed_config::missing(&essential, view).map(|message| (Obstacle::Config, message));
-                missing.or_else(|| self.missing_claim(pod, view)).or_else(|| search.blocker())
-            })
-        })
+        find_obstacle(&self.workload, admitted, self.state.is_down(), view, has_capacity)
     }
 
     /// The write and the event for a finding. The plan is empty if the status has the finding already.
@@ -125,23 +103,63 @@ impl CheckedWorkload {
         plan.writes.push(PlannedWrite::Status(changed));
         plan
     }
+}
 
-    /// The existing pods, whose capacity and quota the next ones will take over.
-    fn present_pods(&self, view: &dyn ClusterView) -> Vec<SharedObject> {
-        let mut all = view.dependents(&self.workload.meta().uid);
-        let of_sets: Vec<SharedObject> = all.iter().flat_map(|set| view.dependents(&set.meta().uid)).collect();
-        all.extend(of_sets);
-        all.retain(|it| it.as_pod().is_some_and(|pod| pod.namespace() == self.workload.meta().namespace));
-        all
-    }
+/// The pod that a ReplicaSet would create now.
+pub(crate) fn next_pod_of(set: &StoredDocument, view: &dyn ClusterView) -> Option<Pod> {
+    let unused = &mut ControllerPlan::default();
+    let pins = reconcile_pins(set, view, unused);
+    let mut pod = CopiesOfSet::of(set, view).new_pod(&pins, view, unused)?;
+    // Admission errors contain the pod's name, so a random name would change them each time.
+    pod.meta_mut().name = name_with_suffix(set.name(), "xxxxx", 63);
+    Some(pod)
+}
 
-    fn missing_claim(&self, pod: &Pod, view: &dyn ClusterView) -> Option<WakeFinding> {
-        // A StatefulSet recreates the PVCs named `TEMPLATE-POD`.
-        let is_made = |name: &str| name.strip_suffix(pod.name()).is_some_and(|stem| stem.ends_with('-'));
-        let exists = |name: &str| view.get(Kind::PersistentVolumeClaim, &self.workload.key_of(name)).is_some();
-        let name = claims::of_pod(pod).into_iter().find(|name| !exists(name) && !is_made(name))?;
-        Some((Obstacle::Claim, format!("the claim {name} does not exist")))
-    }
+/// The first obstacle for the `admitted` pods of a workload, if they replace its present ones. Unless
+/// `one_node_suffices`, every node that they may get must be able to obtain their images.
+pub(crate) fn find_obstacle(
+    workload: &StoredDocument,
+    admitted: &[Pod],
+    one_node_suffices: bool,
+    view: &dyn ClusterView,
+    has_capacity: HasCapacity<'_>,
+) -> Option<WakeFinding> {
+    let present = present_pods(workload, view);
+    let quotas = view.list(Kind::ResourceQuota, &workload.meta().namespace);
+    let first = admitted.first()?;
+    let refusal = quotas.iter().find_map(|it| quota::refusal_of_successor(it, &present, first, view));
+    refusal.map(|why| refused(&why)).or_else(|| {
+        admitted.iter().find_map(|pod| {
+            let essential = essential_part(pod);
+            let search = placement::NodeSearch {
+                pod,
+                essential: &essential,
+                present: &present,
+                one_node_suffices,
+                view,
+                has_capacity,
+            };
+            let missing = needed_config::missing(&essential, view).map(|message| (Obstacle::Config, message));
+            missing.or_else(|| missing_claim(workload, pod, view)).or_else(|| search.blocker())
+        })
+    })
+}
+
+/// The existing pods of a workload, whose capacity and quota the next ones will take over.
+pub(crate) fn present_pods(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<SharedObject> {
+    let mut all = view.dependents(&workload.meta().uid);
+    let of_sets: Vec<SharedObject> = all.iter().flat_map(|set| view.dependents(&set.meta().uid)).collect();
+    all.extend(of_sets);
+    all.retain(|it| it.as_pod().is_some_and(|pod| pod.namespace() == workload.meta().namespace));
+    all
+}
+
+fn missing_claim(workload: &StoredDocument, pod: &Pod, view: &dyn ClusterView) -> Option<WakeFinding> {
+    // A StatefulSet recreates the PVCs named `TEMPLATE-POD`.
+    let is_made = |name: &str| name.strip_suffix(pod.name()).is_some_and(|stem| stem.ends_with('-'));
+    let exists = |name: &str| view.get(Kind::PersistentVolumeClaim, &workload.key_of(name)).is_some();
+    let name = claims::of_pod(pod).into_iter().find(|name| !exists(name) && !is_made(name))?;
+    Some((Obstacle::Claim, format!("the claim {name} does not exist")))
 }
 
 /// The finding for a pod that admission rejects.

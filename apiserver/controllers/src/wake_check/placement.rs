@@ -26,7 +26,8 @@ pub(super) struct NodeSearch<'a> {
     pub essential: &'a Pod,
     /// The pods that the workload still has.
     pub present: &'a [SharedObject],
-    pub is_down: bool,
+    /// Whether it is enough that one fitting node can get the images.
+    pub one_node_suffices: bool,
     pub view: &'a dyn ClusterView,
     pub has_capacity: HasCapacity<'a>,
 }
@@ -99,7 +100,7 @@ impl NodeSearch<'_> {
 
         // The scheduler ignores images. A stopped workload may still land on a node that has them, but a running one
         // must not rely on that.
-        for node in nodes.iter().take_while(|_| !self.is_down).filter_map(|it| it.as_node()) {
+        for node in nodes.iter().take_while(|_| !self.one_node_suffices).filter_map(|it| it.as_node()) {
             if let Some(lack @ UnfitReason::Image(_)) =
                 self.missing_image(node).and_then(|_| self.unfit_reason(node, &volumes))
             {

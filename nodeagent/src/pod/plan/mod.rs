@@ -320,7 +320,8 @@ impl Planner<'_> {
 
     /// Plans the steps for volumes and images. They need no sandbox, so they run while the sandbox is being created.
     fn prepare_volumes_and_images(&mut self) {
-        if !self.observed.volumes {
+        // No container starts without the volumes, and preparing them may already change their files.
+        if !self.observed.volumes && self.observed.other_writer.is_none() {
             self.emit(Step::PrepareVolumes, "volumes are missing");
         }
 

@@ -560,6 +560,8 @@ pub struct ObservedPod {
     /// The waiting reason and message if the image of a volume is missing, or if a volume is waiting for an upload.
     /// Otherwise both are empty.
     pub volume_image: (String, String),
+    /// Set while another pod of the Deployment may still write to the pod's volumes: the message for users.
+    pub other_writer: Option<String>,
     /// The number of the newest sandbox for which /etc/hosts, /etc/hostname and /etc/resolv.conf are written.
     pub etc_attempt: u32,
     /// The containers' states, by name. They are boxed to save memory, because each leaf of a `BTreeMap` reserves space

@@ -28,12 +28,16 @@ pub(super) fn has_interrupted_container(spec: &PodSpecView, observed: &ObservedP
         .any(|ended| ended.reason == SHUTDOWN)
 }
 
-/// Whether the pod is stopped for a shutdown: the machine is shutting down, the pod has no process, and no running step
-/// can create one.
+/// Whether the pod is stopped for a shutdown: the machine is shutting down, and the pod [`has_no_process`].
 #[must_use]
 pub fn is_stopped(spec: &PodSpecView, observed: &ObservedPod) -> bool {
-    spec.shutdown_ms.is_some()
-        && observed.shim == Shim::Absent
+    spec.shutdown_ms.is_some() && has_no_process(spec, observed)
+}
+
+/// Whether the pod has no process, and no running step can create one.
+#[must_use]
+pub fn has_no_process(spec: &PodSpecView, observed: &ObservedPod) -> bool {
+    observed.shim == Shim::Absent
         && !observed.in_flight.iter().any(Step::creates_resources)
         && !spec.containers.iter().any(|container| observed.is_live(&container.name))
 }

@@ -334,6 +334,9 @@ fn state_before_first_run(
         (_, (reason, message)) if !reason.is_empty() => {
             StateView::Waiting { reason: reason.clone(), message: message.clone() }
         }
+        _ if observed.other_writer.is_some() => {
+            waiting(WaitingReason::ContainerCreating, observed.other_writer.as_deref().unwrap_or_default())
+        }
         _ if !joins
             && container.kind != Kind::Debug
             && spec.containers.iter().any(|other| other.kind.is_init_container()) =>

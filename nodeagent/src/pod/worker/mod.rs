@@ -30,6 +30,7 @@ mod resizing;
 mod retry_inputs;
 mod sidecars;
 mod sleep;
+mod sole_writer;
 mod spawner;
 mod start_slot;
 mod steps;
@@ -212,10 +213,12 @@ impl Worker {
         let images = self.images_in_use();
         let shim = &self.supervisor.shim;
         let is_stopped = shutdown::is_stopped(&self.spec, &self.observed);
+        let has_ended = self.is_ending() && shutdown::has_no_process(&self.spec, &self.observed);
 
         self.state.send_if_modified(|state| {
             let same = state.is_known
                 && state.is_stopped == is_stopped
+                && state.has_ended == has_ended
                 && state.runs == runs
                 && state.images == images
                 && Arc::ptr_eq(&state.pod, &self.pod)
@@ -224,7 +227,17 @@ impl Worker {
                 let pod = self.pod.clone();
                 let stages = self.record.stages.clone();
                 let worker = state.worker.take();
-                *state = PodState { pod, shim: shim.clone(), runs, is_known: true, is_stopped, images, stages, worker };
+                *state = PodState {
+                    pod,
+                    shim: shim.clone(),
+                    runs,
+                    is_known: true,
+                    is_stopped,
+                    has_ended,
+                    images,
+                    stages,
+                    worker,
+                };
             }
             !same
         });
@@ -359,6 +372,7 @@ impl Worker {
         self.update_resize_state();
         self.stop_outdated_runs();
         self.cancel_needless_backoffs();
+        let writers_at_ms = self.check_other_writers(now_ms);
 
         let mut plan = self.plan(now_ms);
         self.sync_sleep(&mut plan, now_ms);
@@ -385,7 +399,8 @@ impl Worker {
         let probe_at_ms = self.begin_probes();
         self.respond_to_requests();
 
-        ControlFlow::Continue([plan.wake_at_ms, probe_at_ms, sidecars_at_ms, slot_at_ms].into_iter().flatten().min())
+        let times_ms = [plan.wake_at_ms, probe_at_ms, sidecars_at_ms, slot_at_ms, writers_at_ms];
+        ControlFlow::Continue(times_ms.into_iter().flatten().min())
     }
 
     fn plan(&mut self, now_ms: u64) -> Plan {

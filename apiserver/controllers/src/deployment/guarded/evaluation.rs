@@ -4,16 +4,16 @@
 //! in the rollout's stored state.
 
 use minipod_proto::{
-    Kind, Resource, claims,
+    Kind, Resource,
     releases::{FailedPod, FailureKind, RolloutWait},
-    v1::{Pod, Time},
+    v1::Time,
 };
 
 use super::{
     super::StoredReplicaSet,
     acknowledgement::{self, ACKNOWLEDGEMENT_TIMEOUT_S, Acknowledgement},
     observe::{ObservedPod, PodStage},
-    pull_targets::Constraints,
+    pull_targets::may_find_capacity,
     record::{RolloutProgress, timer_start},
     unhealthy::HealthLimits,
 };
@@ -255,9 +255,10 @@ impl ReplicaSetEvaluation<'_> {
                 (format!("{need}, but the API server refuses one: {refusal}"), true)
             }
             (Some(refusal), _) => (format!("the API server refuses its pods: {refusal}"), true),
-            (None, Some(seen)) => {
-                (format!("pod {} fits no node: {}", seen.pod.key(), seen.why), !self.may_find_capacity(seen.pod))
-            }
+            (None, Some(seen)) => (
+                format!("pod {} fits no node: {}", seen.pod.key(), seen.why),
+                !may_find_capacity(seen.pod, self.context.view),
+            ),
             (None, None) => {
                 // An admission rejection is unknown until the next attempt, for example after another API server takes
                 // over.
@@ -277,28 +278,5 @@ impl ReplicaSetEvaluation<'_> {
         let is_over = self.context.is_due_or_requeue(timer_start(since_ms, self.context).plus_seconds(limit_s), plan);
         let kind = if self.refusal.is_some() { FailureKind::AdmissionRejected } else { FailureKind::Unschedulable };
         is_over.then(|| RolloutFailure::new(kind, &cause, None))
-    }
-
-    /// Whether a pod may be unschedulable only temporarily: one of its nodes is drained or lost, other pods are being
-    /// preempted, or a PVC is not ready.
-    fn may_find_capacity(&self, pod: &Pod) -> bool {
-        let view = self.context.view;
-        let constraints = Constraints::of(pod, view);
-        let nodes = view.list(Kind::Node, "");
-        let lacks_node = nodes
-            .iter()
-            .filter_map(|object| object.as_node())
-            .any(|node| (!node.is_ready() || node.spec().unschedulable) && constraints.match_node(node));
-
-        lacks_node
-            || !pod.status().nominated_node_name.is_empty()
-            || claims::all_of_pod(pod).iter().any(|name| !self.is_claim_ready(pod, name))
-    }
-
-    /// Whether a PVC has its volume, or gets a directory with its first pod, and no move or restore holds it.
-    fn is_claim_ready(&self, pod: &Pod, name: &str) -> bool {
-        let stored = self.context.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
-        let Some(claim) = stored.as_ref().and_then(|object| object.as_claim()) else { return false };
-        (claim.is_bound() || claim.may_get_directory()) && claim.data().why_held(name).is_none()
     }
 }

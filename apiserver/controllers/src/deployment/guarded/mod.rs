@@ -42,8 +42,8 @@ use minipod_proto::{
     v1::ObjectMeta,
 };
 pub(crate) use pull_first::wanted_images;
-use pull_targets::PULLED_ON;
 pub(crate) use pull_targets::prefer_pulled_nodes;
+pub(super) use pull_targets::{MAX_TARGETS, PULLED_ON, PullTargets, may_find_capacity};
 use record::RolloutRecord;
 pub(crate) use triggers::WatchedSets;
 pub(crate) use unstarted::{FINAL_STATUS, release_final_status};
@@ -125,6 +125,11 @@ impl GuardedRollout {
         self.next.verdict.phase
     }
 
+    /// Whether no pod may be replaced yet, although no node is pulling.
+    pub fn awaits_preflight(&self) -> bool {
+        self.awaits_images && self.phase() == ReleasePhase::Watching && self.next.verdict.waits_for.is_none()
+    }
+
     /// Whether the plan changes the record. If so, the ReplicaSets are updated only in the next pass, so that they
     /// never reflect a decision that was lost in a crash.
     pub fn is_unsaved(&self) -> bool {
@@ -195,16 +200,13 @@ pub(super) fn note_ready_limit(
 }
 
 /// Lists the nodes that the new pods of an unverified ReplicaSet should prefer.
-pub(super) fn note_pulled_nodes(
-    rollout: Option<&GuardedRollout>,
-    set: &str,
-    annotations: &mut BTreeMap<String, String>,
-) {
-    let record = rollout.map(|rollout| &rollout.next);
-    match record.filter(|record| record.is_unverified(set) && !record.progress.pulled_on.is_empty()) {
-        Some(record) => annotations.insert(PULLED_ON.to_owned(), record.progress.pulled_on.join(",")),
-        None => annotations.remove(PULLED_ON),
-    };
+pub(super) fn note_pulled_nodes(rollout: &GuardedRollout, set: &str, annotations: &mut BTreeMap<String, String>) {
+    let record = &rollout.next;
+    if record.is_unverified(set) && !record.progress.pulled_on.is_empty() {
+        annotations.insert(PULLED_ON.to_owned(), record.progress.pulled_on.join(","));
+    } else {
+        annotations.remove(PULLED_ON);
+    }
 }
 
 /// The counts of a ReplicaSet without its [`READY_LIMIT`]. Its status may show the limit after the annotation is gone.

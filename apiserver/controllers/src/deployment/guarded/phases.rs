@@ -301,7 +301,7 @@ impl<'a> PhaseInputs<'a> {
                 findings.resolved_pins = pins;
                 findings.is_evaluating = true;
             }
-            PullState::AwaitsConfig => findings.is_evaluating = true,
+            PullState::Blocked => findings.is_evaluating = true,
             PullState::Failed(failure) => self.fail(failure, record),
             PullState::Finished(pulled_on) => {
                 let since_ms = self.context.now.unix_ms();

@@ -1,6 +1,6 @@
 //! The first step of a guarded rollout: one node resolves each tag to a *pin*, the exact content, and then the nodes
 //! that will run the new pods pull that content. No old pod stops before this has succeeded, or while a ConfigMap
-//! or Secret that they need is missing.
+//! or Secret that they need is missing. Under the one-writer rule, the new pod must also pass its preflight check.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,12 @@ use minipod_proto::{
 };
 
 use super::{
-    super::{StoredReplicaSet, scaling::Limits},
+    super::{
+        StoredReplicaSet,
+        handover::rival_sets,
+        preflight::{Preflight, PreflightState},
+        scaling::Limits,
+    },
     evaluation::{BLOCKED_TIMEOUT_S, RolloutFailure},
     phases::PhaseInputs,
     pull_targets::{MAX_TARGETS, PullTarget, PullTargets},
@@ -45,8 +50,8 @@ const RECHECK_INTERVAL_S: i64 = 5;
 pub(super) enum PullState {
     /// Nodes are working, or these new pins must first be stored on the ReplicaSet.
     Pending(ImagePins),
-    /// A ConfigMap, Secret or key is missing. An operator may be about to create it.
-    AwaitsConfig,
+    /// The new pods could not start, for example without a Secret. An operator may be about to change that.
+    Blocked,
     /// Pods may be replaced. They should prefer these nodes; the list is empty if any node will do.
     Finished(Vec<String>),
     Failed(RolloutFailure),
@@ -62,16 +67,44 @@ pub(super) fn advance(
     record: &RolloutRecord,
     plan: &mut ControllerPlan,
 ) -> PullState {
-    let context = inputs.context;
     let old_pods = OldPods::of(inputs, set);
+    let state = pull(inputs, set, &old_pods, record, plan);
+    if !matches!(state, PullState::Finished(_)) || !inputs.has_pods_to_protect(record) || !shares_storage(inputs, set) {
+        return state;
+    }
+
+    // Admission sees the pod only now, because a policy may require the digests of its pins.
+    let PhaseInputs { deployment, context, .. } = *inputs;
+    let pulls_images = old_pods.have_renamed_images;
+    let deadline_s = deployment.spec().progress_deadline_seconds();
+    match (Preflight { deployment, set, pulls_images, context }).run(plan) {
+        PreflightState::Passed { pulled_on: Some(node) } => PullState::Finished(vec![node]),
+        PreflightState::Passed { pulled_on: None } => state,
+        PreflightState::Running(_) => PullState::Pending(ImagePins::default()),
+        PreflightState::Blocked(obstacle) => {
+            let timeout_s = if obstacle.is_temporary { deadline_s } else { BLOCKED_TIMEOUT_S };
+            wait_or_fail(obstacle.kind, &obstacle.message, timeout_s, record, context, plan)
+        }
+    }
+}
+
+fn pull(
+    inputs: &PhaseInputs,
+    set: &StoredReplicaSet,
+    old_pods: &OldPods,
+    record: &RolloutRecord,
+    plan: &mut ControllerPlan,
+) -> PullState {
+    let context = inputs.context;
     let Some(pod) = templates::pod_of(&set.object) else { return PullState::Finished(Vec::new()) };
     let targets = PullTargets::choose(&pod, inputs.replicas(), &old_pods.nodes, context.view);
     let protects_pods = inputs.has_pods_to_protect(record);
+    let stops_first = stops_first(inputs, set);
     if protects_pods
-        && stops_first(inputs)
+        && stops_first
         && let Some(missing) = CopiesOfSet::of(set, context.view).missing_config(context.view)
     {
-        return wait_for_config(&missing, record, context, plan);
+        return wait_or_fail(FailureKind::Misconfigured, &missing, BLOCKED_TIMEOUT_S, record, context, plan);
     }
 
     let lacks_nodes = targets.chosen.is_empty() && (old_pods.nodes.is_empty() || !protects_pods);
@@ -92,6 +125,7 @@ pub(super) fn advance(
         targets,
         needed_nodes: old_pods.nodes.len().max(1),
         protects_pods,
+        stops_first,
         schedule: QuerySchedule { start, attempts: if protects_pods { ATTEMPTS } else { 1 } },
     };
     let state = pull.run(plan).unwrap_or_else(PullState::Failed);
@@ -117,25 +151,34 @@ pub(super) fn advance(
 }
 
 /// Whether an old pod may stop before its replacement has started.
-fn stops_first(inputs: &PhaseInputs) -> bool {
+fn stops_first(inputs: &PhaseInputs, set: &StoredReplicaSet) -> bool {
     let spec = inputs.deployment.spec();
-    spec.strategy.r#type == DeploymentStrategyType::Recreate || Limits::of(spec).unavailable > 0
+    spec.strategy.r#type == DeploymentStrategyType::Recreate
+        || Limits::of(spec).unavailable > 0
+        || shares_storage(inputs, set)
 }
 
-fn wait_for_config(
-    missing: &str,
+/// Whether the one-writer rule keeps the pod of `set` from running beside an old one.
+fn shares_storage(inputs: &PhaseInputs, set: &StoredReplicaSet) -> bool {
+    !rival_sets(inputs.deployment, inputs.sets, Some(set), inputs.context).is_empty()
+}
+
+/// Waits for the end of an obstacle, until `timeout_s` after the start of the attempt.
+fn wait_or_fail(
+    kind: FailureKind,
+    obstacle: &str,
+    timeout_s: i64,
     record: &RolloutRecord,
     context: &PlanContext,
     plan: &mut ControllerPlan,
 ) -> PullState {
-    let cause = format!("its pods cannot start: {missing}");
-    let deadline = timer_start(record.progress.since_ms, context).plus_seconds(BLOCKED_TIMEOUT_S);
+    let deadline = timer_start(record.progress.since_ms, context).plus_seconds(timeout_s);
     if context.is_due_or_requeue(deadline, plan) {
-        return PullState::Failed(RolloutFailure::new(FailureKind::Misconfigured, &cause, None));
+        return PullState::Failed(RolloutFailure::new(kind, &format!("its pods cannot start: {obstacle}"), None));
     }
 
     plan.wake_at(context.now.plus_seconds(RECHECK_INTERVAL_S));
-    PullState::AwaitsConfig
+    PullState::Blocked
 }
 
 /// What the pods of the other ReplicaSets show about the new ones.
@@ -181,6 +224,7 @@ struct Pull<'a> {
     needed_nodes: usize,
     /// Whether old pods are at stake. Otherwise the new pods do the pulling: they show an error, and keep trying.
     protects_pods: bool,
+    stops_first: bool,
     schedule: QuerySchedule,
 }
 
@@ -306,7 +350,7 @@ impl Pull<'_> {
     fn needs_steering(&self, supplied: usize, has_failed_node: bool) -> bool {
         let spec = self.inputs.deployment.spec();
         let spread = count_to_usize(spec.replicas).min(self.targets.eligible);
-        (stops_first(self.inputs) || has_failed_node) && supplied < self.targets.eligible && spread <= MAX_TARGETS
+        (self.stops_first || has_failed_node) && supplied < self.targets.eligible && spread <= MAX_TARGETS
     }
 }
 

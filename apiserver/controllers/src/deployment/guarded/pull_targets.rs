@@ -14,10 +14,10 @@ use crate::{
     owner::{StoredDocument, count_to_usize, hash_for_name},
 };
 
-/// Annotation of a ReplicaSet that is under observation: the comma-separated nodes that its new pods prefer.
-pub(super) const PULLED_ON: &str = "minipod.dev/pulled-on";
+/// Annotation of a ReplicaSet that is being rolled out: the comma-separated nodes that its new pods prefer.
+pub(crate) const PULLED_ON: &str = "minipod.dev/pulled-on";
 /// Limits the work for one rollout. The other nodes of a larger Deployment pull when they get a pod.
-pub(super) const MAX_TARGETS: usize = 32;
+pub(crate) const MAX_TARGETS: usize = 32;
 /// How many more nodes than replicas pull, in case some are full or fail.
 const SPARE_TARGETS: usize = 2;
 /// The highest weight of a preferred node affinity.
@@ -26,7 +26,7 @@ const MAX_WEIGHT: i32 = 100;
 const MIN_WEIGHT: i32 = 1;
 
 /// A node that should get the images.
-pub(super) struct PullTarget {
+pub(crate) struct PullTarget {
     pub node: String,
     pub architecture: String,
     /// Whether it runs an old pod. It may then be the only node with capacity for the replacement.
@@ -34,7 +34,7 @@ pub(super) struct PullTarget {
 }
 
 /// The nodes that pull for one rollout.
-pub(super) struct PullTargets {
+pub(crate) struct PullTargets {
     /// The most likely nodes for the new pods come first.
     pub chosen: Vec<PullTarget>,
     /// On how many nodes the scheduler could place a new pod.
@@ -82,7 +82,7 @@ impl PullTargets {
 }
 
 /// What restricts a pod to certain nodes.
-pub(super) struct Constraints<'a> {
+struct Constraints<'a> {
     pod: &'a Pod,
     /// The nodes that have the directories of its PVCs.
     directory_nodes: Vec<String>,
@@ -90,7 +90,7 @@ pub(super) struct Constraints<'a> {
 }
 
 impl<'a> Constraints<'a> {
-    pub fn of(pod: &'a Pod, view: &dyn ClusterView) -> Constraints<'a> {
+    fn of(pod: &'a Pod, view: &dyn ClusterView) -> Constraints<'a> {
         let mut constraints = Constraints { pod, directory_nodes: Vec::new(), volumes: Vec::new() };
         for name in claims::of_pod(pod) {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
@@ -106,7 +106,7 @@ impl<'a> Constraints<'a> {
     }
 
     /// Whether the pod's volumes and selectors admit the node, whatever its present state.
-    pub fn match_node(&self, node: &Node) -> bool {
+    fn match_node(&self, node: &Node) -> bool {
         let name = node.name();
         let labels = &node.meta().labels;
         self.directory_nodes.iter().all(|directory_node| directory_node == name)
@@ -124,6 +124,28 @@ impl<'a> Constraints<'a> {
             && scheduling::untolerated(&node.spec().taints, &spec.tolerations).is_none()
             && (!node.spec().unschedulable || scheduling::tolerates_unschedulable(&spec.tolerations))
     }
+}
+
+/// Whether a pod may be unschedulable only temporarily: one of its nodes is drained or lost, other pods are being
+/// preempted, or a PVC is not ready.
+pub(crate) fn may_find_capacity(pod: &Pod, view: &dyn ClusterView) -> bool {
+    let constraints = Constraints::of(pod, view);
+    let nodes = view.list(Kind::Node, "");
+    let lacks_node = nodes
+        .iter()
+        .filter_map(|object| object.as_node())
+        .any(|node| (!node.is_ready() || node.spec().unschedulable) && constraints.match_node(node));
+
+    lacks_node
+        || !pod.status().nominated_node_name.is_empty()
+        || claims::all_of_pod(pod).iter().any(|name| !is_claim_ready(pod, name, view))
+}
+
+/// Whether a PVC has its volume, or gets a directory with its first pod, and no move or restore holds it.
+fn is_claim_ready(pod: &Pod, name: &str, view: &dyn ClusterView) -> bool {
+    let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
+    let Some(claim) = stored.as_ref().and_then(|object| object.as_claim()) else { return false };
+    (claim.is_bound() || claim.may_get_directory()) && claim.data().why_held(name).is_none()
 }
 
 /// The total weight of the pod's preferred node affinities that a node meets.
