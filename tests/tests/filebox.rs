@@ -118,7 +118,11 @@ async fn the_manifests_keep_their_writes_through_restarts() {
     let crash_database = "pod=$(minictl -n filebox get pods -l app=db -o name)
         minictl -n filebox exec $pod -- kill -QUIT 1 || true
         minictl -n filebox wait $pod '--for=jsonpath={.status.containerStatuses[0].restartCount}=1' --timeout=3m";
-    disrupt(&app, &[restart_others, crash_database]);
+    // If the new pod started before the old one has stopped, two servers would write to one volume and lose rows.
+    let restart_database = "minictl -n filebox rollout restart deployment/db
+        minictl -n filebox rollout status deployment/db";
+    let delete_database_pod = "minictl -n filebox delete pod -l app=db";
+    disrupt(&app, &[restart_others, crash_database, restart_database, delete_database_pod]);
 
     app.run(documented_commands("Remove it"));
     cluster.local.stop().expect("taken down");

@@ -19,6 +19,7 @@ mod corruption;
 mod diagnosis_agreement;
 mod encryption;
 mod examples;
+mod filebox;
 mod gangs_and_preemption;
 mod gateway;
 mod join;
