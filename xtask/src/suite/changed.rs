@@ -35,6 +35,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("apiserver/write/", "bad_input costs gangs_and_preemption kubectl resize schedulers"),
     ("client/", "recovery replicas"),
     ("deploy/examples/", "examples"),
+    ("deploy/examples/filebox/", "filebox"),
     ("deploy/package/", "install"),
     ("deploy/systemd/", "install"),
     ("libs/backup/", "claim_data upgrade"),

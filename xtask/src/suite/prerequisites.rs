@@ -127,7 +127,9 @@ impl Prerequisite {
 
     fn install(self) -> Result<(), String> {
         match self {
-            Self::Pods => [setup::CHAOS, setup::TOMCAT, setup::DEBOOTSTRAP].into_iter().try_for_each(setup::install),
+            Self::Pods => [setup::CHAOS, setup::TOMCAT, setup::DEBOOTSTRAP, images::filebox::PACKAGES]
+                .into_iter()
+                .try_for_each(setup::install),
             Self::Docker => compose::install(),
             Self::Qemu => vm::install(),
             Self::Browser => setup::install(setup::BROWSER),
