@@ -8,10 +8,13 @@ mod cluster;
 mod debian_13;
 mod earlier_release;
 mod laptop;
+mod load;
 mod machine;
 mod page;
+mod previous_release;
 mod recovery;
 mod releases;
+mod round_trip;
 mod script;
 mod servers;
 mod troubles;
@@ -27,8 +30,8 @@ use page::Page;
 const CARGO_INSTALL: &str = "cargo install --locked --git URL minipod";
 /// The version of this build.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The version of the release to which the test upgrades.
-const NEXT_VERSION: &str = "0.2.0";
+/// The version under which the tests pack this build again, to upgrade to it. It is above every real one.
+const NEXT_VERSION: &str = "99.0.0";
 
 #[test]
 fn the_commands_of_the_installation_work() {

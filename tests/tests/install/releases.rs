@@ -27,10 +27,15 @@ pub fn pack_two(downloads: &Path) {
     });
 }
 
-/// Packs a release into the directory `name` of `downloads`, signed with the key there.
+/// Packs this build into the directory `name` of `downloads`, signed with the key there.
 pub fn pack(downloads: &Path, name: &str, version: &str) {
-    let mut dist = Command::new(bin_dir().join("xtask"));
-    dist.args(["dist", "--version", version, "--programs"]).arg(bin_dir());
+    pack_with(&bin_dir().join("xtask"), &bin_dir(), downloads, name, version);
+}
+
+/// Like [`pack`], for any build. An xtask takes the scripts and units from the source tree that it was built from.
+pub fn pack_with(xtask: &Path, binaries: &Path, downloads: &Path, name: &str, version: &str) {
+    let mut dist = Command::new(xtask);
+    dist.args(["dist", "--version", version, "--programs"]).arg(binaries);
     dist.arg("--to").arg(downloads.join(name)).arg("--sign").arg(downloads.join("keys/release.pem"));
 
     let packed = dist.output().expect("run `cargo xtask test`");

@@ -2,7 +2,7 @@
 
 use crate::machine::{self, Machine, Network};
 use crate::unpacked::AGENT_OPTIONS;
-use crate::{NEXT_VERSION, VERSION, releases};
+use crate::{NEXT_VERSION, VERSION, load, releases};
 
 const UPGRADE: &str = "minictl upgrade new-release --observe=3s --timeout=25s";
 /// Prints the process id of each app. A restart would change it.
@@ -220,8 +220,7 @@ impl<'a> Cluster<'a> {
             "minictl apply -f - <<<'{apiVersion: v1, kind: Service, metadata: {name: web},
                spec: {selector: {app: web}, ports: [{port: 80}]}}'",
         );
-        a.until("minictl exec on-a -- busybox timeout 3 busybox wget -qO- http://web/ | grep welcome");
-        a.run("systemd-run --quiet --unit=load --same-dir bash /opt/test/upgrade-load.sh");
+        load::start(&a);
 
         let cluster = Cluster { a, b, c, d };
         for machine in cluster.machines() {
@@ -278,14 +277,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn assert_no_loss(&self) {
-        self.a.run("systemctl stop load");
+        load::stop_and_assert_no_loss(&self.a);
         self.assert_apps_run([&self.a, &self.c]);
-        assert_eq!(self.a.run("sort -u requests"), "served\n");
-
-        let stored = self.a.run("minictl get configmaps -o name");
-        let acknowledged = self.a.run("cat acknowledged");
-        let is_stored = |name: &&str| stored.lines().any(|line| line.rsplit('/').next() == Some(name));
-        let lost: Vec<&str> = acknowledged.lines().filter(|name| !is_stored(name)).collect();
-        assert!(lost.is_empty() && acknowledged.lines().count() > 20, "lost {lost:?} of {acknowledged}");
     }
 }
