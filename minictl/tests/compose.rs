@@ -2,6 +2,8 @@
 //! each rollout (a "release" in the API). An object's *record* is the annotation that lists the Compose files it came
 //! from.
 
+mod docker_versions;
+
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 

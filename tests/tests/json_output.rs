@@ -14,7 +14,7 @@ const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, anno
     autoscale, backup create, backup delete, backup destination, backup fetch, backup prune, backup recover, backup \
     restore, backup resume, backup suspend, compose build, compose pull, compose restart, compose start, \
     compose stop, compose data refresh, compose data relocate, compose data upload, compose data use-local, \
-    config delete-context, config set-context, \
+    compose data recover, compose export-images, config delete-context, config set-context, \
     config use-context, cordon, cp, create, delete, demo, down, drain, edit, evict, expose, gateway give, gateway \
     release, gateway renew, gateway set, image load, image prune, image pull, image rm, image save, init, join, label, \
     network decrypt, network encrypt, node accept, node cordon, node remove, node uncordon, patch, replace, resize, \

@@ -16,6 +16,7 @@ use minipod_proto::{Kind, templates};
 
 use self::stop::StopWave;
 use super::changes::is_workload;
+use super::docker_versions::{self, EngineArgs};
 use super::preview::Preview;
 use super::removal::{self, ServiceRemoval};
 use super::scope::{OrphanPolicy, ProjectScope};
@@ -47,6 +48,8 @@ pub struct ComposeDownArgs {
     /// Change nothing, but show what would be deleted, in order.
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    engine: EngineArgs,
     #[command(flatten)]
     output: JsonArgs,
 }
@@ -128,10 +131,8 @@ impl<'a> Teardown<'a> {
         let Teardown { connection, namespace, options, .. } = *self;
         let timeout = options.wait_timeout;
 
-        // A full quota must not keep the services running.
-        if let Err(error) = save_image_versions(connection, namespace, self.scope.stored, &self.removal).await {
-            print_warning!("the next `up` may start other versions of the images: {error}");
-        }
+        docker_versions::warn_of_other_versions(connection, namespace, &options.engine).await;
+        saved_pins::save_for_removal(connection, namespace, self.scope.stored, &self.removal.at_once).await;
 
         stored::remove(connection, &self.entrances, timeout).await?;
         daily::remove_runs(connection, namespace, &options.services, timeout).await?;
@@ -223,16 +224,6 @@ impl<'a> Teardown<'a> {
 
         Ok(needless)
     }
-}
-
-async fn save_image_versions(
-    connection: &Connection,
-    namespace: &str,
-    found: &[Object],
-    removal: &ServiceRemoval<'_>,
-) -> Result<(), CliError> {
-    let known = saved_pins::read(connection, namespace, found).await?;
-    saved_pins::update(connection, namespace, &known.saved_for_removal(&removal.at_once)).await
 }
 
 /// Fails if the Compose files are unreadable and no deployed service is known to come from them, because nothing would

@@ -1,4 +1,4 @@
-//! Runs the local container engine (docker or podman) to inspect, build and export images for `minictl compose up`.
+//! Runs the local container engine (docker or podman) to inspect, build, tag and export images for `minictl compose`.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -53,6 +53,20 @@ struct InspectedPull {
 }
 
 impl InspectedImage {
+    fn full_id(&self) -> String {
+        format!("sha256:{}", self.id.trim_start_matches("sha256:"))
+    }
+
+    fn with_name(&self, name: String) -> EngineImage {
+        EngineImage {
+            digest: self.full_id(),
+            is_in_registry: self.is_in_registry_as(&name),
+            architecture: self.architecture.clone(),
+            declared: self.declarations(),
+            name,
+        }
+    }
+
     fn declarations(&self) -> ImageDeclarations {
         let Some(config) = &self.config else { return ImageDeclarations::default() };
         let healthcheck = config.healthcheck.as_ref().or(self.healthcheck.as_ref());
@@ -96,6 +110,29 @@ pub struct EngineImage {
     pub declared: ImageDeclarations,
 }
 
+/// One version of an image in the engine's local store. It may have lost its tag to a newer one.
+pub struct EngineVersion(InspectedImage);
+
+impl EngineVersion {
+    /// `sha256:` and the engine's id.
+    pub fn id(&self) -> String {
+        self.0.full_id()
+    }
+
+    /// The digests that the repository of `name` may have for it. podman lists that of an index, and that of its
+    /// entry. Docker's containerd store lists none for an image without a tag, but uses the digest as its id.
+    pub fn digests_in(&self, name: &str) -> Vec<String> {
+        let own = self.0.repo_digests.iter().flatten().filter(|source| repository(source) == repository(name));
+        let digests = Vec::from_iter(own.filter_map(|source| Some(source.split_once('@')?.1.to_owned())));
+        if digests.is_empty() { vec![self.id()] } else { digests }
+    }
+
+    /// The image that it is with this name, which no registry has.
+    pub fn as_local_image(&self, name: &str) -> EngineImage {
+        EngineImage { is_in_registry: false, ..self.0.with_name(name.to_owned()) }
+    }
+}
+
 /// The docker or podman binary.
 pub struct ImageEngine {
     program: PathBuf,
@@ -120,10 +157,43 @@ impl ImageEngine {
 
     /// Looks up the image for each name. Finds none if the engine does not respond.
     pub fn inspect(&self, names: &[&str]) -> Vec<Option<EngineImage>> {
+        find_inspected(&self.inspect_output(names), names)
+    }
+
+    /// Looks up a name or an id.
+    pub fn version(&self, reference: &str) -> Option<EngineVersion> {
+        let inspected: Vec<InspectedImage> = serde_json::from_slice(&self.inspect_output(&[reference])).ok()?;
+        inspected.into_iter().next().map(EngineVersion)
+    }
+
+    fn inspect_output(&self, references: &[&str]) -> Vec<u8> {
         // The command fails if one image is missing, and still prints the others.
         let output =
-            Command::new(&self.program).args(["image", "inspect", "--"]).args(names).stdin(Stdio::null()).output();
-        find_inspected(&output.map(|output| output.stdout).unwrap_or_default(), names)
+            Command::new(&self.program).args(["image", "inspect", "--"]).args(references).stdin(Stdio::null()).output();
+        output.map(|output| output.stdout).unwrap_or_default()
+    }
+
+    /// Pulls a reference with a digest, unless the engine has it.
+    pub fn pull(&self, reference: &str) -> Result<(), CliError> {
+        if self.version(reference).is_some() { Ok(()) } else { self.run(&["pull", "--", reference]) }
+    }
+
+    pub fn tag(&self, source: &str, name: &str) -> Result<(), CliError> {
+        self.run(&["tag", "--", source, name])
+    }
+
+    /// The engine's output goes to standard error.
+    fn run(&self, arguments: &[&str]) -> Result<(), CliError> {
+        let mut command = Command::new(&self.program);
+        command.args(arguments).stdin(Stdio::null()).stdout(std::io::stderr());
+
+        let status = command.status().map_err(CliError::file("start", &self.program))?;
+        if status.success() {
+            return Ok(());
+        }
+
+        let message = format!("{} {} has failed ({status})", self.program.display(), arguments.join(" "));
+        Err(CliError::failed(message, "its output is above"))
     }
 
     /// Builds an image. The engine's output goes to standard error.
@@ -172,13 +242,7 @@ pub fn find_inspected(output: &[u8], names: &[&str]) -> Vec<Option<EngineImage>>
     let with_name = |name: String| {
         let has_name = |tag: &String| images::key(tag) == images::key(&name);
         let image = inspected.iter().find(|image| image.repo_tags.iter().flatten().any(has_name))?;
-        Some(EngineImage {
-            digest: format!("sha256:{}", image.id.trim_start_matches("sha256:")),
-            is_in_registry: image.is_in_registry_as(&name),
-            architecture: image.architecture.clone(),
-            declared: image.declarations(),
-            name,
-        })
+        Some(image.with_name(name))
     };
     names
         .iter()

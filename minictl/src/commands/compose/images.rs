@@ -16,7 +16,9 @@ use minipod_proto::v1::{Node, Object};
 use minipod_proto::{Kind, Resource, images, templates};
 
 use super::build_order;
-use super::changes::{ServiceSelection, is_workload, job_pins};
+use super::changes::{is_workload, job_pins};
+use super::context::UpContext;
+use super::docker_versions::AdoptedVersions;
 use super::engine::{BuildCall, EngineImage, ImageEngine};
 use crate::commands::image;
 use crate::connection::Connection;
@@ -41,6 +43,11 @@ impl ImageArgs {
     /// The value of `--engine`.
     pub fn engine(&self) -> Option<&Path> {
         self.engine.as_deref()
+    }
+
+    /// Whether `--build` is given.
+    pub fn rebuilds(&self) -> bool {
+        self.build
     }
 }
 
@@ -130,18 +137,18 @@ const UNBUILT_ID: &str = "sha256:00000000000000000000000000000000000000000000000
 
 /// Finds the images of the chosen services, and builds the missing ones unless this is a dry run.
 pub async fn prepare(
-    connection: &Connection,
-    project: &ComposeProject,
-    (plan, choice): (&ComposePlan, &ServiceSelection),
-    stored: &[Object],
+    context: &UpContext<'_>,
     options: &ImageArgs,
-    is_dry_run: bool,
+    adopted: &AdoptedVersions,
 ) -> Result<PreparedImages, CliError> {
+    let UpContext { connection, project, outline: plan, choice, stored, is_dry_run, .. } = *context;
+
     // Several services may share an image that one of them builds.
     let mut services = Vec::from_iter(choice.services(plan));
     let mut names = BTreeSet::new();
     services.sort_by_key(|service| service.build.is_none());
     services.retain(|service| !service.image.contains('@') && names.insert(service.image.clone()));
+    services.retain(|service| !adopted.loaded.contains_key(&service.image));
     let names: Vec<&str> = services.iter().map(|service| service.image.as_str()).collect();
     let engine = ImageEngine::find(options.engine.as_deref()).filter(|_| !names.is_empty());
     let local = engine.as_ref().map_or_else(|| vec![None; names.len()], |engine| engine.inspect(&names));
@@ -151,10 +158,12 @@ pub async fn prepare(
         None => Vec::new(),
     };
 
-    let mut prepared = PreparedImages { engine, ..PreparedImages::default() };
+    let mut prepared = PreparedImages { engine, pinned: adopted.loaded.clone(), ..PreparedImages::default() };
     let mut builds = Vec::new();
     for ((service, local), in_cluster) in services.into_iter().zip(local).zip(in_cluster) {
         let (may_load, loaded) = in_cluster?;
+        let of_docker = adopted.from_engine.get(&service.image);
+        let local = of_docker.cloned().or(local);
         if let Some(local) = &local {
             prepared.local.insert(service.image.clone(), local.clone());
         }
@@ -165,7 +174,7 @@ pub async fn prepare(
             must_not_build: options.no_build,
             must_build: options.build || policy == Some("build"),
             has_build: service.build.is_some(),
-            must_pull: policy == Some("always"),
+            must_pull: policy == Some("always") && of_docker.is_none(),
             must_not_pull: policy == Some("never"),
             has_engine: prepared.engine.is_some(),
             local: local.clone(),
@@ -273,7 +282,7 @@ fn build_all(
     Ok(images)
 }
 
-fn pull_policy<'a>(project: &'a ComposeProject, service: &PlannedService) -> Option<&'a str> {
+pub fn pull_policy<'a>(project: &'a ComposeProject, service: &PlannedService) -> Option<&'a str> {
     Some(project.services.get(&service.name)?.pull_policy.as_ref()?.value.as_str())
 }
 
@@ -319,7 +328,7 @@ pub async fn is_built_or_loaded(
 }
 
 /// Whether the user may load images, and [`ImageOriginInputs::loaded`].
-async fn loaded_version(
+pub async fn loaded_version(
     connection: &Connection,
     name: &str,
     stored: &[Object],

@@ -17,6 +17,7 @@ mod daily;
 mod data;
 mod data_warnings;
 mod docker_data;
+mod docker_versions;
 mod down;
 mod engine;
 mod exits;
@@ -47,6 +48,7 @@ mod up;
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, Subcommand};
 
 use self::daily::{build, exec, lifecycle, logs, ls, ps};
+pub use self::docker_versions::check_export;
 use crate::connection::{self, ConnectionArgs};
 use crate::error::CliError;
 
@@ -87,6 +89,8 @@ enum ComposeCommand {
     Build(build::ComposeBuildArgs),
     /// Look up the current digests of the images in their registries. The next `up` rolls them out.
     Pull(pull::ComposePullArgs),
+    /// Give Docker the image versions that the services have run, before you go back to it.
+    ExportImages(docker_versions::EngineArgs),
     /// Print the manifests that `up` would apply. Needs no cluster.
     Config(config::ComposeConfigArgs),
     /// Show where the mounted paths of the project are, or move them.
@@ -129,6 +133,9 @@ pub async fn run(args: &ConnectionArgs, options: &ComposeArgs) -> Result<(), Cli
         // A build needs no cluster.
         ComposeCommand::Build(options) => Box::pin(build::run(connect().ok().as_ref(), project, options)).await,
         ComposeCommand::Pull(options) => Box::pin(pull::run(&connect()?, project, options)).await,
+        ComposeCommand::ExportImages(options) => {
+            Box::pin(docker_versions::export_images(&connect()?, &project, options)).await
+        }
         ComposeCommand::Config(options) => config::run(project, options),
         ComposeCommand::Data(options) => Box::pin(data::run(&connect()?, project, options)).await,
         ComposeCommand::Ls(options) => Box::pin(ls::run(&connect()?, project.project_name.as_deref(), options)).await,

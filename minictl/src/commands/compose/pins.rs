@@ -38,7 +38,7 @@ pub type SavedPins = BTreeMap<String, BTreeMap<String, SavedPin>>;
 /// A version that `pull` or `down` has left for the next `up`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SavedPin {
-    pin: ImagePin,
+    pub pin: ImagePin,
     /// The [`ProjectPins::baseline`] that the command left behind. If a restore, an undo or an update has changed it
     /// since, `pin` may not match the data any more.
     baseline: Option<String>,
@@ -95,7 +95,7 @@ impl<'a> ProjectPins<'a> {
     }
 
     /// The version that any Deployment of the project runs. New services and Jobs get it too.
-    fn shared(&self, image: &str) -> Option<&ImagePin> {
+    pub fn shared(&self, image: &str) -> Option<&ImagePin> {
         self.deployments().find_map(|deployment| self.running(deployment, image))
     }
 
@@ -158,6 +158,17 @@ impl<'a> ProjectPins<'a> {
             return own;
         }
         own.or_else(|| self.shared(image))
+    }
+
+    /// Whether the project has a version of this tag for a workload.
+    pub fn has_version(&self, planned: &Object, image: &str) -> bool {
+        self.present(planned, image).or(self.saved_pin(planned, image)).is_some()
+    }
+
+    /// Gives a new workload this version, as if a `pull` had saved it.
+    pub fn adopt(&mut self, planned: &Object, image: &str, pin: ImagePin) {
+        let entry = self.saved_entry(planned, image, pin);
+        self.saved.entry(planned.meta().name.clone()).or_default().insert(image.to_owned(), entry);
     }
 
     /// The tags of a workload that a node must resolve, each with the policy for that. `flag` is `--pull`.

@@ -7,8 +7,10 @@ use minipod_client::{ClientError, DeleteOptions, Query};
 use minipod_proto::v1::{ConfigMap, Object};
 use minipod_proto::{Kind, Resource};
 
+use super::changes::is_workload;
 use super::pins::{ProjectPins, SavedPins};
 use crate::connection::Connection;
+use crate::console::print_warning;
 use crate::error::{CliError, if_found};
 use crate::{operations, waiting};
 
@@ -44,6 +46,22 @@ pub async fn read<'a>(
     }
 
     Ok(ProjectPins::new(stored, &sets, saved))
+}
+
+/// Saves the versions of the workloads among `removed`, so that they return with the same ones. A failure is only a
+/// warning, because a full quota must not keep the services running.
+pub async fn save_for_removal(connection: &Connection, namespace: &str, stored: &[Object], removed: &[&Object]) {
+    if !removed.iter().any(|object| is_workload(object)) {
+        return;
+    }
+
+    let save = async {
+        let known = read(connection, namespace, stored).await?;
+        update(connection, namespace, &known.saved_for_removal(removed)).await
+    };
+    if let Err(error) = save.await {
+        print_warning!("the next `up` may start other versions of the images: {error}");
+    }
 }
 
 /// Replaces the saved versions of these workloads. Empty pins remove an entry.

@@ -40,6 +40,7 @@ pub struct EngineVolume {
 #[serde(default, rename_all = "PascalCase")]
 pub struct EngineContainer {
     name: String,
+    image: String,
     state: ContainerState,
     config: ContainerConfig,
     host_config: HostConfig,
@@ -56,6 +57,7 @@ struct ContainerState {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct ContainerConfig {
+    image: String,
     labels: Option<BTreeMap<String, String>>,
 }
 
@@ -229,6 +231,16 @@ pub async fn on_this_node(
 impl EngineContainer {
     pub fn name(&self) -> &str {
         self.name.trim_start_matches('/')
+    }
+
+    /// The id of its image. podman omits `sha256:`.
+    pub fn image_id(&self) -> &str {
+        &self.image
+    }
+
+    /// The name that its image had when it was created.
+    pub fn image_name(&self) -> &str {
+        &self.config.image
     }
 
     pub fn is_running(&self) -> bool {

@@ -12,6 +12,7 @@ use minipod_proto::{Kind, Resource, unwritable};
 
 use super::engine::{EngineContainer, EngineVolume, VolumeEngine, on_this_node};
 use super::transfer::{self, DEFAULT_SIZE, Location, TransferOptions};
+use crate::commands::compose;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_note, print_warning};
 use crate::error::CliError;
@@ -205,10 +206,12 @@ pub async fn export(connection: &Connection, options: &ExportArgs) -> Result<(),
         Place::Directory(location) => location.clone(),
         Place::EngineVolume(name) => {
             let engine = options.engine.find()?;
-            if let Some(user) = users_of(&engine, name)?.iter().find(|container| container.is_running()) {
+            let users = users_of(&engine, name)?;
+            if let Some(user) = users.iter().find(|container| container.is_running()) {
                 let message = format!("the container {} still runs with the volume {name}", user.name());
                 return Err(CliError::failed(message, format!("run `docker stop {}` first", user.name())));
             }
+            compose::check_export(connection, options.engine.engine.as_deref(), &users).await?;
 
             if engine.volumes()?.iter().all(|volume| volume.name != *name) {
                 if options.replace {

@@ -78,6 +78,7 @@ pub async fn run(context: &UpContext<'_>, prepared: PreparedProject<'_>) -> Resu
     }
 
     check_stages(&writer, &outcome).await?;
+    saved_pins::save_for_removal(connection, namespace, context.stored, &changes.obsolete).await;
     stored::remove(connection, &changes.obsolete, timeout).await?;
     for claim in &changes.unused_claims {
         let name = objects::name(claim);

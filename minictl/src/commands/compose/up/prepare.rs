@@ -13,11 +13,11 @@ use super::super::images::{self, ImageArgs, PreparedImages};
 use super::super::networks::{self, NetworkFindings};
 use super::super::pins::{PullPolicy, SavedPins};
 use super::super::publishing::{self, ClusterAddresses, publishes_ports};
-use super::super::{data_warnings, image_facts, pull, saved_pins, stored};
+use super::super::{data_warnings, docker_versions, image_facts, pull, saved_pins, stored};
 use super::checks;
 use super::planner::{self, Planner};
 use crate::connection::WITHOUT_WARNINGS;
-use crate::console::print_warning;
+use crate::console::{print_progress, print_warning};
 use crate::error::CliError;
 
 /// The flags that the preparation depends on.
@@ -40,6 +40,8 @@ pub struct PreparedProject<'a> {
     planner: Planner<'a>,
     images: PreparedImages,
     expected_images: PinnedImages,
+    /// Describes each version that a new service takes over from Docker.
+    adoptions: Vec<String>,
     data: ProjectData,
     docker_data: DockerData,
     networks: NetworkFindings,
@@ -60,7 +62,7 @@ pub struct ProvidedProject<'a> {
 impl<'a> PreparedProject<'a> {
     /// Builds the images and creates the namespace, unless this is a dry run. Everything else only reads.
     pub async fn gather(context: &UpContext<'a>, settings: UpSettings<'a>) -> Result<Self, CliError> {
-        let UpContext { connection, namespace, project, outline, choice, stored, is_dry_run, is_forced, .. } = *context;
+        let UpContext { connection, namespace, outline, choice, stored, is_dry_run, is_forced, .. } = *context;
 
         let data = data::gather(context, settings.data).await?;
         let networks = networks::gather(context).await?;
@@ -80,8 +82,10 @@ impl<'a> PreparedProject<'a> {
         context.scope.check_orphans_unharmed(&without_images, choice)?;
         checks::names(context, &without_images, settings.images.engine()).await?;
 
-        let images =
-            images::prepare(connection, project, (outline, choice), stored, settings.images, is_dry_run).await?;
+        let mut known_pins = saved_pins::read(connection, namespace, stored).await?;
+        let adopted =
+            Box::pin(docker_versions::adopt(context, settings.images, settings.pull, &mut known_pins)).await?;
+        let images = images::prepare(context, settings.images, &adopted).await?;
         let expected_images = images.provisional();
         let mut draft = planner::translate(context, &mut facts, &expected_images)?;
 
@@ -96,7 +100,6 @@ impl<'a> PreparedProject<'a> {
         }
 
         // What an image declares depends on its version.
-        let known_pins = saved_pins::read(connection, namespace, stored).await?;
         let pins = Box::pin(pull::pin_workloads(connection, &mut draft, choice, &known_pins, settings.pull, is_forced))
             .await?;
         let image_findings = image_facts::gather(context, &images, &pins).await;
@@ -115,6 +118,7 @@ impl<'a> PreparedProject<'a> {
             planner,
             images,
             expected_images,
+            adoptions: adopted.steps,
             data,
             docker_data,
             networks,
@@ -158,7 +162,8 @@ impl<'a> PreparedProject<'a> {
 
     /// What [`Self::provide`] would do, and the builds that a dry run has left out.
     pub fn describe(&self, context: &UpContext<'_>) -> Vec<String> {
-        let mut steps = self.images.describe();
+        let mut steps = self.adoptions.clone();
+        steps.extend(self.images.describe());
         if !self.has_namespace {
             steps.push(format!("create the namespace {}", context.namespace));
         }
@@ -171,6 +176,10 @@ impl<'a> PreparedProject<'a> {
 
     /// Loads the images, joins the shared networks, and stores the data.
     pub async fn provide(mut self, context: &UpContext<'_>) -> Result<ProvidedProject<'a>, CliError> {
+        for adoption in &self.adoptions {
+            print_progress!("{adoption}");
+        }
+
         let loaded = self.images.load(context.connection).await?;
         if loaded != self.expected_images {
             self.plan = self.planner.plan(context, &loaded, &self.writer.pins)?;

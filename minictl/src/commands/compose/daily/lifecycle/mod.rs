@@ -18,6 +18,7 @@ use super::order::{self, DependencyGraph};
 use super::stopped;
 use crate::args::duration_or_unlimited;
 use crate::commands::compose::docker_data::{self, DockerSharingArgs};
+use crate::commands::compose::docker_versions::{self, EngineArgs};
 use crate::commands::compose::record::StartCondition;
 use crate::connection::Connection;
 use crate::console::{print_note, print_progress};
@@ -35,6 +36,8 @@ pub struct ComposeStopArgs {
     /// Seconds between the stop signal and SIGKILL [default: each service's stop_grace_period].
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u32>,
+    #[command(flatten)]
+    engine: EngineArgs,
 }
 
 #[derive(Debug, Args)]
@@ -96,6 +99,7 @@ pub async fn stop(
         }
     }
 
+    docker_versions::warn_of_other_versions(connection, &project.namespace, &options.engine).await;
     Ok(())
 }
 
