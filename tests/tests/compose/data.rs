@@ -80,6 +80,47 @@ async fn a_mounted_directory_is_the_real_one_from_any_checkout() {
     cluster.local.stop().expect("taken down");
 }
 
+const WITH_COPIES: &str = r#"name: shop
+services:
+  db: &common
+    image: minipod.local/busybox
+    command: [sh, -c, "trap exit TERM; sleep 1000 & wait"]
+    deploy: {update_config: {monitor: 1s}}
+    volumes: ["./data:/data"]
+  web: {<<: *common, volumes: ["./conf/app.conf:/app.conf:ro", "./conf/site:/site:ro"], secrets: [key]}
+secrets: {key: {file: conf/key}}
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn up_keeps_the_only_copy_of_a_mounted_file_and_recover_writes_it_back() {
+    let cluster = Cluster::start(&[("a", "8Gi")]).await;
+    let project = Project { shell: Shell::new(&cluster) };
+    let shell = &project.shell;
+    shell.save("compose.yaml", WITH_COPIES);
+    shell.output_of(
+        "set -e; umask 022; mkdir -p conf/site/bin; cd conf; echo fast >app.conf; printf '\\377' >site/logo
+        echo run >site/bin/tool; chmod 755 site/bin/tool; echo sesame >key; chmod 600 key",
+    );
+    let state = "find conf -printf '%p %m\\n' -type f -exec md5sum {} + | sort; minictl get pods -n shop -o name";
+    project.compose(".", "up");
+    let before = shell.output_of(state);
+
+    // Docker would have created the empty directory.
+    shell.output_of("rm -r conf/app.conf conf/site conf/key; mkdir conf/app.conf");
+    project.try_compose(".", "up").expect_err("the secret is missing");
+    shell.output_of("echo edited >conf/key");
+    let refusal = project.try_compose(".", "up").expect_err("the mounts are missing");
+    assert_eq!(refusal.matches("minictl compose data recover").count(), 2, "{refusal}");
+
+    project.compose(".", "data recover");
+    assert_eq!(shell.output_of("cat conf/key; rm conf/key"), "edited\n");
+    project.compose(".", "data recover");
+    project.compose(".", "up");
+    assert_eq!(shell.output_of(state), before);
+
+    cluster.local.stop().expect("taken down");
+}
+
 mod long {
     use super::*;
 

@@ -20,7 +20,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use minipod_compose_file::{ComposeProblems, ComposeProject};
+use minipod_compose_file::{ComposeProblems, ComposeProject, ContentSource};
 
 pub use self::restored::current_record;
 use self::{mounts::WantedMount, places::MountPlacer};
@@ -51,6 +51,8 @@ pub struct DataSituation {
     pub best_mode: BestMode,
     /// The active services that this command does not start.
     pub omitted_services: BTreeSet<String>,
+    /// The names of the project's ConfigMaps and Secrets that have content. Some are copies of mounted paths.
+    pub stored_copies: BTreeSet<String>,
 }
 
 /// The best way in which a new project can get its files.
@@ -103,7 +105,44 @@ pub fn decide(
     Ok(layout)
 }
 
-/// The paths of this machine that the active services mount.
+/// A path of this machine that a service mounts.
+#[derive(Debug, Clone)]
+pub struct MountedPath {
+    /// The name of the service in the file.
+    pub service: String,
+    /// The absolute path on this machine.
+    pub source: PathBuf,
+    /// The path in the container.
+    pub target: String,
+}
+
+/// The bind mounts of the active services, and their `configs` and `secrets` that come from files.
+#[must_use]
+pub fn mounted_paths(project: &ComposeProject) -> Vec<MountedPath> {
+    let mut paths = Vec::new();
+    for mount in mounts::wanted(project, PathOrigin { project: &project.directory, user_home: None }) {
+        paths.push(MountedPath {
+            service: mount.service.to_owned(),
+            source: mount.path.absolute,
+            target: mount.target,
+        });
+    }
+
+    for (name, service) in &project.services {
+        let configs = service.configs.iter().map(|mount| (&mount.value, &project.configs));
+        let secrets = service.secrets.iter().map(|mount| (&mount.value, &project.secrets));
+
+        for (mount, declared) in configs.chain(secrets) {
+            if let Some(ContentSource::File(file)) = declared.get(&mount.source).map(|content| &content.source.value) {
+                paths.push(MountedPath { service: name.clone(), source: file.clone(), target: mount.target.clone() });
+            }
+        }
+    }
+
+    paths
+}
+
+/// The sources of the active services' bind mounts.
 #[must_use]
 pub fn bind_sources(project: &ComposeProject) -> Vec<PathBuf> {
     let mounts = mounts::wanted(project, PathOrigin { project: &project.directory, user_home: None });

@@ -16,8 +16,11 @@ use crate::{
     diagnostics::Diagnostics,
     files::SmallContent,
     local::{LocalEntry, LocalFiles},
-    names::{directory_claim, label_of, object_name, short_hash},
+    names::{directory_claim, label_of, mount_name, object_name, short_hash},
 };
+
+const LOST_COPY: &str = "the service has had a copy of this path, which is missing here or has no files. To get the files \
+                         from the cluster, run `minictl compose data recover`. Or provide them, or remove the mount";
 
 /// Places the mounts of one `up`.
 pub(super) struct MountPlacer<'a> {
@@ -49,6 +52,11 @@ pub(super) fn is_file(files: &dyn LocalFiles, path: &Path) -> bool {
     matches!(files.describe(path), Ok(LocalEntry::File { .. }))
 }
 
+fn has_only_directories(files: &dyn LocalFiles, path: &Path) -> bool {
+    matches!(files.describe(path), Ok(LocalEntry::Directory))
+        && files.list(path).is_ok_and(|entries| entries.iter().all(|entry| has_only_directories(files, entry)))
+}
+
 /// The place of a path that is, or lies inside, a part of the project's data. The innermost part wins.
 pub(super) fn enclosing_place(among: &[RecordedMount], path: &PathNames) -> Option<MountPlace> {
     let holding = among.iter().filter(|other| other.place.is_project_data());
@@ -67,13 +75,17 @@ impl MountPlacer<'_> {
             let place = self.place(mount, &known);
             let kind = self.kind(mount, &place, &mut layout);
             remember(&mut known, mount, &place, kind);
-            if let Some(obstacle) = self.obstacle(mount, &place) {
+
+            let is_omitted = self.situation.omitted_services.contains(mount.service);
+            let is_lost_copy = self.is_lost_copy(mount, &place);
+            if is_lost_copy && !is_omitted {
+                diagnostics.refuse(&mount.location, mount.key(), LOST_COPY);
+            } else if let Some(obstacle) = self.obstacle(mount, &place) {
                 diagnostics.refuse(&mount.location, mount.key(), obstacle);
             }
 
-            // A path is uploaded when a service first starts with it, because its files may change until then.
-            let is_omitted = self.situation.omitted_services.contains(mount.service);
-            if !(is_omitted && matches!(place, MountPlace::Uploaded { .. })) {
+            // A path is uploaded when a service first starts with it, because its files may change or return until then.
+            if !(is_omitted && (is_lost_copy || matches!(place, MountPlace::Uploaded { .. }))) {
                 let upload = self.upload(mount, &place, &layout.uploads);
                 layout.uploads.extend(upload);
                 remember(&mut layout.record.mounts, mount, &place, kind);
@@ -342,20 +354,36 @@ impl MountPlacer<'_> {
         }
     }
 
+    /// Whether a path that has been copied into the cluster is missing here, or is an empty directory such as Docker
+    /// creates for a missing one. After a restore on another machine, that copy is the only one.
+    fn is_lost_copy(&self, mount: &WantedMount, place: &MountPlace) -> bool {
+        let has_own_place = self.recorded_place(mount).is_some_and(|recorded| *recorded != MountPlace::Copy);
+        if has_own_place || matches!(place, MountPlace::NodePath { .. }) {
+            return false;
+        }
+
+        // The service may have had another name.
+        let copies = self.earlier.mounts.iter().filter(|recorded| recorded.place == MountPlace::Copy);
+        let of_path = copies.filter(|recorded| recorded.path.is_same(&mount.path));
+        let mut services = Vec::from_iter(of_path.map(|recorded| recorded.service.as_str()));
+        let was_copied = !services.is_empty();
+        if self.is_adopted {
+            services.push(mount.service);
+        }
+
+        let mut names = services.into_iter().map(|service| mount_name(&object_name(service), &mount.target));
+        let is_stored = names.any(|name| self.situation.stored_copies.contains(&name));
+        match self.files.describe(mount.source()) {
+            Ok(_) => is_stored && has_only_directories(self.files, mount.source()),
+            Err(_) => is_stored || was_copied,
+        }
+    }
+
     /// Why a mount cannot have its place.
     fn obstacle(&self, mount: &WantedMount, place: &MountPlace) -> Option<String> {
         let is_new = enclosing_place(&self.earlier.mounts, &mount.path).is_none();
-        let is_lost_copy = self.recorded_place(mount) == Some(&MountPlace::Copy)
-            && self.files.describe(mount.source()).is_err()
-            && self.earlier.local_directory().is_none()
-            && !self.situation.omitted_services.contains(mount.service);
 
         match (place, self.tree) {
-            (MountPlace::Local { .. } | MountPlace::Uploaded { .. }, _) if is_lost_copy => Some(
-                "the service has a copy of this path, which is missing here. It would get an empty directory for \
-                 good: create the path, or remove the mount"
-                    .to_owned(),
-            ),
             (MountPlace::Local { node, .. }, _) if !self.situation.cluster.may_match(&mount.selector, node) => {
                 Some(format!(
                     "the path is on node {node}, where the service may not run. Allow that node, or move the data: \

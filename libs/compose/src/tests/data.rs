@@ -128,6 +128,8 @@ impl World {
                     root: host_paths(object).map(|paths| paths.root.into()),
                     volume_identity,
                 });
+            } else if object.kind_of() == Some(Kind::ConfigMap) {
+                self.situation.stored_copies.insert(name);
             } else if let Some(pod) = templates::pod_of(object) {
                 cluster.workloads.insert(name, claims::of_pod(&pod).into_iter().map(str::to_owned).collect());
             }
@@ -498,12 +500,32 @@ fn all_paths_of_a_deleted_claim_are_uploaded_again() {
 
 #[test]
 fn a_checkout_that_lacks_a_copied_file_does_not_replace_it_with_a_directory() {
-    let text = app_with("./local.conf:/d:ro");
-    let world = World::at_laptop().up(&format!("{text}\n--- local.conf\nmine"));
-    assert_eq!(world.mounts("app"), "copy");
+    let text = services(&[DB, "app: {image: a, volumes: ['./local.conf:/d:ro']}"]);
+    let complete = format!("{text}\n--- local.conf\nmine");
+    let mut old_cluster = World::at_node();
+    old_cluster.situation.best_mode = BestMode::Claims;
 
-    let refusal = world.at(None, "/tmp/ci/shop").refusal(&text);
-    assert!(refusal.contains("which is missing here"), "{refusal}");
+    let started = [World::at_node(), World::at_laptop(), old_cluster].map(|world| world.up(&complete));
+    for world in started.into_iter().chain([World::of_earlier_release(&complete)]) {
+        assert_eq!(world.mounts("app"), "copy");
+        let again = || World { situation: world.situation.clone(), ..World::at_node() };
+
+        let mut refusals = vec![again().refusal(&text), again().at(None, "/tmp/ci/shop").refusal(&text)];
+        if world.situation.record.is_some() {
+            refusals.push(again().refusal(&text.replace("app:", "renamed:")));
+
+            let mut partial = again();
+            partial.situation.omitted_services.insert("app".to_owned());
+            partial = partial.up(&text);
+            partial.situation.omitted_services.clear();
+            refusals.push(partial.refusal(&text));
+        }
+
+        for refusal in refusals {
+            assert!(refusal.contains("which is missing here"), "{refusal}");
+        }
+        assert_eq!(again().up(&complete).mounts("app"), "copy");
+    }
 }
 
 #[test]

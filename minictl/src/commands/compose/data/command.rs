@@ -9,6 +9,7 @@ use minipod_compose::object_name;
 use minipod_compose_file::ComposeOptions;
 use serde::Serialize;
 
+use super::recover;
 use super::situation::Survey;
 use super::switch::Switcher;
 use crate::args::JsonArgs;
@@ -36,6 +37,9 @@ enum DataCommand {
     UseLocal,
     /// Mount this directory as it is from now on, after you have moved or copied the data here. Run `down` first.
     Relocate,
+    /// Write the mounted files that are missing here from their copies in the cluster, as after a restore. It
+    /// overwrites nothing.
+    Recover,
     /// Upload a path again. The next `up` replaces the services' copy with it, and the old copy stays in the PVC.
     Refresh {
         /// An uploaded file or directory, such as ./config.
@@ -71,12 +75,13 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let survey = Survey::take(connection, &connection.namespace, &project).await?;
 
     let Some(command) = &options.command else { return list(&survey, options.output) };
-    let switcher = Switcher::new(connection, &project, survey)?;
+    let switcher = || Switcher::new(connection, &project, survey);
     match command {
-        DataCommand::Upload => switcher.upload().await,
-        DataCommand::UseLocal => switcher.use_local().await,
-        DataCommand::Relocate => switcher.relocate().await,
-        DataCommand::Refresh { path } => switcher.refresh(&working_directory.join(path)).await,
+        DataCommand::Upload => switcher()?.upload().await,
+        DataCommand::UseLocal => switcher()?.use_local().await,
+        DataCommand::Relocate => switcher()?.relocate().await,
+        DataCommand::Recover => recover::run(connection, &project).await,
+        DataCommand::Refresh { path } => switcher()?.refresh(&working_directory.join(path)).await,
     }
 }
 

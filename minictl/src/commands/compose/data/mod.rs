@@ -8,8 +8,10 @@
 //! | `tree_claim` | the PVC for uploaded files |
 //! | `report` | what `up` says about the places |
 //! | `command`, `switch` | `minictl compose data`, and its commands that move data |
+//! | `recover` | its command that writes lost files from their copies |
 
 mod command;
+mod recover;
 mod report;
 mod situation;
 mod store;
@@ -67,6 +69,9 @@ pub async fn gather(context: &UpContext<'_>, args: &DataArgs) -> Result<ProjectD
     let chosen: Vec<&str> = context.choice.services(context.outline).map(|service| service.name.as_str()).collect();
     situation.omitted_services =
         project.services.keys().filter(|name| !chosen.contains(&name.as_str())).cloned().collect();
+
+    let copies = context.stored.iter().filter(|object| recover::has_files(object));
+    situation.stored_copies = copies.map(|object| object.meta().name.clone()).collect();
 
     let mut layout = decide(project, &ThisMachine, &situation).map_err(invalid_project_error)?;
     if is_first_upload(&layout, &situation) && tree_claim::would_belong_to_driver(connection, namespace).await {
