@@ -69,7 +69,7 @@ pub fn declared_claims(project: &ComposeProject, existing: &ExistingClaims) -> B
 type ExistingClaims = BTreeMap<String, Option<String>>;
 
 /// The PVCs of the project's own named volumes, by key. As in Docker, a volume's `name` identifies its data, so a new
-/// key with the same `name` gets the PVC of the old key.
+/// key with the same `name` gets the PVC of the old key, and a new `name` gets a new PVC.
 ///
 /// `existing` has the project's PVCs by name, each with the identity of its named volume, if that is recorded.
 #[must_use]
@@ -85,7 +85,8 @@ pub fn volume_claims(project: &ComposeProject, existing: &ExistingClaims) -> BTr
         }
     }
 
-    let taken: BTreeSet<String> = claims.values().cloned().collect();
+    let of_other_volumes = existing.iter().filter(|(_, identity)| identity.is_some()).map(|(claim, _)| claim);
+    let taken: BTreeSet<String> = claims.values().chain(of_other_volumes).cloned().collect();
     let mut by_identity = BTreeMap::new();
     for (key, identity) in new_volumes {
         let mut claim = label_of(&[key]);

@@ -111,8 +111,9 @@ impl World {
 
     /// A claim without an initial node goes to `b`.
     fn store_plan(&mut self) {
-        let declared = declared_claims(&self.project, &BTreeMap::new());
         let cluster = &mut self.situation.cluster;
+        let existing = cluster.claims.iter().map(|(name, claim)| (name.clone(), claim.volume_identity.clone()));
+        let declared = declared_claims(&self.project, &existing.collect());
 
         for object in self.plan.objects.iter().map(|planned| &planned.object) {
             let name = object.meta().name.clone();
@@ -391,8 +392,16 @@ fn a_volume_is_identified_by_its_name() {
         (with("a", ""), with("b", "name: shop_a"), "a:"),
         (with("a", "name: rows"), with("b", "name: other"), "b:"),
         (with("a", ""), with("b", ""), "b:"),
+        (with("a", "name: live"), with("a", "name: trial"), "a-d39e8e:"),
+        (with("a", ""), with("a", "name: trial"), "a-d39e8e:"),
+        (with("a_b", ""), with("a-b", ""), "a-b-d44362:"),
     ] {
-        assert_eq!(World::at_node().up(&before).up(&now).mounts("db"), expected, "{before} to {now}");
+        let world = World::at_node().up(&before);
+        let first = world.mounts("db");
+
+        let world = world.up(&now).up(&now);
+        assert_eq!(world.mounts("db"), expected, "{before} to {now}");
+        assert_eq!(world.up(&before).mounts("db"), first, "{before} again");
     }
 }
 

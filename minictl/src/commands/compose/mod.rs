@@ -36,6 +36,7 @@ mod publishing;
 mod pull;
 mod record;
 mod removal;
+mod renamed_volumes;
 mod run;
 mod saved_pins;
 mod scope;

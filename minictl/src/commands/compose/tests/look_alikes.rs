@@ -133,7 +133,7 @@ impl Namespace {
 
 #[test]
 fn down_deletes_a_claim_only_for_the_volume_that_it_was_created_for() {
-    use KeepReason::{Directory, External, HostPaths, OtherVolume, Undeclared};
+    use KeepReason::{Directory, External, HostPaths, Undeclared};
 
     let data = ("data:", "data: {}");
     for (before, now, expected) in [
@@ -150,8 +150,8 @@ fn down_deletes_a_claim_only_for_the_volume_that_it_was_created_for() {
         (data, ("data2:", "data2: {}"), Some(Undeclared)),
         (data, ("data:", "data: {external: true}"), Some(External)),
         (data, ("old:", "old: {external: true, name: data}"), Some(External)),
-        (data, ("data:", "data: {name: scratch}"), Some(OtherVolume)),
-        (("db_data:", "db_data: {}"), ("db-data:", "db-data: {}"), Some(OtherVolume)),
+        (data, ("data:", "data: {name: scratch}"), Some(Undeclared)),
+        (("db_data:", "db_data: {}"), ("db-data:", "db-data: {}"), Some(Undeclared)),
     ] {
         let stored = Namespace::after(&db_with(before.0, before.1));
         let project = db_with(now.0, now.1);
@@ -407,6 +407,7 @@ fn up_warns_if_a_volume_lacks_the_expected_data() {
     let stopped = running.down(&rows);
     let old = Namespace::after(&rows).without_records();
     let empty = Namespace::default();
+    let directory = Namespace::after(&db_with("./a:", ""));
 
     for (stored, (source, volumes), expected) in [
         (&empty, ("b:", "b: {}"), ""),
@@ -416,7 +417,7 @@ fn up_warns_if_a_volume_lacks_the_expected_data() {
         (&stopped, ("b:", "b: {name: other}"), ""),
         (&old, ("b:", "b: {name: rows}"), "lacks the data of the claim a"),
         (&running, ("./a:", ""), "lacks the data of the claim a"),
-        (&running, ("a:", "a: {name: other}"), "was created for another volume"),
+        (&directory, ("dir-a:", "dir-a: {}"), "was created for another volume"),
     ] {
         let project = db_with(source, volumes);
         let (plan, choice) = translated(&project);

@@ -13,7 +13,7 @@ use super::super::images::{self, ImageArgs, PreparedImages};
 use super::super::networks::{self, NetworkFindings};
 use super::super::pins::{PullPolicy, SavedPins};
 use super::super::publishing::{self, ClusterAddresses, publishes_ports};
-use super::super::{data_warnings, docker_versions, image_facts, pull, saved_pins, stored};
+use super::super::{data_warnings, docker_versions, image_facts, pull, renamed_volumes, saved_pins, stored};
 use super::checks;
 use super::planner::{self, Planner};
 use crate::connection::WITHOUT_WARNINGS;
@@ -80,6 +80,7 @@ impl<'a> PreparedProject<'a> {
         // These errors should not cost the user a build.
         let without_images = planner::translate(context, &mut facts, &PinnedImages::new())?;
         context.scope.check_orphans_unharmed(&without_images, choice)?;
+        renamed_volumes::check(&without_images, choice, context.scope)?;
         checks::names(context, &without_images, settings.images.engine()).await?;
 
         let mut known_pins = saved_pins::read(connection, namespace, stored).await?;
