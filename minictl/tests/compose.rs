@@ -3,6 +3,7 @@
 //! from.
 
 mod docker_versions;
+mod shared_pods;
 mod volume_names;
 
 use std::os::unix::fs::PermissionsExt;

@@ -78,13 +78,20 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
         for problem in &problems.0 {
             print_warning!("{problem}");
         }
+    } else if scope.has_files() {
+        check_names(&project, &found, &options.services)?;
     }
     check_no_orphan_is_named(&scope, &options.services)?;
     if let Some(warning) = scope.orphan_warning() {
         print_warning!("{warning}");
     }
 
-    let removal = ServiceRemoval::decide(&scope, &options.services);
+    let named = removal::with_pod_mates(&found, &options.services)?;
+    for mate in named.iter().filter(|name| !options.services.contains(name)) {
+        print_note!("{mate} goes too, because it is in the same pod");
+    }
+
+    let removal = ServiceRemoval::decide(&scope, &named);
     if removal.at_once.is_empty() && removal.after_pods.is_empty() {
         report_no_services(connection, &namespace).await?;
     }
@@ -93,7 +100,16 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     let (workloads, entrances): (Vec<&Object>, Vec<&Object>) =
         removal.at_once.iter().partition(|object| is_workload(object));
     let waves = stop::waves(&workloads, &record::stop_order(&project, recorded.as_ref()));
-    let teardown = Teardown { connection, namespace: &namespace, scope: &scope, options, removal, entrances, waves };
+    let teardown = Teardown {
+        connection,
+        namespace: &namespace,
+        scope: &scope,
+        options,
+        named: &named,
+        removal,
+        entrances,
+        waves,
+    };
 
     if options.dry_run {
         return teardown.preview().await?.print(options.output);
@@ -116,6 +132,8 @@ struct Teardown<'a> {
     namespace: &'a str,
     scope: &'a ProjectScope<'a>,
     options: &'a ComposeDownArgs,
+    /// The services to remove. Empty for all.
+    named: &'a [String],
     removal: ServiceRemoval<'a>,
     /// The objects that accept external traffic. They go first.
     entrances: Vec<&'a Object>,
@@ -124,7 +142,7 @@ struct Teardown<'a> {
 
 impl<'a> Teardown<'a> {
     fn is_chosen(&self, object: &Object) -> bool {
-        removal::is_chosen(self.scope, &self.options.services, object)
+        removal::is_chosen(self.scope, self.named, object)
     }
 
     async fn remove_services(&self, has_record: bool) -> Result<(), CliError> {
@@ -135,7 +153,7 @@ impl<'a> Teardown<'a> {
         saved_pins::save_for_removal(connection, namespace, self.scope.stored, &self.removal.at_once).await;
 
         stored::remove(connection, &self.entrances, timeout).await?;
-        daily::remove_runs(connection, namespace, &options.services, timeout).await?;
+        daily::remove_runs(connection, namespace, self.named, timeout).await?;
         for wave in &self.waves {
             self.stop(wave).await?;
         }
@@ -166,7 +184,7 @@ impl<'a> Teardown<'a> {
     }
 
     async fn preview(&self) -> Result<Preview, CliError> {
-        let runs = daily::list_runs(self.connection, self.namespace, &self.options.services).await?;
+        let runs = daily::list_runs(self.connection, self.namespace, self.named).await?;
 
         let mut deleted = self.entrances.clone();
         deleted.extend(&runs);
@@ -241,6 +259,18 @@ fn check_services_are_known(
 
     let hint = "nothing was changed. Correct the files, or add --remove-orphans to remove the services of all files";
     Err(CliError::failed(problems.to_string(), hint))
+}
+
+/// A mistyped name must not look like success.
+fn check_names(project: &ComposeProject, stored: &[Object], named: &[String]) -> Result<(), CliError> {
+    let declared = project.services.keys().chain(&project.inactive_services).map(String::as_str);
+    let deployed = stored.iter().filter_map(|object| stored::service_of(object.meta()));
+    let known = Vec::from_iter(declared.chain(deployed).collect::<BTreeSet<&str>>());
+
+    match named.iter().find(|name| known.iter().all(|other| object_name(other) != object_name(name))) {
+        Some(unknown) => Err(CliError::unknown("service", unknown, &known, "add it to the Compose file")),
+        None => Ok(()),
+    }
 }
 
 /// Fails if a service on the command line would keep running.

@@ -11,6 +11,7 @@ use super::closing::accepts_external_traffic;
 use super::origin::{ClaimContent, ObjectOrigin};
 use super::scope::ProjectScope;
 use super::stored::service_of;
+use crate::error::CliError;
 use crate::objects;
 
 /// The stateless objects that `down` removes.
@@ -48,6 +49,34 @@ impl<'a> ServiceRemoval<'a> {
         removal.at_once.sort_by_key(|object| is_workload(object));
         removal
     }
+}
+
+/// The services on the command line, and those in their pods. Fails if a named service would run on in the pod of
+/// another one.
+pub fn with_pod_mates(stored: &[Object], named: &[String]) -> Result<Vec<String>, CliError> {
+    let is_named = |service: &str| named.iter().any(|name| object_name(name) == service);
+    let mut all = named.to_vec();
+
+    for workload in stored.iter().filter(|object| is_workload(object)) {
+        let owner = &workload.meta().name;
+        let pod = templates::pod_of(workload).unwrap_or_default();
+        let sidecars = pod.spec().init_containers.iter().filter(|container| container.is_sidecar());
+        let mut services = pod.spec().containers.iter().chain(sidecars).map(|container| &container.name);
+
+        if is_named(owner) {
+            all.extend(services.filter(|service| !is_named(service)).cloned());
+        } else if let Some(service) = services.find(|service| is_named(service)) {
+            return Err(CliError::failed(
+                format!("the service {service} shares the network of {owner}, so it is a part of that pod"),
+                format!(
+                    "nothing was changed. `down {owner}` removes both. To remove only {service}, delete it from the \
+                     files and run `up`"
+                ),
+            ));
+        }
+    }
+
+    Ok(all)
 }
 
 /// Whether `down` removes the service of this object or pod.
