@@ -4,6 +4,7 @@
 //! and NetworkPolicies that suit both versions. A rollback then has nothing to restore, even if `up` is no longer
 //! running. Interim objects never publish a port or a host that the Compose files lack.
 
+mod bridges;
 mod named_targets;
 mod port_names;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, templates};
 use serde_json::{Value, json};
 
+pub use self::bridges::NetworkBridges;
 pub use self::named_targets::target_changed_ports_by_name;
 use self::port_names::name_in;
 pub use self::port_names::{name_ports, number_in};

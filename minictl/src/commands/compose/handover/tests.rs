@@ -1,10 +1,11 @@
 //! Tests what `up` writes while a rollout can still be rolled back.
 
-use minipod_compose::ClusterFacts;
+use minipod_compose::{ClusterFacts, SERVICE_LABEL};
 use minipod_proto::releases::{ENFORCED, RECORD};
 
 use super::super::changes::{ProjectChanges, ServiceSelection};
-use super::super::tests::{named, patched, plan, scope};
+use super::super::origin::ObjectOrigin;
+use super::super::tests::{named, patched, plan, project, scope};
 use super::*;
 
 /// The objects after a good `up` of these services.
@@ -166,4 +167,90 @@ fn legacy_workloads_get_no_port_names() {
 
     assert_eq!(port_count(&ClusterFacts::default()), 1);
     assert_eq!(port_count(&ClusterFacts { legacy_workloads: ["web".to_owned()].into(), ..ClusterFacts::default() }), 0);
+}
+
+/// The services `api`, `db` and `web`, on the networks in the words of `networks`. Each letter is one, and `i` and `j`
+/// are internal. A service with `-` does not exist.
+fn on_networks(networks: &str) -> Vec<String> {
+    let mut services = Vec::new();
+    for (name, own) in ["api", "db", "web"].into_iter().zip(networks.split(' ')).filter(|(_, own)| *own != "-") {
+        let own = Vec::from_iter(own.chars().map(String::from)).join(", ");
+        services.push(format!("{name}: {{image: app, networks: [{own}]}}"));
+    }
+
+    services.push("\nnetworks: {a: {}, b: {}, i: {internal: true}, j: {internal: true}}".to_owned());
+    services
+}
+
+fn released_on(networks: &str) -> Vec<Object> {
+    let services = on_networks(networks);
+    let services = Vec::from_iter(services.iter().map(String::as_str));
+    let mut stored = released(&services, false);
+    let origin = ObjectOrigin::of_project(&project(&services));
+
+    stored.iter_mut().for_each(|object| origin.write(object));
+    stored
+}
+
+fn bridges(stored: &[Object], networks: &str, named: &[String]) -> NetworkBridges {
+    let services = on_networks(networks);
+    let services = Vec::from_iter(services.iter().map(String::as_str));
+    let plan = plan(&services);
+
+    let choice = ServiceSelection::new(&plan, named, false);
+    let changes = ProjectChanges::decide(&plan, &choice, &scope(&services, stored), false);
+    NetworkBridges::decide(&plan, &changes, stored, &[])
+}
+
+/// Each service with those that its bridge admits. `>` means that it may call them too.
+fn admitted_peers(bridges: &NetworkBridges) -> String {
+    let mut words = Vec::new();
+    for policy in &bridges.policies {
+        let spec = &objects::json(policy)["spec"];
+        let peers = &spec["ingress"][0]["from"][0]["podSelector"]["matchExpressions"][0]["values"];
+        let peers: Vec<String> = serde_json::from_value(peers.clone()).expect("names");
+
+        let service = spec["podSelector"]["matchLabels"][SERVICE_LABEL].as_str().expect("a service");
+        let sign = if spec["egress"].is_null() { ":" } else { ">" };
+        words.push(format!("{service}{sign}{}", peers.join(",")));
+    }
+    words.join(" ")
+}
+
+#[test]
+fn only_services_that_were_connected_and_change_their_networks_get_a_bridge() {
+    for (before, now, expected) in [
+        ("a a a", "a a a", ""),
+        ("a a a", "b b b", "api:db,web db:api,web web:api,db"),
+        ("b a a", "b b b", "db:web web:db"),
+        ("a a a", "a ab ab", ""),
+        ("a a a", "a b ab", "db:web web:db"),
+        ("a a a", "a a b", ""),
+        ("- a a", "b b -", "db:web web:db"),
+        ("- i ai", "- j aj", "db>web web:db"),
+        ("- i i", "- a a", "db>web web>db"),
+        ("- a a", "- i i", "db:web web:db"),
+    ] {
+        assert_eq!(admitted_peers(&bridges(&released_on(before), now, &[])), expected, "{before} to {now}");
+    }
+
+    let isolating = bridges(&released_on("- a a"), "- i i", &[]);
+    assert_eq!(NetworkPolicy::of(&named(&isolating.interim, "networkpolicy/service-db")).spec.egress.len(), 2);
+}
+
+#[test]
+fn a_bridge_has_the_names_and_lasts_until_both_services_have_changed() {
+    let first = bridges(&released_on("- a a"), "- b b", &["db".to_owned()]);
+    assert!(first.outlast_success);
+
+    let planned = short_names(&named(&first.interim, "service/db")).expect("names");
+    assert!(planned[&format!("{SERVICE_LABEL}=web")].contains("db"), "{planned:?}");
+    assert!(first.name_patches["web"].to_string().contains(&format!("{SERVICE_LABEL}=db")));
+
+    // Only the policies still tell that the two were connected.
+    let stored = [released_on("- b a"), first.policies].concat();
+    for networks in ["- b b", "- a a"] {
+        let next = bridges(&stored, networks, &[]);
+        assert_eq!((admitted_peers(&next).as_str(), next.outlast_success), ("db:web web:db", false), "{networks}");
+    }
 }

@@ -14,13 +14,14 @@ use super::super::changes::{ProjectChanges, ServiceGroup, find_by_kind_and_name}
 use super::super::closing::PortClosing;
 use super::super::context::UpContext;
 use super::super::follow::{NO_REPLICAS, ProjectWriter};
+use super::super::handover::NetworkBridges;
 use super::super::origin::ObjectOrigin;
 use super::super::pins::{ProjectPins, SavedPins};
 use super::super::stages::{EXITED, GroupStage, WatchedProject};
 use super::super::{addresses, record, saved_pins, stored};
 use super::prepare::{PreparedProject, ProvidedProject};
 use crate::console::{print_note, print_warning};
-use crate::error::CliError;
+use crate::error::{CliError, if_found};
 use crate::objects;
 use crate::view::text;
 
@@ -61,8 +62,13 @@ pub async fn run(context: &UpContext<'_>, prepared: PreparedProject<'_>) -> Resu
     }
 
     let ProvidedProject { plan, writer, cluster, saved_pins } = Box::pin(prepared.provide(context)).await?;
-    let changes = ProjectChanges::decide(&plan, choice, scope, is_forced);
+    let final_changes = ProjectChanges::decide(&plan, choice, scope, is_forced);
+    let bridges = NetworkBridges::decide(&plan, &final_changes, context.stored, &writer.sets);
+    let bridged_plan = bridges.applied_to(&plan);
+    let changes = ProjectChanges::decide(&bridged_plan, choice, scope, is_forced);
+
     stored::remove(connection, &changes.conflicting, timeout).await?;
+    let bridge_policies = open_bridges(&writer, &bridges).await?;
     for object in &changes.first {
         writer.apply(object).await?;
     }
@@ -80,6 +86,10 @@ pub async fn run(context: &UpContext<'_>, prepared: PreparedProject<'_>) -> Resu
     check_stages(&writer, &outcome).await?;
     saved_pins::save_for_removal(connection, namespace, context.stored, &changes.obsolete).await;
     stored::remove(connection, &changes.obsolete, timeout).await?;
+    if !bridges.outlast_success {
+        close_bridges(&writer, &bridges, &bridge_policies, &final_changes).await?;
+    }
+
     for claim in &changes.unused_claims {
         let name = objects::name(claim);
         print_note!("no service uses {name}. Its data stays until: minictl delete {name} -n {namespace}");
@@ -91,6 +101,37 @@ pub async fn run(context: &UpContext<'_>, prepared: PreparedProject<'_>) -> Resu
     let idle = outcome.by_group().filter(|(_, stage)| matches!(stage, GroupStage::Done(EXITED | NO_REPLICAS)));
     let idle: BTreeSet<&str> = idle.map(|(group, _)| group.workload.meta().name.as_str()).collect();
     addresses::print_all(context, &plan, &idle, &outcome.watched, &cluster).await
+}
+
+/// Returns the bridges' policies as they are stored.
+async fn open_bridges(writer: &ProjectWriter<'_>, bridges: &NetworkBridges) -> Result<Vec<Object>, CliError> {
+    let mut policies = Vec::new();
+    for policy in &bridges.policies {
+        policies.push(writer.apply(policy).await?.object);
+    }
+
+    for (name, patch) in &bridges.name_patches {
+        let patch = patch.to_string();
+        if_found(writer.connection.client.patch_object(Kind::Service, writer.namespace, name, &patch).await)?;
+    }
+    Ok(policies)
+}
+
+/// `changes` are those without the bridges. Their obsolete objects are gone already.
+async fn close_bridges(
+    writer: &ProjectWriter<'_>,
+    bridges: &NetworkBridges,
+    policies: &[Object],
+    changes: &ProjectChanges<'_>,
+) -> Result<(), CliError> {
+    let planned = changes.groups.iter().flat_map(|group| &group.needs);
+    for object in planned.filter(|object| find_by_kind_and_name(&bridges.interim, object).is_some()) {
+        writer.apply(object).await?;
+    }
+
+    let remaining =
+        policies.iter().filter(|policy| find_by_kind_and_name(changes.obsolete.iter().copied(), policy).is_none());
+    stored::remove(writer.connection, &Vec::from_iter(remaining), writer.timeout).await
 }
 
 /// Enters the groups that have succeeded, and forgets the workloads that are gone or about to go.
