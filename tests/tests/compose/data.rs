@@ -77,6 +77,17 @@ async fn a_mounted_directory_is_the_real_one_from_any_checkout() {
     assert_has(&project.compose("other", "up db"), "warning: the services do not use this directory's ./data/db");
     assert_eq!(project.in_pod("db", "cat /db/rows"), "one\ntwo\n");
 
+    // An absolute path, whose disk is not mounted for a while.
+    project.shell.output_of(r#"sed -i "s,./data:/source,$PWD/disk/db:/source," shop/compose.yaml; mkdir -p disk/db"#);
+    project.compose("shop", "up backup");
+    project.compose("shop", "stop backup");
+    project.shell.output_of("mv disk/db away");
+    for command in ["start", "restart"] {
+        assert_has(&project.try_compose("shop", command).expect_err("it is gone"), "disk/db is gone from node a");
+    }
+    project.shell.output_of("test ! -e disk/db && mv away disk/db");
+    project.compose("shop", "start backup");
+
     cluster.local.stop().expect("taken down");
 }
 

@@ -9,6 +9,7 @@ mod images;
 mod judge;
 mod lifecycle;
 mod names;
+mod networks;
 mod ports;
 mod pull;
 mod record;

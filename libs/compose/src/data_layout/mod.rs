@@ -32,7 +32,7 @@ pub const HOST_PATH_CLAIM_PREFIX: &str = "host-path";
 /// The annotation of a PVC for an image's `VOLUME`: the name of its service.
 pub const IMAGE_VOLUME_OF: &str = "compose.minipod.dev/image-volume-of";
 /// The label that holds a node's name.
-pub(crate) const NODE_LABEL: &str = "kubernetes.io/hostname";
+pub const NODE_LABEL: &str = "kubernetes.io/hostname";
 
 const SYSTEM_PATHS: [&str; 9] = [
     "/dev",

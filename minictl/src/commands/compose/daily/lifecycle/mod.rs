@@ -1,5 +1,6 @@
 //! `compose stop`, `start` and `restart`. They act on the workloads in the cluster, and apply no change of the files.
 
+mod host_paths;
 mod starting;
 mod stopping;
 
@@ -124,6 +125,7 @@ pub async fn start(
     let graph = DependencyGraph::of(&project);
     let chosen = graph.with_dependencies(order::workloads_of(&selected));
     let workloads = chosen.iter().filter_map(|name| project.workload(name));
+    host_paths::check(connection, workloads.clone()).await?;
     docker_data::check_start(connection, &options.docker, &project.files.name, workloads).await?;
 
     let least = if options.wait { StartCondition::Healthy } else { StartCondition::Started };
@@ -159,6 +161,7 @@ pub async fn restart(
     let chosen: BTreeSet<String> = if options.no_deps { named.clone() } else { graph.with_followers(named.clone()) };
 
     let workloads = chosen.iter().filter_map(|name| project.workload(name));
+    host_paths::check(connection, workloads.clone()).await?;
     docker_data::check_start(connection, &options.docker, &project.files.name, workloads).await?;
 
     let containers = Vec::from_iter(selected.into_iter().map(|service| service.container));
