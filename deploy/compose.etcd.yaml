@@ -14,6 +14,7 @@ x-client: &client
 services:
   etcd:
     image: minipod.local/compose/etcd
+    entrypoint: [/usr/bin/etcd]
     container_name: minipod-etcd
     restart: unless-stopped
     command:

@@ -16,23 +16,28 @@
 #   MINIPOD_CERTS=$PWD/target/compose/certs docker compose -p minipod -f deploy/compose.yaml -f deploy/compose.embedded.yaml ps
 #
 # Each node container acts as a machine: its agent, pods, images and volumes share its lifetime. It runs unprivileged,
-# with an explicit list of capabilities.
+# with an explicit list of capabilities. It needs the host's /sys/fs/cgroup only for cgroup v1: with v2, the agent mounts
+# the container's own cgroups there.
 
 x-servers: &servers --server=https://api-1:6443,https://api-2:6443,https://api-3:6443
 
 x-apiserver: &apiserver
   image: minipod.local/compose/apiserver
+  entrypoint: [/minipod-apiserver]
   restart: unless-stopped
 
 x-scheduler: &scheduler
   image: minipod.local/compose/scheduler
+  entrypoint: [/minipod-scheduler]
   depends_on: [api-1, api-2, api-3]
   restart: unless-stopped
   command: [*servers, "--kubeconfig=/data/scheduler.conf"]
   env_file: ["${MINIPOD_CERTS}/scheduler.env"]
 
+# The image has the node agent, pod supervisor (shim) and pause binaries, plus nft and its libraries.
 x-node: &node
   image: minipod.local/compose/node
+  entrypoint: [/usr/bin/minipod-nodeagent]
   depends_on: [api-1, api-2, api-3]
   restart: unless-stopped
   env_file: ["${MINIPOD_CERTS}/node.env"]
@@ -70,6 +75,7 @@ services:
   # Nodes pull minipod.local/NAME images from here. The registry has its own CA, which they trust.
   registry:
     image: minipod.local/compose/registry
+    entrypoint: [/usr/bin/docker-registry, serve, /config.yml]
     container_name: minipod-registry
     restart: unless-stopped
     ports: ["127.0.0.1:${MINIPOD_PORT_REGISTRY:-7653}:443"]

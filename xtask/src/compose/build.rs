@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The targets of the Dockerfile.
+/// The images. Each has its own context, because docker copies a whole context for every build.
 pub const IMAGES: &[&str] = &["etcd", "registry", "apiserver", "scheduler", "node"];
 
 /// Writes the files that the images need and lets docker build the images.
@@ -35,18 +35,18 @@ pub fn build_images() -> Result<(), String> {
     let nft = run::find("nft").ok_or("nft is not installed: run `cargo xtask setup`")?;
     with_libraries(&nft, Path::new("usr/sbin/nft"), &node)?;
     let dockerfile = run::root().join("deploy/Dockerfile");
-    for target in IMAGES {
+    for image in IMAGES {
         let mut build = Command::new("docker");
-        build.args(["build", "--quiet", "--target", target, "--tag", &image_name(target)]);
-        run::output(build.arg("--file").arg(&dockerfile).arg(&context))?;
+        build.args(["build", "--quiet", "--tag", &image_name(image)]);
+        run::output(build.arg("--file").arg(&dockerfile).arg(context.join(image)))?;
     }
 
     Ok(())
 }
 
-/// The name of the image for a target of the Dockerfile.
-pub fn image_name(target: &str) -> String {
-    format!("minipod.local/compose/{target}")
+/// The full name of one of the [`IMAGES`].
+pub fn image_name(image: &str) -> String {
+    format!("minipod.local/compose/{image}")
 }
 
 /// Copies the content of a directory into a volume of the cluster. A bind mount would work only if docker's daemon
@@ -54,8 +54,8 @@ pub fn image_name(target: &str) -> String {
 pub fn fill_volume(volume: &str, from: &Path) -> Result<(), String> {
     let mount = format!("--volume={}_{volume}:/volume", super::PROJECT);
     // `docker cp` needs a container that has the volume. This container is never started.
-    let created =
-        run::output(Command::new("docker").args(["create", "--network=none", &mount, &image_name("registry")]))?;
+    let create = ["create", "--network=none", &mount, &image_name("registry"), "/none"];
+    let created = run::output(Command::new("docker").args(create))?;
     let copied =
         run::output(Command::new("docker").arg("cp").arg(from.join(".")).arg(format!("{}:/volume", created.trim())));
     let removed = run::output(Command::new("docker").args(["rm", created.trim()]));

@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 const PROJECT: &str = "minipod";
 const NODES: &[&str] = &["node-1", "node-2", "node-3", "node-4", "node-5"];
 const SERVERS: [&str; 3] = ["api-1", "api-2", "api-3"];
-/// Prefix of the pods' cgroups, as in `deploy/compose.yaml`. These cgroups are in the host's cgroup tree, so they can
-/// outlive the node's container.
+/// Prefix of the pods' cgroups, as in `deploy/compose.yaml`. With cgroup v1 they are at the top of the host's
+/// hierarchies, so they can outlive the node's container.
 const CGROUPS: &str = "minipod-compose-";
 /// Part of the command line of a supervisor, the process that manages one pod's containers. It does not match a
 /// pre-started supervisor, which has no pod yet and runs with `--spare`.
@@ -76,20 +76,16 @@ pub fn run(verb: &str, store: Store) -> Result<(), String> {
             Ok(())
         }
         "down" => {
-            let daemon = Daemon::ensure()?;
-            let removed = down();
-            daemon.stop();
-            removed?;
+            let _daemon = Daemon::ensure()?;
+            down()?;
             credentials::remove_context();
-            let names: Vec<String> = IMAGES.iter().map(|target| image_name(target)).collect();
+            let names: Vec<String> = IMAGES.iter().map(|image| image_name(image)).collect();
             eprintln!("the images stay for the next start; to remove them: docker image rm {}", names.join(" "));
             Ok(())
         }
         _ => {
-            let daemon = Daemon::ensure()?;
-            let tested = test(store);
-            daemon.stop();
-            tested
+            let _daemon = Daemon::ensure_local()?;
+            test(store)
         }
     }
 }
@@ -121,7 +117,8 @@ impl Cluster {
 
     fn up(&self) -> Result<(), String> {
         run::step("build the binaries");
-        crate::programs::build_binaries(crate::programs::OF_CLUSTER)?;
+        // minipod-store generates the certificates.
+        crate::programs::build_binaries(&[crate::programs::OF_CLUSTER, &["minipod-store"]].concat())?;
         images::build_base()?;
         build_images()?;
         credentials::make_certificates(&SERVERS)?;
@@ -411,8 +408,7 @@ fn free_ports() -> Result<[String; 4], String> {
     Ok([a?, b?, c?, d?])
 }
 
-/// Removes the pods' empty cgroups from every hierarchy. The agents create them in the host's tree, so docker does not
-/// remove them.
+/// Removes the pods' empty cgroups from every hierarchy. Docker removes only those below a container's cgroup.
 fn remove_cgroups(root: &Path) -> Result<(), String> {
     let mounted = fs::read_dir(root).map_err(|e| format!("read {}: {e}", root.display()))?;
     let hierarchies = mounted.flatten().map(|entry| entry.path()).chain([root.to_path_buf()]);

@@ -56,14 +56,13 @@ pub fn run(flags: &[&str]) -> Result<(), String> {
     let options = Options::of(flags, u64::from(clock.subsec_micros()))?;
     install()?;
     let cluster = Cluster::on_free_ports(Store::Embedded)?;
-    let daemon = Daemon::ensure()?;
+    let _daemon = Daemon::ensure_local()?;
     let outcome = cluster.up().and_then(|()| under_load(&cluster, &options));
     if outcome.is_err() {
         save_logs(&cluster);
     }
 
     let removed = down();
-    daemon.stop();
     outcome.and(removed)
 }
 
