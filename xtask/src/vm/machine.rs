@@ -226,8 +226,9 @@ fn command(machine: &Machine) -> Command {
         qemu.arg("-drive").arg(format!("file={},if=virtio,format=raw,readonly=on", image.display()));
     }
 
-    // `nokaslr` and `mitigations=off` save time. A machine that only runs our tests needs no such protection.
-    let common = "quiet loglevel=4 panic=-1 nokaslr mitigations=off cgroup_no_v1=all sysrq_always_enabled";
+    // `nokaslr`, `norandmaps` and `mitigations=off` save time: qemu translates code again for each address at which it
+    // runs. A machine that only runs our tests needs no such protection.
+    let common = "quiet loglevel=4 panic=-1 nokaslr norandmaps mitigations=off cgroup_no_v1=all sysrq_always_enabled";
     qemu.arg("-append").arg(format!("{kernel_arguments} {common}"));
     qemu
 }

@@ -22,6 +22,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(110 * 60);
 /// What `--docker` runs: each name is a function of `docker.sh`.
 const SCENARIOS: [&str; 4] = ["node", "job", "demo", "compose"];
 
+/// The files of [`images::build_base`]. The demo would load any other image too, which takes minutes in emulation.
+const BASE_IMAGES: [&str; 4] = ["busybox.oci.tar", "toolbox.oci.tar", "nginx.oci.tar", "nginx.recipe"];
+
 /// The directories of the source tree that xtask and the tests read.
 const SOURCES: [&str; 3] = ["deploy", "docs", "tests"];
 
@@ -60,7 +63,8 @@ pub fn docker(names: &[&str]) -> Result<(), String> {
         let _ = writeln!(script, "check {name} {name}");
     }
 
-    let files: Vec<PathBuf> = binaries.iter().chain(&["xtask"]).map(|name| run::bin_dir().join(name)).collect();
+    let mut files: Vec<PathBuf> = binaries.iter().chain(&["xtask"]).map(|name| run::bin_dir().join(name)).collect();
+    files.extend(BASE_IMAGES.map(|name| images::dir().join(name)));
     boot(&files, &script)
 }
 
@@ -93,6 +97,7 @@ pub fn cluster(arguments: &[&str]) -> Result<(), String> {
 
     let mut files = run::entries(&run::bin_dir())?;
     files.retain(|file| file.is_file() && file.extension().is_none() && file_name(file).starts_with("mini"));
+    files.extend(run::entries(&images::dir())?.into_iter().filter(|entry| entry.is_file()));
     files.extend([program.executable, run::target().join("kubectl")]);
     boot(&files, &script)
 }
@@ -140,11 +145,9 @@ fn debian_with_packages() -> Result<PathBuf, String> {
     Ok(images::dir().join("debian-docker"))
 }
 
-/// Adds `files`, the images and [`SOURCES`] to the tree `root`.
+/// Adds `files` and [`SOURCES`] to the tree `root`.
 fn add_files(files: &[PathBuf], root: &Path) -> Result<(), String> {
-    let mut archives = run::entries(&images::dir())?;
-    archives.retain(|entry| entry.is_file());
-    for file in files.iter().chain(&archives) {
+    for file in files {
         link_tree(file, &disk::place_in(root, file))?;
     }
 

@@ -13,7 +13,7 @@ ip link set eth0 up
 ip route add default via 192.0.2.1
 
 echo "==> the machine: $(uname -sr), $(grep cgroup /proc/mounts)"
-docker info --format '==> Docker {{.ServerVersion}}, cgroup v{{.CgroupVersion}}, driver {{.CgroupDriver}}' || exit 1
+docker info --format '==> Docker {{.ServerVersion}}, cgroup v{{.CgroupVersion}}, {{.CgroupDriver}}, {{.Driver}}' || exit 1
 
 # The cgroups at the top of the hierarchy that do not belong to systemd.
 foreign_cgroups() {
