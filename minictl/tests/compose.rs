@@ -18,6 +18,7 @@ use minipod_proto::v1::Object;
 use minipod_proto::{Kind, manifest, releases};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tonic::Status;
 
 use crate::support::*;
 
@@ -405,6 +406,35 @@ async fn ports_close_although_up_fails() {
     let published = fake.stored(Kind::Service, "shop/web-published").expect("a Service");
     assert_eq!(Vec::from_iter(Service::of(&published).spec.external_ports()), [81]);
     assert!(!has(&fake, Kind::Service, "old-node-ports") && has(&fake, Kind::Deployment, "old"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_changes_while_a_new_image_cannot_be_inspected() {
+    let fake = fake().await;
+    let project_with = |image| format!("name: shop\nservices: {{db: {{image: '{image}', scale: 1}}}}");
+    let dir = project(&project_with("db:16"));
+    let rate_limit = Status::failed_precondition("node a: it answers 429 Too Many Requests");
+
+    let revision = fake.revision();
+    for error in [rate_limit.clone(), Status::permission_denied("no pods"), Status::unimplemented("too old")] {
+        fake.fail_image_inspections(Some(error.clone()));
+        for words in ["up", "up -d", "up --dry-run", "run db"] {
+            let refused = compose(&fake, &dir, words).await;
+            fails_with(&refused, "service db: its image's VOLUME and HEALTHCHECK are unknown");
+            fails_with(&refused, error.message());
+        }
+    }
+    assert_eq!(fake.revision(), revision);
+
+    fake.fail_image_inspections(None);
+    start_db(&fake, &dir).await;
+    fake.fail_image_inspections(Some(rate_limit));
+    ok(&compose(&fake, &dir, "up").await);
+
+    let revision = fake.revision();
+    file(dir.path(), "compose.yaml", &project_with("db:17"));
+    fails_with(&compose(&fake, &dir, "up").await, "429 Too Many Requests");
+    assert_eq!(fake.revision(), revision);
 }
 
 /// Acts as the controller: takes up the request of `db`, and records that it serves this digest.

@@ -129,7 +129,8 @@ spec:
 "#;
 const SETUP: &str = r#"set -e
     echo '{currentContext: home, contexts: [{name: home}]}' > contexts.yaml
-    echo '{services: {web: {image: web, secrets: [key]}}, secrets: {key: {file: ./key}}}' > compose.yaml
+    echo 'services: {web: {image: minipod.local/busybox, secrets: [key]}}' > compose.yaml
+    echo 'secrets: {key: {file: ./key}}' >> compose.yaml
     printf hunter222 > key
     minictl create deployment none --image minipod.local/busybox --replicas 0
     minictl gateway give a.example.org default

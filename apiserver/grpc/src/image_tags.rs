@@ -50,12 +50,14 @@ struct ImageQuestion {
     image: String,
     pull_policy: String,
     node_selector: BTreeMap<String, String>,
+    /// The digest of the wanted version. Empty if any version will do.
+    digest: String,
 }
 
 impl ImageTagsApi {
     async fn resolve(&self, request: Request<ResolveTagRequest>) -> Result<Response<ResolvedTag>, Status> {
         let ResolveTagRequest { namespace, image, pull_policy, node_selector } = request.into_inner();
-        let question = ImageQuestion { namespace, image, pull_policy, node_selector };
+        let question = ImageQuestion { namespace, image, pull_policy, node_selector, digest: String::new() };
         let (nodes, wanted) = self.prepare(question, &["Always", "Never"]).await?;
 
         let mut failures = NodeFailures::default();
@@ -74,7 +76,8 @@ impl ImageTagsApi {
 
     async fn get(&self, request: Request<ImageConfigRequest>) -> Result<Response<ImageConfigResponse>, Status> {
         let ImageConfigRequest { namespace, image, pull_policy, node_selector, pin } = request.into_inner();
-        let question = ImageQuestion { namespace, image, pull_policy, node_selector };
+        let digest = pin.as_ref().map(|pin| pin.digest.clone()).unwrap_or_default();
+        let question = ImageQuestion { namespace, image, pull_policy, node_selector, digest };
         let (nodes, wanted) = self.prepare(question, &["Always", "IfNotPresent", "Never"]).await?;
         let pin = pin.map(|pin| ImagePin { digest: pin.digest, ids: pin.ids });
 
@@ -147,14 +150,20 @@ fn problem_of(question: &ImageQuestion, policies: &[&str]) -> Option<String> {
     }
 }
 
-/// The ready nodes that the question selects. Those that have the image come first, because they could pull it before.
+/// The ready nodes that the question selects. Those that have the wanted version come first, because they need no
+/// registry. Those that have the tag follow, because they could pull it before.
 fn suitable_nodes(view: &dyn ClusterView, question: &ImageQuestion) -> Vec<String> {
     let all = view.list(Kind::Node, "");
     let mut nodes: Vec<&Node> = all.iter().filter_map(|node| node.as_node()).filter(|node| node.is_ready()).collect();
     nodes.retain(|node| question.node_selector.iter().all(|(key, value)| node.meta().labels.get(key) == Some(value)));
 
-    nodes.sort_by_cached_key(|node| !images::is_on(node, &question.image));
+    nodes.sort_by_cached_key(|node| (!has_digest(node, &question.digest), !images::is_on(node, &question.image)));
     nodes.iter().map(|node| node.name().to_owned()).collect()
+}
+
+fn has_digest(node: &Node, digest: &str) -> bool {
+    let mut names = node.status().images.iter().flat_map(|image| &image.names);
+    names.any(|name| name.split_once('@').is_some_and(|(_, own)| own == digest))
 }
 
 fn pull_secrets(view: &dyn ClusterView, namespace: &str) -> Vec<String> {

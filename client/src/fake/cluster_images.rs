@@ -1,5 +1,6 @@
 //! The fake API server's services `ClusterImages`, `ImageRecovery` and `ImageTags`, which load, restore and resolve
-//! images. They behave like an older server without them until a test enables them.
+//! images. They behave like an older server without them until a test enables them. `ImageConfigs` answers that an
+//! image declares nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +9,12 @@ use minipod_component_base::grpc_service;
 use minipod_proto::v1::cluster_image_load_news::{News, Wanted};
 use minipod_proto::v1::cluster_image_load_request::Message;
 use minipod_proto::v1::cluster_images_server::ClusterImages;
+use minipod_proto::v1::image_configs_server::ImageConfigs;
 use minipod_proto::v1::image_recovery_server::ImageRecovery;
 use minipod_proto::v1::image_tags_server::ImageTags;
 use minipod_proto::v1::{
     BackupName, ClusterImageLoadNews, ClusterImageLoadRequest, ClusterImageLoadStart, ClusterImageLoadSummary,
-    ResolveTagRequest, ResolvedTag, RestoredImage,
+    ImageConfigRequest, ImageConfigResponse, ResolveTagRequest, ResolvedTag, RestoredImage,
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -27,6 +29,8 @@ pub(super) struct ClusterImageState {
     restored: Option<Vec<RestoredImage>>,
     /// The digest of each registry tag.
     tags: BTreeMap<String, String>,
+    /// The error of every inspection.
+    inspection_error: Option<Status>,
 }
 
 /// A separate type, because the `Images` service also has a `load` method.
@@ -47,6 +51,11 @@ impl Fake {
     /// Makes a registry tag resolve to this digest.
     pub fn put_image_tag(&self, image: &str, digest: &str) {
         self.shared.lock().kept_images.tags.insert(image.to_owned(), digest.to_owned());
+    }
+
+    /// Makes every inspection of an image fail with this status, or succeed again.
+    pub fn fail_image_inspections(&self, error: Option<Status>) {
+        self.shared.lock().kept_images.inspection_error = error;
     }
 
     /// Sets the response to every image restore.
@@ -78,7 +87,19 @@ grpc_service! {
     }
 }
 
+grpc_service! {
+    impl ImageConfigs for FakeClusterImages {
+        fn get(ImageConfigRequest) -> ImageConfigResponse;
+    }
+}
+
 impl FakeClusterImages {
+    async fn get(&self, request: Request<ImageConfigRequest>) -> RpcResult<ImageConfigResponse> {
+        let error = self.0.lock().kept_images.inspection_error.clone();
+        let response = ImageConfigResponse { version: request.into_inner().pin, ..ImageConfigResponse::default() };
+        error.map_or(Ok(Response::new(response)), Err)
+    }
+
     async fn resolve(&self, request: Request<ResolveTagRequest>) -> RpcResult<ResolvedTag> {
         let tags = self.0.lock().kept_images.tags.clone();
         let request = request.into_inner();

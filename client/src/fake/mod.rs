@@ -25,6 +25,7 @@ use minipod_proto::v1::alarms_server::AlarmsServer;
 use minipod_proto::v1::backup_care_server::BackupCareServer;
 use minipod_proto::v1::claim_data_server::ClaimDataServer;
 use minipod_proto::v1::cluster_images_server::ClusterImagesServer;
+use minipod_proto::v1::image_configs_server::ImageConfigsServer;
 use minipod_proto::v1::image_recovery_server::ImageRecoveryServer;
 use minipod_proto::v1::image_tags_server::ImageTagsServer;
 use minipod_proto::v1::images_server::ImagesServer;
@@ -141,6 +142,7 @@ impl Fake {
             .add_service(ClaimDataServer::new(shared.clone()))
             .add_service(BackupCareServer::new(backups::FakeBackupMaintenance(shared.clone())))
             .add_service(ClusterImagesServer::new(cluster_images::FakeClusterImages(shared.clone())))
+            .add_service(ImageConfigsServer::new(cluster_images::FakeClusterImages(shared.clone())))
             .add_service(ImageTagsServer::new(cluster_images::FakeClusterImages(shared.clone())))
             .add_service(ImageRecoveryServer::new(cluster_images::FakeClusterImages(shared.clone())))
             .add_service(AlarmsServer::new(shared.clone()))

@@ -40,6 +40,11 @@ async fn a_service_has_the_volume_and_the_check_of_its_image() {
     let (cluster, registry) = start_with_registry(Registry::at).await;
     let shell = Shell::new(&cluster);
     shell.save("compose.yaml", &FILE.replace("REGISTRY", &registry.host));
+
+    let refusal = shell.run(UP).expect_err("the registry lacks the image");
+    assert!(refusal.contains("VOLUME and HEALTHCHECK are unknown") && refusal.contains("has no image"), "{refusal}");
+    assert!(!shell.output_of("minictl get namespaces -o name").contains("shop"));
+
     let check = json!({"Test": ["CMD", "test", "-e", "/tmp/up"], "Interval": 1_000_000_000, "Retries": 20});
     push_with_config(&registry, "db:1", "1", &json!({"Volumes": {"/data": {}}, "Healthcheck": check}));
 

@@ -24,7 +24,7 @@ pub struct ImageEntry {
     image: String,
     #[serde(skip_serializing_if = "ImagePin::is_empty")]
     version: ImagePin,
-    /// `None` if the service was deployed without this knowledge.
+    /// `None` if an earlier release deployed the service without this knowledge.
     declared: Option<ImageDeclarations>,
 }
 
@@ -37,10 +37,17 @@ pub struct ImageUse {
     pub pin: Option<ImagePin>,
     /// `--force-recreate`.
     pub is_forced: bool,
+    /// The stored workload already has this reference.
+    pub is_deployed: bool,
     /// The service works, and gets no new version of its tag.
     pub keeps_running: bool,
-    /// What the image of that name in the local engine declares. It may be another version.
-    pub local: Option<ImageDeclarations>,
+}
+
+impl ImageUse {
+    /// Whether the service goes on running the image that it has.
+    pub fn is_unchanged(&self) -> bool {
+        self.is_deployed && self.keeps_running && !self.is_forced
+    }
 }
 
 /// Why no node has described an image.
@@ -74,22 +81,34 @@ impl ImageMemory {
 impl ImageEntry {
     /// Whether the entry is about exactly this version, so that nobody has to be asked.
     pub fn describes(&self, wanted: &ImageUse) -> bool {
+        self.declared.is_some() && self.has_version_of(wanted) && !wanted.is_forced
+    }
+
+    fn has_version_of(&self, wanted: &ImageUse) -> bool {
         let is_same_version =
             wanted.reference.contains('@') || wanted.pin.as_ref().is_some_and(|pin| pin.is_same_content(&self.version));
 
-        self.declared.is_some() && self.image == wanted.reference && is_same_version && !wanted.is_forced
+        self.image == wanted.reference && is_same_version
     }
 
-    /// The entry after a lookup, and a warning if the service may differ from its image.
+    /// The entry after a lookup, and a warning if the service may differ from its image. Fails if the service would get
+    /// an image whose declarations are unknown.
     pub fn settle(
         old: Option<Self>,
         wanted: &ImageUse,
         answer: Result<InspectedImage, LookupFailure>,
-    ) -> (Self, Option<String>) {
+    ) -> Result<(Self, Option<String>), LookupFailure> {
         let old = old.filter(|old| repository(&old.image) == repository(&wanted.reference));
         match answer {
-            Ok(image) => Self::after_answer(old, wanted, image),
-            Err(failure) => Self::after_failure(old, wanted, &failure),
+            // A loaded image has no registry digest, and no source that could ever tell more.
+            Ok(image) if image.declared.is_partial && !image.version.digest.is_empty() && !wanted.is_deployed => {
+                Err(LookupFailure(format!(
+                    "an earlier release stored {0} without its HEALTHCHECK: run `minictl image pull {0}`",
+                    wanted.reference
+                )))
+            }
+            Ok(image) => Ok(Self::after_answer(old, wanted, image)),
+            Err(failure) => Self::after_failure(old, wanted, failure),
         }
     }
 
@@ -111,20 +130,24 @@ impl ImageEntry {
         }
     }
 
-    fn after_failure(old: Option<Self>, wanted: &ImageUse, failure: &LookupFailure) -> (Self, Option<String>) {
-        let cause = &failure.0;
-        let is_unchanged = old.as_ref().is_some_and(|old| old.stays_for(wanted));
-
+    fn after_failure(
+        old: Option<Self>,
+        wanted: &ImageUse,
+        failure: LookupFailure,
+    ) -> Result<(Self, Option<String>), LookupFailure> {
         if let Some(old) = old.filter(|old| old.declared.is_some()) {
-            let warning = format!("it keeps the VOLUME and HEALTHCHECK of its last image: {cause}");
-            return (old, (!is_unchanged).then_some(warning));
+            let keeps_its_tag = old.image == wanted.reference && wanted.pin.is_none();
+            let still_applies = wanted.is_unchanged() || keeps_its_tag || old.has_version_of(wanted);
+            return if still_applies { Ok((old, None)) } else { Err(failure) };
+        }
+        if !wanted.is_unchanged() {
+            return Err(failure);
         }
 
-        let declared = if is_unchanged { None } else { wanted.local.clone() };
-        let warning = declared.is_none().then(|| {
-            format!("its image's VOLUME and HEALTHCHECK are unknown, so only data in its `volumes` lasts: {cause}")
-        });
-        (Self { image: wanted.reference.clone(), version: ImagePin::default(), declared }, warning)
+        let cause = failure.0;
+        let warning =
+            format!("its image's VOLUME and HEALTHCHECK are unknown, so only data in its `volumes` lasts: {cause}");
+        Ok((Self { image: wanted.reference.clone(), ..Self::default() }, Some(warning)))
     }
 
     /// Whether the service would go on running if this entry stayed.
@@ -162,37 +185,67 @@ mod tests {
         }
     }
 
+    /// The `VOLUME` that the service gets, and whether it gets a warning. `None` if `up` fails.
+    fn settled(old: Option<&ImageEntry>, reference: &str, situation: &str) -> Option<(String, bool)> {
+        let has = |word: &str| situation.split(' ').any(|own| own == word);
+        let wanted = ImageUse {
+            reference: reference.to_owned(),
+            pin: ["old", "new"].into_iter().find(|digest| has(digest)).map(ImagePin::of_digest),
+            is_forced: has("forced"),
+            is_deployed: has("deployed"),
+            keeps_running: has("runs"),
+        };
+        let image = InspectedImage {
+            version: if has("loaded") { ImagePin::default() } else { ImagePin::of_digest("new") },
+            declared: ImageDeclarations { is_partial: has("partial"), ..with_volume("/new") },
+        };
+        let answer = if has("answers") { Ok(image) } else { Err(LookupFailure("down".to_owned())) };
+
+        let (entry, warning) = ImageEntry::settle(old.cloned(), &wanted, answer).ok()?;
+        Some((entry.declared.unwrap_or_default().volumes.concat(), warning.is_some()))
+    }
+
     #[test]
-    fn a_running_service_keeps_its_template_through_an_outage_and_after_it() {
-        let known = Some(entry("db:16", Some("/old")));
-        let unknown = Some(entry("db:16", None));
+    fn a_service_keeps_its_template_through_an_outage_and_after_it() {
+        let known = entry("db:16", Some("/old"));
+        let unknown = entry("db:16", None);
 
         for (old, reference, situation, volume, has_warning) in [
-            (&None, "db:16", "answers", Some("/new"), false),
-            (&None, "db:16", "", None, true),
-            (&None, "db:16", "local", Some("/local"), false),
-            (&known, "db:16", "runs", Some("/old"), false),
-            (&known, "db:17", "runs", Some("/old"), true),
-            (&known, "other:1", "runs", None, true),
-            (&known, "db:17", "runs answers", Some("/new"), false),
-            (&unknown, "db:16", "runs local", None, true),
-            (&unknown, "db:16", "runs answers", None, true),
-            (&unknown, "db:16", "runs answers forced", Some("/new"), false),
-            (&unknown, "db:16", "answers", Some("/new"), false),
+            (None, "db:16", "answers", "/new", false),
+            (None, "db:16", "answers partial loaded", "/new", false),
+            (None, "db:16", "deployed answers partial", "/new", false),
+            (None, "db:16", "deployed runs", "", true),
+            (Some(&known), "db:16", "deployed", "/old", false),
+            (Some(&known), "db:16", "deployed runs", "/old", false),
+            (Some(&known), "db:16", "deployed runs new", "/old", false),
+            (Some(&known), "db:16", "deployed runs forced old", "/old", false),
+            (Some(&known), "db:17", "runs answers", "/new", false),
+            (Some(&unknown), "db:16", "deployed runs", "", true),
+            (Some(&unknown), "db:16", "deployed runs answers", "", true),
+            (Some(&unknown), "db:16", "deployed runs answers forced", "/new", false),
+            (Some(&unknown), "db:16", "deployed answers", "/new", false),
         ] {
-            let wanted = ImageUse {
-                reference: reference.to_owned(),
-                pin: None,
-                is_forced: situation.contains("forced"),
-                keeps_running: situation.contains("runs"),
-                local: situation.contains("local").then(|| with_volume("/local")),
-            };
-            let image = InspectedImage { version: ImagePin::of_digest("new"), declared: with_volume("/new") };
-            let answer = if situation.contains("answers") { Ok(image) } else { Err(LookupFailure("down".to_owned())) };
+            let expected = Some((volume.to_owned(), has_warning));
+            assert_eq!(settled(old, reference, situation), expected, "{old:?} {reference} {situation}");
+        }
+    }
 
-            let (entry, warning) = ImageEntry::settle(old.clone(), &wanted, answer);
-            assert_eq!(entry.declared, volume.map(with_volume), "{old:?} {reference} {situation}");
-            assert_eq!(warning.is_some(), has_warning, "{old:?} {reference} {situation}");
+    #[test]
+    fn no_service_gets_an_image_with_unknown_declarations() {
+        let known = entry("db:16", Some("/old"));
+        let unknown = entry("db:16", None);
+
+        for (old, reference, situation) in [
+            (None, "db:16", ""),
+            (None, "db:16", "answers partial"),
+            (None, "db:17", "runs"),
+            (Some(&known), "db:16", "deployed new"),
+            (Some(&known), "db:17", "runs"),
+            (Some(&known), "other:1", "runs"),
+            (Some(&unknown), "db:16", "deployed"),
+            (Some(&unknown), "db:16", "deployed runs forced"),
+        ] {
+            assert_eq!(settled(old, reference, situation), None, "{old:?} {reference} {situation}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Finds out what the images of a project declare: their `VOLUME` and `HEALTHCHECK`. It asks the local engine about an
-//! image that it is going to load, and a node about all others.
+//! image that it is going to load, and a node about all others. No service gets an image while these are unknown,
+//! because it would write its data into the container, and lose it with the container.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -17,6 +18,7 @@ use minipod_api_types::Deployment;
 use minipod_compose::image_facts::ImageFacts;
 use minipod_compose::{ClusterFacts, ComposePlan, PlannedService};
 use minipod_proto::image_declarations::InspectedImage;
+use minipod_proto::image_pins::without_digest;
 use minipod_proto::v1::{ImageConfigRequest, Object, ResolvedTag};
 use minipod_proto::{Kind, templates};
 use tokio::time::{Instant, timeout_at};
@@ -27,10 +29,14 @@ use super::changes::{claims_of, is_workload};
 use super::context::UpContext;
 use super::images::PreparedImages;
 use super::pins::WorkloadPins;
+use crate::error::CliError;
 use crate::view::text;
 
-/// The time for all questions together. A registry that is down must not hold up an `up` that does not need it.
-const LOOKUP_TIME: Duration = Duration::from_secs(30);
+/// The time for all questions about services that keep their image. A registry that is down must not hold up an `up`
+/// that does not need it.
+const OPTIONAL_LOOKUPS_TIME: Duration = Duration::from_secs(30);
+/// The time for each other question. It lets three nodes in turn wait for a registry that does not respond.
+const LOOKUP_TIME: Duration = Duration::from_secs(120);
 const LOOKUPS_AT_ONCE: usize = 4;
 
 /// What `up` knows about the image of each service.
@@ -55,23 +61,25 @@ pub fn remembered(stored: &[Object]) -> ImageFacts {
 }
 
 /// Looks up the images of the chosen services. `pins` has the versions that they will get, by workload name.
+/// Fails if a service would get an image that no node can describe.
 pub async fn gather(
     context: &UpContext<'_>,
     images: &PreparedImages,
     pins: &BTreeMap<String, WorkloadPins>,
-) -> ImageFindings {
+) -> Result<ImageFindings, CliError> {
     let mut findings = ImageFindings::of_stored(context);
     let loaded = images.provisional();
 
     let mut open = Vec::new();
     for service in context.choice.services(context.outline) {
         let chosen = pins.get(&service.workload);
+        let reference = loaded.get(&service.image).unwrap_or(&service.image);
         let wanted = ImageUse {
-            reference: loaded.get(&service.image).unwrap_or(&service.image).clone(),
+            reference: reference.clone(),
             pin: chosen.and_then(|chosen| chosen.pins.get(&service.image)).cloned(),
             is_forced: context.is_forced,
+            is_deployed: is_deployed(context.stored, service, reference),
             keeps_running: has_run(context.stored, service) && chosen.is_none_or(|chosen| !chosen.are_new),
-            local: images.local_declarations(&service.image).cloned(),
         };
 
         if !findings.memory.0.get(&service.name).is_some_and(|entry| entry.describes(&wanted)) {
@@ -79,22 +87,29 @@ pub async fn gather(
         }
     }
 
-    let deadline = Instant::now() + LOOKUP_TIME;
+    let began = Instant::now();
     let mut lookups = Vec::new();
     for (service, wanted) in &open {
-        lookups.push(look_up(context, images, service, wanted, deadline));
+        lookups.push(async move { (service, wanted, look_up(context, images, service, wanted, began).await) });
     }
-    let answers: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE).collect().await;
+    let mut answers = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE);
 
-    for ((service, wanted), answer) in open.iter().zip(answers) {
-        let (entry, warning) = ImageEntry::settle(findings.memory.0.remove(&service.name), wanted, answer);
+    while let Some((service, wanted, answer)) = answers.next().await {
+        let settled = ImageEntry::settle(findings.memory.0.remove(&service.name), wanted, answer);
+        let (entry, warning) = settled.map_err(|failure| unknown_image_error(service, &failure))?;
         findings.memory.0.insert(service.name.clone(), entry);
 
         let line = warning.map(|warning| text::line(&format!("service {}: {warning}", service.name)).into_owned());
         findings.warnings.extend(line.map(|line| (service.workload.clone(), line)));
     }
 
-    findings
+    Ok(findings)
+}
+
+fn unknown_image_error(service: &PlannedService, LookupFailure(cause): &LookupFailure) -> CliError {
+    let message = format!("service {}: its image's VOLUME and HEALTHCHECK are unknown: {cause}", service.name);
+    let hint = "it was not created or changed, because it could lose data. Try again when a node can get the image";
+    CliError::failed(text::line(&message), hint)
 }
 
 async fn look_up(
@@ -102,10 +117,11 @@ async fn look_up(
     images: &PreparedImages,
     service: &PlannedService,
     wanted: &ImageUse,
-    deadline: Instant,
+    began: Instant,
 ) -> Result<InspectedImage, LookupFailure> {
     if images.is_from_engine(&service.image) {
-        return Ok(InspectedImage { declared: wanted.local.clone().unwrap_or_default(), ..InspectedImage::default() });
+        let declared = images.local_declarations(&service.image).cloned().unwrap_or_default();
+        return Ok(InspectedImage { declared, ..InspectedImage::default() });
     }
 
     let pod = workload_of(context.outline.objects.iter().map(|planned| &planned.object), service)
@@ -124,9 +140,11 @@ async fn look_up(
         pin: wanted.pin.clone().map(|pin| ResolvedTag { digest: pin.digest, ids: pin.ids }),
     };
 
-    match timeout_at(deadline, context.connection.client.inspect_image(&request)).await {
+    let (start, limit) =
+        if wanted.is_unchanged() { (began, OPTIONAL_LOOKUPS_TIME) } else { (Instant::now(), LOOKUP_TIME) };
+    match timeout_at(start + limit, context.connection.client.inspect_image(&request)).await {
         Ok(answer) => answer.map_err(|error| LookupFailure(error.to_string())),
-        Err(_) => Err(LookupFailure(format!("no node has answered within {} s", LOOKUP_TIME.as_secs()))),
+        Err(_) => Err(LookupFailure(format!("no node has answered within {} s", limit.as_secs()))),
     }
 }
 
@@ -180,6 +198,13 @@ fn claim_names(stored: &[Object]) -> BTreeSet<String> {
 
 fn workload_of<'a>(mut objects: impl Iterator<Item = &'a Object>, service: &PlannedService) -> Option<&'a Object> {
     objects.find(|object| is_workload(object) && object.meta().name == service.workload)
+}
+
+/// Whether the stored workload has this reference. That of a Job has its pinned digest too.
+fn is_deployed(stored: &[Object], service: &PlannedService, reference: &str) -> bool {
+    let pod = workload_of(stored.iter(), service).and_then(templates::pod_of).unwrap_or_default();
+    let container = pod.spec().container(&service.container);
+    container.is_some_and(|container| container.image == reference || without_digest(&container.image) == reference)
 }
 
 /// Whether a new template would restart a service that works, or run a Job again.

@@ -90,6 +90,13 @@ impl<'a> PreparedProject<'a> {
         let expected_images = images.provisional();
         let mut draft = planner::translate(context, &mut facts, &expected_images)?;
 
+        // What an image declares depends on its version.
+        let pins = Box::pin(pull::pin_workloads(connection, &mut draft, choice, &known_pins, settings.pull, is_forced))
+            .await?;
+        let image_findings = image_facts::gather(context, &images, &pins).await?;
+        facts.images = image_findings.facts();
+        facts.images.awaits_health = settings.awaits_health;
+
         if !is_dry_run {
             stored::create_namespace(connection, outline).await?;
         }
@@ -99,13 +106,6 @@ impl<'a> PreparedProject<'a> {
             let refusals = publishing::refusals(connection, &services, stored);
             facts.publishing.refusals = Box::pin(WITHOUT_WARNINGS.scope((), refusals)).await?;
         }
-
-        // What an image declares depends on its version.
-        let pins = Box::pin(pull::pin_workloads(connection, &mut draft, choice, &known_pins, settings.pull, is_forced))
-            .await?;
-        let image_findings = image_facts::gather(context, &images, &pins).await;
-        facts.images = image_findings.facts();
-        facts.images.awaits_health = settings.awaits_health;
 
         let mut planner = Planner { facts, image_findings, known_pins, scale: settings.scale };
         let plan = planner.plan(context, &expected_images, &pins)?;
