@@ -88,25 +88,20 @@ async fn the_daily_commands_work_for_a_tenant() {
     play(&STEPS).await;
 }
 
-mod long {
-    #[tokio::test(flavor = "multi_thread")]
-    async fn run_loses_no_output_and_reports_what_cannot_start() {
-        super::play(&[
-            // The output is larger than all buffers, and its reader is late.
-            ("c run --rm --no-deps tool head -c 20000000 /dev/zero | (sleep 3; wc -c)", "20000000\n"),
-            ("c run --no-deps -u unknown tool id; echo $?; c run --no-deps tool nothing; echo $?", "1\n1\n"),
-            ("c run --no-deps -v dump:/dump tool id; echo $?; c ps -aq", "2\n"),
-            (
-                "echo '{services: {far: {image: minipod.local/busybox, x-minipod: {node: absent}}}}' >far.yaml
+#[tokio::test(flavor = "multi_thread")]
+async fn run_loses_no_output_and_reports_what_cannot_start() {
+    play(&[
+        // The output is larger than all buffers, and its reader is late.
+        ("c run --rm --no-deps tool head -c 20000000 /dev/zero | (sleep 3; wc -c)", "20000000\n"),
+        ("c run --no-deps -u unknown tool id; echo $?; c run --no-deps tool nothing; echo $?", "1\n1\n"),
+        ("c run --no-deps -v dump:/dump tool id; echo $?; c ps -aq", "2\n"),
+        (
+            "echo '{services: {far: {image: minipod.local/busybox, x-minipod: {node: absent}}}}' >far.yaml
                 c -p shop -f far.yaml run far id 2>&1 | grep -c 'cannot start'",
-                "1\n",
-            ),
-            // A tenant may not mount host paths.
-            (
-                "mkdir dump; c run --rm --no-deps -v ./dump:/dump tool true 2>&1 | grep -c 'writes do not come back'",
-                "1\n",
-            ),
-        ])
-        .await;
-    }
+            "1\n",
+        ),
+        // A tenant may not mount host paths.
+        ("mkdir dump; c run --rm --no-deps -v ./dump:/dump tool true 2>&1 | grep -c 'writes do not come back'", "1\n"),
+    ])
+    .await;
 }

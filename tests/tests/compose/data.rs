@@ -132,99 +132,92 @@ async fn up_keeps_the_only_copy_of_a_mounted_file_and_recover_writes_it_back() {
     cluster.local.stop().expect("taken down");
 }
 
-mod long {
-    use super::*;
+const NODES: &str = "minictl get pods -n shop -o 'jsonpath={.items[*].spec.nodeName}'";
 
-    const NODES: &str = "minictl get pods -n shop -o 'jsonpath={.items[*].spec.nodeName}'";
+#[tokio::test(flavor = "multi_thread")]
+async fn mounted_data_changes_its_place_only_on_request() {
+    let cluster = Cluster::start(&[("a", "8Gi"), ("b", "8Gi")]).await;
+    let project = Project::new(&cluster);
+    let shell = &project.shell;
+    project.compose("shop", "up");
+    project.in_pod("db", "echo two >>/db/rows; echo saved >/state.txt");
 
-    #[tokio::test(flavor = "multi_thread")]
-    async fn mounted_data_changes_its_place_only_on_request() {
-        let cluster = Cluster::start(&[("a", "8Gi"), ("b", "8Gi")]).await;
-        let project = Project::new(&cluster);
-        let shell = &project.shell;
-        project.compose("shop", "up");
-        project.in_pod("db", "echo two >>/db/rows; echo saved >/state.txt");
+    assert_has(&project.try_compose("shop", "data upload").expect_err("it runs"), "minictl compose down");
+    project.compose("shop", "down");
+    project.compose("shop", "data upload");
+    assert_has(&project.compose("shop", "up"), "warning: the services use an uploaded copy of ./data");
+    shell.output_of("minictl volume move project-files -n shop --to b");
+    project.compose("shop", "up");
+    assert_eq!(shell.output_of(NODES).trim(), "b b");
 
-        assert_has(&project.try_compose("shop", "data upload").expect_err("it runs"), "minictl compose down");
-        project.compose("shop", "down");
-        project.compose("shop", "data upload");
-        assert_has(&project.compose("shop", "up"), "warning: the services use an uploaded copy of ./data");
-        shell.output_of("minictl volume move project-files -n shop --to b");
-        project.compose("shop", "up");
-        assert_eq!(shell.output_of(NODES).trim(), "b b");
+    let owner = project.in_pod("db", "echo three >>/db/rows; echo again >>/state.txt; stat -c %u:%g:%a /db");
+    assert_eq!(owner, "999:999:700\n");
+    assert_eq!(shell.output_of("cat shop/data/db/rows"), "one\ntwo\n");
 
-        let owner = project.in_pod("db", "echo three >>/db/rows; echo again >>/state.txt; stat -c %u:%g:%a /db");
-        assert_eq!(owner, "999:999:700\n");
-        assert_eq!(shell.output_of("cat shop/data/db/rows"), "one\ntwo\n");
+    shell.output_of("touch shop/renamed.txt; sed s,./state.txt:,./renamed.txt:, shop/compose.yaml >shop/new.yaml");
+    let printed = project.compose("shop", "-f new.yaml up --dry-run");
+    assert_has(&printed, "warning: db gets this machine's ./renamed.txt, without what it has written to ./state.txt");
 
-        shell.output_of("touch shop/renamed.txt; sed s,./state.txt:,./renamed.txt:, shop/compose.yaml >shop/new.yaml");
-        let printed = project.compose("shop", "-f new.yaml up --dry-run");
-        assert_has(
-            &printed,
-            "warning: db gets this machine's ./renamed.txt, without what it has written to ./state.txt",
-        );
+    project.compose("shop", "down --volumes");
+    assert_has(&project.try_compose("other", "data relocate").expect_err("stale data"), "data use-local");
+    project.compose("other", "data use-local");
+    assert_eq!(shell.output_of("cat other/data/db/rows other/state.txt"), "one\ntwo\nthree\nsaved\nagain\n");
+    let replaced = shell.output_of("cat other/data.replaced-*/db/rows; stat -c %u:%a other/data/db");
+    assert_eq!(replaced, "stale\n999:700\n");
 
-        project.compose("shop", "down --volumes");
-        assert_has(&project.try_compose("other", "data relocate").expect_err("stale data"), "data use-local");
-        project.compose("other", "data use-local");
-        assert_eq!(shell.output_of("cat other/data/db/rows other/state.txt"), "one\ntwo\nthree\nsaved\nagain\n");
-        let replaced = shell.output_of("cat other/data.replaced-*/db/rows; stat -c %u:%a other/data/db");
-        assert_eq!(replaced, "stale\n999:700\n");
+    shell.output_of("mv other moved");
+    assert_has(&project.try_compose("moved", "up").expect_err("the directory is gone"), "data relocate");
+    project.compose("moved", "data relocate");
+    project.compose("moved", "up");
+    project.in_pod("db", "echo four >>/db/rows");
+    assert_eq!(shell.output_of("tail -n 2 moved/data/db/rows"), "three\nfour\n");
 
-        shell.output_of("mv other moved");
-        assert_has(&project.try_compose("moved", "up").expect_err("the directory is gone"), "data relocate");
-        project.compose("moved", "data relocate");
-        project.compose("moved", "up");
-        project.in_pod("db", "echo four >>/db/rows");
-        assert_eq!(shell.output_of("tail -n 2 moved/data/db/rows"), "three\nfour\n");
+    shell.output_of("mv moved/data elsewhere; ln -s ../elsewhere moved/data");
+    assert!(!project.compose("moved", "up").contains("warning"), "the link leads to the same files");
+    project.compose("moved", "down");
+    project.compose("moved", "data relocate");
+    shell.output_of("ln -sfn ../shop/data moved/data");
+    assert_has(&project.compose("moved", "up"), "warning: these paths now lead to other files");
+    assert_eq!(project.in_pod("db", "tail -n 1 /db/rows"), "four\n");
 
-        shell.output_of("mv moved/data elsewhere; ln -s ../elsewhere moved/data");
-        assert!(!project.compose("moved", "up").contains("warning"), "the link leads to the same files");
-        project.compose("moved", "down");
-        project.compose("moved", "data relocate");
-        shell.output_of("ln -sfn ../shop/data moved/data");
-        assert_has(&project.compose("moved", "up"), "warning: these paths now lead to other files");
-        assert_eq!(project.in_pod("db", "tail -n 1 /db/rows"), "four\n");
+    cluster.local.stop().expect("taken down");
+}
 
-        cluster.local.stop().expect("taken down");
-    }
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mounted_directory_counts_as_a_volume_for_rollouts_backups_and_drains() {
+    let cluster = Cluster::start(&[("a", "8Gi"), ("b", "8Gi")]).await;
+    let project = Project::new(&cluster);
+    let shell = &project.shell;
+    project.compose("shop", "up");
+    shell.output_of("mkdir nas; minictl backup destination nas --directory b:$PWD/nas");
+    shell.output_of("minictl backup create -n shop");
+    project.in_pod("db", "echo two >>/db/rows");
 
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_mounted_directory_counts_as_a_volume_for_rollouts_backups_and_drains() {
-        let cluster = Cluster::start(&[("a", "8Gi"), ("b", "8Gi")]).await;
-        let project = Project::new(&cluster);
-        let shell = &project.shell;
-        project.compose("shop", "up");
-        shell.output_of("mkdir nas; minictl backup destination nas --directory b:$PWD/nas");
-        shell.output_of("minictl backup create -n shop");
-        project.in_pod("db", "echo two >>/db/rows");
+    shell.output_of("echo BAD=1 >shop/.env");
+    assert_has(&project.try_compose("shop", "up").expect_err("a bad version"), "It does not roll back");
+    let pods = shell.output_of("minictl get pods -n shop -l compose.minipod.dev/service=db -o name");
+    assert_eq!(pods.lines().count(), 1, "the old pod has stopped first");
+    shell.output_of("rm shop/.env");
+    project.compose("shop", "up");
 
-        shell.output_of("echo BAD=1 >shop/.env");
-        assert_has(&project.try_compose("shop", "up").expect_err("a bad version"), "It does not roll back");
-        let pods = shell.output_of("minictl get pods -n shop -l compose.minipod.dev/service=db -o name");
-        assert_eq!(pods.lines().count(), 1, "the old pod has stopped first");
-        shell.output_of("rm shop/.env");
-        project.compose("shop", "up");
+    shell.output_of("minictl backup restore latest -n shop --overwrite");
+    assert_eq!(project.in_pod("db", "cat /db/rows; stat -c %u:%a /db"), "one\n999:700\n");
+    assert_eq!(shell.output_of("cat shop/.minipod-restore/replaced-*/data/db/rows"), "one\ntwo\n");
 
-        shell.output_of("minictl backup restore latest -n shop --overwrite");
-        assert_eq!(project.in_pod("db", "cat /db/rows; stat -c %u:%a /db"), "one\n999:700\n");
-        assert_eq!(shell.output_of("cat shop/.minipod-restore/replaced-*/data/db/rows"), "one\ntwo\n");
+    // A new pod waits for its directory. Only `up` creates it anew.
+    shell.output_of("mv shop/data/db shop/away; minictl delete pods -n shop -l compose.minipod.dev/service=db");
+    shell.output_of("until minictl get events -n shop | grep -q 'type check failed'; do sleep 0.2; done");
+    shell.output_of("test ! -e shop/data/db");
+    assert_has(&project.compose("shop", "up"), "data/db is gone, so its services get an empty directory");
 
-        // A new pod waits for its directory. Only `up` creates it anew.
-        shell.output_of("mv shop/data/db shop/away; minictl delete pods -n shop -l compose.minipod.dev/service=db");
-        shell.output_of("until minictl get events -n shop | grep -q 'type check failed'; do sleep 0.2; done");
-        shell.output_of("test ! -e shop/data/db");
-        assert_has(&project.compose("shop", "up"), "data/db is gone, so its services get an empty directory");
+    assert_has(&shell.output_of("minictl drain a 2>&1"), "stands for host paths of node a");
+    assert_eq!(shell.output_of(NODES).trim(), "");
 
-        assert_has(&shell.output_of("minictl drain a 2>&1"), "stands for host paths of node a");
-        assert_eq!(shell.output_of(NODES).trim(), "");
+    shell.output_of("minictl uncordon a");
+    project.compose("shop", "down");
+    project.compose("shop", "data upload");
+    let printed = shell.output_of("minictl backup restore latest -n shop --claim project-paths --overwrite 2>&1");
+    assert_has(&printed, "warning: claim shop/project-files has mounted paths that backup");
 
-        shell.output_of("minictl uncordon a");
-        project.compose("shop", "down");
-        project.compose("shop", "data upload");
-        let printed = shell.output_of("minictl backup restore latest -n shop --claim project-paths --overwrite 2>&1");
-        assert_has(&printed, "warning: claim shop/project-files has mounted paths that backup");
-
-        cluster.local.stop().expect("taken down");
-    }
+    cluster.local.stop().expect("taken down");
 }

@@ -69,8 +69,6 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "claim_data::failed_disk::long_"),
     ("tests", "claim_data::idle_standby::a_long_idle"),
     ("tests", "clocks::every_jump"),
-    ("tests", "compose::daily::long::"),
-    ("tests", "compose::data::long::"),
     ("tests", "compose::from_docker::"),
     ("tests", "compose::judge::long::"),
     ("tests", "corruption::long::"),

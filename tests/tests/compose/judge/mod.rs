@@ -9,7 +9,7 @@ mod play;
 mod scenario;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Mutex;
 
 use minipod_tests::cluster::{Cluster, bin_dir, image};
@@ -19,20 +19,14 @@ use self::observe::Machine;
 use self::play::Engine;
 use self::scenario::Scenario;
 
-/// The scenarios of every run, and the others.
-const QUICK_FILE: &str = "quick.txt";
-const MORE_FILE: &str = "more.txt";
+const RECORDED_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/compose/scenarios.txt");
 const DIFFERENCES: &str = include_str!("../../../../docs/reference/compose-differences.md");
 /// Scenarios mostly wait. Docker's default address pools have room for about 30 networks.
 const SCENARIOS_AT_ONCE: usize = 6;
 
-fn testdata(file: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/compose").join(file)
-}
-
-fn recorded(file: &str) -> Vec<Scenario> {
-    let scenarios = Scenario::parse_all(&fs::read_to_string(testdata(file)).expect("a file"));
-    assert!(!scenarios.is_empty(), "{file} has no scenario");
+fn recorded() -> Vec<Scenario> {
+    let scenarios = Scenario::parse_all(&fs::read_to_string(RECORDED_FILE).expect("a file"));
+    assert!(!scenarios.is_empty(), "{RECORDED_FILE} has no scenario");
     scenarios
 }
 
@@ -91,12 +85,12 @@ async fn assert_same_in_minipod(scenarios: &[Scenario]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn minipod_gives_dockers_recorded_outcomes() {
-    assert_same_in_minipod(&recorded(QUICK_FILE)).await;
+    assert_same_in_minipod(&recorded()).await;
 }
 
 #[test]
 fn each_deviation_cites_a_documented_difference() {
-    for scenario in [QUICK_FILE, MORE_FILE].into_iter().flat_map(recorded) {
+    for scenario in recorded() {
         let cited: Vec<&str> = scenario.steps.iter().flat_map(scenario::Step::cited_differences).collect();
         let deviates = scenario.steps.iter().any(|step| !step.deviations.is_empty());
         assert_eq!(deviates, !cited.is_empty(), "{}", scenario.title);
@@ -127,24 +121,17 @@ mod long {
     fn docker_still_gives_the_recorded_outcomes() {
         let docker = start_docker();
 
-        for file in [QUICK_FILE, MORE_FILE] {
-            let scenarios = recorded(file);
-            let present = map_in_parallel(&scenarios, |scenario| play::record(&docker, scenario));
-            let texts: Vec<String> = present.iter().map(Scenario::to_text).collect();
+        let scenarios = recorded();
+        let present = map_in_parallel(&scenarios, |scenario| play::record(&docker, scenario));
+        let texts: Vec<String> = present.iter().map(Scenario::to_text).collect();
 
-            if std::env::var_os("UPDATE_TESTDATA").is_some() {
-                fs::write(testdata(file), texts.join("\n")).expect("written");
-                continue;
-            }
-            for (scenario, text) in scenarios.iter().zip(texts) {
-                assert_eq!(text, scenario.to_text());
-            }
+        if std::env::var_os("UPDATE_TESTDATA").is_some() {
+            fs::write(RECORDED_FILE, texts.join("\n")).expect("written");
+            return;
         }
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn minipod_gives_the_other_recorded_outcomes() {
-        assert_same_in_minipod(&recorded(MORE_FILE)).await;
+        for (scenario, text) in scenarios.iter().zip(texts) {
+            assert_eq!(text, scenario.to_text());
+        }
     }
 
     #[tokio::test(flavor = "multi_thread")]
