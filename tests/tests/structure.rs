@@ -26,6 +26,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("etcd-client", &["apiserver", "store"]),
     ("store", &["apiserver", "minictl", "multicall", "tests"]),
     ("apiserver/ingress", &["apiserver", "fuzz", "minictl", "tests"]),
+    ("apiserver/pki", &["apiserver", "fuzz", "minictl", "tests"]),
 ];
 
 /// More top-level directories would hide the important ones.
