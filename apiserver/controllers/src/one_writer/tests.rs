@@ -43,7 +43,8 @@ impl World {
         let claim = |name: &str, mode: &str| {
             format!(
                 "kind: PersistentVolumeClaim\nmetadata: {{name: {name}, annotations: \
-                 {{volume.kubernetes.io/selected-node: one}}}}\nspec: {{accessModes: [{mode}]}}\nstatus: {{phase: Bound}}"
+                 {{volume.kubernetes.io/selected-node: one}}}}\nspec: {{accessModes: [{mode}]}}\n\
+                 status: {{phase: Bound}}"
             )
         };
         let claims = [claim("data", "ReadWriteOnce"), claim("other", "ReadWriteOnce"), claim("all", "ReadWriteMany")];
@@ -86,7 +87,8 @@ impl World {
 
     /// Lets the node start new pods, except those with the image `never-ready`, and stop deleted ones.
     fn run(&mut self, seconds: i64) -> &mut World {
-        self.cluster.defers_trigger_check = true;
+        // Looking for missed triggers is slow, so only the last state gets that check.
+        let was_deferred = std::mem::replace(&mut self.cluster.defers_trigger_check, true);
         for _ in 0..seconds {
             for pod in self.cluster.pods() {
                 self.report(&pod);
@@ -94,7 +96,8 @@ impl World {
             self.cluster.pass(1);
         }
 
-        self.cluster.assert_no_trigger_is_missed();
+        self.cluster.defers_trigger_check = was_deferred;
+        self.cluster.pass(0);
         self
     }
 
@@ -299,6 +302,7 @@ fn random_replacements_never_overlap_and_never_get_stuck() {
         let annotations = if random.bool() { GUARD } else { PLAIN };
         let volume = if random.bool() { CLAIM } else { HOST_PATH };
         let mut world = World::checked(annotations, STRATEGIES[random.usize(..STRATEGIES.len())], volume);
+        world.cluster.defers_trigger_check = true;
 
         for _ in 0..25 {
             match random.u8(..9) {
@@ -310,15 +314,10 @@ fn random_replacements_never_overlap_and_never_get_stuck() {
                     let image = format!("image: {}", ["old", "new"][random.usize(..2)]);
                     world.cluster.delete("Deployment a").add(&world.manifest.replace("image: old", &image));
                 }
-                7 => {
-                    world.cluster.restart();
-                    world.cluster.pass(0);
-                }
+                7 => world.cluster.restart(),
                 _ => _ = world.run(15),
             }
-            for _ in 0..random.u8(..3) {
-                world.run(1);
-            }
+            world.run(random.i64(0..3));
         }
 
         world.patch("spec: {replicas: 1, paused: false}").set_image("last").run(SETTLE_S);
