@@ -64,11 +64,10 @@ impl Container {
 
         // The mounts of the machine's view stay shared, as with a volume that has the option `rshared`.
         let propagation = if view == View::Own { "private" } else { "unchanged" };
-        let _ = writeln!(
-            script,
-            "sleep 1000 &\nexec unshare --cgroup --mount --propagation={propagation} sh -ec '{mounts}exec \"$0\" \"$@\"' {} \"$@\"",
-            node.program.display()
-        );
+        // With a full path, the shell of busybox does not run its own `unshare`, which lacks `--cgroup`.
+        let unshare = format!("/bin/unshare --cgroup --mount --propagation={propagation}");
+        let agent = node.program.display();
+        let _ = writeln!(script, r#"sleep 1000 & exec {unshare} sh -ec '{mounts}exec "$0" "$@"' {agent} "$@""#);
 
         node.program = node.data_dir().with_file_name("in-container");
         // A program that this process has open for writing could not be run while another thread forks.
