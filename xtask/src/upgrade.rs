@@ -144,8 +144,8 @@ fn programs(release @ Release { variable, .. }: &Release) -> Result<PathBuf, Str
     }
 }
 
-/// Builds the `targets` of a release in `target/releases/COMMIT`. Returns the directory of its binaries, one of which is
-/// `binary`.
+/// Builds the `targets` of a release in `target/releases/COMMIT`. Returns the directory of its binaries, one of which
+/// is `binary`.
 fn build(Release { version, commit, .. }: &Release, binary: &str, targets: &[&str]) -> Result<PathBuf, String> {
     run::step(&format!("build version {version} ({commit}): {}", targets.join(" ")));
     let dir = run::target().join("releases").join(commit);
