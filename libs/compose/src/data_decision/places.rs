@@ -79,7 +79,7 @@ impl MountPlacer<'_> {
             let is_omitted = self.situation.omitted_services.contains(mount.service);
             let is_lost_copy = self.is_lost_copy(mount, &place);
             if is_lost_copy && !is_omitted {
-                diagnostics.refuse(&mount.location, mount.key(), LOST_COPY);
+                diagnostics.refuse(&mount.location, mount.key(), format!("{}: {LOST_COPY}", mount.path.shown()));
             } else if let Some(obstacle) = self.obstacle(mount, &place) {
                 diagnostics.refuse(&mount.location, mount.key(), obstacle);
             }
