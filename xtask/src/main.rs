@@ -43,7 +43,9 @@ usage: cargo xtask COMMAND
                           (--selection: smoke tests; --clock: the clock jump chaos test; --quick: both;
                           --power: power failures; --nfs: two nodes with an NFS share;
                           --features: freezing, backups, devices, injected sidecars, metrics and node shutdown;
-                          --wireguard [FILTER...]: encryption with in-kernel WireGuard)
+                          --wireguard [FILTER...]: encryption with in-kernel WireGuard;
+                          --docker [node|job|demo|compose...]: nodes in Docker, on Debian with systemd;
+                          --cluster FILTER...: cluster tests on that machine)
   arm-test [--release DIR]   install the arm64 release in a VM, and run pods there
   check-macos             check that minictl's client compiles for aarch64-apple-darwin, which must be installed
   chaos [NAME] [--seed S] [--minutes N]   inject the faults matching NAME, or a random mix, into clusters under load

@@ -125,6 +125,7 @@ const OF_XTASK: &[(Step, &str)] = &[
     (Step::Long, "vm-test --nfs"),
     (Step::Long, "vm-test --power"),
     (Step::Long, "vm-test --wireguard"),
+    (Step::Long, "vm-test --docker"),
     (Step::Long, "chaos outage"),
     // This command runs all rounds of these faults, and the step `chaos` only the first ones.
     (Step::Long, "chaos f38"),
