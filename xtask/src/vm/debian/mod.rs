@@ -176,8 +176,6 @@ fn file_name(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     /// The guide's example differs only in its image and in where its values come from.
     #[test]
     fn the_node_is_started_with_the_options_of_the_guide() {
