@@ -33,6 +33,7 @@ jobs:
         - /tmp
         - /var/tmp
         - /var/lib/docker
+        - /var/lib/minipod-local
         # The container's own /dev does not show the loop devices that tests create.
         - /dev:/dev
     env:

@@ -41,6 +41,9 @@ const OF_TESTS: &[(&str, &[Prerequisite])] = &[
     ("page::", &[Prerequisite::Browser]),
 ];
 
+/// Where the tests' nodes keep their data.
+const DATA_DIRS: [&str; 3] = ["/tmp", "/var/tmp", "/var/lib/minipod-local"];
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Prerequisites(BTreeSet<Prerequisite>);
 
@@ -115,7 +118,7 @@ impl Prerequisite {
         match self {
             Self::Rustfmt => check_component("fmt", "rustfmt"),
             Self::Clippy => check_component("clippy", "clippy"),
-            Self::Pods => check_namespaces().and_then(|()| check_devices()),
+            Self::Pods => check_namespaces().and_then(|()| check_devices()).and_then(|()| check_data_dirs()),
             Self::DebianWithFirewalls => check_cgroup2(),
             Self::Micromamba if run::find("micromamba").is_none() => {
                 Err("micromamba is not in PATH: install it, to fetch Docker Compose v2 and Kubernetes".to_owned())
@@ -161,6 +164,23 @@ fn check_devices() -> Result<(), String> {
         Some(device) => Err(format!("{device} is missing: load its kernel module, or mount /dev into the container")),
         None => Ok(()),
     }
+}
+
+/// A container's own root is an overlay, which cannot hold the writable layer of another one.
+fn check_data_dirs() -> Result<(), String> {
+    let mut on_overlay = Vec::new();
+    for dir in DATA_DIRS {
+        let existing = Path::new(dir).ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
+        let file_system = run::output(Command::new("stat").args(["--file-system", "--format=%T"]).arg(existing))?;
+        if file_system.trim() == "overlayfs" {
+            on_overlay.push(dir);
+        }
+    }
+
+    if on_overlay.is_empty() {
+        return Ok(());
+    }
+    Err(format!("pods cannot run on an overlay file system: mount a volume at {}", on_overlay.join(" and ")))
 }
 
 fn check_cgroup2() -> Result<(), String> {
@@ -220,6 +240,9 @@ mod tests {
 
         for supply in ["release tools", "--privileged", "DOCKER_HOST: unix://", "setup-micromamba", "fetch-depth: 0"] {
             assert!(before_the_tests.contains(supply), "{supply}");
+        }
+        for dir in DATA_DIRS {
+            assert!(before_the_tests.contains(&format!("- {dir}\n")), "a volume at {dir}");
         }
     }
 }
