@@ -124,6 +124,11 @@ impl Cluster {
         credentials::make_certificates(&SERVERS)?;
         run::step(&format!("start the cluster, store: {:?}", self.store));
 
+        // The old join tokens may have gone with the datastore's volumes, and no container has them any more.
+        if run::output(Command::new("docker").args(["container", "inspect", &container(SERVERS[0])])).is_err() {
+            credentials::forget_tokens()?;
+        }
+
         // Compose creates the volumes with the first container.
         run::command(self.compose().args(["up", "--no-start", "registry"]))?;
         fill_volume("certs", &credentials::dir())?;
