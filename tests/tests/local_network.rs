@@ -181,6 +181,11 @@ async fn pods_on_two_nodes_connect_despite_docker_firewall_rules() {
     assert!(ports_of_a_bridge_meet(&machine, [&left, &right]), "and it was the rules");
     assert!(within(&machine, &["nft", RULES]).status.success());
 
+    // Docker's own networks may take the subnets of the first clusters.
+    for number in 0..20 {
+        ip(&["-n", &machine, "address", "add", &format!("172.29.{number}.2/24"), "dev", "bridge"]);
+    }
+
     // Run this same test again as a process in that network namespace.
     let own = std::env::current_exe().expect("the test's program");
     let mut inner = tokio::process::Command::new("nsenter");

@@ -7,6 +7,7 @@ use std::fs::File;
 
 use super::directories::{self, BaseDir};
 use super::error::LocalError;
+use super::network;
 use super::remove::remove;
 use super::slot::{ClusterSlot, SLOTS, clusters, make_dir, saved_file};
 
@@ -55,6 +56,10 @@ fn allocate_number() -> Result<ClusterSlot, LocalError> {
         }
 
         remove(&slot)?;
+        if network::is_subnet_in_use(&slot) {
+            continue;
+        }
+
         // `remove` has also deleted the lock file, so the old lock no longer excludes other processes. Create and lock
         // a new file. If another process was faster, try the next number.
         let Some(slot) = ClusterSlot::lock(number)? else { continue };

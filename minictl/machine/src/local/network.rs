@@ -114,6 +114,16 @@ pub(super) fn is_numbered(name: &str, prefix: &str) -> bool {
     name.strip_prefix(prefix).is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
+/// Whether this machine has an address or a network within the subnet of the cluster's nodes. Docker takes its networks
+/// from the same range. A cluster without nodes needs no `ip`.
+pub(super) fn is_subnet_in_use(slot: &ClusterSlot) -> bool {
+    let subnet = format!("172.29.{}.0/24", slot.number());
+    let arguments = ["-4", "route", "show", "table", "all", "root", &subnet];
+    let routes = process::find("ip").and_then(|program| Command::new(program).args(arguments).output().ok());
+
+    routes.is_some_and(|routes| !routes.stdout.is_empty())
+}
+
 fn ip(arguments: &[&str]) -> Result<(), LocalError> {
     let program = process::find("ip").ok_or(LocalError::NotInstalled("ip", "iproute2"))?;
     process::run(Command::new(program).args(arguments), &format!("ip {}", arguments.join(" ")))
