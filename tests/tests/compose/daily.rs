@@ -97,7 +97,12 @@ async fn run_loses_no_output_and_reports_what_cannot_start() {
         ("c run --no-deps -v dump:/dump tool id; echo $?; c ps -aq", "2\n"),
         (
             "echo '{services: {far: {image: minipod.local/busybox, x-minipod: {node: absent}}}}' >far.yaml
-                c -p shop -f far.yaml run far id 2>&1 | grep -c 'cannot start'",
+                c -p shop -f far.yaml run far id 2>&1 | grep -c 'HEALTHCHECK are unknown'",
+            "1\n",
+        ),
+        (
+            "echo '{services: {big: {image: minipod.local/busybox, mem_reservation: 900g}}}' >big.yaml
+                c -p shop -f big.yaml run big id 2>&1 | grep -c 'cannot start'",
             "1\n",
         ),
         // A tenant may not mount host paths.
