@@ -24,15 +24,16 @@ env:
 jobs:
   test:
     runs-on: ${{ vars.MINIPOD_RUNNER || 'ubuntu-24.04' }}
-    # The tests need root on Debian 12, with namespaces and cgroups.
+    # The tests need root on Debian 12, with namespaces, cgroups and an IPv6 loopback address.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --cgroupns=host --init
+      options: --privileged --cgroupns=host --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes:
         # Pods mount overlays there, which the container's own overlay cannot hold.
         - /tmp
         - /var/tmp
         - /var/lib/docker
+        - /var/lib/minipod
         - /var/lib/minipod-local
         # The container's own /dev does not show the loop devices that tests create.
         - /dev:/dev

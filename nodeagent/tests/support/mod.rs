@@ -536,8 +536,8 @@ pub fn limits_of(pid: u32) -> (u64, u64) {
             })
         };
         match line(controller) {
-            Some(path) => mount_of(controller).join(path.trim_start_matches('/')),
-            None => mount_of("").join(line("").expect("version 2").trim_start_matches('/')),
+            Some(path) => cgroup_dir(controller, path),
+            None => cgroup_dir("", line("").expect("version 2")),
         }
     };
 
@@ -549,8 +549,8 @@ pub fn limits_of(pid: u32) -> (u64, u64) {
     (read(path("cpu"), ["cpu.cfs_quota_us", "cpu.max"]), read(path("memory"), ["memory.limit_in_bytes", "memory.max"]))
 }
 
-/// The mount point of a cgroup v1 controller. An empty name selects cgroup v2.
-fn mount_of(controller: &str) -> PathBuf {
+/// The directory of a cgroup of a v1 controller. An empty name selects cgroup v2.
+fn cgroup_dir(controller: &str, cgroup: &str) -> PathBuf {
     let mounts = fs::read_to_string("/proc/thread-self/mountinfo").expect("mounts");
     let found = mounts.lines().find_map(|line| {
         let (head, tail) = line.split_once(" - ")?;
@@ -561,7 +561,11 @@ fn mount_of(controller: &str) -> PathBuf {
             ("cgroup", name) => options.split(',').any(|option| option == name),
             _ => false,
         };
-        hit.then(|| head.split(' ').nth(4).map(Path::new).map(Path::to_owned))?
+
+        // In a container, the mount may show only a part of the hierarchy.
+        let mut fields = head.split(' ').skip(3);
+        let below_root = Path::new(cgroup).strip_prefix(fields.next()?).ok()?;
+        hit.then_some(Path::new(fields.next()?).join(below_root))
     });
     found.unwrap_or_else(|| panic!("{controller:?} is not mounted:\n{mounts}"))
 }

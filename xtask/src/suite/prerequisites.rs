@@ -13,6 +13,8 @@ use std::process::Command;
 pub enum Prerequisite {
     Rustfmt,
     Clippy,
+    /// The address `::1`.
+    Ipv6,
     /// Root, and the packages and images of the tests that run pods.
     Pods,
     Docker,
@@ -41,8 +43,8 @@ const OF_TESTS: &[(&str, &[Prerequisite])] = &[
     ("page::", &[Prerequisite::Browser]),
 ];
 
-/// Where the tests' nodes keep their data.
-const DATA_DIRS: [&str; 3] = ["/tmp", "/var/tmp", "/var/lib/minipod-local"];
+/// Where the tests' nodes keep their data, and where `minictl preflight` tries a container.
+const DATA_DIRS: [&str; 4] = ["/tmp", "/var/tmp", "/var/lib/minipod", "/var/lib/minipod-local"];
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Prerequisites(BTreeSet<Prerequisite>);
@@ -64,6 +66,7 @@ impl Prerequisites {
     }
 
     pub fn add_test(&mut self, target: &Target, test: &str) {
+        self.0.insert(Prerequisite::Ipv6);
         if target.kind != TargetKind::Test || test.starts_with("structure::") {
             return;
         }
@@ -118,6 +121,7 @@ impl Prerequisite {
         match self {
             Self::Rustfmt => check_component("fmt", "rustfmt"),
             Self::Clippy => check_component("clippy", "clippy"),
+            Self::Ipv6 => check_ipv6(),
             Self::Pods => check_namespaces().and_then(|()| check_devices()).and_then(|()| check_data_dirs()),
             Self::DebianWithFirewalls => check_cgroup2(),
             Self::Micromamba if run::find("micromamba").is_none() => {
@@ -147,6 +151,14 @@ fn check_component(command: &str, component: &str) -> Result<(), String> {
     match run::output(run::cargo_command().args([command, "--version"])) {
         Ok(_) => Ok(()),
         Err(_) => Err(format!("`cargo {command}` does not work: run `rustup component add {component}`")),
+    }
+}
+
+/// Docker before version 26 turns IPv6 off in its containers.
+fn check_ipv6() -> Result<(), String> {
+    match std::net::UdpSocket::bind("[::1]:0") {
+        Ok(_) => Ok(()),
+        Err(_) => Err("there is no address ::1: run `sysctl net.ipv6.conf.lo.disable_ipv6=0`".to_owned()),
     }
 }
 
@@ -210,9 +222,9 @@ mod tests {
     }
 
     #[test]
-    fn the_long_tests_get_docker_and_the_unit_tests_need_nothing() {
+    fn the_long_tests_get_docker_and_the_unit_tests_need_only_loopback() {
         assert!(of_steps(&[Step::Long]).is_superset(&[Docker, Micromamba].into()));
-        assert_eq!(of_steps(&[Step::Unit]), BTreeSet::new());
+        assert_eq!(of_steps(&[Step::Unit]), [Prerequisite::Ipv6].into());
     }
 
     #[test]
@@ -238,7 +250,14 @@ mod tests {
         let workflow = include_str!("../../../.github/workflows/test.yml");
         let (before_the_tests, _) = workflow.split_once("run: cargo xtask test").expect("the step");
 
-        for supply in ["release tools", "--privileged", "DOCKER_HOST: unix://", "setup-micromamba", "fetch-depth: 0"] {
+        for supply in [
+            "release tools",
+            "--privileged",
+            "DOCKER_HOST: unix://",
+            "setup-micromamba",
+            "fetch-depth: 0",
+            "disable_ipv6=0",
+        ] {
             assert!(before_the_tests.contains(supply), "{supply}");
         }
         for dir in DATA_DIRS {
