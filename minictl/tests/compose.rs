@@ -500,7 +500,9 @@ async fn pull_policy_always_rolls_out_only_a_moved_tag() {
     fake.put_image_tag("db", "sha256:16");
     assert_eq!(request_after(&fake, &dir, "up").await, "");
 
+    // The first `up` that knows the version records what it declares.
     serve_digest(&fake, "sha256:16").await;
+    assert_eq!(request_after(&fake, &dir, "up").await, "");
     let revision = fake.revision();
     ok(&compose(&fake, &dir, "up").await);
     ok(&compose(&fake, &dir, "pull").await);

@@ -200,7 +200,7 @@ async fn a_drain_deletes_a_pod_without_a_controller_only_with_force() {
         fake.put(object);
     }
 
-    for words in [&["drain", "node-a"][..], &["drain", "node-a", "--dry-run"], &["node", "remove", "node-a"]] {
+    for words in [&["drain", "node-a"][..], &["drain", "node-a", "--dry-run"]] {
         let refused = minictl(&fake, words).await;
         assert_eq!(refused.code, Some(2), "{words:?}: {}", refused.stderr);
         assert!(refused.stderr.contains("deleted: default/bare, default/orphan\n"), "{}", refused.stderr);

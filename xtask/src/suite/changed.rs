@@ -58,6 +58,8 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("libs/tree-copy/", "claim_data"),
     ("libs/volume-binding/", "storage"),
     ("minictl/", "access check json_output manual silences top"),
+    ("minictl/machine/src/commands/join.rs", "install join"),
+    ("minictl/machine/src/commands/membership.rs", "install join"),
     ("minictl/machine/src/commands/recover/", "install"),
     ("minictl/machine/src/local/", "local_network no_nodes purge recovery"),
     ("minictl/machine/src/services/", "install"),
