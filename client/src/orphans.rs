@@ -2,7 +2,8 @@
 
 use minipod_proto::v1::volume_directories_client::VolumeDirectoriesClient;
 use minipod_proto::v1::{
-    ListVolumeDirectoriesRequest, RemoveVolumeDirectoryRequest, VolumeDirectory, VolumeDirectoryList,
+    ListVolumeDirectoriesRequest, RecoverVolumeRequest, RemoveVolumeDirectoryRequest, VolumeDirectory,
+    VolumeDirectoryList,
 };
 
 use crate::client::Client;
@@ -11,22 +12,51 @@ use crate::servers::Retry;
 
 impl Client {
     /// Lists the volume data that nothing owns, and the copies that are kept on purpose. An empty `node` means all.
+    /// With a `namespace`, lists only its deleted volumes.
     ///
     /// # Errors
     /// `Unsupported` from an older API server, and the errors common to all calls. An unreachable node is no error.
-    pub async fn list_volume_directories(&self, node: &str) -> Result<VolumeDirectoryList, ClientError> {
-        let request = ListVolumeDirectoriesRequest { node: node.to_owned() };
+    pub async fn list_volume_directories(
+        &self,
+        node: &str,
+        namespace: &str,
+    ) -> Result<VolumeDirectoryList, ClientError> {
+        let request = ListVolumeDirectoriesRequest { node: node.to_owned(), namespace: namespace.to_owned() };
         let call = |channel| async { VolumeDirectoriesClient::new(channel).list(request.clone()).await };
         self.call(Operation::new("list", "the volume directories"), Retry::Always, call).await
     }
 
-    /// Deletes volume data that nothing owns.
+    /// Deletes volume data that nothing owns. With a `namespace`, it must be one of its deleted volumes.
     ///
     /// # Errors
     /// When it has an owner or a pod uses it, and as [`Client::list_volume_directories`].
-    pub async fn remove_volume_directory(&self, node: &str, path: &str) -> Result<VolumeDirectory, ClientError> {
-        let request = RemoveVolumeDirectoryRequest { node: node.to_owned(), path: path.to_owned() };
+    pub async fn remove_volume_directory(
+        &self,
+        node: &str,
+        path: &str,
+        namespace: &str,
+    ) -> Result<VolumeDirectory, ClientError> {
+        let request = RemoveVolumeDirectoryRequest {
+            node: node.to_owned(),
+            path: path.to_owned(),
+            namespace: namespace.to_owned(),
+        };
         let call = |channel| async { VolumeDirectoriesClient::new(channel).remove(request.clone()).await };
         self.call(Operation::new("delete", format!("{node}:{path}")), Retry::NeverSent, call).await
+    }
+
+    /// Makes a deleted volume the copy to which the next undo of the PersistentVolumeClaim `claim` switches.
+    ///
+    /// # Errors
+    /// When the volume is gone or does not suit that claim, and as [`Client::list_volume_directories`].
+    pub async fn recover_volume(&self, volume: &VolumeDirectory, claim: &str) -> Result<(), ClientError> {
+        let request = RecoverVolumeRequest {
+            node: volume.node.clone(),
+            path: volume.path.clone(),
+            namespace: volume.namespace.clone(),
+            claim: claim.to_owned(),
+        };
+        let call = |channel| async { VolumeDirectoriesClient::new(channel).recover(request.clone()).await };
+        self.call(Operation::new("recover", format!("the data of {claim}")), Retry::NeverSent, call).await.map(drop)
     }
 }

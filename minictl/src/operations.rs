@@ -1,12 +1,14 @@
 //! Starts and tracks *operations* on PVC data: VolumeMoves, VolumeRestores and one-off BackupPlans. The API server does
 //! the work, so an operation continues if minictl exits.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use minipod_client::{ClientError, DeleteOptions, Query};
 use minipod_proto::data_kinds::{
-    MoveSpec, PLACEMENT_WARNING, Phase, Progress, SECRETS_NAMESPACE, Typed, VolumeMove, new_object,
+    MoveSpec, PLACEMENT_WARNING, Phase, Progress, RestoreSet, RestoreSpec, SECRETS_NAMESPACE, Typed, VolumeMove,
+    VolumeRestore, new_object,
 };
 use minipod_proto::v1::{Node, Object, ObjectMeta, PersistentVolumeClaim, Secret};
 use minipod_proto::{Kind, Resource};
@@ -258,6 +260,25 @@ pub async fn directory_claim(connection: &Connection, word: &str) -> Result<Pers
         format!("persistentvolumeclaim {name:?} is no directory of a node: its class is {:?}", claim.class()),
         "want a claim of a class with the provisioner minipod.dev/local-path; use the tools of the volume's driver",
     ))
+}
+
+/// The set for restores with these specs, if there are several. A rerun continues that of an interrupted run.
+pub async fn restore_set(
+    connection: &Connection,
+    namespace: &str,
+    specs: &[&RestoreSpec],
+) -> Result<Option<RestoreSet>, CliError> {
+    if specs.len() < 2 {
+        return Ok(None);
+    }
+
+    let all = connection.client.list_objects(Kind::VolumeRestore, &Query::namespace(namespace)).await?.items;
+    let running = all.iter().filter_map(VolumeRestore::read).filter(|restore| !restore.status.phase.is_finished());
+    let earlier =
+        running.filter(|restore| specs.contains(&&restore.spec)).find_map(|restore| RestoreSet::of(&restore.metadata));
+
+    let new = || RestoreSet { id: format!("{:016x}", RandomState::new().hash_one(namespace)), size: specs.len() };
+    Ok(Some(earlier.unwrap_or_else(new)))
 }
 
 /// Fails if there is no such node. For a user who may not list nodes, the API server checks the name later.

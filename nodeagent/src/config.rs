@@ -236,6 +236,9 @@ pub struct Config {
     /// must be stopped. Pass the same other flags as to the agent.
     #[arg(long, value_enum, value_name = "EXTENT")]
     pub reset: Option<ResetExtent>,
+    /// With --reset=all, also delete the data of all volumes.
+    #[arg(long, requires = "reset")]
+    pub delete_volumes: bool,
     /// Instead of running pods, validate the options and the machine, run a trial container, print a report as JSON,
     /// and exit. Leaves nothing behind, and does not disturb a running agent.
     #[arg(long, conflicts_with = "reset")]
@@ -252,7 +255,7 @@ pub struct Config {
 pub enum ResetExtent {
     /// Processes, cgroups, mounts and the pod network, as a reboot does.
     Pods,
-    /// Also the files: images, logs, volumes and the node's credentials.
+    /// Also the files: images, logs and the node's credentials. Volumes need --delete-volumes.
     All,
 }
 

@@ -36,7 +36,12 @@ fn pvc_removal_preserves_other_uids_names_and_namespaces() {
     create_files(&paths.claims(), &own);
     create_files(&paths.claims(), &similar);
 
-    let request = ClaimRemoveRequest { namespace: "shop".into(), name: "db".into(), uid: "u1".into() };
+    let request = ClaimRemoveRequest {
+        namespace: "shop".into(),
+        name: "db".into(),
+        uid: "u1".into(),
+        ..ClaimRemoveRequest::default()
+    };
     claims::remove(&paths, &request).expect("removed");
 
     assert_eq!(surviving(&paths.claims(), &own), NONE);
@@ -70,6 +75,21 @@ fn third_party_logs_are_not_mistaken_for_pod_logs() {
 }
 
 #[test]
+fn a_reset_deletes_volumes_only_on_request() {
+    for volume in ["claims/shop_db_u1/file", "claims/.deleted-shop_db_u1/file", "claims/.disks/u1.img"] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let paths = Paths::new(&dir.path().join("run"), dir.path());
+        let files = [volume, "starts", "node.conf"];
+        create_files(dir.path(), &files);
+
+        for (deletes_volumes, expected) in [(false, &files[..1]), (true, &[])] {
+            remove_data_dir(&KubeletDirs::choose(View::Own, &paths), &paths, deletes_volumes).expect("reset");
+            assert_eq!(surviving(dir.path(), &files), expected);
+        }
+    }
+}
+
+#[test]
 fn a_reset_preserves_a_directory_that_no_agent_has_used() {
     let common_names = ["data/images/a.jpg", "data/logs/a.log", "data/var/lib/kubelet/pods/a", "run/sources/a.c"];
     let foreign = ["data/store/wal", "data/claims-saved/a", "run/other"];
@@ -86,7 +106,7 @@ fn a_reset_preserves_a_directory_that_no_agent_has_used() {
         }
 
         remove_run_dir(&run_dir, &paths).expect("reset");
-        remove_data_dir(&KubeletDirs::choose(View::Own, &paths), &paths).expect("reset");
+        remove_data_dir(&KubeletDirs::choose(View::Own, &paths), &paths, false).expect("reset");
 
         let expected: &[&str] = if traces_of_agent.is_empty() { &common_names } else { &[] };
         assert_eq!(surviving(dir.path(), &common_names), expected, "{traces_of_agent:?}");

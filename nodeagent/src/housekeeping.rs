@@ -4,8 +4,9 @@
 //! A single task works in rounds, one every few seconds. The task measures the "signals": the free memory, disk space,
 //! inodes and process ids. A signal below its threshold puts the node "under pressure", which a condition in the node's
 //! status shows. The modules [`disk_limits`] and [`eviction`] only decide; this task sets the conditions, removes the
-//! logs retained from deleted pods, deletes unused images, and evicts pods. To evict a pod, this task asks the pod's
-//! worker task to terminate it. [`crate::node::admission`] decides whether a node under pressure accepts a new pod.
+//! logs retained from deleted pods, deleted volumes and unused images, and evicts pods. To evict a pod, this task asks
+//! the pod's worker task to terminate it. [`crate::node::admission`] decides whether a node under pressure accepts a new
+//! pod.
 //!
 //! Each round also follows the node's capacity, and adjusts the [limits on all pods](crate::node::allocatable).
 
@@ -18,8 +19,9 @@ use minipod_clock::Timers;
 use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_proto::DEFAULT_GRACE_SECONDS;
 use minipod_proto::Resource;
+use minipod_proto::deleted_volumes::ERASED_EARLY;
 use minipod_proto::resources::{Resources, container_requests, pod_requests};
-use minipod_proto::v1::{Container, Pod};
+use minipod_proto::v1::{Container, EventReport, Pod};
 
 use crate::clock::boot_ms;
 use crate::disk_survey::DiskSurvey;
@@ -41,6 +43,10 @@ use crate::pod::host::PodHost;
 use crate::pod::images::RemovalCause;
 use crate::pod::pods::Pods;
 use crate::pod::referenced_images::NamedImages;
+use crate::trash::Janitor;
+
+/// With less than this, or a twentieth of a smaller disk, deleted volumes are erased even if eviction is off.
+const MIN_FREE_BYTES: u64 = 5 << 30;
 
 /// The settings from the agent's flags.
 #[derive(Debug, Clone)]
@@ -64,6 +70,7 @@ pub struct Housekeeper {
     history: ThresholdHistory,
     pending: PendingEvictions,
     disk_survey: DiskSurvey,
+    janitor: Janitor,
     cgroups: Option<Cgroups>,
 }
 
@@ -74,6 +81,7 @@ impl Housekeeper {
     pub fn new(settings: HousekeepingSettings, pods: Arc<Pods>, host: Arc<PodHost>) -> Self {
         let mut housekeeper = Self {
             named_images: NamedImages::new(settings.interval),
+            janitor: Janitor::new(host.paths.claims(), boot_ms()),
             settings,
             host,
             pods,
@@ -119,6 +127,13 @@ impl Housekeeper {
         }
 
         retained_logs.pause(eviction::is_disk_low(rules, &values));
+
+        // While deleted volumes make way, the disk is no reason to evict or refuse a pod.
+        let trash_rules = rules.clone();
+        if self.janitor.relieve(move |claims| is_short_of_space(&trash_rules, claims)) {
+            values.retain(|signal, _| !signal.is_disk());
+        }
+
         let (conditions, crossed) = eviction::observe(rules, &mut self.history, &values, boot_ms());
         self.host.node.update_observations(|node| {
             node.conditions = conditions;
@@ -147,6 +162,7 @@ impl Housekeeper {
 
     fn round(&mut self) {
         self.host.retained_logs.prune(Timers::now());
+        self.maintain_deleted_volumes();
         self.follow_capacity();
         let crossed = self.measure();
         let pods = self.pods.evictable();
@@ -189,6 +205,16 @@ impl Housekeeper {
 
             let cause = ShortageCause { largest: self.largest_consumer(crossed, &uses), can_evict: eviction.is_some() };
             self.host.node.update_observations(|node| node.reports.explain(crossed, cause, boot_ms()));
+        }
+    }
+
+    fn maintain_deleted_volumes(&mut self) {
+        self.janitor.count_time(boot_ms());
+
+        for message in Janitor::take_messages() {
+            tracing::warn!("{message}");
+            let (r#type, reason) = ("Warning".to_owned(), ERASED_EARLY.to_owned());
+            self.host.node.report_event(EventReport { r#type, reason, message, ..EventReport::default() });
         }
     }
 
@@ -335,6 +361,14 @@ fn own_grace_ms(pod: &Pod) -> u64 {
 
 fn resource_usage(used: u64, requested: i64) -> ResourceUsage {
     ResourceUsage { used, requested: u64::try_from(requested).unwrap_or(0) }
+}
+
+/// Whether the file system of `dir` needs the space of deleted volumes.
+fn is_short_of_space(rules: &eviction::Rules, dir: &Path) -> bool {
+    let values = signals(Supply { available: 0, capacity: 0 }, None, dir);
+    let is_nearly_full = |disk: &Supply| disk.available < MIN_FREE_BYTES.min(disk.capacity / 20);
+
+    eviction::is_disk_low(rules, &values) || values.get(&Signal::NodefsAvailable).is_some_and(is_nearly_full)
 }
 
 /// The current value of every signal, within the limits of the node's cgroup.

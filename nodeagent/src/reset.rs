@@ -16,6 +16,7 @@ use crate::kubelet_dirs::{KubeletDirs, PLUGIN_DIRS};
 use crate::node::{daemon, gateway, virtual_ips};
 use crate::paths::Paths;
 use crate::pod::shim::find::running_supervisors;
+use crate::volumes::claims;
 use crate::volumes::removal::{remove_tree, unmount_below};
 use crate::{apparmor, net, report};
 
@@ -57,7 +58,7 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
 
     remove_run_dir(&config.run_dir, &paths)?;
     if extent == ResetExtent::All {
-        remove_data_dir(&kubelet_dirs, &paths)?;
+        remove_data_dir(&kubelet_dirs, &paths, config.delete_volumes)?;
         // The next agent would otherwise wait for the removed files.
         let mark = DataMarker(config.data_mark.clone().unwrap_or_else(|| INSTALLED_DATA_MARKER.into()));
         if mark.missing() == Some(paths.starts()) {
@@ -80,7 +81,7 @@ pub(crate) fn remove_run_dir(dir: &Path, paths: &Paths) -> Outcome {
 
 /// Removes the agent's files from the data directory, if an agent has used it. Other software has directories named
 /// `images`, `logs` or `var` too, and a wrong `--data-dir` must not delete those.
-pub(crate) fn remove_data_dir(kubelet_dirs: &KubeletDirs, paths: &Paths) -> Outcome {
+pub(crate) fn remove_data_dir(kubelet_dirs: &KubeletDirs, paths: &Paths, deletes_volumes: bool) -> Outcome {
     // Version 0.1.0 did not write the `starts` file.
     let is_used = paths.starts().is_file() || (paths.pods_data().is_dir() && paths.claims().is_dir());
     if !is_used {
@@ -90,7 +91,16 @@ pub(crate) fn remove_data_dir(kubelet_dirs: &KubeletDirs, paths: &Paths) -> Outc
     }
 
     remove_kubelet_dirs(kubelet_dirs, paths)?;
-    remove(paths.data(), &ending_with(paths.in_data_dir(), &[paths.claims(), paths.pods_data(), paths.starts()]))
+    let mut entries = ending_with(paths.in_data_dir(), &[paths.claims(), paths.pods_data(), paths.starts()]);
+    if deletes_volumes || !claims::has_volumes(&paths.claims()) {
+        return remove(paths.data(), &entries);
+    }
+
+    eprintln!("minipod-nodeagent: the volumes stay in {}; --delete-volumes deletes them", paths.claims().display());
+    entries.retain(|entry| *entry != paths.claims());
+    remove(paths.data(), &entries)?;
+    // With it, a later reset still recognises the directory.
+    Ok(fs::create_dir(paths.pods_data()).map_err(file_error("create", &paths.pods_data()))?)
 }
 
 /// Moves the entries that identify a directory to the end, so that an interrupted reset can be repeated.

@@ -55,7 +55,8 @@ pub struct DataRecord {
     /// The uid of the VolumeMove or VolumeRestore that created the current epoch.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub changed_by: String,
-    /// The uid of the last VolumeRestore that overwrote data. Undoing it covers all PVCs with the same value.
+    /// The uid of the last VolumeRestore that overwrote data, or the id of its set. Undoing it covers all PVCs with the
+    /// same value.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub restored_by: String,
     /// The epoch of the spare copy that holds the overwritten data. Each undo attempt appends an epoch to which it may

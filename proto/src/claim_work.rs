@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::{
     Resource,
     claim_data::{Role, copy_id},
+    deleted_volumes::DeletedVolume,
     host_paths::HostPaths,
     v1::PersistentVolumeClaim,
 };
@@ -92,8 +93,16 @@ pub enum Work {
     /// Turns a snapshot of the standby copy into the directory for `next_epoch`. Reports [`Report::Sealed`].
     Promote { claim: CopyName, snapshot: u64, next_epoch: u64 },
     /// Writes a point-in-time backup of the PVCs to the repository at the other end of the tunnel. Reports
-    /// [`Report::Saved`].
-    Backup { claims: Vec<BackupSource>, backup: String, password: Password, max_pause_ms: u64 },
+    /// [`Report::Saved`]. If it `is_synchronized` with other nodes, it first reports [`Report::Prepared`] and waits for
+    /// [`Order::Freeze`], and then reports [`Report::Frozen`] and waits for [`Order::Thaw`].
+    Backup {
+        claims: Vec<BackupSource>,
+        backup: String,
+        password: Password,
+        max_pause_ms: u64,
+        #[serde(default)]
+        is_synchronized: bool,
+    },
     /// Restores the PVC `source` of a snapshot into the node's partial copy. Reports [`Report::Passed`], and waits for
     /// [`Order::Seal`].
     Restore { claim: CopyName, snapshot: String, source: String, password: Password },
@@ -104,7 +113,10 @@ pub enum Work {
     /// Renames a directory that is no longer the PVC's, and reports its new path in [`Report::Sealed`].
     Retire { claim: CopyName },
     /// Deletes a copy that no pod mounts. `present_epoch` is the PVC's current epoch, or `None` if the PVC is deleted.
-    Remove { claim: CopyName, role: Role, present_epoch: Option<u64> },
+    /// With `keep`, the copy becomes a deleted volume instead.
+    Remove { claim: CopyName, role: Role, present_epoch: Option<u64>, keep: Option<DeletedVolume> },
+    /// Turns the deleted volume at `path` into a replaced copy with the name `claim`. Reports [`Report::Sealed`].
+    Recover { claim: CopyName, path: String },
     /// Expands the PVC's disk to its `disk_bytes`.
     Grow { claim: CopyName },
     /// Finds a replaced copy, which has one of these epochs, and makes it the directory of `next_epoch`. Without
@@ -187,6 +199,10 @@ pub enum Order {
         epoch: u64,
     },
     EndOfData,
+    /// All nodes of a backup have finished their first pass.
+    Freeze,
+    /// All nodes of a backup have frozen their pods.
+    Thaw,
 }
 
 /// A message from the agent.
@@ -204,6 +220,10 @@ pub enum Report {
         path: String,
     },
     Snapshots(Vec<u64>),
+    /// A backup has saved what it can while the pods run.
+    Prepared,
+    /// No pod can write to the volumes of a backup.
+    Frozen,
     /// The backup contains every write before `time_ms`. The snapshots are in the order of the operation's PVCs.
     Saved {
         time_ms: i64,

@@ -27,6 +27,8 @@ pub const CARE: &str = "minipod.dev/care";
 pub const CAUSE: &str = "minipod.dev/cause";
 pub const DRAIN: &str = "drain";
 pub const FAILOVER: &str = "failover";
+/// The annotation with the [`RestoreSet`] of a VolumeRestore, as `ID/SIZE`.
+pub const RESTORE_SET: &str = "minipod.dev/restore-set";
 /// The annotation of a successful VolumeMove or VolumeRestore with a warning about the node that has the data now.
 pub const PLACEMENT_WARNING: &str = "minipod.dev/placement-warning";
 /// The number of backups retained by a schedule that specifies no retention.
@@ -133,6 +135,27 @@ pub struct RestoredClaim {
     pub name: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub from: String,
+}
+
+/// The VolumeRestores of one app, which switch their PVCs at the same time. Each has the annotation [`RESTORE_SET`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreSet {
+    pub id: String,
+    /// The number of VolumeRestores.
+    pub size: usize,
+}
+
+impl RestoreSet {
+    /// The set to which a VolumeRestore belongs, if any.
+    pub fn of(meta: &ObjectMeta) -> Option<RestoreSet> {
+        let (id, size) = meta.annotations.get(RESTORE_SET)?.split_once('/')?;
+        Some(RestoreSet { id: id.to_owned(), size: size.parse().ok()? })
+    }
+
+    /// Makes a VolumeRestore a member.
+    pub fn write_to(&self, meta: &mut ObjectMeta) {
+        meta.annotations.insert(RESTORE_SET.to_owned(), format!("{}/{}", self.id, self.size));
+    }
 }
 
 impl RestoredClaim {

@@ -3,7 +3,7 @@
 //! Exporters and alerts select events by the names of Kubernetes' components, such as `kubelet`. Earlier releases had
 //! four names of their own. Scripts still select by these, and stored events have them for an hour after an upgrade.
 
-use crate::{Kind, defaults, images, node_loss};
+use crate::{Kind, defaults, deleted_volumes::ERASED_EARLY, images, node_loss};
 
 /// The name under which the nodes report.
 pub const KUBELET: &str = "kubelet";
@@ -45,7 +45,7 @@ impl Reporter {
             | (
                 Reporter::ApiServer,
                 Kind::Node,
-                images::REMOVED | DAEMON_REPLACED | node_loss::SHUTDOWN | "DriverRefused",
+                images::REMOVED | DAEMON_REPLACED | ERASED_EARLY | node_loss::SHUTDOWN | "DriverRefused",
             ) => KUBELET,
             (Reporter::ApiServer, Kind::Pod, _) | (Reporter::Controllers, Kind::PersistentVolumeClaim, _)
                 if matches!(reason, "FileSystemResizeSuccessful" | "VolumeResizeFailed") =>

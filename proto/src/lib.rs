@@ -59,6 +59,7 @@ pub mod container_reasons;
 pub mod data_kinds;
 pub mod default_tolerations;
 pub mod defaults;
+pub mod deleted_volumes;
 pub mod disruption;
 mod documents;
 pub mod duration;

@@ -275,6 +275,21 @@ pub fn client_of(server: &str) -> Client {
     Client::new(&ClientOptions::servers(server)).unwrap_or_else(|error| panic!("{error}"))
 }
 
+/// Erases the deleted volumes of the namespace `default`, as `minictl volume discard` does.
+///
+/// # Errors
+/// When a call fails.
+pub async fn erase_deleted_volumes(client: &Client) -> Result<(), String> {
+    let listed = client.list_volume_directories("", "default").await.map_err(|error| error.to_string())?;
+    for volume in listed.directories {
+        client
+            .remove_volume_directory(&volume.node, &volume.path, "default")
+            .await
+            .map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
 /// As [`Cluster::exec`], through any client.
 ///
 /// # Errors

@@ -36,6 +36,30 @@ fn disrupt(app: &App, scripts: &[&str]) -> Vec<Write> {
     writes
 }
 
+/// If the two volumes were saved, restored or reverted in turn, the database would have rows without files.
+fn a_backup_under_writes_is_consistent(app: &App) {
+    app.run("mkdir backups; minictl backup destination default --directory node:$PWD/backups");
+    let writer = Writer::start(app.address(), &Load::default());
+    writer.until_acknowledged(SOME_WRITES);
+
+    // The restore of this file takes long enough for the database's to be ready first.
+    let large_file = "import os; open('/uploads/video', 'wb').write(os.urandom(20 << 20))";
+    app.run(&format!("minictl -n filebox exec deployment/backend -- python3 -c \"{large_file}\""));
+
+    let before = writer.writes();
+    let warnings = app.run("minictl -n filebox backup create 2>&1 >/dev/null");
+    assert!(!warnings.contains("one instant"), "{warnings}");
+    writer.until_acknowledged(SOME_WRITES);
+
+    app.run("minictl -n filebox backup restore latest --overwrite");
+    writer.until_acknowledged(SOME_WRITES);
+    assert_eq!(app.check(&before), []);
+
+    app.run("minictl -n filebox volume undo database");
+    writer.until_acknowledged(SOME_WRITES);
+    assert_eq!(app.check(&before), []);
+}
+
 fn run_sql(app: &App, statements: &str) {
     app.run(&format!("minictl compose exec db psql -U postgres -c \"{statements}\""));
 }
@@ -106,10 +130,12 @@ async fn the_compose_project_keeps_its_writes_and_damage_is_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_manifests_keep_their_writes_through_restarts() {
-    let cluster = Cluster::start(&[("node", "8Gi")]).await;
+    let cluster = Cluster::start(&[("node", "8Gi"), ("second", "8Gi")]).await;
     let app = App::prepare(&cluster);
+    app.run("minictl cordon second");
     app.start(Source::Manifests);
     follow_the_manual(&app, "Store a document");
+    app.run("minictl uncordon second; minictl -n filebox volume move uploads --to second");
 
     let restart_others =
         "for part in proxy backend worker; do minictl -n filebox rollout restart deployment/$part; done
@@ -122,7 +148,12 @@ async fn the_manifests_keep_their_writes_through_restarts() {
     let restart_database = "minictl -n filebox rollout restart deployment/db
         minictl -n filebox rollout status deployment/db";
     let delete_database_pod = "minictl -n filebox delete pod -l app=db";
-    disrupt(&app, &[restart_others, crash_database, restart_database, delete_database_pod]);
+    let reinstall_and_undelete = "minictl -n filebox delete -f manifests.yaml
+        if minictl -n filebox volume undo database upload; then exit 1; fi
+        minictl -n filebox volume undo database uploads
+        minictl -n filebox apply -f manifests.yaml";
+    disrupt(&app, &[restart_others, crash_database, restart_database, delete_database_pod, reinstall_and_undelete]);
+    a_backup_under_writes_is_consistent(&app);
 
     app.run(documented_commands("Remove it"));
     cluster.local.stop().expect("taken down");

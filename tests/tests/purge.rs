@@ -21,9 +21,23 @@ fn script_below(root: &str) -> String {
 
 #[test]
 fn a_purge_preserves_mounts_similar_directories_and_a_kubelet() {
+    purge_beside("var/lib/minipod-saved/b");
+}
+
+#[test]
+fn a_purge_preserves_volumes() {
+    for volume in ["shop_db_u1/a", ".deleted-shop_db_u1/a", ".disks/u1.img"] {
+        purge_beside(&format!("var/lib/minipod/claims/{volume}"));
+    }
+    purge_beside("var/lib/minipod-local/1/n0/claims/shop_db_u1/a");
+}
+
+/// Checks that a purge deletes minipod's own files, but neither foreign ones nor `kept`.
+fn purge_beside(kept: &str) {
     let root = tempfile::tempdir().expect("a directory");
     let own = ["var/lib/minipod/logs/a", "var/lib/minipod/my disks/.hidden", "etc/minipod/options"];
-    let foreign = ["backups/a", "var/lib/minipod-saved/a", "var/lib/kubelet/config.yaml", "var/lib/kubelet/pods/a"];
+    let foreign =
+        ["backups/a", "var/lib/minipod-saved/a", "var/lib/kubelet/config.yaml", "var/lib/kubelet/pods/a", kept];
     for name in own.iter().chain(&foreign) {
         let file = root.path().join(name);
         fs::create_dir_all(file.parent().expect("a parent")).expect("a directory");
@@ -41,5 +55,5 @@ fn a_purge_preserves_mounts_similar_directories_and_a_kubelet() {
     let messages = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && messages.contains("my disks/nas stays"), "{messages}");
     assert_eq!(own.map(|name| root.path().join(name).exists()), [false; 3]);
-    assert_eq!(foreign.map(|name| root.path().join(name).exists()), [true; 4]);
+    assert_eq!(foreign.map(|name| root.path().join(name).exists()), [true; 5]);
 }

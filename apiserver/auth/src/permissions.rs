@@ -15,9 +15,10 @@ use minipod_proto::{
         BindBatchRequest, BlobLossReport, ClusterImageLoadRequest, CopyFrame, CreateJoinTokenRequest,
         CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest, DescribeVolumeRequest,
         DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest, ExplainRouteRequest,
-        FindGonePodsRequest, FitRequest, GetRequest, GonePodLogsRequest, ImageConfigRequest, ListRequest, LogsRequest,
-        MachineRequest, MeasureClaimsRequest, NamedImagesRequest, NodeVolumesReport, Object, PatchRequest,
-        PodTokenRequest, PodUseRequest, PortFrame, PreemptRequest, ReadBlobRequest, RegisterRequest,
+        FindGonePodsRequest, FitRequest, GetRequest, GonePodLogsRequest, ImageConfigRequest, ListRequest,
+        ListVolumeDirectoriesRequest, LogsRequest, MachineRequest, MeasureClaimsRequest, NamedImagesRequest,
+        NodeVolumesReport, Object, PatchRequest, PodTokenRequest, PodUseRequest, PortFrame, PreemptRequest,
+        ReadBlobRequest, RecoverVolumeRequest, RegisterRequest, RemoveVolumeDirectoryRequest,
         ReportUnschedulableRequest, ResizeRequest, ResolveTagRequest, RestartContainerRequest, ReviewPageRequest,
         ScrubRequest, TimelineRequest, UpdateRequest, UsageRequest, VerifyBackupsRequest, VolumeTransferFrame,
         VolumeTransferStart, WakeWorkloadRequest, WatchRequest, agent_message, cluster_image_load_request, copy_frame,
@@ -325,8 +326,18 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "NodeVolumes/Report" => Node(|bytes| Ok(NodeVolumesReport::decode(bytes)?.node)),
             "NodeVolumes/ReportExpansion" => Node(|bytes| Ok(ExpansionReport::decode(bytes)?.node)),
 
-            "VolumeDirectories/List" => Permissions(|_| Ok(vec![of_minipod_group("list", "volumedirectories")])),
-            "VolumeDirectories/Remove" => Permissions(|_| Ok(vec![of_minipod_group("delete", "volumedirectories")])),
+            "VolumeDirectories/List" => Permissions(|bytes| {
+                Ok(vec![of_volume_data("list", ListVolumeDirectoriesRequest::decode(bytes)?.namespace)])
+            }),
+            "VolumeDirectories/Remove" => Permissions(|bytes| {
+                Ok(vec![of_volume_data("delete", RemoveVolumeDirectoryRequest::decode(bytes)?.namespace)])
+            }),
+            // A pod could have read the data before its deletion.
+            "VolumeDirectories/Recover" => Permissions(|bytes| {
+                let RecoverVolumeRequest { namespace, .. } = RecoverVolumeRequest::decode(bytes)?;
+                let pods = of_pod("create", "", namespace.clone(), String::new());
+                Ok(vec![of_volume_data("update", namespace), pods])
+            }),
             "NodeAccess/Accept" => Permissions(|bytes| {
                 let AcceptNodeRequest { node } = AcceptNodeRequest::decode(bytes)?;
                 Ok(vec![Permission { subresource: "accept", name: node, ..of_minipod_group("update", "nodes") }])
@@ -549,6 +560,14 @@ fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name
 /// A permission for a resource of minipod's own API group, in all namespaces.
 fn of_minipod_group(verb: &'static str, resource: &str) -> Permission {
     Permission::new(verb, MINIPOD_GROUP, resource)
+}
+
+/// The deleted volumes of a namespace need the permission for its PVCs. Without a namespace, all volume data is meant.
+fn of_volume_data(verb: &'static str, namespace: String) -> Permission {
+    if namespace.is_empty() {
+        return of_minipod_group(verb, "volumedirectories");
+    }
+    of_kind(verb, Kind::PersistentVolumeClaim.name(), "", namespace, String::new())
 }
 
 /// A load that is limited to some repositories needs only their permissions. The service enforces that limit.

@@ -30,12 +30,14 @@ use crate::{
     cluster::{MOVE, PROMOTION, change_lock_names, request_lock_name, uids},
     decide::{
         agenda::{can_write, cleanup_at_ms, has_intact_directory, is_reachable},
+        deleted,
         fencing::{FencingProof, check_loss, fencing_proof, last_possible_write},
         group::{ClaimGroup, has_standby},
         health::why_unfit_for_failover,
         record::{count_down, is_expired, may_be_only_remaining_copy, needs_retiring, surplus, surplus_of_replaced},
         target::NodeSearch,
     },
+    deleted_volumes::{deleted_volume_record, namespace_uid},
     error::{JobError, JobErrorKind, JobResult},
     idle,
     node_task::{NodeTask, sealed_path},
@@ -135,7 +137,7 @@ pub(crate) async fn remove_surplus_replaced_copies(cluster: &Cluster, claims: &[
         for spare in surplus_of_replaced(&claim.data()) {
             let Spare { node, epoch, .. } = &spare;
             let message =
-                format!("the claim has too many replaced copies, so node {node} deletes that of epoch {epoch}");
+                format!("the claim has too many replaced copies, so it gives up that of epoch {epoch} on node {node}");
             cluster.normal(Kind::PersistentVolumeClaim, claim.meta(), "CopyDiscarded", message);
             let _ = remove(cluster, &claim, &spare).await;
         }
@@ -165,8 +167,13 @@ async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()
             }
         }
 
-        let work =
-            Work::Remove { claim: present.at(spare.epoch), role: spare.role, present_epoch: Some(present.epoch) };
+        let namespace_uid = namespace_uid(cluster.cache(), claim.namespace());
+        let work = Work::Remove {
+            claim: present.at(spare.epoch),
+            role: spare.role,
+            present_epoch: Some(present.epoch),
+            keep: deleted::record_for_spare(claim, spare, &namespace_uid, cluster.registry().now()),
+        };
         cluster.while_reachable(&[&spare.node], NodeTask::ask(&cluster.tunnels, &spare.node, &work)).await?;
     }
 
@@ -186,8 +193,8 @@ async fn record_path(cluster: &Cluster, claim: &Claim, spare: &Spare, path: Opti
 }
 
 /// Has the nodes delete the extra copies of a deleted PVC. A node that is unreachable or cannot write keeps its
-/// copies. If the PVC's data is retained, so are the copies that a promotion set aside, and all copies if the PVC is
-/// lost.
+/// copies. Those with data of their own become deleted volumes, and the standby copy of a lost PVC an orphan. If the
+/// PVC's data is retained, so are the copies that a promotion set aside, and all copies if the PVC is lost.
 ///
 /// # Errors
 /// When a reachable node fails to delete a copy.
@@ -200,10 +207,20 @@ pub async fn remove_spares_of_deleted(
     let data = claim.data();
     let standby =
         data.standby.map(|it| Spare { node: it.node, epoch: data.epoch, role: Role::Standby, ..Spare::default() });
-    let stays = |spare: &Spare| is_retained && (spare.role == Role::SetAside || claim.is_lost());
+    let record = deleted_volume_record(registry, claim);
+    let stays = |spare: &Spare| match spare.role {
+        Role::SetAside => is_retained,
+        Role::Standby => claim.is_lost() && (is_retained || record.is_some()),
+        _ => claim.is_lost() && is_retained,
+    };
     for spare in data.spares.into_iter().chain(standby).filter(|it| !stays(it) && can_write(&*registry.cache, &it.node))
     {
-        let work = Work::Remove { claim: CopyName::of(claim).at(spare.epoch), role: spare.role, present_epoch: None };
+        let work = Work::Remove {
+            claim: CopyName::of(claim).at(spare.epoch),
+            role: spare.role,
+            present_epoch: None,
+            keep: record.clone().filter(|_| deleted::has_own_data(claim, &spare)),
+        };
         NodeTask::ask(tunnels, &spare.node, &work)
             .await
             .map_err(|it| ApiError::Unavailable(it.message().to_owned()))?;

@@ -39,6 +39,7 @@ mod cluster_destination;
 mod compat;
 mod confirmations;
 pub mod decide;
+mod deleted_volumes;
 mod destination;
 mod error;
 mod future_pods;
@@ -67,4 +68,5 @@ mod survey;
 mod transfer;
 
 pub use cluster::Cluster;
+pub use deleted_volumes::deleted_volume_record;
 pub use housekeeping::remove_spares_of_deleted;

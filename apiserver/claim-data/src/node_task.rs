@@ -180,6 +180,7 @@ fn tenant_of(work: &Work) -> Tenant {
         | Work::Restore { claim, .. }
         | Work::Retire { claim }
         | Work::Remove { claim, .. }
+        | Work::Recover { claim, .. }
         | Work::Grow { claim }
         | Work::HostPaths(
             HostPathWork::Inspect { claim, .. }

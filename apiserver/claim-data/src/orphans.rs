@@ -16,16 +16,19 @@ use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind, Resource, features,
     v1::{
-        ListVolumeDirectoriesRequest, RemoveVolumeDirectoryRequest, SurveyVolumesRequest, VolumeDirectory,
-        VolumeDirectoryList, open_stream::Request as NodeRequest, tunnel_frame::Frame, volume_directories_server,
-        volume_directory::Form,
+        ListVolumeDirectoriesRequest, RecoverVolumeRequest, RemoveVolumeDirectoryRequest, SurveyVolumesRequest,
+        VolumeDirectory, VolumeDirectoryList, open_stream::Request as NodeRequest, tunnel_frame::Frame,
+        volume_directories_server, volume_directory::Form,
     },
 };
 use minipod_volume_binding::volume::Volume;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    decide::ownership::{Ownership, POSSIBLY_ONLY_COPY, PathUser, is_current, may_have_lost_link, ownership},
+    decide::{
+        deleted::Viewer,
+        ownership::{Ownership, POSSIBLY_ONLY_COPY, PathUser, is_current, may_have_lost_link, ownership},
+    },
     service::ClaimDataApi,
 };
 
@@ -112,7 +115,7 @@ impl NodeSurvey<'_> {
         found
     }
 
-    async fn list(self, measured_paths: Vec<String>) -> Result<Vec<VolumeDirectory>, ApiError> {
+    pub(crate) async fn list(self, measured_paths: Vec<String>) -> Result<Vec<VolumeDirectory>, ApiError> {
         let listed = self.ask(NodeRequest::SurveyVolumes(SurveyVolumesRequest { measured_paths })).await?;
         let mut copies = listed.ok_or_else(|| ApiError::Unavailable(format!("node {} has sent no list", self.node)))?;
 
@@ -125,7 +128,11 @@ impl NodeSurvey<'_> {
     }
 
     async fn remove(self, path: &str) -> Result<(), ApiError> {
-        let request = RemoveVolumeDirectoryRequest { node: self.node.to_owned(), path: path.to_owned() };
+        let request = RemoveVolumeDirectoryRequest {
+            node: self.node.to_owned(),
+            path: path.to_owned(),
+            namespace: String::new(),
+        };
         self.ask(NodeRequest::RemoveVolumeDirectory(request)).await.map(drop)
     }
 
@@ -181,11 +188,12 @@ grpc_service! {
     impl volume_directories_server::VolumeDirectories for ClaimDataApi {
         fn list(ListVolumeDirectoriesRequest) -> VolumeDirectoryList;
         fn remove(RemoveVolumeDirectoryRequest) -> VolumeDirectory;
+        fn recover(RecoverVolumeRequest) -> VolumeDirectory;
     }
 }
 
 impl ClaimDataApi {
-    fn survey_of<'a>(&'a self, node: &'a str) -> Result<NodeSurvey<'a>, ApiError> {
+    pub(crate) fn survey_of<'a>(&'a self, node: &'a str) -> Result<NodeSurvey<'a>, ApiError> {
         keys::object_key(Kind::Node, "", node)?;
         let entry = self.0.cache().get(Kind::Node, node);
         let entry = entry.ok_or_else(|| ApiError::Precondition(format!("there is no node {node}")))?;
@@ -196,17 +204,29 @@ impl ClaimDataApi {
         Ok(NodeSurvey { registry: self.0.registry(), tunnels: &self.0.tunnels, node })
     }
 
-    async fn measured_copies(&self, node: String) -> (String, Result<Vec<VolumeDirectory>, ApiError>) {
-        let copies = async { self.survey_of(&node)?.other_copies(true).await }.await;
-        (node, copies)
+    /// With a `viewer`, only the deleted volumes that it sees.
+    async fn measured_copies(&self, node: &str, viewer: Option<&Viewer>) -> Result<Vec<VolumeDirectory>, ApiError> {
+        let survey = self.survey_of(node)?;
+        let Some(viewer) = viewer else { return survey.other_copies(true).await };
+
+        let mut copies = survey.list(Vec::new()).await?;
+        copies.retain(|copy| viewer.sees(copy));
+        if !copies.is_empty() {
+            copies = survey.list(copies.into_iter().map(|copy| copy.path).collect()).await?;
+            copies.retain(|copy| viewer.sees(copy));
+        }
+        Ok(copies)
     }
 
     async fn list(
         &self,
         request: Request<ListVolumeDirectoriesRequest>,
     ) -> Result<Response<VolumeDirectoryList>, Status> {
-        let wanted = request.into_inner().node;
+        let caller = Caller::of(&request);
+        let ListVolumeDirectoriesRequest { node: wanted, namespace } = request.into_inner();
         self.0.registry().catch_up().await?;
+        let viewer = (!namespace.is_empty()).then(|| self.viewer(&caller, "list", &namespace));
+        let viewer = viewer.as_ref();
         let nodes = if wanted.is_empty() {
             self.0.cache().all(Kind::Node).iter().map(|entry| entry.key.clone()).collect()
         } else {
@@ -214,9 +234,9 @@ impl ClaimDataApi {
         };
 
         let mut list = VolumeDirectoryList::default();
-        let mut responses =
-            stream::iter(nodes).map(|node| self.measured_copies(node)).buffer_unordered(CONCURRENT_NODES);
-        while let Some((node, response)) = responses.next().await {
+        let ask = |node: String| async move { (self.measured_copies(&node, viewer).await, node) };
+        let mut responses = stream::iter(nodes).map(ask).buffer_unordered(CONCURRENT_NODES);
+        while let Some((response, node)) = responses.next().await {
             match response {
                 Ok(copies) => list.directories.extend(copies),
                 Err(error) => drop(list.unchecked_nodes.insert(node, Status::from(error).message().to_owned())),
@@ -232,9 +252,14 @@ impl ClaimDataApi {
         &self,
         request: Request<RemoveVolumeDirectoryRequest>,
     ) -> Result<Response<VolumeDirectory>, Status> {
-        let user = Caller::of(&request).user;
-        let RemoveVolumeDirectoryRequest { node, path } = request.into_inner();
+        let caller = Caller::of(&request);
+        let user = &caller.user;
+        let RemoveVolumeDirectoryRequest { node, path, namespace } = request.into_inner();
         let survey = self.survey_of(&node)?;
+        if !namespace.is_empty() {
+            self.0.registry().catch_up().await?;
+            self.find_deleted(&self.viewer(&caller, "delete", &namespace), &node, &path).await?;
+        }
 
         let before = survey.other_copies(false).await?;
         let Some(copy) = before.iter().find(|copy| copy.path == path) else {
@@ -251,7 +276,10 @@ impl ClaimDataApi {
             self.0.chain.recorder.of_node(entry.object.meta(), ("Normal", "OrphanRemoved", message));
         }
 
-        // The directory may have been the last link into an image.
+        // The directory may have been the last link into an image. A deleted volume takes its image along.
+        if !copy.deleted.is_empty() {
+            return Ok(Response::new(copy.clone()));
+        }
         for image in survey.other_copies(false).await? {
             let is_unlinked = image.form() == Form::Image && before.iter().all(|known| known.path != image.path);
             if is_unlinked && image.uid == copy.uid && image.kept_as.is_empty() {

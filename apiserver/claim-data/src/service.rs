@@ -216,6 +216,8 @@ impl ClaimDataApi {
             for spare in &mut data.spares {
                 if discarded.iter().any(|other| other.is_same_copy(spare)) {
                     spare.keep_for(0, now);
+                    // Otherwise the node would keep it as a deleted volume.
+                    spare.by_restore = spare.by_restore.map(|_| false);
                 }
             }
         };

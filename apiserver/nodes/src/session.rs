@@ -42,6 +42,7 @@ use minipod_apiserver_write::{
 use minipod_component_base::{backoff::Backoff, lock};
 use minipod_proto::{
     Kind,
+    deleted_volumes::ERASED_EARLY,
     event_sources::DAEMON_REPLACED,
     features::CONFIRMATIONS,
     images,
@@ -380,7 +381,8 @@ impl Session<'_> {
             agent_message::Message::PodStatus(report) => self.reports.pod(report.into())?,
             agent_message::Message::NodeStatus(status) => self.reports.node(status),
             agent_message::Message::Event(event)
-                if event.pod.is_empty() && [images::REMOVED, DAEMON_REPLACED].contains(&event.reason.as_str()) =>
+                if event.pod.is_empty()
+                    && [images::REMOVED, DAEMON_REPLACED, ERASED_EARLY].contains(&event.reason.as_str()) =>
             {
                 if let Some(node) = self.shared.registry.cache.get(Kind::Node, self.node) {
                     self.shared.recorder.of_node(node.object.meta(), (&event.r#type, &event.reason, event.message));

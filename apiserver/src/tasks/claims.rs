@@ -1,5 +1,5 @@
 //! Completes the deletion of PersistentVolumeClaims (PVCs). First the PVC's pods must terminate and its finalizers must
-//! be removed. Then its node deletes the data, unless the PersistentVolume's reclaim policy is `Retain`. Finally the
+//! be removed. Then its node moves the data to its trash, unless the PersistentVolume's reclaim policy is `Retain`. Finally the
 //! object is removed.
 //!
 //! Every API server runs this controller, so each step is idempotent.
@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_claim_data::remove_spares_of_deleted;
+use minipod_apiserver_claim_data::{deleted_volume_record, remove_spares_of_deleted};
 use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
@@ -110,6 +110,7 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
             namespace: claim.namespace().to_owned(),
             name: claim.name().to_owned(),
             uid: claim.copy_id(),
+            keep: deleted_volume_record(registry, claim).map(|record| record.to_json().into()).unwrap_or_default(),
         };
         let removed = async {
             let mut tunnel = tunnels.open(node, Request::ClaimRemove(request), "").await?;

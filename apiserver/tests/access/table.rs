@@ -77,6 +77,7 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
         "Recoverability/Report" => with!(RecoveryRequest { namespace }).encode_to_vec(),
         "Usage/Pods" => with!(UsageRequest { namespace }).encode_to_vec(),
         "ClaimData/Measure" => with!(MeasureClaimsRequest { namespace }).encode_to_vec(),
+        "VolumeDirectories/Recover" => with!(RecoverVolumeRequest { namespace }).encode_to_vec(),
         "ClaimData/Discard" => with!(DiscardCopiesRequest { namespace }).encode_to_vec(),
         "ClaimData/ListBackups" | "ClaimData/ReadBackup" | "ClaimData/DeleteBackup" | "ClaimData/Password" => {
             with!(BackupName { namespace }).encode_to_vec()

@@ -248,7 +248,7 @@ impl BackupEnvironment for ModelEnvironment {
     fn save_claims<'a>(&'a self, request: SaveClaimsRequest<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>> {
         let deleted = std::mem::take(&mut self.world.state().deleted_by_next_save);
         self.world.remove(minipod_proto::Kind::Namespace, deleted);
-        if self.world.state().hanging == request.claims[0].key() {
+        if request.claims.iter().any(|claim| self.world.state().hanging == claim.key()) {
             self.world.state().stuck.insert(request.claims[0].namespace().to_owned());
             return Box::pin(pending());
         }

@@ -17,8 +17,16 @@ fn modified(copy: &VolumeDirectory) -> Option<Time> {
     (copy.modified_seconds > 0).then(|| Time::from_unix(copy.modified_seconds, 0))
 }
 
+/// Whether a deleted volume is an old copy, and not what the pods of its PVC used last.
+fn is_overwritten(volume: &VolumeDirectory) -> bool {
+    let saved = volume.deleted_volume().and_then(|record| record.claim());
+    saved.is_some_and(|claim| claim.data().epoch != volume.epoch)
+}
+
 fn form(copy: &VolumeDirectory) -> &'static str {
     match copy.form() {
+        _ if is_overwritten(copy) => "overwritten",
+        _ if !copy.deleted.is_empty() => "deleted",
         Form::Directory => "directory",
         Form::Former => "replaced",
         Form::Partial => "incomplete",
@@ -26,11 +34,49 @@ fn form(copy: &VolumeDirectory) -> &'static str {
     }
 }
 
+/// The name of a deleted volume's PVC. A directory's name has only the beginning of a long one.
+pub fn deleted_name(volume: &VolumeDirectory) -> String {
+    let saved = volume.deleted_volume().and_then(|record| record.claim());
+    saved.map_or_else(|| volume.name.clone(), |claim| claim.name().to_owned())
+}
+
+/// `CLAIM@ID`, with the id up to the end of the uid's first group.
+pub fn deleted_argument(volume: &VolumeDirectory) -> String {
+    let id = volume.id();
+    format!("{}@{}", deleted_name(volume), id.split_once('-').map_or(&*id, |(start, _)| start))
+}
+
+/// The [`deleted_argument`], with what tells it from others of its name.
+pub fn describe_deleted(volume: &VolumeDirectory, now: Time) -> String {
+    let age = age::since(modified(volume), now);
+    format!("{} ({}, {}, changed {age} ago)", deleted_argument(volume), form(volume), size(volume))
+}
+
+fn remaining_hours(copy: &VolumeDirectory) -> Option<u32> {
+    copy.deleted_volume().map(|record| record.remaining_hours)
+}
+
+/// The command `minictl volume VERB` for a deleted volume.
+fn command_for_deleted(verb: &str, copy: &VolumeDirectory) -> Option<String> {
+    let argument = deleted_argument(copy);
+    let [argument, namespace] = [&argument, &copy.namespace].map(|word| shell_quote(word));
+    (!copy.deleted.is_empty()).then(|| format!("minictl volume {verb} {argument} -n {namespace}"))
+}
+
 fn size(copy: &VolumeDirectory) -> String {
     match copy.bytes {
         bytes if copy.is_measured => text::size(bytes),
         0 => UNKNOWN.to_owned(),
         bytes => format!(">{}", text::size(bytes)),
+    }
+}
+
+fn remark(copy: &VolumeDirectory) -> String {
+    match remaining_hours(copy) {
+        _ if copy.is_used => ", in use".to_owned(),
+        Some(hours @ ..48) => format!(", {hours}h left"),
+        Some(hours) => format!(", {}d left", hours / 24),
+        None => String::new(),
     }
 }
 
@@ -46,7 +92,7 @@ pub fn table(copies: &[VolumeDirectory], has_kept: bool, now: Time) -> Table {
             copy.node.clone(),
             namespace.to_owned(),
             name.to_owned(),
-            format!("{}{}", form(copy), if copy.is_used { ", in use" } else { "" }),
+            format!("{}{}", form(copy), remark(copy)),
             size(copy),
             age::since(modified(copy), now),
             copy.path.clone(),
@@ -66,7 +112,7 @@ fn place(copy: &VolumeDirectory) -> String {
 }
 
 fn import_command(copy: &VolumeDirectory, claims: &[PersistentVolumeClaim]) -> Option<String> {
-    if !copy.is_importable {
+    if !copy.is_importable || !copy.deleted.is_empty() {
         return None;
     }
 
@@ -88,20 +134,24 @@ fn import_command(copy: &VolumeDirectory, claims: &[PersistentVolumeClaim]) -> O
 }
 
 fn remove_command(copy: &VolumeDirectory) -> Option<String> {
-    copy.kept_as.is_empty().then(|| format!("minictl volume remove-orphan {}", place(copy)))
+    let for_orphan = || format!("minictl volume remove-orphan {}", place(copy));
+    copy.kept_as.is_empty().then(|| command_for_deleted("discard", copy).unwrap_or_else(for_orphan))
 }
 
 /// The commands that import and delete the orphans among `copies`. `claims` are all PVCs.
 pub fn advice(copies: &[VolumeDirectory], claims: &[PersistentVolumeClaim]) -> String {
     let orphans = copies.iter().filter(|copy| copy.kept_as.is_empty());
     let imports: Vec<String> = orphans.filter_map(|copy| import_command(copy, claims)).collect();
+    let undos: Vec<String> = copies.iter().filter_map(|copy| command_for_deleted("undo", copy)).collect();
     let removals: Vec<String> = copies.iter().filter_map(remove_command).collect();
     let has_imports = !imports.is_empty();
 
     let mut advice = String::new();
-    for (title, commands) in
-        [("To copy the data into a claim, stop its pods and run", imports), ("To delete it", removals)]
-    {
+    for (title, commands) in [
+        ("To bring back a deleted volume", undos),
+        ("To copy the data into a claim, stop its pods and run", imports),
+        ("To delete it", removals),
+    ] {
         if !commands.is_empty() {
             advice += &format!("\n{title}:\n  {}\n", commands.join("\n  "));
         }
@@ -135,6 +185,9 @@ struct Item<'a> {
     changed_at: Option<Time>,
     in_use: bool,
     kept_as: Option<&'a str>,
+    /// For a deleted volume, the hours that its node still keeps it.
+    remaining_hours: Option<u32>,
+    undo_command: Option<String>,
     import_command: Option<String>,
     remove_command: Option<String>,
 }
@@ -158,6 +211,8 @@ fn item<'a>(copy: &'a VolumeDirectory, claims: &[PersistentVolumeClaim]) -> Item
         changed_at: modified(copy),
         in_use: copy.is_used,
         kept_as: non_empty(&copy.kept_as),
+        remaining_hours: remaining_hours(copy),
+        undo_command: command_for_deleted("undo", copy),
         import_command: import_command(copy, claims),
         remove_command: remove_command(copy),
     }

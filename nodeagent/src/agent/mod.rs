@@ -439,6 +439,7 @@ fn open_images(
         store,
         puller,
         dir: paths.images(),
+        claims: paths.claims(),
         pods: Arc::default(),
         node: node.clone(),
         start_inputs: watch::Sender::new(()),

@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use minipod_backup::{PreCopy, Repository, SavedVolume, SourceVolume};
 use minipod_component_base::blocking_pipe::Reader;
-use minipod_proto::claim_work::{BackupSource, CopyName, Password, Report, SavedClaim};
+use minipod_proto::claim_work::{BackupSource, CopyName, Order, Password, Report, SavedClaim};
 use minipod_proto::host_paths::RESTORE_DIRECTORY;
 use minipod_proto::v1::Time;
 use minipod_tree_copy::SyncPoint;
 use tonic::Status;
 
-use super::channel::{OperationChannel, Output, failed, report};
+use super::channel::{OperationChannel, Orders, Output, failed, report};
 use super::copies::ClaimCopies;
 use super::host_paths::{ExistingPaths, HostRestore};
 use super::pause::ClaimPause;
@@ -40,6 +40,8 @@ pub(super) struct BackupJob<'a> {
     /// The backup's name.
     pub name: String,
     pub max_pause: Duration,
+    /// Whether other nodes capture their volumes at the same instant.
+    pub is_synchronized: bool,
 }
 
 /// A volume that is ready for the point-in-time capture.
@@ -66,7 +68,7 @@ fn open(input: Reader, output: Output, password: &Password) -> Result<Repository
 
 impl BackupJob<'_> {
     pub fn save(&self, sources: &[BackupSource], password: &Password, link: OperationChannel) -> Result<(), Status> {
-        let OperationChannel { input, output, progress, stop, .. } = link;
+        let OperationChannel { input, output, mut orders, progress, stop } = link;
         let repository = open(input, output.clone(), password)?;
         let dirs = sources.iter().map(|source| self.directory(source)).collect::<Result<Vec<_>, _>>()?;
         let mut prepared = Vec::new();
@@ -89,7 +91,13 @@ impl BackupJob<'_> {
             saved_paths.push(Some(existing.paths));
         }
 
-        let (captured_ms, captured) = self.capture(prepared, &dirs)?;
+        let (captured_ms, captured) = if !self.is_synchronized {
+            self.capture(prepared, &dirs)?
+        } else if volumes.iter().any(|volume| volume.complete_until_ms.is_some()) {
+            return Err(Status::failed_precondition(format!("the disk of node {} has only older data", self.node)));
+        } else {
+            self.capture_with_other_nodes(prepared, &dirs, &output, &mut orders)?
+        };
         let time_ms = volumes.iter().filter_map(|volume| volume.complete_until_ms).fold(captured_ms, i64::min);
 
         let mut snapshots = Vec::new();
@@ -154,6 +162,29 @@ impl BackupJob<'_> {
         if let [PreparedVolume::Disk(_)] = prepared[..] {
             return capture_all(prepared, dirs, Instant::now() + self.max_pause);
         }
+        self.while_frozen(dirs, |deadline| capture_all(prepared, dirs, deadline))
+    }
+
+    /// As [`Self::capture`]. The pods stay frozen until those of all nodes are, so all captures show one instant.
+    fn capture_with_other_nodes(
+        &self,
+        prepared: Vec<PreparedVolume>,
+        dirs: &[PathBuf],
+        output: &Output,
+        orders: &mut Orders,
+    ) -> Result<(i64, Vec<CapturedVolume>), Status> {
+        report(output, &Report::Prepared)?;
+        orders.expect(Order::Freeze, None).map_err(failed)?;
+
+        self.while_frozen(dirs, |deadline| {
+            report(output, &Report::Frozen)?;
+            let captured = capture_all(prepared, dirs, deadline)?;
+            orders.expect(Order::Thaw, Some(deadline)).map_err(failed)?;
+            Ok(captured)
+        })
+    }
+
+    fn while_frozen<T>(&self, dirs: &[PathBuf], work: impl FnOnce(Instant) -> Result<T, Status>) -> Result<T, Status> {
         let pause = ClaimPause {
             claim_copies: self.claim_copies,
             freezer: self.freezer,
@@ -161,7 +192,7 @@ impl BackupJob<'_> {
             advice: PAUSE_ADVICE,
         };
         let paths: Vec<&Path> = dirs.iter().map(PathBuf::as_path).collect();
-        pause.run(&paths, |deadline| capture_all(prepared, dirs, deadline))
+        pause.run(&paths, work)
     }
 }
 

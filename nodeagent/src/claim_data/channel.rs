@@ -5,6 +5,7 @@ use std::error::Error;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use minipod_component_base::blocking_pipe::{Reader, Writer, closed};
 use minipod_proto::claim_work::{self, FRAME_BYTES, Order, Report};
@@ -17,6 +18,8 @@ use tonic::Status;
 const QUEUED_FRAMES: usize = 8;
 /// The API server sends a command (`Order`) only after the response to the previous one, except for `Seal`.
 const QUEUED_ORDERS: usize = 4;
+/// How often an operation with a deadline looks for its command. Pods are frozen meanwhile.
+const ORDER_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// One operation's connection to the API server.
 #[derive(Debug)]
@@ -93,6 +96,21 @@ impl OperationChannel {
 impl Orders {
     pub(super) fn next(&mut self) -> io::Result<Order> {
         self.0.blocking_recv().ok_or_else(closed)
+    }
+
+    /// Waits for the command `wanted`, but not beyond the `deadline`.
+    pub(super) fn expect(&mut self, wanted: Order, deadline: Option<Instant>) -> io::Result<()> {
+        while let Some(deadline) = deadline.filter(|_| self.0.is_empty() && !self.0.is_closed()) {
+            if Instant::now() >= deadline {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            std::thread::sleep(ORDER_POLL_INTERVAL);
+        }
+
+        match self.next()? {
+            order if order == wanted => Ok(()),
+            other => Err(io::Error::other(format!("found the order {other:?}: want {wanted:?}"))),
+        }
     }
 
     /// Waits for [`Order::Seal`], the command to finalize a copy. Returns the copy's epoch (its generation number).

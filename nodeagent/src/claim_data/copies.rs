@@ -18,11 +18,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use minipod_fs::replace::sync_parent;
-use minipod_fs::{FileError, file_error, is_disk_failure};
+use minipod_fs::{file_error, is_disk_failure};
 use minipod_proto::claim_data::{Role, split_copy_id};
 use minipod_proto::claim_work::{CopyName, InspectedClaim, Inspection};
-use rustix::fs::{CWD, Mode, OFlags, RenameFlags, renameat_with};
+use minipod_proto::deleted_volumes::DeletedVolume;
+use rustix::fs::{Mode, OFlags};
 use tonic::Status;
 
 use super::channel::failed;
@@ -30,7 +30,8 @@ use crate::manifest::Uid;
 use crate::node::machine::FileSystem;
 use crate::paths::Paths;
 use crate::pod::state::PodStates;
-use crate::volumes::claims;
+use crate::trash::{self, TrashEntry};
+use crate::volumes::claims::{self, rename_new};
 use crate::volumes::disk::{self, BtrfsDisk};
 use crate::volumes::failed_disk::is_failed_volume;
 use crate::volumes::host_restore::{JournalName, Journals};
@@ -222,7 +223,8 @@ impl ClaimCopies {
 
         let why_no_disks = copies.iter().any(|copy| copy.disk_bytes.is_some()).then(disk::unsupported_reason).flatten();
         let newest_snapshot = super::standby::newest_common(self, copies)?;
-        Ok(Inspection { free_bytes: self.free_bytes(), why_no_disks, claims, newest_snapshot })
+        let free_bytes = self.free_bytes() + trash::reclaimable_bytes(&self.claims());
+        Ok(Inspection { free_bytes, why_no_disks, claims, newest_snapshot })
     }
 
     /// Sets a superseded copy aside. If the datastore is later restored to an earlier state, the PVC becomes `Lost`, so
@@ -251,6 +253,30 @@ impl ClaimCopies {
         }
 
         Err(Status::not_found(format!("the replaced data of claim {} is gone", present.name)))
+    }
+
+    /// Moves a copy that is not the active one to the trash. Returns whether it had anything to keep.
+    pub fn keep_deleted(&self, copy: &CopyName, record: &DeletedVolume) -> Result<bool, Status> {
+        let dir = self.directory(copy)?;
+        self.check_unused(&dir)?;
+
+        let file_name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let found = if dir.symlink_metadata().is_ok() { dir } else { self.former(copy)? };
+        trash::keep(&found, &file_name, record).map_err(failed)
+    }
+
+    /// Takes a volume out of the trash. See [`minipod_proto::claim_work::Work::Recover`].
+    pub fn recover(&self, copy: &CopyName, path: &Path) -> Result<PathBuf, Status> {
+        let former = self.former(copy)?;
+        let entry = TrashEntry::at(path).filter(|_| path.parent() == former.parent() && path.is_dir());
+        let entry = entry.ok_or_else(|| Status::not_found(format!("the deleted volume {} is gone", path.display())))?;
+
+        if BtrfsDisk::of_directory(path).is_some() != copy.disk_bytes.is_some() {
+            let message = format!("only one of claim {} and the deleted volume has a standby copy", copy.name);
+            return Err(Status::failed_precondition(message));
+        }
+        entry.take(&former, &copy.id()).map_err(failed)?;
+        Ok(former)
     }
 
     /// Deletes a copy that is not the active one. See [`minipod_proto::claim_work::Work::Remove`].
@@ -291,12 +317,6 @@ impl ClaimCopies {
 /// The name of the subvolume that a promotion creates.
 pub(super) fn live_name(epoch: u64) -> String {
     format!("live-{epoch}")
-}
-
-/// Renames durably, and never replaces an existing entry.
-pub(super) fn rename_new(from: &Path, to: &Path) -> Result<(), FileError> {
-    let renamed = renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE).map_err(io::Error::from);
-    renamed.and_then(|()| sync_parent(to)).map_err(file_error("rename a copy to", to))
 }
 
 #[cfg(test)]

@@ -62,7 +62,8 @@ mod tests {
         let data = ClaimData::new("node".into(), paths.clone(), Arc::default(), Freezer::new("unused"), scrubber);
 
         for (uid, present_epoch) in [("deleted", None), ("existing", Some(0))] {
-            perform(&data, Work::Remove { claim: claim(uid), role: Role::Standby, present_epoch }).expect("removed");
+            perform(&data, Work::Remove { claim: claim(uid), role: Role::Standby, present_epoch, keep: None })
+                .expect("removed");
             perform(&data, Work::ReceiveSnapshot { claim: claim(uid), snapshot: 2, recorded: 1 }).expect_err("no data");
         }
         perform(&data, Work::Receive { claim: claim("deleted") }).expect_err("refused");

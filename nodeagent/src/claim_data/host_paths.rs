@@ -16,9 +16,10 @@ use minipod_tree_copy::{SyncPoint, Timestamp};
 use tonic::Status;
 
 use super::channel::{Output, failed, refused, report};
-use super::copies::{ClaimCopies, rename_new};
+use super::copies::ClaimCopies;
 use crate::node::machine::FileSystem;
 use crate::volumes::claims;
+use crate::volumes::claims::rename_new;
 use crate::volumes::host_restore::{Journal, JournalName, new_id};
 
 pub(super) fn locate(path: &str, device: u64, inode: u64) -> Report {

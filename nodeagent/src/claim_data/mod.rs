@@ -126,8 +126,14 @@ impl ClaimData {
     /// # Errors
     /// UNAVAILABLE if a retry may succeed. Any other code fails the user's operation.
     pub fn perform(&self, work: Work, link: OperationChannel) -> Result<(), Status> {
-        let changes_use_of_disk =
-            matches!(work, Work::Promote { .. } | Work::Retire { .. } | Work::Revive { .. } | Work::Remove { .. });
+        let changes_use_of_disk = matches!(
+            work,
+            Work::Promote { .. }
+                | Work::Retire { .. }
+                | Work::Revive { .. }
+                | Work::Remove { .. }
+                | Work::Recover { .. }
+        );
         self.dispatch(work, link)?;
 
         if changes_use_of_disk {
@@ -178,7 +184,7 @@ impl ClaimData {
             Work::Promote { claim, snapshot, next_epoch } => link.report(&sealed(
                 self.with_lock(&claim, || standby::promote(claim_copies, &claim, snapshot, next_epoch))?,
             )),
-            Work::Backup { claims, backup, password, max_pause_ms } => {
+            Work::Backup { claims, backup, password, max_pause_ms, is_synchronized } => {
                 let max_pause = Duration::from_millis(max_pause_ms);
                 let job = backup::BackupJob {
                     claim_copies,
@@ -186,6 +192,7 @@ impl ClaimData {
                     node: &self.node,
                     name: backup,
                     max_pause,
+                    is_synchronized,
                 };
                 job.save(&claims, &password, link)
             }
@@ -199,13 +206,20 @@ impl ClaimData {
             Work::ServeDirectory { path } => backup::serve_directory(path.as_ref(), link),
             Work::DescribeDirectory { path } => link.report(&file_system::describe(path.as_ref())?),
             Work::Retire { claim } => link.report(&sealed(self.with_lock(&claim, || claim_copies.retire(&claim))?)),
-            Work::Remove { claim, role, present_epoch } => {
+            Work::Recover { claim, path } => {
+                link.report(&sealed(self.with_lock(&claim, || claim_copies.recover(&claim, path.as_ref()))?))
+            }
+            Work::Remove { claim, role, present_epoch, keep } => {
                 if present_epoch.is_none() && matches!(role, Role::Standby | Role::Partial) {
                     self.deleted.insert(&claim.uid, Instant::now());
                 }
 
                 self.with_partial_lock(&claim, || {
-                    self.with_lock(&claim, || claim_copies.remove(&claim, role, present_epoch))
+                    let _guard = self.lock_claim(&claim)?;
+                    match keep.filter(|_| present_epoch != Some(claim.epoch)) {
+                        Some(record) if claim_copies.keep_deleted(&claim, &record)? => Ok(()),
+                        _ => claim_copies.remove(&claim, role, present_epoch),
+                    }
                 })
             }
             Work::Grow { claim } => self.with_lock(&claim, || standby::grow(claim_copies, &claim)),

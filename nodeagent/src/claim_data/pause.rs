@@ -1,15 +1,18 @@
-//! Freezes the pods that use a set of PersistentVolumeClaims, so that the volumes can be copied at one point in time.
+//! Freezes the pods that can write to a set of PersistentVolumeClaims, so that these can be copied at one instant.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use minipod_proto::claim_work::PAUSE_EXCEEDED;
 use minipod_proto::error_reason::ErrorReason;
+use minipod_proto::v1::{PodSpec, Volume};
 use tonic::Status;
 
 use super::channel::failed;
 use super::copies::ClaimCopies;
 use crate::freezer::{Freezer, PauseError};
+use crate::manifest::Uid;
+use crate::volumes::is_read_only;
 
 /// The parameters of a freeze.
 pub(super) struct ClaimPause<'a> {
@@ -28,23 +31,27 @@ impl ClaimPause<'_> {
             result => result,
         };
 
-        let before = self.users(dirs);
+        let before = self.writers(dirs);
         let result = if before.is_empty() {
             timed(Instant::now() + self.limit)?
         } else {
             self.freezer.pause(&before, self.limit, timed).map_err(|error| self.error_status(error))??
         };
 
-        if self.users(dirs).iter().any(|uid| !before.contains(uid)) {
+        if self.writers(dirs).iter().any(|uid| !before.contains(uid)) {
             return Err(self.error_status(PauseError::Broken));
         }
         Ok(result)
     }
 
-    fn users(&self, dirs: &[&Path]) -> Vec<String> {
+    fn writers(&self, dirs: &[&Path]) -> Vec<String> {
         let mut uids: Vec<String> = dirs.iter().flat_map(|dir| self.claim_copies.users(dir)).collect();
         uids.sort();
         uids.dedup();
+        uids.retain(|uid| {
+            let state = Uid::parse(uid).and_then(|uid| self.claim_copies.pods.get(&uid));
+            state.is_none_or(|state| !state.is_known || may_write(state.pod.spec()))
+        });
         uids
     }
 
@@ -56,6 +63,41 @@ impl ClaimPause<'_> {
             }
             PauseError::Broken | PauseError::Busy => Status::unavailable(error.to_string()),
             PauseError::Watchdog(_) | PauseError::Freeze(_) => failed(error),
+        }
+    }
+}
+
+/// Whether a pod can write to any of its claims or host paths. A claim may stand for the latter.
+fn may_write(spec: &PodSpec) -> bool {
+    let has_data = |volume: &&Volume| {
+        volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some() || volume.host_path.is_some()
+    };
+    let mounts = spec.all_containers().flat_map(|container| &container.volume_mounts);
+    let written: Vec<&str> = mounts.filter(|mount| !mount.read_only).map(|mount| mount.name.as_str()).collect();
+
+    // Containers that were added to the pod have mounts of their own.
+    let has_guests = !spec.helpers.is_empty() || !spec.ephemeral_containers.is_empty();
+    let mut volumes = spec.volumes.iter().filter(has_data).filter(|volume| !is_read_only(volume));
+    has_guests || volumes.any(|volume| written.contains(&volume.name.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_that_only_reads_is_not_frozen() {
+        let claim = r#"{"name": "claim", "persistentVolumeClaim": {"claimName": "a"}}"#;
+        let others = r#"{"name": "path", "hostPath": {"path": "/srv"}}, {"name": "cache", "emptyDir": {}}"#;
+
+        for (mounts, expected) in [
+            (r#"{"name": "claim"}"#, true),
+            (r#"{"name": "path"}"#, true),
+            (r#"{"name": "claim", "readOnly": true}, {"name": "cache"}"#, false),
+            (r#"{"name": "claim", "readOnly": true}, {"name": "claim"}"#, true),
+        ] {
+            let spec = format!(r#"{{"volumes": [{claim}, {others}], "containers": [{{"volumeMounts": [{mounts}]}}]}}"#);
+            assert_eq!(may_write(&serde_json::from_str(&spec).expect("a spec")), expected, "{mounts}");
         }
     }
 }

@@ -12,8 +12,10 @@ use minipod_proto::v1::{VolumeDirectory, volume_directory::Form};
 use tonic::Status;
 
 use super::channel::failed;
+use super::copies::FORMER_PREFIX;
 use super::{ClaimData, standby};
 use crate::manifest::Uid;
+use crate::trash::{self, TrashEntry};
 use crate::volumes::claims::{self, LIVE};
 use crate::volumes::disk::BtrfsDisk;
 
@@ -61,7 +63,8 @@ fn parse_entry(entry: &str) -> Option<(Form, CopyName)> {
         return Some((Form::Partial, copy_name("", "", uid)?));
     }
 
-    let (form, entry) = entry.strip_prefix(".former-").map_or((Form::Directory, entry), |rest| (Form::Former, rest));
+    let former = entry.strip_prefix(FORMER_PREFIX).or_else(|| entry.strip_prefix(trash::PREFIX));
+    let (form, entry) = former.map_or((Form::Directory, entry), |rest| (Form::Former, rest));
     let (namespace, rest) = entry.split_once('_')?;
     let (name, id) = rest.split_once('_')?;
     claims::file_name(namespace, name, id)?;
@@ -145,7 +148,10 @@ impl ClaimData {
             let copy = self.find_copy(path)?.ok_or_else(missing)?;
             self.claim_copies.check_unused(path).map_err(|used| Status::failed_precondition(used.message()))?;
 
-            tracing::warn!(path = %path.display(), "an administrator deletes volume data that no claim owns");
+            tracing::warn!(path = %path.display(), "a user deletes volume data that no claim owns");
+            if let Some(entry) = TrashEntry::at(path) {
+                return entry.discard().map_err(failed);
+            }
             copy.disk.map_or_else(|| claims::discard(path), |disk| disk.delete()).map_err(failed)
         })
     }
@@ -155,8 +161,13 @@ fn describe(copy: &FoundCopy) -> VolumeDirectory {
     let content = copy.content();
     let metadata = content.as_ref().unwrap_or(&copy.path).symlink_metadata();
     let CopyName { namespace, name, uid, epoch, .. } = copy.name.clone();
+    let record = TrashEntry::at(&copy.path).map(|entry| entry.record);
+    let bytes = record.as_ref().and_then(|record| record.bytes);
 
     VolumeDirectory {
+        bytes: bytes.unwrap_or(0),
+        is_measured: bytes.is_some(),
+        deleted: record.map(|record| record.to_json().into()).unwrap_or_default(),
         path: copy.path.to_string_lossy().into_owned(),
         form: copy.form.into(),
         namespace,

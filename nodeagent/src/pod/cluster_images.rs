@@ -2,6 +2,7 @@
 //! thresholds. Cluster images are loaded with `minictl image load`, and nodes hold replicas of their blobs (layers and
 //! configs). `image::cluster` has the implementation.
 
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,7 +53,13 @@ impl Images {
         let is_about_bytes = |signal| matches!(signal, Signal::NodefsAvailable | Signal::ImagefsAvailable);
         let thresholds = self.eviction_thresholds.iter().filter(|threshold| is_about_bytes(threshold.signal));
         let reserved_bytes = thresholds.map(|threshold| threshold.amount.of(disk.capacity_bytes)).max();
-        disk.available_bytes.saturating_sub(reserved_bytes.unwrap_or(0))
+        (disk.available_bytes + self.reclaimable_bytes()).saturating_sub(reserved_bytes.unwrap_or(0))
+    }
+
+    /// The space of the deleted volumes, if they are on the disk of the images.
+    fn reclaimable_bytes(&self) -> u64 {
+        let device_of = |dir: &std::path::Path| dir.metadata().ok().map(|found| found.dev());
+        if device_of(&self.claims) == device_of(&self.dir) { crate::trash::reclaimable_bytes(&self.claims) } else { 0 }
     }
 
     /// Reconciles the disk with the image table, and reports lost blobs. Returns only when the runtime shuts down.

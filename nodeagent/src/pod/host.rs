@@ -233,6 +233,7 @@ pub(super) mod tests {
             puller: Puller::new(store.clone(), Registries::default()),
             store,
             dir: paths.images(),
+            claims: paths.claims(),
             pods: states.clone(),
             node: node.clone(),
             start_inputs: start_inputs.clone(),

@@ -59,6 +59,8 @@ pub struct Images {
     pub eviction_thresholds: Vec<Threshold>,
     /// The directory of the image store.
     pub dir: PathBuf,
+    /// The directory of the volumes.
+    pub claims: PathBuf,
     /// The states of the pods, which list the images in use.
     pub pods: Arc<PodStates>,
     /// The node, whose status lists the images.

@@ -18,12 +18,14 @@ use minipod_fs::lookup::open_within;
 use minipod_proto::Resource;
 use minipod_proto::claim_data::split_copy_id;
 use minipod_proto::claims::{directory_name, is_ephemeral};
+use minipod_proto::deleted_volumes::DeletedVolume;
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{ClaimDirectories, ClaimRemoveRequest, Pod};
 use nix::dir::Dir;
 use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, open};
 use nix::sys::stat::{Mode, SFlag, fstat};
 use nix::unistd::{Gid, fchownat};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::disk::BtrfsDisk;
 use super::failed_disk::is_failed_volume;
@@ -33,6 +35,8 @@ use crate::api::sources::{CLAIM_DISK_BYTES, CLAIM_HAD_DIRECTORY, CLAIM_LOCKED, C
 use crate::manifest::Uid;
 use crate::paths::Paths;
 use crate::pod_context::PodContext;
+use crate::trash;
+use minipod_fs::replace::sync_parent;
 use minipod_fs::{FileError, file_error, ignore_absence};
 
 /// Prefixes of directories that the agent is creating or deleting. No namespace begins with a dot, so these names
@@ -269,38 +273,62 @@ fn change_group_of_file(file: &OwnedFd, group: u32, files: Files) -> io::Result<
     Ok(kind == SFlag::S_IFDIR)
 }
 
-/// Removes a claim's directory, if there is one. Blocks while it looks for pods that use the claim and renames the
-/// directory. A thread then deletes the contents, which may take long.
+/// Removes a claim's directory, if there is one, or moves it to the [`trash`]. Blocks while it looks for pods that use
+/// the claim and renames the directory. A thread then deletes the contents, which may take long.
 ///
 /// # Errors
 /// When a pod still uses the claim, the request is not valid, or the directory cannot be renamed.
 pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveError> {
-    let ClaimRemoveRequest { namespace, name, uid } = request;
+    let ClaimRemoveRequest { namespace, name, uid, keep } = request;
     let file =
         file_name(namespace, name, uid).ok_or_else(|| RemoveError::Name(format!("{namespace}/{name} {uid:?}")))?;
-    let dir = paths.claims().join(file);
+    let dir = paths.claims().join(&file);
     if let Some(pod) = pods_linked_to(paths, |target| target.file_name() == dir.file_name()).pop() {
         return Err(RemoveError::Used(pod));
     }
 
+    if let Some(record) = DeletedVolume::from_json(keep) {
+        trash::keep(&dir, &file, &record)?;
+    }
     discard(&dir)?;
     delete_unlinked_disks(&paths.claims(), split_copy_id(uid).0, |_| true)?;
-    tracing::info!(claim = format!("{namespace}/{name}"), "the data of a claim that was deleted is removed");
+    tracing::info!(claim = format!("{namespace}/{name}"), "the directory of a deleted claim is removed");
     Ok(())
 }
 
 /// Removes an entry of the claims directory, if it exists: renames it and deletes its contents in the background. For a
 /// symlink into a btrfs disk, only the link is removed.
 pub(crate) fn discard(dir: &Path) -> Result<(), FileError> {
-    let Ok(found) = dir.symlink_metadata() else { return Ok(()) };
-    if found.is_symlink() {
-        return std::fs::remove_file(dir).map_err(file_error("remove", dir));
+    if let Some(renamed) = put_aside(dir)? {
+        std::thread::spawn(move || delete_renamed(&renamed));
     }
-    // The inode makes the name unique, as long as the directory exists.
-    let trash_path = dir.with_file_name(format!("{DELETING_PREFIX}{}", found.ino()));
-    std::fs::rename(dir, &trash_path).map_err(file_error("put aside", dir))?;
-    std::thread::spawn(move || delete_renamed(&trash_path));
     Ok(())
+}
+
+/// The first step of [`discard`]. Returns the renamed directory, whose contents are still to be deleted.
+pub(crate) fn put_aside(dir: &Path) -> Result<Option<PathBuf>, FileError> {
+    let Ok(found) = dir.symlink_metadata() else { return Ok(None) };
+    if found.is_symlink() {
+        return std::fs::remove_file(dir).map(|()| None).map_err(file_error("remove", dir));
+    }
+
+    // The inode makes the name unique, as long as the directory exists.
+    let renamed = dir.with_file_name(format!("{DELETING_PREFIX}{}", found.ino()));
+    std::fs::rename(dir, &renamed).map_err(file_error("put aside", dir))?;
+    Ok(Some(renamed))
+}
+
+/// Renames durably, and never replaces an existing entry.
+pub(crate) fn rename_new(from: &Path, to: &Path) -> Result<(), FileError> {
+    let renamed = renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE).map_err(io::Error::from);
+    renamed.and_then(|()| sync_parent(to)).map_err(file_error("rename a copy to", to))
+}
+
+/// Whether the directory `claims` has any volume's data.
+#[must_use]
+pub fn has_volumes(claims: &Path) -> bool {
+    let mut entries = std::fs::read_dir(claims).into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_name().as_bytes().contains(&b'_')) || !BtrfsDisk::all(claims).is_empty()
 }
 
 /// Deletes a claim's btrfs disks that no directory links to, if `is_obsolete` holds for the epoch (the data's
@@ -335,7 +363,7 @@ pub(crate) fn pods_linked_to(paths: &Paths, matches_target: impl Fn(&Path) -> bo
 
 /// Removes a directory that [`discard`] has renamed. `remove_tree` also unmounts file systems that pods may have left
 /// in it (mountPropagation: Bidirectional).
-fn delete_renamed(gone: &Path) {
+pub(crate) fn delete_renamed(gone: &Path) {
     if let Err(error) = remove_tree(gone) {
         tracing::warn!(path = %gone.display(), error = crate::report::chain(&error), "what was a claim's stays");
     }
@@ -363,7 +391,12 @@ mod tests {
     const UID: &str = "6e0b1c5e-5f0c-4c39-8a7a-0f5d0c6e4a10";
 
     fn request(name: &str) -> ClaimRemoveRequest {
-        ClaimRemoveRequest { namespace: "n".into(), name: name.into(), uid: UID.into() }
+        ClaimRemoveRequest {
+            namespace: "n".into(),
+            name: name.into(),
+            uid: UID.into(),
+            ..ClaimRemoveRequest::default()
+        }
     }
 
     #[test]

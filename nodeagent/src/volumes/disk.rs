@@ -188,6 +188,10 @@ impl BtrfsDisk {
     /// When the node lacks the free space or the btrfs tools.
     pub fn provide(&self, claim_bytes: u64) -> Result<(), FileError> {
         let file = self.file();
+        if let Some(claims) = self.top.ancestors().nth(2) {
+            crate::trash::make_room(claims, disk_file_bytes(claim_bytes).saturating_sub(self.file_bytes()));
+        }
+
         // An empty image must not take the place of a deleted one that is still in use.
         if !file.exists() && !self.is_mounted() {
             let temp_path = self.top.with_added_extension("new");
@@ -337,8 +341,12 @@ impl BtrfsDisk {
     /// When `dir` exists.
     pub fn link(&self, subvolume: &str, dir: &Path) -> Result<(), FileError> {
         self.sync()?;
-        let target = Path::new(DISKS).join(self.id()).join(subvolume);
-        symlink(target, dir).and_then(|()| sync_parent(dir)).map_err(file_error("link", dir))
+        symlink(self.link_target(subvolume), dir).and_then(|()| sync_parent(dir)).map_err(file_error("link", dir))
+    }
+
+    /// The path of a subvolume, relative to the claims directory.
+    pub(crate) fn link_target(&self, subvolume: &str) -> PathBuf {
+        Path::new(DISKS).join(self.id()).join(subvolume)
     }
 
     /// Flushes all pending writes to the node's storage.

@@ -251,6 +251,7 @@ pub fn prepare_each<'a>(
             }
 
             claims::prepare(&claim_dir, &dir, group, writing)?;
+            crate::trash::secrets::remember(&claim_dir, pod);
             continue;
         }
 

@@ -93,6 +93,7 @@ async fn a_standby_pvc_has_a_size_limit_and_reports_its_state() {
 
     admin.ok("delete pod/files pvc/files");
     cluster.assert_no_pod_leftovers(&pod).await;
+    minipod_tests::cluster::erase_deleted_volumes(cluster.client()).await.expect("erased");
     let names = cluster.local.names();
     for index in 0..2 {
         let disks = names.node_data_dir(index).join("claims/.disks");

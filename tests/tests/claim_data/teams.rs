@@ -145,7 +145,9 @@ async fn restores_leave_two_copies_and_name_a_missing_image(cluster: &Cluster, r
 
     let claims = cluster.local.names().node_data_dir(0).join("claims");
     let names = fs::read_dir(claims).expect("listed").flatten().map(|entry| entry.file_name());
-    assert_eq!(names.filter(|name| name.to_string_lossy().contains("bank_copy_")).count(), 3);
+    let copies = names.map(|name| name.to_string_lossy().into_owned()).filter(|name| name.contains("bank_copy_"));
+    assert_eq!(copies.filter(|name| !name.starts_with(".deleted-")).count(), 3);
+    assert_has(&bank.ok("volume orphans"), &["overwritten, "]);
 }
 
 async fn a_pod_that_does_not_end_stops_no_backup(cluster: &Cluster, editor: &User, backup: &str) {

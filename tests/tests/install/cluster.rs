@@ -169,14 +169,18 @@ fn remove_a_node(page: &Page, one: &Machine, two: &Machine) {
     // `drain` refuses a pod with an emptyDir volume.
     one.run("minictl delete pod stayer; minictl cordon one; minictl run last --image=nginx");
     one.run("minictl wait pod/last --for=condition=Ready --timeout=2m");
+    let refusal = one.try_run("minictl node remove two").expect_err("a pod has no controller");
+    assert!(refusal.contains("add --force"), "{refusal}");
     let output = page.run_with(one, "node remove", &[("NAME", "two --force")]);
     assert!(output.contains("node/two drained") && output.contains("node/two deleted"), "{output}");
 
     two.run("mkdir -p /var/lib/minipod/claims/shop_db_1");
-    let refusal = two.try_run("minictl uninstall").expect_err("nobody can answer");
+    let refusal = two.try_run("minictl uninstall --delete-volumes").expect_err("nobody can answer");
     assert!(refusal.contains("add --yes") && refusal.contains("volume claims is lost: shop/db"), "{refusal}");
 
     page.run(two, "minictl uninstall --yes");
+    assert_eq!(two.run("find /var/lib/minipod -mindepth 1 -printf '%P '"), "claims claims/shop_db_1 ");
+    two.run("rm -r /var/lib/minipod");
     two.until_clean();
 }
 

@@ -34,7 +34,7 @@ async fn an_update_waits_for_its_backup_reports_its_result_and_can_be_restored()
 
     push_version(&registry, "app:stable", "one");
     cluster.create_all(&manifest(&registry)).await;
-    cluster.until_output_has(&["why", APP], "blocked: its volumes need a backup").await;
+    cluster.until_output_has(&["why", APP], "blocked: the volumes of its app need a backup").await;
 
     let digest = push_version(&registry, "app:stable", "two");
     let directory = tempfile::tempdir().expect("a directory");

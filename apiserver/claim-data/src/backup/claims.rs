@@ -1,18 +1,20 @@
-//! Has a node agent back up a group of PersistentVolumeClaims (PVCs) into a repository.
+//! Has the node agents back up PersistentVolumeClaims (PVCs) into a repository, as of one instant.
 //!
 //! The module `protect` orchestrates backups and decides which PVCs to save. `run.plan` is the BackupPlan object, which
 //! specifies what to back up and when. A `CopyName` or `copy_id` identifies a directory with a PVC's data on a node,
 //! and changes when the PVC moves. A `ClaimCopy` describes the PVC's saved data in a backup.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
+use futures_util::future::{join_all, try_join_all};
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Resource,
-    claim_work::{BackupSource, CopyName, InspectedClaim, Report, Work},
+    claim_work::{BackupSource, CopyName, InspectedClaim, Order, Report, Work},
     v1::PersistentVolumeClaim as Claim,
 };
 
@@ -28,12 +30,18 @@ use crate::{
 
 /// Time budget for measuring a PVC's size, which is only needed for progress reporting.
 const MEASURE_MS: u64 = 2_000;
-const DEFAULT_MAX_PAUSE_SECONDS: u32 = 30;
 /// A node that reads nothing for this long is considered hung. Older agents report no progress during the final pass,
 /// which rereads changed files while the pods are frozen.
 const STALLED: Duration = Duration::from_secs(6 * 3_600);
 /// How often to check the agent's progress, and whether the BackupPlan still exists.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The PVCs of a backup that are on one node.
+struct NodePart<'a> {
+    node: &'a str,
+    claims: Vec<&'a Claim>,
+    sources: Vec<BackupSource>,
+}
 
 pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<Vec<ClaimCopy>> {
     let cluster = &*run.cluster;
@@ -46,43 +54,100 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
     let present = request.claims.iter().map(|cached_claim| cluster.claim(namespace, cached_claim.name()));
     let claims =
         present.collect::<JobResult<Vec<Claim>>>().map_err(|error| JobError::retry(error.message().to_owned()))?;
-    let node = claims.first().and_then(Claim::node).unwrap_or_default();
-    let copies: Vec<CopyName> = claims.iter().map(CopyName::of).collect();
-    let sources: Vec<BackupSource> = claims.iter().map(|claim| source(run, &request, claim, node)).collect();
-    let work = Work::Backup {
-        claims: sources.clone(),
-        backup: request.backup.to_owned(),
-        password: request.target.password.clone(),
-        max_pause_ms: u64::from(run.plan.spec.max_pause_seconds.unwrap_or(DEFAULT_MAX_PAUSE_SECONDS)) * 1_000,
-    };
-
-    // If a PVC has its own disk image, the node knows its usage without walking the directory tree.
-    let measure_ms = if copies.iter().all(|copy| copy.disk_bytes.is_some()) { 0 } else { MEASURE_MS };
-    let nodes = [node];
-    let report = cluster.while_reachable(&nodes, async {
-        let found =
-            NodeTask::inspect(&cluster.tunnels, node, &copies, measure_ms).await.map_err(JobError::into_retryable)?;
-        let mut total_bytes = 0;
-        for (claim, found) in claims.iter().zip(found.claims) {
-            total_bytes += size_to_save(run, claim, found).await?;
-        }
-
-        let mut agent = NodeTask::start(&cluster.tunnels, node, &work).await.map_err(JobError::into_retryable)?;
-        run.count(Arc::clone(&agent.progress), total_bytes);
-        agent.serve(Arc::clone(&request.target.files));
-        pause_at_failpoint("saving", &run.plan.metadata.name).await;
-        until_report(run, &mut agent).await
-    });
-    let Some(Report::Saved { time_ms, snapshots }) = report.await? else { return Err(unexpected_response(node)) };
+    let parts = split_by_node(run, &request, &claims);
+    let nodes: Vec<&str> = parts.iter().map(|part| part.node).collect();
+    let reports = cluster.while_reachable(&nodes, save_parts(run, &request, &parts)).await?;
 
     // If the PVC has moved, the directory that was read lacks the writes made on the new node.
     cluster.registry().catch_up().await?;
     let has_stayed = |cached_claim: &Claim| {
         cluster.claim(namespace, cached_claim.name()).is_ok_and(|now| now.copy_id() == cached_claim.copy_id())
     };
-    if snapshots.len() != copies.len() || !claims.iter().all(has_stayed) {
+    if !claims.iter().all(has_stayed) {
         return Err(JobError::wait("it has moved during its backup".to_owned()));
     }
+
+    let mut copies = Vec::new();
+    for (part, report) in parts.into_iter().zip(reports) {
+        copies.extend(copies_in(part, report)?);
+    }
+
+    // The nodes' clocks differ, and equal times tell that the copies are from one instant.
+    let time_ms = copies.iter().map(|copy| copy.time_ms).min().unwrap_or_default();
+    Ok(copies.into_iter().map(|copy| ClaimCopy { time_ms, ..copy }).collect())
+}
+
+fn split_by_node<'a>(run: &BackupRun, request: &SaveClaimsRequest<'_>, claims: &'a [Claim]) -> Vec<NodePart<'a>> {
+    let mut parts = BTreeMap::new();
+    for claim in claims {
+        let node = claim.node().unwrap_or_default();
+        let part = parts.entry(node).or_insert_with(|| NodePart { node, claims: Vec::new(), sources: Vec::new() });
+        part.claims.push(claim);
+        part.sources.push(source(run, request, claim, node));
+    }
+
+    parts.into_values().collect()
+}
+
+/// Returns the last report of each node.
+async fn save_parts(
+    run: &BackupRun,
+    request: &SaveClaimsRequest<'_>,
+    parts: &[NodePart<'_>],
+) -> JobResult<Vec<Option<Report>>> {
+    let is_synchronized = parts.len() > 1;
+    let mut agents = try_join_all(parts.iter().map(|part| start(run, request, part, is_synchronized))).await?;
+    pause_at_failpoint("saving", &run.plan.metadata.name).await;
+
+    // No pod thaws before all are frozen.
+    let barriers = [(Report::Prepared, Order::Freeze), (Report::Frozen, Order::Thaw)];
+    for (expected, order) in barriers.into_iter().filter(|_| is_synchronized) {
+        let reports = try_join_all(agents.iter_mut().map(|agent| until_report(run, agent))).await?;
+        if let Some((part, _)) = parts.iter().zip(reports).find(|(_, report)| report.as_ref() != Some(&expected)) {
+            return Err(unexpected_response(part.node));
+        }
+        join_all(agents.iter().map(|agent| agent.order(order))).await;
+    }
+
+    try_join_all(agents.iter_mut().map(|agent| until_report(run, agent))).await
+}
+
+async fn start(
+    run: &BackupRun,
+    request: &SaveClaimsRequest<'_>,
+    part: &NodePart<'_>,
+    is_synchronized: bool,
+) -> JobResult<NodeTask> {
+    let tunnels = &run.cluster.tunnels;
+    let copies: Vec<CopyName> = part.sources.iter().map(|source| source.claim.clone()).collect();
+
+    // If a PVC has its own disk image, the node knows its usage without walking the directory tree.
+    let measure_ms = if copies.iter().all(|copy| copy.disk_bytes.is_some()) { 0 } else { MEASURE_MS };
+    let found = NodeTask::inspect(tunnels, part.node, &copies, measure_ms).await.map_err(JobError::into_retryable)?;
+    let mut total_bytes = 0;
+    for (claim, found) in part.claims.iter().zip(found.claims) {
+        total_bytes += size_to_save(run, claim, found).await?;
+    }
+
+    let work = Work::Backup {
+        claims: part.sources.clone(),
+        backup: request.backup.to_owned(),
+        password: request.target.password.clone(),
+        max_pause_ms: u64::from(request.max_pause_seconds) * 1_000,
+        is_synchronized,
+    };
+    let mut agent = NodeTask::start(tunnels, part.node, &work).await.map_err(JobError::into_retryable)?;
+    run.count(Arc::clone(&agent.progress), total_bytes);
+    agent.serve(Arc::clone(&request.target.files));
+    Ok(agent)
+}
+
+/// The copies in a node's last report.
+fn copies_in(NodePart { node, sources, .. }: NodePart<'_>, report: Option<Report>) -> JobResult<Vec<ClaimCopy>> {
+    let (time_ms, snapshots) = match report {
+        Some(Report::Saved { time_ms, snapshots }) if snapshots.len() == sources.len() => (time_ms, snapshots),
+        _ => return Err(unexpected_response(node)),
+    };
 
     // An older agent would have saved the PVC's empty directory.
     if sources.iter().zip(&snapshots).any(|(source, saved)| source.host_paths.is_some() != saved.host_paths.is_some()) {

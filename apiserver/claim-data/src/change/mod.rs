@@ -18,6 +18,7 @@
 //! | `verify.rs` | verifies a standby copy (a replica on a second node) before it replaces good data |
 //! | `repair.rs` | does the same outside a change, for a copy that is known to be damaged |
 //! | `switch.rs` | the cutover, from the lock to the commit |
+//! | `together.rs` | keeps the restores of one app in step |
 //! | `placement.rs` | warns if the data ends up on the same node as its backups |
 //! | `status.rs` | reports progress |
 
@@ -31,6 +32,7 @@ mod restore;
 mod source;
 mod status;
 mod switch;
+mod together;
 mod verify;
 
 use std::{

@@ -122,7 +122,9 @@ impl ChangePlanner<'_> {
         self.check_no_pod_is_stranded(spec, &target, &missing_images)?;
         housekeeping::remove_surplus(cluster, &self.group.claims, None).await?;
         let former = self.role_after_restore(ended.is_some());
-        let event = ("RestoreUndone", format!("node {target} has the data from before the last restore again"));
+        let data =
+            if self.first.data().restored_by.is_empty() { "deleted data" } else { "data from before the last restore" };
+        let event = ("RestoreUndone", format!("node {target} has the {data} again"));
         let change = self.change(target, Source::Replaced, event);
         Ok(BeginOutcome::Change(Box::new(Change { ended, former, missing_images, ..change })))
     }

@@ -16,7 +16,7 @@ use minipod_proto::{
     claim_data::{DataRecord, Hold, Role, copy_id},
     claim_work::{CopyName, Work},
     claims,
-    data_kinds::{self, Phase},
+    data_kinds::{self, Phase, RestoreSet},
     v1::{EvictRequest, PersistentVolumeClaim as Claim, Pod},
 };
 
@@ -26,6 +26,7 @@ use super::{
     retry_delay,
     source::Source,
     status::ChangeStatus,
+    together::{self, Stage},
     verify::Verification,
 };
 use crate::{
@@ -80,7 +81,7 @@ pub async fn switch(cluster: &Cluster, change: &mut Change, status: &ChangeStatu
     nodes
         .extend(change.group.claims.iter().find_map(Claim::node).filter(|_| change.ended.is_none()).map(str::to_owned));
     let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-    cluster.while_reachable(&nodes, Switch { cluster, change, status, verified_at: None }.run()).await
+    cluster.while_reachable(&nodes, Switch { cluster, change, status, verified_at: None, copied: None }.run()).await
 }
 
 struct Switch<'a> {
@@ -89,6 +90,8 @@ struct Switch<'a> {
     status: &'a ChangeStatus,
     /// When the standby copies were last verified.
     verified_at: Option<Instant>,
+    /// Shows the other restores of the app that this one is [`Stage::Copied`].
+    copied: Option<NamedLockGuard>,
 }
 
 impl Switch<'_> {
@@ -113,6 +116,7 @@ impl Switch<'_> {
             self.delete_old_copies().await?;
         }
 
+        let _stopped = together::reach(cluster, self.status, Stage::Stopped).await?;
         pause_at_failpoint("stopped", &subject).await;
         let Change { group, target, source, .. } = &mut *self.change;
         let paths = source.complete(cluster, group, target, hold.epoch).await?;
@@ -143,6 +147,7 @@ impl Switch<'_> {
         let begun = Instant::now();
         loop {
             self.copy().await?;
+            self.wait_for_other_restores().await?;
             if let Some(locks) = self.lock_if_pods_may_stop().await? {
                 return Ok(Some(locks));
             }
@@ -150,6 +155,22 @@ impl Switch<'_> {
                 tokio::time::sleep(retry_delay(begun)).await;
             }
         }
+    }
+
+    /// No restore of a set stops its pods while another one still copies, or waits for a disruption budget.
+    async fn wait_for_other_restores(&mut self) -> JobResult<()> {
+        if self.copied.is_some() || RestoreSet::of(&self.status.meta).is_none() {
+            return Ok(());
+        }
+
+        let begun = Instant::now();
+        while let Some(refusal) = self.disruption_budget_violation().await? {
+            self.status.set(Phase::Waiting, refusal);
+            tokio::time::sleep(retry_delay(begun)).await;
+        }
+
+        self.copied = together::reach(self.cluster, self.status, Stage::Copied).await?;
+        Ok(())
     }
 
     /// Copies as much as possible while the pods run, and releases the concurrency slot.
@@ -215,6 +236,11 @@ impl Switch<'_> {
             if let Some(reading) = cluster.locks.try_take(backup_lock_names(claims)).filter(|_| refusal.is_none()) {
                 return Ok(Some((guard, reading)));
             }
+        }
+
+        // Waiting would not help: the pods that use up the budget wait for these.
+        if let Some(refusal) = refusal.as_ref().filter(|_| self.copied.is_some()) {
+            return Err(JobError::fail(format!("all pods of the app must stop at once: {refusal}")));
         }
 
         self.status.set(Phase::Waiting, refusal.unwrap_or_else(|| "a backup of the claim is running".to_owned()));
@@ -386,7 +412,8 @@ impl Switch<'_> {
     /// Implements the chaos tests' injected bug [`Bug::OldCopyDeletedEarly`].
     async fn delete_old_copies(&self) -> JobResult<()> {
         for claim in &self.change.group.claims {
-            let work = Work::Remove { claim: CopyName::of(claim), role: Role::Replaced, present_epoch: None };
+            let work =
+                Work::Remove { claim: CopyName::of(claim), role: Role::Replaced, present_epoch: None, keep: None };
             NodeTask::ask(&self.cluster.tunnels, claim.node().unwrap_or_default(), &work).await?;
         }
         Ok(())
@@ -410,6 +437,9 @@ impl Switch<'_> {
             }
 
             record::commit(claim, &record::Commit { hold, path, former: change.former, takes_standby, now });
+            if let Some(set) = RestoreSet::of(&self.status.meta).filter(|_| claim.data().restored_by == hold.by) {
+                claim.change_data(|data| data.restored_by = set.id);
+            }
             // This server may lose the datastore or exit right after the transaction, which would lose a queued event.
             if loses_writes {
                 claim.change_data(|data| data.untold_losses.push(message.clone()));

@@ -145,7 +145,7 @@ impl Verification<'_> {
         // its metadata.
         for claim in damaged {
             let claim = CopyName::of(claim);
-            let work = Work::Remove { present_epoch: Some(claim.epoch), claim, role: Role::Standby };
+            let work = Work::Remove { present_epoch: Some(claim.epoch), claim, role: Role::Standby, keep: None };
             NodeTask::ask(&cluster.tunnels, target, &work).await?;
         }
         cluster.change_records(damaged, forget_standby_health).await?;

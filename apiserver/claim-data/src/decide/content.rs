@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::ClusterView;
-use minipod_backup::Manifest;
+use minipod_backup::{ClaimCopy, Manifest};
 use minipod_decisions::consumers;
 use minipod_proto::{
     Kind, Phase, Resource, claims::Directory, data_kinds::PlanSpec, v1::PersistentVolumeClaim as Claim,
@@ -99,6 +99,19 @@ impl BackupContent {
         let saved: Vec<Claim> = content.groups.iter().flat_map(|group| &group.claims).cloned().collect();
         content.notes.extend(host_paths::left_out(view, spec, namespace, &saved));
         content
+    }
+
+    /// Adds a note if the `copies` are not all from one instant. It replaces that of an earlier attempt.
+    pub fn note_instants(&mut self, namespace: &str, copies: &[ClaimCopy], why_apart: Option<&str>) {
+        let times = || copies.iter().map(|copy| copy.time_ms);
+        let span_ms = times().max().unwrap_or(0) - times().min().unwrap_or(0);
+        let start = format!("the volumes of namespace {namespace} are not from one instant");
+        self.notes.retain(|note| !note.starts_with(&start));
+
+        if span_ms > 0 {
+            let why = why_apart.unwrap_or("some could be read only later");
+            self.notes.push(format!("{start}, but up to {} s apart: {why}", span_ms.unsigned_abs().div_ceil(1_000)));
+        }
     }
 
     /// Keeps only the PVCs that a retry may add to a backup.

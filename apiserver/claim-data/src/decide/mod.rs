@@ -4,6 +4,7 @@
 pub mod agenda;
 pub mod author;
 pub mod content;
+pub mod deleted;
 pub mod disk;
 pub mod fencing;
 pub mod group;

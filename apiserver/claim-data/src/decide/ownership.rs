@@ -40,7 +40,7 @@ pub fn ownership(copy: &VolumeDirectory, claim: Option<&Claim>, path_users: &[Pa
     if claim.is_some_and(|claim| is_current(copy, claim)) {
         return Ownership::Current;
     }
-    if let Some(purpose) = claim.and_then(|claim| purpose_for(copy, claim)) {
+    if let Some(purpose) = claim.filter(|_| copy.deleted.is_empty()).and_then(|claim| purpose_for(copy, claim)) {
         return Ownership::Kept(purpose.to_owned());
     }
 

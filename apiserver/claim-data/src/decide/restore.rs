@@ -48,17 +48,38 @@ fn advice(all: &[Manifest], claim: &str) -> String {
     }
 }
 
-/// The given PVCs, which share a namespace, and all others whose data the same restores replaced.
+/// The given PVCs, which share a namespace, and all others of their nodes whose data the same restores replaced.
 pub fn replaced_together(view: &dyn ClusterView, mut named: Vec<Claim>) -> Vec<Claim> {
-    let restores: Vec<String> =
-        named.iter().map(|claim| claim.data().restored_by).filter(|by| !by.is_empty()).collect();
+    let restores: Vec<RestoreOnNode> = named.iter().filter_map(RestoreOnNode::of).collect();
     let all = view.list(Kind::PersistentVolumeClaim, named.first().map_or("", Resource::namespace));
+
     for claim in all.iter().filter_map(|object| object.as_claim()) {
-        if restores.contains(&claim.data().restored_by) && named.iter().all(|other| other.name() != claim.name()) {
+        let is_member = RestoreOnNode::of(claim).is_some_and(|own| restores.iter().any(|other| own.is_with(other)));
+        if is_member && named.iter().all(|other| other.name() != claim.name()) {
             named.push(claim.clone());
         }
     }
     named
+}
+
+/// The last restore of a PVC. A set of restores may span nodes, and each node's part has an undo of its own.
+struct RestoreOnNode {
+    id: String,
+    node: Option<String>,
+    /// The node with the replaced data, unless that is gone.
+    former_node: Option<String>,
+}
+
+impl RestoreOnNode {
+    fn of(claim: &Claim) -> Option<Self> {
+        let id = Some(claim.data().restored_by).filter(|id| !id.is_empty())?;
+        Some(Self { id, node: claim.node().map(str::to_owned), former_node: node_of_replaced(claim).ok() })
+    }
+
+    fn is_with(&self, other: &Self) -> bool {
+        let is_apart = self.former_node.as_ref().zip(other.former_node.as_ref()).is_some_and(|(own, its)| own != its);
+        self.id == other.id && self.node == other.node && !is_apart
+    }
 }
 
 /// The node that has the replaced data of all these PVCs.
@@ -74,7 +95,7 @@ fn node_of_replaced(claim: &Claim) -> JobResult<String> {
     let why = match data.spares.iter().find(|spare| record::is_for_undo(&data.undo_epochs, spare)) {
         Some(spare) => return Ok(spare.node.clone()),
         None if data.restored_by.is_empty() => "has no record of a restore that has replaced its data",
-        None => "no longer has the data that its last restore has replaced: a node keeps it for a day",
+        None => "no longer has the data that its last restore has replaced",
     };
     Err(JobError::fail(format!("there is nothing to undo, because claim {} {why}", claim.name())))
 }

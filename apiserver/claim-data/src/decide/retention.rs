@@ -15,6 +15,65 @@ use minipod_proto::{
 };
 
 use super::content::awaits_data;
+use crate::error::mebibytes;
+
+/// How long the last backup of a deleted PVC is kept, at least.
+const KEEP_DELETED_MS: i64 = 30 * 24 * 3_600_000;
+/// Below this size, a volume's shrinking counts only if it has become empty.
+const SIGNIFICANT_BYTES: u64 = 1 << 20;
+
+/// The backups in a repository that are the last good ones with data that is gone by now. `all` is sorted oldest first.
+///
+/// That of a deleted PVC is kept for 30 days. That of a PVC which has become empty or much smaller, as when its disk is
+/// not mounted, is kept until a user deletes it.
+pub fn last_with_lost_data(all: &[Manifest], claims: &[Claim], now: Time) -> BTreeSet<String> {
+    let names: BTreeSet<&str> = all.iter().flat_map(|backup| &backup.claims).map(|copy| &*copy.name).collect();
+    let mut kept = BTreeSet::new();
+
+    for name in names {
+        let present_uid = claims.iter().find(|claim| claim.name() == name).map(Resource::uid);
+        let mut copies = copies_of(all, name);
+        copies.retain(|(_, copy)| copy.damage.is_none());
+
+        let of_deleted = copies.iter().find(|(_, copy)| Some(&*copy.uid) != present_uid && copy.files > 0);
+        let is_recent = |(backup, _): &&(&Manifest, _)| now.unix_ms() - backup.time_ms < KEEP_DELETED_MS;
+        kept.extend(of_deleted.filter(is_recent).map(|(backup, _)| backup.name.clone()));
+
+        if let Some((_, newest)) = copies.first().filter(|_| present_uid.is_some()) {
+            let before_loss = copies.iter().find(|(_, copy)| has_shrunk(copy, newest));
+            kept.extend(before_loss.map(|(backup, _)| backup.name.clone()));
+        }
+    }
+
+    kept
+}
+
+/// Whether a volume has become empty, or has lost more than half of its size.
+pub fn has_shrunk(before: &ClaimCopy, after: &ClaimCopy) -> bool {
+    let is_much_smaller = before.bytes >= SIGNIFICANT_BYTES && after.bytes < before.bytes / 2;
+    is_much_smaller || (before.bytes > 0 && after.bytes == 0)
+}
+
+/// A message for each of these new copies that has shrunk since the PVC's previous backup in `earlier`.
+pub fn shrinkage_notes(namespace: &str, copies: &[ClaimCopy], backup: &str, earlier: &[Manifest]) -> Vec<String> {
+    let mut notes = Vec::new();
+    for copy in copies {
+        let mut previous = copies_of(earlier, &copy.name).into_iter();
+        let previous = previous.find(|(manifest, before)| manifest.name != backup && before.damage.is_none());
+
+        if let Some((manifest, before)) = previous.filter(|(_, before)| has_shrunk(before, copy)) {
+            notes.push(format!(
+                "claim {namespace}/{} has shrunk from {} to {}: check that its disk is mounted. Schedules keep backup \
+                 {} until you delete it",
+                copy.name,
+                mebibytes(before.bytes),
+                mebibytes(copy.bytes),
+                manifest.name
+            ));
+        }
+    }
+    notes
+}
 
 /// The names of a plan's expired backups in one repository. `all` is sorted oldest first. `claims` are the PVCs in the
 /// repository's namespace. The `pinned` backups are always kept.
@@ -124,4 +183,65 @@ pub fn plan_id(plan: &BackupPlan) -> String {
 /// The kind and name of a backup's plan, without the uid that follows them in the manifest.
 pub fn plan_of(backup: &Manifest) -> &str {
     backup.plan.rsplit_once('/').map_or("", |(plan, _uid)| plan)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: i64 = 24 * 3_600_000;
+    const MIB: u64 = 1 << 20;
+
+    /// One backup a day, named by the day, with the uid and size of the PVC `db`.
+    fn backups(copies: &[(&str, u64)]) -> Vec<Manifest> {
+        let backup = |(day, (uid, bytes)): (i64, &(&str, u64))| {
+            let copy =
+                ClaimCopy { name: "db".into(), uid: (*uid).into(), bytes: *bytes, files: 1, ..Default::default() };
+            Manifest { name: day.to_string(), time_ms: day * DAY_MS, claims: vec![copy], ..Manifest::default() }
+        };
+        (0..).zip(copies).map(backup).collect()
+    }
+
+    fn kept(all: &[Manifest], present_uid: Option<&str>, day: i64) -> Vec<String> {
+        let claims = Vec::from_iter(present_uid.map(|uid| {
+            let mut claim = Claim::default();
+            claim.meta_mut().name = "db".into();
+            claim.meta_mut().uid = uid.into();
+            claim
+        }));
+        Vec::from_iter(last_with_lost_data(all, &claims, Time::from_unix_ms(day * DAY_MS)))
+    }
+
+    #[test]
+    fn the_last_backup_of_a_deleted_claim_stays_for_thirty_days() {
+        let all = backups(&[("old", MIB), ("old", MIB), ("new", MIB)]);
+
+        assert_eq!(kept(&all, Some("new"), 30), ["1"]);
+        assert_eq!(kept(&all, Some("new"), 31), [""; 0]);
+        assert_eq!(kept(&all[..2], None, 30), ["1"]);
+        assert_eq!(kept(&all[..2], None, 31), [""; 0]);
+    }
+
+    #[test]
+    fn the_last_backup_before_a_volume_shrank_stays_until_the_data_is_back() {
+        for (sizes, expected) in [
+            (&[9 * MIB, 10 * MIB, 4 * MIB, 3 * MIB][..], &["1"][..]),
+            (&[100, 0, 0], &["0"]),
+            (&[10 * MIB, 6 * MIB], &[]),
+            (&[1_000, 10], &[]),
+            (&[10 * MIB, 0, 10 * MIB], &[]),
+        ] {
+            let all = backups(&Vec::from_iter(sizes.iter().map(|bytes| ("uid", *bytes))));
+            assert_eq!(kept(&all, Some("uid"), 400), expected, "{sizes:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_first_backup_after_a_loss_warns() {
+        let all = backups(&[("uid", 10 * MIB), ("uid", 0), ("uid", 0)]);
+        let notes = |day: usize| shrinkage_notes("shop", &all[day].claims, &all[day].name, &all[..=day]);
+
+        assert!(notes(1)[0].contains("shop/db has shrunk") && notes(1)[0].contains("keep backup 0 "), "{:?}", notes(1));
+        assert_eq!([notes(0).len(), notes(2).len()], [0, 0]);
+    }
 }

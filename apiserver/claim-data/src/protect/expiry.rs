@@ -12,7 +12,7 @@ use super::{Destination, JobResult, LockedRepository, UNLIMITED, attempt::Backup
 use crate::decide::{
     content::claims_of,
     restore::source_namespace,
-    retention::{expired, has_retention},
+    retention::{expired, has_retention, last_with_lost_data},
 };
 
 /// A repository that is busy for longer keeps its old backups until the plan's next attempt.
@@ -60,6 +60,7 @@ async fn expire(
     }
 
     let claims = if namespace.is_empty() { Vec::new() } else { claims_of(destination.view(), namespace) };
+    pinned.extend(last_with_lost_data(&all, &claims, destination.now()));
     let names = expired(&attempt.plan, &all, &claims, &pinned);
     if names.is_empty() {
         return Ok(());

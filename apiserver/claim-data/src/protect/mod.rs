@@ -109,7 +109,7 @@ pub trait BackupEnvironment: Send + Sync {
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>>;
     /// Checks that the host paths which a PVC stands for can be saved. Succeeds for any other PVC.
     fn check_host_paths<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, JobResult<()>>;
-    /// Backs up PVCs of one node at a single point in time.
+    /// Backs up PVCs at a single point in time, also if they are on several nodes.
     fn save_claims<'a>(&'a self, request: SaveClaimsRequest<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>>;
     /// Reads a cluster image blob from a node that has a replica.
     fn read_blob(&self, blob: &ImageBlob) -> BlobStream;
@@ -134,6 +134,8 @@ pub struct SaveClaimsRequest<'a> {
     pub backup: &'a str,
     /// The PVCs.
     pub claims: &'a [Claim],
+    /// How long their pods may be frozen.
+    pub max_pause_seconds: u32,
     /// The backups in the repository, the oldest first.
     pub earlier: &'a [Manifest],
 }

@@ -1,5 +1,5 @@
-//! Backs up the PersistentVolumeClaims (PVCs) and API objects of one namespace. A failure affects only the PVCs
-//! involved.
+//! Backs up the PersistentVolumeClaims (PVCs) and API objects of one namespace. All PVCs are saved from one
+//! instant. If that fails, each group is saved by itself, so that a failure affects only the PVCs involved.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,12 +15,20 @@ use super::{
     hooks::Hooks, report,
 };
 use crate::{
-    decide::{content::BackupContent, group::ClaimGroup, plan::AttemptOutcome, retention::is_damaged},
+    decide::{
+        content::BackupContent,
+        group::ClaimGroup,
+        plan::AttemptOutcome,
+        retention::{is_damaged, shrinkage_notes},
+    },
     error::mebibytes,
 };
 
 const STILL_TOO_SLOW: &str = "its pods were frozen for longer than spec.maxPauseSeconds, so the backups of the next \
                               20 hours leave it out. Raise that limit to try again sooner";
+const DEFAULT_MAX_PAUSE_SECONDS: u32 = 30;
+/// How long the pods of several groups may be frozen together.
+const MAX_APP_PAUSE_SECONDS: u32 = 5;
 
 struct NamespaceBackup<'a> {
     attempt: &'a BackupAttempt,
@@ -30,13 +38,16 @@ struct NamespaceBackup<'a> {
     /// The PVCs that this attempt has tried, each with its error message, which is empty on success.
     results: BTreeMap<String, String>,
     is_over_limit: bool,
+    /// Why the groups were not saved together.
+    why_apart: Option<String>,
     outcome: AttemptOutcome,
 }
 
 /// Waits at most `timeout` for another job in the namespace's repository.
 pub(super) async fn save(attempt: &Arc<BackupAttempt>, namespace: &str, timeout: Duration) -> AttemptOutcome {
     let (copies, results, outcome) = Default::default();
-    let mut part = NamespaceBackup { attempt, namespace, copies, results, is_over_limit: false, outcome };
+    let mut part =
+        NamespaceBackup { attempt, namespace, copies, results, is_over_limit: false, why_apart: None, outcome };
     let mut hooks = Hooks::new(attempt, namespace);
     if let Err(error) = part.save(&mut hooks, timeout).await {
         part.fail_all_claims(error).await;
@@ -81,9 +92,9 @@ impl NamespaceBackup<'_> {
                 locked = destination.lock(self.namespace, timeout).await?;
             }
 
-            for group in &content.groups {
-                self.save_group(&locked, group, &all).await;
-            }
+            let known = self.copies.len();
+            self.save_groups(&locked, &content.groups, &all).await;
+            content.notes.extend(shrinkage_notes(self.namespace, &self.copies[known..], self.attempt.name(), &all));
         }
 
         let finished = self.finish(&locked, content).await;
@@ -107,20 +118,88 @@ impl NamespaceBackup<'_> {
         content.absent.keys().chain(self.results.keys()).cloned().collect()
     }
 
-    async fn save_group(&mut self, into: &LockedRepository, group: &ClaimGroup, earlier: &[Manifest]) {
-        let attempt = self.attempt;
-        let group = &self.without_unusable_host_paths(group).await;
-        if group.claims.is_empty() {
-            return;
+    async fn save_groups(&mut self, into: &LockedRepository, groups: &[ClaimGroup], earlier: &[Manifest]) {
+        let mut pending = Vec::new();
+        for group in groups {
+            let usable = self.without_unusable_host_paths(group).await;
+            pending.extend((!usable.claims.is_empty()).then_some(usable));
         }
 
-        let request = SaveClaimsRequest { target: into, backup: attempt.name(), claims: &group.claims, earlier };
-        match attempt.environment.save_claims(request).await {
-            Ok(saved) => {
-                let number = self.copies.iter().map(|copy| copy.group + 1).max().unwrap_or(0);
-                self.copies.extend(saved.into_iter().map(|copy| ClaimCopy { group: number, ..copy }));
-                self.results.extend(group.names().into_iter().map(|name| (name, String::new())));
+        if pending.len() > 1 {
+            pending = self.save_together(into, pending, earlier).await;
+        }
+        for group in &pending {
+            self.save_group(into, group, earlier).await;
+        }
+    }
+
+    /// Saves the groups whose nodes respond, as of one instant. Returns the groups that it has not saved.
+    async fn save_together(
+        &mut self,
+        into: &LockedRepository,
+        groups: Vec<ClaimGroup>,
+        earlier: &[Manifest],
+    ) -> Vec<ClaimGroup> {
+        let environment = &self.attempt.environment;
+        let mut present = Vec::new();
+        let mut absent = Vec::new();
+        for group in groups {
+            // A PVC that stands for host paths may have no directory.
+            let first = &group.claims[0];
+            let is_present = first.host_paths().is_some() || environment.has_data(first).await;
+            if is_present { &mut present } else { &mut absent }.push(group);
+        }
+
+        if present.len() > 1 {
+            let claims: Vec<Claim> = present.iter().flat_map(|group| group.claims.clone()).collect();
+            let max_pause_seconds = self.max_pause_seconds().min(MAX_APP_PAUSE_SECONDS);
+            let backup = self.attempt.name();
+
+            let request = SaveClaimsRequest { target: into, backup, claims: &claims, max_pause_seconds, earlier };
+            match environment.save_claims(request).await {
+                Ok(saved) => present.drain(..).for_each(|group| self.record_saved(&group, &saved)),
+                Err(error) => {
+                    self.why_apart = Some(match error.reason {
+                        Some(ErrorReason::PauseExceeded) => {
+                            format!("their pods would be frozen together for more than {max_pause_seconds} s")
+                        }
+                        _ => error.message().to_owned(),
+                    });
+                    into.free_space().await;
+                }
             }
+        }
+
+        present.extend(absent);
+        present
+    }
+
+    fn max_pause_seconds(&self) -> u32 {
+        self.attempt.plan.spec.max_pause_seconds.unwrap_or(DEFAULT_MAX_PAUSE_SECONDS)
+    }
+
+    /// Takes the group's copies from `saved`. A restore keeps the PVCs with the same number on one node.
+    fn record_saved(&mut self, group: &ClaimGroup, saved: &[ClaimCopy]) {
+        let names = group.names();
+        let number = self.copies.iter().map(|copy| copy.group + 1).max().unwrap_or(0);
+        let own = saved.iter().filter(|copy| names.contains(&copy.name));
+
+        self.copies.extend(own.map(|copy| ClaimCopy { group: number, ..copy.clone() }));
+        self.results.extend(names.into_iter().map(|name| (name, String::new())));
+    }
+
+    async fn save_group(&mut self, into: &LockedRepository, group: &ClaimGroup, earlier: &[Manifest]) {
+        let attempt = self.attempt;
+        let request = SaveClaimsRequest {
+            target: into,
+            backup: attempt.name(),
+            claims: &group.claims,
+            max_pause_seconds: self.max_pause_seconds(),
+            earlier,
+        };
+
+        match attempt.environment.save_claims(request).await {
+            Ok(saved) => self.record_saved(group, &saved),
             Err(error) => {
                 if error.reason == Some(ErrorReason::PauseExceeded) {
                     self.outcome.too_slow.extend(group.claims.iter().map(Resource::key));
@@ -181,7 +260,8 @@ impl NamespaceBackup<'_> {
     }
 
     /// Writes the backup's manifest, unless nothing has changed.
-    async fn finish(&mut self, locked: &LockedRepository, content: BackupContent) -> JobResult<()> {
+    async fn finish(&mut self, locked: &LockedRepository, mut content: BackupContent) -> JobResult<()> {
+        content.note_instants(self.namespace, &self.copies, self.why_apart.as_deref());
         let mut lacks = content.absent;
         for (name, problem) in self.results.iter().filter(|(_, problem)| !problem.is_empty()) {
             lacks.insert(name.clone(), format!("claim {}/{name} is not saved: {problem}", self.namespace));

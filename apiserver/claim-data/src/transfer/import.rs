@@ -120,7 +120,7 @@ impl Import<'_> {
             Ok(ImportWay::Stage { is_undoable }) => self.stage(client, is_undoable).await,
             Err(ImportRefusal::InUse) => Err(transfer.in_use(&pod.unwrap_or_default())),
             Err(ImportRefusal::OtherData) => Err(JobError::fail(format!(
-                "claim {} has data that did not come from this source: pass --replace to set it aside for a day, or \
+                "claim {} has data that did not come from this source: pass --replace to set it aside for a week, or \
                  import into a new claim",
                 transfer.claim.name()
             ))),

@@ -37,7 +37,7 @@ pub(super) fn wanted_plans(
     );
 
     let mut plans = Vec::new();
-    for (namespace, claims) in volumes::writable_claims(subject, view)? {
+    for (namespace, claims) in volumes::claims_of_app(subject, view)? {
         let protected = record.protected_backups.iter().flatten().filter(|backup| backup.namespace == namespace);
         let purpose = BackupPurpose {
             update: record.pending.as_ref().map(|update| update.id.clone()).unwrap_or_default(),
@@ -75,7 +75,7 @@ fn find_destination(name: &str, namespace: &str, view: &dyn ClusterView) -> Resu
         None if all.is_empty() => "there is no destination: create one with minictl backup destination".to_owned(),
         None => format!("there is no destination {name:?}: name one in {BACKUP_TO}"),
     };
-    Err(UpdateError::Blocked(format!("its volumes need a backup, and {obstacle}")))
+    Err(UpdateError::Blocked(format!("the volumes of its app need a backup, and {obstacle}")))
 }
 
 /// Runs the plans. Returns their backups once all are complete and recent.

@@ -1,4 +1,5 @@
-//! Finds the persistent data that a new image could change. Volumes that end with their pod do not count.
+//! Finds the persistent data that a new image could change: its own volumes, and through the network those of its whole
+//! app. An app is a namespace. Volumes that end with their pod do not count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +17,31 @@ use crate::ClusterView;
 /// For each namespace, the uids of PVCs by their names.
 pub(super) type WritableClaims = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The PVCs to back up. Fails if any other persistent volume is writable.
-pub(super) fn writable_claims(subject: &UpdateSubject, view: &dyn ClusterView) -> Result<WritableClaims, UpdateError> {
+/// The PVCs to back up. Fails if the updated containers can write to any other persistent volume.
+pub(super) fn claims_of_app(subject: &UpdateSubject, view: &dyn ClusterView) -> Result<WritableClaims, UpdateError> {
+    let mut claims = writable_claims(subject, view)?;
+
+    // A Sidecar is no part of an app, unless it writes to the app's volumes.
+    let mut namespaces: BTreeSet<String> = claims.keys().cloned().collect();
+    namespaces.extend(subject.sidecar.is_none().then(|| subject.meta().namespace.clone()));
+
+    for object in namespaces.iter().flat_map(|namespace| view.list(Kind::PersistentVolumeClaim, namespace)) {
+        if let Some(claim) = object.as_claim().filter(|claim| has_data_to_save(claim)) {
+            add_claim(claim, &mut claims);
+        }
+    }
+    Ok(claims)
+}
+
+/// Another workload's volume that is lost or gone does not block the update.
+fn has_data_to_save(claim: &PersistentVolumeClaim) -> bool {
+    let is_ephemeral = claim.meta().controller().is_some_and(|owner| owner.kind == Kind::Pod.name());
+    let is_unavailable = claim.is_lost() || claim.data().awaits_restore || claim.meta().deletion_timestamp.is_some();
+
+    claim.is_directory() && claim.node().is_some() && !is_ephemeral && !is_unavailable
+}
+
+fn writable_claims(subject: &UpdateSubject, view: &dyn ClusterView) -> Result<WritableClaims, UpdateError> {
     if let Some(sidecar) = &subject.sidecar {
         return of_sidecar(subject, sidecar, view);
     }

@@ -45,6 +45,8 @@ impl DirectoryController {
     pub(super) async fn search_orphans(&self, node: &str) -> Result<TaskOutcome, ApiError> {
         let survey = NodeSurvey { registry: &self.chain.registry, tunnels: &self.tunnels, node };
         let mut copies = survey.other_copies(false).await?;
+        // A PVC that starts empty after a deletion is no accident.
+        copies.retain(|copy| copy.deleted.is_empty());
         let was_listed = lock(&self.nodes_with_copies).contains(node);
         if copies.is_empty() {
             return if was_listed { self.forget_orphans(node).await } else { Ok(TaskOutcome::DONE) };

@@ -11,6 +11,9 @@ pub struct UninstallArgs {
     /// Keep the datastore, images, volumes and configuration for a later installation.
     #[arg(long)]
     pub keep_data: bool,
+    /// Also delete the data of all volumes on this machine.
+    #[arg(long, conflicts_with = "keep_data")]
+    pub delete_volumes: bool,
     /// Keep the binaries, so that the machine can join a cluster again.
     #[arg(long)]
     pub keep_programs: bool,

@@ -31,7 +31,7 @@ pub struct ImportArgs {
     /// Make an early pass while the source is still in use. No pod gets the data before a pass without this flag.
     #[arg(long)]
     live: bool,
-    /// Replace data that did not come from this source. `minictl volume undo` brings it back for a day.
+    /// Replace data that did not come from this source. `minictl volume undo` brings it back for a week.
     #[arg(long)]
     replace: bool,
     /// Node for a PVC that has no data yet.
@@ -168,7 +168,7 @@ pub async fn import(connection: &Connection, options: &ImportArgs) -> Result<(),
     }
 
     if result.has_replaced {
-        print_note!("the replaced data stays for a day: minictl volume undo {name} -n {namespace}");
+        print_note!("the replaced data stays for a week: minictl volume undo {name} -n {namespace}");
     }
     print_escaped(&format!("claim {name} imported to node {}: {totals}\n", result.node))
 }

@@ -2,6 +2,8 @@
 //! copies: promotes a standby copy (a replica on another node), or reverts to or discards an old copy.
 
 mod change;
+mod deleted;
+mod discard;
 pub mod engine;
 mod import_export;
 mod orphans;
@@ -10,18 +12,16 @@ mod undo;
 
 use clap::{Args, Subcommand};
 use minipod_client::Query;
-use minipod_proto::Resource;
 use minipod_proto::v1::PersistentVolumeClaim;
 
 use crate::args::WideFormat;
 use crate::connection::Connection;
 use crate::console::{print, print_json_items, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::operations;
 use crate::view::claim_data::{self, Layout};
 use crate::view::json;
-use crate::view::text;
 use change::{MoveArgs, PromoteArgs};
+use discard::DiscardArgs;
 use import_export::{ExportArgs, ImportArgs};
 use orphans::{OrphansArgs, RemoveOrphanArgs};
 use undo::UndoArgs;
@@ -39,11 +39,11 @@ pub enum VolumeCommand {
     Export(ExportArgs),
     /// Fail over to a PVC's standby copy (its replica) after losing its node. Writes since the last sync are missing.
     Promote(PromoteArgs),
-    /// Revert the last restore or import, for all PVCs that it overwrote. Their pods restart.
+    /// Bring back a deleted PVC, or revert the last restore or import for all PVCs that it overwrote.
     Undo(UndoArgs),
-    /// Delete the old copies of a PVC left by a move, restore or promotion.
+    /// Erase a deleted PVC's data, or the old copies left by a move, restore or promotion.
     Discard(DiscardArgs),
-    /// List the volume data on all nodes that no PVC owns, with the commands that import or delete it.
+    /// List deleted volumes and other data that no PVC owns, with the commands that bring it back or erase it.
     Orphans(OrphansArgs),
     /// Delete volume data that no PVC owns.
     RemoveOrphan(RemoveOrphanArgs),
@@ -59,12 +59,6 @@ pub struct ListArgs {
     output: Option<WideFormat>,
 }
 
-#[derive(Debug, Args)]
-pub struct DiscardArgs {
-    /// Name of the PersistentVolumeClaim.
-    claim: String,
-}
-
 /// Runs a subcommand.
 pub async fn run(connection: &Connection, command: &VolumeCommand) -> Result<(), CliError> {
     match command {
@@ -74,7 +68,7 @@ pub async fn run(connection: &Connection, command: &VolumeCommand) -> Result<(),
         VolumeCommand::Export(options) => import_export::export(connection, options).await,
         VolumeCommand::Promote(options) => change::promote(connection, options).await,
         VolumeCommand::Undo(options) => undo::run(connection, options).await,
-        VolumeCommand::Discard(options) => discard(connection, options).await,
+        VolumeCommand::Discard(options) => discard::run(connection, options).await,
         VolumeCommand::Orphans(options) => orphans::list(connection, options).await,
         VolumeCommand::RemoveOrphan(options) => orphans::remove(connection, options).await,
     }
@@ -101,15 +95,4 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
 
     let layout = Layout { has_namespaces: options.all_namespaces, is_wide: options.output.is_some() };
     print(&claim_data::table(&claims, &measured, layout, minipod_clock::now().into()).render(true))
-}
-
-async fn discard(connection: &Connection, options: &DiscardArgs) -> Result<(), CliError> {
-    let claim = operations::directory_claim(connection, &options.claim).await?;
-    let name = claim.name();
-    let nodes = connection.client.discard_copies(&connection.namespace, name).await?;
-    if nodes.is_empty() {
-        return print(&format!("claim {name} has no copy that was replaced or set aside\n"));
-    }
-    let nodes = nodes.join(", ");
-    print(&format!("the old copies of claim {name} are discarded; these nodes delete them: {}\n", text::line(&nodes)))
 }

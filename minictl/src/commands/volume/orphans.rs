@@ -4,7 +4,7 @@
 use std::io::IsTerminal;
 
 use clap::Args;
-use minipod_client::Query;
+use minipod_client::{ClientError, Query};
 use minipod_proto::v1::{PersistentVolumeClaim, VolumeDirectory};
 
 use crate::args::JsonArgs;
@@ -41,10 +41,19 @@ pub async fn list(connection: &Connection, options: &OrphansArgs) -> Result<(), 
         operations::check_node(connection, node).await?;
     }
 
-    let mut found = connection.client.list_volume_directories(options.node.as_deref().unwrap_or_default()).await?;
+    // Other users than administrators see the deleted volumes of their namespace.
+    let node = options.node.as_deref().unwrap_or_default();
+    let (listed, namespace) = match connection.client.list_volume_directories(node, "").await {
+        Err(ClientError::Denied { .. }) => {
+            (connection.client.list_volume_directories(node, &connection.namespace).await, &*connection.namespace)
+        }
+        listed => (listed, ""),
+    };
+
+    let mut found = listed?;
     let count = found.directories.len();
     found.directories.retain(|copy| options.all || copy.kept_as.is_empty());
-    let claims = connection.client.list::<PersistentVolumeClaim>(&Query::all()).await?.items;
+    let claims = connection.client.list::<PersistentVolumeClaim>(&Query::namespace(namespace)).await?.items;
 
     if options.output.is_json() {
         print_json(&orphans::json(&found, &claims))?;
@@ -89,6 +98,6 @@ pub async fn remove(connection: &Connection, options: &RemoveOrphanArgs) -> Resu
         }
     }
 
-    connection.client.remove_volume_directory(node, path).await?;
+    connection.client.remove_volume_directory(node, path, "").await?;
     print_escaped(&format!("{node}:{path} deleted\n"))
 }

@@ -1,49 +1,197 @@
-//! `minictl volume undo`: creates a VolumeRestore that reverts PVCs to the data that their last restore overwrote.
+//! `minictl volume undo`: brings back deleted volumes, or the data that the last restore of a PersistentVolumeClaim (PVC)
+//! overwrote. A deleted volume first becomes a replaced copy of its PVC, so both end in the same VolumeRestore.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use minipod_client::Query;
-use minipod_proto::data_kinds::{Progress, RestoreSpec, RestoredClaim, VolumeRestore, new_object};
-use minipod_proto::v1::ObjectMeta;
+use minipod_proto::claim_data::{Role, Spare};
+use minipod_proto::data_kinds::{Progress, RestoreSet, RestoreSpec, RestoredClaim, VolumeRestore, new_object};
+use minipod_proto::v1::{ObjectMeta, PersistentVolumeClaim, VolumeDirectory};
 use minipod_proto::{Kind, Resource};
 
+use super::deleted::{self, VolumeName};
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::print_escaped;
 use crate::error::CliError;
 use crate::operations::{self, TimeLimit};
+use crate::view::orphans::deleted_name;
 
 #[derive(Debug, Args)]
 pub struct UndoArgs {
-    /// Name of the PersistentVolumeClaim.
-    claim: String,
+    /// Name of a PersistentVolumeClaim, which may be deleted, or CLAIM@ID from `minictl volume orphans`.
+    #[arg(value_name = "CLAIM", required = true)]
+    claims: Vec<String>,
     /// Maximum time to wait, such as 30s or 2m; 0 waits forever. The undo continues after a timeout or Ctrl-C.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     timeout: Duration,
 }
 
-/// Undoes a restore, and waits until the pods run again.
-pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliError> {
-    let limit = TimeLimit::from_now(options.timeout);
-    let claim = operations::directory_claim(connection, &options.claim).await?;
-    let undo = start(connection, claim.name()).await?;
-    let ended = operations::follow(connection, Kind::VolumeRestore, &undo, limit).await?;
-    let Progress { claims, message, .. } = operations::progress(&ended);
-    print_escaped(&format!(
-        "the restore of {} is undone: {message}\n\
-         the undone data stays for a day, and the same command brings it back\n",
-        claims.join(", ")
-    ))
+/// A PVC whose data changes.
+struct UndoneClaim<'a> {
+    name: String,
+    exists: bool,
+    /// The deleted volume that it gets. `None` if it has the copy already.
+    volume: Option<&'a VolumeDirectory>,
 }
 
-/// Starts an undo, unless one is already running for the PVC: a second one would revert the first.
-async fn start(connection: &Connection, claim: &str) -> Result<ObjectMeta, CliError> {
+/// Undoes the deletions or restores, and waits until the pods run again.
+pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliError> {
+    let limit = TimeLimit::from_now(options.timeout);
+    let names = options.claims.iter().map(|word| VolumeName::parse(word)).collect::<Result<Vec<_>, _>>()?;
+    let claims = list_claims(connection).await?;
+    let is_simple = |name: &VolumeName<'_>| {
+        let claim = claims.iter().find(|claim| claim.name() == name.claim);
+        name.id.is_none() && claim.is_some_and(|claim| restored_with(claim, &claims).all(has_copy_for_undo))
+    };
+    let volumes = if names.iter().all(is_simple) { Vec::new() } else { deleted::list(connection).await? };
+
+    // Nothing changes before all arguments are understood.
+    let mut undone: Vec<UndoneClaim<'_>> = Vec::new();
+    for name in &names {
+        for claim in resolve(name, &claims, &volumes)? {
+            if undone.iter().all(|other| other.name != claim.name) {
+                undone.push(claim);
+            }
+        }
+    }
+
+    for claim in &undone {
+        recover(connection, claim).await?;
+    }
+    let is_of_deletion = |name: &String| {
+        claims.iter().all(|claim| claim.name() != name || claim.data().restored_by.is_empty())
+            || names.iter().any(|named| named.claim == name && named.id.is_some())
+    };
+
+    for undo in start_all(connection, &undone).await? {
+        let ended = operations::follow(connection, Kind::VolumeRestore, &undo, limit).await?;
+        let Progress { claims, message, .. } = operations::progress(&ended);
+        let list = claims.join(", ");
+
+        print_escaped(&if claims.iter().all(is_of_deletion) {
+            format!("the deleted data of {list} is back: {message}\n")
+        } else {
+            format!(
+                "the restore of {list} is undone: {message}\n\
+                 the undone data stays for a week, and the same command brings it back\n"
+            )
+        })?;
+    }
+    Ok(())
+}
+
+async fn list_claims(connection: &Connection) -> Result<Vec<PersistentVolumeClaim>, CliError> {
+    Ok(connection.client.list(&Query::namespace(&connection.namespace)).await?.items)
+}
+
+/// The spare copy to which the PVC's next undo switches.
+fn copy_for_undo(claim: &PersistentVolumeClaim) -> Option<Spare> {
+    let data = claim.data();
+    let mut replaced = data.spares.iter().filter(|spare| matches!(spare.role, Role::Replaced | Role::SetAside));
+    replaced.find(|spare| data.undo_epochs.contains(&spare.epoch)).cloned()
+}
+
+fn has_copy_for_undo(claim: &PersistentVolumeClaim) -> bool {
+    copy_for_undo(claim).is_some()
+}
+
+/// `claim`, and the other PVCs that its last restore has overwritten.
+fn restored_with<'a>(
+    claim: &'a PersistentVolumeClaim,
+    all: &'a [PersistentVolumeClaim],
+) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
+    let restore = claim.data().restored_by;
+    all.iter()
+        .filter(move |other| other.uid() == claim.uid() || (!restore.is_empty() && other.data().restored_by == restore))
+}
+
+/// The PVCs that an argument stands for.
+fn resolve<'a>(
+    name: &VolumeName<'_>,
+    claims: &[PersistentVolumeClaim],
+    volumes: &'a [VolumeDirectory],
+) -> Result<Vec<UndoneClaim<'a>>, CliError> {
+    let existing = claims.iter().find(|claim| claim.name() == name.claim);
+    if let Some(claim) = existing.filter(|claim| name.id.is_none() && !claim.data().awaits_restore) {
+        return restored_with(claim, claims).map(|member| resolve_restore(member, volumes)).collect();
+    }
+
+    // An interrupted run may have given the volume to the PVC, without the switch to it.
+    let is_recovered =
+        existing.is_some_and(|claim| copy_for_undo(claim).is_some_and(|copy| copy.epoch > claim.data().epoch));
+    let volume = match name.choose(volumes) {
+        _ if is_recovered && name.id.is_none() => None,
+        Err(_) if is_recovered => None,
+        chosen => Some(chosen?),
+    };
+    Ok(vec![UndoneClaim { name: name.claim.to_owned(), exists: existing.is_some(), volume }])
+}
+
+/// After a day, the data that a restore has overwritten is a deleted volume.
+fn resolve_restore<'a>(
+    claim: &PersistentVolumeClaim,
+    volumes: &'a [VolumeDirectory],
+) -> Result<UndoneClaim<'a>, CliError> {
+    let name = claim.name().to_owned();
+    if has_copy_for_undo(claim) {
+        return Ok(UndoneClaim { name, exists: true, volume: None });
+    }
+
+    let undo_epochs = claim.data().undo_epochs;
+    let volume = volumes.iter().find(|volume| volume.uid == claim.uid() && undo_epochs.contains(&volume.epoch));
+    let namesakes = Vec::from_iter(volumes.iter().filter(|volume| deleted_name(volume) == name));
+    if volume.is_none() && !namesakes.is_empty() {
+        let message = format!("claim {name} exists, and has no restore to undo");
+        return Err(CliError::usage(message, format!("to replace its data, {}", deleted::choices(&namesakes))));
+    }
+
+    // The API server explains why there is nothing to undo.
+    Ok(UndoneClaim { name, exists: true, volume })
+}
+
+async fn recover(connection: &Connection, claim: &UndoneClaim<'_>) -> Result<(), CliError> {
+    let Some(volume) = claim.volume else { return Ok(()) };
+    if !claim.exists {
+        deleted::recreate_claim(connection, volume).await?;
+    }
+
+    connection.client.recover_volume(volume, &claim.name).await?;
+    deleted::warn_of_lost_secrets(connection, volume).await
+}
+
+/// Starts one VolumeRestore for the PVCs that go from the same node to the same node. They all switch together.
+async fn start_all(connection: &Connection, undone: &[UndoneClaim<'_>]) -> Result<Vec<ObjectMeta>, CliError> {
+    let claims = list_claims(connection).await?;
+    let mut by_nodes = BTreeMap::new();
+    for claim in claims.iter().filter(|claim| undone.iter().any(|undone| undone.name == claim.name())) {
+        let nodes = (claim.node(), copy_for_undo(claim).map(|copy| copy.node));
+        let spec = by_nodes.entry(nodes).or_insert_with(|| RestoreSpec { undo: true, ..RestoreSpec::default() });
+        spec.claims.push(RestoredClaim { name: claim.name().to_owned(), from: String::new() });
+    }
+
+    let specs = Vec::from_iter(by_nodes.values());
+    let set = operations::restore_set(connection, &connection.namespace, &specs).await?;
+    let mut started = Vec::new();
+    for spec in specs {
+        started.push(start(connection, spec, set.as_ref()).await?);
+    }
+    Ok(started)
+}
+
+/// Starts an undo, unless one is already running for a PVC: a second one would revert the first.
+async fn start(
+    connection: &Connection,
+    wanted: &RestoreSpec,
+    set: Option<&RestoreSet>,
+) -> Result<ObjectMeta, CliError> {
     let namespace = &connection.namespace;
     let all = connection.client.list_objects(Kind::VolumeRestore, &Query::namespace(namespace)).await?.items;
     for VolumeRestore { metadata, spec, status } in all.iter().filter_map(VolumeRestore::read) {
         let mut claims = spec.claims.iter().map(|named| &named.name).chain(&status.claims);
-        if !spec.undo || !claims.any(|name| name == claim) {
+        if !spec.undo || !claims.any(|name| wanted.claims.iter().any(|claim| claim.name == *name)) {
             continue;
         }
         if !status.phase.is_finished() {
@@ -53,8 +201,10 @@ async fn start(connection: &Connection, claim: &str) -> Result<ObjectMeta, CliEr
         operations::delete(connection, Kind::VolumeRestore, &metadata).await?;
     }
 
-    let claims = vec![RestoredClaim { name: claim.to_owned(), from: String::new() }];
-    let meta = ObjectMeta { generate_name: "undo-".to_owned(), ..operations::named(namespace, "") };
-    let object = new_object(Kind::VolumeRestore, &meta, &RestoreSpec { claims, undo: true, ..RestoreSpec::default() });
+    let mut meta = ObjectMeta { generate_name: "undo-".to_owned(), ..operations::named(namespace, "") };
+    if let Some(set) = set {
+        set.write_to(&mut meta);
+    }
+    let object = new_object(Kind::VolumeRestore, &meta, wanted);
     Ok(connection.client.create_object(object, false).await?.meta().clone())
 }

@@ -230,7 +230,7 @@ impl Writers {
         }
     }
 
-    /// Deletes the pods and PVCs, and checks that no copy remains on any node (invariant O).
+    /// Deletes the pods and PVCs, erases their deleted volumes, and checks that no copy remains on any node (invariant O).
     pub async fn remove(self, run: &Run) {
         self.evidence.check_invariants();
         lock(&self.evidence.histories).clear();
@@ -248,6 +248,7 @@ impl Writers {
 
         let Evidence { dir, node_dirs, uids, .. } = &*self.evidence;
         wait::until("O: the copies of deleted claims to be gone", || async {
+            minipod_tests::cluster::erase_deleted_volumes(run.client()).await?;
             let left: Vec<PathBuf> = uids.values().flat_map(|uid| copies::places(node_dirs, uid)).collect();
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
         })

@@ -12,6 +12,11 @@ use crate::local;
 
 /// Removes a directory if it exists. If it is a mount point itself, it is only emptied.
 pub(super) fn remove_dir(dir: &Path) -> Result<(), CliError> {
+    remove_dir_except(dir, None)
+}
+
+/// As [`remove_dir`], but `kept` stays if it is in that directory.
+pub(super) fn remove_dir_except(dir: &Path, kept: Option<&Path>) -> Result<(), CliError> {
     if dir.is_symlink() || !dir.exists() {
         return ignore_absence(fs::remove_file(dir)).map_err(CliError::file("remove", dir));
     }
@@ -25,7 +30,10 @@ pub(super) fn remove_dir(dir: &Path) -> Result<(), CliError> {
         print_note!("{} stays, because a file system is mounted there", point.display());
     }
 
-    match remove_except(&resolved, &mount_points) {
+    let mut all_kept = mount_points.clone();
+    all_kept.extend(kept.and_then(|path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?))));
+
+    match remove_except(&resolved, &all_kept) {
         Err(error) if error.kind() == io::ErrorKind::ResourceBusy && mount_points.is_empty() => Ok(()),
         removed => removed.map_err(CliError::file("remove", dir)),
     }
@@ -69,6 +77,9 @@ mod tests {
 
         remove_except(&data, &[data.join("mnt/nas")]).expect("removed");
         assert_eq!(files.each_ref().map(|file| file.exists()), [true, false, false, true]);
+
+        remove_dir_except(&data, Some(&data.join("mnt"))).expect("removed");
+        assert!(files[0].exists());
 
         remove_dir(&data).expect("removed, because nothing is mounted");
         remove_dir(&data).expect("gone already");

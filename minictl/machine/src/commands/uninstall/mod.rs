@@ -1,4 +1,5 @@
-//! `uninstall`: removes minipod from this machine: services, pods, network, data and binaries.
+//! `uninstall`: removes minipod from this machine: services, pods, network, data and binaries. Volumes go only on
+//! request.
 
 mod files;
 mod member;
@@ -12,7 +13,7 @@ use minictl::machine::UninstallArgs;
 use minipod_installation::{Installation, ROOT};
 use minipod_release::KEYS_DIR;
 
-use self::files::remove_dir;
+use self::files::{remove_dir, remove_dir_except};
 use self::member::MemberRemoval;
 use super::release::system_files::{self, FILE_LIST, LOCAL_PREFIX, PACKAGE_TREE};
 use super::up::bin_dir;
@@ -44,7 +45,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
 
     let agent_options = OptionsFile::read(Service::Agent)?;
     if !options.keep_data {
-        warn_of_losses(&member_removal, &agent_options);
+        warn_of_losses(options, &member_removal, &agent_options);
     }
     if !options.yes {
         ask(options, &member_removal)?;
@@ -57,7 +58,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     let node = agent_options.get("MINIPOD_NODE_NAME").filter(|_| node_kubeconfig(&agent_options).exists());
     Service::ALL.into_iter().filter(|service| service.is_installed()).try_for_each(Service::stop)?;
     remove_dir(Path::new(SERVER_RUNTIME_DIR))?;
-    local::remove_all(options.keep_data)?;
+    local::remove_all(!options.delete_volumes)?;
     let programs = bin_dir(None)?;
     let (agent, arguments) = local::find_daemon(&programs, "minipod-nodeagent")?;
 
@@ -70,14 +71,20 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     }
 
     let mut reset = Command::new(agent);
-    reset.args(arguments).args(agent_options.flags());
+    reset.args(arguments).args(agent_options.flags()).args(options.delete_volumes.then_some("--delete-volumes"));
     local::run(reset.arg(if options.keep_data { "--reset=pods" } else { "--reset=all" }), "remove the pods")?;
     for device in local::attached_claim_disks(&claim_disks) {
         print_warning!("the {device} stays until its last user ends");
     }
 
     if !options.keep_data {
-        remove_dir(&claim_disks)?;
+        // The agent has left this directory only if it has volumes.
+        let claims = agent_options.agent_data_dir().join("claims");
+        let volumes = (!options.delete_volumes && claims.exists()).then_some(&*claims);
+        match volumes {
+            Some(dir) => print_note!("the volumes stay in {}; delete that directory to erase them", dir.display()),
+            None => remove_dir(&claim_disks)?,
+        }
 
         let server_options = OptionsFile::read(Service::ApiServer)?;
         let StoreDir(store) = StoreDir::of(&server_options);
@@ -93,7 +100,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
             print_note!("the snapshots in {dir} stay, with the cluster's keys, because you chose that directory");
         }
         remove_dir(&Installation::of_this_machine().snapshot_dir())?;
-        remove_dir(Path::new(DATA_DIR))?;
+        remove_dir_except(Path::new(DATA_DIR), volumes)?;
         remove_options(options.keep_programs)?;
     }
 
@@ -119,7 +126,7 @@ fn remove_options(keeps_release_keys: bool) -> Result<(), CliError> {
 }
 
 /// Warns about the data that exists only on this machine.
-fn warn_of_losses(member_removal: &MemberRemoval, agent_options: &OptionsFile) {
+fn warn_of_losses(options: &UninstallArgs, member_removal: &MemberRemoval, agent_options: &OptionsFile) {
     if matches!(member_removal, MemberRemoval::LastServer) {
         print_warning!("this machine has the only API server, and its datastore is the whole cluster");
     }
@@ -128,7 +135,7 @@ fn warn_of_losses(member_removal: &MemberRemoval, agent_options: &OptionsFile) {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut claims: Vec<String> = entries.filter_map(|entry| claim_of(entry.file_name().to_str()?)).collect();
     claims.sort();
-    if !claims.is_empty() {
+    if options.delete_volumes && !claims.is_empty() {
         print_warning!("the data of these volume claims is lost: {}", claims.join(", "));
     }
 }
@@ -143,7 +150,8 @@ fn claim_of(directory: &str) -> Option<String> {
 fn ask(options: &UninstallArgs, member_removal: &MemberRemoval) -> Result<(), CliError> {
     print_stderr!("This stops minipod's services, and kills all pods of this machine.");
     if !options.keep_data {
-        print_stderr!("It deletes {DATA_DIR} and {}, with the data of all volume claims here.", options::DIR);
+        let volumes = if options.delete_volumes { "with" } else { "except for" };
+        print_stderr!("It deletes {DATA_DIR} and {}, {volumes} the data of the volumes here.", options::DIR);
     }
     if let MemberRemoval::Remove { member, .. } = member_removal {
         print_stderr!("It removes the member {} from the cluster's datastore.", text::line(&member.name));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use minipod_client::{ClientError, Query};
 use minipod_compose::{NODE_CLAIM, PROJECT_LABEL, is_bind_mount_name};
 use minipod_proto::data_kinds::{RestoreSpec, RestoredClaim};
+use minipod_proto::deleted_volumes::ERASE_ON_DELETE;
 use minipod_proto::v1::{BackupSummary, Node, Object, PersistentVolumeClaim, Time};
 use minipod_proto::{Kind, Resource, node_loss};
 use minipod_volume_binding::volume::Volume;
@@ -111,6 +112,7 @@ impl<'a> NamespaceClaims<'a> {
                 let from = if source.copy.name == name { String::new() } else { source.copy.name.clone() };
                 let fill = groups.entry(source.instant()).or_insert_with(|| self.empty_fill(source));
                 fill.spec.claims.push(RestoredClaim { name: name.to_owned(), from });
+                fill.replaces_data |= claim.existing.as_ref().is_some_and(|claim| !choice::needs_data(claim));
                 fill.has_host_paths |= !source.copy.host_paths.is_empty();
                 prepared.created.extend(claim.existing.is_none().then(|| name.to_owned()));
             } else if claim.step == ClaimStep::Keep {
@@ -161,7 +163,7 @@ impl<'a> NamespaceClaims<'a> {
             ..RestoreSpec::default()
         };
         let time = Time::from_unix_ms(source.copy.time_ms);
-        GroupRestore { namespace: self.target.to_owned(), spec, time, has_host_paths: false }
+        GroupRestore { namespace: self.target.to_owned(), spec, time, has_host_paths: false, replaces_data: false }
     }
 
     async fn decide(&self, mut wanted: WantedClaim<'a>) -> Result<DecidedClaim<'a>, CliError> {
@@ -335,6 +337,9 @@ impl<'a> NamespaceClaims<'a> {
         let mut claim = sanitize::claim(saved, name, has_data);
         self.target.clone_into(&mut claim.meta_mut().namespace);
         sanitize::keep_host_paths(&mut claim, saved, self.run.node);
+        if self.is_test_restore() {
+            claim.meta_mut().annotations.insert(ERASE_ON_DELETE.to_owned(), "true".to_owned());
+        }
 
         let spec = claim.spec.get_or_insert_default();
         if self.is_test_restore() && !has_data && !saved.is_directory() {

@@ -23,7 +23,7 @@ mod namespace;
 pub mod objects;
 mod plans;
 mod revisions;
-mod sanitize;
+pub(crate) mod sanitize;
 mod sources;
 mod startup;
 mod test_restore;
@@ -62,7 +62,7 @@ pub struct RestoreArgs {
     /// original, its pods cannot reach other namespaces, and its jobs and backup plans are suspended.
     #[arg(long, value_name = "NAMESPACE", conflicts_with = "cluster", value_parser = namespace_name)]
     into_namespace: Option<String>,
-    /// Overwrite PVCs that already have data, restarting their pods. `volume undo` can revert this for one day.
+    /// Overwrite PVCs that already have data, restarting their pods. `volume undo` can revert this for a week.
     #[arg(long)]
     overwrite: bool,
     /// Node to restore the data to [default: a node that fits the pods].

@@ -2,7 +2,7 @@
 //! for them.
 
 use minipod_proto::Kind;
-use minipod_proto::data_kinds::{MoveSpec, Phase, RestoreSpec, VolumeRestore, new_object};
+use minipod_proto::data_kinds::{MoveSpec, Phase, RestoreSet, RestoreSpec, VolumeRestore, new_object};
 use minipod_proto::v1::{ObjectMeta, Time};
 
 use super::RestoreRun;
@@ -19,6 +19,8 @@ pub struct GroupRestore {
     pub time: Time,
     /// Whether a copy has host paths. The VolumeRestore's message then says where their former content is.
     pub has_host_paths: bool,
+    /// Whether one of the PVCs has data, on which pods may be running.
+    pub replaces_data: bool,
 }
 
 /// The names of the backups that supply the data.
@@ -32,12 +34,15 @@ impl RestoreRun<'_> {
         self.warn_of_other_images(fills).await;
 
         let mut started = Vec::new();
-        for fill in fills {
-            started.extend(failures.count(self.start(fill).await).map(|meta| (fill, meta)));
+        for of_namespace in fills.chunk_by(|one, next| one.namespace == next.namespace) {
+            let Some(set) = failures.count(self.set_for(of_namespace).await) else { continue };
+            for fill in of_namespace {
+                started.extend(failures.count(self.start(fill, set.as_ref()).await).map(|meta| (fill, meta)));
+            }
         }
 
         let mut succeeded = 0;
-        for (GroupRestore { namespace, spec, time, has_host_paths }, meta) in started {
+        for (GroupRestore { namespace, spec, time, has_host_paths, .. }, meta) in started {
             let ended = operations::follow(self.connection, Kind::VolumeRestore, &meta, self.limit).await;
             if ended.is_err()
                 && self.promotes
@@ -96,9 +101,22 @@ impl RestoreRun<'_> {
         Ok(())
     }
 
+    /// The restores of a namespace form a set if its app may be running. Otherwise its pods wait for their data anyway.
+    async fn set_for(&self, fills: &[GroupRestore]) -> Result<Option<RestoreSet>, CliError> {
+        let Some(first) = fills.iter().find(|fill| fill.replaces_data) else { return Ok(None) };
+        let specs = Vec::from_iter(fills.iter().map(|fill| &fill.spec));
+
+        operations::restore_set(self.connection, &first.namespace, &specs).await
+    }
+
     /// Starts a VolumeRestore, or finds the one that an earlier run has started.
-    async fn start(&self, GroupRestore { namespace, spec, .. }: &GroupRestore) -> Result<ObjectMeta, CliError> {
-        let meta = operations::named(namespace, spec.claims.first().map_or("", |claim| &claim.name));
+    async fn start(&self, fill: &GroupRestore, set: Option<&RestoreSet>) -> Result<ObjectMeta, CliError> {
+        let GroupRestore { namespace, spec, .. } = fill;
+        let mut meta = operations::named(namespace, spec.claims.first().map_or("", |claim| &claim.name));
+        if let Some(set) = set {
+            set.write_to(&mut meta);
+        }
+
         let object = new_object(Kind::VolumeRestore, &meta, spec);
         let running = operations::start(self.connection, Kind::VolumeRestore, &object).await?;
         if VolumeRestore::read(&running).is_none_or(|running| running.spec != *spec) {
