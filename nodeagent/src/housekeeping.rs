@@ -43,7 +43,7 @@ use crate::pod::host::PodHost;
 use crate::pod::images::RemovalCause;
 use crate::pod::pods::Pods;
 use crate::pod::referenced_images::NamedImages;
-use crate::trash::Janitor;
+use crate::volumes::trash::Janitor;
 
 /// With less than this, or a twentieth of a smaller disk, deleted volumes are erased even if eviction is off.
 const MIN_FREE_BYTES: u64 = 5 << 30;

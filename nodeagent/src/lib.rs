@@ -79,7 +79,6 @@ mod reset;
 pub mod security;
 pub mod stats;
 pub mod streams;
-pub mod trash;
 pub mod volumes;
 pub mod warnings;
 

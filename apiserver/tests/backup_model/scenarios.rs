@@ -57,7 +57,8 @@ async fn a_dead_node_costs_only_its_claim_and_a_retry_repeats_nothing() {
     assert_eq!(journal(&world), ["shop/db", "shop/db"]);
     assert_eq!(shown(&world, "shop").await, ["0109 files db"]);
     assert_eq!(shown(&world, "").await, ["0109"]);
-    assert_eq!(world.listed("shop").await[0].left_out, [""; 0]);
+    let warning = "the volumes of namespace shop are not from one instant, but up to 7200 s apart";
+    assert_eq!(world.listed("shop").await[0].left_out, [format!("{warning}: some could be read only later")]);
     assert_eq!(world.claim("shop/db").unwrap().data().backup_problem, "");
 }
 

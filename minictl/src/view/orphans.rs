@@ -1,5 +1,6 @@
 //! The output of `minictl volume orphans`. An *orphan* is volume data on a node that nothing owns.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use minipod_identity::rbac::shell_quote;
@@ -12,13 +13,15 @@ use super::{age, text};
 
 const UNKNOWN: &str = "<unknown>";
 const GIB: u64 = 1 << 30;
+/// Each volume of an app is deleted when its pods have stopped, which takes them different times.
+const TOGETHER_SECONDS: u64 = 60;
 
 fn modified(copy: &VolumeDirectory) -> Option<Time> {
     (copy.modified_seconds > 0).then(|| Time::from_unix(copy.modified_seconds, 0))
 }
 
 /// Whether a deleted volume is an old copy, and not what the pods of its PVC used last.
-fn is_overwritten(volume: &VolumeDirectory) -> bool {
+pub fn is_overwritten(volume: &VolumeDirectory) -> bool {
     let saved = volume.deleted_volume().and_then(|record| record.claim());
     saved.is_some_and(|claim| claim.data().epoch != volume.epoch)
 }
@@ -52,6 +55,45 @@ pub fn describe_deleted(volume: &VolumeDirectory, now: Time) -> String {
     format!("{} ({}, {}, changed {age} ago)", deleted_argument(volume), form(volume), size(volume))
 }
 
+fn deleted_at(copy: &VolumeDirectory) -> Option<Time> {
+    let seconds = copy.deleted_volume()?.deleted_at_seconds;
+    (seconds > 0).then(|| Time::from_unix(seconds, 0))
+}
+
+/// Whether two deleted volumes are what one app had when it was deleted, as far as their times tell.
+pub fn went_together(one: &VolumeDirectory, other: &VolumeDirectory) -> bool {
+    let times = deleted_at(one).zip(deleted_at(other));
+    let is_same_time = times.is_some_and(|(one, other)| one.seconds.abs_diff(other.seconds) <= TOGETHER_SECONDS);
+
+    is_same_time
+        && one.namespace == other.namespace
+        && one.name != other.name
+        && !is_overwritten(one)
+        && !is_overwritten(other)
+}
+
+/// One `volume undo` for each set of deleted volumes that went together, the newest first.
+fn undo_commands(copies: &[VolumeDirectory]) -> Vec<String> {
+    let mut volumes = Vec::from_iter(copies.iter().filter(|copy| !copy.deleted.is_empty()));
+    volumes.sort_by_cached_key(|volume| {
+        (&volume.namespace, is_overwritten(volume), Reverse(deleted_at(volume).map(|time| time.seconds)))
+    });
+
+    let mut sets: Vec<Vec<&VolumeDirectory>> = Vec::new();
+    for volume in volumes {
+        match sets.last_mut().filter(|set| set.iter().all(|member| went_together(member, volume))) {
+            Some(set) => set.push(volume),
+            None => sets.push(vec![volume]),
+        }
+    }
+
+    let command = |set: &Vec<&VolumeDirectory>| {
+        let arguments = Vec::from_iter(set.iter().map(|volume| shell_quote(&deleted_argument(volume)).into_owned()));
+        format!("minictl volume undo {} -n {}", arguments.join(" "), shell_quote(&set[0].namespace))
+    };
+    sets.iter().map(command).collect()
+}
+
 fn remaining_hours(copy: &VolumeDirectory) -> Option<u32> {
     copy.deleted_volume().map(|record| record.remaining_hours)
 }
@@ -83,6 +125,8 @@ fn remark(copy: &VolumeDirectory) -> String {
 /// With `has_kept`, a last column says why a copy is kept.
 pub fn table(copies: &[VolumeDirectory], has_kept: bool, now: Time) -> Table {
     let mut titles = vec!["NODE", "NAMESPACE", "CLAIM", "TYPE", "SIZE", "CHANGED", "PATH"];
+    let has_deleted = copies.iter().any(|copy| !copy.deleted.is_empty());
+    titles.extend(has_deleted.then_some("DELETED"));
     titles.extend(has_kept.then_some("KEPT AS"));
 
     let mut table = Table::new(&titles);
@@ -98,6 +142,9 @@ pub fn table(copies: &[VolumeDirectory], has_kept: bool, now: Time) -> Table {
             copy.path.clone(),
         ];
 
+        if has_deleted {
+            cells.push(deleted_at(copy).map_or_else(|| "-".to_owned(), |time| age::since(Some(time), now)));
+        }
         if has_kept {
             cells.push(if copy.kept_as.is_empty() { "<orphan>".to_owned() } else { copy.kept_as.clone() });
         }
@@ -142,7 +189,7 @@ fn remove_command(copy: &VolumeDirectory) -> Option<String> {
 pub fn advice(copies: &[VolumeDirectory], claims: &[PersistentVolumeClaim]) -> String {
     let orphans = copies.iter().filter(|copy| copy.kept_as.is_empty());
     let imports: Vec<String> = orphans.filter_map(|copy| import_command(copy, claims)).collect();
-    let undos: Vec<String> = copies.iter().filter_map(|copy| command_for_deleted("undo", copy)).collect();
+    let undos = undo_commands(copies);
     let removals: Vec<String> = copies.iter().filter_map(remove_command).collect();
     let has_imports = !imports.is_empty();
 
@@ -215,5 +262,43 @@ fn item<'a>(copy: &'a VolumeDirectory, claims: &[PersistentVolumeClaim]) -> Item
         undo_command: command_for_deleted("undo", copy),
         import_command: import_command(copy, claims),
         remove_command: remove_command(copy),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::deleted_volumes::DeletedVolume;
+
+    use super::*;
+
+    #[test]
+    fn the_volumes_that_went_together_get_one_undo() {
+        let volumes = [
+            ("db", "a", 0, 100),
+            ("db", "b", 0, 130),
+            ("db", "b", 7, 130),
+            ("files", "c", 0, 135),
+            ("logs", "d", 0, 9),
+        ];
+        let volumes = volumes.map(|(name, uid, epoch, seconds)| {
+            let mut claim = PersistentVolumeClaim::default();
+            claim.meta_mut().name = name.into();
+            let deleted = DeletedVolume::new(&claim, "", Time::from_unix(seconds, 0)).to_json().into();
+            VolumeDirectory {
+                namespace: "n".into(),
+                name: name.into(),
+                uid: uid.into(),
+                epoch,
+                deleted,
+                ..Default::default()
+            }
+        });
+
+        let expected =
+            ["files@c db@b", "db@a", "logs@d", "db@7.b"].map(|names| format!("minictl volume undo {names} -n n"));
+        assert_eq!(
+            undo_commands(&volumes).iter().map(|command| command.replace('\'', "")).collect::<Vec<_>>(),
+            expected
+        );
     }
 }

@@ -30,12 +30,12 @@ use crate::manifest::Uid;
 use crate::node::machine::FileSystem;
 use crate::paths::Paths;
 use crate::pod::state::PodStates;
-use crate::trash::{self, TrashEntry};
 use crate::volumes::claims::{self, rename_new};
 use crate::volumes::disk::{self, BtrfsDisk};
 use crate::volumes::failed_disk::is_failed_volume;
 use crate::volumes::host_restore::{JournalName, Journals};
 use crate::volumes::quota::{self, Quota};
+use crate::volumes::trash::{self, TrashEntry};
 
 /// With less free space, a transfer's temporary index files go to the run directory. A full disk is a common reason for
 /// a move.
@@ -123,11 +123,19 @@ impl ClaimCopies {
         let partial = self.partial(copy)?;
         let disk = self.partial_disk(copy)?;
 
+        self.make_room(&disk, copy);
         let provided = match copy.disk_bytes {
             Some(size) => disk.provide(size).and_then(|()| disk.create_subvolume(claims::LIVE)),
             None => std::fs::create_dir_all(&partial).map_err(file_error("create", &partial)).map(|()| partial),
         };
         provided.map_err(failed)
+    }
+
+    /// Erases deleted volumes if `disk` needs their space to get the size of this copy.
+    pub fn make_room(&self, disk: &BtrfsDisk, copy: &CopyName) {
+        if let Some(size) = copy.disk_bytes {
+            trash::make_room_for_disk(&self.claims(), size, disk.file_bytes());
+        }
     }
 
     pub fn discard_partial(&self, copy: &CopyName) -> Result<(), Status> {

@@ -50,6 +50,7 @@ use std::time::{Duration, Instant};
 
 use minipod_proto::claim_data::{Role, split_copy_id};
 use minipod_proto::claim_work::{CopyName, HostPathWork, Report, Work};
+use minipod_proto::deleted_volumes::DeletedVolume;
 use minipod_proto::v1::ClaimRemoveRequest;
 use minipod_scrub::{ScrubTarget, Scrubber};
 use tonic::Status;
@@ -66,7 +67,7 @@ use crate::pod::state::PodStates;
 use crate::volumes::claims;
 use crate::volumes::disk::BtrfsDisk;
 use crate::volumes::host_restore::Journals;
-use crate::volumes::quota;
+use crate::volumes::{quota, trash};
 
 /// How long an operation waits for an earlier one on the same PVC. One that has lost its API server stops within 9 s.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(12);
@@ -288,8 +289,8 @@ impl ClaimData {
         }
     }
 
-    /// Removes the directory of a deleted PVC. Waits for a running snapshot, which would otherwise recreate the
-    /// volume's btrfs image.
+    /// Removes the directory of a deleted PVC, or moves it to the trash. Waits for a running snapshot, which would
+    /// otherwise recreate the volume's btrfs image.
     ///
     /// # Errors
     /// When the directory is still in use, or cannot be removed.
@@ -299,7 +300,14 @@ impl ClaimData {
             self.lock_claim(&CopyName { name: request.name.clone(), uid: uid.to_owned(), ..CopyName::default() })?;
 
         // This also validates the uid.
-        claims::remove(&self.claim_copies.paths, request).map_err(channel::refused)?;
+        let paths = &self.claim_copies.paths;
+        let dir = claims::unused_directory(paths, request).map_err(channel::refused)?;
+        if let Some(record) = DeletedVolume::from_json(&request.keep) {
+            let file_name = dir.file_name().unwrap_or_default().to_string_lossy();
+            trash::keep(&dir, &file_name, &record).map_err(channel::refused)?;
+        }
+
+        claims::remove(paths, request).map_err(channel::refused)?;
         Journals::of(&self.claim_copies.claims(), uid).discard_all();
         self.monitor.refresh_findings();
         Ok(())

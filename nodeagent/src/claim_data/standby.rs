@@ -126,6 +126,7 @@ pub(super) fn grow(claim_copies: &ClaimCopies, claim: &CopyName) -> Result<(), S
     let dir = claim_copies.existing(claim)?;
     let disk = disk_of(&dir)?;
     let size = claim.disk_bytes.unwrap_or_default();
+    claim_copies.make_room(&disk, claim);
     disk.provide(size).and_then(|()| quota::enforce(&disk, &dir, size)).map_err(failed)
 }
 
@@ -176,6 +177,7 @@ pub(super) fn receive(
         disk.unmount().map_err(failed)?;
     }
 
+    claim_copies.make_room(&disk, claim);
     disk.provide_or_keep(size).map_err(failed)?;
     // Check before pruning, while the disk is still as full as the last round left it.
     disk.grow_if_nearly_full(size);

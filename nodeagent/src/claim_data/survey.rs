@@ -15,9 +15,9 @@ use super::channel::failed;
 use super::copies::FORMER_PREFIX;
 use super::{ClaimData, standby};
 use crate::manifest::Uid;
-use crate::trash::{self, TrashEntry};
 use crate::volumes::claims::{self, LIVE};
 use crate::volumes::disk::BtrfsDisk;
+use crate::volumes::trash::{self, TrashEntry};
 
 /// The time for measuring, which all directories of a request share.
 const MEASURE_LIMIT: Duration = Duration::from_secs(15);

@@ -59,7 +59,11 @@ impl Images {
     /// The space of the deleted volumes, if they are on the disk of the images.
     fn reclaimable_bytes(&self) -> u64 {
         let device_of = |dir: &std::path::Path| dir.metadata().ok().map(|found| found.dev());
-        if device_of(&self.claims) == device_of(&self.dir) { crate::trash::reclaimable_bytes(&self.claims) } else { 0 }
+        if device_of(&self.claims) == device_of(&self.dir) {
+            crate::volumes::trash::reclaimable_bytes(&self.claims)
+        } else {
+            0
+        }
     }
 
     /// Reconciles the disk with the image table, and reports lost blobs. Returns only when the runtime shuts down.

@@ -182,27 +182,30 @@ pub(super) mod tests {
     use crate::security::users::{IdPool, UserRanges};
     use crate::volumes::external::mounter;
 
-    /// A `PodHost` whose directories are below `dir`. Pods cannot start, because `/bin/true` replaces the podshim and
-    /// pause binaries.
-    pub(in crate::pod) fn host_in(dir: &Path) -> Arc<PodHost> {
-        let data_dir = dir.join("data-dir");
-        let paths = Paths::new(&dir.join("run-dir"), &data_dir);
-        let net_config = NetConfig {
+    fn net_config(data_dir: &Path) -> NetConfig {
+        NetConfig {
             bridge: "minipod0".to_owned(),
             pod_cidr: Cidr { base: std::net::Ipv4Addr::UNSPECIFIED, prefix: 32 },
             cluster_cidr: None,
             node_ip: None,
             tunnel: Tunnel::Needed,
             tunnel_port: 7659,
-            data_dir: data_dir.clone(),
+            data_dir: data_dir.to_owned(),
             mtu: None,
             api: None,
             wireguard_port: 7657,
             path_mtu: None,
             stage: None,
             paths_changed: Arc::default(),
-        };
-        let network = Arc::new(NodeNetwork::new(net_config, paths.pod_cidr()));
+        }
+    }
+
+    /// A `PodHost` whose directories are below `dir`. Pods cannot start, because `/bin/true` replaces the podshim and
+    /// pause binaries.
+    pub(in crate::pod) fn host_in(dir: &Path) -> Arc<PodHost> {
+        let data_dir = dir.join("data-dir");
+        let paths = Paths::new(&dir.join("run-dir"), &data_dir);
+        let network = Arc::new(NodeNetwork::new(net_config(&data_dir), paths.pod_cidr()));
         let cluster = Arc::new(Membership::load(paths.cluster()));
         let store = ImageStore::open(&data_dir, StoreOptions::default()).expect("an image store");
         let outbox = Arc::<Outbox>::default();

@@ -18,7 +18,6 @@ use minipod_fs::lookup::open_within;
 use minipod_proto::Resource;
 use minipod_proto::claim_data::split_copy_id;
 use minipod_proto::claims::{directory_name, is_ephemeral};
-use minipod_proto::deleted_volumes::DeletedVolume;
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{ClaimDirectories, ClaimRemoveRequest, Pod};
 use nix::dir::Dir;
@@ -35,7 +34,6 @@ use crate::api::sources::{CLAIM_DISK_BYTES, CLAIM_HAD_DIRECTORY, CLAIM_LOCKED, C
 use crate::manifest::Uid;
 use crate::paths::Paths;
 use crate::pod_context::PodContext;
-use crate::trash;
 use minipod_fs::replace::sync_parent;
 use minipod_fs::{FileError, file_error, ignore_absence};
 
@@ -273,27 +271,33 @@ fn change_group_of_file(file: &OwnedFd, group: u32, files: Files) -> io::Result<
     Ok(kind == SFlag::S_IFDIR)
 }
 
-/// Removes a claim's directory, if there is one, or moves it to the [`trash`]. Blocks while it looks for pods that use
-/// the claim and renames the directory. A thread then deletes the contents, which may take long.
+/// Removes a claim's directory, if there is one. Blocks while it looks for pods that use the claim and renames the
+/// directory. A thread then deletes the contents, which may take long.
 ///
 /// # Errors
 /// When a pod still uses the claim, the request is not valid, or the directory cannot be renamed.
 pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveError> {
-    let ClaimRemoveRequest { namespace, name, uid, keep } = request;
-    let file =
-        file_name(namespace, name, uid).ok_or_else(|| RemoveError::Name(format!("{namespace}/{name} {uid:?}")))?;
-    let dir = paths.claims().join(&file);
-    if let Some(pod) = pods_linked_to(paths, |target| target.file_name() == dir.file_name()).pop() {
-        return Err(RemoveError::Used(pod));
-    }
-
-    if let Some(record) = DeletedVolume::from_json(keep) {
-        trash::keep(&dir, &file, &record)?;
-    }
-    discard(&dir)?;
+    let ClaimRemoveRequest { namespace, name, uid, .. } = request;
+    discard(&unused_directory(paths, request)?)?;
     delete_unlinked_disks(&paths.claims(), split_copy_id(uid).0, |_| true)?;
     tracing::info!(claim = format!("{namespace}/{name}"), "the directory of a deleted claim is removed");
     Ok(())
+}
+
+/// The directory of a claim that is being deleted.
+///
+/// # Errors
+/// When a pod still uses the claim, or the request is not valid.
+pub fn unused_directory(paths: &Paths, request: &ClaimRemoveRequest) -> Result<PathBuf, RemoveError> {
+    let ClaimRemoveRequest { namespace, name, uid, .. } = request;
+    let file =
+        file_name(namespace, name, uid).ok_or_else(|| RemoveError::Name(format!("{namespace}/{name} {uid:?}")))?;
+    let dir = paths.claims().join(file);
+
+    match pods_linked_to(paths, |target| target.file_name() == dir.file_name()).pop() {
+        Some(pod) => Err(RemoveError::Used(pod)),
+        None => Ok(dir),
+    }
 }
 
 /// Removes an entry of the claims directory, if it exists: renames it and deletes its contents in the background. For a

@@ -188,10 +188,6 @@ impl BtrfsDisk {
     /// When the node lacks the free space or the btrfs tools.
     pub fn provide(&self, claim_bytes: u64) -> Result<(), FileError> {
         let file = self.file();
-        if let Some(claims) = self.top.ancestors().nth(2) {
-            crate::trash::make_room(claims, disk_file_bytes(claim_bytes).saturating_sub(self.file_bytes()));
-        }
-
         // An empty image must not take the place of a deleted one that is still in use.
         if !file.exists() && !self.is_mounted() {
             let temp_path = self.top.with_added_extension("new");

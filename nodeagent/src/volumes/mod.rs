@@ -19,6 +19,7 @@ mod publish;
 pub mod quota;
 pub mod removal;
 mod sub_paths;
+pub mod trash;
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -247,11 +248,14 @@ pub fn prepare_each<'a>(
             // A pod that only reads the volume must not change its files' group.
             let group = fs_group(pod).filter(|_| !is_read_only(volume));
             if let Some(size) = claims::disk_bytes(&claim, pod_context) {
+                if !claim_dir.exists() {
+                    trash::make_room_for_disk(all_claims, size, 0);
+                }
                 claims::create_on_disk(&claim_dir, size, group, writing)?;
             }
 
             claims::prepare(&claim_dir, &dir, group, writing)?;
-            crate::trash::secrets::remember(&claim_dir, pod);
+            trash::secrets::remember(&claim_dir, pod);
             continue;
         }
 

@@ -76,6 +76,35 @@ async fn a_volume_with_a_standby_copy_returns_with_its_claim(cluster: &Cluster, 
     assert!(!left.contains("safe") && !left.contains("image"), "{left}");
 }
 
+/// The set hands the claim to its pod, which then owns it as it would an ephemeral volume.
+async fn a_scaled_down_stateful_set_leaves_a_deleted_volume(admin: &User) {
+    admin.apply(
+        "apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: queue}
+spec:
+  selector: {matchLabels: {app: queue}}
+  persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}
+  template:
+    metadata: {labels: {app: queue}}
+    spec:
+      terminationGracePeriodSeconds: 0
+      containers:
+      - name: app
+        image: minipod.local/busybox
+        imagePullPolicy: Never
+        command: [sleep, infinity]
+        volumeMounts: [{name: data, mountPath: /data}]
+  volumeClaimTemplates:
+  - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}",
+    );
+    admin.ok("rollout status statefulset/queue");
+    admin.ok("exec queue-0 -- touch /data/message");
+
+    admin.ok("scale statefulset/queue --replicas=0");
+    admin.until_says("volume orphans", &["data-queue-0@"]).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_volume_returns_only_to_its_owner_or_an_administrator() {
     let cluster = two_nodes(&[]).await;
@@ -84,6 +113,7 @@ async fn a_deleted_volume_returns_only_to_its_owner_or_an_administrator() {
     let tenant = new_tenant(&cluster, &destination);
     a_reinstalled_app_gets_its_data_back_on_request(&cluster, &tenant).await;
     a_volume_with_a_standby_copy_returns_with_its_claim(&cluster, &admin).await;
+    a_scaled_down_stateful_set_leaves_a_deleted_volume(&admin).await;
 
     // A test restore leaves nothing behind.
     let in_shop = admin.in_namespace("shop");

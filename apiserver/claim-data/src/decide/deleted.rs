@@ -141,14 +141,20 @@ mod tests {
 
     #[test]
     fn only_ephemeral_and_annotated_claims_are_erased_at_once() {
-        let mut ephemeral = claim();
-        let owner = OwnerReference { kind: "Pod".into(), controller: Some(true), ..OwnerReference::default() };
-        ephemeral.meta_mut().owner_references.push(owner);
+        let of_pod = |name: &str| {
+            let mut claim = claim();
+            let owner = OwnerReference { kind: "Pod".into(), name: "db-1".into(), ..OwnerReference::default() };
+            claim.meta_mut().owner_references.push(OwnerReference { controller: Some(true), ..owner });
+            claim.meta_mut().name = name.into();
+            claim
+        };
         let mut annotated = claim();
         annotated.meta_mut().annotations.insert(ERASE_ON_DELETE.into(), "true".into());
 
-        let hours = [claim(), ephemeral, annotated].map(|claim| Some(record_for(&claim, "n", NOW)?.remaining_hours));
-        assert_eq!(hours, [Some(168), None, None]);
+        let [of_scaled_down_set, ephemeral] = ["data-db-1", "db-1-cache"].map(of_pod);
+        let claims = [claim(), of_scaled_down_set, ephemeral, annotated];
+        let hours = claims.map(|claim| Some(record_for(&claim, "n", NOW)?.remaining_hours));
+        assert_eq!(hours, [Some(168), Some(168), None, None]);
     }
 
     #[test]

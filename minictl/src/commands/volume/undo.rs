@@ -14,10 +14,10 @@ use minipod_proto::{Kind, Resource};
 use super::deleted::{self, VolumeName};
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
-use crate::console::print_escaped;
+use crate::console::{print_escaped, print_warning};
 use crate::error::CliError;
 use crate::operations::{self, TimeLimit};
-use crate::view::orphans::deleted_name;
+use crate::view::orphans::{deleted_argument, deleted_name, went_together};
 
 #[derive(Debug, Args)]
 pub struct UndoArgs {
@@ -58,6 +58,7 @@ pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliE
         }
     }
 
+    warn_if_unrelated(&undone, &claims);
     for claim in &undone {
         recover(connection, claim).await?;
     }
@@ -150,6 +151,20 @@ fn resolve_restore<'a>(
 
     // The API server explains why there is nothing to undo.
     Ok(UndoneClaim { name, exists: true, volume })
+}
+
+/// The data that one restore has overwritten belongs together in any case.
+fn warn_if_unrelated(undone: &[UndoneClaim<'_>], claims: &[PersistentVolumeClaim]) {
+    let is_of_last_restore = |volume: &VolumeDirectory| {
+        claims.iter().any(|claim| claim.uid() == volume.uid && claim.data().undo_epochs.contains(&volume.epoch))
+    };
+    let volumes =
+        Vec::from_iter(undone.iter().filter_map(|claim| claim.volume).filter(|volume| !is_of_last_restore(volume)));
+
+    if let Some([one, other]) = volumes.windows(2).find(|pair| !went_together(pair[0], pair[1])) {
+        let [one, other] = [one, other].map(|volume| deleted_argument(volume));
+        print_warning!("{one} and {other} were not deleted together, so their data may not match");
+    }
 }
 
 async fn recover(connection: &Connection, claim: &UndoneClaim<'_>) -> Result<(), CliError> {

@@ -22,6 +22,7 @@ use minipod_component_base::lock;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_fs::{FileError, file_error, ignore_absence};
 use minipod_proto::claim_data::split_copy_id;
+use minipod_proto::claim_work::disk_file_bytes;
 use minipod_proto::deleted_volumes::DeletedVolume;
 
 pub use self::janitor::Janitor;
@@ -303,8 +304,14 @@ fn erase_while(claims: &Path, is_short: impl Fn() -> bool) {
     }
 }
 
+/// Makes room for the btrfs image of a claim of this size, whose space is reserved at once. The image has
+/// `present_bytes` already.
+pub fn make_room_for_disk(claims: &Path, claim_bytes: u64, present_bytes: u64) {
+    make_room(claims, disk_file_bytes(claim_bytes).saturating_sub(present_bytes));
+}
+
 /// Erases deleted volumes until `bytes` are free. Erases nothing if all of them would not suffice.
-pub fn make_room(claims: &Path, bytes: u64) {
+fn make_room(claims: &Path, bytes: u64) {
     let free_bytes = || FileSystem::of(claims).map_or(u64::MAX, |disk| disk.available_bytes);
     if bytes > 0 && free_bytes() < bytes && free_bytes().saturating_add(reclaimable_bytes(claims)) >= bytes {
         erase_while(claims, || free_bytes() < bytes);
