@@ -21,7 +21,7 @@ fn modified(copy: &VolumeDirectory) -> Option<Time> {
 }
 
 /// Whether a deleted volume is an old copy, and not what the pods of its PVC used last.
-pub fn is_overwritten(volume: &VolumeDirectory) -> bool {
+fn is_overwritten(volume: &VolumeDirectory) -> bool {
     let saved = volume.deleted_volume().and_then(|record| record.claim());
     saved.is_some_and(|claim| claim.data().epoch != volume.epoch)
 }
@@ -60,8 +60,18 @@ fn deleted_at(copy: &VolumeDirectory) -> Option<Time> {
     (seconds > 0).then(|| Time::from_unix(seconds, 0))
 }
 
-/// Whether two deleted volumes are what one app had when it was deleted, as far as their times tell.
+/// The restore that has overwritten a deleted volume, if it was the last one of its PVC.
+fn overwritten_by(volume: &VolumeDirectory) -> Option<String> {
+    let data = volume.deleted_volume()?.claim()?.data();
+    (data.undo_epochs.contains(&volume.epoch) && !data.restored_by.is_empty()).then_some(data.restored_by)
+}
+
+/// Whether one restore has overwritten two deleted volumes, or they were deleted at about the same time.
 pub fn went_together(one: &VolumeDirectory, other: &VolumeDirectory) -> bool {
+    if let Some(restore) = overwritten_by(one) {
+        return overwritten_by(other) == Some(restore) && one.name != other.name;
+    }
+
     let times = deleted_at(one).zip(deleted_at(other));
     let is_same_time = times.is_some_and(|(one, other)| one.seconds.abs_diff(other.seconds) <= TOGETHER_SECONDS);
 
@@ -76,7 +86,12 @@ pub fn went_together(one: &VolumeDirectory, other: &VolumeDirectory) -> bool {
 fn undo_commands(copies: &[VolumeDirectory]) -> Vec<String> {
     let mut volumes = Vec::from_iter(copies.iter().filter(|copy| !copy.deleted.is_empty()));
     volumes.sort_by_cached_key(|volume| {
-        (&volume.namespace, is_overwritten(volume), Reverse(deleted_at(volume).map(|time| time.seconds)))
+        (
+            &volume.namespace,
+            is_overwritten(volume),
+            overwritten_by(volume),
+            Reverse(deleted_at(volume).map(|time| time.seconds)),
+        )
     });
 
     let mut sets: Vec<Vec<&VolumeDirectory>> = Vec::new();
@@ -278,11 +293,13 @@ mod tests {
             ("db", "b", 0, 130),
             ("db", "b", 7, 130),
             ("files", "c", 0, 135),
+            ("files", "c", 7, 999),
             ("logs", "d", 0, 9),
         ];
         let volumes = volumes.map(|(name, uid, epoch, seconds)| {
             let mut claim = PersistentVolumeClaim::default();
             claim.meta_mut().name = name.into();
+            claim.change_data(|data| (data.restored_by, data.undo_epochs) = ("restore".into(), vec![7]));
             let deleted = DeletedVolume::new(&claim, "", Time::from_unix(seconds, 0)).to_json().into();
             VolumeDirectory {
                 namespace: "n".into(),
@@ -294,8 +311,8 @@ mod tests {
             }
         });
 
-        let expected =
-            ["files@c db@b", "db@a", "logs@d", "db@7.b"].map(|names| format!("minictl volume undo {names} -n n"));
+        let expected = ["files@c db@b", "db@a", "logs@d", "files@7.c db@7.b"]
+            .map(|names| format!("minictl volume undo {names} -n n"));
         assert_eq!(
             undo_commands(&volumes).iter().map(|command| command.replace('\'', "")).collect::<Vec<_>>(),
             expected

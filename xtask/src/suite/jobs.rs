@@ -210,6 +210,8 @@ impl Job {
             // Docker's processes are not the job's descendants.
             Some(Lock::Containers) => 0.6,
             Some(Lock::EmulatorsCore) => 1.0,
+            // Its CPU time comes in bursts, and a restarted agent must be back before its node counts as unreachable.
+            _ if self.name.contains(" round_trip::") => 1.0,
             _ => 0.0,
         }
     }

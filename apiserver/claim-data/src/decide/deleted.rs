@@ -18,7 +18,11 @@ const HOURS_AS_SPARE: u32 = (KEEP_SECONDS / 3_600) as u32;
 pub fn record_for(claim: &Claim, namespace_uid: &str, now: Time) -> Option<DeletedVolume> {
     let has_opted_out = claim.meta().annotations.get(ERASE_ON_DELETE).is_some_and(|value| value == "true");
 
-    (!is_ephemeral(claim) && !has_opted_out).then(|| DeletedVolume::new(claim, namespace_uid, now))
+    // A user can make a pod the controller of any PVC. That of an ephemeral volume has the name `POD-VOLUME`.
+    let owner = claim.meta().controller().map_or("", |owner| &owner.name);
+    let is_scratch = is_ephemeral(claim) && claim.name().strip_prefix(owner).is_some_and(|rest| rest.starts_with('-'));
+
+    (!is_scratch && !has_opted_out).then(|| DeletedVolume::new(claim, namespace_uid, now))
 }
 
 /// Whether a spare copy of a deleted PVC may have data that its directory lacks.
@@ -151,10 +155,10 @@ mod tests {
         let mut annotated = claim();
         annotated.meta_mut().annotations.insert(ERASE_ON_DELETE.into(), "true".into());
 
-        let [of_scaled_down_set, ephemeral] = ["data-db-1", "db-1-cache"].map(of_pod);
-        let claims = [claim(), of_scaled_down_set, ephemeral, annotated];
+        let [of_scaled_down_set, adopted, ephemeral] = ["data-db-1", "photos", "db-1-cache"].map(of_pod);
+        let claims = [claim(), of_scaled_down_set, adopted, ephemeral, annotated];
         let hours = claims.map(|claim| Some(record_for(&claim, "n", NOW)?.remaining_hours));
-        assert_eq!(hours, [Some(168), Some(168), None, None]);
+        assert_eq!(hours, [Some(168), Some(168), Some(168), None, None]);
     }
 
     #[test]

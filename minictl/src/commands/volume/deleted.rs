@@ -40,7 +40,7 @@ impl<'a> VolumeName<'a> {
             ([only], _) => Ok(only),
             ([], None) => Err(CliError::failed(
                 format!("persistentvolumeclaim {name:?} not found, and no node has kept its data"),
-                "check the name and the namespace; `minictl volume orphans` lists the deleted volumes",
+                "`minictl volume orphans` lists the deleted volumes. An empty one is not kept: leave it out",
             )),
             ([], Some(id)) => Err(CliError::failed(
                 format!("there is no deleted volume {name}@{id}"),

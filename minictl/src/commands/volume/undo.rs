@@ -58,7 +58,7 @@ pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliE
         }
     }
 
-    warn_if_unrelated(&undone, &claims);
+    warn_if_unrelated(&undone);
     for claim in &undone {
         recover(connection, claim).await?;
     }
@@ -153,13 +153,8 @@ fn resolve_restore<'a>(
     Ok(UndoneClaim { name, exists: true, volume })
 }
 
-/// The data that one restore has overwritten belongs together in any case.
-fn warn_if_unrelated(undone: &[UndoneClaim<'_>], claims: &[PersistentVolumeClaim]) {
-    let is_of_last_restore = |volume: &VolumeDirectory| {
-        claims.iter().any(|claim| claim.uid() == volume.uid && claim.data().undo_epochs.contains(&volume.epoch))
-    };
-    let volumes =
-        Vec::from_iter(undone.iter().filter_map(|claim| claim.volume).filter(|volume| !is_of_last_restore(volume)));
+fn warn_if_unrelated(undone: &[UndoneClaim<'_>]) {
+    let volumes = Vec::from_iter(undone.iter().filter_map(|claim| claim.volume));
 
     if let Some([one, other]) = volumes.windows(2).find(|pair| !went_together(pair[0], pair[1])) {
         let [one, other] = [one, other].map(|volume| deleted_argument(volume));
