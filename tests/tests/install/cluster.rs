@@ -179,7 +179,7 @@ fn remove_a_node(page: &Page, one: &Machine, two: &Machine) {
     assert!(refusal.contains("add --yes") && refusal.contains("volume claims is lost: shop/db"), "{refusal}");
 
     page.run(two, "minictl uninstall --yes");
-    assert_eq!(two.run("find /var/lib/minipod -mindepth 1 -printf '%P '"), "claims claims/shop_db_1 ");
+    assert_eq!(two.run("ls -A /var/lib/minipod; ls /var/lib/minipod/claims"), "claims\nshop_db_1\n");
     two.run("rm -r /var/lib/minipod");
     two.until_clean();
 }
