@@ -767,28 +767,36 @@ fn standing_for(name: &str, entries: &str) -> Claim {
 }
 
 #[test]
-fn a_backup_names_the_host_paths_that_it_leaves_out() {
-    let sources =
-        ["/srv/data/db", "/srv/data2", "/mnt/media", "/etc/localtime", "/var/run/docker.sock", "/run/media/d"];
-    let volumes = sources.map(|path| format!("{{name: v, hostPath: {{path: {path}}}}}")).join(", ");
+fn written_data_that_is_neither_saved_nor_excluded_is_missing() {
+    let paths = ["/srv/data/db", "/srv/data2", "/mnt/media", "/etc/localtime", "/var/run/docker.sock", "/mnt/films"];
+    let mut sources = paths.map(|path| format!("hostPath: {{path: {path}}}")).to_vec();
+    sources.push("nfs: {server: nas, path: /export}".to_owned());
+
+    let volumes =
+        Vec::from_iter(sources.iter().enumerate().map(|(index, source)| format!("{{name: v{index}, {source}}}")));
+    let mount = |index: usize| format!("{{name: v{index}, mountPath: /{index}, readOnly: {}}}", index == 5);
     let deployment = format!(
         "{{apiVersion: apps/v1, kind: Deployment, metadata: {{namespace: n, name: web}}, spec: {{replicas: 0, \
-         template: {{spec: {{volumes: [{volumes}, {{name: pin, persistentVolumeClaim: {{claimName: paths}}}}]}}}}}}}}"
+         template: {{spec: {{containers: [{{name: c, volumeMounts: [{}]}}], \
+         volumes: [{}, {{name: pin, persistentVolumeClaim: {{claimName: paths}}}}]}}}}}}}}",
+        Vec::from_iter((0..sources.len()).map(mount)).join(", "),
+        volumes.join(", ")
     );
     let mut world = World::default();
     world.put(standing_for("paths", "data")).put(claim("other", "a")).put(parse(&deployment));
 
-    let excluding = vec![Exclusion { claim: "paths".into(), ..Exclusion::default() }];
-    for (spec, named) in [
-        (PlanSpec::default(), Some("/mnt/media, /run/media/d, /srv/data2")),
-        (
-            PlanSpec { exclude: excluding, ..PlanSpec::default() },
-            Some("/mnt/media, /run/media/d, /srv/data/db, /srv/data2"),
-        ),
-        (PlanSpec { claims: vec!["other".into()], ..PlanSpec::default() }, None),
+    let excluding = ["/mnt/media", "/export"].map(|path| Exclusion { path: path.into(), ..Exclusion::default() });
+    for (spec, missing) in [
+        (PlanSpec::default(), &["NFS share /export", "host path /mnt/media", "host path /srv/data2"][..]),
+        (PlanSpec { exclude: excluding.into(), ..PlanSpec::default() }, &["host path /srv/data2"]),
+        (PlanSpec { claims: vec!["other".into()], ..PlanSpec::default() }, &[]),
     ] {
-        let sentence = named.map(|paths| format!("host paths of namespace n are not saved: {paths}"));
-        assert_eq!(BackupContent::of(&world, &spec, "n").notes, Vec::from_iter(sentence));
+        let content = BackupContent::of(&world, &spec, "n");
+        assert_eq!(Vec::from_iter(content.absent.keys()), missing);
+        assert_eq!(content.unsupported.len(), missing.len());
+
+        let note = "read-only host paths of namespace n are not saved: /mnt/films";
+        assert_eq!(content.notes, Vec::from_iter(spec.claims.is_empty().then_some(note)));
     }
 }
 

@@ -10,6 +10,7 @@ use crate::node::pressure::consumers::Consumer;
 use crate::node::pressure::disk_usage::{Usage, measure};
 use crate::paths::Paths;
 use crate::volumes::disk::BtrfsDisk;
+use crate::volumes::host_disks::HostDisks;
 
 /// How long a housekeeping round waits for a walk. A longer one continues in the background.
 const MAX_WAIT: Duration = Duration::from_secs(1);
@@ -68,7 +69,7 @@ fn has_similar_usage(one: FileSystem, other: FileSystem) -> bool {
         && one.inodes_used.abs_diff(other.inodes_used) <= one.inodes / 100
 }
 
-/// Measures the claims and the images that are on the disk of the data directory.
+/// Measures the claims, the host paths and the images that are on the disk of the data directory.
 fn measure_stored_data(paths: &Paths) -> StoredData {
     let device_of = |path: &Path| path.metadata().ok().map(|found| found.dev());
     let is_on_disk = |path: &Path| device_of(path) == device_of(paths.data());
@@ -76,6 +77,12 @@ fn measure_stored_data(paths: &Paths) -> StoredData {
     let image_dirs = [paths.images(), paths.layers()].into_iter().filter(|dir| is_on_disk(dir));
     let images = image_dirs.map(|dir| measure(&dir)).fold(Usage::default(), Usage::and);
     let mut all = vec![(Consumer::Images, images)];
+
+    let mut host_paths = HostDisks(paths.host_disks()).prune();
+    host_paths.retain(|path| is_on_disk(path) && !paths.data().starts_with(path));
+    host_paths.sort();
+    host_paths.dedup_by(|inner, outer| inner.starts_with(outer));
+    all.extend(host_paths.into_iter().map(|path| (Consumer::HostPath(path.clone()), measure(&path))));
 
     let claims = paths.claims();
     if !is_on_disk(&claims) {

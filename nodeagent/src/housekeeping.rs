@@ -21,7 +21,7 @@ use minipod_proto::DEFAULT_GRACE_SECONDS;
 use minipod_proto::Resource;
 use minipod_proto::deleted_volumes::ERASED_EARLY;
 use minipod_proto::resources::{Resources, container_requests, pod_requests};
-use minipod_proto::v1::{Container, EventReport, Pod};
+use minipod_proto::v1::{Container, EventReport, LayerOwners, Pod};
 
 use crate::clock::boot_ms;
 use crate::disk_survey::DiskSurvey;
@@ -41,8 +41,10 @@ use crate::node::pressure::reports::ShortageCause;
 use crate::node::pressure::thresholds::Signal;
 use crate::pod::host::PodHost;
 use crate::pod::images::RemovalCause;
+use crate::pod::kept_layers;
 use crate::pod::pods::Pods;
 use crate::pod::referenced_images::NamedImages;
+use crate::volumes::host_disks::HostDisks;
 use crate::volumes::trash::Janitor;
 
 /// With less than this, or a twentieth of a smaller disk, deleted volumes are erased even if eviction is off.
@@ -74,6 +76,17 @@ pub struct Housekeeper {
     cgroups: Option<Cgroups>,
 }
 
+/// Forgets deleted host paths, and records those of the pods that an earlier release has started.
+fn record_host_disks(host: &PodHost) {
+    let disks = HostDisks(host.paths.host_disks());
+    let _ = disks.prune();
+
+    for state in host.states.all().values() {
+        // A pod that must wait reports that itself.
+        let _ = disks.check_pod(&state.pod, &host.kubelet_dirs);
+    }
+}
+
 impl Housekeeper {
     /// Measures the node for the first time. Call this before any pod starts, so that a node which is already under
     /// pressure refuses new pods.
@@ -98,6 +111,10 @@ impl Housekeeper {
     pub async fn run(mut self) {
         // The agent has adopted its pods by now, so a restart does not interrupt the condition `Overcommitted`.
         self.follow_capacity();
+
+        // A host path may be on a file server that does not respond.
+        let host = self.host.clone();
+        tokio::task::spawn_blocking(move || record_host_disks(&host));
 
         loop {
             tokio::time::sleep(self.settings.interval).await;
@@ -163,6 +180,7 @@ impl Housekeeper {
     fn round(&mut self) {
         self.host.retained_logs.prune(Timers::now());
         self.maintain_deleted_volumes();
+        self.ask_about_kept_layers();
         self.follow_capacity();
         let crossed = self.measure();
         let pods = self.pods.evictable();
@@ -205,6 +223,13 @@ impl Housekeeper {
 
             let cause = ShortageCause { largest: self.largest_consumer(crossed, &uses), can_evict: eviction.is_some() };
             self.host.node.update_observations(|node| node.reports.explain(crossed, cause, boot_ms()));
+        }
+    }
+
+    fn ask_about_kept_layers(&self) {
+        let owners = kept_layers::owners(&self.host.paths);
+        if !owners.is_empty() {
+            self.host.outbox.ask_about(LayerOwners { owners });
         }
     }
 

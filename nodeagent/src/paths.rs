@@ -112,6 +112,24 @@ impl Paths {
         self.data.join("claims")
     }
 
+    /// The file systems of host paths, see [`crate::volumes::host_disks`].
+    #[must_use]
+    pub fn host_disks(&self) -> PathBuf {
+        self.data.join("host-disks")
+    }
+
+    /// The writable layers of stopped Compose services, see [`crate::pod::kept_layers`].
+    #[must_use]
+    pub fn kept_layers(&self) -> PathBuf {
+        self.data.join("kept-layers")
+    }
+
+    /// The file with the id of the last boot that ended in an orderly shutdown.
+    #[must_use]
+    pub fn clean_shutdown(&self) -> PathBuf {
+        self.data.join("clean-shutdown")
+    }
+
     /// The image store.
     #[must_use]
     pub fn images(&self) -> PathBuf {
@@ -262,6 +280,9 @@ impl Paths {
             self.own_var(),
             self.retained_logs(),
             self.generated(),
+            self.host_disks(),
+            self.kept_layers(),
+            self.clean_shutdown(),
         ]);
 
         all.extend([self.cluster(), self.cluster().with_extension("position"), self.cluster().with_extension("level")]);
@@ -353,6 +374,12 @@ impl PodPaths {
     #[must_use]
     pub fn roots(&self) -> PathBuf {
         self.data.join("containers")
+    }
+
+    /// The writable layers from before a reboot or from an earlier pod, in a directory for each container.
+    #[must_use]
+    pub fn inherited_layers(&self) -> PathBuf {
+        self.data.join("inherited")
     }
 
     /// The directory that contains all attempts (runs) of a container.

@@ -111,6 +111,9 @@ pub struct DataRecord {
     /// The destination, if `backup_problem` is about corruption. Read it through [`DataRecord::damaged_destination`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_damaged_in: Option<String>,
+    /// Says that the PVC's data has become empty or much smaller, while the last backup from before that exists.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub shrinkage: String,
     /// The nodes that were to store the PVC's backups when it was created. The scheduler prefers others for its data.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backup_nodes: Vec<String>,

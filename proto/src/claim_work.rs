@@ -155,6 +155,9 @@ pub enum HostPathWork {
         source: String,
         password: Password,
         needed_bytes: u64,
+        /// Whether only missing and empty paths get the backup's content.
+        #[serde(default)]
+        keeps_files: bool,
     },
     /// Makes `next_epoch` bring back what the restore of the PVC's present epoch has replaced. Without `next_epoch` it
     /// only checks that this content exists.
@@ -258,6 +261,9 @@ pub enum Report {
     Replaced {
         paths: Vec<String>,
         kept_in: Vec<String>,
+        /// The paths that were left alone, because they have files.
+        #[serde(default)]
+        untouched: Vec<String>,
     },
 }
 

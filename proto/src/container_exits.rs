@@ -19,6 +19,10 @@ use crate::{
 /// {"restart": "OnFailure", "maxRestarts": 3}}`.
 pub const ANNOTATION: &str = "minipod.dev/container-exits";
 
+/// Annotation of a pod: when it is deleted, its node keeps these containers' writable layers for the next pod of its
+/// ReplicaSet.
+pub const KEEP_FILES: &str = "minipod.dev/keep-files";
+
 /// After which exits a container restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

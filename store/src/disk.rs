@@ -8,8 +8,10 @@
 use std::fmt::Debug;
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+
+use minipod_fs::reserve::Reserve;
 
 /// A failed operation on a file or directory.
 #[derive(Debug, thiserror::Error)]
@@ -140,6 +142,9 @@ pub trait Disk: Send + Sync + Debug {
     /// # Errors
     /// On an I/O error.
     fn sync_dir(&self, dir: &Path) -> Result<()>;
+
+    /// Tries to set space aside for the next file in the directory of `path`, in case other programs fill the disk.
+    fn reserve_like(&self, _path: &Path, _bytes: u64) {}
 }
 
 /// Removes a file, unless it is already gone.
@@ -219,6 +224,14 @@ pub(crate) const SYNC_EVERY_BYTES: u64 = 1 << 20;
 /// Removed files of at least this size are freed on a background thread, so that WAL writes are not delayed.
 const SLOW_TO_FREE_BYTES: u64 = 32 << 20;
 
+/// The file in a directory that sets space aside for its next large file.
+const RESERVE: &str = ".reserve";
+const MIN_RESERVE_BYTES: u64 = 1 << 20;
+
+fn reserve_beside(path: &Path) -> Reserve {
+    Reserve(path.with_file_name(RESERVE))
+}
+
 impl RealDisk {
     /// Preallocates a new file by writing zeros. With `fallocate` instead, the first fdatasync after a write to a block
     /// would also have to convert the unwritten extent and write the file system's journal.
@@ -248,7 +261,9 @@ impl Disk for RealDisk {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(dir).map_err(failed)? {
             // The store's files have UTF-8 names, so other names are skipped.
-            if let Ok(name) = entry.map_err(failed)?.file_name().into_string() {
+            if let Ok(name) = entry.map_err(failed)?.file_name().into_string()
+                && name != RESERVE
+            {
                 names.push(name);
             }
         }
@@ -259,7 +274,13 @@ impl Disk for RealDisk {
 
     fn create(&self, path: &Path, len: u64) -> Result<Box<dyn DiskFile>> {
         let failed = |source| DiskError::new("create", path, source);
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path).map_err(failed)?;
+        // A snapshot's size is not known yet. No other small file shares a directory with a reserve, except the end mark.
+        let file = if len == 0 || len >= MIN_RESERVE_BYTES {
+            reserve_beside(path).create(path)
+        } else {
+            OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)
+        };
+        let file = file.map_err(failed)?;
         if len > 0 {
             Self::fill(&file, len).map_err(failed)?;
             // Syncs the metadata (length and blocks) now, so that later syncs of the file only have to write data.
@@ -288,13 +309,30 @@ impl Disk for RealDisk {
 
     fn remove(&self, path: &Path) -> Result<()> {
         // The kernel frees a file when its last link and descriptor are gone, which is slow for a large file.
-        let large = File::open(path).ok().filter(|file| file.metadata().is_ok_and(|it| it.len() >= SLOW_TO_FREE_BYTES));
+        let file = File::open(path).ok();
+        let size = file.as_ref().and_then(|file| file.metadata().ok());
+        let (len, allocated_bytes) = size.map_or((0, 0), |size| (size.len(), size.blocks() * 512));
         std::fs::remove_file(path).map_err(|source| DiskError::new("remove", path, source))?;
-        if let Some(file) = large {
+
+        // On a full disk, the reserve takes the freed space before another program does.
+        let reserve = reserve_beside(path);
+        let free = move || {
+            drop(file);
+            if allocated_bytes >= MIN_RESERVE_BYTES && reserve.0.exists() {
+                reserve.fill(allocated_bytes);
+            }
+        };
+        if len >= SLOW_TO_FREE_BYTES {
             // If the thread cannot be spawned, the file is closed on the current thread.
-            let _ = std::thread::Builder::new().name("store-free".to_owned()).spawn(move || drop(file));
+            let _ = std::thread::Builder::new().name("store-free".to_owned()).spawn(free);
+        } else {
+            free();
         }
         Ok(())
+    }
+
+    fn reserve_like(&self, path: &Path, bytes: u64) {
+        reserve_beside(path).fill(bytes.max(MIN_RESERVE_BYTES));
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<()> {

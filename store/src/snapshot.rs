@@ -120,6 +120,8 @@ impl Snapshots {
             let _ = self.disk.remove(&temporary);
         }
 
+        // The next snapshot may be larger.
+        self.disk.reserve_like(&temporary, written.as_ref().map_or(0, |bytes| bytes.saturating_mul(2)));
         written
     }
 

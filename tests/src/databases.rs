@@ -140,7 +140,8 @@ impl Databases {
     /// # Panics
     /// When PostgreSQL is not installed, or the pod does not start.
     pub async fn start(cluster: &Cluster, options: Options) -> Databases {
-        let outside = tempfile::tempdir().expect("a directory");
+        // Below /run, a host path does not belong in backups.
+        let outside = tempfile::tempdir_in("/run").expect("a directory");
         fs::set_permissions(outside.path(), Permissions::from_mode(0o777)).expect("the pod's user may write");
         for (name, content) in [("postgres.sh", POSTGRES), ("sqlite.sh", SQLITE), ("transaction.sql", TRANSACTION)] {
             fs::write(outside.path().join(name), content).expect("the script is written");

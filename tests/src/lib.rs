@@ -56,6 +56,7 @@ pub mod registry;
 pub mod rest;
 pub mod scale;
 pub mod sleeper;
+pub mod small_disk;
 pub mod standby_disks;
 pub mod storage;
 pub mod target;

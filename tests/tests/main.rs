@@ -20,6 +20,7 @@ mod diagnosis_agreement;
 mod encryption;
 mod examples;
 mod filebox;
+mod filebox_sequences;
 mod gangs_and_preemption;
 mod gateway;
 mod join;

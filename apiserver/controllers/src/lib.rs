@@ -15,6 +15,7 @@
 //! |---|---|
 //! | `replica_set`, `deployment`, `stateful_set`, `daemon_set`, `job`, `cron_job` | the pods and status of each kind |
 //! | `one_writer` | keeps two pods of a one-replica Deployment from writing to the same volume |
+//! | `kept_files` | brings a stopped Compose service back to the node that has its files |
 //! | `sources` | versions ConfigMaps, Secrets and images for guarded rollouts, which roll back on failure |
 //! | `image_updates` | automatic image updates of guarded Deployments and Sidecars |
 //! | `endpoints` | the EndpointSlices, Endpoints and status of a Service |
@@ -45,6 +46,7 @@ mod endpoints;
 mod fake;
 mod image_updates;
 mod job;
+mod kept_files;
 pub mod network;
 mod one_writer;
 #[cfg(test)]

@@ -6,7 +6,7 @@ use minipod_api_types::{ReplicaSetStatus, SpecAndStatus, WorkloadFields, templat
 use minipod_proto::{Kind, Resource, releases::READY_LIMIT, v1::Object};
 
 use crate::{
-    Conditions, ControllerPlan, PlanContext, SharedObject, one_writer,
+    Conditions, ControllerPlan, PlanContext, SharedObject, kept_files, one_writer,
     owner::{count, count_to_usize, creation_order},
     pods::{self, BURST, counts_as_ready, is_active, is_available},
     sleep::{self, SleepEffect},
@@ -68,6 +68,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     let may_create = present < wanted && !copies.has_pending_copy() && !sleep::awaits_predecessor(&owned);
     if may_create && !pods::waits_after_failures(&owned, context, plan) {
         if let Some(mut pod) = copies.new_pod(&pins, context.view, plan) {
+            kept_files::prefer_recorded_nodes(&mut pod, set);
             let missing = count_to_usize(wanted - present).min(BURST);
             let allowed = one_writer::limit_creation(&mut pod, missing, set, context, plan);
             plan.create_pods(std::iter::repeat_n(Object::from(order.mark(pod)), allowed), &why);
@@ -82,6 +83,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     // is rejected, the others are skipped.
     copies.provide(&owned, plan);
     forget_old_failures(&owned, context, plan);
+    kept_files::note_nodes(set, &owned, wanted, plan);
     pin_existing_pods(set, &owned, &pins, plan);
     // Admission may refuse every update of a pod, and a refused update cancels the plan's deletions.
     if present <= wanted {

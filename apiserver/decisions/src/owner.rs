@@ -4,6 +4,7 @@
 use std::sync::OnceLock;
 
 use minipod_api_types::WorkloadFields;
+pub use minipod_api_types::top_workload;
 use minipod_component_base::hash::fnv1a;
 use minipod_proto::{
     Kind,
@@ -13,14 +14,6 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{ClusterView, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, SharedObject};
-
-/// A pod's top-level controller: its owner or, for a ReplicaSet or Job, that object's controller if it has one.
-pub fn top_workload(pod: &ObjectMeta, view: &dyn ClusterView) -> Option<OwnerReference> {
-    let direct = pod.controller()?;
-    let kind = Kind::from_name(&direct.kind).filter(|kind| matches!(kind, Kind::ReplicaSet | Kind::Job));
-    let object = kind.and_then(|kind| view.get(kind, &format!("{}/{}", pod.namespace, direct.name)));
-    Some(object.as_ref().and_then(|object| object.meta().controller()).unwrap_or(direct).clone())
-}
 
 /// An object that is stored as JSON.
 pub struct StoredDocument {

@@ -82,6 +82,11 @@ fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
         return [(format!("count/{plural}.{group}"), one)].into();
     }
 
+    // The user has not asked for such a claim, and it holds nothing.
+    if object.as_claim().is_some_and(minipod_volume_binding::host_claims::is_host_claim) {
+        return usage;
+    }
+
     usage.extend((!is_finished_request(object)).then(|| (count_name(kind), one)));
     usage.extend(is_counted(object).then(|| (kind.plural().to_owned(), one)));
     if let Some(pod) = object.as_pod().filter(|_| is_counted(object)) {

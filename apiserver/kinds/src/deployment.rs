@@ -12,7 +12,7 @@ use minipod_proto::{
     problem::{Problem, near},
     releases::{self, IGNORES, READY_LIMIT, RECORD, RELEASE, ReleaseSettings, SETTINGS},
 };
-use minipod_volume_binding::writers::ALLOW_OVERLAP;
+use minipod_volume_binding::{host_claims::SHARED_HOST_PATHS, writers::ALLOW_OVERLAP};
 
 use crate::{Generation, KindProperties, MetadataField, ObjectDraft, WriteContext, shared::sleep, strategy::Strategy};
 
@@ -100,6 +100,12 @@ pub(crate) fn rollout_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> 
 
 fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
     let meta = object.meta();
+    let mut shared = meta.annotations.get(SHARED_HOST_PATHS).into_iter().flat_map(|paths| paths.split(','));
+    if let Some(wrong) = shared.find(|path| !path.trim().starts_with('/')) {
+        let wanted = "want absolute paths such as /mnt/nas,/srv/cache";
+        return vec![Problem::invalid(releases::path_of(SHARED_HOST_PATHS), wrong, wanted)];
+    }
+
     match object.kind_of() {
         Some(Kind::Deployment) => {}
         // The owner of such a workload would rely on a safeguard that does not exist.
@@ -133,7 +139,7 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
 
 /// The annotations with which a user configures a Deployment's rollouts.
 fn settings() -> impl Iterator<Item = &'static str> + Clone {
-    SETTINGS.into_iter().chain([ALLOW_OVERLAP])
+    SETTINGS.into_iter().chain([ALLOW_OVERLAP, SHARED_HOST_PATHS])
 }
 
 /// A warning for each annotation of a Deployment that looks like a misspelled rollout annotation.

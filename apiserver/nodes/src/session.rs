@@ -378,6 +378,7 @@ impl Session<'_> {
             agent_message::Message::LoadedRoutingRevision(revision) => {
                 self.shared.sessions.record_routing(self.node, revision)
             }
+            agent_message::Message::LayerOwners(owners) => self.name_gone_owners(owners),
             agent_message::Message::PodStatus(report) => self.reports.pod(report.into())?,
             agent_message::Message::NodeStatus(status) => self.reports.node(status),
             agent_message::Message::Event(event)
@@ -398,6 +399,20 @@ impl Session<'_> {
         }
 
         Ok(())
+    }
+
+    /// The agent asks again, so a full channel may drop the response.
+    fn name_gone_owners(&self, mut asked: minipod_proto::v1::LayerOwners) {
+        let cache = &self.shared.registry.cache;
+        asked.owners.retain(|owner| {
+            let stored = cache.get(Kind::ReplicaSet, &format!("{}/{}", owner.namespace, owner.name));
+            stored.is_none_or(|entry| *entry.summary.uid != owner.uid)
+        });
+
+        if !asked.owners.is_empty() && self.has_sent_snapshot.load(Relaxed) {
+            let response = ServerMessage { message: Some(server_message::Message::GoneLayerOwners(asked)) };
+            let _ = self.out.try_send(Ok(EncodedMessage::Plain(Box::new(response))));
+        }
     }
 
     /// Echoes a heartbeat. A full channel drops the echo, but then other messages show that the server is alive.

@@ -191,6 +191,8 @@ kinds! {
     ClaimLost Critical 0;
     /// A new PVC is empty, although a node has the data of an earlier one with its name.
     ClaimStartedEmpty Warning 0;
+    /// A backup has found a PVC empty or much smaller than before.
+    ClaimShrank Warning 0;
     /// A PVC has little free space.
     ClaimNearlyFull Warning 300;
     /// A PVC's standby copy (its replica on a second node) is stale or missing.

@@ -310,6 +310,10 @@ fn report_pressures(node: &Node, impact: &Impact, evaluation: &mut Evaluation) {
             let cause = format!("the node has run short of {resource}, and takes no new pods: {}", pressure.message);
             let mut problem = impact.problem(id_of(node, kind), &cause, 0, evaluation.view);
             problem.command = minictl(&["describe", &format!("node/{}", node.name())], "");
+            // A full disk soon takes every app with a volume down, and evictions do not shrink a volume.
+            if kind == ProblemKind::NodeDiskLow {
+                problem.severity = crate::Severity::Critical;
+            }
             evaluation.report(pressure.last_transition_time, problem);
         }
     }

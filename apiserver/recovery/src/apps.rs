@@ -10,6 +10,7 @@ use minipod_proto::{
     templates,
     v1::{Object, ObjectMeta, PersistentVolumeClaim as Claim, Pod, ProblemSubject, Time},
 };
+use minipod_volume_binding::host_claims::{HostClaim, is_unused, may_concern, show_use};
 
 /// The kind of an app that is a Compose project. Its name is that of its namespace.
 pub const PROJECT_KIND: &str = "Project";
@@ -61,7 +62,10 @@ pub(crate) fn list(view: &dyn ClusterView, namespace: &str) -> Vec<App> {
     let mut index = AppIndex::default();
     index.add_workloads(view, namespace);
     index.add_pods(view, namespace);
-    index.add_claims(view, namespace);
+
+    let host_claims = HostClaim::list(view, namespace);
+    index.show_host_claims(&host_claims, view);
+    index.add_claims(view, namespace, &host_claims);
 
     index.apps.into_values().collect()
 }
@@ -140,9 +144,24 @@ impl AppIndex {
         }
     }
 
-    fn add_claims(&mut self, view: &dyn ClusterView, namespace: &str) {
+    fn show_host_claims(&mut self, host_claims: &[HostClaim], view: &dyn ClusterView) {
+        if host_claims.is_empty() {
+            return;
+        }
+
+        for object in self.apps.values_mut().flat_map(|app| &mut app.pods) {
+            if let Some(mut pod) = object.as_pod().filter(|pod| may_concern(pod)).cloned() {
+                show_use(&mut pod, host_claims, view);
+                *object = Object::from(pod).into();
+            }
+        }
+    }
+
+    /// A `local` volume is assessed as a part of its host claim.
+    fn add_claims(&mut self, view: &dyn ClusterView, namespace: &str, host_claims: &[HostClaim]) {
         let objects = view.list(Kind::PersistentVolumeClaim, namespace);
         let all = objects.iter().filter_map(|object| object.as_claim());
+        let all = all.filter(|claim| !is_unused(claim) && HostClaim::of_local_claim(host_claims, claim).is_none());
         let all: BTreeMap<String, &Claim> = all.map(|claim| (claim.key(), claim)).collect();
 
         let mut used = BTreeSet::new();

@@ -111,7 +111,7 @@ use crate::{
         snapshots::Snapshotter,
         taints::TaintController,
         virtual_ips::VirtualIpController,
-        volumes::{AttachmentController, EphemeralClaimController, VolumeBindingController},
+        volumes::{AttachmentController, EphemeralClaimController, HostClaimController, VolumeBindingController},
     },
 };
 
@@ -418,6 +418,7 @@ impl Components {
         self.start_controller(VolumeBindingController::new(chain()), shutdown);
         self.start_controller(AttachmentController::new(chain()), shutdown);
         self.start_controller(EphemeralClaimController::new(chain()), shutdown);
+        self.start_controller(HostClaimController { chain: chain() }, shutdown);
         self.start_controller(ClaimRemovalController { registry: registry(), tunnels: tunnels() }, shutdown);
 
         let outbound = Arc::clone(&self.outbound);

@@ -67,5 +67,5 @@ pub use generated::*;
 pub use shared::{DecodedObject, SharedObject, TypedObject};
 pub use spec_change::has_new_spec;
 pub use value::{IntOrString, JsonField, OtherFields, ValueTypeError};
-pub use view::ClusterView;
+pub use view::{ClusterView, top_workload};
 pub use workload::{WorkloadFields, WorkloadSelectorError};

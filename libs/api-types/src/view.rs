@@ -4,7 +4,7 @@ use minipod_proto::{
     Kind,
     disruption::{Counted, Scope},
     selector::LabelSelector,
-    v1::PodDisruptionBudget,
+    v1::{ObjectMeta, OwnerReference, PodDisruptionBudget},
 };
 
 use crate::{KindContent, Service, SharedObject, TypedObject};
@@ -85,6 +85,14 @@ pub trait ClusterView {
     fn list(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
         self.select(kind, namespace, &LabelSelector::default())
     }
+}
+
+/// A pod's top-level controller: its owner or, for a ReplicaSet or Job, that object's controller if it has one.
+pub fn top_workload(pod: &ObjectMeta, view: &dyn ClusterView) -> Option<OwnerReference> {
+    let direct = pod.controller()?;
+    let kind = Kind::from_name(&direct.kind).filter(|kind| matches!(kind, Kind::ReplicaSet | Kind::Job));
+    let object = kind.and_then(|kind| view.get(kind, &format!("{}/{}", pod.namespace, direct.name)));
+    Some(object.as_ref().and_then(|object| object.meta().controller()).unwrap_or(direct).clone())
 }
 
 impl dyn ClusterView + '_ {

@@ -118,8 +118,8 @@ impl BindTranslator<'_, '_> {
         let layout = &self.draft.facts.data;
         if layout.cluster.node_of_claim(NODE_CLAIM).or(layout.node_for_absolute_paths()).is_none() {
             self.warn(
-                "this is a path of the service's node, which no backup has. The service stays on that node. With \
-                 several nodes, choose one by `x-minipod: {node: NAME}`",
+                "this is a path of the service's node, so the service stays on that node. With several nodes, \
+                 choose one by `x-minipod: {node: NAME}`",
             );
         }
 

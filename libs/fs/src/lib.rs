@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`replace`] | replaces a file atomically |
+//! | [`reserve`] | sets disk space aside for a future file |
 //! | [`checksum`] | detects damage in stored protobuf messages |
 //! | [`lookup`], [`remove`] | open paths and remove trees in directories that a container can change (Linux only) |
 //! | [`mountinfo`] | parses the kernel's list of mounts |
@@ -20,6 +21,7 @@ pub mod mountinfo;
 #[cfg(target_os = "linux")]
 pub mod remove;
 pub mod replace;
+pub mod reserve;
 mod unwritable;
 
 pub use error::{FileError, file_error, ignore_absence};

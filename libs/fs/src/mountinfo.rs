@@ -17,6 +17,7 @@ pub struct MountLine<'a> {
     /// The type of the file system, such as `cgroup2`.
     pub file_system: &'a [u8],
     root: &'a [u8],
+    source: &'a [u8],
     point: &'a [u8],
     options: &'a [u8],
 }
@@ -37,14 +38,21 @@ impl<'a> MountLine<'a> {
         let tags = fields.by_ref().take_while(|field| *field != b"-");
         let is_shared = tags.filter(|tag| tag.starts_with(b"shared:")).count() > 0;
         let file_system = fields.next()?;
-        let options = fields.nth(1)?;
-        Some(Self { id, is_shared, file_system, root, point, options })
+        let source = fields.next()?;
+        let options = fields.next()?;
+        Some(Self { id, is_shared, file_system, root, source, point, options })
     }
 
     /// The directory of the file system that the mount shows.
     #[must_use]
     pub fn root(&self) -> PathBuf {
         unescape(self.root)
+    }
+
+    /// What is mounted, such as `/dev/sda1` or `nas:/photos`.
+    #[must_use]
+    pub fn source(&self) -> PathBuf {
+        unescape(self.source)
     }
 
     /// The mount point, as a path without symlinks.

@@ -2,9 +2,11 @@
 //! empty directories. It is the PVC `node-paths` of a Docker Compose project, or one that stands for the paths (see
 //! [`minipod_proto::host_paths`]).
 
-use minipod_proto::Resource;
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};
+use minipod_proto::{Resource, claims};
 
+/// The label of the PVCs that minipod creates for host paths, see [`crate::host_claims`].
+pub const AUTOMATIC: &str = "minipod.dev/automatic-host-paths";
 /// The name that `minictl compose` has given the anchor in every release.
 const NAME: &str = "node-paths";
 const PROJECT_LABEL: &str = "compose.minipod.dev/project";
@@ -67,6 +69,9 @@ impl<'a> HostPathAnchor<'a> {
         if let Some(fact) = self.describe_paths() {
             let remedy = if self.claim.meta().labels.contains_key(PROJECT_LABEL) {
                 ". To free the project, run `minictl compose down`, `compose data upload` and `compose up`"
+            } else if self.claim.meta().labels.contains_key(AUTOMATIC) {
+                ". If all nodes have the same files there, list these paths in the workload's annotation \
+                 minipod.dev/shared-host-paths"
             } else {
                 ""
             };
@@ -93,6 +98,12 @@ impl<'a> HostPathAnchor<'a> {
         let paths = self.claim.host_paths()?.absolute().join(", ");
         Some(format!("claim {} stands for host paths of node {} ({paths})", self.claim.key(), self.node))
     }
+}
+
+/// Whether the anchor of its Compose project keeps a pod on its node.
+#[must_use]
+pub fn is_anchored(pod: &Pod) -> bool {
+    pod.meta().labels.contains_key(PROJECT_LABEL) && claims::of_pod(pod).contains(NAME)
 }
 
 /// In the pods of a compose project, a volume has the name of its PVC.

@@ -8,6 +8,7 @@
 //! | [`class`] | which StorageClasses use the built-in provisioner |
 //! | [`removal`] | which pods block the deletion of a PVC |
 //! | [`anchor`] | the PVC that pins a Compose project to the node with its host paths |
+//! | [`host_claims`] | the PVCs that minipod creates for host paths, and the pods that use them |
 //! | [`writers`] | which pods of a Deployment must not write to a volume at the same time |
 //! | `driver` | volume limits and capacity of CSI drivers |
 //! | `inventory` | all of a cluster's storage objects |
@@ -19,6 +20,7 @@ pub mod anchor;
 pub mod class;
 mod driver;
 mod fit;
+pub mod host_claims;
 mod index;
 mod inventory;
 pub mod removal;

@@ -20,7 +20,7 @@ pub const SOLE_WRITER_OF: &str = "minipod.dev/sole-writer-of";
 pub const NEXT_POD_WAITING: &str = "NextPodWaiting";
 
 /// Paths that belong to the operating system or the container runtime, with everything in them.
-const SYSTEM_PATHS: [&str; 25] = [
+const SYSTEM_PATHS: [&str; 32] = [
     "/bin",
     "/boot",
     "/dev",
@@ -36,17 +36,26 @@ const SYSTEM_PATHS: [&str; 25] = [
     "/etc/ssl/certs",
     "/etc/timezone",
     "/lib",
+    "/lib64",
+    "/opt/cni",
     "/proc",
     "/run",
+    "/sbin",
     "/sys",
     "/usr/bin",
     "/usr/lib",
+    "/usr/lib64",
+    "/usr/sbin",
     "/usr/share",
+    "/usr/src",
     "/var/lib/docker/containers",
     "/var/lib/kubelet",
+    "/var/lib/minipod",
     "/var/log",
     "/var/run",
 ];
+/// These belong to the system too, but a directory inside them may be an app's.
+const SYSTEM_PARENTS: [&str; 7] = ["/", "/etc", "/tmp", "/usr", "/var", "/var/lib", "/var/tmp"];
 /// Desktops mount removable disks here.
 const REMOVABLE_DISKS: &str = "/run/media";
 
@@ -63,7 +72,7 @@ impl Storage<'_> {
     fn overlaps(self, other: Storage) -> bool {
         match (self, other) {
             (Storage::Claim(own), Storage::Claim(other)) => own == other,
-            (Storage::HostPath(own), Storage::HostPath(other)) => is_within(own, other) || is_within(other, own),
+            (Storage::HostPath(own), Storage::HostPath(other)) => overlap(own, other),
             _ => false,
         }
     }
@@ -78,6 +87,12 @@ impl fmt::Display for Storage<'_> {
     }
 }
 
+/// Whether one of two paths is the other, or inside it.
+#[must_use]
+pub fn overlap(one: &str, other: &str) -> bool {
+    is_within(one, other) || is_within(other, one)
+}
+
 /// Whether a Deployment has opted out of the rule.
 #[must_use]
 pub fn allows_overlap(deployment: &ObjectMeta) -> bool {
@@ -89,7 +104,8 @@ pub fn allows_overlap(deployment: &ObjectMeta) -> bool {
 #[must_use]
 pub fn may_have_data(source: &HostPathVolumeSource) -> bool {
     let path = source.path.as_str();
-    let is_system = path == "/" || SYSTEM_PATHS.iter().any(|system| is_within(path, system));
+    let is_system = SYSTEM_PARENTS.iter().any(|parent| Path::new(path) == Path::new(parent))
+        || SYSTEM_PATHS.iter().any(|system| is_within(path, system));
     let is_named_like_socket = Path::new(path).extension().is_some_and(|end| end == "sock" || end == "socket");
     let is_special = matches!(source.r#type.as_str(), "Socket" | "CharDevice") || is_named_like_socket;
 
@@ -105,7 +121,9 @@ pub fn written_by(pod: &Pod) -> impl Iterator<Item = (&str, Storage<'_>)> {
         .filter_map(|volume| Some((volume.name.as_str(), writable_storage(volume)?)))
 }
 
-fn is_mounted_writable(pod: &Pod, volume: &str) -> bool {
+/// Whether a container of the pod mounts the volume with this name for writing.
+#[must_use]
+pub fn is_mounted_writable(pod: &Pod, volume: &str) -> bool {
     pod.spec().all_containers().any(|container| {
         container.volume_mounts.iter().any(|mount| mount.name == volume && !mount.read_only)
             || container.volume_devices.iter().any(|device| device.name == volume)
@@ -193,6 +211,8 @@ mod tests {
             ("hostPath: {path: /run/media/me/disk}", WRITES, true),
             ("hostPath: {path: /srv/db}", read_only.as_str(), false),
             ("hostPath: {path: /}", WRITES, false),
+            ("hostPath: {path: /usr/}", WRITES, false),
+            ("hostPath: {path: /var/lib/postgresql}", WRITES, true),
             ("hostPath: {path: /var/log/pods}", WRITES, false),
             ("hostPath: {path: /dev/shm/cache}", WRITES, false),
             ("hostPath: {path: /dev/ttyUSB0}", WRITES, false),

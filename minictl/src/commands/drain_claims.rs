@@ -9,6 +9,7 @@ use minipod_proto::data_kinds::{MoveSpec, Phase};
 use minipod_proto::v1::{Node, ObjectMeta, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource, claims, features, node_loss};
 use minipod_volume_binding::anchor::HostPathAnchor;
+use minipod_volume_binding::host_claims::HostClaim;
 
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_note, print_warning};
@@ -91,8 +92,16 @@ impl AnchoredClaims {
         let mut anchored = Vec::new();
 
         for claim in &all {
-            if HostPathAnchor::among([claim], &[]).is_none() {
-                continue;
+            let Some(anchor) = HostPathAnchor::among([claim], &[]) else { continue };
+            if let Some(own) = HostClaim::of(claim) {
+                if own.users.values().all(|user| !user.is_pinned || user.deleted_at.is_some()) {
+                    continue;
+                }
+                return Err(CliError::failed(
+                    format!("removing node {node} would lose data: {}", anchor.explanation()),
+                    "nothing was changed. Copy the files, and give the workloads a nodeSelector for their new node; or \
+                     delete them",
+                ));
             }
 
             let pods = connection.client.list::<Pod>(&Query::namespace(claim.namespace())).await?.items;

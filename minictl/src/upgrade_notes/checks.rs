@@ -78,6 +78,7 @@ pub const CHECKS: &[(&str, Check)] = &[
     ("pods", Objects(PODS, any)),
     ("runtime-settings", Objects(PODS, has_runtime_settings)),
     ("stateful-sets", Objects(&[Kind::StatefulSet], any)),
+    ("written-host-paths", Objects(&templates::KINDS, writes_host_path)),
     // Compose.
     ("compose-directory-claims", Objects(CLAIMS, is_directory_claim)),
     ("compose-host-paths", Objects(CLAIMS, |object| is_of_compose(object) && object.meta().name == NODE_CLAIM)),
@@ -196,6 +197,11 @@ fn has_one_writer(object: &Object) -> bool {
         && spec.strategy.r#type != DeploymentStrategyType::Recreate
         && !writers::allows_overlap(object.meta())
         && templates::pod_of(object).is_some_and(|pod| writers::written_by(&pod).next().is_some())
+}
+
+fn writes_host_path(workload: &Object) -> bool {
+    let pod = templates::pod_of(workload).filter(|_| templates::is_current(workload)).unwrap_or_default();
+    writers::written_by(&pod).any(|(_, storage)| matches!(storage, writers::Storage::HostPath(_)))
 }
 
 fn has_runtime_settings(object: &Object) -> bool {

@@ -88,7 +88,8 @@ pub fn outcome(backup: &BackupSummary, location: &str) -> String {
     let has = counted(backup.total_claims.max(backup.claims.len() as u64), "claim");
     let lacking = backup.missing.iter().map(|key| match key.strip_suffix('/') {
         Some(namespace) => format!("namespace {namespace}"),
-        None if key.starts_with(minipod_backup::MISSING_IMAGE) => key.clone(),
+        // The names of claims have no spaces.
+        None if key.contains(' ') => key.clone(),
         None => format!("claim {key}"),
     });
     let lacks = or(&Vec::from_iter(lacking).join(", "), "a part of its data");

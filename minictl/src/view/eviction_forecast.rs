@@ -77,10 +77,19 @@ fn after_loss(pod: &Pod, (node, taint): (&Node, &Taint), all: &[Node], now: Time
     let due = std::cmp::max_by_key(toleration_end, lease_end, Time::unix_ms);
     let condition = match replacer {
         Some((Kind::Job, _)) => "; a Job with podReplacementPolicy: Failed waits for the node instead".to_owned(),
+        Some(_) if writes_host_path(pod) => {
+            "; with one replica and an unshared host path, the next pod waits for this node".to_owned()
+        }
         Some((kind, owner)) => format!("; its {kind} {} must exist for that", owner.name),
         None => "; its containers end before that".to_owned(),
     };
     format!("the pod is {what} {}, unless its node is heard again{condition}", when(due, now))
+}
+
+fn writes_host_path(pod: &Pod) -> bool {
+    use minipod_volume_binding::writers::{Storage, written_by};
+
+    written_by(pod).any(|(_, storage)| matches!(storage, Storage::HostPath(_)))
 }
 
 fn text(why: Stays) -> &'static str {

@@ -14,6 +14,7 @@ mod server_names;
 mod session;
 mod shutdown;
 mod sleep;
+mod stopped_services;
 mod tokens;
 
 use std::net::Ipv4Addr;

@@ -161,6 +161,7 @@ impl SessionHandler for Agent {
             }
             Some(Message::MovingAddresses(list)) => self.addresses.update(list),
             Some(Message::PodOrigins(origins)) => self.update_origins(origins),
+            Some(Message::GoneLayerOwners(gone)) => super::stopped_services::erase(&self.host, gone),
             Some(Message::WakeDenied(request)) => self.host.sleep.deny(&request),
             Some(Message::ClusterImages(changes)) => self.host.images.apply_table(server, &changes),
             Some(Message::Heartbeat(response)) => self.warnings.record_server_time(server, response.server_time_ms),

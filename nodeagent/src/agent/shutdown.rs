@@ -4,12 +4,15 @@
 use std::time::Duration;
 
 use minipod_proto::v1::Pod;
+use minipod_proto::{Resource, container_exits};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::Agent;
 use crate::clock::boot_ms;
 use crate::config::ShutdownPeriods;
 use crate::manifest::CRITICAL_PRIORITY;
+use crate::pod::kept_layers::note_shutdown;
 use crate::pod::plan::MINIMUM_GRACE_MS;
 
 /// Time for the agent's own work after the last container of a group got SIGKILL.
@@ -26,6 +29,9 @@ impl Agent {
         tracing::info!(pods = self.pods.count(), ?periods, "the machine shuts down: the agent ends its pods");
         self.host.node.announce_shutdown();
         self.addresses.withdraw();
+        let states = self.host.states.all();
+        let keeps_layers =
+            states.values().any(|state| state.pod.meta().annotations.contains_key(container_exits::ANNOTATION));
         self.stop_pods(periods.ordinary_ms, |pod| pod.spec().priority.unwrap_or(0) < CRITICAL_PRIORITY).await;
         self.stop_pods(periods.critical_ms, |_| true).await;
 
@@ -36,6 +42,17 @@ impl Agent {
         };
         if timeout(REPORT_TIMEOUT, reported).await.is_err() {
             tracing::warn!("no API server has confirmed the shutdown: the node may count as lost");
+        }
+
+        if keeps_layers {
+            let host = self.host.clone();
+            let noted = spawn_blocking(move || note_shutdown(&host.paths, &host.node.machine.info.boot_id)).await;
+            if let Ok(Err(error)) = noted {
+                tracing::warn!(
+                    error = crate::report::chain(&error),
+                    "Compose services start with new files after the reboot"
+                );
+            }
         }
     }
 

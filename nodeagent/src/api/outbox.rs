@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use minipod_component_base::lock;
 use minipod_proto::conditions::ALL_RESTARTING;
-use minipod_proto::v1::{EventReport, NodeStatus, PodStatusAck, PodStatusReport, WakeRequest, agent_message};
+use minipod_proto::v1::{
+    EventReport, LayerOwners, NodeStatus, PodStatusAck, PodStatusReport, WakeRequest, agent_message,
+};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -50,6 +52,7 @@ struct Inner {
     node: Option<NodeStatus>,
     wakes: VecDeque<WakeRequest>,
     routing_revision: Option<i64>,
+    layer_owners: Option<LayerOwners>,
 }
 
 #[derive(Debug)]
@@ -131,6 +134,12 @@ impl Outbox {
         self.changed.notify_one();
     }
 
+    /// Asks which of these ReplicaSets are gone.
+    pub fn ask_about(&self, owners: LayerOwners) {
+        lock(&self.inner).layer_owners = Some(owners);
+        self.changed.notify_one();
+    }
+
     /// Replaces the node's queued status.
     pub fn node_status(&self, status: NodeStatus) {
         lock(&self.inner).node = Some(status);
@@ -177,6 +186,10 @@ impl Outbox {
 
         if let Some(revision) = inner.routing_revision.take() {
             return Some(agent_message::Message::LoadedRoutingRevision(revision));
+        }
+
+        if let Some(owners) = inner.layer_owners.take() {
+            return Some(agent_message::Message::LayerOwners(owners));
         }
 
         let oldest_unsent =

@@ -37,6 +37,7 @@ pub(super) struct BackupJob<'a> {
     pub claim_copies: &'a ClaimCopies,
     pub freezer: &'a Freezer,
     pub node: &'a str,
+    pub sources: &'a [BackupSource],
     /// The backup's name.
     pub name: String,
     pub max_pause: Duration,
@@ -67,7 +68,8 @@ fn open(input: Reader, output: Output, password: &Password) -> Result<Repository
 }
 
 impl BackupJob<'_> {
-    pub fn save(&self, sources: &[BackupSource], password: &Password, link: OperationChannel) -> Result<(), Status> {
+    pub fn save(&self, password: &Password, link: OperationChannel) -> Result<(), Status> {
+        let sources = self.sources;
         let OperationChannel { input, output, mut orders, progress, stop } = link;
         let repository = open(input, output.clone(), password)?;
         let dirs = sources.iter().map(|source| self.directory(source)).collect::<Result<Vec<_>, _>>()?;
@@ -185,7 +187,10 @@ impl BackupJob<'_> {
     }
 
     fn while_frozen<T>(&self, dirs: &[PathBuf], work: impl FnOnce(Instant) -> Result<T, Status>) -> Result<T, Status> {
+        let with_paths =
+            self.sources.iter().filter_map(|source| Some((&*source.claim.namespace, source.host_paths.as_ref()?)));
         let pause = ClaimPause {
+            host_paths: &Vec::from_iter(with_paths),
             claim_copies: self.claim_copies,
             freezer: self.freezer,
             limit: self.max_pause,

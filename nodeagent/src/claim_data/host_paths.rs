@@ -20,6 +20,7 @@ use super::copies::ClaimCopies;
 use crate::node::machine::FileSystem;
 use crate::volumes::claims;
 use crate::volumes::claims::rename_new;
+use crate::volumes::host_disks::{HostDisks, has_no_files};
 use crate::volumes::host_restore::{Journal, JournalName, new_id};
 
 pub(super) fn locate(path: &str, device: u64, inode: u64) -> Report {
@@ -47,6 +48,7 @@ impl ExistingPaths {
         for entry in wanted.outermost() {
             let path = wanted.path_of(entry);
             let path = Path::new(&path);
+            HostDisks(claim_copies.paths.host_disks()).check(path, "").map_err(refused)?;
             let Some(handle) = open(path)? else { continue };
 
             let metadata = path_of_handle(&handle).metadata().map_err(failed)?;
@@ -115,6 +117,8 @@ pub(super) struct HostRestore<'a> {
     pub source: &'a str,
     /// 0 if it is not known.
     pub needed_bytes: u64,
+    /// Whether the paths that have files stay as they are.
+    pub keeps_files: bool,
 }
 
 impl HostRestore<'_> {
@@ -124,7 +128,12 @@ impl HostRestore<'_> {
         let journals = self.claim_copies.journals(self.claim)?;
         journals.discard(JournalName::Partial);
 
-        let mut journal = Journal::plan(self.paths, &new_id()).map_err(refused)?;
+        let mut paths = self.paths.clone();
+        let has_files = |entry: &mut String| self.keeps_files && !has_no_files(Path::new(&self.paths.path_of(entry)));
+        let untouched = paths.entries.extract_if(.., has_files).map(|entry| self.paths.path_of(&entry)).collect();
+
+        let mut journal = Journal::plan(&paths, &new_id()).map_err(refused)?;
+        journal.untouched = untouched;
         self.check_space(&journal)?;
         journals.write(JournalName::Partial, &journal).map_err(failed)?;
 
@@ -142,7 +151,7 @@ impl HostRestore<'_> {
         }
 
         journal.end_staging().map_err(refused)?;
-        if journal.paths().is_empty() {
+        if journal.paths().is_empty() && journal.untouched.is_empty() {
             let listed = self.paths.absolute().join(", ");
             return Err(Status::failed_precondition(format!("the backup has none of these paths: {listed}")));
         }
@@ -173,6 +182,10 @@ impl HostRestore<'_> {
             return Err(Status::unavailable(format!("{} exists already", directory.display())));
         }
 
+        // An undo returns to the present epoch's directory, which no pod may have created.
+        let present = self.claim_copies.directory(self.claim)?;
+        std::fs::create_dir_all(&present).map_err(file_error("create", &present)).map_err(failed)?;
+
         self.claim_copies.journals(self.claim)?.seal(epoch).map_err(failed)?;
         claims::discard(&partial).map_err(failed)?;
         std::fs::create_dir(&partial).map_err(file_error("create", &partial)).map_err(failed)?;
@@ -200,7 +213,8 @@ pub(super) fn finish(claim_copies: &ClaimCopies, claim: &CopyName) -> Result<Rep
     let journal = claim_copies.journals(claim)?.finish(claim.epoch).map_err(refused)?;
 
     let paths = journal.as_ref().map(Journal::paths).unwrap_or_default();
-    Ok(Report::Replaced { paths, kept_in: journal.as_ref().map(Journal::kept_in).unwrap_or_default() })
+    let kept_in = journal.as_ref().map(Journal::kept_in).unwrap_or_default();
+    Ok(Report::Replaced { paths, kept_in, untouched: journal.map(|journal| journal.untouched).unwrap_or_default() })
 }
 
 /// The agent's own volumes belong to other tenants, and a restore would move them aside.

@@ -191,11 +191,12 @@ impl ClaimData {
                     claim_copies,
                     freezer: &self.freezer,
                     node: &self.node,
+                    sources: &claims,
                     name: backup,
                     max_pause,
                     is_synchronized,
                 };
-                job.save(&claims, &password, link)
+                job.save(&password, link)
             }
             Work::Restore { claim, snapshot, source, password } => {
                 let from = backup::RestoreSource { snapshot, source, password };
@@ -268,7 +269,7 @@ impl ClaimData {
                 let existing = ExistingPaths::find(claim_copies, &claim, &paths)?;
                 link.report(&Report::Inspected(existing.measure(Duration::from_millis(measure_ms))?))
             }
-            HostPathWork::Restore { claim, paths, snapshot, source, password, needed_bytes } => {
+            HostPathWork::Restore { claim, paths, snapshot, source, password, needed_bytes, keeps_files } => {
                 let restore = HostRestore {
                     claim_copies,
                     claim: &claim,
@@ -276,6 +277,7 @@ impl ClaimData {
                     snapshot: &snapshot,
                     source: &source,
                     needed_bytes,
+                    keeps_files,
                 };
                 self.with_partial_lock(&claim, || {
                     self.check_not_deleted(&claim)?;

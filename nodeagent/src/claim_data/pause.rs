@@ -1,11 +1,15 @@
 //! Freezes the pods that can write to a set of PersistentVolumeClaims, so that these can be copied at one instant.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use minipod_proto::Resource;
 use minipod_proto::claim_work::PAUSE_EXCEEDED;
 use minipod_proto::error_reason::ErrorReason;
-use minipod_proto::v1::{PodSpec, Volume};
+use minipod_proto::host_paths::HostPaths;
+use minipod_proto::v1::{Pod, PodSpec, Volume};
+use minipod_volume_binding::writers::{Storage, overlap, written_by};
 use tonic::Status;
 
 use super::channel::failed;
@@ -18,6 +22,8 @@ use crate::volumes::is_read_only;
 pub(super) struct ClaimPause<'a> {
     pub claim_copies: &'a ClaimCopies,
     pub freezer: &'a Freezer,
+    /// The pods of each namespace that use its paths are frozen too, even if they do not refer to the PVC.
+    pub host_paths: &'a [(&'a str, &'a HostPaths)],
     pub limit: Duration,
     /// Appended to the error message if the time limit is exceeded.
     pub advice: &'a str,
@@ -46,6 +52,18 @@ impl ClaimPause<'_> {
 
     fn writers(&self, dirs: &[&Path]) -> Vec<String> {
         let mut uids: Vec<String> = dirs.iter().flat_map(|dir| self.claim_copies.users(dir)).collect();
+        if !self.host_paths.is_empty() {
+            let running = self
+                .claim_copies
+                .pods
+                .all()
+                .into_iter()
+                .filter(|(_, state)| state.runs.values().any(|run| run.running));
+            uids.extend(
+                running.filter(|(uid, state)| self.uses_host_paths(uid, &state.pod)).map(|(uid, _)| uid.0.to_string()),
+            );
+        }
+
         uids.sort();
         uids.dedup();
         uids.retain(|uid| {
@@ -53,6 +71,21 @@ impl ClaimPause<'_> {
             state.is_none_or(|state| !state.is_known || may_write(state.pod.spec()))
         });
         uids
+    }
+
+    fn uses_host_paths(&self, uid: &Uid, pod: &Pod) -> bool {
+        let own = self.host_paths.iter().filter(|(namespace, _)| *namespace == pod.namespace());
+        let entries: Vec<String> =
+            own.flat_map(|(_, paths)| paths.entries.iter().map(|entry| paths.path_of(entry))).collect();
+        let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+
+        written_by(pod).any(|(volume, storage)| match storage {
+            Storage::HostPath(path) => entries.iter().any(|entry| overlap(path, entry)),
+            // A `local` volume is a bind mount of its directory.
+            Storage::Claim(_) if !entries.is_empty() => identity(&self.claim_copies.paths.pod(uid).volume(volume))
+                .is_some_and(|mounted| entries.iter().any(|entry| identity(Path::new(entry)) == Some(mounted))),
+            Storage::Claim(_) => false,
+        })
     }
 
     fn error_status(&self, error: PauseError) -> Status {

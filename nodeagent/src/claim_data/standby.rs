@@ -111,7 +111,8 @@ pub(super) fn snapshot(
         // After a sync the snapshots have little to write, so the freeze is short.
         sources.iter().try_for_each(|(_, disk)| disk.sync()).map_err(failed)?;
         let advice = "while the snapshots are made: the node's disk is too slow";
-        ClaimPause { claim_copies, freezer, limit: MAX_PAUSE, advice }.run(&dirs, |_| make().map_err(failed))?;
+        ClaimPause { claim_copies, freezer, host_paths: &[], limit: MAX_PAUSE, advice }
+            .run(&dirs, |_| make().map_err(failed))?;
     }
 
     for (_, disk) in &sources {

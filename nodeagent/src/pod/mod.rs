@@ -22,6 +22,7 @@ mod handover_tests;
 pub mod host;
 pub mod image_repair;
 pub mod images;
+pub mod kept_layers;
 pub mod log_retention;
 mod mirrors;
 pub mod plan;

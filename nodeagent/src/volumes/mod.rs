@@ -10,6 +10,7 @@ pub mod external;
 pub mod failed_disk;
 pub mod fill;
 pub mod generated;
+pub mod host_disks;
 pub(crate) mod host_restore;
 mod mounts;
 pub mod nested;
@@ -142,6 +143,9 @@ pub enum VolumeError {
         /// The required type.
         wanted: &'static str,
     },
+    /// The disk of a host path is not mounted.
+    #[error(transparent)]
+    HostDisk(#[from] host_disks::HostDiskError),
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),

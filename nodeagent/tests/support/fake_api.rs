@@ -320,7 +320,7 @@ impl FakeApi {
                 state.reports.push(report);
                 Some(ToAgent::PodStatusAck(ack))
             }
-            FromAgent::WakeRequest(_) | FromAgent::LoadedRoutingRevision(_) => None,
+            FromAgent::WakeRequest(_) | FromAgent::LoadedRoutingRevision(_) | FromAgent::LayerOwners(_) => None,
             FromAgent::Event(event) => {
                 state.events.push(event);
                 None

@@ -39,14 +39,25 @@ impl SnapshotDownload {
     /// # Errors
     /// When the temporary file cannot be created in the directory of `file`.
     pub fn create(file: &Path) -> Result<Self, RemoteError> {
+        Self::open(file, |temporary| File::options().write(true).create_new(true).mode(0o600).open(temporary))
+    }
+
+    /// Like [`Self::create`], with the disk space of a reserve.
+    ///
+    /// # Errors
+    /// When the temporary file cannot be created.
+    pub fn create_in(file: &Path, reserve: &minipod_fs::reserve::Reserve) -> Result<Self, RemoteError> {
+        Self::open(file, |temporary| reserve.create(temporary))
+    }
+
+    fn open(file: &Path, create: impl FnOnce(&Path) -> std::io::Result<File>) -> Result<Self, RemoteError> {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(".part");
         let temporary = file.with_file_name(name);
         // The snapshot contains Secrets, so the file must have mode 0600. `open` sets the mode only when it creates the
         // file, so a file left by an interrupted download is removed first.
         let _ = std::fs::remove_file(&temporary);
-        let created = File::options().write(true).create_new(true).mode(0o600).open(&temporary);
-        let out = created.map_err(file_error("create", &temporary))?;
+        let out = create(&temporary).map_err(file_error("create", &temporary))?;
         Ok(Self { temporary, file: file.to_owned(), out, check: DigestCheck::default(), bytes: 0 })
     }
 

@@ -455,6 +455,7 @@ impl Wal {
                 // Removes the incomplete file, because the disk may be full and other writes need the space.
                 let _ = disk.remove(&path);
             }
+            disk.reserve_like(&path, len);
             let _ = sender.send(created);
         });
         self.spare = created.is_ok().then_some(receiver);

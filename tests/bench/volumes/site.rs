@@ -67,25 +67,51 @@ impl VolumeCluster {
 
     /// Like [`VolumeCluster::start`], but also creates an empty PVC of this class and its pod.
     pub async fn with_claim(class: &str) -> Result<VolumeCluster, Failure> {
+        let pod = |spec: &str| format!("{{apiVersion: v1, kind: Pod, metadata: {{name: {CLAIM}}}, spec: {spec}}}");
+        let site = VolumeCluster::with_workload(class, pod).await?;
+
+        site.cluster.until_phase(CLAIM, "Running").await;
+        Ok(site)
+    }
+
+    /// Like [`VolumeCluster::with_claim`], but the pod belongs to a Deployment with default settings.
+    pub async fn with_deployment() -> Result<VolumeCluster, Failure> {
+        let deployment = |spec: &str| {
+            format!(
+                "{{apiVersion: apps/v1, kind: Deployment, metadata: {{name: {CLAIM}}}, spec: {{selector: {{matchLabels: \
+                 {{app: {CLAIM}}}}}, template: {{metadata: {{labels: {{app: {CLAIM}}}}}, spec: {spec}}}}}}}"
+            )
+        };
+        let site = VolumeCluster::with_workload(claims::CLASS, deployment).await?;
+
+        wait::until_true("a beat of the pod", || !site.beats().is_empty()).await;
+        Ok(site)
+    }
+
+    /// `workload` makes a manifest of the pod's spec.
+    async fn with_workload(class: &str, workload: impl Fn(&str) -> String) -> Result<VolumeCluster, Failure> {
         let site = VolumeCluster::start().await;
-        let outside = site.new_dir("outside")?;
+        // Below /run, a host path neither keeps its pod on a node nor belongs in backups.
+        let outside = site.slot().run().join("outside");
+        fs::create_dir(&outside)?;
         fs::write(outside.join("script"), SCRIPT)?;
         site.set_files_to_modify(&[])?;
         let size = if class == claims::CLASS { "5Gi" } else { "256Mi" };
-        let manifest = format!(
+        let claim = format!(
             "{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {CLAIM}}}, spec: {{storageClassName: \
-             {class}, accessModes: [ReadWriteOnce], resources: {{requests: {{storage: {size}}}}}}}}}\n---\n\
-             {{apiVersion: v1, kind: Pod, metadata: {{name: {CLAIM}}}, spec: {{\
-             volumes: [{{name: data, persistentVolumeClaim: {{claimName: {CLAIM}}}}}, \
+             {class}, accessModes: [ReadWriteOnce], resources: {{requests: {{storage: {size}}}}}}}}}"
+        );
+        let spec = format!(
+            "{{volumes: [{{name: data, persistentVolumeClaim: {{claimName: {CLAIM}}}}}, \
                {{name: outside, hostPath: {{path: {}}}}}], \
              containers: [{{name: app, image: minipod.local/busybox, imagePullPolicy: Never, \
                command: [sh, /outside/script], \
                env: [{{name: NODE, valueFrom: {{fieldRef: {{fieldPath: spec.nodeName}}}}}}], \
-               volumeMounts: [{{name: data, mountPath: /data}}, {{name: outside, mountPath: /outside}}]}}]}}}}",
+               volumeMounts: [{{name: data, mountPath: /data}}, {{name: outside, mountPath: /outside}}]}}]}}",
             outside.display()
         );
-        site.cluster.create_all(&manifest).await;
-        site.cluster.until_phase(CLAIM, "Running").await;
+
+        site.cluster.create_all(&format!("{claim}\n---\n{}", workload(&spec))).await;
         Ok(site)
     }
 
@@ -101,16 +127,29 @@ impl VolumeCluster {
 
     /// Sets which files in the volume the pod keeps modifying.
     pub fn set_files_to_modify(&self, files: &[&str]) -> io::Result<()> {
-        fs::write(self.slot().data().join("outside/changing"), files.join(" ") + "\n")
+        fs::write(self.slot().run().join("outside/changing"), files.join(" ") + "\n")
     }
 
     pub fn beats(&self) -> Vec<Beat> {
-        let record = fs::read_to_string(self.slot().data().join("outside/beats")).unwrap_or_default();
+        let record = fs::read_to_string(self.slot().run().join("outside/beats")).unwrap_or_default();
         let beat = |line: &str| {
             let (uptime, node) = line.strip_suffix('\n')?.split_once(' ')?;
             Some(Beat { uptime_ms: uptime.parse::<f64>().ok()? * 1000.0, node: node.to_owned() })
         };
         record.split_inclusive('\n').filter_map(beat).collect()
+    }
+
+    /// The longest time without a beat while `action` runs. It includes up to 50 ms of the pod's own sleep.
+    pub fn longest_gap_ms<T>(&self, action: impl FnOnce() -> Result<T, Failure>) -> Result<f64, Failure> {
+        let first = self.beats().len().saturating_sub(1);
+        action()?;
+
+        let last = self.beats().len();
+        let beats = wait::blocking("a later beat", || {
+            Some(self.beats()).filter(|all| all.len() > last).ok_or_else(String::new)
+        });
+        let gaps_ms = beats[first..].windows(2).map(|pair| pair[1].uptime_ms - pair[0].uptime_ms);
+        Ok(gaps_ms.reduce(f64::max).ok_or("the pod has written no beat")?)
     }
 
     pub async fn until_heartbeat_on(&self, node: &str) {

@@ -31,7 +31,7 @@ fn paths_claim(root: &Path, entries: &str) -> String {
     claim_manifest("paths", "local-path").replace("name: paths", &format!("name: paths, {annotations}"))
 }
 
-/// A pod with a covered directory, a covered file, a directory that is left out, and an ordinary PVC.
+/// A pod with a covered directory, a covered file, a directory that gets a host claim, and an ordinary PVC.
 fn app(root: &Path) -> String {
     let root = root.display();
     format!(
@@ -111,8 +111,7 @@ async fn host_paths_are_saved_and_restored_and_their_former_content_is_kept() {
     let app = VolumePod::of(&cluster, &user, "app").await;
     let project = Project { cluster: &cluster, user, root, app };
     project.write("first").await;
-    let left_out = format!("are not saved: {}/media\n", project.root.display());
-    assert_has(&project.says("backup create"), &["complete", &left_out]);
+    assert_has(&project.says("backup create"), &["complete"]);
     project.user.refused("volume move db --to node-b", "stands for host paths of node node-a");
 
     project.write("second").await;
@@ -159,7 +158,7 @@ async fn a_test_restore_uses_a_copy(project: &Project<'_>) {
 async fn a_restore_keeps_the_former_content(project: &Project<'_>) {
     let said = project.says("backup restore latest --claim paths --overwrite");
     assert_eq!(project.notes().await, "first first first");
-    assert_eq!(project.read("media/note"), "second");
+    assert_eq!(project.read("media/note"), "first", "the pod's other claims belong to this restore");
 
     let kept = said.split_whitespace().find(|word| word.contains("/.minipod-restore/")).expect(&said);
     assert_eq!(project.read(Path::new(kept).join("var/data/note")), "second");
@@ -186,7 +185,7 @@ fn a_link_costs_only_the_host_paths(project: &Project<'_>) {
     symlink(project.root.join("media"), &link).expect("linked");
 
     let said = both(&project.user.run("backup create"));
-    assert_has(&said, &["symbolic link", "It has 1 claim, and lacks claim paths"]);
+    assert_has(&said, &["symbolic link", "It has 2 claims, and lacks claim paths"]);
     fs::remove_file(link).expect("removed");
 }
 

@@ -13,6 +13,8 @@ mod databases;
 mod deleted;
 mod failed_disk;
 mod frozen;
+mod full_disk;
+mod host_claims;
 mod host_paths;
 mod idle_standby;
 mod import_export;

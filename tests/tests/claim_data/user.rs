@@ -89,7 +89,8 @@ impl User {
         wait::until(&format!("minictl {line} to say {parts:?}"), || async {
             let output = self.run(line);
             let said = text(&output.stdout);
-            if parts.iter().all(|part| said.contains(part)) {
+            let unwrapped = Vec::from_iter(said.split_whitespace()).join(" ");
+            if parts.iter().all(|part| said.contains(part) || unwrapped.contains(part)) {
                 return Ok(said);
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -52,6 +52,7 @@ async fn services_run_as_often_as_under_docker() {
     cluster.local.power_off("a").expect("turned off");
     cluster.local.restart("a").expect("turned on");
     until_pods_are(&shell, "flaky Completed 3, seed Completed 1, worker Running 2");
+    assert_eq!(last_run("worker"), "3", "the reboot has removed its files");
 
     let broken = service("broken", "exit 3", "restart: 'on-failure:2'");
     shell.save("compose.yaml", &format!("name: shop\nservices:\n{}{broken}", services.concat()));
@@ -59,6 +60,41 @@ async fn services_run_as_often_as_under_docker() {
     assert!(failure.contains("has exited with code 3, and is not restarted"), "{failure}");
     until_pods_are(&shell, "broken Error 2, flaky Completed 3, seed Completed 1, worker Running 2");
 
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_service_keeps_its_files_until_down() {
+    let mut cluster = Cluster::start(&[("a", "1Gi"), ("b", "1Gi")]).await;
+    let shell = Shell::new(&cluster);
+    let worker = service("worker", "trap exit TERM; sleep 1000 & wait", "");
+    shell.save("compose.yaml", &format!("name: shop\nservices:\n{worker}"));
+    let compose = |command: &str| shell.output_of(&format!("MINIPOD_ENGINE=none minictl compose {command}"));
+    let runs = || wait::blocking("a run", || shell.run("minictl compose exec -T worker sh -c 'grep -c ^ /runs'"));
+
+    // The scheduler would choose the first node.
+    shell.output_of("minictl cordon a");
+    compose("up");
+    shell.output_of("minictl uncordon a");
+    for (command, expected) in [("start", "2\n"), ("up", "3\n")] {
+        compose("stop");
+        if command == "up" {
+            cluster.local.power_off("b").expect("turned off");
+            cluster.local.restart("b").expect("turned on");
+        }
+        compose(command);
+        wait::blocking(command, || Some(runs()).filter(|found| found == expected).ok_or_else(runs));
+    }
+
+    compose("stop");
+    let kept = cluster.local.names().node_data_dir(1).join("kept-layers");
+    let count = || std::fs::read_dir(&kept).map_or(0, Iterator::count);
+    wait::blocking("the kept files", || if count() == 1 { Ok(()) } else { Err(count().to_string()) });
+    compose("down");
+    wait::blocking("their removal", || if count() == 0 { Ok(()) } else { Err(count().to_string()) });
+
+    compose("up");
+    assert_eq!(runs(), "1\n");
     cluster.local.stop().expect("taken down");
 }
 

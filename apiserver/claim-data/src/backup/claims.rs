@@ -21,7 +21,7 @@ use minipod_proto::{
 use super::run::BackupRun;
 use crate::{
     cluster::{backup_lock_names, pause_at_failpoint},
-    decide::{plan, retention::copies_of},
+    decide::{host_paths::SavedPart, plan, retention::copies_of},
     error::{JobError, JobResult},
     host_paths,
     node_task::{NodeTask, unexpected_response},
@@ -175,7 +175,7 @@ fn copies_in(NodePart { node, sources, .. }: NodePart<'_>, report: Option<Report
 /// Fails if the data is not there, or if the plan's author may not read it. `directory` describes the PVC's directory.
 async fn size_to_save(run: &BackupRun, claim: &Claim, directory: InspectedClaim) -> JobResult<u64> {
     let node = claim.node().unwrap_or_default();
-    match claim.host_paths() {
+    match SavedPart::of(run.cluster.cache(), &run.plan.spec, claim).paths {
         Some(paths) => {
             host_paths::check_use(&run.cluster, &run.plan.metadata, claim, node, &paths).await?;
             Ok(host_paths::inspect(&run.cluster, claim, paths, MEASURE_MS).await?.bytes)
@@ -189,12 +189,8 @@ fn source(run: &BackupRun, request: &SaveClaimsRequest<'_>, stored: &Claim, node
     let claim = CopyName::of(stored);
     let mut earlier = copies_of(request.earlier, &claim.name).into_iter().map(|(_, copy)| copy);
     let parent = earlier.find(|copy| copy.uid == claim.uid && copy.node == node);
-    BackupSource {
-        parent: parent.map(|copy| copy.snapshot.clone()),
-        exclude: run.plan.spec.excluded_paths(&claim.namespace, &claim.name),
-        host_paths: stored.host_paths(),
-        claim,
-    }
+    let SavedPart { paths, exclude } = SavedPart::of(run.cluster.cache(), &run.plan.spec, stored);
+    BackupSource { parent: parent.map(|copy| copy.snapshot.clone()), exclude, host_paths: paths, claim }
 }
 
 /// Waits for the agent's next report. In a cluster backup, a slow namespace continues in the background after the

@@ -26,7 +26,7 @@ use super::{claims, exec, objects, store, wake};
 use crate::{
     Cluster,
     cluster_destination::ClusterDestination,
-    decide::location,
+    decide::{host_paths::SavedPart, location},
     destination::DestinationClient,
     error::{JobError, JobResult},
     host_paths,
@@ -166,7 +166,8 @@ impl BackupEnvironment for BackupRun {
 
     fn check_host_paths<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, JobResult<()>> {
         Box::pin(async move {
-            let Some((node, paths)) = claim.node().zip(claim.host_paths()) else { return Ok(()) };
+            let saved = SavedPart::of(self.cluster.cache(), &self.plan.spec, claim);
+            let Some((node, paths)) = claim.node().zip(saved.paths) else { return Ok(()) };
 
             host_paths::check_use(&self.cluster, &self.plan.metadata, claim, node, &paths).await?;
             host_paths::inspect(&self.cluster, claim, paths, 0).await.map(drop)

@@ -230,6 +230,11 @@ impl ChangePlanner<'_> {
                 .with_reason(ErrorReason::NoNodeFits));
         }
 
+        // A PVC that stands for host paths need not have a directory, so the paths are checked first.
+        if self.group.anchor().is_some_and(|anchor| anchor.stands_for_paths()) {
+            self.rank(&spec.node, &from, &[])?;
+        }
+
         let slot = Some(status.acquire_slot(cluster).await);
         let found = cluster.inspect(&from, &self.copies(), MEASURE_MS).await?;
         if let Some((claim, _)) = self.group.claims.iter().zip(&found.claims).find(|(_, found)| !found.exists) {

@@ -14,7 +14,10 @@ use minipod_proto::{
 use super::status::ChangeStatus;
 use crate::{
     Cluster,
-    decide::{group::ClaimGroup, host_paths::check_unshared},
+    decide::{
+        group::ClaimGroup,
+        host_paths::{check_unprotected, check_unshared},
+    },
     error::{JobError, JobErrorKind, JobResult},
     host_paths::{ask, check_use},
     node_task::unexpected_response,
@@ -32,6 +35,7 @@ pub async fn check(
         let Some(paths) = paths else { continue };
 
         check_use(cluster, &status.meta, claim, node, paths).await?;
+        check_unprotected(cluster.cache(), paths, node)?;
         check_unshared(cluster.cache(), group, paths, node)?;
     }
 
@@ -71,7 +75,9 @@ async fn finish_claim(cluster: &Cluster, status: &ChangeStatus, claim: &Claim) -
         }
 
         match ask(cluster, node, HostPathWork::Finish { claim: CopyName::of(claim) }).await {
-            Ok(Some(Report::Replaced { paths, kept_in })) => return Ok(describe(&paths, &kept_in)),
+            Ok(Some(Report::Replaced { paths, kept_in, untouched })) => {
+                return Ok(describe(&paths, &kept_in, &untouched));
+            }
             Ok(_) => return Err(unexpected_response(node)),
             Err(error) if error.kind == JobErrorKind::Wait => status.set(Phase::Switching, error.message().to_owned()),
             Err(error) => {
@@ -82,14 +88,17 @@ async fn finish_claim(cluster: &Cluster, status: &ChangeStatus, claim: &Claim) -
     }
 }
 
-fn describe(paths: &[String], kept_in: &[String]) -> Option<String> {
-    if paths.is_empty() {
-        return None;
+fn describe(paths: &[String], kept_in: &[String], untouched: &[String]) -> Option<String> {
+    let mut parts = Vec::new();
+    if !paths.is_empty() {
+        parts.push(format!("restored {}", paths.join(", ")));
+    }
+    if !kept_in.is_empty() {
+        parts.push(format!("the replaced content stays in {} until you delete it", kept_in.join(" and ")));
+    }
+    if !untouched.is_empty() {
+        parts.push(format!("kept the present files of {}, which --overwrite replaces", untouched.join(", ")));
     }
 
-    let paths = paths.join(", ");
-    Some(match kept_in {
-        [] => format!("restored {paths}"),
-        _ => format!("restored {paths}; the replaced content stays in {} until you delete it", kept_in.join(" and ")),
-    })
+    (!parts.is_empty()).then(|| parts.join("; "))
 }

@@ -10,15 +10,17 @@ use minipod_proto::{
     claim_data::{LastBackup, Role},
     claim_work::CopyName,
     data_kinds::RestoreSpec,
+    host_paths::HostPaths,
     templates,
     v1::{PersistentVolumeClaim as Claim, Time},
 };
+use minipod_volume_binding::host_claims::is_host_claim;
 
 use super::{
     begin::{BeginOutcome, Change, ChangePlanner},
     host_paths,
     node_selection::{ChosenNode, MissingImagePolicy},
-    source::{Source, revive},
+    source::{RestoredPaths, Source, revive},
 };
 use crate::{
     cluster::{change_lock_names, request_lock_name},
@@ -91,6 +93,7 @@ impl ChangePlanner<'_> {
         cluster.change_claims(&self.group.claims, &[], note_backup).await?;
 
         let former = self.role_after_restore(ended.is_some());
+        let paths = self.restored_paths(spec, paths);
         let source = Source::from_backup(cluster, &self.group, &target, destination, namespace, &saved, paths).await?;
         let change = self.change(target, source, event);
         Ok(BeginOutcome::Change(Box::new(Change { ended, former, slot, missing_images, ..change })))
@@ -141,6 +144,16 @@ impl ChangePlanner<'_> {
             }
             None => Ok(()),
         }
+    }
+
+    /// A host claim comes and goes with its workloads, so a new one does not mean that its files may be replaced.
+    fn restored_paths(&self, spec: &RestoreSpec, paths: Vec<Option<HostPaths>>) -> Vec<Option<RestoredPaths>> {
+        let of_claims = self.group.claims.iter().zip(paths);
+        of_claims
+            .map(|(claim, paths)| {
+                Some(RestoredPaths { paths: paths?, keeps_files: is_host_claim(claim) && !spec.overwrite })
+            })
+            .collect()
     }
 
     fn role_after_restore(&self, is_node_unreachable: bool) -> Role {

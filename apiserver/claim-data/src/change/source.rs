@@ -37,6 +37,13 @@ const SHORT_PASS: Duration = Duration::from_millis(500);
 /// Maximum number of copy passes while the pods run. If the data changes as fast as it is copied, more would not help.
 const MAX_PASSES: u32 = 8;
 
+/// The host paths that a restore writes.
+pub struct RestoredPaths {
+    pub paths: HostPaths,
+    /// Whether those that have files stay as they are.
+    pub keeps_files: bool,
+}
+
 /// Where the data comes from. Lists are in the order of the group's PVCs.
 pub enum Source {
     Node(Box<FromNode>),
@@ -140,7 +147,7 @@ impl Source {
         destination: DestinationClient,
         namespace: &str,
         saved: &[ClaimCopy],
-        paths: Vec<Option<HostPaths>>,
+        paths: Vec<Option<RestoredPaths>>,
     ) -> JobResult<Source> {
         let mut restores = Vec::new();
         for ((claim, saved), paths) in group.claims.iter().zip(saved).zip(paths) {
@@ -150,10 +157,18 @@ impl Source {
             let password = destination.password(namespace).await?;
             let work = match paths {
                 None => Work::Restore { claim, snapshot, source, password },
-                Some(paths) => {
-                    let is_whole = paths.entries == saved.host_entries;
+                Some(RestoredPaths { paths, keeps_files }) => {
+                    let is_whole = paths.entries == saved.host_entries && !keeps_files;
                     let needed_bytes = if is_whole { saved.disk_bytes.unwrap_or(0) } else { 0 };
-                    Work::HostPaths(HostPathWork::Restore { claim, paths, snapshot, source, password, needed_bytes })
+                    Work::HostPaths(HostPathWork::Restore {
+                        claim,
+                        paths,
+                        snapshot,
+                        source,
+                        password,
+                        needed_bytes,
+                        keeps_files,
+                    })
                 }
             };
 

@@ -319,7 +319,7 @@ impl Switch<'_> {
 
         // The cache now shows the `Hold`, and therefore every pod that was bound before it.
         let moving = uids(&group.claims);
-        let around = |claim: &Claim| uids(&ClaimGroup::around(cluster.cache(), claim, Claim::is_directory).claims);
+        let around = |claim: &Claim| uids(&ClaimGroup::tied_to(cluster.cache(), claim).claims);
         let is_move = matches!(change.source, Source::Node(_));
         if is_move && group.claims.iter().flat_map(around).any(|uid| !moving.contains(&uid)) {
             return Err(JobError::wait("the pods of the claim have changed".to_owned()));

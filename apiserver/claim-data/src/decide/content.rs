@@ -8,10 +8,12 @@ use minipod_decisions::consumers;
 use minipod_proto::{
     Kind, Phase, Resource, claims::Directory, data_kinds::PlanSpec, v1::PersistentVolumeClaim as Claim,
 };
+use minipod_volume_binding::host_claims::{self, HostClaim};
 
 use super::{
     group::{ClaimGroup, is_ephemeral},
-    host_paths,
+    host_paths::SavedPart,
+    left_out::LeftOutData,
 };
 
 /// One namespace's PVCs, classified for a backup plan.
@@ -21,7 +23,9 @@ pub struct BackupContent {
     pub groups: Vec<ClaimGroup>,
     /// The PVCs that belong in the backup but currently have no data, each with the reason.
     pub absent: BTreeMap<String, String>,
-    /// A message for each other PVC that the backup omits, and one for the host paths.
+    /// The sentences of `absent` about data that no backup can have. The user must exclude it.
+    pub unsupported: Vec<String>,
+    /// A message for anything else that the backup omits.
     pub notes: Vec<String>,
 }
 
@@ -72,7 +76,15 @@ impl BackupContent {
         }
 
         let mut taken = BTreeSet::new();
+        let standing_in = HostClaim::list(view, namespace);
+        let has_files = |claim: &Claim| !host_claims::is_unused(claim) && !SavedPart::of(view, spec, claim).is_empty();
         for claim in claims.iter().filter(|claim| is_wanted(spec, claim)) {
+            let claim = HostClaim::of_local_claim(&standing_in, claim).map_or(claim, |own| &own.claim);
+            let is_left_out = !claim.is_directory() && spec.claims.is_empty();
+            if is_left_out || !has_files(claim) || spec.excludes(namespace, claim.name()) {
+                continue;
+            }
+
             if let Some(reason) = why_no_data(view, claim) {
                 let sentence = format!("claim {} {reason}, so the backup lacks its data", claim.key());
                 if awaits_data(claim) || !spec.claims.is_empty() {
@@ -83,6 +95,7 @@ impl BackupContent {
             } else if claim.node().is_some() && !taken.contains(claim.name()) {
                 let mut group = ClaimGroup::around(view, claim, |other| {
                     why_no_data(view, other).is_none()
+                        && has_files(other)
                         && !taken.contains(other.name())
                         && !spec.excludes(namespace, other.name())
                 });
@@ -96,8 +109,12 @@ impl BackupContent {
             }
         }
 
-        let saved: Vec<Claim> = content.groups.iter().flat_map(|group| &group.claims).cloned().collect();
-        content.notes.extend(host_paths::left_out(view, spec, namespace, &saved));
+        if spec.claims.is_empty() {
+            let LeftOutData { written, note } = LeftOutData::of(view, spec, namespace, &claims);
+            content.unsupported = written.values().cloned().collect();
+            content.absent.extend(written);
+            content.notes.extend(note);
+        }
         content
     }
 

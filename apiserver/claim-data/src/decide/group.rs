@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_api_types::ClusterView;
 use minipod_decisions::consumers::{self, ClaimUsers};
 use minipod_proto::{
-    Kind, Resource, claims,
+    Kind, Resource, claims, templates,
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
-use minipod_volume_binding::anchor::HostPathAnchor;
+use minipod_volume_binding::{
+    anchor::HostPathAnchor,
+    host_claims::{HostClaim, PathWorkload, is_host_claim, user_key},
+};
 
 /// PVCs of one node, and the pods that use them.
 #[derive(Debug, Clone, Default)]
@@ -45,9 +48,34 @@ impl ClaimGroup {
         ClaimGroup { claims: members.into_values().collect(), pods }
     }
 
+    /// The directories that the pods of `first` need on one node. A host claim counts only if it keeps them there.
+    pub fn tied_to(view: &dyn ClusterView, first: &Claim) -> ClaimGroup {
+        let mut group = ClaimGroup::around(view, first, |claim| claim.is_directory() && !is_host_claim(claim));
+        let workloads = Vec::from_iter(group.pods.iter().map(|pod| PathWorkload::of(pod, view).key));
+
+        group.add_host_claims(view, &workloads);
+        group
+    }
+
+    /// Adds those that pin one of the workloads with these keys to the group's node.
+    fn add_host_claims(&mut self, view: &dyn ClusterView, workloads: &[String]) {
+        let Some(first) = self.claims.first().cloned() else { return };
+        for own in HostClaim::list(view, first.namespace()) {
+            let pins = workloads.iter().filter_map(|key| own.users.get(key)).any(|user| user.is_pinned);
+            if pins
+                && own.claim.node() == first.node()
+                && self.claims.iter().all(|claim| claim.uid() != own.claim.uid())
+            {
+                self.claims.push(own.claim);
+            }
+        }
+
+        self.claims.sort_by(|left, right| left.name().cmp(right.name()));
+    }
+
     /// The PVCs that move with `first`. A workload without pods could never start again with PVCs on two nodes.
     pub fn moving(view: &dyn ClusterView, first: &Claim) -> ClaimGroup {
-        let mut group = ClaimGroup::around(view, first, Claim::is_directory);
+        let mut group = ClaimGroup::tied_to(view, first);
         let templates = if group.pods.is_empty() { consumers::idle_templates(view, &group.claims) } else { Vec::new() };
         for name in BTreeSet::from_iter(templates.iter().flat_map(claims::of_pod)) {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", first.namespace()));
@@ -59,7 +87,7 @@ impl ClaimGroup {
             }
         }
 
-        group.claims.sort_by(|left, right| left.name().cmp(right.name()));
+        group.add_host_claims(view, &Vec::from_iter(templates.iter().map(key_of_workload)));
         group
     }
 
@@ -109,6 +137,16 @@ impl ClaimGroup {
     /// The names of the PVCs, in order.
     pub fn names(&self) -> Vec<String> {
         self.claims.iter().map(|claim| claim.name().to_owned()).collect()
+    }
+}
+
+/// The key of a template's Deployment or StatefulSet in a host claim.
+fn key_of_workload(template: &Pod) -> String {
+    match template.name().rsplit_once('-') {
+        Some((set, _)) if template.meta().labels.contains_key(templates::POD_NAME) => {
+            user_key(Kind::StatefulSet.name(), set)
+        }
+        _ => user_key(Kind::Deployment.name(), template.name()),
     }
 }
 

@@ -1,45 +1,94 @@
-//! Decides which host paths a backup leaves out, and which ones a restore replaces. A PersistentVolumeClaim (PVC) can
+//! Decides which host paths a backup saves, and which ones a restore replaces. A PersistentVolumeClaim (PVC) can
 //! *stand for* paths of its node, see [`minipod_proto::host_paths`].
 
-use std::collections::BTreeSet;
-
 use minipod_api_types::ClusterView;
-use minipod_apiserver_recovery::host_paths::uncovered;
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
-    Kind, Resource, claims,
-    data_kinds::PlanSpec,
+    Kind, Resource,
+    data_kinds::{BackupDestination, PlanSpec},
     host_paths::{HostPaths, WHOLE_ROOT, is_within},
-    templates,
-    v1::{PersistentVolumeClaim as Claim, Pod},
+    v1::PersistentVolumeClaim as Claim,
 };
+use minipod_volume_binding::{host_claims::HostClaim, writers::overlap};
 
 use super::group::ClaimGroup;
 use crate::error::{JobError, JobResult};
 
-/// Maximum number of paths in a message.
-const NAMED_PATHS: usize = 50;
+/// These have minipod's keys and data. A node also refuses paths that overlap another data directory.
+const OWN_DIRECTORIES: [&str; 3] = ["/etc/minipod", "/opt/minipod", "/var/lib/minipod"];
 
-/// The sentence about the hostPath volumes that a backup of this namespace does not save. `saved` are its PVCs.
-pub fn left_out(view: &dyn ClusterView, spec: &PlanSpec, namespace: &str, saved: &[Claim]) -> Option<String> {
-    let running = view.list(Kind::Pod, namespace);
-    let workloads = templates::KINDS.into_iter().flat_map(|kind| view.list(kind, namespace));
-    // An owned workload may be a former revision.
-    let owners = workloads.filter(|workload| workload.meta().controller().is_none());
-    let future: Vec<Pod> = owners.filter_map(|workload| templates::pod_of(&workload)).collect();
+/// The directories of a node that no backup reads and no restore replaces.
+fn protected_directories(view: &dyn ClusterView, node: &str) -> Vec<String> {
+    let stored = view.list(Kind::BackupDestination, "");
+    let directories = stored.iter().filter_map(|object| BackupDestination::read(object)?.spec.directory);
+    let destinations = directories.filter(|directory| directory.node == node).map(|directory| directory.path);
 
-    let mut pods: Vec<&Pod> = running.iter().filter_map(|pod| pod.as_pod()).filter(|pod| !pod.is_terminal()).collect();
-    pods.extend(&future);
-    if !spec.claims.is_empty() {
-        pods.retain(|pod| spec.claims.iter().any(|name| claims::of_pod(pod).contains(name.as_str())));
+    OWN_DIRECTORIES.into_iter().map(str::to_owned).chain(destinations).collect()
+}
+
+/// What a backup saves of a PVC.
+pub struct SavedPart {
+    /// `None` for an ordinary PVC. It has no entries if all are excluded.
+    pub paths: Option<HostPaths>,
+    /// The patterns of the files to leave out.
+    pub exclude: Vec<String>,
+}
+
+impl SavedPart {
+    /// Applies the plan's exclusions, and leaves out the protected directories.
+    pub fn of(view: &dyn ClusterView, spec: &PlanSpec, claim: &Claim) -> SavedPart {
+        let mut exclude = spec.excluded_paths(claim.namespace(), claim.name());
+        let Some(mut paths) = claim.host_paths() else { return SavedPart { paths: None, exclude } };
+
+        let mut skipped = protected_directories(view, claim.node().unwrap_or_default());
+        if let Some(own) = HostClaim::of(claim) {
+            for local in own.users.keys().filter_map(|key| key.split_once('/')).map(|(_, name)| name) {
+                let Some(path) = own.local_path(local) else { continue };
+                skipped.extend(spec.excludes(claim.namespace(), local).then(|| path.to_owned()));
+
+                let patterns = spec.excluded_paths(claim.namespace(), local);
+                exclude.extend(patterns.iter().map(|pattern| below(path, pattern)));
+            }
+        }
+
+        let covered = skipped.iter().filter(|path| paths.covers(path));
+        exclude.extend(covered.filter_map(|path| Some(format!("/{}", relative_to(path, &paths.root)?))));
+
+        let root = HostPaths { root: paths.root.clone(), entries: Vec::new() };
+        paths.entries.retain(|entry| {
+            let is_excluded = exclude.iter().any(|pattern| is_within(&format!("/{entry}"), pattern));
+            !is_excluded && !skipped.iter().any(|outer| is_within(&root.path_of(entry), outer))
+        });
+        SavedPart { paths: Some(paths), exclude }
     }
 
-    let paths: BTreeSet<&str> = pods.into_iter().flat_map(|pod| uncovered(pod, saved)).map(|used| used.path).collect();
-    let named: Vec<&str> = paths.iter().copied().take(NAMED_PATHS).collect();
-    let more =
-        if paths.len() > named.len() { format!(" and {} more", paths.len() - named.len()) } else { String::new() };
-    (!paths.is_empty())
-        .then(|| format!("host paths of namespace {namespace} are not saved: {}{more}", named.join(", ")))
+    /// Whether nothing is left to save.
+    pub fn is_empty(&self) -> bool {
+        self.paths.as_ref().is_some_and(|paths| paths.entries.is_empty())
+    }
+}
+
+/// A pattern for the files of a volume, as one for the directory that has the volume.
+fn below(directory: &str, pattern: &str) -> String {
+    if pattern.starts_with('/') { format!("{directory}{pattern}") } else { format!("{directory}/**/{pattern}") }
+}
+
+fn relative_to<'a>(path: &'a str, root: &str) -> Option<&'a str> {
+    std::path::Path::new(path).strip_prefix(root).ok()?.to_str()
+}
+
+/// Fails if a restore of these paths would move backups or minipod's own files aside.
+pub fn check_unprotected(view: &dyn ClusterView, paths: &HostPaths, node: &str) -> JobResult<()> {
+    for protected in protected_directories(view, node) {
+        if let Some(path) = paths.absolute().iter().find(|path| overlap(path, &protected)) {
+            return Err(JobError::fail(format!(
+                "a restore of {path} would replace {protected}, which has backups or minipod's own files: restore into \
+                 a new claim with --claim and --into"
+            )));
+        }
+    }
+
+    Ok(())
 }
 
 /// The host paths that a backup has in this copy; `None` for the copy of an ordinary PVC.
@@ -100,5 +149,5 @@ pub fn check_unshared(view: &dyn ClusterView, group: &ClaimGroup, paths: &HostPa
 /// A path of `own` that overlaps one of `other`.
 fn shared_path(own: &HostPaths, other: &HostPaths) -> Option<String> {
     let others = other.absolute();
-    own.absolute().into_iter().find(|path| others.iter().any(|other| is_within(path, other) || is_within(other, path)))
+    own.absolute().into_iter().find(|path| others.iter().any(|other| overlap(path, other)))
 }

@@ -13,6 +13,7 @@ pub mod host_paths;
 pub mod idle;
 pub mod images;
 pub mod import;
+pub mod left_out;
 pub mod location;
 pub mod ownership;
 pub mod plan;

@@ -177,7 +177,8 @@ pub struct AttemptOutcome {
     pub manifest: Option<Manifest>,
     /// The errors that make the attempt count as failed.
     pub failures: Vec<JobError>,
-    /// Persistent, tenant-caused failures in a scheduled cluster backup. They are counted, but trigger no retry.
+    /// Data that no backup can have, and persistent, tenant-caused failures in a scheduled cluster backup. They are
+    /// counted, but trigger no retry.
     pub tolerated: Vec<JobError>,
     /// The PVCs that have exceeded `maxPauseSeconds` in this attempt, as `NAMESPACE/NAME`.
     pub too_slow: Vec<String>,

@@ -14,7 +14,7 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
-use super::content::awaits_data;
+use super::{content::awaits_data, host_paths::saved_in};
 use crate::error::mebibytes;
 
 /// How long the last backup of a deleted PVC is kept, at least.
@@ -31,48 +31,75 @@ pub fn last_with_lost_data(all: &[Manifest], claims: &[Claim], now: Time) -> BTr
     let mut kept = BTreeSet::new();
 
     for name in names {
-        let present_uid = claims.iter().find(|claim| claim.name() == name).map(Resource::uid);
+        let present = claims.iter().find(|claim| claim.name() == name);
         let mut copies = copies_of(all, name);
         copies.retain(|(_, copy)| copy.damage.is_none());
 
-        let of_deleted = copies.iter().find(|(_, copy)| Some(&*copy.uid) != present_uid && copy.files > 0);
+        let is_deleted =
+            |copy: &ClaimCopy| present.is_none_or(|claim| claim.uid() != copy.uid || has_other_paths(copy, claim));
+        let of_deleted = copies.iter().find(|(_, copy)| is_deleted(copy) && copy.files > 0);
         let is_recent = |(backup, _): &&(&Manifest, _)| now.unix_ms() - backup.time_ms < KEEP_DELETED_MS;
         kept.extend(of_deleted.filter(is_recent).map(|(backup, _)| backup.name.clone()));
 
-        if let Some((_, newest)) = copies.first().filter(|_| present_uid.is_some()) {
-            let before_loss = copies.iter().find(|(_, copy)| has_shrunk(copy, newest));
-            kept.extend(before_loss.map(|(backup, _)| backup.name.clone()));
-        }
+        let shrunk = present.and_then(|claim| Shrinkage::find(claim, all));
+        kept.extend(shrunk.map(|shrinkage| shrinkage.backup.name.clone()));
     }
 
     kept
 }
 
-/// Whether a volume has become empty, or has lost more than half of its size.
-pub fn has_shrunk(before: &ClaimCopy, after: &ClaimCopy) -> bool {
-    let is_much_smaller = before.bytes >= SIGNIFICANT_BYTES && after.bytes < before.bytes / 2;
-    is_much_smaller || (before.bytes > 0 && after.bytes == 0)
+/// Whether a copy has host paths that its PVC no longer stands for, as after the deletion of a workload.
+fn has_other_paths(copy: &ClaimCopy, claim: &Claim) -> bool {
+    let saved = saved_in(copy).map(|paths| paths.absolute()).unwrap_or_default();
+    claim.host_paths().is_some_and(|present| saved.iter().any(|path| !present.covers(path)))
 }
 
-/// A message for each of these new copies that has shrunk since the PVC's previous backup in `earlier`.
-pub fn shrinkage_notes(namespace: &str, copies: &[ClaimCopy], backup: &str, earlier: &[Manifest]) -> Vec<String> {
-    let mut notes = Vec::new();
-    for copy in copies {
-        let mut previous = copies_of(earlier, &copy.name).into_iter();
-        let previous = previous.find(|(manifest, before)| manifest.name != backup && before.damage.is_none());
+/// A volume that has become empty, or has lost more than half of its size.
+pub struct Shrinkage<'a> {
+    /// The last backup from before that.
+    backup: &'a Manifest,
+    before: &'a ClaimCopy,
+    after: &'a ClaimCopy,
+}
 
-        if let Some((manifest, before)) = previous.filter(|(_, before)| has_shrunk(before, copy)) {
-            notes.push(format!(
-                "claim {namespace}/{} has shrunk from {} to {}: check that its disk is mounted. Schedules keep backup \
-                 {} until you delete it",
-                copy.name,
-                mebibytes(before.bytes),
-                mebibytes(copy.bytes),
-                manifest.name
-            ));
-        }
+impl<'a> Shrinkage<'a> {
+    /// Compares a PVC's newest good copy in `all` with the earlier ones.
+    pub fn find(claim: &Claim, all: &'a [Manifest]) -> Option<Shrinkage<'a>> {
+        let copies = comparable_copies(claim, all);
+        let (_, after) = *copies.first()?;
+
+        copies.into_iter().find_map(|(backup, before)| Shrinkage::between(backup, before, after))
     }
-    notes
+
+    fn between(backup: &'a Manifest, before: &'a ClaimCopy, after: &'a ClaimCopy) -> Option<Shrinkage<'a>> {
+        let is_much_smaller = before.bytes >= SIGNIFICANT_BYTES && after.bytes < before.bytes / 2;
+        (is_much_smaller || (before.bytes > 0 && after.bytes == 0)).then_some(Shrinkage { backup, before, after })
+    }
+
+    /// The sentence for users.
+    pub fn message(&self, claim: &Claim) -> String {
+        format!(
+            "claim {} has shrunk from {} to {}: check that its disk is mounted. Schedules keep backup {} until you \
+             delete it",
+            claim.key(),
+            mebibytes(self.before.bytes),
+            mebibytes(self.after.bytes),
+            self.backup.name
+        )
+    }
+}
+
+/// The good copies of a PVC's present paths, newest first.
+fn comparable_copies<'a>(claim: &Claim, all: &'a [Manifest]) -> Vec<(&'a Manifest, &'a ClaimCopy)> {
+    let mut copies = copies_of(all, claim.name());
+    copies.retain(|(_, copy)| copy.damage.is_none() && !has_other_paths(copy, claim));
+    copies
+}
+
+/// A message if the new copy of a PVC has shrunk since its previous backup in `earlier`.
+pub fn shrinkage_note(claim: &Claim, copy: &ClaimCopy, backup: &str, earlier: &[Manifest]) -> Option<String> {
+    let (previous, before) = comparable_copies(claim, earlier).into_iter().find(|(other, _)| other.name != backup)?;
+    Some(Shrinkage::between(previous, before, copy)?.message(claim))
 }
 
 /// The names of a plan's expired backups in one repository. `all` is sorted oldest first. `claims` are the PVCs in the
@@ -202,13 +229,15 @@ mod tests {
         (0..).zip(copies).map(backup).collect()
     }
 
+    fn claim(uid: &str) -> Claim {
+        let mut claim = Claim::default();
+        let meta = claim.meta_mut();
+        (meta.namespace, meta.name, meta.uid) = ("shop".into(), "db".into(), uid.into());
+        claim
+    }
+
     fn kept(all: &[Manifest], present_uid: Option<&str>, day: i64) -> Vec<String> {
-        let claims = Vec::from_iter(present_uid.map(|uid| {
-            let mut claim = Claim::default();
-            claim.meta_mut().name = "db".into();
-            claim.meta_mut().uid = uid.into();
-            claim
-        }));
+        let claims = Vec::from_iter(present_uid.map(claim));
         Vec::from_iter(last_with_lost_data(all, &claims, Time::from_unix_ms(day * DAY_MS)))
     }
 
@@ -239,9 +268,26 @@ mod tests {
     #[test]
     fn only_the_first_backup_after_a_loss_warns() {
         let all = backups(&[("uid", 10 * MIB), ("uid", 0), ("uid", 0)]);
-        let notes = |day: usize| shrinkage_notes("shop", &all[day].claims, &all[day].name, &all[..=day]);
+        let note = |day: usize| shrinkage_note(&claim("uid"), &all[day].claims[0], &all[day].name, &all[..=day]);
 
-        assert!(notes(1)[0].contains("shop/db has shrunk") && notes(1)[0].contains("keep backup 0 "), "{:?}", notes(1));
-        assert_eq!([notes(0).len(), notes(2).len()], [0, 0]);
+        let first = note(1).unwrap_or_default();
+        assert!(first.contains("shop/db has shrunk") && first.contains("keep backup 0 "), "{first}");
+        assert_eq!([note(0), note(2)], [None, None]);
+    }
+
+    #[test]
+    fn a_host_path_that_is_no_longer_used_counts_as_deleted_and_not_as_shrunk() {
+        let mut all = backups(&[("uid", 10 * MIB), ("uid", MIB)]);
+        for (backup, entries) in all.iter_mut().zip([&["a", "b"][..], &["a"]]) {
+            backup.claims[0].host_root = "/".into();
+            backup.claims[0].host_entries = entries.iter().copied().map(str::to_owned).collect();
+        }
+        let mut present = claim("uid");
+        present.change_data(|data| data.host_paths = saved_in(&all[1].claims[0]));
+
+        for (day, expected) in [(29, 1), (30, 0)] {
+            let kept = last_with_lost_data(&all, std::slice::from_ref(&present), Time::from_unix_ms(day * DAY_MS));
+            assert_eq!(kept.len(), expected, "{day}");
+        }
     }
 }

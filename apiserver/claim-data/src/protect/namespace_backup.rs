@@ -19,7 +19,7 @@ use crate::{
         content::BackupContent,
         group::ClaimGroup,
         plan::AttemptOutcome,
-        retention::{is_damaged, shrinkage_notes},
+        retention::{is_damaged, shrinkage_note},
     },
     error::mebibytes,
 };
@@ -94,7 +94,11 @@ impl NamespaceBackup<'_> {
 
             let known = self.copies.len();
             self.save_groups(&locked, &content.groups, &all).await;
-            content.notes.extend(shrinkage_notes(self.namespace, &self.copies[known..], self.attempt.name(), &all));
+            for copy in &self.copies[known..] {
+                let mut saved = content.groups.iter().flat_map(|group| &group.claims);
+                let claim = saved.find(|claim| claim.name() == copy.name);
+                content.notes.extend(claim.and_then(|claim| shrinkage_note(claim, copy, self.attempt.name(), &all)));
+            }
         }
 
         let finished = self.finish(&locked, content).await;
@@ -111,6 +115,9 @@ impl NamespaceBackup<'_> {
         if !plan.spec.claims.is_empty() {
             self.outcome.failures.extend(content.absent.values().cloned().map(JobError::fail));
         }
+        // A retry would not help, so the backup ends, and its plan has a problem.
+        self.outcome.tolerated.extend(content.unsupported.iter().cloned().map(JobError::fail));
+
         let is_too_slow = |claim: &Claim| plan.status.too_slow.contains(&claim.key());
         for group in content.groups.extract_if(.., |group| group.claims.iter().any(is_too_slow)) {
             self.fail(&group, JobError::fail(STILL_TOO_SLOW.to_owned()), true);

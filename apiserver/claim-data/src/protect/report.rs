@@ -18,7 +18,7 @@ use super::{
 use crate::decide::{
     content::claims_of,
     host_paths::saved_in,
-    retention::{copies_of, is_damaged, plan_of},
+    retention::{Shrinkage, copies_of, is_damaged, plan_of},
 };
 
 /// Maximum number of backups listed in a corruption message.
@@ -33,22 +33,25 @@ pub struct BackupProblem {
     pub message: String,
     /// The destination, if the PVC's newest backup there is damaged.
     damaged_in: Option<String>,
+    /// See [`DataRecord::shrinkage`]. `None` leaves it as it is.
+    shrinkage: Option<String>,
 }
 
 impl BackupProblem {
     pub(super) fn failure(message: String) -> BackupProblem {
-        BackupProblem { message, damaged_in: None }
+        BackupProblem { message, ..BackupProblem::default() }
     }
 
     fn damage(destination: &str, backup: &str, damage: &str) -> BackupProblem {
         let message = format!("its newest backup is damaged in destination {destination}: {backup}: {damage}");
-        BackupProblem { message, damaged_in: Some(destination.to_owned()) }
+        BackupProblem { message, damaged_in: Some(destination.to_owned()), shrinkage: None }
     }
 
     fn of(record: &DataRecord) -> BackupProblem {
         BackupProblem {
             message: record.backup_problem.clone(),
             damaged_in: record.damaged_destination().map(str::to_owned),
+            shrinkage: Some(record.shrinkage.clone()),
         }
     }
 
@@ -57,6 +60,9 @@ impl BackupProblem {
         record.backup = backup;
         record.backup_problem.clone_from(&self.message);
         record.backup_damaged_in.clone_from(&self.damaged_in);
+        if let Some(shrinkage) = &self.shrinkage {
+            record.shrinkage.clone_from(shrinkage);
+        }
     }
 }
 
@@ -155,6 +161,8 @@ fn protection(
         let newest = copies.first().and_then(|(backup, copy)| Some((&backup.name, copy.damage.as_ref()?)));
         problem = newest.map(|(name, damage)| BackupProblem::damage(destination, name, damage)).unwrap_or_default();
     }
+
+    problem.shrinkage = Some(Shrinkage::find(claim, all).map(|found| found.message(claim)).unwrap_or_default());
 
     let last = copies.iter().find(|(_, copy)| copy.damage.is_none()).map(|(backup, copy)| LastBackup {
         name: backup.name.clone(),

@@ -21,7 +21,9 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use desired::{DesiredRevision, RevisionChooser};
 use guarded::GuardedRollout;
 pub(crate) use guarded::wanted_images;
-pub(crate) use guarded::{FINAL_STATUS, WatchedSets, prefer_pulled_nodes, release_final_status};
+pub(crate) use guarded::{
+    FINAL_STATUS, MAX_WEIGHT, WatchedSets, prefer_nodes, prefer_pulled_nodes, release_final_status,
+};
 use handover::Handover;
 use minipod_api_types::{
     Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec,

@@ -10,6 +10,7 @@ use minipod_proto::{
     templates,
     v1::{Container, PersistentVolumeClaim, Pod, Volume},
 };
+use minipod_volume_binding::host_claims::{HostClaim, is_unused, show_use};
 
 use super::{UpdateError, subject::UpdateSubject};
 use crate::ClusterView;
@@ -38,7 +39,7 @@ fn has_data_to_save(claim: &PersistentVolumeClaim) -> bool {
     let is_ephemeral = claim.meta().controller().is_some_and(|owner| owner.kind == Kind::Pod.name());
     let is_unavailable = claim.is_lost() || claim.data().awaits_restore || claim.meta().deletion_timestamp.is_some();
 
-    claim.is_directory() && claim.node().is_some() && !is_ephemeral && !is_unavailable
+    claim.is_directory() && claim.node().is_some() && !is_ephemeral && !is_unavailable && !is_unused(claim)
 }
 
 fn writable_claims(subject: &UpdateSubject, view: &dyn ClusterView) -> Result<WritableClaims, UpdateError> {
@@ -48,7 +49,7 @@ fn writable_claims(subject: &UpdateSubject, view: &dyn ClusterView) -> Result<Wr
 
     // Admission may have added volumes that the template lacks.
     let running = subject.pods(view);
-    let template = templates::pod_of(&subject.document.object);
+    let template = templates::first_pod_of(&subject.document.object);
     let mut claims = WritableClaims::new();
     for pod in running.iter().filter_map(|object| object.as_pod()).chain(&template) {
         let spec = pod.spec();
@@ -106,6 +107,11 @@ fn add_volumes_of(
     view: &dyn ClusterView,
     claims: &mut WritableClaims,
 ) -> Result<(), UpdateError> {
+    let host_claims = HostClaim::list(view, pod.namespace());
+    let mut pod = pod.clone();
+    show_use(&mut pod, &host_claims, view);
+    let pod = &pod;
+
     for volume in pod.spec().volumes.iter().filter(|volume| names.contains(volume.name.as_str())) {
         if let Some(claim) = claim_for_host_path(pod, volume, view) {
             add_claim(&claim, claims);
@@ -117,6 +123,7 @@ fn add_volumes_of(
         let key = format!("{}/{}", pod.namespace(), source.claim_name);
         let object = view.get(Kind::PersistentVolumeClaim, &key);
         let Some(claim) = object.as_ref().and_then(|object| object.as_claim()) else { continue };
+        let claim = HostClaim::of_local_claim(&host_claims, claim).map_or(claim, |own| &own.claim);
         if !claim.is_directory() {
             return Err(unprotected(volume, &format!("PVC {key}, which is not on local storage")));
         }

@@ -56,6 +56,12 @@ impl WantedSources {
         wanted
     }
 
+    /// Whether a source was written after the last write of a ReplicaSet. Its pods then started with other content.
+    pub fn are_newer_than(&self, set: &ObjectMeta) -> bool {
+        let revision = |version: &str| version.parse::<i64>().unwrap_or(0);
+        self.versions.0.values().any(|version| revision(version) > revision(&set.resource_version))
+    }
+
     /// Whether a ReplicaSet uses these copies. One that predates guarded rollouts uses the sources directly, so it has
     /// their current content. Turning guarded rollouts on or off therefore replaces no pod.
     pub fn are_in(&self, set: &ObjectMeta) -> bool {

@@ -9,6 +9,7 @@ pub mod attachments;
 mod claim;
 mod directory;
 pub mod ephemeral;
+pub mod host_claims;
 mod notices;
 #[cfg(test)]
 mod tests;

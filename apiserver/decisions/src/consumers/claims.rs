@@ -6,6 +6,7 @@ use minipod_proto::{
     Kind, Resource, claims, templates,
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
+use minipod_volume_binding::host_claims::{HostClaim, may_concern, show_use};
 
 use super::pods::{complete, workloads_with_sleep};
 use crate::{ClusterView, SharedObject};
@@ -14,6 +15,7 @@ use crate::{ClusterView, SharedObject};
 pub struct ClaimUsers<'a> {
     view: &'a dyn ClusterView,
     listed: Vec<SharedObject>,
+    host_claims: Vec<HostClaim>,
     /// The consumers that `take` has not returned yet.
     rest: Vec<Pod>,
     /// The workloads whose placeholders have not been built yet.
@@ -25,16 +27,25 @@ impl<'a> ClaimUsers<'a> {
     #[must_use]
     pub fn new(view: &'a dyn ClusterView, namespace: &str) -> Self {
         let listed = view.list(Kind::Pod, namespace);
+        let host_claims = HostClaim::list(view, namespace);
         let pods = listed.iter().filter_map(|object| object.as_pod());
-        let rest = pods.filter(|pod| !pod.is_terminal() && !claims::of_pod(pod).is_empty()).cloned().collect();
-        ClaimUsers { view, listed, rest, unread: workloads_with_sleep(view, namespace) }
+
+        let mut rest: Vec<Pod> = pods.filter(|pod| !pod.is_terminal() && may_concern(pod)).cloned().collect();
+        rest.iter_mut().for_each(|pod| show_use(pod, &host_claims, view));
+        ClaimUsers { view, listed, host_claims, rest, unread: workloads_with_sleep(view, namespace) }
     }
 
     /// The consumers of a PVC, without those that an earlier call has returned.
     pub fn take(&mut self, claim: &str) -> Vec<Pod> {
-        let likely: Vec<SharedObject> = self.unread.extract_if(.., |workload| may_use(workload, claim)).collect();
+        // No template refers to a host claim.
+        let is_host_claim = self.host_claims.iter().any(|own| own.claim.name() == claim);
+        let likely = Vec::from_iter(self.unread.extract_if(.., |workload| is_host_claim || may_use(workload, claim)));
         let real: Vec<&Pod> = self.listed.iter().filter_map(|object| object.as_pod()).collect();
-        self.rest.extend(templates::stand_ins(likely.iter().map(|workload| &**workload), &real));
+        for mut placeholder in templates::stand_ins(likely.iter().map(|workload| &**workload), &real) {
+            show_use(&mut placeholder, &self.host_claims, self.view);
+            self.rest.push(placeholder);
+        }
+
         let users = self.rest.extract_if(.., |pod| claims::of_pod(pod).contains(claim));
         let (stand_ins, mut pods): (Vec<Pod>, Vec<Pod>) = users.partition(|pod| templates::workload_of(pod).is_some());
         pods.extend(complete(stand_ins, self.view));

@@ -11,6 +11,7 @@ use minipod_proto::{
     data_kinds::{BackupDestination, BackupPlan, Phase},
     v1::{PersistentVolumeClaim as Claim, Time},
 };
+use minipod_volume_binding::host_claims::is_unused;
 
 use super::{
     backup_command, operations::ClaimChanges, plans::is_failing, report, report_early_if_slow, report_quietly,
@@ -60,6 +61,7 @@ pub(super) fn find(evaluation: &mut Evaluation, claims: &[&Claim], protection: &
             find_missing_restore(evaluation, claim, &data, &plans, change.is_some());
         } else {
             find_missing_backup(evaluation, claim, &data, &plans, protection);
+            find_shrinkage(evaluation, claim, &data);
             find_newer_data(evaluation, claim, &data);
             find_earlier_data(evaluation, claim, &data);
         }
@@ -132,6 +134,13 @@ fn find_missing_restore(
     }
 }
 
+fn find_shrinkage(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord) {
+    if !data.shrinkage.is_empty() {
+        let command = backup_command(&["list"], claim.namespace());
+        report(evaluation, None, Problem { command, ..problem(ProblemKind::ClaimShrank, claim, &data.shrinkage) });
+    }
+}
+
 fn find_newer_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord) {
     let Some(spare) = data.spares.iter().find(|spare| data.is_newer(spare)) else { return };
     let cause = format!(
@@ -198,7 +207,7 @@ fn find_missing_backup(
 }
 
 fn has_data(claim: &Claim) -> bool {
-    claim.node().is_some() && claim.directory() != Directory::NotMade
+    claim.node().is_some() && claim.directory() != Directory::NotMade && !is_unused(claim)
 }
 
 /// `change` is the PVC's entry in [`ClaimChanges`].

@@ -48,13 +48,15 @@ fn problem(kind: ProblemKind, plan: &BackupPlan, cause: &str) -> Problem {
 fn find_failure(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let status = &plan.status;
     let why = if status.last_failure.is_empty() { &status.message } else { &status.last_failure };
-    let problem = problem(ProblemKind::BackupFailed, plan, &format!("the last backup has failed: {why}"));
+    let state = if status.phase == Phase::Succeeded { "is incomplete" } else { "has failed" };
+    let problem = problem(ProblemKind::BackupFailed, plan, &format!("the last backup {state}: {why}"));
 
     // The due time does not advance while attempts fail.
     let times = [status.due_at, status.unfinished_at, status.finished_at].into_iter().flatten();
     let since = times.filter(|time| time.seconds <= evaluation.now.seconds).min_by_key(|time| time.seconds);
     let is_final = match status.phase {
         Phase::Failed => plan.spec.schedule.is_empty(),
+        Phase::Succeeded if plan.spec.schedule.is_empty() => true,
         // A partial backup has a new due time.
         _ => status.failures >= ATTEMPTS && status.due_at.is_some_and(|due| due.seconds > evaluation.now.seconds),
     };

@@ -4,12 +4,12 @@
 
 use std::{
     fs,
-    io::{self, ErrorKind},
+    io::{self, ErrorKind, Write as _},
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 
-use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
+use minipod_fs::{replace::sync_parent, reserve::Reserve};
 use minipod_store::admin::verify_snapshot;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,12 @@ use super::{
 const DRAFT: &str = "draft";
 const SMALL_DRAFT: &str = "draft.keys";
 pub(super) const METADATA: &str = ".json";
+/// The directory with the space for the next snapshot's files, in case apps fill the disk.
+const RESERVES: &str = ".reserve";
+const SMALL_RESERVES: [&str; 2] = ["first", "second"];
+const SMALL_FILE_BYTES: u64 = 64 << 10;
+/// On a full disk, older automatic snapshots make room for the next one until this many are left.
+const KEPT_ON_FULL_DISK: usize = 2;
 
 /// The file `NAME.db.json`.
 #[derive(Serialize, Deserialize)]
@@ -128,6 +134,41 @@ impl SnapshotDir {
         Ok(draft)
     }
 
+    fn reserve(&self, name: &str) -> Reserve {
+        Reserve(self.0.join(RESERVES).join(name))
+    }
+
+    /// The reserve for the download, and its size.
+    #[expect(clippy::unnecessary_wraps, reason = "it runs like the other file operations")]
+    pub(super) fn reserve_for_draft(&self) -> io::Result<(Reserve, u64)> {
+        let reserve = self.reserve(DRAFT);
+        let bytes = reserve.bytes();
+        Ok((reserve, bytes))
+    }
+
+    /// Sets space aside for the next snapshot, as far as the disk allows.
+    pub(super) fn reserve_for_next(&self) -> io::Result<()> {
+        let snapshots = self.list()?;
+        let Some(newest) = snapshots.last() else { return Ok(()) };
+        let _ = fs::DirBuilder::new().mode(0o700).create(self.0.join(RESERVES));
+
+        let bytes = newest.bytes.saturating_add(newest.bytes / 4).saturating_add(SMALL_FILE_BYTES);
+        let fill = || {
+            let has_small_ones = SMALL_RESERVES.map(|name| self.reserve(name).fill(SMALL_FILE_BYTES)) == [true; 2];
+            self.reserve(DRAFT).fill(bytes) && has_small_ones
+        };
+        if fill() || self.space()?.free_bytes >= bytes {
+            return Ok(());
+        }
+
+        let own = snapshots.iter().filter(|old| old.is_automatic() && old.cluster() == newest.cluster());
+        if let Some(oldest) = own.rev().skip(KEPT_ON_FULL_DISK).last() {
+            self.remove(&oldest.name)?;
+            fill();
+        }
+        Ok(())
+    }
+
     /// Turns the completed download into a snapshot.
     pub(super) fn commit_draft(&self, metadata: Metadata, keys: &KeyFile) -> io::Result<Snapshot> {
         let file = self.0.join(&metadata.name);
@@ -225,7 +266,15 @@ impl SnapshotDir {
     }
 
     fn write_private(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        replace(path, &self.0.join(SMALL_DRAFT), bytes, ReadableBy::Owner, Fsync::ContentAndName)
+        let draft = self.0.join(SMALL_DRAFT);
+        let [first, second] = SMALL_RESERVES.map(|name| self.reserve(name));
+        remove_if_present(&draft)?;
+
+        let mut file = if first.bytes() > 0 { first } else { second }.create(&draft)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(&draft, path)?;
+        sync_parent(path)
     }
 
     pub(super) fn beside(&self, name: &str, suffix: &str) -> PathBuf {

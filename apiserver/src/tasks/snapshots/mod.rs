@@ -274,19 +274,21 @@ impl Snapshotter {
 
         self.in_dir(move |dir| replaced.iter().try_for_each(|name| dir.remove(name))).await?;
         self.in_dir(move |dir| dir.rotate(timing, keep)).await?;
+        self.in_dir(SnapshotDir::reserve_for_next).await?;
         Ok(saved)
     }
 
     async fn download(&self) -> Result<SnapshotDownload, SnapshotError> {
         let draft = self.in_dir(SnapshotDir::prepare_draft).await?;
-        let mut download = spawn_blocking(move || SnapshotDownload::create(&draft)).await??;
+        let (reserve, reserved_bytes) = self.in_dir(SnapshotDir::reserve_for_draft).await?;
+        let mut download = spawn_blocking(move || SnapshotDownload::create_in(&draft, &reserve)).await??;
         let space = self.in_dir(SnapshotDir::space).await?;
         let mut chunks = self.key_manager.members.snapshot().await?;
 
         while let Some(chunk) = chunks.message().await.map_err(Box::new)? {
             // The first chunk gives the size of the whole file, before anything is written.
             let bytes = chunk.remaining_bytes().saturating_add(chunk.blob().len() as u64);
-            if !space.has_space(bytes, self.schedule.timing) {
+            if bytes > reserved_bytes && !space.has_space(bytes, self.schedule.timing) {
                 return Err(SnapshotError::NoRoom(bytes));
             }
 

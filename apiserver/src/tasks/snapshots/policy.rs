@@ -97,7 +97,7 @@ impl Snapshot {
         self.metadata.as_ref().is_some_and(|metadata| metadata.position.raft_cluster == now.raft_cluster)
     }
 
-    fn is_automatic(&self) -> bool {
+    pub fn is_automatic(&self) -> bool {
         self.name.starts_with(AUTOMATIC_PREFIX)
     }
 }

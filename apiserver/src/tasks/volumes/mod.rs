@@ -5,8 +5,10 @@ mod attachments;
 mod binder;
 mod deleted_nodes;
 mod ephemeral;
+mod host_claims;
 mod reporter;
 
 pub(crate) use attachments::AttachmentController;
 pub(crate) use binder::VolumeBindingController;
 pub(crate) use ephemeral::EphemeralClaimController;
+pub(crate) use host_claims::HostClaimController;

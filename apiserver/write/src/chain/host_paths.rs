@@ -10,6 +10,7 @@ use minipod_proto::{
     Kind, Resource,
     v1::{Container, HostPathVolumeSource, Node, Object, Pod, Toleration, Volume, VolumeMount},
 };
+use minipod_volume_binding::{host_claims::LocalVolume, volume::Volume as PersistentVolume};
 
 use super::WriteChain;
 use crate::{
@@ -42,12 +43,43 @@ impl WriteChain {
     /// [`ApiError::Forbidden`] with the reason if not. Any other error means that the answer is not known.
     pub fn check_host_paths<'a>(&'a self, wanted: HostPathUse<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
         Box::pin(async move {
+            let paths = self.without_local_volumes(wanted);
+            if paths.is_empty() && !wanted.paths.is_empty() {
+                return Ok(());
+            }
+
+            let wanted = HostPathUse { paths: &paths, ..wanted };
             let Some(why) = self.host_path_refusal(wanted).await? else { return Ok(()) };
 
             let HostPathUse { user, namespace, paths, .. } = wanted;
             let paths = paths.join(", ");
             Err(ApiError::Forbidden(format!("{} may not mount {paths} in namespace {namespace}: {why}", user.name)))
         })
+    }
+
+    /// The paths that need a permission. The `local` volumes of the namespace's PVCs need none. Nor do those of its
+    /// former PVCs, for a user who could bind them again.
+    fn without_local_volumes(&self, wanted: HostPathUse<'_>) -> Vec<String> {
+        let cache = &self.registry.cache;
+        let may_rebind =
+            || self.access.check(wanted.user, &[Permission::new("update", "", "persistentvolumes")]).is_ok();
+        let mut paths = wanted.paths.to_vec();
+
+        for entry in cache.all(Kind::PersistentVolume) {
+            let Some(volume) = entry.object.as_document().and_then(PersistentVolume::read) else { continue };
+            let Some((local, key)) = LocalVolume::of(&volume).zip(volume.claim_key()) else { continue };
+            let is_near =
+                key.split('/').next() == Some(wanted.namespace) && wanted.node.is_none_or(|node| node == local.node);
+
+            let claim = cache.get(Kind::PersistentVolumeClaim, &key);
+            let is_bound =
+                claim.is_some_and(|entry| entry.object.as_claim().is_some_and(|claim| volume.is_bound_to(claim)));
+            if is_near && (is_bound || may_rebind()) {
+                paths.retain(|path| *path != local.path);
+            }
+        }
+
+        paths
     }
 
     async fn host_path_refusal(&self, wanted: HostPathUse<'_>) -> Result<Option<String>, ApiError> {

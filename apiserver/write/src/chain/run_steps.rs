@@ -12,6 +12,7 @@ use minipod_proto::{
     Kind, Resource,
     v1::{Object, Pod, PodHelper, object},
 };
+use minipod_volume_binding::host_claims;
 use prost::Message;
 
 use super::{
@@ -138,6 +139,7 @@ impl<'a> Admission<'a> {
                 Step::Additions if let Some(pod) = new.as_pod_mut() => {
                     pod_additions::after_webhooks(registry, pod, additions.take(), context.client.is_some()).await?;
                 }
+                Step::HostClaim if let Some(pod) = new.as_pod_mut() => host_claims::admit(pod, &*registry.cache),
                 Step::Prepare => match old {
                     None => kinds::prepare_create(new, &context)?,
                     Some(old) => kinds::prepare_update(old, new, subresource, &context)?,
@@ -264,7 +266,8 @@ impl<'a> Admission<'a> {
         let old = old.and_then(|old| old.maybe_without_text().as_claim());
 
         // A controller copies annotations from a user's template, but writes with its own permissions.
-        if self.request.origin != Origin::Client {
+        let is_host_claim = self.request.origin == Origin::Server && old.is_none();
+        if self.request.origin != Origin::Client && !is_host_claim {
             if let Some(old) = old {
                 claim_placement::keep(old, claim);
             }
@@ -276,6 +279,9 @@ impl<'a> Admission<'a> {
             None => claim_placement::admit_new(claim, |node| self.chain.registry.cache.has(Kind::Node, node)),
         };
         let Some(paths) = admitted.map_err(|problem| ApiError::invalid(vec![problem]))? else { return Ok(()) };
+        if is_host_claim {
+            return Ok(());
+        }
 
         let paths = &paths.absolute();
         let wanted = HostPathUse { user: self.request.user, namespace: claim.namespace(), node: claim.node(), paths };

@@ -40,6 +40,8 @@ pub enum Step {
     ServiceAccount,
     /// Gives a new pod the settings of its RuntimeClass, the default tolerations and the token's volume.
     Additions,
+    /// Gives a new pod the PVC that stands for its host paths, if it must stay on their node or wait for their restore.
+    HostClaim,
     /// Sets the server-owned fields, and preserves those that the write cannot change.
     Prepare,
     /// Validates the object against its kind's rules.
@@ -115,12 +117,13 @@ const STEPS: &[Row] = &[
     Row { step: Step::Mutation, operations: ALL, skipped_by: &[Bookkeeping, Node, Server] },
     // After the webhooks, which may add containers, or choose the class and the account.
     Row { step: Step::StorageClass, operations: &[Create], skipped_by: NOBODY },
-    Row { step: Step::LimitDefaults, operations: &[Create], skipped_by: NOBODY },
+    Row { step: Step::LimitDefaults, operations: &[Create], skipped_by: &[Server] },
     Row { step: Step::KeepSidecars, operations: &[Create, Update], skipped_by: NOBODY },
     // A running pod has its priority and its account, even if these objects have changed.
     Row { step: Step::Priority, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::ServiceAccount, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::Additions, operations: &[Create], skipped_by: &[Trial] },
+    Row { step: Step::HostClaim, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::Prepare, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::Validate, operations: &[Create, Update], skipped_by: NOBODY },
     // After all steps that build the object, because a webhook or a default may add such a field.

@@ -4,9 +4,12 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use minipod_client::Query;
 use minipod_proto::data_kinds::{BackupPlan, DEFAULT_KEEP, Exclusion, Phase, PlanSpec, PlanStatus, new_object};
+use minipod_proto::v1::PersistentVolumeClaim;
 use minipod_proto::v1::{BackupName, BackupSummary, ObjectMeta};
 use minipod_proto::{Kind, Resource, names};
+use minipod_volume_binding::host_claims::HostClaim;
 
 use super::{repository, status};
 use crate::args::duration_or_unlimited;
@@ -51,7 +54,7 @@ pub struct CreateArgs {
     /// Exclude the data of a PVC. With --cluster, use NAMESPACE/CLAIM, or CLAIM to match in all namespaces.
     #[arg(long, value_name = "CLAIM", value_parser = excluded_claim)]
     exclude_claim: Vec<Exclusion>,
-    /// Exclude files from all PVCs: /cache is anchored at the volume root, and *.tmp matches at any depth.
+    /// Exclude a host path, or files from all PVCs: /cache is anchored at the volume root, and *.tmp matches anywhere.
     #[arg(long, value_name = "PATTERN")]
     exclude_path: Vec<String>,
     /// Maximum time to wait, such as 30s or 2m; 0 waits forever. The backup continues after a timeout or Ctrl-C.
@@ -112,7 +115,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     let destination = repository::destination(connection, options.destination.as_deref()).await?;
     let mut claims = Vec::new();
     for word in &options.claims {
-        claims.push(operations::directory_claim(connection, word).await?.name().to_owned());
+        claims.push(saved_claim(connection, word).await?);
     }
 
     let namespace = connection.scope(options.cluster);
@@ -126,9 +129,10 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     };
     let existing = operations::find(connection, wanted.kind, &wanted.meta).await?;
     let existing = existing.as_ref().and_then(BackupPlan::read);
-    let (result, sentence) = match existing {
+    let CreatedBackup { name: result, sentence, is_incomplete } = match existing {
         _ if options.schedule.is_some() => {
-            (name.to_owned(), save_schedule(connection, options, wanted, existing).await?)
+            let sentence = save_schedule(connection, options, wanted, existing).await?;
+            CreatedBackup { name: name.to_owned(), sentence, is_incomplete: false }
         }
         Some(plan) if !plan.spec.schedule.is_empty() => {
             let hint = "for one backup now, choose another name; to change the plan, add --schedule";
@@ -145,7 +149,36 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     if options.schedule.is_none() && options.claims.is_empty() {
         status::note_losses(connection, namespace).await;
     }
+
+    if is_incomplete {
+        let hint = "all other data is saved. The warnings above say how to include or exclude the rest";
+        return Err(CliError::failed("the backup is incomplete", hint));
+    }
     Ok(())
+}
+
+/// The PVC under which a backup saves the data of the named one.
+async fn saved_claim(connection: &Connection, word: &str) -> Result<String, CliError> {
+    let error = match operations::directory_claim(connection, word).await {
+        Ok(claim) => return Ok(claim.name().to_owned()),
+        Err(error) => error,
+    };
+
+    let name = word.rsplit('/').next().unwrap_or(word);
+    let Ok(all) = connection.client.list::<PersistentVolumeClaim>(&Query::namespace(&connection.namespace)).await
+    else {
+        return Err(error);
+    };
+    let host_claim = all.items.iter().filter_map(HostClaim::of).find(|own| own.local_path(name).is_some());
+    host_claim.map(|own| own.claim.name().to_owned()).ok_or(error)
+}
+
+/// A new backup or schedule.
+struct CreatedBackup {
+    name: String,
+    /// A summary for the user.
+    sentence: String,
+    is_incomplete: bool,
 }
 
 /// Creates or updates a scheduled plan.
@@ -178,13 +211,13 @@ async fn save_schedule(
     Ok(format!("{} {verb}, with the schedule {:?}", objects::name(&saved), wanted.spec.schedule))
 }
 
-/// Runs a one-off backup. Returns its name and a summary for the user.
+/// Runs a one-off backup.
 async fn run_once(
     connection: &Connection,
     wanted: &RequestedPlan,
     repository: &BackupName,
     timeout: Duration,
-) -> Result<(String, String), CliError> {
+) -> Result<CreatedBackup, CliError> {
     let RequestedPlan { kind, meta, spec } = wanted;
     let limit = TimeLimit::from_now(timeout);
 
@@ -194,7 +227,7 @@ async fn run_once(
     let mut number = 1;
     let started = loop {
         let existing = operations::find(connection, *kind, &meta).await?.as_ref().and_then(BackupPlan::read);
-        if let Some(old) = existing.filter(|old| old.spec.schedule.is_empty() && old.status.phase == Phase::Failed) {
+        if let Some(old) = existing.filter(|old| old.spec.schedule.is_empty() && has_fallen_short(&old.status)) {
             operations::delete(connection, *kind, &old.metadata).await?;
         }
         match connection.client.create_object(new_object(*kind, &meta, spec), false).await {
@@ -219,23 +252,30 @@ async fn run_once(
             return Err(error);
         }
     };
-    let PlanStatus { last_backup: name, warnings, .. } = BackupPlan::read(&ended).unwrap_or_default().status;
+    let status = BackupPlan::read(&ended).unwrap_or_default().status;
+    let has_problem = has_fallen_short(&status);
+    let PlanStatus { last_backup: name, warnings, .. } = status;
     warnings.iter().for_each(|warning| print_warning!("{warning}"));
 
-    // The backup is saved regardless, and the API server deletes the plan a day later.
-    if let Err(error) = operations::delete(connection, *kind, ended.meta()).await {
+    // The plan carries the problem. The API server deletes any plan a day later.
+    if !has_problem && let Err(error) = operations::delete(connection, *kind, ended.meta()).await {
         print_warning!("{error}");
     }
 
-    // A plan skips PVCs that are `Lost` and still succeeds, with warnings.
-    let sentence = if warnings.is_empty() {
-        format!("backup {name} complete: {location}")
+    // A plan skips the data that it cannot save and still succeeds, with warnings.
+    let (sentence, is_incomplete) = if warnings.is_empty() {
+        (format!("backup {name} complete: {location}"), false)
     } else if let Some(backup) = summary(connection, repository, &name).await {
-        backups::outcome(&backup, &location)
+        (backups::outcome(&backup, &location), !backup.is_complete())
     } else {
-        format!("backup {name} saved with warnings: {location}")
+        (format!("backup {name} saved with warnings: {location}"), has_problem)
     };
-    Ok((name, sentence))
+    Ok(CreatedBackup { name, sentence, is_incomplete })
+}
+
+/// Whether a plan has finished without saving everything.
+fn has_fallen_short(status: &PlanStatus) -> bool {
+    status.phase == Phase::Failed || (status.phase == Phase::Succeeded && status.failures > 0)
 }
 
 /// `None` if there is no such backup, or the user cannot currently list backups.

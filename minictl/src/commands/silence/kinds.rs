@@ -58,7 +58,7 @@ pub(super) fn objects_with(problem_kind: &str) -> Option<&'static [Kind]> {
         "BackupDamaged" => &[Kind::Namespace],
         "BackupCareFailed" => &[Kind::BackupDestination],
         "ClaimPending" | "ClaimLost" | "ClaimStartedEmpty" | "ClaimNearlyFull" | "ClaimCopyOld"
-        | "ClaimNotBackedUp" => &[Kind::PersistentVolumeClaim],
+        | "ClaimNotBackedUp" | "ClaimShrank" => &[Kind::PersistentVolumeClaim],
         "RestoreIncomplete" => &[Kind::PersistentVolumeClaim, Kind::BackupPlan, Kind::ClusterBackupPlan],
         "MoveFailed" | "MoveStuck" | "PromotionStuck" => &[Kind::VolumeMove],
         "RestoreFailed" | "RestoreStuck" => &[Kind::VolumeRestore],

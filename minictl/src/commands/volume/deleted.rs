@@ -30,9 +30,21 @@ impl<'a> VolumeName<'a> {
         Ok(Self { claim: targets::name_of(Kind::PersistentVolumeClaim, claim)?, id })
     }
 
+    /// Like [`Self::choose`]. Without an id, a PVC's last data is preferred to what its restores have overwritten.
+    pub fn choose_last<'v>(&self, volumes: &'v [VolumeDirectory]) -> Result<&'v VolumeDirectory, CliError> {
+        let is_overwritten = |volume: &VolumeDirectory| {
+            volumes.iter().any(|other| other.uid == volume.uid && other.epoch > volume.epoch)
+        };
+
+        self.choose(volumes.iter().filter(|volume| self.id.is_some() || !is_overwritten(volume)))
+    }
+
     /// The one deleted volume with this name.
-    pub fn choose<'v>(&self, volumes: &'v [VolumeDirectory]) -> Result<&'v VolumeDirectory, CliError> {
-        let namesakes = volumes.iter().filter(|volume| deleted_name(volume) == self.claim);
+    pub fn choose<'v>(
+        &self,
+        volumes: impl IntoIterator<Item = &'v VolumeDirectory>,
+    ) -> Result<&'v VolumeDirectory, CliError> {
+        let namesakes = volumes.into_iter().filter(|volume| deleted_name(volume) == self.claim);
         let matching = Vec::from_iter(namesakes.filter(|volume| volume.id().starts_with(self.id.unwrap_or(""))));
         let name = self.claim;
 
@@ -154,6 +166,18 @@ mod tests {
 
         assert_eq!(["db-2", "pvc/db-2", "db@ab", "db@aa1"].map(choose), ["ac3", "ac3", "ab2", "aa1"].map(Some));
         assert_eq!(["db", "db@a", "db@ac3", "db-2@", "d"].map(choose), [None; 5]);
+    }
+
+    #[test]
+    fn an_undo_prefers_the_last_data_of_a_claim_but_no_claim_to_another() {
+        let mut volumes = vec![volume("db", "aa1"), VolumeDirectory { epoch: 1, ..volume("db", "aa1") }];
+        let epoch_of = |word, volumes: &[VolumeDirectory]| {
+            VolumeName::parse(word).and_then(|name| name.choose_last(volumes)).map(|found| found.epoch).ok()
+        };
+        assert_eq!(["db", "db@aa1"].map(|word| epoch_of(word, &volumes)), [Some(1), Some(0)]);
+
+        volumes.push(volume("db", "ab2"));
+        assert_eq!(epoch_of("db", &volumes), None);
     }
 
     #[test]

@@ -123,7 +123,7 @@ fn resolve<'a>(
     // An interrupted run may have given the volume to the PVC, without the switch to it.
     let is_recovered =
         existing.is_some_and(|claim| copy_for_undo(claim).is_some_and(|copy| copy.epoch > claim.data().epoch));
-    let volume = match name.choose(volumes) {
+    let volume = match name.choose_last(volumes) {
         _ if is_recovered && name.id.is_none() => None,
         Err(_) if is_recovered => None,
         chosen => Some(chosen?),

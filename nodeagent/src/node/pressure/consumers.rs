@@ -12,9 +12,11 @@ pub enum Consumer {
     Claim(String),
     /// The file with a claim's standby copy, or with its data from before a move.
     CopyOfClaim(PathBuf),
+    /// A directory of the node to which pods write.
+    HostPath(PathBuf),
     /// All images together.
     Images,
-    /// The rest of the disk, including host paths and the datastore.
+    /// The rest of the disk, including the datastore.
     OtherFiles,
     /// All processes that belong to no pod.
     OtherProcesses,
@@ -26,6 +28,7 @@ impl fmt::Display for Consumer {
             Self::Pod(name) => write!(f, "the pod {name}"),
             Self::Claim(name) => write!(f, "the claim {name}"),
             Self::CopyOfClaim(file) => write!(f, "the copy of a claim in {}", file.display()),
+            Self::HostPath(path) => write!(f, "the host path {}", path.display()),
             Self::Images => f.write_str("images"),
             Self::OtherFiles => f.write_str("files outside of pods, claims and images"),
             Self::OtherProcesses => f.write_str("processes outside of pods"),

@@ -11,9 +11,8 @@ use std::sync::Arc;
 use minipod_podshim::protocol::{ContainerSpec, LogSpec, Resize, ResizeContainer};
 use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::Container;
-use minipod_proto::{Resource, container_exits, node_loss};
+use minipod_proto::{Resource, container_exits};
 
-use super::layer::{self, LayerOrigin};
 use super::sandbox::{add_memory_limit_hint, hostnames, shared_memory};
 use super::{StepContext, StepError, StepOutput, container, set_mode, shim, threads};
 use crate::devices::DeviceEdits;
@@ -84,6 +83,7 @@ pub(super) fn prepare_run(
     let container = container(context, name)?;
     let image = context.image.as_ref().ok_or_else(|| StepError::Config(format!("no image was prepared for {name}")))?;
     let pod_context = pod_context_for_container(context, name, devices)?;
+    context.check_host_disks()?;
 
     let images = &context.host.images.store;
     images.refuse_if_damaged(image).map_err(StepError::ImageDamaged)?;
@@ -147,7 +147,7 @@ pub(super) fn prepare_run(
     let paths = pod_paths.container(name, attempt);
     make_run_dirs(context, name, attempt)?;
     if container_exits::policy_of(&context.pod, name).is_some() {
-        keep_layer(context, name, attempt, image)?;
+        context.layers().hand_over(name, attempt, image.id.as_str())?;
     }
 
     context.host.kubelet_dirs.link_log(&log);
@@ -161,18 +161,6 @@ pub(super) fn prepare_run(
     let stop_signal = stop_signal(&container, Some(image));
     let process = Box::new(ProcessSettings { uid: user.uid, gid: user.gid, groups: user.groups, stop_signal });
     Ok((spec, process))
-}
-
-/// Gives a run the writable layer of the previous one.
-fn keep_layer(context: &StepContext, name: &str, attempt: u32, image: &ImageRecord) -> Result<(), FileError> {
-    let paths = context.paths();
-    let previous = attempt.checked_sub(1).map(|previous| paths.container(name, previous));
-    let origin =
-        LayerOrigin { image_id: image.id.as_str().to_owned(), boot_id: context.host.node.machine.info.boot_id.clone() };
-
-    let last_end = context.record.containers.get(name).and_then(|record| record.run.as_ref()?.ended());
-    let has_shut_down = last_end.is_some_and(|ended| ended.reason == node_loss::SHUTDOWN);
-    layer::hand_over(previous.as_ref(), &paths.container(name, attempt), &origin, has_shut_down)
 }
 
 /// Collects the values that the container's environment variables and mounts can refer to.

@@ -14,7 +14,9 @@ pub(super) fn create_pod_dirs(context: &StepContext) -> Result<(), StepError> {
     let paths = context.paths();
     // This step runs only if the pod has no run directory, so the pod has not run since the last boot. If there are
     // root file systems, they belong to runs before the boot. The API server may not know of these runs, so the next
-    // run can get the number of an old one. The new run must not start with the files of that old run.
+    // run can get the number of an old one. The new run must not start with the files of that old run,
+    // unless its container keeps its layer.
+    context.layers().set_aside()?;
     remove_tree(&paths.roots())?;
     unlink_failed_volumes(&paths)?;
     context.host.retained_logs.forget_logs(&context.uid.0);
@@ -44,6 +46,8 @@ pub(super) fn free_resources(context: &StepContext) -> Result<(), StepError> {
     context.host.supervisors.remove_cgroups(&context.uid)?;
     context.host.devices.release(&context.uid, None);
 
+    ignore_disk_failure(context.layers().keep_if_stopped())?;
+
     let _lock = mirrors::remove(&context.host, &context.uid)?;
     let paths = context.paths();
     for dir in crate::volumes::empty_dirs(&context.pod, &paths).into_values().chain([paths.roots()]) {
@@ -56,6 +60,8 @@ pub(super) fn free_resources(context: &StepContext) -> Result<(), StepError> {
 fn remove_data(context: &StepContext) -> Result<(), StepError> {
     context.host.supervisors.remove_cgroups(&context.uid)?;
     context.host.devices.release(&context.uid, None);
+
+    ignore_disk_failure(context.layers().keep_if_stopped())?;
 
     failpoint("remove-pod-data:before-files");
     let _lock = mirrors::remove(&context.host, &context.uid)?;

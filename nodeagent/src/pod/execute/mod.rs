@@ -14,7 +14,6 @@ mod fill;
 mod hooks;
 mod image;
 pub(crate) mod image_lookup;
-mod layer;
 pub(super) mod listener;
 mod network_names;
 mod sandbox;
@@ -40,12 +39,14 @@ use crate::net::PodNetwork;
 use crate::paths::PodPaths;
 use crate::pod::failpoints::{after, before, failpoint, name};
 use crate::pod::host::PodHost;
+use crate::pod::kept_layers::PodLayers;
 use crate::pod::mirrors;
 use crate::pod::plan::model::Step;
 use crate::pod::record::{ProcessSettings, Record};
 use crate::pod::shim::{Shim, ShimEvent};
 use crate::pod::state::PodState;
 use crate::volumes;
+use crate::volumes::host_disks::HostDisks;
 use containers::{kill_container, make_run_dirs, resize, start_container};
 use directories::{create_pod_dirs, remove_all, remove_data_of_done_pod};
 use hooks::run_hook;
@@ -128,6 +129,16 @@ pub enum StepOutput {
 }
 
 impl StepContext {
+    fn layers(&self) -> PodLayers<'_> {
+        let boot_id = &self.host.node.machine.info.boot_id;
+        PodLayers { pod: &self.pod, paths: self.paths(), node: &self.host.paths, boot_id }
+    }
+
+    /// Fails if the disk of a host path is not mounted. Blocks.
+    fn check_host_disks(&self) -> Result<(), volumes::VolumeError> {
+        Ok(HostDisks(self.host.paths.host_disks()).check_pod(&self.pod, &self.host.kubelet_dirs)?)
+    }
+
     /// The pod's directories.
     fn paths(&self) -> PodPaths {
         self.host.paths.pod(&self.uid)
@@ -301,6 +312,8 @@ async fn prepare_volumes(context: StepContext, owner: &str) -> Result<BTreeMap<S
             external: &external,
             users: host.security.reserve_users(&context.pod, &context.uid)?,
         };
+
+        context.check_host_disks()?;
 
         let paths = context.paths();
         match context.pod.spec().helper_run_as(&owner) {

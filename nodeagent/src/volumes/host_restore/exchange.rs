@@ -34,6 +34,9 @@ pub(crate) struct Journal {
     incoming: String,
     replaced: String,
     swaps: Vec<Swap>,
+    /// The absolute paths that the restore leaves alone, because they have files.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub untouched: Vec<String>,
 }
 
 /// One entry of an exchange.
@@ -68,8 +71,14 @@ impl Journal {
         }
 
         let incoming = format!("{STAGED_PREFIX}{id}");
-        let journal =
-            Journal { stage: Stage::Staged, root, incoming, replaced: format!("{REPLACED_PREFIX}{id}"), swaps };
+        let journal = Journal {
+            stage: Stage::Staged,
+            root,
+            incoming,
+            replaced: format!("{REPLACED_PREFIX}{id}"),
+            swaps,
+            untouched: Vec::new(),
+        };
         journal.check_no_mounts_inside()?;
         Ok(journal)
     }
@@ -83,6 +92,7 @@ impl Journal {
             incoming: self.replaced.clone(),
             replaced: format!("{REPLACED_PREFIX}{id}"),
             swaps: self.swaps.iter().map(reverse).collect(),
+            untouched: Vec::new(),
         };
 
         journal.check_incoming()?;
@@ -283,10 +293,12 @@ fn below(directory: &Path, entry: &str) -> PathBuf {
     if entry == WHOLE_ROOT { directory.to_owned() } else { directory.join(entry) }
 }
 
-/// The deepest directory from `root` to `live` at which a file system starts, or else the root.
+/// The deepest directory from `root` to `live` at which a file system starts, or else the root. Paths below `/` have nothing
+/// in common, so there it is the nearest directory.
 fn base_of(root: &Path, live: &Path) -> Result<PathBuf, FileError> {
     for path in live.ancestors().take_while(|path| *path != root) {
-        if files::is_directory(path)? && files::starts_file_system(path)? {
+        let is_near = root == Path::new("/") && path != live;
+        if files::is_directory(path)? && (is_near || files::starts_file_system(path)?) {
             return Ok(path.to_owned());
         }
     }

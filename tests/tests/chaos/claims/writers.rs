@@ -165,7 +165,8 @@ pub struct Writers {
 impl Writers {
     /// Creates the PVCs on `node`, and waits until their pods write.
     pub async fn start(run: &mut Run, claims: Vec<Claim>, node: &str) -> Writers {
-        let dir = run.slot().data().join("witness");
+        // Below /run, a host path neither keeps its pod on a node nor belongs in backups.
+        let dir = run.slot().run().join("witness");
         fs::create_dir(&dir).expect("created");
         fs::write(dir.join("writer.sh"), include_str!("writer.sh")).expect("written");
         if !run.failing_disks.is_empty() {

@@ -10,7 +10,6 @@ use tempfile::TempDir;
 use crate::daemons::NODES;
 use crate::evidence::{POD_FIELDS, await_more_lines};
 use crate::old_user::OldUser;
-use crate::support::temporary;
 
 /// The apps of the example, each with the state in which it sleeps.
 const SLEEPERS: [(&str, &str); 2] = [("notes", "Frozen"), ("wiki", "Stopped")];
@@ -36,7 +35,8 @@ pub struct Apps<'a> {
 
 impl Apps<'_> {
     pub fn start(user: &OldUser) -> Apps<'_> {
-        let apps = Apps { user, evidence: temporary() };
+        // Below /run, a host path does not belong in backups.
+        let apps = Apps { user, evidence: tempfile::tempdir_in("/run").expect("a directory") };
         let site = include_str!("apps.yaml").replace("EVIDENCE", &apps.evidence.path().to_string_lossy());
         for manifest in [example("sleep.yaml"), web::definitions(), site] {
             user.apply("default", &manifest);

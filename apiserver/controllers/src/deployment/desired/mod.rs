@@ -112,6 +112,14 @@ impl<'a> RevisionChooser<'a> {
         let request = if is_newly_guarded { RevisionRequest::of(self.deployment.meta()) } else { None };
         let mut adopted = self.next(&implied, request.as_ref());
 
+        // Content that no pod has run needs a rollout.
+        if let Some(set) =
+            self.find(&adopted.revision.set).filter(|set| is_newly_guarded && self.has_older_content(set))
+        {
+            let pins = running_pins(set, self.view);
+            adopted.revision = self.new_revision(self.deployment.template(), adopted.revision.copies, pins);
+        }
+
         // The ReplicaSet of a failed rollout may have been rejected or deleted. Another name would start it again.
         if matching == self.verdict.set && self.find(matching).is_none() {
             matching.clone_into(&mut adopted.revision.set);
@@ -149,6 +157,12 @@ impl<'a> RevisionChooser<'a> {
         }
         self.update_fallback(previous, &mut next, has_new_template || request.is_some());
         next
+    }
+
+    /// Whether the pods of a ReplicaSet that predates the guard have started before a source changed.
+    fn has_older_content(&self, set: &StoredReplicaSet) -> bool {
+        let uses_sources_directly = !set.meta().annotations.contains_key(COPIES);
+        uses_sources_directly && set.status().ready_replicas > 0 && self.sources.are_newer_than(set.meta())
     }
 
     fn find(&self, name: &str) -> Option<&'a StoredReplicaSet> {

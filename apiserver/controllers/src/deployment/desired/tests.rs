@@ -258,6 +258,15 @@ fn adding_the_guard_pins_what_the_pods_run() {
 }
 
 #[test]
+fn adding_the_guard_with_a_broken_setting_releases_nothing() {
+    let mut app = App::running("", LATEST);
+    app.patch("spec: {strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}}").settle();
+
+    assert!(app.set_config("bad").add_guard().settle().contains("v1 m1 s1"));
+    assert!(app.verdict().phase.has_failed(), "{:?}", app.verdict());
+}
+
+#[test]
 fn pods_that_disagree_give_no_pin() {
     let mut app = App::running("", LATEST);
     app.publish(LATEST, "v2").patch("spec: {replicas: 2}").settle();

@@ -42,8 +42,8 @@ use minipod_proto::{
     v1::ObjectMeta,
 };
 pub(crate) use pull_first::wanted_images;
-pub(crate) use pull_targets::prefer_pulled_nodes;
 pub(super) use pull_targets::{MAX_TARGETS, PULLED_ON, PullTargets, may_find_capacity};
+pub(crate) use pull_targets::{MAX_WEIGHT, prefer_nodes, prefer_pulled_nodes};
 use record::RolloutRecord;
 pub(crate) use triggers::WatchedSets;
 pub(crate) use unstarted::{FINAL_STATUS, release_final_status};

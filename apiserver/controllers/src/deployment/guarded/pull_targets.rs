@@ -21,7 +21,7 @@ pub(crate) const MAX_TARGETS: usize = 32;
 /// How many more nodes than replicas pull, in case some are full or fail.
 const SPARE_TARGETS: usize = 2;
 /// The highest weight of a preferred node affinity.
-const MAX_WEIGHT: i32 = 100;
+pub(crate) const MAX_WEIGHT: i32 = 100;
 /// The lowest weight. It outweighs the load of nodes, but not the preferences that a user has written.
 const MIN_WEIGHT: i32 = 1;
 
@@ -195,7 +195,7 @@ fn nodes_with_images(pod: &Pod, replicas: usize, pins: &ImagePins, view: &dyn Cl
     supplied.iter().map(|node| node.name().to_owned()).collect()
 }
 
-fn prefer_nodes<'a>(spec: &mut PodSpec, nodes: impl Iterator<Item = &'a str>, weight: i32) {
+pub(crate) fn prefer_nodes<'a>(spec: &mut PodSpec, nodes: impl Iterator<Item = &'a str>, weight: i32) {
     // A requirement on the name takes only one value.
     for node in nodes {
         let requirement = NodeSelectorRequirement {

@@ -64,6 +64,7 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
         BackupCareFailed => with_maintenance(CareRecord { problem: "no disk".into(), ..Default::default() }),
         ClaimLost => Fixture::new([lost(&saved)]),
         ClaimStartedEmpty => Fixture::new([claim("a", |data| data.orphans = [("b".into(), "/old".into())].into())]),
+        ClaimShrank => Fixture::new([claim("a", |data| data.shrinkage = "claim shop/data has shrunk".into())]),
         ClaimNearlyFull => {
             let full = FullFileSystem {
                 claim: "shop/data".into(),

@@ -10,7 +10,7 @@ use minipod_proto::data_kinds::{RestoreSpec, RestoredClaim};
 use minipod_proto::deleted_volumes::ERASE_ON_DELETE;
 use minipod_proto::v1::{BackupSummary, Node, Object, PersistentVolumeClaim, Time};
 use minipod_proto::{Kind, Resource, node_loss};
-use minipod_volume_binding::volume::Volume;
+use minipod_volume_binding::{host_claims, volume::Volume};
 use serde_json::json;
 
 use super::choice::{self, ClaimRestoreInputs, ClaimStep};
@@ -218,6 +218,10 @@ impl<'a> NamespaceClaims<'a> {
         let found = operations::find(connection, kind, &operations::named(self.target, wanted.name)).await?;
         found.iter().try_for_each(objects::require_not_terminating)?;
         let Some(claim) = found.as_ref().and_then(Object::as_claim) else { return Ok(None) };
+        if host_claims::is_unused(claim) && wanted.source.is_some() && !self.run.overwrites {
+            return Ok(None);
+        }
+
         let Some(node) = claim.node() else { return Ok(Some(claim.clone())) };
         let is_replaced = self.run.overwrites && wanted.source.is_some();
         let is_lost = match connection.client.get::<Node>("", node).await {
@@ -354,6 +358,10 @@ impl<'a> NamespaceClaims<'a> {
             print_warning!("claim {key} will be empty, because the plan has left out its data");
         }
 
+        if host_claims::is_host_claim(saved) {
+            self.delete_unused_host_claim(name).await?;
+        }
+
         let created = connection.client.create(claim).await?;
         if created.is_directory() || !has_data {
             print_progress!("claim {key} created");
@@ -366,6 +374,21 @@ impl<'a> NamespaceClaims<'a> {
             format!("claim {key} is not restored, because its class {:?} makes no directories", created.class()),
             "create that StorageClass with the provisioner minipod.dev/local-path, and restore again",
         ))
+    }
+
+    /// A host claim that only remembers deleted workloads has no data to keep. Its paths keep their files anyway.
+    async fn delete_unused_host_claim(&self, name: &str) -> Result<(), CliError> {
+        let connection = self.run.connection;
+        let kind = Kind::PersistentVolumeClaim;
+        let found = operations::find(connection, kind, &operations::named(self.target, name)).await?;
+        let Some(unused) = found.filter(|found| found.as_claim().is_some_and(host_claims::is_unused)) else {
+            return Ok(());
+        };
+
+        operations::delete(connection, kind, unused.meta()).await?;
+        let is_gone = |object: Option<&Object>| object.is_none().then_some(());
+        waiting::within(connection, kind, (self.target, name), waiting::deadline(NOTICE_TIMEOUT), is_gone).await?;
+        Ok(())
     }
 
     /// Makes the saved PVC's PersistentVolume available to a new PVC of the same name.

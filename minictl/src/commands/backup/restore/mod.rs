@@ -21,6 +21,7 @@ mod images;
 mod kept_images;
 mod namespace;
 pub mod objects;
+mod paused;
 mod plans;
 mod revisions;
 pub(crate) mod sanitize;

@@ -12,7 +12,7 @@ use super::objects::{self, FailureCounter};
 use super::sources::{self, ClaimSource};
 use super::startup::{self, WatchedApps};
 use super::test_restore::TestRestore;
-use super::{RestoreRun, choice, deployments, plans, revisions, volume_data};
+use super::{RestoreRun, choice, deployments, paused, plans, revisions, volume_data};
 use crate::commands::backup::repository::{self, LATEST};
 use crate::console::{print_note, print_stderr, print_warning};
 use crate::error::CliError;
@@ -47,6 +47,7 @@ impl RestoreRun<'_> {
             .filter_map(revisions::with_last_good_revision)
             .collect();
         let copies = deployments::choose_revisions(connection, &mut created, &saved).await;
+        let paused = paused::resume(&connection.in_namespace(target), &mut created, &saved).await?;
         if target == from {
             objects::ensure_namespace(connection, objects::namespace_of(&saved, from)).await?;
         } else {
@@ -69,6 +70,9 @@ impl RestoreRun<'_> {
             if failures.count(copies.create_for(connection, object).await).is_some() {
                 failures.count(self.create_unless_empty(&mut catalog, object, &prepared.missing).await);
             }
+        }
+        for deployment in &paused {
+            failures.count(deployment.pause(connection, target, target == from).await);
         }
         for job in saved.iter().filter(|object| object.kind_of() == Some(Kind::Job) && !choice::is_wanted(object)) {
             if job.meta().controller().is_none() {

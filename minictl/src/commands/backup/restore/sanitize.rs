@@ -95,6 +95,7 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
 pub fn keep_host_paths(claim: &mut PersistentVolumeClaim, saved: &PersistentVolumeClaim, node: &str) {
     let Some(paths) = saved.host_paths() else { return };
     if claim.key() != saved.key() {
+        claim.meta_mut().labels.remove(minipod_volume_binding::anchor::AUTOMATIC);
         return;
     }
 

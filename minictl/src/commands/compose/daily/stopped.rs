@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use minipod_api_types::{Deployment, Job};
 use minipod_proto::v1::{Object, Pod, Time};
-use minipod_proto::{Kind, Resource, features, stop_timeout};
+use minipod_proto::{Kind, Resource, container_exits, features, stop_timeout};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -140,7 +140,22 @@ pub async fn set_stop_timeout(
         print_warning!("--timeout may have no effect until all API servers and nodes are upgraded");
     }
 
-    let patch = json!({"metadata": {"annotations": {stop_timeout::ANNOTATION: seconds.to_string()}}}).to_string();
+    annotate_pods(connection, namespace, workloads, stop_timeout::ANNOTATION, &seconds.to_string()).await
+}
+
+/// Has the nodes keep the files of these workloads' containers when their pods are deleted.
+pub async fn keep_files(connection: &Connection, namespace: &str, workloads: &[String]) -> Result<(), CliError> {
+    annotate_pods(connection, namespace, workloads, container_exits::KEEP_FILES, "true").await
+}
+
+async fn annotate_pods(
+    connection: &Connection,
+    namespace: &str,
+    workloads: &[String],
+    key: &str,
+    value: &str,
+) -> Result<(), CliError> {
+    let patch = json!({"metadata": {"annotations": {key: value}}}).to_string();
     for pod in connection.client.list::<Pod>(&stored::query(namespace)).await?.items {
         let is_chosen = stored::service_of(pod.meta()).is_some_and(|own| workloads.iter().any(|name| name == own));
         if is_chosen && !pod.is_terminal() {

@@ -22,7 +22,7 @@ pub fn messages(layout: &DataLayout, situation: &DataSituation) -> Vec<DataMessa
     let all = [
         reporter.local(),
         reporter.diverted(),
-        reporter.without_backup(),
+        reporter.on_other_machine(),
         reporter.uploaded(),
         reporter.in_claims(),
         reporter.copied(),
@@ -82,28 +82,22 @@ impl Reporter<'_> {
         )))
     }
 
-    fn without_backup(&self) -> Option<DataMessage> {
+    fn on_other_machine(&self) -> Option<DataMessage> {
         let paths = self.paths(|mount| mount.place.host_path().is_some_and(|path| !self.needs_no_mention(path)))?;
         let node = self.layout.cluster.node_of_claim(NODE_CLAIM).or(self.layout.node_for_absolute_paths());
-        let advice = "unless `x-minipod.data.backup` lists them";
 
         let is_absolute = |mount: &PlacedMount| matches!(mount.place, MountPlace::NodePath { .. });
-        match node {
-            Some(node) if self.layout.mounts.iter().any(is_absolute) && self.is_other_machine(node) => {
-                Some(DataMessage::Warning(format!(
-                    "these are paths of node {node}, or of the node that their service names, and backups leave them \
-                     out {advice}: {paths}"
-                )))
-            }
-            _ => Some(DataMessage::Note(format!("backups leave out these host paths {advice}: {paths}"))),
-        }
+        let node = node.filter(|node| self.layout.mounts.iter().any(is_absolute) && self.is_other_machine(node))?;
+        Some(DataMessage::Warning(format!(
+            "these are paths of node {node}, or of the node that their service names: {paths}"
+        )))
     }
 
     fn is_other_machine(&self, node: &str) -> bool {
         self.situation.cluster.this_node.as_deref() != Some(node)
     }
 
-    /// Whether backups include a host path, or it has no data.
+    /// Whether the project has chosen the node of a host path, or the path has no data.
     fn needs_no_mention(&self, path: &Path) -> bool {
         let project = self.layout.record.local_directory().map(|(_, directory)| directory);
         let requested = self.layout.backed_up.iter().map(|backed_up| backed_up.path.as_path());

@@ -72,7 +72,8 @@ impl TestRestore<'_> {
         let mut changes = Vec::new();
         let pod_spec = POD_SPECS.iter().find(|(workload_kind, _)| *workload_kind == kind);
         if let Some((_, pointer)) = pod_spec {
-            edit(&mut json, pointer, |spec| host_paths::use_copies(spec, saved_claims, &mut changes))?;
+            let user = minipod_volume_binding::host_claims::user_key(kind.name(), &saved.meta().name);
+            edit(&mut json, pointer, |spec| host_paths::use_copies(spec, &user, saved_claims, &mut changes))?;
             edit(&mut json, pointer, |spec| change_pod(spec, &mut changes))?;
         }
 

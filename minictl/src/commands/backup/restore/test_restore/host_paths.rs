@@ -5,23 +5,34 @@ use std::path::Path;
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, VolumeMount};
+use minipod_volume_binding::host_claims::HostClaim;
 
-/// `saved` are the PVCs of the original namespace.
-pub fn use_copies(spec: &mut PodSpec, saved: &[&PersistentVolumeClaim], changes: &mut Vec<String>) {
+/// `user` is the workload's key in a host claim. `saved` are the PVCs of the original namespace.
+pub fn use_copies(spec: &mut PodSpec, user: &str, saved: &[&PersistentVolumeClaim], changes: &mut Vec<String>) {
     let sources = spec.volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
     let referenced: Vec<String> = sources.map(|source| source.claim_name.clone()).collect();
 
-    for claim in saved.iter().filter(|claim| referenced.iter().any(|name| name == claim.name())) {
+    // Several nodes may have the same path.
+    let mut host_claims: Vec<HostClaim> = saved.iter().filter_map(|claim| HostClaim::of(claim)).collect();
+    host_claims.sort_by_key(|own| !own.users.contains_key(user));
+
+    let named = saved.iter().copied().filter(|claim| referenced.iter().any(|name| name == claim.name()));
+    for claim in named.chain(host_claims.iter().map(|own| &own.claim)) {
         let Some(paths) = claim.host_paths() else { continue };
+        let host_claim = HostClaim::of(claim);
 
         for volume in &mut spec.volumes {
-            let Some(source) = volume.host_path.take_if(|source| paths.covers(&source.path)) else { continue };
+            let local = volume.persistent_volume_claim.as_ref().zip(host_claim.as_ref());
+            let local = local.and_then(|(source, own)| own.local_path(&source.claim_name)).map(str::to_owned);
+            let covered = volume.host_path.take_if(|source| paths.covers(&source.path)).map(|source| source.path);
+            let Some(path) = covered.or(local) else { continue };
+
             let claim_name = claim.name().to_owned();
-            changes.push(format!("has the copy of {} in claim {claim_name}", source.path));
+            changes.push(format!("has the copy of {path} in claim {claim_name}"));
             volume.persistent_volume_claim =
                 Some(PersistentVolumeClaimVolumeSource { claim_name, ..Default::default() });
 
-            let part = Path::new(&source.path).strip_prefix(&paths.root).unwrap_or(Path::new(""));
+            let part = Path::new(&path).strip_prefix(&paths.root).unwrap_or(Path::new(""));
             let containers = spec.init_containers.iter_mut().chain(&mut spec.containers);
             for mount in containers.flat_map(|container| &mut container.volume_mounts) {
                 if mount.name == volume.name {
@@ -58,7 +69,7 @@ mod tests {
                       persistentVolumeClaim: {claimName: a}}]}";
         let mut spec = saved(Kind::Pod, "", fields).as_pod().expect("a pod").spec().clone();
 
-        use_copies(&mut spec, &[&claim], &mut Vec::new());
+        use_copies(&mut spec, "Pod/a", &[&claim], &mut Vec::new());
 
         let parts = Vec::from_iter(spec.containers[0].volume_mounts.iter().map(|mount| mount.sub_path.as_str()));
         assert_eq!(parts, ["data/db", "data/db/wal", ""]);

@@ -87,6 +87,7 @@ pub async fn stop(
     }
 
     for wave in order::start_waves(&project, &chosen).iter().rev() {
+        stopped::keep_files(connection, &project.namespace, wave).await?;
         if let Some(seconds) = options.timeout {
             stopped::set_stop_timeout(connection, &project.namespace, wave, seconds).await?;
         }

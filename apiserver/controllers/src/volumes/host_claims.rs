@@ -1,0 +1,268 @@
+//! Keeps a namespace's [host claims](minipod_volume_binding::host_claims) in line with its pods and `local` volumes.
+//!
+//! A workload is listed in the claim of a node while all its pods are there. It stays listed while it has none.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_proto::{
+    Kind, Phase, Resource,
+    claims::{self, CLASS},
+    host_paths::{ANNOTATION, HostPaths, INITIAL_NODE, MAX_ENTRIES, is_within},
+    templates,
+    v1::{PersistentVolumeClaim as Claim, Pod, Time},
+};
+use minipod_volume_binding::{
+    anchor::AUTOMATIC,
+    host_claims::{HostClaim, LocalVolume, PathUser, PathUsers, PathWorkload, USERS, referenced_by, user_key},
+};
+use serde_json::json;
+
+use crate::{ClusterView, owner::name_with_suffix};
+
+/// How long a claim remembers a deleted workload: as long as a node keeps a deleted volume.
+const KEEP_DELETED_S: i64 = 7 * 24 * 3_600;
+const MAX_NAME_BYTES: usize = 253;
+
+/// One write.
+#[derive(Debug, Clone, PartialEq)]
+pub enum HostClaimStep {
+    /// Creates the claim.
+    Create(Claim),
+    /// Replaces the claim, if the stored one still has this resourceVersion.
+    Put(Claim),
+    /// Deletes the object with this key: a claim without users, or a pod that would wait for such a claim forever.
+    Delete(Kind, String),
+}
+
+/// The plan for one namespace.
+#[derive(Debug, Default)]
+pub struct HostClaimPlan {
+    /// The writes.
+    pub steps: Vec<HostClaimStep>,
+    /// Whether a deleted workload is listed, which expires without any change.
+    pub awaits_expiry: bool,
+}
+
+/// Where a user's data is now.
+#[derive(Default)]
+struct Placement {
+    nodes: BTreeSet<String>,
+    has_unbound_pod: bool,
+    user: PathUser,
+}
+
+impl Placement {
+    fn only_node(&self) -> Option<&str> {
+        self.nodes.first().map(String::as_str).filter(|_| self.nodes.len() == 1)
+    }
+}
+
+/// `pods` are those of the namespace that have a hostPath volume.
+#[must_use]
+pub fn plan(namespace: &str, pods: &[&Pod], view: &dyn ClusterView, now: Time) -> HostClaimPlan {
+    let stored = HostClaim::list(view, namespace);
+    let mut placements = place_workloads(pods, view);
+    placements.extend(place_local_volumes(namespace, view));
+
+    let mut claims: Vec<HostClaim> = stored.clone();
+    for own in claims.iter_mut().filter(|own| may_change(own)) {
+        own.users = remaining_users(own, &placements, view, now);
+    }
+
+    // Pinned workloads come first, because the others are listed only for paths that nobody else has.
+    let (pinned, others): (Vec<_>, Vec<_>) = placements.iter().partition(|(_, placement)| placement.user.is_pinned);
+    for (key, placement) in pinned.into_iter().chain(others) {
+        add_user(&mut claims, key, placement, namespace, view);
+    }
+
+    let mut steps: Vec<HostClaimStep> = claims.iter().filter(|own| may_change(own)).filter_map(next_step).collect();
+    let stranded = pods.iter().filter(|pod| is_stranded(pod, &stored, view));
+    steps.extend(stranded.map(|pod| HostClaimStep::Delete(Kind::Pod, pod.key())));
+
+    let awaits_expiry = claims.iter().flat_map(|own| own.users.values()).any(|user| user.deleted_at.is_some());
+    HostClaimPlan { steps, awaits_expiry }
+}
+
+fn may_change(own: &HostClaim) -> bool {
+    !own.is_locked() && own.claim.meta().deletion_timestamp.is_none()
+}
+
+fn place_workloads(pods: &[&Pod], view: &dyn ClusterView) -> BTreeMap<String, Placement> {
+    // Of each workload, only the pods with the best rank count. A failed pod may never have started.
+    let rank = |pod: &Pod| (pod.is_terminal(), pod.is_terminating());
+    let mut candidates: Vec<&Pod> = pods.iter().copied().filter(|pod| pod.phase() != Phase::Failed).collect();
+    candidates.sort_by_key(|pod| (rank(pod), -pod.meta().creation_timestamp.unwrap_or_default().seconds));
+
+    let mut best_ranks = BTreeMap::new();
+    let mut placements = BTreeMap::<String, Placement>::new();
+    for pod in candidates {
+        let workload = PathWorkload::of(pod, view);
+        let paths = workload.written_paths(pod, view);
+        if workload.is_deleted
+            || paths.is_empty()
+            || *best_ranks.entry(workload.key.clone()).or_insert(rank(pod)) != rank(pod)
+        {
+            continue;
+        }
+
+        let placement = placements.entry(workload.key).or_default();
+        placement.user.is_pinned = workload.is_pinned;
+        match pod.node_name() {
+            // The last run of a Job or CronJob stands for all.
+            Some(_) if pod.is_terminal() && !placement.nodes.is_empty() => {}
+            // Only a pod that admission has accepted may add a path, which backups then read.
+            Some(node) => {
+                placement.nodes.insert(node.to_owned());
+                placement.user.paths.extend(paths);
+            }
+            None => placement.has_unbound_pod = true,
+        }
+    }
+
+    placements.retain(|_, placement| !placement.nodes.is_empty());
+    placements
+}
+
+fn place_local_volumes(namespace: &str, view: &dyn ClusterView) -> Vec<(String, Placement)> {
+    let stored = view.list(Kind::PersistentVolumeClaim, namespace);
+    let place = |claim: &Claim| {
+        let LocalVolume { node, path } = LocalVolume::of_claim(claim, view)?;
+        let user = PathUser { paths: [path].into(), ..PathUser::default() };
+        let key = user_key(Kind::PersistentVolumeClaim.name(), claim.name());
+        Some((key, Placement { nodes: [node].into(), has_unbound_pod: false, user }))
+    };
+
+    stored.iter().filter_map(|object| place(object.as_claim()?)).collect()
+}
+
+/// The users that a claim keeps, in their present state.
+fn remaining_users(
+    own: &HostClaim,
+    placements: &BTreeMap<String, Placement>,
+    view: &dyn ClusterView,
+    now: Time,
+) -> PathUsers {
+    let mut users = PathUsers::new();
+    for (key, listed) in &own.users {
+        let next = match placements.get(key) {
+            Some(placement) if placement.only_node() == own.claim.node() => Some(placement.user.clone()),
+            Some(_) => None,
+            None => without_pods(own, key, listed, view, now),
+        };
+        users.extend(next.map(|user| (key.clone(), user)));
+    }
+
+    users
+}
+
+/// The next state of a user that has no pod on any node.
+fn without_pods(own: &HostClaim, key: &str, listed: &PathUser, view: &dyn ClusterView, now: Time) -> Option<PathUser> {
+    let (kind, name) = key.split_once('/')?;
+    let stored = view.get(Kind::from_name(kind)?, &format!("{}/{name}", own.claim.namespace()));
+    let paths = listed.paths.iter().filter(|path| own.paths.covers(path)).cloned().collect();
+
+    let Some(stored) = stored else {
+        let deleted_at = listed.deleted_at.unwrap_or(now);
+        let is_remembered =
+            listed.is_pinned && !own.claim.is_lost() && now.seconds - deleted_at.seconds < KEEP_DELETED_S;
+        return is_remembered.then(|| PathUser { deleted_at: Some(deleted_at), ..listed.clone() });
+    };
+
+    // After a restore, the PVC of a `local` volume is bound again only later.
+    if stored.as_claim().is_some_and(|claim| !claim.is_bound()) {
+        return Some(PathUser { paths, ..PathUser::default() });
+    }
+
+    let pod = templates::first_pod_of(&stored)?;
+    let workload = PathWorkload::of(&pod, view);
+    let writes = !workload.written_paths(&pod, view).is_empty();
+    writes.then_some(PathUser { paths, is_pinned: workload.is_pinned, deleted_at: None })
+}
+
+/// Lists a user in a claim of its node, unless it is listed or need not be.
+fn add_user(claims: &mut Vec<HostClaim>, key: &str, placement: &Placement, namespace: &str, view: &dyn ClusterView) {
+    let Some(node) = placement.only_node().filter(|node| view.get(Kind::Node, node).is_some()) else { return };
+    let user = &placement.user;
+    if claims.iter().any(|own| own.users.contains_key(key)) || (placement.has_unbound_pod && !user.is_pinned) {
+        return;
+    }
+
+    let is_of_node = |own: &HostClaim| {
+        own.claim.node().or(own.claim.initial_node()) == Some(node)
+            && !own.claim.is_lost()
+            && own.claim.meta().deletion_timestamp.is_none()
+    };
+    let position = claims.iter().position(is_of_node).unwrap_or_else(|| {
+        claims.push(new_claim(namespace, node, view));
+        claims.len() - 1
+    });
+
+    let users = &mut claims[position].users;
+    let known: Vec<&String> = present_paths(users).collect();
+    let adds_path = user.paths.iter().any(|path| !known.iter().any(|other| is_within(path, other)));
+    if adds_path || user.is_pinned || key.starts_with(Kind::PersistentVolumeClaim.name()) {
+        users.insert(key.to_owned(), user.clone());
+    }
+}
+
+fn present_paths(users: &PathUsers) -> impl Iterator<Item = &String> {
+    users.values().filter(|user| user.deleted_at.is_none()).flat_map(|user| &user.paths)
+}
+
+/// A claim without paths and users. Its name may be taken by one that was restored to another node.
+fn new_claim(namespace: &str, node: &str, view: &dyn ClusterView) -> HostClaim {
+    let base: String = format!("host-paths-{node}").chars().take(MAX_NAME_BYTES).collect();
+    let numbered = (2..).map(|number: u32| name_with_suffix(&base, &number.to_string(), MAX_NAME_BYTES));
+    let mut names = std::iter::once(base.clone()).chain(numbered);
+    let name = names.find(|name| view.get(Kind::PersistentVolumeClaim, &format!("{namespace}/{name}")).is_none());
+
+    let manifest = json!({
+        "metadata": {"name": name, "namespace": namespace, "labels": {AUTOMATIC: "true"}, "annotations": {INITIAL_NODE: node}},
+        "spec": {"storageClassName": CLASS, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {claims::STORAGE: "1Mi"}}},
+    });
+    let claim = serde_json::from_value(manifest).unwrap_or_default();
+    HostClaim { claim, paths: HostPaths { root: "/".to_owned(), entries: Vec::new() }, users: PathUsers::new() }
+}
+
+fn next_step(own: &HostClaim) -> Option<HostClaimStep> {
+    let is_new = own.claim.uid().is_empty();
+    if own.users.is_empty() && !own.is_being_restored() {
+        return (!is_new).then(|| HostClaimStep::Delete(Kind::PersistentVolumeClaim, own.claim.key()));
+    }
+
+    let absolute: BTreeSet<&String> = present_paths(&own.users).collect();
+    let entries = absolute.into_iter().map(|path| path.trim_start_matches('/').to_owned()).take(MAX_ENTRIES).collect();
+    let present = HostPaths { root: "/".to_owned(), entries };
+    // A claim needs a valid entry, even if it only remembers deleted workloads.
+    let paths = if present.validate().is_ok() { present } else { own.paths.clone() };
+
+    let mut next = own.claim.clone();
+    let annotations = &mut next.meta_mut().annotations;
+    annotations.insert(USERS.to_owned(), json!(own.users).to_string());
+    annotations.insert(ANNOTATION.to_owned(), paths.to_annotation());
+    if is_new {
+        return Some(HostClaimStep::Create(next));
+    }
+
+    next.change_data(|data| data.host_paths = Some(paths));
+    (next != own.claim).then_some(HostClaimStep::Put(next))
+}
+
+/// Whether an unscheduled pod refers to a host claim that no longer holds it. Its controller creates a better one.
+fn is_stranded(pod: &Pod, claims: &[HostClaim], view: &dyn ClusterView) -> bool {
+    let Some(name) = referenced_by(pod) else { return false };
+    if pod.node_name().is_some() || pod.is_terminating() || pod.meta().controller().is_none() {
+        return false;
+    }
+
+    let Some(own) = claims.iter().find(|own| own.claim.name() == name) else {
+        return view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace())).is_none();
+    };
+    let workload = PathWorkload::of(pod, view);
+    let is_released = workload.is_pinned && !own.is_being_restored() && !own.users.contains_key(&workload.key);
+    is_released || own.claim.meta().deletion_timestamp.is_some()
+}
+
+#[cfg(test)]
+#[path = "tests/host_claims.rs"]
+mod tests;

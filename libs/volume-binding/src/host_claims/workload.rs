@@ -1,0 +1,198 @@
+//! Finds the paths of a node in which a workload keeps data.
+
+use std::{
+    collections::BTreeSet,
+    path::{Component, Path, PathBuf},
+};
+
+use minipod_api_types::{ClusterView, SharedObject, top_workload};
+use minipod_proto::{
+    Kind, Resource, claims, helpers,
+    host_paths::{HostPaths, is_within},
+    node_loss,
+    v1::{HostPathVolumeSource, NodeSelectorTerm, PersistentVolumeClaim as Claim, Pod},
+};
+
+use crate::{
+    anchor::{AUTOMATIC, is_anchored},
+    volume::Volume,
+    writers::{self, Storage, may_have_data},
+};
+
+/// Annotation of a workload: the comma-separated host paths that have the same files on all nodes, such as NFS mounts.
+pub const SHARED_HOST_PATHS: &str = "minipod.dev/shared-host-paths";
+const HOSTNAME: &str = "kubernetes.io/hostname";
+const NODE_NAME: &str = "metadata.name";
+
+/// The key of an object in [`super::PathUsers`].
+#[must_use]
+pub fn user_key(kind: &str, name: &str) -> String {
+    format!("{kind}/{name}")
+}
+
+/// Whether a PVC is a host claim.
+#[must_use]
+pub fn is_host_claim(claim: &Claim) -> bool {
+    claim.meta().labels.contains_key(AUTOMATIC) && claim.host_paths().is_some()
+}
+
+/// The top-level workload of a pod, or the pod itself if it has none.
+#[derive(Debug, Clone)]
+pub struct PathWorkload {
+    /// Its key in [`super::PathUsers`].
+    pub key: String,
+    /// Whether it is of a built-in kind, and no longer exists.
+    pub is_deleted: bool,
+    /// Whether a host claim keeps it on its node.
+    pub is_pinned: bool,
+    /// Whether the anchor of its Compose project does that instead.
+    pub is_anchored: bool,
+    shared: Vec<String>,
+}
+
+impl PathWorkload {
+    /// The workload of a pod or a placeholder.
+    #[must_use]
+    pub fn of(pod: &Pod, view: &dyn ClusterView) -> PathWorkload {
+        let owner = top_workload(pod.meta(), view);
+        let kind = owner.as_ref().and_then(|owner| Kind::from_name(&owner.kind));
+        let stored = owner.as_ref().and_then(|owner| view.get(kind?, &format!("{}/{}", pod.namespace(), owner.name)));
+
+        let meta = stored.as_ref().map_or(pod.meta(), |workload| workload.meta());
+        let listed = meta.annotations.get(SHARED_HOST_PATHS).into_iter().flat_map(|paths| paths.split(','));
+        let mut shared: Vec<String> =
+            listed.map(str::trim).filter(|path| path.starts_with('/')).map(str::to_owned).collect();
+        // A pod that asks to be moved expects its files on the other nodes.
+        shared.extend((node_loss::wish(pod) == Some(node_loss::MOVE)).then(|| "/".to_owned()));
+
+        let is_anchored = is_anchored(pod);
+        PathWorkload {
+            key: match &owner {
+                Some(owner) => user_key(&owner.kind, &owner.name),
+                None => user_key(Kind::Pod.name(), pod.name()),
+            },
+            is_deleted: kind.is_some() && stored.is_none(),
+            is_pinned: !is_anchored && stored.as_ref().is_some_and(has_one_replica),
+            is_anchored,
+            shared,
+        }
+    }
+
+    /// The paths with data to which a pod of this workload writes, and that need a host claim.
+    #[must_use]
+    pub fn written_paths(&self, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
+        let pod = without_injected_sidecars(pod);
+        let written = writers::written_by(&pod).filter_map(|(_, storage)| match storage {
+            Storage::HostPath(path) => Some(path),
+            Storage::Claim(_) => None,
+        });
+
+        self.select(written, &pod, view)
+    }
+
+    /// Like [`Self::written_paths`], including those that it only reads.
+    pub(super) fn mounted_paths(&self, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
+        let pod = without_injected_sidecars(pod);
+        let sources = pod.spec().volumes.iter().filter_map(|volume| volume.host_path.as_ref());
+
+        self.select(sources.filter(|source| may_have_data(source)).map(|source| source.path.as_str()), &pod, view)
+    }
+
+    /// Leaves out the shared paths, and those that a PVC of the user's stands for.
+    fn select<'a>(&self, paths: impl Iterator<Item = &'a str>, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
+        let mut selected: BTreeSet<String> = paths.filter_map(normalized).collect();
+        selected.retain(|path| !self.shared.iter().any(|shared| is_within(path, shared)));
+
+        for name in claims::of_pod(pod) {
+            let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
+            let claim = stored.as_ref().and_then(|object| object.as_claim()).filter(|claim| !is_host_claim(claim));
+            if let Some(covered) = claim.and_then(Claim::host_paths) {
+                selected.retain(|path| !covered.covers(path));
+            }
+        }
+
+        selected
+    }
+}
+
+/// A workload that is scaled to zero counts too.
+fn has_one_replica(workload: &SharedObject) -> bool {
+    let has_replicas = matches!(
+        workload.kind_of(),
+        Some(Kind::Deployment | Kind::StatefulSet | Kind::ReplicaSet | Kind::ReplicationController)
+    );
+
+    has_replicas && workload.decoded().workload().is_some_and(|fields| fields.replicas <= 1)
+}
+
+/// An injected sidecar's files do not belong to the app.
+fn without_injected_sidecars(pod: &Pod) -> Pod {
+    let mut own = pod.clone();
+    helpers::hide(&mut own);
+    own
+}
+
+/// The shortest form of an absolute path. `None` if no PVC could stand for it.
+fn normalized(path: &str) -> Option<String> {
+    let names: PathBuf = Path::new(path).components().filter(|part| *part != Component::RootDir).collect();
+    let paths = HostPaths { root: "/".to_owned(), entries: vec![names.to_str()?.to_owned()] };
+
+    paths.validate().ok()?;
+    paths.absolute().pop()
+}
+
+/// Whether a pod is on another node, or asks for other nodes by name. That is how a user moves a workload.
+pub(super) fn names_other_node(pod: &Pod, node: &str) -> bool {
+    let spec = pod.spec();
+    if let Some(named) = pod.node_name().or(spec.node_selector.get(HOSTNAME).map(String::as_str)) {
+        return named != node;
+    }
+
+    let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
+    let required = affinity.and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
+    required.is_some_and(|selector| {
+        let mut terms = selector.node_selector_terms.iter();
+        terms.all(|term| named_nodes(term).is_some_and(|names| names.iter().all(|name| name != node)))
+    })
+}
+
+fn named_nodes(term: &NodeSelectorTerm) -> Option<&[String]> {
+    let mut requirements = term.match_expressions.iter().chain(&term.match_fields);
+    let naming = requirements.find(|rule| [HOSTNAME, NODE_NAME].contains(&rule.key.as_str()) && rule.operator == "In");
+
+    naming.map(|rule| rule.values.as_slice())
+}
+
+/// A `local` PersistentVolume that is a directory of one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalVolume {
+    /// The node.
+    pub node: String,
+    /// The directory.
+    pub path: String,
+}
+
+impl LocalVolume {
+    /// `None` for any other volume.
+    #[must_use]
+    pub fn of(volume: &Volume) -> Option<LocalVolume> {
+        let is_directory = volume.spec.volume_mode.as_deref().is_none_or(|mode| mode == claims::FILESYSTEM);
+        let local = volume.spec.local.as_ref().filter(|_| is_directory && !volume.is_built_in())?;
+        let source = HostPathVolumeSource { path: normalized(&local.path)?, ..HostPathVolumeSource::default() };
+
+        let [term] = &volume.spec.node_affinity().required.as_ref()?.node_selector_terms[..] else { return None };
+        let [node] = named_nodes(term)? else { return None };
+        may_have_data(&source).then(|| LocalVolume { node: node.clone(), path: source.path })
+    }
+
+    /// The volume of a bound PVC.
+    #[must_use]
+    pub fn of_claim(claim: &Claim, view: &dyn ClusterView) -> Option<LocalVolume> {
+        if claim.is_directory() || claim.volume_name().is_empty() {
+            return None;
+        }
+
+        let stored = view.get(Kind::PersistentVolume, claim.volume_name())?;
+        LocalVolume::of(&Volume::read(stored.as_document()?).filter(|volume| volume.is_bound_to(claim))?)
+    }
+}

@@ -1,0 +1,259 @@
+//! Remembers which file system holds each host path that pods write to. The mount point of a disk that is not mounted
+//! is an empty directory, and a database must not start on it.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use minipod_component_base::hash::fnv1a;
+use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_fs::{FileError, file_error, mountinfo};
+use minipod_proto::Resource;
+use minipod_proto::host_paths::RESTORE_DIRECTORY;
+use minipod_proto::v1::Pod;
+use minipod_volume_binding::writers::{Storage, written_by};
+use serde::{Deserialize, Serialize};
+
+use crate::kubelet_dirs::KubeletDirs;
+
+/// Annotation of a pod: the comma-separated file systems on which it may start with an empty host path.
+pub const ACCEPT_DISK: &str = "minipod.dev/accept-disk";
+/// udev links each file system's UUID to its device.
+const BY_UUID: &str = "/dev/disk/by-uuid";
+/// These are empty after each boot.
+const MEMORY_FILE_SYSTEMS: [&[u8]; 3] = [b"tmpfs", b"ramfs", b"devtmpfs"];
+
+/// A host path cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum HostDiskError {
+    /// The path has no files, and is on another file system than before.
+    #[error(
+        "the host path {} is empty or missing, and is on the file system {found} instead of {recorded}: mount its \
+         disk{advice}",
+        path.display()
+    )]
+    Changed {
+        /// The host path.
+        path: PathBuf,
+        /// Its file system at its last use.
+        recorded: String,
+        /// Its file system now.
+        found: String,
+        /// Continues the message.
+        advice: String,
+    },
+    /// A file operation failed.
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// The file of one path. This is a stored format.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct DiskRecord {
+    path: PathBuf,
+    /// `UUID=…`, or else `TYPE:SOURCE`.
+    file_system: String,
+}
+
+/// The directory of the records.
+#[derive(Debug, Clone)]
+pub struct HostDisks(pub PathBuf);
+
+impl HostDisks {
+    /// Checks the host paths to which a pod writes, and records their file systems.
+    ///
+    /// # Errors
+    /// When the pod must wait.
+    pub fn check_pod(&self, pod: &Pod, dirs: &KubeletDirs) -> Result<(), HostDiskError> {
+        let accepted = pod.meta().annotations.get(ACCEPT_DISK).map_or("", String::as_str);
+
+        for (_, storage) in written_by(pod) {
+            let Storage::HostPath(path) = storage else { continue };
+            let mut checked = self.check(&dirs.on_machine(Path::new(path)), accepted);
+
+            if let Err(HostDiskError::Changed { found, advice, .. }) = &mut checked {
+                let all = Vec::from_iter([accepted, found].into_iter().filter(|disk| !disk.is_empty())).join(",");
+                *advice = format!(
+                    ". To start without that data, run: minictl annotate pod/{} -n {} --overwrite {ACCEPT_DISK}={all}",
+                    pod.name(),
+                    pod.namespace()
+                );
+            }
+            checked?;
+        }
+
+        Ok(())
+    }
+
+    /// Checks one path, and records its file system. `accepted` is a value of [`ACCEPT_DISK`].
+    ///
+    /// # Errors
+    /// When the path must not be used.
+    pub fn check(&self, path: &Path, accepted: &str) -> Result<(), HostDiskError> {
+        let Some(FileSystem { name: found, is_in_memory }) = FileSystem::of(path)? else { return Ok(()) };
+        let file = self.file_of(path);
+
+        match read_record(&file).map(|record| record.file_system) {
+            Some(recorded) if recorded == found => return Ok(()),
+            Some(recorded) if has_no_files(path) && accepted.split(',').all(|disk| disk != found) => {
+                return Err(HostDiskError::Changed { path: path.to_owned(), recorded, found, advice: String::new() });
+            }
+            _ => {}
+        }
+
+        let record = (!is_in_memory).then(|| DiskRecord { path: path.to_owned(), file_system: found });
+        // A full or failed data disk must not keep a pod from its own disk. The next start tries again.
+        if let Err(error) = self.write(&file, record.as_ref()) {
+            tracing::warn!(%error, path = %path.display(), "the file system of a host path is not recorded");
+        }
+        Ok(())
+    }
+
+    /// The recorded paths. Forgets those that somebody has deleted from their file system.
+    #[must_use]
+    pub fn prune(&self) -> Vec<PathBuf> {
+        let mut paths = Vec::new();
+        for entry in std::fs::read_dir(&self.0).into_iter().flatten().flatten() {
+            let Some(DiskRecord { path, file_system }) = read_record(&entry.path()) else { continue };
+            let is_mounted = || FileSystem::of(&path).ok().flatten().is_some_and(|found| found.name == file_system);
+
+            if !path.try_exists().unwrap_or(true) && is_mounted() {
+                let _ = std::fs::remove_file(entry.path());
+            } else {
+                paths.push(path);
+            }
+        }
+
+        paths
+    }
+
+    fn file_of(&self, path: &Path) -> PathBuf {
+        let normalized: PathBuf = path.components().collect();
+        self.0.join(format!("{:016x}", fnv1a(normalized.as_os_str().as_encoded_bytes().iter().copied())))
+    }
+
+    fn write(&self, file: &Path, record: Option<&DiskRecord>) -> std::io::Result<()> {
+        let Some(record) = record else { return minipod_fs::ignore_absence(std::fs::remove_file(file)) };
+
+        std::fs::create_dir_all(&self.0)?;
+        replace(
+            file,
+            &file.with_extension("new"),
+            &serde_json::to_vec(record)?,
+            ReadableBy::Owner,
+            Fsync::ContentAndName,
+        )
+    }
+}
+
+fn read_record(file: &Path) -> Option<DiskRecord> {
+    serde_json::from_slice(&std::fs::read(file).ok()?).ok()
+}
+
+/// Whether a path is missing, an empty file, or a directory with nothing but such directories. Other programs create
+/// those below a mount point.
+#[must_use]
+pub fn has_no_files(path: &Path) -> bool {
+    let Ok(entries) = std::fs::read_dir(path) else {
+        return path.metadata().map_or(true, |found| found.is_file() && found.len() == 0);
+    };
+
+    entries.flatten().all(|entry| {
+        let is_ignored = ["lost+found", RESTORE_DIRECTORY].iter().any(|name| entry.file_name() == *name);
+        is_ignored || (entry.file_type().is_ok_and(|kind| kind.is_dir()) && has_no_files(&entry.path()))
+    })
+}
+
+struct FileSystem {
+    /// See [`DiskRecord::file_system`].
+    name: String,
+    is_in_memory: bool,
+}
+
+impl FileSystem {
+    /// The file system that has a path, or would get it.
+    fn of(path: &Path) -> Result<Option<FileSystem>, FileError> {
+        // Looking inside a directory makes an automounter mount its disk.
+        let Some(existing) = path.ancestors().find_map(|path| path.canonicalize().ok()) else { return Ok(None) };
+        let _ = existing.join(".").metadata();
+
+        let table = Path::new("/proc/thread-self/mountinfo");
+        let mounts = std::fs::read(table).map_err(file_error("read", table))?;
+        let outer = mountinfo::parse(&mounts).filter(|mount| existing.starts_with(mount.point()));
+        let Some(mount) = outer.max_by_key(|mount| mount.point().as_os_str().len()) else { return Ok(None) };
+
+        let source = mount.source();
+        let name = match uuid_of(&source, Path::new(BY_UUID)) {
+            Some(uuid) => format!("UUID={uuid}"),
+            None => format!("{}:{}", String::from_utf8_lossy(mount.file_system), source.display()),
+        };
+        // The name is part of a list, and of a command.
+        let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric() && !"=:/.-@".contains(letter), "_");
+        Ok(Some(FileSystem { name, is_in_memory: MEMORY_FILE_SYSTEMS.contains(&mount.file_system) }))
+    }
+}
+
+fn uuid_of(device: &Path, links: &Path) -> Option<String> {
+    let number = device.metadata().ok().filter(|_| device.is_absolute())?.rdev();
+    let mut entries = std::fs::read_dir(links).ok()?.flatten();
+    let link =
+        entries.find(|entry| number != 0 && entry.path().metadata().is_ok_and(|found| found.rdev() == number))?;
+
+    link.file_name().into_string().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A path whose record names another disk.
+    fn moved(dir: &Path) -> (HostDisks, PathBuf) {
+        let disks = HostDisks(dir.join("records"));
+        let path = dir.join("mount/data");
+        let record = DiskRecord { path: path.clone(), file_system: "UUID=old".to_owned() };
+
+        disks.write(&disks.file_of(&path), Some(&record)).expect("recorded");
+        (disks, path)
+    }
+
+    #[test]
+    fn a_path_without_files_waits_for_its_disk_until_the_new_one_is_accepted() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (disks, path) = moved(dir.path());
+        assert!(disks.check(&path, "").is_err(), "it is missing");
+        assert_eq!(disks.prune(), std::slice::from_ref(&path));
+
+        std::fs::create_dir_all(path.join("empty/too")).expect("created");
+        let Err(HostDiskError::Changed { recorded, found, .. }) = disks.check(&path, "UUID=other") else {
+            panic!("the empty path is used");
+        };
+        assert_eq!(recorded, "UUID=old");
+
+        disks.check(&path, &format!("UUID=other,{found}")).expect("accepted");
+        disks.check(&path, "").expect("recorded");
+    }
+
+    #[test]
+    fn data_that_was_copied_to_another_disk_needs_no_command() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (disks, path) = moved(dir.path());
+        std::fs::create_dir_all(path.join("base")).expect("created");
+        std::fs::write(path.join("base/table"), "rows").expect("written");
+        disks.check(&path, "").expect("it has files");
+
+        std::fs::remove_dir_all(&path).expect("removed");
+        disks.check(&path, "").expect("its owner has emptied it");
+        assert_eq!(disks.prune(), Vec::<PathBuf>::new());
+    }
+
+    #[test]
+    fn a_device_is_found_by_its_number() {
+        let links = tempfile::tempdir().expect("a directory");
+        for (uuid, device) in [("first", "/dev/null"), ("second", "/dev/zero")] {
+            std::os::unix::fs::symlink(device, links.path().join(uuid)).expect("linked");
+        }
+
+        let found = ["/dev/zero", "/dev/full", "overlay"].map(|source| uuid_of(Path::new(source), links.path()));
+        assert_eq!(found, [Some("second".to_owned()), None, None]);
+    }
+}
