@@ -3,6 +3,7 @@
 //! All data is random, so nothing compresses or deduplicates it.
 
 mod copies;
+mod defaults;
 mod memory;
 mod pauses;
 mod site;
@@ -42,6 +43,10 @@ enum Part {
     SmallFiles,
     /// The freeze of a pod during a backup of 200,000 files that do not change.
     Freeze,
+    /// The pause of a Deployment with one replica during a rollout.
+    Handover,
+    /// The time to get a deleted volume back, with few and with many files.
+    Undelete,
     /// pgbench on a claim with a standby copy, and the age of that copy.
     Standby,
     /// The disk writes of an idle volume with a standby copy.
@@ -86,6 +91,8 @@ async fn measure(part: Part, divisor: u64) -> Result<(), Failure> {
         Part::Backup => copies::backups(divisor).await,
         Part::SmallFiles => copies::small_files(divisor).await,
         Part::Freeze => pauses::freeze(divisor).await,
+        Part::Handover => defaults::handover().await,
+        Part::Undelete => defaults::undelete(divisor).await,
         Part::Standby => standby::pgbench().await,
         Part::IdleStandby => standby::idle_writes().await,
         Part::Failover => standby::failover().await,

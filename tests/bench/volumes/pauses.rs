@@ -41,7 +41,7 @@ pub async fn large_file(divisor: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The longest time between two beats during a backup. It includes up to 50 ms of the pod's own sleep.
+/// The longest time between two beats during a backup.
 pub async fn freeze(divisor: u64) -> Result<(), Failure> {
     let files = Files { count: 200_000 / divisor, file_bytes: 64 };
     let site = VolumeCluster::with_claim(claims::CLASS).await?;
@@ -52,11 +52,7 @@ pub async fn freeze(divisor: u64) -> Result<(), Failure> {
 
     let mut freezes_ms = Vec::new();
     for _ in 0..BACKUPS {
-        let first = site.beats().len().saturating_sub(1);
-        site.back_up("backups")?;
-        let beats = site.beats();
-        let gaps_ms = beats[first..].windows(2).map(|pair| pair[1].uptime_ms - pair[0].uptime_ms);
-        freezes_ms.push(gaps_ms.reduce(f64::max).ok_or("the pod has written no beat")?);
+        freezes_ms.push(site.longest_gap_ms(|| site.back_up("backups"))?);
     }
 
     print_measurement(&format!("backup_freeze_{}_files_ms", files.count), percentile(&mut freezes_ms, 50));
