@@ -329,6 +329,9 @@ pub struct SavedClaim {
     /// Those of [`BackupSource::host_paths`] that existed, and are saved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_paths: Option<HostPaths>,
+    /// The size of the files in each of these paths.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub entry_bytes: Vec<u64>,
 }
 
 /// The image file size for a PVC with a standby copy. A snapshot can double the space used, and btrfs needs more for

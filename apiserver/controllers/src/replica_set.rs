@@ -68,7 +68,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     let may_create = present < wanted && !copies.has_pending_copy() && !sleep::awaits_predecessor(&owned);
     if may_create && !pods::waits_after_failures(&owned, context, plan) {
         if let Some(mut pod) = copies.new_pod(&pins, context.view, plan) {
-            kept_files::prefer_recorded_nodes(&mut pod, set);
+            kept_files::keep_on_recorded_nodes(&mut pod, set, context.view);
             let missing = count_to_usize(wanted - present).min(BURST);
             let allowed = one_writer::limit_creation(&mut pod, missing, set, context, plan);
             plan.create_pods(std::iter::repeat_n(Object::from(order.mark(pod)), allowed), &why);

@@ -44,9 +44,13 @@ pub fn shared_node_warning(view: &dyn ClusterView, claim: &Claim) -> Option<Stri
     let destination = &own.first()?.name;
     let name = claim.name();
     let namespace = claim.namespace();
+    let remedy = match claim.host_paths() {
+        Some(_) => "Use a destination on another machine".to_owned(),
+        None => format!("When another node fits: minictl volume move {name} -n {namespace}"),
+    };
     Some(format!(
         "claim {name} and its backups in destination {destination} are both on node {node}, so one failure can destroy \
-         both. When another node fits: minictl volume move {name} -n {namespace}"
+         both. {remedy}"
     ))
 }
 

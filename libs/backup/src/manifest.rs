@@ -94,6 +94,9 @@ pub struct ClaimCopy {
     /// The saved paths, relative to `host_root`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_entries: Vec<String>,
+    /// The size of the files in each of `host_entries`. Earlier releases did not record it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_entry_bytes: Vec<u64>,
     /// Why the copy cannot be restored. Only `Repository::backups` sets it.
     #[serde(skip)]
     pub damage: Option<String>,

@@ -111,8 +111,16 @@ impl BackupJob<'_> {
                     repository.save_quiesced(&tree, source.parent.as_deref(), progress.clone())
                 }
             };
-            let SavedVolume { snapshot, bytes, files, disk_bytes, .. } = saved.map_err(backup_error_status)?;
-            snapshots.push(SavedClaim { snapshot, bytes, files, disk_bytes: Some(disk_bytes), host_paths });
+            let SavedVolume { snapshot, bytes, files, disk_bytes, entry_bytes, .. } =
+                saved.map_err(backup_error_status)?;
+            snapshots.push(SavedClaim {
+                snapshot,
+                bytes,
+                files,
+                disk_bytes: Some(disk_bytes),
+                host_paths,
+                entry_bytes,
+            });
         }
 
         report(&output, &Report::Saved { time_ms, snapshots })

@@ -243,6 +243,9 @@ impl ClaimCopies {
         if dir.symlink_metadata().is_ok() {
             self.check_unused(&dir)?;
             rename_new(&dir, &former).map_err(failed)?;
+        } else if self.journals(copy)?.exist() {
+            // An undo of restored host paths returns to this directory, which no pod may have created.
+            std::fs::create_dir_all(&former).map_err(file_error("create", &former)).map_err(failed)?;
         }
         former.symlink_metadata().map_err(|_| Status::not_found(format!("{} does not exist", dir.display())))?;
         Ok(former)

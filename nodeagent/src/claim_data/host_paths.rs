@@ -125,6 +125,9 @@ impl HostRestore<'_> {
     /// Writes the backup's content beside the paths. `output` gets a report of any corruption.
     pub fn stage(&self, repository: &Repository, progress: &Arc<AtomicU64>, output: &Output) -> Result<(), Status> {
         check(self.claim_copies, self.paths)?;
+        let disks = HostDisks(self.claim_copies.paths.host_disks());
+        self.paths.absolute().iter().try_for_each(|path| disks.check_for_restore(Path::new(path))).map_err(refused)?;
+
         let journals = self.claim_copies.journals(self.claim)?;
         journals.discard(JournalName::Partial);
 
@@ -181,10 +184,6 @@ impl HostRestore<'_> {
         if directory.exists() {
             return Err(Status::unavailable(format!("{} exists already", directory.display())));
         }
-
-        // An undo returns to the present epoch's directory, which no pod may have created.
-        let present = self.claim_copies.directory(self.claim)?;
-        std::fs::create_dir_all(&present).map_err(file_error("create", &present)).map_err(failed)?;
 
         self.claim_copies.journals(self.claim)?.seal(epoch).map_err(failed)?;
         claims::discard(&partial).map_err(failed)?;

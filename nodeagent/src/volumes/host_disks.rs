@@ -41,6 +41,19 @@ pub enum HostDiskError {
         /// Continues the message.
         advice: String,
     },
+    /// A restore would write below the mount point of a disk that is not mounted.
+    #[error(
+        "the host path {} was on a disk at {}, which is not mounted: mount it, or a new one. To restore without that \
+         disk, create a file in the path, and add --overwrite",
+        path.display(),
+        mount_point.display()
+    )]
+    NotMounted {
+        /// The host path.
+        path: PathBuf,
+        /// Where its disk was.
+        mount_point: PathBuf,
+    },
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),
@@ -53,6 +66,7 @@ struct DiskRecord {
     path: PathBuf,
     /// `UUID=…`, or else `TYPE:SOURCE`.
     file_system: String,
+    mount_point: PathBuf,
 }
 
 /// The directory of the records.
@@ -90,7 +104,7 @@ impl HostDisks {
     /// # Errors
     /// When the path must not be used.
     pub fn check(&self, path: &Path, accepted: &str) -> Result<(), HostDiskError> {
-        let Some(FileSystem { name: found, is_in_memory }) = FileSystem::of(path)? else { return Ok(()) };
+        let Some(FileSystem { name: found, mount_point, is_in_memory }) = FileSystem::of(path)? else { return Ok(()) };
         let file = self.file_of(path);
 
         match read_record(&file).map(|record| record.file_system) {
@@ -101,10 +115,24 @@ impl HostDisks {
             _ => {}
         }
 
-        let record = (!is_in_memory).then(|| DiskRecord { path: path.to_owned(), file_system: found });
+        let record = (!is_in_memory).then(|| DiskRecord { path: path.to_owned(), file_system: found, mount_point });
         // A full or failed data disk must not keep a pod from its own disk. The next start tries again.
         if let Err(error) = self.write(&file, record.as_ref()) {
             tracing::warn!(%error, path = %path.display(), "the file system of a host path is not recorded");
+        }
+        Ok(())
+    }
+
+    /// Checks a path that a restore is about to fill. That may be on a new disk in the place of the old one.
+    ///
+    /// # Errors
+    /// When the path must not be written.
+    pub fn check_for_restore(&self, path: &Path) -> Result<(), HostDiskError> {
+        let Some((record, found)) = read_record(&self.file_of(path)).zip(FileSystem::of(path)?) else { return Ok(()) };
+        let is_unmounted = record.mount_point != found.mount_point && record.mount_point.starts_with(found.mount_point);
+
+        if is_unmounted && has_no_files(path) {
+            return Err(HostDiskError::NotMounted { path: path.to_owned(), mount_point: record.mount_point });
         }
         Ok(())
     }
@@ -114,7 +142,7 @@ impl HostDisks {
     pub fn prune(&self) -> Vec<PathBuf> {
         let mut paths = Vec::new();
         for entry in std::fs::read_dir(&self.0).into_iter().flatten().flatten() {
-            let Some(DiskRecord { path, file_system }) = read_record(&entry.path()) else { continue };
+            let Some(DiskRecord { path, file_system, .. }) = read_record(&entry.path()) else { continue };
             let is_mounted = || FileSystem::of(&path).ok().flatten().is_some_and(|found| found.name == file_system);
 
             if !path.try_exists().unwrap_or(true) && is_mounted() {
@@ -167,6 +195,7 @@ pub fn has_no_files(path: &Path) -> bool {
 struct FileSystem {
     /// See [`DiskRecord::file_system`].
     name: String,
+    mount_point: PathBuf,
     is_in_memory: bool,
 }
 
@@ -189,7 +218,8 @@ impl FileSystem {
         };
         // The name is part of a list, and of a command.
         let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric() && !"=:/.-@".contains(letter), "_");
-        Ok(Some(FileSystem { name, is_in_memory: MEMORY_FILE_SYSTEMS.contains(&mount.file_system) }))
+        let is_in_memory = MEMORY_FILE_SYSTEMS.contains(&mount.file_system);
+        Ok(Some(FileSystem { name, mount_point: mount.point(), is_in_memory }))
     }
 }
 
@@ -210,7 +240,8 @@ mod tests {
     fn moved(dir: &Path) -> (HostDisks, PathBuf) {
         let disks = HostDisks(dir.join("records"));
         let path = dir.join("mount/data");
-        let record = DiskRecord { path: path.clone(), file_system: "UUID=old".to_owned() };
+        let record =
+            DiskRecord { path: path.clone(), file_system: "UUID=old".to_owned(), mount_point: dir.join("mount") };
 
         disks.write(&disks.file_of(&path), Some(&record)).expect("recorded");
         (disks, path)
@@ -244,6 +275,18 @@ mod tests {
         std::fs::remove_dir_all(&path).expect("removed");
         disks.check(&path, "").expect("its owner has emptied it");
         assert_eq!(disks.prune(), Vec::<PathBuf>::new());
+    }
+
+    #[test]
+    fn a_restore_takes_a_new_disk_but_not_the_bare_mount_point() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (disks, path) = moved(dir.path());
+        assert!(matches!(disks.check_for_restore(&path), Err(HostDiskError::NotMounted { .. })));
+
+        let mount_point = FileSystem::of(&path).expect("the mounts").expect("a file system").mount_point;
+        let replaced = DiskRecord { path: path.clone(), file_system: "UUID=old".to_owned(), mount_point };
+        disks.write(&disks.file_of(&path), Some(&replaced)).expect("recorded");
+        disks.check_for_restore(&path).expect("another disk is in its place");
     }
 
     #[test]

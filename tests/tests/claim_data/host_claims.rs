@@ -46,6 +46,17 @@ async fn start(cluster: &Cluster, user: &User, name: &str, manifest: &str) -> Vo
     app
 }
 
+/// Starts the Deployment `db` with the PVC `rows`.
+async fn start_on_local_volume(cluster: &Cluster, user: &User, path: &Path) -> VolumePod {
+    fs::create_dir(path).expect("created");
+    let affinity = "{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [node-a]}]}";
+    let local =
+        format!("local: {{path: {}}}, nodeAffinity: {{required: {{nodeSelectorTerms: [{affinity}]}}}}", path.display());
+
+    user.apply(&volume_with_claim("rows", &local, "accessModes: [ReadWriteOnce]"));
+    start(cluster, user, "db", &deployment("db", "persistentVolumeClaim: {claimName: rows}")).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_app_waits_for_the_node_and_the_disk_of_its_host_path() {
     let mut cluster = two_nodes(&[]).await;
@@ -71,6 +82,7 @@ async fn an_app_waits_for_the_node_and_the_disk_of_its_host_path() {
     reboot(&mut cluster, || disk.unmount());
     until_waiting(&user, "minipod.dev/accept-disk=").await;
     user.refused("backup create", "mount its disk");
+    user.refused("backup restore latest --overwrite", "which is not mounted");
     assert!(!path.exists(), "the node has created the directory");
     reboot(&mut cluster, || disk.mount());
     user.until_says("exec deployment/db -- cat /data/note", &["first"]).await;
@@ -111,13 +123,7 @@ async fn a_backup_has_host_paths_and_local_volumes_but_not_itself() {
     user.ok("create namespace shop");
     let destination = Destination::create(&user, "node-a");
     let [files, rows] = ["files", "rows"].map(|name| destination.beside(name));
-    fs::create_dir(&rows).expect("created");
-
-    let affinity = "{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [node-a]}]}";
-    let local =
-        format!("local: {{path: {}}}, nodeAffinity: {{required: {{nodeSelectorTerms: [{affinity}]}}}}", rows.display());
-    user.apply(&volume_with_claim("rows", &local, "accessModes: [ReadWriteOnce]"));
-    let database = start(&cluster, &user, "db", &deployment("db", "persistentVolumeClaim: {claimName: rows}")).await;
+    let database = start_on_local_volume(&cluster, &user, &rows).await;
 
     // A `local` volume needs no permission for host paths.
     user.ok("label namespace shop pod-security.kubernetes.io/enforce=baseline");
@@ -162,5 +168,30 @@ async fn a_backup_has_host_paths_and_local_volumes_but_not_itself() {
     let listed = repository.ok(&["ls", "latest", "--path=/claims/host-paths-node-a"]);
     assert!(listed.contains("/files/note") && !listed.contains("/backups/"), "{listed}");
     user.refused("backup restore latest --overwrite", "has backups or minipod's own files");
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_paths_of_a_removed_node_are_restored_although_one_app_is_tied_to_it() {
+    let mut cluster = two_nodes(&[]).await;
+    let user = User::admin(&cluster);
+    let destination = Destination::create(&user, "node-b");
+    let [files, rows] = ["files", "rows"].map(|name| destination.beside(name));
+    start_on_local_volume(&cluster, &user, &rows).await;
+    let web = start(&cluster, &user, "web", &on_path("web", &files)).await;
+    assert_has(&user.ok("backup create"), &["complete"]);
+
+    // The other path does not hide that one has become empty.
+    fs::remove_file(rows.join("note")).expect("removed");
+    assert_has(&both(&user.run("backup create")), &[&format!("the path {} of claim", rows.display())]);
+
+    cluster.local.power_off("node-a").expect("turned off");
+    user.ok("delete node/node-a");
+    fs::remove_dir_all(&files).expect("removed");
+
+    let said = both(&user.run("backup restore latest --timeout 20s"));
+    assert_has(&said, &[&format!("restored {}", files.display())]);
+    assert_eq!(web.read(&cluster).await, "first");
+    assert_eq!(web.running(&cluster).await.node_name(), Some("node-b"));
     cluster.local.stop().expect("taken down");
 }

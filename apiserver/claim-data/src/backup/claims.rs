@@ -157,6 +157,7 @@ fn copies_in(NodePart { node, sources, .. }: NodePart<'_>, report: Option<Report
     let saved = sources.into_iter().zip(snapshots).map(|(source, saved)| ClaimCopy {
         host_root: source.host_paths.map(|paths| paths.root).unwrap_or_default(),
         host_entries: saved.host_paths.map(|paths| paths.entries).unwrap_or_default(),
+        host_entry_bytes: saved.entry_bytes,
         name: source.claim.name,
         uid: source.claim.uid,
         node: node.to_owned(),

@@ -12,6 +12,7 @@ use minipod_proto::{
     features, unwritable,
     v1::{PersistentVolumeClaim as Claim, Time},
 };
+use minipod_volume_binding::host_claims::HostClaim;
 
 use super::{node_selection::MissingImagePolicy, source::Source, status::ChangeStatus, verify::Verification};
 use crate::{
@@ -97,6 +98,12 @@ impl ChangeRequest {
     pub fn group(&self, cluster: &Cluster, status: &ChangeStatus) -> JobResult<ClaimGroup> {
         let read = |name: &str| {
             let claim = cluster.claim(&status.meta.namespace, name)?;
+            if let Some(own) = HostClaim::of_local_claim(&HostClaim::list(cluster.cache(), claim.namespace()), &claim) {
+                let own = own.claim.name();
+                return Err(JobError::fail(format!(
+                    "the files of persistentvolumeclaim {name:?} belong to claim {own}"
+                )));
+            }
             if !claim.is_directory() {
                 let why = "is no directory of a node, so minipod neither moves nor restores its data";
                 return Err(JobError::fail(format!("persistentvolumeclaim {name:?} {why}")));

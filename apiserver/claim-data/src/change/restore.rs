@@ -34,7 +34,8 @@ use crate::{
 };
 
 impl ChangePlanner<'_> {
-    pub async fn restore(self, spec: &RestoreSpec) -> JobResult<BeginOutcome> {
+    pub async fn restore(mut self, spec: &RestoreSpec) -> JobResult<BeginOutcome> {
+        self.forget_pods_of_removed_node(spec);
         let ChangePlanner { cluster, status, .. } = self;
         status.change(|progress| progress.newer_standby = None);
         let has_data = |claim: &&Claim| !claim.data().awaits_restore && !claim.is_lost();
@@ -130,6 +131,25 @@ impl ChangePlanner<'_> {
         let event = ("RestoreUndone", format!("node {target} has the {data} again"));
         let change = self.change(target, Source::Replaced, event);
         Ok(BeginOutcome::Change(Box::new(Change { ended, former, missing_images, ..change })))
+    }
+
+    /// A host claim has the data of several apps. One that is tied to a removed node must not keep the others down.
+    fn forget_pods_of_removed_node(&mut self, spec: &RestoreSpec) {
+        let has_lost_node = |claim: &Claim| {
+            claim.node().or(claim.initial_node()).is_none_or(|node| !self.cluster.cache().has(Kind::Node, node))
+        };
+        if !self.group.claims.iter().any(|claim| is_host_claim(claim) && has_lost_node(claim)) {
+            return;
+        }
+
+        let mut fitting = Vec::new();
+        for pod in std::mem::take(&mut self.group.pods) {
+            self.group.pods = vec![pod];
+            if self.rank(&spec.node, "", &[]).is_ok() {
+                fitting.append(&mut self.group.pods);
+            }
+        }
+        self.group.pods = fitting;
     }
 
     /// Refuses to move a running or stopped app to a node that lacks its image, unless the user specified that node.

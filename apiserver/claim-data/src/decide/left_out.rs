@@ -14,7 +14,7 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
 use minipod_volume_binding::{
-    host_claims::{HostClaim, show_use},
+    host_claims::{HostClaim, is_unused, show_use},
     writers::{self, Storage},
 };
 
@@ -33,7 +33,8 @@ pub struct LeftOutData {
 impl LeftOutData {
     /// `all_claims` are the PVCs of the namespace.
     pub fn of(view: &dyn ClusterView, spec: &PlanSpec, namespace: &str, all_claims: &[Claim]) -> LeftOutData {
-        let host_claims = HostClaim::list(view, namespace);
+        let mut host_claims = HostClaim::list(view, namespace);
+        host_claims.retain(|own| !is_unused(&own.claim));
         let pods = present_and_future_pods(view, namespace, &host_claims);
         let patterns = spec.excluded_paths(namespace, "");
         let is_included = |path: &str| !patterns.iter().any(|pattern| is_within(path, pattern));

@@ -15,6 +15,7 @@ pub mod images;
 pub mod import;
 pub mod left_out;
 pub mod location;
+pub mod lost_data;
 pub mod ownership;
 pub mod plan;
 pub mod record;

@@ -11,8 +11,9 @@ use minipod_proto::{Kind, data_kinds::VolumeRestore};
 use super::{Destination, JobResult, LockedRepository, UNLIMITED, attempt::BackupAttempt, report};
 use crate::decide::{
     content::claims_of,
+    lost_data::last_with_lost_data,
     restore::source_namespace,
-    retention::{expired, has_retention, last_with_lost_data},
+    retention::{expired, has_retention},
 };
 
 /// A repository that is busy for longer keeps its old backups until the plan's next attempt.

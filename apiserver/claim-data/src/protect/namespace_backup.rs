@@ -16,10 +16,8 @@ use super::{
 };
 use crate::{
     decide::{
-        content::BackupContent,
-        group::ClaimGroup,
-        plan::AttemptOutcome,
-        retention::{is_damaged, shrinkage_note},
+        content::BackupContent, group::ClaimGroup, lost_data::shrinkage_note, plan::AttemptOutcome,
+        retention::is_damaged,
     },
     error::mebibytes,
 };

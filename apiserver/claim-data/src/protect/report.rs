@@ -18,7 +18,8 @@ use super::{
 use crate::decide::{
     content::claims_of,
     host_paths::saved_in,
-    retention::{Shrinkage, copies_of, is_damaged, plan_of},
+    lost_data::Shrinkage,
+    retention::{copies_of, is_damaged, plan_of},
 };
 
 /// Maximum number of backups listed in a corruption message.

@@ -115,14 +115,15 @@ impl PathWorkload {
     }
 }
 
-/// A workload that is scaled to zero counts too.
+/// A workload that is scaled to zero counts too. So does a CronJob, whose runs continue each other's files.
 fn has_one_replica(workload: &SharedObject) -> bool {
     let has_replicas = matches!(
         workload.kind_of(),
         Some(Kind::Deployment | Kind::StatefulSet | Kind::ReplicaSet | Kind::ReplicationController)
     );
 
-    has_replicas && workload.decoded().workload().is_some_and(|fields| fields.replicas <= 1)
+    workload.kind_of() == Some(Kind::CronJob)
+        || (has_replicas && workload.decoded().workload().is_some_and(|fields| fields.replicas <= 1))
 }
 
 /// An injected sidecar's files do not belong to the app.

@@ -54,6 +54,11 @@ impl Journals {
         Journals { directory: claims.join(".host-restores").join(uid) }
     }
 
+    /// Whether this node has restored host paths of the PVC.
+    pub fn exist(&self) -> bool {
+        self.directory.is_dir()
+    }
+
     fn path(&self, name: JournalName) -> PathBuf {
         match name {
             JournalName::Partial => self.directory.join(PARTIAL),

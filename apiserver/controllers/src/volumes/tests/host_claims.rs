@@ -106,6 +106,21 @@ fn one_replica_stays_until_its_owner_says_otherwise() {
 }
 
 #[test]
+fn the_runs_of_a_cron_job_stay_on_one_node() {
+    let pod = "{restartPolicy: Never, volumes: [{name: v, hostPath: {path: /srv/dumps}}], containers: [{name: c, image: \
+               i, volumeMounts: [{name: v, mountPath: /v}]}]}";
+    let spec = format!("{{schedule: '* * * * *', jobTemplate: {{spec: {{template: {{spec: {pod}}}}}}}}}");
+    let mut cluster = cluster_with(&[format!("kind: CronJob\nmetadata: {{name: dump}}\nspec: {spec}")]);
+    cluster.pass(61);
+    bind(&mut cluster, &["a"]);
+
+    let mut next = cluster.pods().remove(0);
+    next.spec_mut().node_name.clear();
+    admit(&mut next, cluster.context().view);
+    assert_eq!(referenced_by(&next), Some("host-paths-a"));
+}
+
+#[test]
 fn a_deleted_workload_finds_its_node_for_a_week() {
     for (days, expected) in [(6, Some("host-paths-a")), (8, None)] {
         let mut cluster = database();

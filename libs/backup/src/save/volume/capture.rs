@@ -187,7 +187,7 @@ impl Repository {
             let index = Index::reliable(&self.files)?;
             let mut writer = Writer::new(self, &index, progress, capture.pre_copy.tree.stop.clone());
             writer.rewrites_directories = capture.pre_copy.rewrites_directories;
-            let mut snapshot = NewSnapshot::new(self, &mut writer)?;
+            let mut snapshot = NewSnapshot::new(self, &capture.pre_copy.tree, &mut writer)?;
             let mut linked = HashMap::new();
 
             while let Some((path, Item { mut node, data_bytes, offset })) = capture.next_item()? {

@@ -11,7 +11,9 @@ mod totals;
 
 use std::{
     collections::HashMap,
-    path::PathBuf,
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64},
@@ -75,6 +77,8 @@ pub struct SavedVolume {
     pub files: u64,
     /// The growth of the repository, after compression.
     pub added_bytes: u64,
+    /// The size of the files in each of [`SourceVolume::entries`].
+    pub entry_bytes: Vec<u64>,
 }
 
 impl SourceVolume {
@@ -149,17 +153,27 @@ fn depth(path: &[u8]) -> usize {
 struct NewSnapshot {
     tree_builder: TreeBuilder,
     totals: VolumeTotals,
+    /// The source's entries, and the size of each.
+    entries: Vec<(PathBuf, u64)>,
 }
 
 impl NewSnapshot {
-    fn new(repository: &Repository, writer: &mut Writer) -> Result<NewSnapshot, Error> {
+    fn new(repository: &Repository, tree: &SourceVolume, writer: &mut Writer) -> Result<NewSnapshot, Error> {
         let mut tree_builder = TreeBuilder::new(repository.files.may_compress);
         tree_builder.add(0, Node::private(CLAIMS, Type::Dir), writer)?;
-        Ok(NewSnapshot { tree_builder, totals: VolumeTotals::default() })
+
+        let entries =
+            tree.entries.iter().flatten().map(|entry| (selection::snapshot_path(entry).to_owned(), 0)).collect();
+        Ok(NewSnapshot { tree_builder, totals: VolumeTotals::default(), entries })
     }
 
     fn add(&mut self, path: &[u8], node: Node, data_bytes: u64, writer: &mut Writer) -> Result<(), Error> {
         self.totals.add(&node, data_bytes)?;
+
+        let file = Path::new(OsStr::from_bytes(path));
+        if let Some((_, bytes)) = self.entries.iter_mut().find(|(entry, _)| file.starts_with(entry)) {
+            *bytes = bytes.saturating_add(node.size);
+        }
         self.tree_builder.add(depth(path) + 1, node, writer)
     }
 
@@ -169,7 +183,8 @@ impl NewSnapshot {
         let snapshot = Snapshot::of_claim(top, &tree.backup, &tree.claim, &tree.host);
         let snapshot = repository.files.write_json(SNAPSHOTS, &snapshot)?.to_string();
         let VolumeTotals { bytes, disk_bytes, files, .. } = self.totals;
-        Ok(SavedVolume { snapshot, bytes, disk_bytes, files, added_bytes })
+        let entry_bytes = self.entries.into_iter().map(|(_, bytes)| bytes).collect();
+        Ok(SavedVolume { snapshot, bytes, disk_bytes, files, added_bytes, entry_bytes })
     }
 }
 
@@ -187,7 +202,7 @@ impl Repository {
         let save = || {
             let reader = Reader::reliable(&self.files)?;
             let mut writer = Writer::new(self, &reader.index, progress, tree.stop.clone());
-            let mut snapshot = NewSnapshot::new(self, &mut writer)?;
+            let mut snapshot = NewSnapshot::new(self, tree, &mut writer)?;
             tree.scan(&reader, parent, &mut writer, |entry, node, data_bytes, writer| {
                 snapshot.add(&entry.path, node, data_bytes, writer)
             })?;

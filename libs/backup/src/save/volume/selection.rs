@@ -31,7 +31,8 @@ pub fn open_without_links(path: &Path) -> io::Result<Option<OwnedFd>> {
         Ok(handle) => Ok(Some(handle)),
         Err(Errno::NOENT) => Ok(None),
         Err(Errno::LOOP) => {
-            let why = "it is a symbolic link or leads through one, and backups and restores follow no links";
+            let why = "it is a symbolic link or leads through one, and backups and restores follow no links: mount the \
+                       link's target, or leave the path out with --exclude-path";
             Err(io::Error::new(io::ErrorKind::InvalidInput, why))
         }
         Err(errno) => Err(errno.into()),

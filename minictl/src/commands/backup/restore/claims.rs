@@ -10,7 +10,8 @@ use minipod_proto::data_kinds::{RestoreSpec, RestoredClaim};
 use minipod_proto::deleted_volumes::ERASE_ON_DELETE;
 use minipod_proto::v1::{BackupSummary, Node, Object, PersistentVolumeClaim, Time};
 use minipod_proto::{Kind, Resource, node_loss};
-use minipod_volume_binding::{host_claims, volume::Volume};
+use minipod_volume_binding::host_claims::{self, HostClaim};
+use minipod_volume_binding::volume::Volume;
 use serde_json::json;
 
 use super::choice::{self, ClaimRestoreInputs, ClaimStep};
@@ -273,7 +274,10 @@ impl<'a> NamespaceClaims<'a> {
             (ClaimStep::Keep, _) if wanted.source.is_some() => {
                 print_progress!("claim {key} exists, and is kept; --overwrite replaces its data");
             }
-            (ClaimStep::Keep, _) => print_progress!("claim {key} exists, and is kept"),
+            (ClaimStep::Keep, _) => match self.host_claim_of(wanted.name) {
+                Some(own) => print_progress!("claim {key} exists; its files belong to claim {own}"),
+                None => print_progress!("claim {key} exists, and is kept"),
+            },
             (ClaimStep::Ephemeral, _) => print_note!("claim {key} is left out, because it ends with its pod"),
             (ClaimStep::LacksData, _) => return Err(self.lack_of_data(claim)),
             (ClaimStep::LacksObject, _) | (_, None) => {
@@ -284,6 +288,14 @@ impl<'a> NamespaceClaims<'a> {
         }
 
         Ok(())
+    }
+
+    /// The host claim that has the files of this `local` volume's PVC in the backup.
+    fn host_claim_of(&self, name: &str) -> Option<String> {
+        let objects = self.base.into_iter().flat_map(|(_, objects)| objects);
+        let mut saved = objects.filter_map(|object| HostClaim::of(object.as_claim()?));
+
+        saved.find(|own| own.local_path(name).is_some()).map(|own| text::line(own.claim.name()).into_owned())
     }
 
     /// The backup that the user expects, if `source` is only a fallback for it.
@@ -301,6 +313,11 @@ impl<'a> NamespaceClaims<'a> {
         }
         if !copy.excluded.is_empty() {
             warnings.push(format!("will lack the paths that the plan has left out: {}", copy.excluded.join(", ")));
+        }
+        if let Some(present) = existing.and_then(PersistentVolumeClaim::host_paths) {
+            for path in copy.host_paths.iter().filter(|path| !present.covers(path)) {
+                warnings.push(format!("no longer stands for {path}, which is not restored. --into gets a copy"));
+            }
         }
         if let Some(other) = self.other_destination(existing).filter(|_| self.run.backup.is_none()) {
             warnings.push(format!("has its last backup in another destination: {other}"));
@@ -348,7 +365,9 @@ impl<'a> NamespaceClaims<'a> {
         let spec = claim.spec.get_or_insert_default();
         if self.is_test_restore() && !has_data && !saved.is_directory() {
             test_restore::use_directory(spec);
-            print_stderr!("test restore: claim {key} gets an empty directory in place of its PersistentVolume");
+            if self.host_claim_of(saved.name()).is_none() {
+                print_stderr!("test restore: claim {key} gets an empty directory in place of its PersistentVolume");
+            }
         } else if step == ClaimStep::BindAgain {
             self.free_volume(saved).await?;
             saved.volume_name().clone_into(&mut spec.volume_name);
@@ -402,10 +421,13 @@ impl<'a> NamespaceClaims<'a> {
         };
         let volume = found.as_ref().and_then(Object::as_document).and_then(Volume::read);
         let Some(volume) = volume.filter(|volume| choice::is_retained_for(volume, saved)) else {
-            return Err(CliError::failed(
-                format!("claim {} is not restored: its PersistentVolume {name} is gone or taken", saved.key()),
-                "no backup has such data; bring that volume back or create the claim, and restore again",
-            ));
+            let hint = match self.host_claim_of(saved.name()) {
+                Some(own) => format!("claim {own} restores its files; create that volume, and restore again"),
+                None => "no backup has such data; bring that volume back or create the claim, and restore again".into(),
+            };
+            let message =
+                format!("claim {} is not restored: its PersistentVolume {name} is gone or taken", saved.key());
+            return Err(CliError::failed(message, hint));
         };
 
         if volume.spec.claim_ref.is_some_and(|former| !former.uid.is_empty()) {
