@@ -284,15 +284,15 @@ async fn a_backup_that_lacks_claims_is_never_called_complete() {
         BackupSummary { name: "b-1".into(), missing, total_claims: 3, total_bytes: 1024, ..Default::default() };
     fake.put_backup_in("", summary, Vec::new());
 
-    for (status, code) in [
-        (json!({"phase": "Failed", "unfinished": "b-1"}), 1),
-        (json!({"phase": "Succeeded", "lastBackup": "b-1", "warnings": ["claim shop/db is Lost"]}), 0),
+    for status in [
+        json!({"phase": "Failed", "unfinished": "b-1"}),
+        json!({"phase": "Succeeded", "lastBackup": "b-1", "warnings": ["claim shop/db is Lost"]}),
     ] {
         let server = end(&fake, Kind::ClusterBackupPlan, "manual", status);
         let (ran, ()) = tokio::join!(run(&fake, "backup create --cluster"), server);
         let output = ran.stdout + &ran.stderr;
         assert!(output.contains("has 3 claims, and lacks claim shop/db, namespace bank"), "{output}");
-        assert_eq!(ran.code, Some(code));
+        assert_eq!(ran.code, Some(1));
     }
 
     assert!(printed(&fake, "backup list --cluster").await.ends_with("3 1.0KiB no 0"));

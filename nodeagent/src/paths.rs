@@ -69,6 +69,12 @@ impl Paths {
         &self.data
     }
 
+    /// The run directory.
+    #[must_use]
+    pub fn run(&self) -> &Path {
+        &self.run
+    }
+
     /// The file with the node's warnings, see [`crate::warnings`].
     #[must_use]
     pub fn warnings(&self) -> PathBuf {

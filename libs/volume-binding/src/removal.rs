@@ -1,11 +1,28 @@
-//! Decides which pods block the removal of a deleted PersistentVolumeClaim (PVC).
+//! Decides which pods block the removal of a deleted PersistentVolumeClaim (PVC), and whether its data matters.
 
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};
-use minipod_proto::{Resource, claims};
+use minipod_proto::{Kind, Resource, claims};
 
 /// Annotation of a deleted PVC: a client has removed the finalizer [`claims::PROTECTION`]. A missing finalizer alone
 /// does not prove that, because the PVCs of earlier releases never had it.
 pub const UNPROTECTED: &str = "minipod.dev/unprotected";
+
+/// Whether a PVC backs a pod's ephemeral volume, so that nothing needs to preserve its data. Such a PVC has the name
+/// `POD-VOLUME`. A user can make a pod the controller of any other, and so does a StatefulSet that scales down.
+#[must_use]
+pub fn is_scratch(claim: &PersistentVolumeClaim) -> bool {
+    let Some(pod) = claim.meta().controller().filter(|owner| owner.kind == Kind::Pod.name()) else { return false };
+    let is_named_after_pod = claim.name().strip_prefix(&pod.name).is_some_and(|volume| volume.starts_with('-'));
+
+    is_named_after_pod && !is_of_stateful_set(claim.name(), &pod.name)
+}
+
+/// Whether a PVC has the name `TEMPLATE-POD` of a StatefulSet's PVCs.
+#[must_use]
+pub fn is_of_stateful_set(claim: &str, pod: &str) -> bool {
+    let has_ordinal = pod.rsplit_once('-').is_some_and(|(_, ordinal)| ordinal.parse::<u32>().is_ok());
+    has_ordinal && claim.strip_suffix(pod).is_some_and(|template| template.ends_with('-'))
+}
 
 /// Whether the pod blocks the removal of the deleted PVC. An unscheduled pod does not, because its binding fails once
 /// the PVC is marked for deletion. A finished pod does until a client removes the protection finalizer, as tools do

@@ -154,7 +154,7 @@ fn an_unreadable_kind_shows_its_notes() {
     let json = serde_json::to_value(&report).expect("JSON");
     let items = json["items"].as_array().expect("items");
     let unchecked: Vec<&Value> = items.iter().filter(|item| item["unchecked"] == true).collect();
-    assert_eq!(Vec::from_iter(unchecked.iter().map(|item| &item["check"])), ["cron-jobs"]);
+    assert_eq!(Vec::from_iter(unchecked.iter().map(|item| &item["check"])), ["written-host-paths", "cron-jobs"]);
     assert_eq!(json["unread"], json!(["list CronJobs: denied"]));
     assert!(report.to_text().contains("other times\n    Concerns: unknown"));
 }

@@ -492,11 +492,13 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
         std::fs::create_dir_all(&path).map_err(file_error("create", &path))?;
     }
 
-    // A PVC's directory is world-writable, because its containers can run as any user. So only root may enter the
-    // parent directory; otherwise any user on the node could modify PVC data.
-    let claims = paths.claims();
-    let only_root = std::fs::Permissions::from_mode(0o700);
-    std::fs::set_permissions(&claims, only_root).map_err(file_error("create", &claims))?;
+    // Only root may enter these. Images have private files and setuid programs, and a PVC's directory is world-writable,
+    // because its containers can run as any user. `claims` may be a link to another disk.
+    for dir in [paths.data(), paths.run(), &paths.claims()] {
+        let only_root = std::fs::Permissions::from_mode(0o700);
+        std::fs::set_permissions(dir, only_root).map_err(file_error("set the mode of", dir))?;
+    }
+
     for has_token in [false, true] {
         let mount_points = paths.mount_points(has_token);
         make_mount_points(&mount_points, has_token).map_err(file_error("create", &mount_points))?;

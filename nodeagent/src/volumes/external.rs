@@ -65,7 +65,9 @@ pub fn path_on_host(
 ) -> Result<PathBuf, VolumeError> {
     check_mode(pod, volume, matches!(mounted, MountedVolume::Device(_)))?;
     match mounted {
-        MountedVolume::Directory { path, .. } | MountedVolume::Device(path) => Ok(path),
+        MountedVolume::Directory { path, .. }
+        | MountedVolume::LocalDirectory { path, .. }
+        | MountedVolume::Device(path) => Ok(path),
         MountedVolume::HostPath(source) => prepare_host_path(volume, &source, pod_context),
     }
 }

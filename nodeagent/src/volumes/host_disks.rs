@@ -79,24 +79,32 @@ impl HostDisks {
     /// # Errors
     /// When the pod must wait.
     pub fn check_pod(&self, pod: &Pod, dirs: &KubeletDirs) -> Result<(), HostDiskError> {
-        let accepted = pod.meta().annotations.get(ACCEPT_DISK).map_or("", String::as_str);
-
         for (_, storage) in written_by(pod) {
-            let Storage::HostPath(path) = storage else { continue };
-            let mut checked = self.check(&dirs.on_machine(Path::new(path)), accepted);
-
-            if let Err(HostDiskError::Changed { found, advice, .. }) = &mut checked {
-                let all = Vec::from_iter([accepted, found].into_iter().filter(|disk| !disk.is_empty())).join(",");
-                *advice = format!(
-                    ". To start without that data, run: minictl annotate pod/{} -n {} --overwrite {ACCEPT_DISK}={all}",
-                    pod.name(),
-                    pod.namespace()
-                );
+            if let Storage::HostPath(path) = storage {
+                self.check_for_pod(pod, &dirs.on_machine(Path::new(path)))?;
             }
-            checked?;
         }
 
         Ok(())
+    }
+
+    /// Checks one path to which a pod writes, and records its file system.
+    ///
+    /// # Errors
+    /// When the pod must wait.
+    pub fn check_for_pod(&self, pod: &Pod, path: &Path) -> Result<(), HostDiskError> {
+        let accepted = pod.meta().annotations.get(ACCEPT_DISK).map_or("", String::as_str);
+        let mut checked = self.check(path, accepted);
+
+        if let Err(HostDiskError::Changed { found, advice, .. }) = &mut checked {
+            let all = Vec::from_iter([accepted, found].into_iter().filter(|disk| !disk.is_empty())).join(",");
+            *advice = format!(
+                ". To start without that data, run: minictl annotate pod/{} -n {} --overwrite {ACCEPT_DISK}={all}",
+                pod.name(),
+                pod.namespace()
+            );
+        }
+        checked
     }
 
     /// Checks one path, and records its file system. `accepted` is a value of [`ACCEPT_DISK`].

@@ -172,6 +172,36 @@ async fn a_backup_has_host_paths_and_local_volumes_but_not_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_host_path_behind_a_pvc_is_a_disk_too() {
+    let mut cluster = two_nodes(&[]).await;
+    let user = User::admin(&cluster);
+    let destination = Destination::create(&user, "node-b");
+    let path = destination.beside("disk");
+    let disk = SmallDisk::mount_at(&path, 16);
+    reboot(&mut cluster, || {});
+
+    let source = format!("hostPath: {{path: {}}}", path.join("db").display());
+    user.apply(&volume_with_claim("rows", &source, "accessModes: [ReadWriteOnce]"));
+    let app = start(&cluster, &user, "db", &deployment("db", "persistentVolumeClaim: {claimName: rows}")).await;
+    assert_has(&user.ok("backup create"), &["complete"]);
+    app.write(&cluster, "second").await;
+    user.ok("backup restore latest --overwrite");
+    assert_eq!(app.read(&cluster).await, "first");
+
+    user.ok("cordon node-a");
+    user.ok("delete pod -l app=db");
+    until_waiting(&user, "host-paths-node-a").await;
+    user.ok("uncordon node-a");
+    assert_eq!(app.running(&cluster).await.node_name(), Some("node-a"));
+
+    reboot(&mut cluster, || disk.unmount());
+    until_waiting(&user, "minipod.dev/accept-disk=").await;
+    reboot(&mut cluster, || disk.mount());
+    user.until_says("exec deployment/db -- cat /data/note", &["first"]).await;
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_paths_of_a_removed_node_are_restored_although_one_app_is_tied_to_it() {
     let mut cluster = two_nodes(&[]).await;
     let user = User::admin(&cluster);

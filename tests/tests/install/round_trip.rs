@@ -27,6 +27,12 @@ const DAEMONS: &str = r#"
         echo "$(cat "$comm") ${version%+*} $(readlink "$binary")"
     done | sort"#;
 
+/// Prints the files with data that an ordinary user can read. Releases and their keys are public.
+const READABLE_FILES: &str = r"
+    setpriv --reuid=1000 --regid=1000 --clear-groups \
+        find /var/lib/minipod /var/lib/kubelet /var/log/pods /run/minipod* /opt/minipod/snapshot \
+        -type f -size +0 -readable 2>/dev/null || true";
+
 /// One of the two releases.
 #[derive(Clone, Copy)]
 pub struct Release {
@@ -69,6 +75,9 @@ pub fn run(downloads: &Path, roles: &[&'static str], old: Release, new: Release)
     cluster.assert_runs(new);
     cluster.assert_is_finished(new);
     cluster.start_pod("after-finish");
+    for member in &cluster.members {
+        assert_eq!(member.machine.run(READABLE_FILES), "", "on {}", member.name);
+    }
 
     load::stop_and_assert_no_loss(cluster.first());
 }

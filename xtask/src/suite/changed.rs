@@ -35,7 +35,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("apiserver/write/", "bad_input costs gangs_and_preemption kubectl resize schedulers"),
     ("client/", "recovery replicas"),
     ("deploy/examples/", "examples"),
-    ("deploy/examples/filebox/", "filebox"),
+    ("deploy/examples/filebox/", "filebox filebox_sequences"),
     ("deploy/package/", "install"),
     ("deploy/systemd/", "install"),
     ("libs/backup/", "claim_data upgrade"),

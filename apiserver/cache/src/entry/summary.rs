@@ -36,8 +36,8 @@ pub struct ObjectSummary {
     pub is_healthy_pod: bool,
     /// Whether the object is a pod with a volume of the type `ephemeral`.
     pub has_ephemeral_volumes: bool,
-    /// Whether the object is a pod with a hostPath volume.
-    pub has_host_paths: bool,
+    /// Whether the object is a pod with a hostPath volume or a PVC.
+    pub may_have_host_paths: bool,
     /// The ConfigMaps, Secrets and PVCs that a bound pod refers to.
     pub references: Box<[Reference]>,
     /// `None` unless the object is a pod with injected sidecars: containers added by Sidecar or ClusterSidecar objects,
@@ -114,7 +114,7 @@ impl ObjectSummary {
             has_ephemeral_volumes: object
                 .as_pod()
                 .is_some_and(|pod| pod.spec().volumes.iter().any(|volume| volume.ephemeral.is_some())),
-            has_host_paths: object.as_pod().is_some_and(has_host_paths),
+            may_have_host_paths: object.as_pod().is_some_and(may_have_host_paths),
             references: bound.into_iter().flat_map(references).collect(),
             helpers: object.as_pod().and_then(SidecarReferences::of),
             waiting_resize_priority: resizing.map(|pod| pod.spec().priority.unwrap_or(0)),
@@ -124,8 +124,8 @@ impl ObjectSummary {
     }
 }
 
-fn has_host_paths(pod: &Pod) -> bool {
-    pod.spec().volumes.iter().any(|volume| volume.host_path.is_some())
+fn may_have_host_paths(pod: &Pod) -> bool {
+    pod.spec().volumes.iter().any(|volume| volume.host_path.is_some() || volume.persistent_volume_claim.is_some())
 }
 
 fn may_evict_pods(node: &Node) -> bool {

@@ -8,13 +8,12 @@ use minipod_decisions::consumers;
 use minipod_proto::{
     Kind, Phase, Resource, claims::Directory, data_kinds::PlanSpec, v1::PersistentVolumeClaim as Claim,
 };
-use minipod_volume_binding::host_claims::{self, HostClaim};
-
-use super::{
-    group::{ClaimGroup, is_ephemeral},
-    host_paths::SavedPart,
-    left_out::LeftOutData,
+use minipod_volume_binding::{
+    host_claims::{self, HostClaim},
+    removal::is_scratch,
 };
+
+use super::{group::ClaimGroup, host_paths::SavedPart, left_out::LeftOutData};
 
 /// One namespace's PVCs, classified for a backup plan.
 #[derive(Default)]
@@ -36,7 +35,7 @@ pub fn claims_of(view: &dyn ClusterView, namespace: &str) -> Vec<Claim> {
 
 /// Whether a PVC has no data until somebody restores it. Its backups and their retention are suspended meanwhile.
 pub fn awaits_data(claim: &Claim) -> bool {
-    claim.is_directory() && !is_ephemeral(claim) && (claim.is_lost() || claim.data().awaits_restore)
+    claim.is_directory() && !is_scratch(claim) && (claim.is_lost() || claim.data().awaits_restore)
 }
 
 /// Whether a plan covers a PVC in its namespaces, by name or because it covers all PVCs.
@@ -55,7 +54,7 @@ fn is_being_removed(view: &dyn ClusterView, claim: &Claim) -> bool {
 fn why_no_data(view: &dyn ClusterView, claim: &Claim) -> Option<&'static str> {
     if !claim.is_directory() {
         Some("is no directory of a node")
-    } else if is_ephemeral(claim) {
+    } else if is_scratch(claim) {
         Some("ends with its pod")
     } else if claim.is_lost() {
         Some("is Lost")
@@ -89,7 +88,7 @@ impl BackupContent {
                 let sentence = format!("claim {} {reason}, so the backup lacks its data", claim.key());
                 if awaits_data(claim) || !spec.claims.is_empty() {
                     content.absent.insert(claim.name().to_owned(), sentence);
-                } else if !is_ephemeral(claim) {
+                } else if !is_scratch(claim) {
                     content.notes.push(sentence);
                 }
             } else if claim.node().is_some() && !taken.contains(claim.name()) {

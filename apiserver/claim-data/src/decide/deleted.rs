@@ -7,6 +7,7 @@ use minipod_proto::{
     deleted_volumes::{DeletedVolume, ERASE_ON_DELETE, KEEP_HOURS},
     v1::{PersistentVolumeClaim as Claim, Time, VolumeDirectory},
 };
+use minipod_volume_binding::removal::is_scratch;
 
 use super::group::{has_standby, is_ephemeral};
 use crate::error::{JobError, JobResult};
@@ -18,11 +19,7 @@ const HOURS_AS_SPARE: u32 = (KEEP_SECONDS / 3_600) as u32;
 pub fn record_for(claim: &Claim, namespace_uid: &str, now: Time) -> Option<DeletedVolume> {
     let has_opted_out = claim.meta().annotations.get(ERASE_ON_DELETE).is_some_and(|value| value == "true");
 
-    // A user can make a pod the controller of any PVC. That of an ephemeral volume has the name `POD-VOLUME`.
-    let owner = claim.meta().controller().map_or("", |owner| &owner.name);
-    let is_scratch = is_ephemeral(claim) && claim.name().strip_prefix(owner).is_some_and(|rest| rest.starts_with('-'));
-
-    (!is_scratch && !has_opted_out).then(|| DeletedVolume::new(claim, namespace_uid, now))
+    (!is_scratch(claim) && !has_opted_out).then(|| DeletedVolume::new(claim, namespace_uid, now))
 }
 
 /// Whether a spare copy of a deleted PVC may have data that its directory lacks.

@@ -155,16 +155,10 @@ pub fn has_standby(claim: &Claim) -> bool {
     claim.data().standby_policy().is_some()
 }
 
-/// Whether the PVC backs a pod's ephemeral volume. A StatefulSet that scales down also makes a pod the owner of its
-/// PVCs, whose names are `TEMPLATE-POD`.
+/// Whether stopping its pod would delete the PVC. That of a StatefulSet that scales down has no pod left to stop.
 pub fn is_ephemeral(claim: &Claim) -> bool {
     let pod = claim.meta().controller().filter(|owner| owner.kind == Kind::Pod.name());
-    pod.is_some_and(|pod| !is_of_stateful_set(claim.name(), &pod.name))
-}
-
-fn is_of_stateful_set(claim: &str, pod: &str) -> bool {
-    let has_ordinal = pod.rsplit_once('-').is_some_and(|(_, ordinal)| ordinal.parse::<u32>().is_ok());
-    has_ordinal && claim.strip_suffix(pod).is_some_and(|template| template.ends_with('-'))
+    pod.is_some_and(|pod| !minipod_volume_binding::removal::is_of_stateful_set(claim.name(), &pod.name))
 }
 
 /// Whether a pod is only a placeholder for a sleeping workload, or the template of one that is scaled down.

@@ -15,6 +15,7 @@ use minipod_proto::{
 };
 use minipod_volume_binding::{
     host_claims::{HostClaim, is_unused, show_use},
+    removal::is_scratch,
     writers::{self, Storage},
 };
 
@@ -111,10 +112,9 @@ fn written_shares(pod: &Pod) -> impl Iterator<Item = &str> {
 }
 
 fn is_on_other_storage(claim: &Claim, host_claims: &[HostClaim]) -> bool {
-    let ends_with_pod = super::group::is_ephemeral(claim);
     !claim.is_directory()
         && claim.is_bound()
-        && !ends_with_pod
+        && !is_scratch(claim)
         && HostClaim::of_local_claim(host_claims, claim).is_none()
 }
 

@@ -9,11 +9,11 @@ use minipod_proto::{
     claims::Directory,
     data_kinds::{BackupPlan, Phase, PlanStatus},
 };
+use minipod_volume_binding::removal::is_scratch;
 
 use super::{BackupEnvironment, Destination, JobResult, UNLIMITED, cluster_backup, expiry, namespace_backup, unknown};
 use crate::decide::{
     content::{awaits_data, claims_of, is_wanted},
-    group::is_ephemeral,
     plan::{self, AttemptOutcome},
     retention::{is_complete, plan_id},
 };
@@ -143,7 +143,7 @@ async fn must_suspend(
     let mut probes = Vec::new();
     for claim in claims_of(destination.view(), &plan.metadata.namespace) {
         let had_data = awaits_data(&claim) || matches!(claim.directory(), Directory::At(_) | Directory::Made);
-        if had_data && !is_ephemeral(&claim) && is_wanted(&plan.spec, &claim) {
+        if had_data && !is_scratch(&claim) && is_wanted(&plan.spec, &claim) {
             probes.push(async move { !awaits_data(&claim) && environment.has_data(&claim).await });
         }
     }

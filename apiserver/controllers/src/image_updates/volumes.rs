@@ -36,7 +36,7 @@ pub(super) fn claims_of_app(subject: &UpdateSubject, view: &dyn ClusterView) -> 
 
 /// Another workload's volume that is lost or gone does not block the update.
 fn has_data_to_save(claim: &PersistentVolumeClaim) -> bool {
-    let is_ephemeral = claim.meta().controller().is_some_and(|owner| owner.kind == Kind::Pod.name());
+    let is_ephemeral = minipod_volume_binding::removal::is_scratch(claim);
     let is_unavailable = claim.is_lost() || claim.data().awaits_restore || claim.meta().deletion_timestamp.is_some();
 
     claim.is_directory() && claim.node().is_some() && !is_ephemeral && !is_unavailable && !is_unused(claim)

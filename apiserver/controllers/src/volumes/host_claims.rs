@@ -57,12 +57,12 @@ impl Placement {
     }
 }
 
-/// `pods` are those of the namespace that have a hostPath volume.
+/// `pods` are those of the namespace that have a hostPath volume or a PVC.
 #[must_use]
 pub fn plan(namespace: &str, pods: &[&Pod], view: &dyn ClusterView, now: Time) -> HostClaimPlan {
     let stored = HostClaim::list(view, namespace);
     let mut placements = place_workloads(pods, view);
-    placements.extend(place_local_volumes(namespace, view));
+    placements.extend(place_local_volumes(namespace, &stored, view));
 
     let mut claims: Vec<HostClaim> = stored.clone();
     for own in claims.iter_mut().filter(|own| may_change(own)) {
@@ -123,16 +123,32 @@ fn place_workloads(pods: &[&Pod], view: &dyn ClusterView) -> BTreeMap<String, Pl
     placements
 }
 
-fn place_local_volumes(namespace: &str, view: &dyn ClusterView) -> Vec<(String, Placement)> {
+fn place_local_volumes(namespace: &str, claims: &[HostClaim], view: &dyn ClusterView) -> Vec<(String, Placement)> {
     let stored = view.list(Kind::PersistentVolumeClaim, namespace);
     let place = |claim: &Claim| {
         let LocalVolume { node, path } = LocalVolume::of_claim(claim, view)?;
+        let node = node.or_else(|| node_of_writer(&path, claims))?;
         let user = PathUser { paths: [path].into(), ..PathUser::default() };
         let key = user_key(Kind::PersistentVolumeClaim.name(), claim.name());
         Some((key, Placement { nodes: [node].into(), has_unbound_pod: false, user }))
     };
 
     stored.iter().filter_map(|object| place(object.as_claim()?)).collect()
+}
+
+/// The one node on which a workload keeps data in this path.
+fn node_of_writer(path: &str, claims: &[HostClaim]) -> Option<String> {
+    let has_writer = |own: &&HostClaim| {
+        let mut workloads = own.users.iter().filter(|(key, _)| !is_local_volume(key));
+        workloads.any(|(_, user)| user.paths.contains(path))
+    };
+    let [own] = Vec::from_iter(claims.iter().filter(has_writer))[..] else { return None };
+
+    own.claim.node().or(own.claim.initial_node()).map(str::to_owned)
+}
+
+fn is_local_volume(user_key: &str) -> bool {
+    user_key.starts_with(Kind::PersistentVolumeClaim.name())
 }
 
 /// The users that a claim keeps, in their present state.
@@ -200,7 +216,7 @@ fn add_user(claims: &mut Vec<HostClaim>, key: &str, placement: &Placement, names
     let users = &mut claims[position].users;
     let known: Vec<&String> = present_paths(users).collect();
     let adds_path = user.paths.iter().any(|path| !known.iter().any(|other| is_within(path, other)));
-    if adds_path || user.is_pinned || key.starts_with(Kind::PersistentVolumeClaim.name()) {
+    if adds_path || user.is_pinned || is_local_volume(key) {
         users.insert(key.to_owned(), user.clone());
     }
 }

@@ -55,10 +55,26 @@ impl HostClaimController {
         registry.catch_up().await
     }
 
+    /// Most pods have only PVCs of the built-in class.
+    fn concerns(&self, pod: &Pod) -> bool {
+        let has_other_storage = |name: &str| {
+            let stored =
+                self.chain.registry.cache.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
+            stored.is_some_and(|entry| entry.object.as_claim().is_some_and(|claim| !claim.is_directory()))
+        };
+
+        pod.spec().volumes.iter().any(|volume| {
+            let claim = volume.persistent_volume_claim.as_ref();
+            volume.host_path.is_some() || claim.is_some_and(|source| has_other_storage(&source.claim_name))
+        })
+    }
+
     fn is_relevant(&self, change: &ObjectChange) -> bool {
         let entry = change.last;
         match change.kind {
-            Kind::Pod => entry.summary.has_host_paths,
+            Kind::Pod => {
+                entry.summary.may_have_host_paths && entry.object.as_pod().is_some_and(|pod| self.concerns(pod))
+            }
             Kind::PersistentVolumeClaim => entry
                 .object
                 .as_claim()
@@ -99,10 +115,11 @@ impl Controller for HostClaimController {
 
     async fn reconcile(&self, namespace: &String, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         let registry = &self.chain.registry;
-        let is_wanted = |entry: &CachedObject| entry.summary.has_host_paths && entry.namespace() == namespace;
+        let is_wanted = |entry: &CachedObject| entry.summary.may_have_host_paths && entry.namespace() == namespace;
         let make_plan = || {
             let entries = registry.cache.all_where(Kind::Pod, is_wanted);
-            let pods: Vec<&Pod> = entries.iter().filter_map(|entry| entry.object.as_pod()).collect();
+            let mut pods: Vec<&Pod> = entries.iter().filter_map(|entry| entry.object.as_pod()).collect();
+            pods.retain(|pod| self.concerns(pod));
             host_claims::plan(namespace, &pods, &*registry.cache, registry.now())
         };
 

@@ -68,8 +68,8 @@ impl WriteChain {
         for entry in cache.all(Kind::PersistentVolume) {
             let Some(volume) = entry.object.as_document().and_then(PersistentVolume::read) else { continue };
             let Some((local, key)) = LocalVolume::of(&volume).zip(volume.claim_key()) else { continue };
-            let is_near =
-                key.split('/').next() == Some(wanted.namespace) && wanted.node.is_none_or(|node| node == local.node);
+            let is_on_node = wanted.node.zip(local.node.as_deref()).is_none_or(|(node, own)| node == own);
+            let is_near = is_on_node && key.split('/').next() == Some(wanted.namespace);
 
             let claim = cache.get(Kind::PersistentVolumeClaim, &key);
             let is_bound =

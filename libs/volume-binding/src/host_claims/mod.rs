@@ -1,5 +1,5 @@
 //! *Host claims*: the PersistentVolumeClaims (PVCs) that minipod creates for the data that a namespace keeps in
-//! directories of a node, which are its writable hostPath volumes and its `local` PersistentVolumes.
+//! directories of a node, which are its writable hostPath volumes and its [`LocalVolume`]s.
 //!
 //! A host claim [stands for](minipod_proto::host_paths) these paths, so backups and restores cover them. It also lists
 //! the workloads that write there. Admission adds it to the new pods of those with one replica, which keeps them on the
@@ -109,12 +109,9 @@ impl HostClaim {
 
     /// Whether a pod uses these paths, or will if it runs on the claim's node.
     fn is_used_by(&self, pod: &Pod, workload: &PathWorkload, view: &dyn ClusterView) -> bool {
-        if claims::of_pod(pod).iter().any(|name| self.local_path(name).is_some()) {
-            return true;
-        }
-
+        let has_local_volume = claims::of_pod(pod).iter().any(|name| self.local_path(name).is_some());
         let mounted = workload.mounted_paths(pod, view);
-        if mounted.is_empty() {
+        if mounted.is_empty() && !has_local_volume {
             return false;
         }
 
@@ -126,7 +123,7 @@ impl HostClaim {
         }
 
         let own = self.paths.absolute();
-        is_pinned || mounted.iter().any(|path| own.iter().any(|entry| overlap(path, entry)))
+        has_local_volume || is_pinned || mounted.iter().any(|path| own.iter().any(|entry| overlap(path, entry)))
     }
 
     fn pins(&self, workload: &PathWorkload) -> bool {

@@ -83,8 +83,8 @@ impl PathWorkload {
     pub fn written_paths(&self, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
         let pod = without_injected_sidecars(pod);
         let written = writers::written_by(&pod).filter_map(|(_, storage)| match storage {
-            Storage::HostPath(path) => Some(path),
-            Storage::Claim(_) => None,
+            Storage::HostPath(path) => Some(path.to_owned()),
+            Storage::Claim(name) => path_without_node(&pod, name, view),
         });
 
         self.select(written, &pod, view)
@@ -95,12 +95,15 @@ impl PathWorkload {
         let pod = without_injected_sidecars(pod);
         let sources = pod.spec().volumes.iter().filter_map(|volume| volume.host_path.as_ref());
 
-        self.select(sources.filter(|source| may_have_data(source)).map(|source| source.path.as_str()), &pod, view)
+        let inline = sources.filter(|source| may_have_data(source)).map(|source| source.path.clone());
+        let claimed = claims::of_pod(&pod).into_iter().filter_map(|name| path_without_node(&pod, name, view));
+
+        self.select(inline.chain(claimed), &pod, view)
     }
 
     /// Leaves out the shared paths, and those that a PVC of the user's stands for.
-    fn select<'a>(&self, paths: impl Iterator<Item = &'a str>, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
-        let mut selected: BTreeSet<String> = paths.filter_map(normalized).collect();
+    fn select(&self, paths: impl Iterator<Item = String>, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
+        let mut selected: BTreeSet<String> = paths.filter_map(|path| normalized(&path)).collect();
         selected.retain(|path| !self.shared.iter().any(|shared| is_within(path, shared)));
 
         for name in claims::of_pod(pod) {
@@ -113,6 +116,14 @@ impl PathWorkload {
 
         selected
     }
+}
+
+/// The path of a pod's PVC, if its PersistentVolume is a `hostPath` that leaves the node open.
+fn path_without_node(pod: &Pod, claim: &str, view: &dyn ClusterView) -> Option<String> {
+    let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{claim}", pod.namespace()))?;
+    let volume = LocalVolume::of_claim(stored.as_claim()?, view)?;
+
+    volume.node.is_none().then_some(volume.path)
 }
 
 /// A workload that is scaled to zero counts too. So does a CronJob, whose runs continue each other's files.
@@ -164,11 +175,18 @@ fn named_nodes(term: &NodeSelectorTerm) -> Option<&[String]> {
     naming.map(|rule| rule.values.as_slice())
 }
 
-/// A `local` PersistentVolume that is a directory of one node.
+fn only_node(volume: &Volume) -> Option<String> {
+    let [term] = &volume.spec.node_affinity().required.as_ref()?.node_selector_terms[..] else { return None };
+    let [node] = named_nodes(term)? else { return None };
+
+    Some(node.clone())
+}
+
+/// A `local` or `hostPath` PersistentVolume that is a directory of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalVolume {
-    /// The node.
-    pub node: String,
+    /// The node. `None` for a `hostPath` whose data is wherever its pod has run.
+    pub node: Option<String>,
     /// The directory.
     pub path: String,
 }
@@ -178,12 +196,19 @@ impl LocalVolume {
     #[must_use]
     pub fn of(volume: &Volume) -> Option<LocalVolume> {
         let is_directory = volume.spec.volume_mode.as_deref().is_none_or(|mode| mode == claims::FILESYSTEM);
-        let local = volume.spec.local.as_ref().filter(|_| is_directory && !volume.is_built_in())?;
-        let source = HostPathVolumeSource { path: normalized(&local.path)?, ..HostPathVolumeSource::default() };
+        let mut source = match &volume.spec.local {
+            Some(local) => HostPathVolumeSource { path: local.path.clone(), ..HostPathVolumeSource::default() },
+            None => volume.spec.host_path.clone()?,
+        };
+        source.path = normalized(&source.path)?;
+        if !is_directory || volume.is_built_in() || !may_have_data(&source) {
+            return None;
+        }
 
-        let [term] = &volume.spec.node_affinity().required.as_ref()?.node_selector_terms[..] else { return None };
-        let [node] = named_nodes(term)? else { return None };
-        may_have_data(&source).then(|| LocalVolume { node: node.clone(), path: source.path })
+        // The access modes for several nodes say that all of them have the same files.
+        let node = only_node(volume);
+        let is_of_one_node = node.is_some() || (volume.spec.local.is_none() && !volume.is_for_many_nodes());
+        is_of_one_node.then_some(LocalVolume { node, path: source.path })
     }
 
     /// The volume of a bound PVC.

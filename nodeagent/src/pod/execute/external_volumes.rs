@@ -1,7 +1,7 @@
 //! The node agent's steps that mount and unmount a pod's external volumes: CSI volumes, network file systems and
 //! PersistentVolumes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,10 +9,12 @@ use std::time::Duration;
 use minipod_nodeagent_storage::{MountError, MountRequest, MountedVolume};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, PodVolumeName, Volume};
+use minipod_volume_binding::writers;
 
 use super::{StepContext, StepError, blocking, container, unless_cancelled};
 use crate::report::chain;
 use crate::volumes::claims::replace_link;
+use crate::volumes::host_disks::HostDisks;
 use crate::volumes::{VolumeError, external, fs_group};
 
 /// After this long, an event explains what the pod is waiting for. Waiting for a driver to start or a volume to attach
@@ -102,13 +104,33 @@ fn prepare_mounted_volume(
     mounted: MountedVolume,
     stop: &AtomicBool,
 ) -> Result<PathBuf, VolumeError> {
-    let takes_group = matches!(mounted, MountedVolume::Directory { takes_group: true, .. });
+    if let Some(path) = directory_of_node(context, &mounted)
+        && writers::is_mounted_writable(&context.pod, volume)
+    {
+        HostDisks(context.host.paths.host_disks()).check_for_pod(&context.pod, &path)?;
+    }
+
+    let takes_group = matches!(
+        mounted,
+        MountedVolume::Directory { takes_group: true, .. } | MountedVolume::LocalDirectory { takes_group: true, .. }
+    );
     let path = external::path_on_host(&context.pod, volume, mounted, &context.host.pod_context(&context.pod))?;
     if takes_group && let Err(error) = external::change_group(&context.pod, &path, &context.host.paths, stop) {
         context.warn("", "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
     }
 
     Ok(path)
+}
+
+/// The path of a PersistentVolume that is on a disk which the node's administrator mounts.
+fn directory_of_node(context: &StepContext, mounted: &MountedVolume) -> Option<PathBuf> {
+    match mounted {
+        MountedVolume::LocalDirectory { path, .. } => Some(path.clone()),
+        MountedVolume::HostPath(source) if writers::may_have_data(source) => {
+            Some(context.host.kubelet_dirs.on_machine(Path::new(&source.path)))
+        }
+        _ => None,
+    }
 }
 
 /// Unmounts the pod's external volumes.

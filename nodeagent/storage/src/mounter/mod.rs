@@ -74,6 +74,13 @@ pub enum MountedVolume {
         /// Whether the caller has to change the files' group to the pod's `fsGroup`.
         takes_group: bool,
     },
+    /// A `local` volume that needs no mount. The caller has to check that its disk is there.
+    LocalDirectory {
+        /// The host path.
+        path: PathBuf,
+        /// As for [`MountedVolume::Directory`].
+        takes_group: bool,
+    },
     /// The caller has to check or create this path.
     HostPath(HostPathVolumeSource),
 }
@@ -209,7 +216,7 @@ impl Mounter {
                 return Ok(MountedVolume::Device(path));
             }
             if kind == Source::Directory && volume.mount_options.is_empty() {
-                return Ok(MountedVolume::Directory { path, takes_group });
+                return Ok(MountedVolume::LocalDirectory { path, takes_group });
             }
             if kind == Source::Disk {
                 let _volume = self.volume_locks.of(&path.to_string_lossy()).lock_owned().await;

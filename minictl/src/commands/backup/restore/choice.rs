@@ -58,7 +58,7 @@ pub enum ClaimStep {
 
 pub fn claim_step(inputs: ClaimRestoreInputs<'_>) -> ClaimStep {
     let ClaimRestoreInputs { saved, has_data, is_excluded, existing, overwrites } = inputs;
-    if saved.or(existing).is_some_and(is_ephemeral) {
+    if saved.or(existing).is_some_and(minipod_volume_binding::removal::is_scratch) {
         return ClaimStep::Ephemeral;
     }
 
@@ -82,10 +82,6 @@ pub fn is_retained_for(volume: &Volume, saved: &PersistentVolumeClaim) -> bool {
     volume.spec.claim_ref.as_ref().is_none_or(|last| {
         last.namespace == saved.namespace() && last.name == saved.name() && (keeps_data || last.uid.is_empty())
     })
-}
-
-pub fn is_ephemeral(claim: &PersistentVolumeClaim) -> bool {
-    claim.meta().controller().is_some_and(|owner| owner.kind == "Pod")
 }
 
 pub fn is_deleted(claim: &PersistentVolumeClaim) -> bool {
@@ -178,6 +174,7 @@ mod tests {
         let fields = if state == "csi" { "spec: {volumeName: disk}" } else { "spec: {}" };
         let mut claim = saved(Kind::PersistentVolumeClaim, &meta, fields).as_claim()?.clone();
 
+        claim.meta_mut().name = "o-cache".to_owned();
         match state {
             "none" => return None,
             "awaiting" => claim.change_data(|data| data.awaits_restore = true),

@@ -76,7 +76,7 @@ impl RestoreRun<'_> {
 
     async fn persistent_claims(&self) -> Result<Vec<PersistentVolumeClaim>, CliError> {
         let mut claims = self.connection.client.list::<PersistentVolumeClaim>(&Query::all()).await?.items;
-        claims.retain(|claim| !choice::is_ephemeral(claim) && !choice::is_deleted(claim));
+        claims.retain(|claim| !minipod_volume_binding::removal::is_scratch(claim) && !choice::is_deleted(claim));
         Ok(claims)
     }
 
