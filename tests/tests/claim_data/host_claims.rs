@@ -81,8 +81,8 @@ async fn an_app_waits_for_the_node_and_the_disk_of_its_host_path() {
 
     reboot(&mut cluster, || disk.unmount());
     until_waiting(&user, "minipod.dev/accept-disk=").await;
+    user.refused("backup restore latest --overwrite --timeout 20s", "which is not mounted");
     user.refused("backup create", "mount its disk");
-    user.refused("backup restore latest --overwrite", "which is not mounted");
     assert!(!path.exists(), "the node has created the directory");
     reboot(&mut cluster, || disk.mount());
     user.until_says("exec deployment/db -- cat /data/note", &["first"]).await;

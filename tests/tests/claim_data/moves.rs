@@ -249,7 +249,7 @@ async fn host_paths_hold_a_removal_and_a_failover_but_no_recovery(cluster: &mut 
     admin.ok("backup create");
 
     let restore = "backup restore latest --claim rows --overwrite --node node-a";
-    admin.refused(restore, reason);
+    admin.refused(restore, "host paths of node node-b");
 
     admin.refused("node remove node-b", reason);
     assert!(!admin.ok("get node node-b").contains("SchedulingDisabled"));

@@ -13,7 +13,9 @@ use minipod_proto::{
 };
 use minipod_volume_binding::{
     anchor::AUTOMATIC,
-    host_claims::{HostClaim, LocalVolume, PathUser, PathUsers, PathWorkload, USERS, referenced_by, user_key},
+    host_claims::{
+        HostClaim, LocalVolume, PathUser, PathUsers, PathWorkload, USERS, is_still_needed_by, referenced_by, user_key,
+    },
 };
 use serde_json::json;
 
@@ -275,7 +277,7 @@ fn is_stranded(pod: &Pod, claims: &[HostClaim], view: &dyn ClusterView) -> bool 
         return view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace())).is_none();
     };
     let workload = PathWorkload::of(pod, view);
-    let is_released = workload.is_pinned && !own.is_being_restored() && !own.users.contains_key(&workload.key);
+    let is_released = workload.is_pinned && !own.users.contains_key(&workload.key) && !is_still_needed_by(pod, view);
     is_released || own.claim.meta().deletion_timestamp.is_some()
 }
 

@@ -173,6 +173,16 @@ pub fn show_use(pod: &mut Pod, all: &[HostClaim], view: &dyn ClusterView) {
     }
 }
 
+/// Whether a pod would still get the host claim that it refers to, if it were created now.
+#[must_use]
+pub fn is_still_needed_by(pod: &Pod, view: &dyn ClusterView) -> bool {
+    let mut next = pod.clone();
+    next.spec_mut().volumes.retain(|volume| volume.name != VOLUME);
+    admit(&mut next, view);
+
+    referenced_by(&next) == referenced_by(pod)
+}
+
 /// Makes a new pod refer to its host claim, if it must stay on that node or wait for a restore.
 pub fn admit(pod: &mut Pod, view: &dyn ClusterView) {
     if !may_concern(pod) {

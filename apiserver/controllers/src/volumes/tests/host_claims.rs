@@ -109,7 +109,10 @@ fn one_replica_stays_until_its_owner_says_otherwise() {
 fn the_runs_of_a_cron_job_stay_on_one_node() {
     let pod = "{restartPolicy: Never, volumes: [{name: v, hostPath: {path: /srv/dumps}}], containers: [{name: c, image: \
                i, volumeMounts: [{name: v, mountPath: /v}]}]}";
-    let spec = format!("{{schedule: '* * * * *', jobTemplate: {{spec: {{template: {{spec: {pod}}}}}}}}}");
+    let job = format!(
+        "{{selector: {{matchLabels: {{app: a}}}}, template: {{metadata: {{labels: {{app: a}}}}, spec: {pod}}}}}"
+    );
+    let spec = format!("{{schedule: '* * * * *', jobTemplate: {{spec: {job}}}}}");
     let mut cluster = cluster_with(&[format!("kind: CronJob\nmetadata: {{name: dump}}\nspec: {spec}")]);
     cluster.pass(61);
     bind(&mut cluster, &["a"]);
