@@ -67,7 +67,8 @@ fn bad_flags_are_refused_by_name() {
         (&["--store=etcd://127.0.0.1:1", "--etcd-user=a", "--etcd-password-file=/dev/null"], "first line is empty"),
         (&["--store=embedded", "--join=x"], "minictl token create"),
         (&["--store=embedded", "--store-quota=2"], "at least 16Mi"),
-        (&["--store=etcd://127.0.0.1:1", "--listen=192.0.2.1:1"], "listen on 192.0.2.1:1"),
+        (&["--store=etcd://127.0.0.1:1", "--listen=off", "--secure-listen=192.0.2.1:1"], "listen on 192.0.2.1:1"),
+        (&["--store=etcd://127.0.0.1:1", "--listen=0.0.0.0:7650"], "want 127.0.0.1:PORT or off"),
         (
             &["--store=etcd://127.0.0.1:1", "--listen=127.0.0.1:0", "--port-file=/nowhere/at/all"],
             "write --port-file /nowhere/at/all",

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use minipod_component_base::backoff::Backoff;
-use minipod_identity::{OPEN_PORT, USE_TLS, WARNING};
+use minipod_identity::{USE_TLS, WARNING};
 use minipod_proto::Kind;
 use minipod_proto::v1::GetRequest;
 use minipod_proto::v1::objects_client::ObjectsClient;
@@ -42,7 +42,6 @@ struct Shared {
     /// Index of the current server.
     current: AtomicUsize,
     options: Options,
-    open_port: OnceLock<String>,
 }
 
 #[derive(Debug)]
@@ -92,8 +91,8 @@ impl Client {
     }
 
     fn of(servers: Vec<Server>, options: &Options) -> Client {
-        let (current, open_port) = Default::default();
-        Client { shared: Arc::new(Shared { servers, current, options: options.clone(), open_port }) }
+        let current = AtomicUsize::new(0);
+        Client { shared: Arc::new(Shared { servers, current, options: options.clone() }) }
     }
 
     /// A client for the servers in `MINIPOD_SERVER`, or for the default server if that is unset.
@@ -128,20 +127,10 @@ impl Client {
         })
     }
 
-    /// The address of a server's insecure port (no TLS, no authentication). A server with such a port reports it in its
-    /// list responses. `None` until such a response arrives.
-    #[must_use]
-    pub fn open_port(&self) -> Option<&str> {
-        self.shared.open_port.get().map(String::as_str)
-    }
-
-    /// Passes the warnings in a response's metadata to `Options::on_warning`, and records [`Client::open_port`].
+    /// Passes the warnings in a response's metadata to `Options::on_warning`.
     fn handle_warnings(&self, metadata: &MetadataMap) {
-        let texts = |name: &'static str| metadata.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
-        texts(WARNING).for_each(self.shared.options.on_warning);
-        if let Some(address) = texts(OPEN_PORT).next() {
-            self.shared.open_port.get_or_init(|| address.to_owned());
-        }
+        let warnings = metadata.get_all(WARNING).into_iter().filter_map(|value| value.to_str().ok());
+        warnings.for_each(self.shared.options.on_warning);
     }
 
     pub(crate) async fn objects<Q: Clone, A, Fut>(

@@ -47,6 +47,7 @@ impl Client {
             Action::Verify(_) => ("verify the release on", ACTION_TIMEOUT),
             Action::Chunk(_) => ("send the release to", ACTION_TIMEOUT),
             Action::Switch(_) => ("switch the release of", ACTION_TIMEOUT),
+            Action::Keys(_) => ("give the release keys to", STATUS_TIMEOUT),
             Action::Prune(_) => ("remove the earlier releases of", ACTION_TIMEOUT),
         };
 

@@ -142,8 +142,10 @@ try_fetch() {
     if ! is_download; then
         cp -- "$from/$1" "$work/$1"
     elif has curl; then
-        curl --fail --silent --show-error --location --globoff --connect-timeout 30 --speed-time 60 \
-            --output "$work/$1" "$from/$1"
+        # Without a signature, a redirect must not leave TLS.
+        [ -n "$has_keys" ] && redirects=http,https || redirects=https
+        curl --fail --silent --show-error --location --proto-redir "=$redirects" --globoff \
+            --connect-timeout 30 --speed-time 60 --output "$work/$1" "$from/$1"
     elif has wget; then
         wget -nv -T 60 -t 2 -O "$work/$1" "$from/$1" 2>"$work/wget.log" || { cat "$work/wget.log" >&2 && false; }
     elif [ -x /usr/lib/apt/apt-helper ]; then
@@ -190,6 +192,10 @@ collect_keys() {
     if [ -z "$has_keys" ] && [ -n "$embedded_key" ]; then
         keys=$embedded_key has_keys=yes
     fi
+
+    case $has_keys$from in
+    http://*) fail "anybody on the way could change $from: use https:// or --key FILE; nothing was installed" ;;
+    esac
 }
 
 require_openssl() {

@@ -80,6 +80,10 @@ pub mod commands {
         pub use crate::commands::alarms::warn_of_recovered_targets;
     }
 
+    pub mod upgrade {
+        pub use crate::commands::upgrade::keys::set_first_keys;
+    }
+
     pub mod backup {
         pub use crate::commands::backup::destination::define as define_destination;
         pub use crate::commands::backup::fetch::BackupSelector;

@@ -215,6 +215,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
 
 /// Applies the network state that the previous run has saved.
 async fn restore_network(agent: &Agent) {
+    agent.use_level().await;
     agent.host.network.open_saved().await;
     agent.host.policies.apply().await;
     agent.reserve_servers();

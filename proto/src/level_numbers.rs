@@ -4,4 +4,4 @@
 /// The highest level of the previous release, or the first level.
 pub const LOWEST: i32 = 1;
 /// The level that has all stored formats of this release.
-pub const HIGHEST: i32 = 1;
+pub const HIGHEST: i32 = 2;

@@ -28,6 +28,9 @@ pub const HOST_GATEWAY: &str = "compose.minipod.dev/host-gateway";
 pub const PROJECT_LABEL: &str = "compose.minipod.dev/project";
 /// The label of a Compose service's pods. Its value is the name of the workload and of its Service.
 pub const SERVICE_LABEL: &str = "compose.minipod.dev/service";
+/// The label of a Compose pod without external connectivity. It reaches nothing on its node but the DNS server, which
+/// forwards none of its queries. A NetworkPolicy does the rest.
+pub const ISOLATED_LABEL: &str = "compose.minipod.dev/isolated";
 /// The prefix of the pod labels for a project's own networks.
 pub const OWN_NETWORK_PREFIX: &str = "network.compose.minipod.dev/";
 /// The prefix of the pod labels for external networks.

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use crate::{
     Resource,
-    problem::Problem,
+    problem::{Problem, near},
     selector::LabelSelector,
     v1::{Node, ObjectMeta},
 };
@@ -31,6 +31,12 @@ pub const POLICY_LABEL: &str = "minipod.dev/publish";
 pub const POLICY_ALL: &str = "all";
 /// The node publishes only the Services that select it or name one of its addresses.
 pub const POLICY_REQUESTED: &str = "requested";
+
+/// The cluster level from which published ports obey the host firewall, and restrictions hold at all of them.
+pub const CLOSED_LEVEL: i32 = 2;
+/// The address that a pod sees for a client outside the cluster that has come through another node. It is in no private
+/// range, so nothing trusts it, and RFC 7526 has retired it, so no real client has it.
+pub const OUTSIDE_CLIENT: Ipv4Addr = Ipv4Addr::new(192, 88, 99, 99);
 
 /// The type of the condition of a Service that answers on no node.
 pub const NOT_PUBLISHED: &str = "NotPublished";
@@ -54,6 +60,21 @@ impl Publication {
     #[must_use]
     pub fn is_chosen_by(service: &ObjectMeta) -> bool {
         [NODES_ANNOTATION, ADDRESS_ANNOTATION].iter().any(|key| service.annotations.contains_key(*key))
+    }
+
+    /// The annotations and labels that were meant to restrict a Service, but have no effect, each with advice.
+    #[must_use]
+    pub fn mistakes_in(service: &ObjectMeta) -> Vec<String> {
+        let keys = [NODES_ANNOTATION, ADDRESS_ANNOTATION];
+        let others = service.annotations.keys().filter(|key| !keys.contains(&key.as_str()));
+        let misspelt = others.filter_map(|key| {
+            let is_own = key.starts_with("minipod.dev/publish").then_some(NODES_ANNOTATION);
+            let meant = near(key, keys.into_iter()).or(is_own)?;
+            Some(format!("metadata.annotations[{key}] is unknown: did you mean {meant}?"))
+        });
+
+        let labels = keys.into_iter().filter(|key| service.labels.contains_key(*key));
+        misspelt.chain(labels.map(|key| format!("metadata.labels[{key}] is no label: make it an annotation"))).collect()
     }
 
     /// Reads a Service's annotations.
@@ -135,6 +156,28 @@ fn parse_address(value: &str) -> Result<Ipv4Addr, Problem> {
 #[must_use]
 pub fn publishes_only_requested(node: &Labels) -> bool {
     node.get(POLICY_LABEL).is_some_and(|policy| policy != POLICY_ALL)
+}
+
+/// Whether a node should get the label [`POLICY_REQUESTED`]: it is public, nobody has chosen its policy, and one of the
+/// cluster's `nodes` is private. It would otherwise offer the apps of a private network to the internet.
+pub fn needs_requested_policy<'a>(node: &Node, nodes: impl IntoIterator<Item = &'a Node>) -> bool {
+    let is_private =
+        |other: &Node| other.name() != node.name() && !is_public(other) && !ipv4_addresses(other).is_empty();
+
+    !node.meta().labels.contains_key(POLICY_LABEL) && is_public(node) && nodes.into_iter().any(is_private)
+}
+
+/// The shell command that opens a port in a firewall, which has the name that nodes report. `None` for no firewall.
+#[must_use]
+pub fn firewall_command(firewall: &str, protocol: &str, port: impl std::fmt::Display) -> Option<String> {
+    let protocol = protocol.to_lowercase();
+    Some(match firewall {
+        "" => return None,
+        "ufw" => format!("ufw allow {port}/{protocol}"),
+        "firewalld" => format!("firewall-cmd --permanent --add-port={port}/{protocol} && firewall-cmd --reload"),
+        "iptables" => format!("iptables -I INPUT -p {protocol} --dport {port} -j ACCEPT"),
+        _ => format!("nft insert rule inet filter input {protocol} dport {port} accept"),
+    })
 }
 
 /// The labels by which Services select a node: its own, and the detected values of [`SITE_LABEL`] and

@@ -12,6 +12,7 @@ mod broken_links;
 mod check;
 mod claim_data;
 mod clocks;
+mod closed;
 mod cluster_images;
 mod compose;
 mod container_restart;

@@ -28,14 +28,7 @@ const PREVIOUS: Release = Release {
 /// The environment variable that gives the test the xtask of [`PREVIOUS`], which packs that release.
 const PREVIOUS_XTASK_VARIABLE: &str = "MINIPOD_PREVIOUS_RELEASE_XTASK";
 
-const RELEASES: [Release; 5] = [
-    Release {
-        version: "0.1.0",
-        commit: "892139e",
-        variable: "MINIPOD_FIRST_RELEASE_BIN",
-        tests: &["first_release::"],
-        install_test: None,
-    },
+const RELEASES: [Release; 4] = [
     Release {
         version: "0.1.1",
         commit: "43d67794",

@@ -1,6 +1,6 @@
 //! The API server's listeners: they accept connections and determine the peer's credentials.
 //!
-//! The secure port speaks TLS. The plaintext port exists for clients of version 0.1.0, see [`PlaintextAccess`]. A
+//! The secure port speaks TLS. The plaintext port serves only local root processes outside of pods. A
 //! rejected client keeps its connection, so that its requests get an error with the reason.
 
 use std::{
@@ -37,20 +37,11 @@ const ACCEPT_QUEUE_LENGTH: usize = 64;
 /// The first byte of every TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// The clients that the plaintext port accepts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PlaintextAccess {
-    /// Local processes that run as root and are not in a pod. This is the rule for the default address.
-    LocalRoot,
-    /// Everybody who can reach the port. This is the rule for an address that the operator set explicitly.
-    Everybody,
-}
-
 /// How an API port treats its connections.
 #[derive(Clone)]
 pub enum ListenerKind {
     /// A port without TLS.
-    Plaintext(PlaintextAccess),
+    Plaintext,
     /// A port with TLS.
     Secure {
         /// The server certificate and the allowed TLS versions.
@@ -145,8 +136,7 @@ impl ListenerKind {
         };
         let plain = |stream: TcpStream, credentials| connection(Box::new(Coalesced::new(stream)), credentials, false);
         let (config, clients) = match self {
-            ListenerKind::Plaintext(PlaintextAccess::Everybody) => return plain(stream, PeerCredentials::Root),
-            ListenerKind::Plaintext(PlaintextAccess::LocalRoot) => {
+            ListenerKind::Plaintext => {
                 let credentials = match plaintext_listener::admits(&stream).await {
                     Ok(()) => PeerCredentials::Root,
                     Err(refused) => PeerCredentials::Refused(refused.to_string().into()),

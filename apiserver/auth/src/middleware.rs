@@ -3,7 +3,6 @@
 
 use std::{
     convert::Infallible,
-    net::SocketAddr,
     sync::Arc,
     task::{Context, Poll},
     time::Instant,
@@ -12,7 +11,7 @@ use std::{
 use futures_util::{TryFutureExt, future::BoxFuture};
 use minipod_apiserver_http::{HttpError, ResourceRequest, notes};
 use minipod_component_base::metrics::Registry;
-use minipod_identity::{OPEN_PORT, WARNING};
+use minipod_identity::WARNING;
 use tonic::{
     body::Body,
     codegen::{
@@ -39,27 +38,14 @@ pub struct AuthLayer(Arc<Shared>);
 struct Shared {
     access: Arc<AccessControl>,
     audit: Option<Arc<AuditLog>>,
-    open_port: Option<HeaderValue>,
     metrics: RequestMetrics,
 }
 
 impl AuthLayer {
-    /// Creates the layer. `open_port` is the address of a port that requires no authentication, if there is one. `List`
-    /// responses carry this address in a header, so that clients can warn about the open port.
+    /// Creates the layer.
     #[must_use]
-    pub fn new(
-        access: Arc<AccessControl>,
-        audit: Option<AuditLog>,
-        open_port: Option<SocketAddr>,
-        metrics: Arc<Registry>,
-    ) -> AuthLayer {
-        let open_port = open_port.and_then(|address| address.to_string().parse().ok());
-        AuthLayer(Arc::new(Shared {
-            access,
-            audit: audit.map(Arc::new),
-            open_port,
-            metrics: RequestMetrics::new(metrics),
-        }))
+    pub fn new(access: Arc<AccessControl>, audit: Option<AuditLog>, metrics: Arc<Registry>) -> AuthLayer {
+        AuthLayer(Arc::new(Shared { access, audit: audit.map(Arc::new), metrics: RequestMetrics::new(metrics) }))
     }
 }
 
@@ -145,7 +131,6 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
                 Box::pin(serve_auth_endpoint(&shared.access, &caller, Request::from_parts(head, body))).await
             }
             Ok(caller) => {
-                let open_port = shared.open_port.as_ref().filter(|_| head.uri.path() == "/minipod.v1.Objects/List");
                 head.extensions.insert(caller);
                 if let Some(call) = call {
                     head.extensions.insert(call);
@@ -167,9 +152,6 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
                     notes::collect(details, inner.call(Request::from_parts(head, body))).await;
                 if let Some(recheck) = &recheck {
                     response = response.map(|body| recheck.wrap_grpc_response(body));
-                }
-                if let Some(address) = open_port {
-                    response.headers_mut().insert(OPEN_PORT, address.clone());
                 }
 
                 observation.webhook_time = notes.webhook_time;

@@ -82,6 +82,10 @@ impl ClusterView for Cache {
         entries.into_iter().map(|entry| SharedObject(entry)).collect()
     }
 
+    fn is_closed_by_default(&self) -> bool {
+        self.level().level >= minipod_proto::publishing::CLOSED_LEVEL
+    }
+
     // `helpers` are the containers injected by Sidecar objects, and `source` identifies one such object.
     fn pods_with_injected_sidecar(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
         shared(self.read().kind(Kind::Pod).with_prefix(&key_prefix(namespace)).filter(|entry| {

@@ -103,7 +103,7 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
         ..ServiceRoute::default()
     };
 
-    let exposure = Exposure::with_spec(service.object(), spec);
+    let exposure = Exposure::in_cluster(service.object(), spec, view);
     let exposure = if exposure.places.is_empty() { exposure } else { exposure.with_pool(&exposure::pool(view)) };
     let balancer = balancer(&service, &exposure, exposure::is_balancer_on(view), is_enforced);
     let ranges = is_enforced.then(|| service_traffic::source_ranges(service.meta(), service.parsed())).flatten();

@@ -193,6 +193,33 @@ impl Exposure {
         }
     }
 
+    /// Like [`Exposure::with_spec`]. In a cluster that is closed by default, a restriction also holds in the forms that
+    /// other systems use, or nothing is published.
+    pub fn in_cluster(service: &Object, spec: &ServiceSpec, view: &dyn ClusterView) -> Exposure {
+        let mut exposure = Exposure::with_spec(service, spec);
+        if !view.is_closed_by_default() {
+            return exposure;
+        }
+
+        if !Publication::mistakes_in(service.meta()).is_empty() {
+            exposure.publication = None;
+        }
+
+        let is_at_named_address = !exposure.named_address.is_empty()
+            && exposure.published_address().is_none()
+            && exposure.places.contains(&ExposedAt::Nodes)
+            && is_balancer_on(view)
+            && !exposure.uses_pool(&pool(view));
+        if is_at_named_address {
+            // Only the annotation may name 127.0.0.1, which needs a permission.
+            let named = Publication::parse(None, Some(&exposure.named_address)).ok().filter(|it| !it.is_loopback());
+            exposure.publication =
+                exposure.publication.zip(named).map(|(own, named)| Publication { address: named.address, ..own });
+        }
+
+        exposure
+    }
+
     /// Whether the Service chooses the nodes or the address at which it is published.
     #[must_use]
     pub fn is_restricted(&self) -> bool {
@@ -346,7 +373,7 @@ pub fn others_with_ports(view: &dyn ClusterView, key: &str, numbers: impl IntoIt
     let mut others: BTreeMap<String, SharedObject> = services.map(|service| (service.key(), service)).collect();
     others.remove(key);
     let pool = if others.is_empty() { Pool::default() } else { pool(view) };
-    let exposure = |object: &SharedObject| Some(Exposure::with_spec(object, &object.content::<Service>()?.spec));
+    let exposure = |object: &SharedObject| Some(Exposure::in_cluster(object, &object.content::<Service>()?.spec, view));
     others.values().filter_map(exposure).map(|other| other.with_pool(&pool)).collect()
 }
 

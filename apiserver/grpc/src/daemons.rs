@@ -21,7 +21,8 @@ pub struct Daemons {
 
 impl Daemons {
     /// The address that identifies this server.
-    pub(crate) fn own_name(&self) -> String {
+    #[must_use]
+    pub fn own_name(&self) -> String {
         let own = self.tunnels.identity();
         servers::name(&own.secure, &own.relay)
     }

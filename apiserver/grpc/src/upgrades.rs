@@ -39,10 +39,16 @@ impl UpgradesApi {
     }
 
     async fn call(&self, request: Request<MachineRequest>) -> Result<Response<MachineStatus>, Status> {
-        let request = request.into_inner();
-        let timeout = if matches!(request.action, Some(Action::Status(_))) { STATUS_TIMEOUT } else { ACTION_TIMEOUT };
+        self.perform(request.into_inner()).await.map(Response::new)
+    }
 
-        within(timeout, self.forward(request)).await.map(Response::new)
+    /// Has the daemon that a request names perform it.
+    ///
+    /// # Errors
+    /// When that daemon cannot be reached, or its machine refuses.
+    pub async fn perform(&self, request: MachineRequest) -> Result<MachineStatus, Status> {
+        let is_quick = matches!(request.action, Some(Action::Status(_) | Action::Keys(_)));
+        within(if is_quick { STATUS_TIMEOUT } else { ACTION_TIMEOUT }, self.forward(request)).await
     }
 
     async fn forward(&self, request: MachineRequest) -> Result<MachineStatus, Status> {

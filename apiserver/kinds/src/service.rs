@@ -321,9 +321,8 @@ mod tests {
         for (meta, spec, want) in [
             ("annotations: {service.kubernetes.io/topology-mode: Auto}", "", "has no effect"),
             ("annotations: {service.kubernetes.io/topology-mode: Disabled}", "", ""),
-            (&annotated("192.0.2.0/24"), "type: LoadBalancer", "do not hold at the node ports"),
+            (&annotated("192.0.2.0/24"), "type: LoadBalancer", ""),
             (&annotated("192.0.2.0/24"), "type: LoadBalancer, loadBalancerClass: example.com/a", ""),
-            (&annotated("192.0.2.0/24"), closed, ""),
             (&annotated("192.0.2.1"), closed, "\"192.0.2.1\" allows no client"),
             (&annotated("::/0"), closed, "only IPv4"),
         ] {

@@ -227,7 +227,8 @@ mod tests {
             let nodes: Vec<Node> = nodes.split_whitespace().enumerate().map(node).collect();
             let daemons = Daemons { servers: &servers, members: &members, nodes: &Vec::from_iter(&nodes) };
 
-            let request = RaiseClusterLevelRequest { level, ignores_absent_nodes, dry_run: false };
+            let request =
+                RaiseClusterLevelRequest { level, ignores_absent_nodes, ..RaiseClusterLevelRequest::default() };
             let found = refusal(present, request, &daemons).unwrap_or_default();
             assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{case}: {found}");
         }

@@ -37,7 +37,7 @@ use minipod_apiserver_tunnels::{
 };
 use minipod_apiserver_write::{
     events::Recorder,
-    registry::{Registry, RoutineReport, UpdateDecision, delete, returns_after_eviction, successor},
+    registry::{Registry, RoutineReport, UpdateDecision, delete, returns_after_eviction},
 };
 use minipod_component_base::{backoff::Backoff, lock};
 use minipod_proto::{
@@ -835,7 +835,7 @@ impl Session<'_> {
             }
 
             if returns_after_eviction(pod) {
-                let (replacement, ..) = successor(pod, registry.now())?;
+                let (replacement, ..) = registry.successor_of(pod)?;
                 Ok(UpdateDecision::put(replacement))
             } else {
                 Ok(delete::force_remove(object, None, registry.now()))

@@ -9,7 +9,7 @@
 use minipod_apiserver_storage::{Guard, error::ApiError};
 use minipod_apiserver_write::{
     events::Recorder,
-    registry::{Registry, UpdateDecision, successor},
+    registry::{Registry, UpdateDecision},
 };
 use minipod_proto::{
     Kind, Resource,
@@ -52,7 +52,9 @@ pub(super) async fn move_pod(
         let pod = object.as_pod().filter(|pod| pod.uid() == uid && !pod.is_terminating());
         let pod = pod.filter(|pod| entry.object.as_node().is_some_and(|node| leaves(pod, node)));
         is_moved = pod.is_some();
-        pod.map_or(Ok(UpdateDecision::Keep), |pod| successor(pod, now).map(|(new, _span)| UpdateDecision::put(new)))
+        pod.map_or(Ok(UpdateDecision::Keep), |pod| {
+            registry.successor_of(pod).map(|(new, _span)| UpdateDecision::put(new))
+        })
     });
     let new = written.await?.object;
     if is_moved {

@@ -171,6 +171,8 @@ kinds! {
     ClockOff Warning 300;
     /// All API servers have supported a higher level than the cluster's for three days.
     UpgradeUnfinished Warning 259_200;
+    /// Finishing the upgrade will change who reaches a port, or which address its pods see.
+    AccessWillChange Warning 0;
     /// A certificate is about to expire, or has expired.
     CertificateExpiring Warning 120;
     /// An Ingress or Gateway host or an API server cannot get a certificate.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::Parser;
-use minipod_apiserver_auth::{audit::AuditArgs, listener::PlaintextAccess, oidc::OidcArgs};
+use minipod_apiserver_auth::{audit::AuditArgs, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
 use minipod_apiserver_problems::TimeScale;
@@ -89,12 +89,11 @@ pub struct Args {
     /// etcd, 1024 for the embedded datastore.
     #[arg(long, env = "MINIPOD_STORE_MAX_TXN_OPS", value_parser = txn_ops)]
     store_max_txn_ops: Option<usize>,
-    /// Listen address of the plaintext port (no TLS, no authentication), or off. The default, 127.0.0.1:7650, accepts
-    /// only local root processes outside of pods. If you set an address, anyone who can reach it has root access to
-    /// every node. Port 0 selects a free port.
-    #[arg(long, env = "MINIPOD_LISTEN", value_parser = port)]
+    /// Loopback address of the plaintext port, or off [default: 127.0.0.1:7650]. It needs no credentials, and accepts
+    /// only root processes outside of pods. Port 0 selects a free port.
+    #[arg(long, env = "MINIPOD_LISTEN", value_parser = loopback_port)]
     listen: Option<Port>,
-    /// The plaintext port on 127.0.0.1 when --listen is not set. It accepts only root processes outside of pods.
+    /// The plaintext port on 127.0.0.1 when --listen is not set.
     #[arg(long, env = "MINIPOD_LOCAL_PORT", value_name = "PORT", default_value_t = 7650)]
     local_port: u16,
     /// Listen address of the secure port (TLS and authentication), or off. Defaults to port 6443 on the IP address of
@@ -225,11 +224,11 @@ impl Args {
         self.snapshot_dir.clone().unwrap_or_else(|| self.data_dir.join("snapshots"))
     }
 
-    /// The address of the plaintext port, and which clients it admits; `None` if the port is off.
-    fn plaintext(&self) -> Option<(SocketAddr, PlaintextAccess)> {
+    /// The address of the plaintext port; `None` if the port is off.
+    fn plaintext(&self) -> Option<SocketAddr> {
         match self.listen {
-            None => Some(((Ipv4Addr::LOCALHOST, self.local_port).into(), PlaintextAccess::LocalRoot)),
-            Some(Port::At(address)) => Some((address, PlaintextAccess::Everybody)),
+            None => Some((Ipv4Addr::LOCALHOST, self.local_port).into()),
+            Some(Port::At(address)) => Some(address),
             Some(Port::Off) => None,
         }
     }
@@ -323,6 +322,17 @@ enum Port {
 
 fn port(text: &str) -> Result<Port, String> {
     if text == "off" { Ok(Port::Off) } else { address(text).map(Port::At) }
+}
+
+fn loopback_port(text: &str) -> Result<Port, String> {
+    match port(text)? {
+        Port::At(address) if !address.ip().is_loopback() => {
+            Err("the plaintext port is only for root on this machine: want 127.0.0.1:PORT or off. Other machines use \
+                 the secure port (--secure-listen), with `minictl join TOKEN` or a kubeconfig"
+                .to_owned())
+        }
+        local => Ok(local),
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -430,7 +440,7 @@ mod tests {
     #[test]
     fn the_secure_port_opens_for_ipv6_only_on_request() {
         for (flags, address) in
-            [("", "0.0.0.0:6443"), ("--ipv6", "[::]:6443"), ("--ipv6 --listen=192.0.2.1:7", "192.0.2.1:6443")]
+            [("", "0.0.0.0:6443"), ("--ipv6", "[::]:6443"), ("--ipv6 --listen=127.0.0.2:7", "127.0.0.2:6443")]
         {
             let words = ["minipod-apiserver", "--store=embedded"].into_iter().chain(flags.split_whitespace());
             let secure = Args::try_parse_from(words).expect(flags).secure().expect("a secure port");

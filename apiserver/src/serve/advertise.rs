@@ -3,7 +3,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use minipod_apiserver_auth::listener::PlaintextAccess;
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_component_base::ip;
 use minipod_store::peer::tls::{PeerTls, check_urls};
@@ -49,17 +48,8 @@ pub fn identity(
         return Ok((named(own.unwrap_or_default()), tls));
     }
 
-    // Other API servers can use the plaintext port only if the operator has opened it for them.
-    let is_open = matches!(config.listen, Some((_, PlaintextAccess::Everybody)));
-    if is_open || secure.is_empty() {
-        let is_unspecified = config.listen.is_some_and(|(listen, _)| listen.ip().is_unspecified());
-        if matches!(config.store, StoreBackend::Etcd(_)) && config.advertise.is_empty() && is_unspecified {
-            tracing::warn!(
-                address,
-                "--advertise is not given: other API servers of the datastore cannot pass requests for nodes on to \
-                 this one"
-            );
-        }
+    // Only API servers on this machine can use the plaintext port.
+    if secure.is_empty() {
         return Ok((named(format!("http://{address}")), None));
     }
 

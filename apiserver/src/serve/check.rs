@@ -22,7 +22,7 @@ pub fn check(config: &Config, has_token: bool, report: &mut DaemonReport) {
         report.check_option(files.read());
     }
 
-    let plaintext = config.listen.map(|(address, _)| address);
+    let plaintext = config.listen;
     let identity = report.check_option(advertise::identity(config, plaintext, config.secure.map(|port| port.address)));
     report.advertised = identity.map(|(identity, _)| identity.secure).filter(|address| !address.is_empty());
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
-use minipod_apiserver_auth::{audit::AuditArgs, listener::PlaintextAccess, oidc::OidcArgs};
+use minipod_apiserver_auth::{audit::AuditArgs, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
 use minipod_apiserver_problems::TimeScale;
@@ -119,7 +119,7 @@ pub struct Config {
     /// Maximum number of operations in a datastore transaction.
     pub max_txn_ops: usize,
     /// The address of the plaintext port (no TLS, no authentication), and who may use it. `None` disables the port.
-    pub listen: Option<(SocketAddr, PlaintextAccess)>,
+    pub listen: Option<SocketAddr>,
     /// The secure port; `None`: there is none.
     pub secure: Option<SecureListen>,
     /// Whether ports on `::` accept IPv4 and IPv6, and the server advertises an address of each family. Otherwise

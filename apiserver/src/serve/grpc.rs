@@ -13,7 +13,6 @@ use minipod_apiserver_grpc::{
     cluster_images::ClusterImagesApi,
     cluster_keys::ClusterKeysApi,
     containers::ContainersApi,
-    daemons::Daemons,
     encoded,
     encryption::EncryptionApi,
     explaining::ExplainingApi,
@@ -237,11 +236,7 @@ pub fn services(
 
 /// Adds the services that concern the daemons themselves: their files, their releases and their levels.
 fn add_daemon_services(services: &mut RoutesBuilder, components: &Components) {
-    let daemons = Daemons {
-        cache: Arc::clone(&components.registry.cache),
-        dialer: components.key_manager.dialer.clone(),
-        tunnels: Arc::clone(&components.tunnels),
-    };
+    let daemons = components.daemons();
     let scrubber = Arc::clone(&components.scrubber);
 
     services.add_service(ScrubbingServer::new(ScrubbingApi { scrubber, daemons: daemons.clone() }));

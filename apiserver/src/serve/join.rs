@@ -86,8 +86,7 @@ impl JoinFlags {
 
     /// The name and peer URL that this server will have as a datastore member.
     fn describe_member(&self, dir: &Path, record: MemberRecord, config: &Config) -> Result<JoiningMachine, StartError> {
-        let plain = config.listen.map(|(address, _)| address);
-        let (identity, _) = advertise::identity(config, plain, config.secure.map(|secure| secure.address))?;
+        let (identity, _) = advertise::identity(config, config.listen, config.secure.map(|secure| secure.address))?;
         let MemberRecord { name, url, .. } = store::member_identity(dir, record, config, &identity).record;
 
         let mut joining = daemon::this_machine();

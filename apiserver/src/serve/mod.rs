@@ -44,16 +44,12 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_auth::{
-    AccessControl,
-    audit::AuditLog,
-    listener::{Connection, PlaintextAccess},
-    middleware::AuthLayer,
-    oidc::Provider,
+    AccessControl, audit::AuditLog, listener::Connection, middleware::AuthLayer, oidc::Provider,
 };
 use minipod_apiserver_binding::Binder;
 use minipod_apiserver_cache::{Cache, reflector};
 use minipod_apiserver_claim_data as claim_data;
-use minipod_apiserver_grpc::{explaining::SchedulerLink, usage::UsageApi};
+use minipod_apiserver_grpc::{daemons::Daemons, explaining::SchedulerLink, upgrades::UpgradesApi, usage::UsageApi};
 use minipod_apiserver_images::{ImageReconciler, ImageReplicas};
 use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_members::{Members, cluster_keys::KeyManager};
@@ -106,7 +102,9 @@ use crate::{
         namespaces::NamespaceController,
         network_taints::NetworkTaintController,
         node_monitor::NodeMonitor,
+        release_keys::ReleaseKeyController,
         roles::RoleController,
+        safe_defaults::SafeDefaultsController,
         service_ranges::ServiceRangeController,
         snapshots::Snapshotter,
         taints::TaintController,
@@ -215,9 +213,7 @@ async fn start_server(config: Config, shutdown: Shutdown) -> Result<RunningServe
     components.start_scrubber(&config, embedded_store.as_ref(), &shutdown);
 
     let connections = ports.open(components.pki.clone(), &shutdown);
-    let is_open_to_all = matches!(config.listen, Some((_, PlaintextAccess::Everybody)));
-    let open_port = if is_open_to_all { plaintext } else { None };
-    let auth = AuthLayer::new(Arc::clone(&components.chain.access), audit, open_port, Arc::clone(&components.metrics));
+    let auth = AuthLayer::new(Arc::clone(&components.chain.access), audit, Arc::clone(&components.metrics));
     let cache = Arc::clone(&components.registry.cache);
     let ended = tokio::spawn(serve(connections, services, auth, embedded_store, cache, shutdown));
 
@@ -413,6 +409,7 @@ impl Components {
         self.start_controller(BudgetController { registry: registry(), scopes: Mutex::default() }, shutdown);
         self.start_controller(NamespaceController::new(chain()), shutdown);
         self.start_controller(ServiceRangeController { registry: registry() }, shutdown);
+        self.start_controller(SafeDefaultsController { registry: registry() }, shutdown);
         self.start_controller(TaintController { chain: chain() }, shutdown);
         self.start_controller(NetworkTaintController { registry: registry() }, shutdown);
         self.start_controller(VolumeBindingController::new(chain()), shutdown);
@@ -438,6 +435,10 @@ impl Components {
             shutdown,
         );
 
+        let upgrades = UpgradesApi(self.daemons());
+        let sessions = Arc::clone(&self.sessions);
+        self.start_controller(ReleaseKeyController { upgrades, sessions, sent: Mutex::default() }, shutdown);
+
         let api_port = secure.map_or(0, |address| address.port());
         let lists = self.addresses.clone();
         self.start_controller(VirtualIpController::new(chain(), pki(), api_port, lists, config.node_grace), shutdown);
@@ -445,6 +446,14 @@ impl Components {
         if secure.is_some() {
             let sessions = Arc::clone(&self.sessions);
             self.start_controller(ApiEndpointController { chain: chain(), sessions }, shutdown);
+        }
+    }
+
+    fn daemons(&self) -> Daemons {
+        Daemons {
+            cache: Arc::clone(&self.registry.cache),
+            dialer: self.key_manager.dialer.clone(),
+            tunnels: Arc::clone(&self.tunnels),
         }
     }
 

@@ -4,7 +4,7 @@
 use std::{io, net::SocketAddr};
 
 use futures_util::future::OptionFuture;
-use minipod_apiserver_auth::listener::{Acceptor, Connection, ListenerKind, PlaintextAccess};
+use minipod_apiserver_auth::listener::{Acceptor, Connection, ListenerKind};
 use minipod_apiserver_pki::SharedPki;
 use minipod_component_base::{ip, shutdown::Shutdown};
 use tokio::{net::TcpListener, sync::mpsc};
@@ -14,7 +14,7 @@ use crate::tasks;
 
 /// The bound ports.
 pub struct Ports {
-    plaintext: Option<(TcpListener, PlaintextAccess)>,
+    plaintext: Option<TcpListener>,
     secure: Option<TcpListener>,
     early: Option<EarlyListener>,
     /// The address of the plaintext port.
@@ -33,20 +33,11 @@ impl Ports {
             return Err(StartError::NoPort);
         }
 
-        let plaintext = config.listen.map(|(address, rule)| bind(address, config).map(|listener| (listener, rule)));
-        let plaintext = plaintext.transpose()?;
+        let plaintext = config.listen.map(|address| bind(address, config)).transpose()?;
         let secure = config.secure.map(|wanted| bind_secure(wanted, config)).transpose()?;
         let address = |listener: &TcpListener| listener.local_addr().ok();
-        let plaintext_address = plaintext.as_ref().and_then(|(listener, _)| address(listener));
+        let plaintext_address = plaintext.as_ref().and_then(address);
         let secure_address = secure.as_ref().and_then(address);
-
-        if let (Some(address), Some((_, PlaintextAccess::Everybody))) = (plaintext_address, &plaintext) {
-            tracing::warn!(
-                %address,
-                "--listen needs no credentials: everybody who reaches this address is root on every node; remove the \
-                 flag when all clients use the secure port"
-            );
-        }
 
         let early = EarlyListener::new(config);
         Ok(Ports { plaintext, secure, early, plaintext_address, secure_address })
@@ -64,9 +55,9 @@ impl Ports {
     /// then its clients wait.
     pub fn open(mut self, pki: SharedPki, shutdown: &Shutdown) -> mpsc::Receiver<io::Result<Connection>> {
         let (acceptor, connections) = Acceptor::new();
-        if let Some((listener, rule)) = self.plaintext.take() {
+        if let Some(listener) = self.plaintext.take() {
             let acceptor = acceptor.clone();
-            tasks::spawn(async move { acceptor.accept(&listener, ListenerKind::Plaintext(rule)).await }, shutdown);
+            tasks::spawn(async move { acceptor.accept(&listener, ListenerKind::Plaintext).await }, shutdown);
         }
         tasks::spawn(self.open_secure(pki, acceptor), shutdown);
         connections

@@ -17,6 +17,8 @@
 //! | [`virtual_ips`] | assigns pool addresses to LoadBalancers, and lists the virtual IPs for the nodes |
 //! | [`service_ranges`] | writes the status of additional ServiceCIDRs, and removes deleted ones |
 //! | [`images`] | keeps two replicas of each image from `minictl image load`; only the leader runs it |
+//! | [`release_keys`] | passes the cluster's release keys to the machines |
+//! | [`safe_defaults`] | labels the namespaces that have editors, and the public nodes among private ones |
 //! | [`roles`] | writes the default roles, and watches all roles |
 //! | [`api_endpoints`] | lists the API servers as the endpoints of the Service `kubernetes`, and labels their nodes |
 //!
@@ -74,9 +76,11 @@ pub(crate) mod own_name;
 pub mod pki;
 pub mod policies;
 pub mod refused_nodes;
+pub mod release_keys;
 pub(crate) mod retry;
 pub mod roles;
 pub mod routes;
+pub mod safe_defaults;
 pub mod service_ranges;
 pub mod settings;
 pub mod site_certificates;

@@ -113,6 +113,7 @@ struct Services {
     exposed: BTreeMap<String, Vec<String>>,
     addresses: ExternalAddresses,
     is_balancer_on: bool,
+    is_closed_by_default: bool,
 }
 
 impl Services {
@@ -120,7 +121,10 @@ impl Services {
     async fn follow(&mut self, cache: &Cache, changes: Option<Vec<States>>) -> bool {
         let mut stale = BTreeSet::<String>::new();
         let is_balancer_on = exposure::is_balancer_on(cache);
-        if std::mem::replace(&mut self.is_balancer_on, is_balancer_on) != is_balancer_on || changes.is_none() {
+        let is_closed = cache.is_closed_by_default();
+        let has_new_level = std::mem::replace(&mut self.is_closed_by_default, is_closed) != is_closed;
+        let has_new_switch = std::mem::replace(&mut self.is_balancer_on, is_balancer_on) != is_balancer_on;
+        if has_new_level || has_new_switch || changes.is_none() {
             stale.extend(self.rows.keys().map(|key| key.to_string()));
             stale.extend(cache.all(Kind::Service).iter().map(|entry| entry.key.clone()));
         }

@@ -55,7 +55,7 @@ async fn level_of(server: &Server) -> i32 {
 }
 
 async fn raise(server: &Server, level: i32, dry_run: bool) -> Result<i32, Status> {
-    let request = RaiseClusterLevelRequest { level, ignores_absent_nodes: false, dry_run };
+    let request = RaiseClusterLevelRequest { level, dry_run, ..RaiseClusterLevelRequest::default() };
     Ok(ClusterLevelsClient::new(server.channel().await).raise(request).await?.into_inner().level)
 }
 

@@ -13,7 +13,6 @@ use std::{
 };
 
 use minipod_apiserver::serve::{self, Config, RunningServer, StoreBackend};
-use minipod_apiserver_auth::listener::PlaintextAccess;
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_storage::{RawEvent, Storage};
@@ -158,7 +157,7 @@ pub fn config(etcd: &Etcd) -> Config {
         store_listen: None,
         store_quota_bytes: 2 << 30,
         max_txn_ops: 128,
-        listen: Some((SocketAddr::from(([127, 0, 0, 1], 0)), PlaintextAccess::Everybody)),
+        listen: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
         secure: None,
         serves_both_families: false,
         pki: minipod_apiserver_pki::PkiSettings::default(),

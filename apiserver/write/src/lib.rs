@@ -23,4 +23,4 @@ pub mod request;
 pub mod resource;
 pub mod settings;
 
-pub use admission::{ingress_class::built_in_ingress_class, levels, service_links::mark_old_namespaces};
+pub use admission::{editors, ingress_class::built_in_ingress_class, levels, service_links::mark_old_namespaces};

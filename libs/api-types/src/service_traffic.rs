@@ -130,13 +130,5 @@ pub fn warnings(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<S
         warnings.push("the source ranges allow no client, because this cluster has only IPv4".to_owned());
     }
 
-    if spec.ports.iter().any(|port| port.node_port != 0) || spec.allocate_load_balancer_node_ports != Some(false) {
-        warnings.push(
-            "the source ranges do not hold at the node ports: to have none, set spec.allocateLoadBalancerNodePorts: \
-             false and remove each nodePort"
-                .to_owned(),
-        );
-    }
-
     warnings
 }

@@ -27,6 +27,11 @@ pub trait ClusterView {
     /// are ignored.
     fn obeys_owners(&self, uid: &str) -> bool;
 
+    /// Whether the cluster has reached [`minipod_proto::publishing::CLOSED_LEVEL`].
+    fn is_closed_by_default(&self) -> bool {
+        false
+    }
+
     /// Whether the Secret `namespace/name` exists but is missing from the view because this server cannot decrypt it.
     fn is_locked_secret(&self, _key: &str) -> bool {
         false

@@ -23,6 +23,8 @@ pub struct ClusterFacts {
     pub legacy_workloads: BTreeSet<String>,
     /// The workloads that get new pods anyway. Only these stop referencing a PVC that no longer links them to others.
     pub replaced_workloads: BTreeSet<String>,
+    /// The services whose running pods have variables in their spec. These move into a Secret with the next pods.
+    pub services_with_plain_variables: BTreeSet<String>,
 }
 
 impl ClusterFacts {

@@ -11,7 +11,7 @@ use minipod_compose_file::{UntypedKey, UntypedValue};
 use minipod_proto::{
     Kind,
     features::NETWORK_NAMES,
-    network_names::HOST_GATEWAY,
+    network_names::{HOST_GATEWAY, ISOLATED_LABEL},
     v1::{HostAlias, PodDnsConfigOption},
 };
 use serde_json::{Value, json};
@@ -103,6 +103,9 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, mut open_rule
     open_rules.extend(links::ingress_rule(draft, group));
 
     let is_closed = is_isolated(draft, leader);
+    if is_closed && !draft.facts.is_legacy(&leader.id) {
+        pod.labels.insert(ISOLATED_LABEL.to_owned(), "true".to_owned());
+    }
     if open_rules.is_empty() && !is_closed && !peers.is_empty() {
         return;
     }

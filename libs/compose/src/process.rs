@@ -91,6 +91,7 @@ fn program(
     let mut container = Container { working_dir, ..Container::default() };
     image(draft, member, service, images, &mut container);
 
+    let keeps_plain_variables = draft.facts.services_with_plain_variables.contains(&member.id);
     let diagnostics = &mut draft.diagnostics;
     if let Some(directory) = service.working_dir.as_ref().filter(|directory| directory.from_variable) {
         let message = "the value of a variable stands in the workload, and not in a Secret";
@@ -105,7 +106,7 @@ fn program(
                 member.key("environment"),
                 "want a name of printable ASCII without '='",
             );
-        } else if value.from_variable {
+        } else if value.from_variable || !keeps_plain_variables {
             hidden.insert(name.clone(), value.value.clone());
         } else {
             container.env.push(EnvVar { name: name.clone(), value: escape_dollars(&value.value), value_from: None });

@@ -41,9 +41,6 @@ pub mod user_certificate;
 pub const NODE_REMOVED: &str = "minipod-node-removed";
 /// A gRPC metadata key. The API server adds it when it refuses a client that uses the secure port without TLS.
 pub const USE_TLS: &str = "minipod-use-tls";
-/// A gRPC metadata key. The API server adds it to list responses if it has a port without TLS or authentication. The
-/// value is that port's address.
-pub const OPEN_PORT: &str = "minipod-open-port";
 /// A gRPC metadata key whose value is a warning for the user. A response can have several.
 pub const WARNING: &str = "minipod-warning";
 /// The header with a gRPC caller's field manager name.

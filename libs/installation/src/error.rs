@@ -24,14 +24,15 @@ pub enum InstallationError {
     #[error("{0}")]
     Unmanaged(String),
     /// The machine has no key.
-    #[error("the machine trusts no release: put the signer's public key into {}", .0.join("NAME.pem").display())]
+    #[error("the machine trusts no release, because {} has no key: run `minictl upgrade key add FILE`", .0.display())]
     NoKeys(PathBuf),
     /// A key file is invalid, and no other key verifies the signature.
     #[error("read {}", .0.display())]
     Key(PathBuf, #[source] KeyError),
     /// No key verifies the signature.
     #[error(
-        "no key in {} verifies the release's signature: get the release again, or add its publisher's key there",
+        "no key in {} verifies the release's signature: get the release again, or add its publisher's key with \
+         `minictl upgrade key add FILE`",
         .0.display()
     )]
     Signature(PathBuf),

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `layout` | the directories, and the links that select a release |
 //! | `report` | the record of the last switch |
+//! | `keys` | saves the release keys of the cluster |
 //! | `receive` | verifies and unpacks an uploaded release |
 //! | `launch` | starts a switch in a systemd unit of its own |
 //! | `serve` | handles the requests of `minictl upgrade` |
@@ -12,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 mod error;
+mod keys;
 mod launch;
 mod layout;
 pub mod notify;

@@ -8,7 +8,7 @@ use minipod_component_base::{report, version};
 use minipod_fs::{file_error, ignore_absence};
 use minipod_proto::v1::machine_request::Action;
 use minipod_proto::v1::{LevelRange, MachineRequest, MachineStatus, UnpackedRelease};
-use minipod_release::{Checksums, Version, sha256};
+use minipod_release::{Checksums, KeySet, Version, sha256};
 use tonic::Status;
 
 use crate::launch::is_system_service;
@@ -24,7 +24,7 @@ const IDENTITY_FILES: [&str; 3] = ["/etc/machine-id", "/proc/sys/kernel/random/b
 /// `INVALID_ARGUMENT` for a malformed request, and `FAILED_PRECONDITION` if the machine refuses it.
 pub async fn serve(request: MachineRequest) -> Result<MachineStatus, Status> {
     let action = request.action.ok_or_else(|| {
-        Status::invalid_argument("action: missing or unknown; want status, verify, chunk, switch or prune")
+        Status::invalid_argument("action: missing or unknown; want status, verify, chunk, switch, prune or keys")
     })?;
 
     let handled = tokio::task::spawn_blocking(move || {
@@ -69,6 +69,7 @@ impl Installation {
             Action::Chunk(chunk) => self.receive(chunk)?,
             Action::Switch(request) => self.launch_switch(request, false)?,
             Action::Prune(_) => self.prune()?,
+            Action::Keys(keys) => self.merge_keys(KeySet::from_files(&keys.files))?,
         }
 
         self.status(&running)

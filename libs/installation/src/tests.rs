@@ -11,7 +11,7 @@ use flate2::{Compression, write::GzEncoder};
 use minipod_component_base::{report, version::architecture};
 use minipod_proto::v1::machine_request::Action;
 use minipod_proto::v1::{
-    MachineStatus, MachineStatusRequest, PruneReleases, ReleaseChunk, SignedChecksums, SwitchRelease,
+    MachineStatus, MachineStatusRequest, PruneReleases, ReleaseChunk, ReleaseKeys, SignedChecksums, SwitchRelease,
 };
 use minipod_release::sha256;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
@@ -37,6 +37,11 @@ struct Release {
 
 fn key(seed: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).expect("a key")
+}
+
+fn pem(seed: u8) -> String {
+    let body = format!("MCowBQYDK2VwAyEA{}", STANDARD.encode(key(seed).public_key()));
+    format!("-----BEGIN PUBLIC KEY-----\n{body}\n-----END PUBLIC KEY-----\n")
 }
 
 fn info(version: &str) -> String {
@@ -85,9 +90,7 @@ impl Machine {
             .expect("written");
         installation.set_link(Link::Current, &first).expect("a link");
 
-        let body = format!("MCowBQYDK2VwAyEA{}", STANDARD.encode(key(TRUSTED).public_key()));
-        let pem = format!("-----BEGIN PUBLIC KEY-----\n{body}\n-----END PUBLIC KEY-----\n");
-        fs::write(dir.path().join("trusted.pem"), pem).expect("written");
+        fs::write(dir.path().join("trusted.pem"), pem(TRUSTED)).expect("written");
 
         Machine { installation, dir }
     }
@@ -236,4 +239,21 @@ fn systemctl_is_asked_for_the_main_process_until_it_has_answered() {
         assert_eq!(is_main_process(&answer, || output(0, &pids)), is_main);
         assert_eq!(is_main_process(&answer, || panic!("systemctl runs again")), is_main);
     }
+}
+
+#[test]
+fn a_machine_adds_the_keys_of_its_cluster_and_never_trusts_a_removed_one_again() {
+    let machine = Machine::new();
+    let accepted_after = |files: &[(&str, u8)]| {
+        let files = files.iter().map(|(name, seed)| ((*name).to_owned(), pem(*seed))).collect();
+        machine.call(&Action::Keys(ReleaseKeys { files })).expect("merged");
+
+        [TRUSTED, UNTRUSTED].map(|signer| machine.call(&Action::Verify(release("2.0", "2.0", signer).signed)).is_ok())
+    };
+
+    assert_eq!(accepted_after(&[("notes.txt", UNTRUSTED)]), [true, false]);
+    assert_eq!(accepted_after(&[("../new.pem", UNTRUSTED)]), [true, true]);
+    assert_eq!(accepted_after(&[("new.pem", UNTRUSTED), ("old.removed", TRUSTED)]), [false, true]);
+    // A snapshot from before all this is restored.
+    assert_eq!(accepted_after(&[("old.pem", TRUSTED)]), [false, true]);
 }

@@ -5,15 +5,18 @@
 //! | `version` | parses and orders versions |
 //! | `checksums` | parses `SHA256SUMS`, and the file that identifies an unpacked release |
 //! | `signature` | verifies `SHA256SUMS.sig` |
+//! | `key_set` | the keys that a cluster or a machine trusts |
 //! | `levels` | the cluster levels at which a release works |
 #![forbid(unsafe_code)]
 
 mod checksums;
+mod key_set;
 pub mod levels;
 mod signature;
 mod version;
 
 pub use checksums::{Checksums, FormatError, ReleaseInfo, sha256};
+pub use key_set::{KEYS_CONFIG_MAP, KEYS_NAMESPACE, KeySet};
 pub use signature::{KeyError, PublicKey};
 pub use version::{Version, VersionError};
 

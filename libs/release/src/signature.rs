@@ -3,14 +3,16 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::signature::{ED25519, UnparsedPublicKey};
+use sha2::{Digest as _, Sha256};
 
 const PEM_BEGIN: &str = "-----BEGIN PUBLIC KEY-----";
 const PEM_END: &str = "-----END PUBLIC KEY-----";
 /// The DER encoding that precedes the 32 bytes of every Ed25519 public key (RFC 8410, section 4).
 const DER_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+const ID_BYTES: usize = 8;
 
 /// A key that releases are verified with.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PublicKey([u8; 32]);
 
 /// A file has no Ed25519 public key.
@@ -30,6 +32,22 @@ impl PublicKey {
 
         let key = der.strip_prefix(&DER_PREFIX).ok_or(KeyError)?;
         key.try_into().map(PublicKey).map_err(|_| KeyError)
+    }
+
+    /// The key as `openssl pkey -pubout` writes it.
+    #[must_use]
+    pub fn to_pem(&self) -> String {
+        format!("{PEM_BEGIN}\n{}\n{PEM_END}\n", self.to_base64())
+    }
+
+    /// A short digest. `install.sh` computes the same one to name the key's file.
+    #[must_use]
+    pub fn id(&self) -> String {
+        hex::encode(&Sha256::digest(self.to_base64())[..ID_BYTES])
+    }
+
+    fn to_base64(&self) -> String {
+        STANDARD.encode([&DER_PREFIX[..], &self.0].concat())
     }
 
     /// Whether the owner of this key has made `signature` for `message`.

@@ -100,8 +100,12 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
         lines.push(format!("  public: its own ports at the external IP {address}, which no annotation restricts"));
     }
 
-    let mut on_nodes = addresses(&publication, nodes);
     let listed: Vec<&str> = listed_addresses(&service).collect();
+    let mut on_nodes = addresses(&publication, nodes);
+    if listed == [service.spec.load_balancer_ip.as_str()] && pool.address_of(&object.key()).is_none() {
+        on_nodes.retain(|published| published.address.to_string() == listed[0]);
+    }
+
     let is_listed = |published: &PublishedAddress| listed.contains(&published.address.to_string().as_str());
     let serving: Vec<&str> =
         on_nodes.iter().filter(|published| is_listed(published)).map(|published| published.node.name()).collect();
@@ -127,16 +131,12 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
     if !filtered.is_empty() {
         let filtered = short_list(filtered);
         lines.push(format!("  the host firewall filters forwarded ports at {filtered}; it must allow them there"));
+        lines.extend(opening_commands(&service, &on_nodes, is_balancer_on_nodes));
     }
 
     let public: Vec<&PublishedAddress> = unfiltered.into_iter().filter(|published| published.is_public).collect();
     if !public.is_empty() {
-        lines.push(format!("  public: {ports} at {}. The host firewall does not apply there", short_list(public)));
-        if !service.spec.load_balancer_source_ranges.is_empty() {
-            lines.push(
-                "  its loadBalancerSourceRanges limit the clients of its own ports, not of node ports".to_owned(),
-            );
-        }
+        lines.push(format!("  public: {ports} at {}. No host firewall filters them there", short_list(public)));
         if publication == Publication::default() {
             let meta = object.meta();
             lines.push(format!(
@@ -148,13 +148,29 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
     lines
 }
 
+/// A line for each kind of firewall at these addresses, with the commands that open the Service's main ports.
+fn opening_commands(service: &Service, addresses: &[PublishedAddress], is_balancer: bool) -> Vec<String> {
+    let filtered = addresses.iter().filter(|published| published.is_filtered());
+    let firewalls = filtered.filter_map(|published| Some(published.node.network()?.host_firewall.as_str()));
+
+    let mut lines = Vec::new();
+    for firewall in std::collections::BTreeSet::from_iter(firewalls) {
+        let commands = service.spec.ports.iter().take(MAX_NAMED).filter_map(|port| {
+            let number = if is_balancer { port.port } else { port.node_port };
+            publishing::firewall_command(firewall, port.protocol.as_str(), number)
+        });
+        lines.extend(commands.map(|command| format!("  to allow it with {firewall}: {command}")));
+    }
+
+    lines
+}
+
 fn is_public_ipv4(address: Ipv4Addr) -> bool {
     is_public_address(address.into())
 }
 
 fn virtual_ip_line(address: Ipv4Addr) -> String {
-    let public =
-        if is_public_address(address.into()) { ", which is public and bypasses the host firewall" } else { "" };
+    let public = if is_public_address(address.into()) { ", which is public" } else { "" };
     format!(
         "  it has the virtual IP {address}{public}. Its own ports are closed at the nodes' addresses; the annotation \
          {NODES_ANNOTATION} moves it there"
@@ -172,7 +188,7 @@ fn lines_without_nodes(service: &Service) -> Vec<String> {
     let mut lines = vec![format!("  it publishes {ports} at {}", short_list(&listed))];
     let public: Vec<&str> = listed.into_iter().filter(|listed| listed.parse().is_ok_and(is_public_address)).collect();
     if !public.is_empty() && service.spec.load_balancer_class.is_none() {
-        lines.push(format!("  public: {ports} at {}. The host firewall does not apply there", short_list(public)));
+        lines.push(format!("  public: {ports} at {}. No host firewall filters them there", short_list(public)));
     }
     lines
 }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use minipod_proto::{
-    network_names::{PROJECT_LABEL, SERVICE_LABEL},
+    network_names::{ISOLATED_LABEL, PROJECT_LABEL, SERVICE_LABEL},
     v1::ObjectMeta,
 };
 
@@ -26,6 +26,11 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// Whether the pod has no external connectivity. A forwarded query could carry its data outside.
+    pub fn is_isolated(&self) -> bool {
+        self.labels.contains(&format!("{ISOLATED_LABEL}=true"))
+    }
+
     /// Whether the pod belongs to the Compose service with this Service name, in its own namespace.
     pub fn belongs_to(&self, service: &str) -> bool {
         self.labels.contains(&format!("{SERVICE_LABEL}={service}"))

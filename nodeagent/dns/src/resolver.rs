@@ -67,6 +67,7 @@ impl Resolver {
             _ if request.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
             _ if request.version() > 0 => ResponseCode::BADVERS,
             [query] => match self.find(&query.name, client.as_ref()) {
+                ZoneLookup::External if client.as_ref().is_some_and(Client::is_isolated) => ResponseCode::NXDomain,
                 ZoneLookup::External => match self.forward(bytes, is_tcp).await {
                     Some(whole) if whole.len() <= limit_bytes.into() => return Some(whole),
                     Some(whole) => return encode(&Message::from_vec(&whole).ok()?, limit_bytes),
@@ -128,6 +129,7 @@ impl Resolver {
                 }
                 // With `NXDomain`, a client would cache that the name does not exist.
                 ZoneLookup::NotLoaded => return ResponseCode::ServFail,
+                ZoneLookup::External if client.is_some_and(Client::is_isolated) => return ResponseCode::NXDomain,
                 ZoneLookup::External => {
                     let code = self.resolve_upstream(Query::query(name, query.query_type), answer).await;
                     return code.unwrap_or(ResponseCode::ServFail);

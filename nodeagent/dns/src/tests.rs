@@ -412,4 +412,10 @@ async fn only_a_compose_pod_gets_short_names() {
         let name = if label == "app" { "missing.test." } else { "Missing.Test." };
         assert_eq!(ask(server, name, kind, transport).await, want, "{label}");
     }
+
+    // Only the upstream's response has an SOA record.
+    let labels = ["project", "isolated"].map(|key| (format!("compose.minipod.dev/{key}"), "true".to_owned())).into();
+    let isolated = ObjectMeta { namespace: "shop".into(), labels, ..ObjectMeta::default() };
+    clients.assign([127, 0, 0, 1].into(), &isolated).expect("recorded");
+    assert_eq!(ask(server, "missing.test.", RecordType::A, Transport::Udp).await, "NXDomain");
 }

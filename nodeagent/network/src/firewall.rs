@@ -11,7 +11,7 @@ use super::nodes::NodeRules;
 use super::ports::PortForward;
 use super::programs::{find_program, run};
 use super::table_handle::{self, TableHandle};
-use super::{Cidr, NetConfig, sysctls};
+use super::{Cidr, NetConfig, screening, sysctls};
 
 /// The oldest version of nft that is known to accept all rules of the agent.
 const TESTED_NFT: [u32; 3] = [1, 0, 6];
@@ -59,26 +59,36 @@ pub(super) struct RuleInputs {
     pub(super) nodes: NodeRules,
     /// Where the node forwards the API calls of pods.
     pub(super) api: Option<ApiForward>,
+    pub(super) screens_clients: bool,
 }
 
 /// Makes the machine forward the packets of pods and Services, and checks that its nft is new enough.
 ///
 /// # Errors
 /// The first missing prerequisite. The remaining steps still run.
-pub(super) fn prepare_machine(config: &NetConfig, has_encryption: bool, api: Option<ApiForward>) -> io::Result<()> {
+pub(super) fn prepare_machine(
+    config: &NetConfig,
+    has_encryption: bool,
+    api: Option<ApiForward>,
+    screens_clients: bool,
+) -> io::Result<()> {
     if let Err(error) = sysctls::tune_conntrack() {
         tracing::warn!(%error, "connections through Services may break under load");
     }
 
     let forwarding = sysctls::enable_forwarding();
     let mut rules = host_firewall::for_pods(&config.bridge, DNS_PORT);
+    rules.extend(host_firewall::for_published_ports(&config.bridge, screens_clients));
     rules.extend(api.map(|api| host_firewall::for_api(&config.bridge, api.service)));
     if has_encryption {
         rules.extend(host_firewall::for_encryption());
     }
 
-    let accepted = host_firewall::add(&rules);
-    check_installed_nft().and(forwarding).and(accepted)
+    let obsolete = host_firewall::for_published_ports(&config.bridge, !screens_clients);
+    let accepted = host_firewall::replace(&obsolete, &rules);
+    let screened = if screens_clients { screening::install(&config.bridge, config.pod_cidr) } else { Ok(()) };
+
+    check_installed_nft().and(forwarding).and(accepted).and(screened)
 }
 
 /// Fails unless the machine's nft supports the agent's rules.
@@ -155,7 +165,11 @@ pub(super) fn disable(bridge: &str) {
     let name = table_name(bridge);
     let tables = ["", SERVICES, POLICIES, SLEEP].map(|end| delete_table(&format!("{name}{end}")));
     let removed = nft(&(tables.concat() + &delete_ipv6_table(&name, Path::new(IPV6).exists())));
-    let removed_from_host = host_firewall::remove(&host_firewall::for_pods(bridge, DNS_PORT));
+    let mut host_rules = host_firewall::for_pods(bridge, DNS_PORT);
+    host_rules
+        .extend([false, true].into_iter().flat_map(|screens| host_firewall::for_published_ports(bridge, screens)));
+
+    let removed_from_host = host_firewall::remove(&host_rules).and(screening::remove(bridge));
     if let Err(error) = removed.and(removed_from_host).and(host_firewall::remove_for_api(bridge)) {
         tracing::debug!(%error, "firewall rules are not removed");
     }
@@ -200,30 +214,13 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// Chain `tunnel`: accepts packets to the VXLAN port only from nodes. Any other sender could send packets into the pod
 /// network with a spoofed source.
 fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
-    let RuleInputs { cluster, forwards, nodes, api } = wanted;
+    let RuleInputs { cluster, forwards, nodes, api, screens_clients } = wanted;
     let api = api.map(|api| api_chains(api, &config.bridge)).unwrap_or_default();
     let bridge = &config.bridge;
     let pods = config.pod_cidr;
     let table = table_name(&config.bridge);
     let beyond = cluster.map_or_else(String::new, |cidr| format!("ip daddr != {cidr} "));
-    let ports: String = forwards.iter().map(port_rule).collect();
-    let forwarding = if forwards.is_empty() {
-        String::new()
-    } else {
-        format!(
-            r#"    chain ports {{
-{ports}    }}
-    chain prerouting {{
-        type nat hook prerouting priority dstnat; policy accept;
-        fib daddr type local jump ports
-    }}
-    chain output {{
-        type nat hook output priority -100; policy accept;
-        fib daddr type local jump ports
-    }}
-"#
-        )
-    };
+    let forwarding = if forwards.is_empty() { String::new() } else { port_chains(forwards, bridge, *screens_clients) };
 
     let back = if forwards.is_empty() {
         String::new()
@@ -327,11 +324,33 @@ fn api_chains(ApiForward { service, server, .. }: ApiForward, bridge: &str) -> S
     )
 }
 
-fn port_rule(forward: &PortForward) -> String {
+/// The chains that forward the `hostPort`s.
+fn port_chains(forwards: &[PortForward], bridge: &str, screens_clients: bool) -> String {
+    let screen = if screens_clients { screening::screen_chain(bridge) } else { String::new() };
+    let ports: String = forwards.iter().map(|forward| port_rules(forward, screens_clients)).collect();
+
+    format!(
+        "{screen}    chain ports {{
+{ports}    }}
+    chain prerouting {{
+        type nat hook prerouting priority dstnat; policy accept;
+        fib daddr type local jump ports
+    }}
+    chain output {{
+        type nat hook output priority -100; policy accept;
+        fib daddr type local jump ports
+    }}
+"
+    )
+}
+
+fn port_rules(forward: &PortForward, screens_clients: bool) -> String {
     let PortForward { mapping, pod_ip } = forward;
     let address = mapping.host_ip.map_or_else(String::new, |ip| format!("ip daddr {ip} "));
-    let protocol = mapping.protocol.name();
-    format!("        {address}{protocol} dport {} dnat to {pod_ip}:{}\n", mapping.host_port, mapping.port)
+    let condition = format!("        {address}{} dport {}", mapping.protocol.name(), mapping.host_port);
+    let screen = if screens_clients { format!("{condition} jump {}\n", screening::CHAIN) } else { String::new() };
+
+    format!("{screen}{condition} dnat to {pod_ip}:{}\n", mapping.port)
 }
 
 /// The name of the agent's table. A bridge's name may contain characters that nft does not allow in a table's name, so

@@ -15,6 +15,7 @@ use std::net::SocketAddrV4;
 
 use crate::programs::{find_program, run};
 use crate::routes::tunnel_name;
+use crate::screening::{self, ADMITTED_MARK, ROUTED_MARK};
 
 /// The packet mark bit with which the nftables table for Services marks the first packet of a connection to a backend.
 /// The agent copies it to the connection's mark, which all later packets of both directions have too.
@@ -25,6 +26,8 @@ pub(super) const HELLO_PORT: u16 = 276;
 
 const FORWARD: &str = "FORWARD";
 const INPUT: &str = "INPUT";
+const OUTPUT: &str = "OUTPUT";
+const CHAINS: [&str; 3] = [FORWARD, INPUT, OUTPUT];
 
 /// One of the agent's rules in a host chain.
 #[derive(Debug, Clone)]
@@ -61,22 +64,41 @@ pub(super) fn for_encryption() -> Vec<HostRule> {
     ]
 }
 
-/// The rules for pods and Services.
+/// The rules for pods.
 pub(super) fn for_pods(bridge: &str, dns_port: u16) -> Vec<HostRule> {
     let forward = |placement, conditions: String| HostRule::new(FORWARD, placement, &conditions);
     let dns = |protocol| format!("-i {bridge} -p {protocol} -m {protocol} --dport {dns_port}");
-    let of_service = format!("-m connmark --mark {SERVICE_MARK:#x}/{SERVICE_MARK:#x}");
     vec![
         forward(Placement::Both, format!("-i {bridge}")),
-        forward(Placement::Policy, format!("-o {bridge}")),
-        // A connection from another machine to a backend on another node never touches the bridge.
-        forward(Placement::Policy, of_service),
         forward(Placement::CatchAll, format!("-o {bridge} -m conntrack --ctstate RELATED,ESTABLISHED")),
         // Only nodes can send through these two devices.
         forward(Placement::CatchAll, format!("-i mpw+ -o {bridge}")),
         forward(Placement::CatchAll, format!("-i {} -o {bridge}", tunnel_name(bridge))),
         HostRule::new(INPUT, Placement::Both, &dns("udp")),
         HostRule::new(INPUT, Placement::Both, &dns("tcp")),
+    ]
+}
+
+/// The rules for connections from other machines. One to a backend on another node never touches the bridge.
+///
+/// With [screening](crate::screening), they accept what the firewall has admitted as an incoming connection. They leave
+/// a connection to an address that the machine does not have to the administrator's rules.
+pub(super) fn for_published_ports(bridge: &str, screens_clients: bool) -> Vec<HostRule> {
+    let marked = |bits: u32, mask: u32| format!("-m connmark --mark {bits:#x}/{mask:#x}");
+    let by_policy = |conditions: String| HostRule::new(FORWARD, Placement::Policy, &conditions);
+    if !screens_clients {
+        return vec![by_policy(format!("-o {bridge}")), by_policy(marked(SERVICE_MARK, SERVICE_MARK))];
+    }
+
+    let [sender, receiver] = screening::link_names(bridge);
+    vec![
+        by_policy(format!("-o {bridge} {}", marked(0, ROUTED_MARK))),
+        by_policy(marked(SERVICE_MARK, SERVICE_MARK | ROUTED_MARK)),
+        by_policy(format!("{} -m conntrack --ctstate RELATED,ESTABLISHED", marked(ROUTED_MARK, ROUTED_MARK))),
+        HostRule::new(FORWARD, Placement::Both, &marked(ADMITTED_MARK, ADMITTED_MARK)),
+        HostRule::new(OUTPUT, Placement::Both, &format!("-o {sender}")),
+        // A backend may be on the host network.
+        HostRule::new(INPUT, Placement::Both, &format!("-i {receiver}")),
     ]
 }
 
@@ -97,10 +119,24 @@ fn api_rule_start(bridge: &str) -> String {
 /// When such a chain rejects a rule. A chain that iptables cannot read is not an error: nft's own syntax was used to
 /// create it.
 pub(super) fn add(rules: &[HostRule]) -> io::Result<()> {
+    replace(&[], rules)
+}
+
+/// Like [`add`], and then removes the `obsolete` rules from the chains to which [`add`] would have added them.
+pub(super) fn replace(obsolete: &[HostRule], rules: &[HostRule]) -> io::Result<()> {
     let Some(iptables) = Iptables::find() else { return Ok(()) };
     let table = iptables.filter_table();
-    for command in [FORWARD, INPUT].into_iter().flat_map(|chain| table.additions(chain, rules)) {
+    for command in CHAINS.into_iter().flat_map(|chain| table.additions(chain, rules)) {
         iptables.run(&command)?;
+    }
+
+    for HostRule { chain, text, .. } in obsolete {
+        if table.has_drop_policy(chain)
+            && table.catch_all(chain).is_none()
+            && table.rules(chain).any(|rule| rule == text)
+        {
+            iptables.run(&format!("-D {chain} {text}"))?;
+        }
     }
 
     Ok(())
@@ -120,7 +156,7 @@ pub(super) fn remove_for_api(bridge: &str) -> io::Result<()> {
 fn remove_matching(is_selected: impl Fn(&str, &str) -> bool) -> io::Result<()> {
     let Some(iptables) = Iptables::find() else { return Ok(()) };
     let table = iptables.filter_table();
-    for chain in [FORWARD, INPUT] {
+    for chain in CHAINS {
         for rule in table.rules(chain).filter(|rule| is_selected(chain, rule)) {
             iptables.run(&format!("-D {chain} {rule}"))?;
         }
@@ -142,11 +178,11 @@ impl Iptables {
         run(&self.0, &arguments, "")
     }
 
-    /// The whole table, or else those of its two main chains that iptables can read.
+    /// The whole table, or else those of its main chains that iptables can read.
     fn filter_table(&self) -> FilterTable {
         FilterTable(self.run("-S").unwrap_or_else(|error| {
             tracing::debug!(%error, "the machine's own rules may drop packets of pods");
-            [FORWARD, INPUT].iter().filter_map(|chain| self.run(&format!("-S {chain}")).ok()).collect()
+            CHAINS.iter().filter_map(|chain| self.run(&format!("-S {chain}")).ok()).collect()
         }))
     }
 }

@@ -27,6 +27,7 @@
 //! | `location` | the machine's addresses, and the router that identifies its site |
 //! | `reachability`, `echo`, `path_mtu`, `unencrypted_mtu` | ICMP probes and path MTU discovery |
 //! | `firewall`, `host_firewall`, `conntrack`, `sysctls` | nftables, iptables and kernel settings |
+//! | `screening` | makes published ports obey the host firewall |
 //! | `table_handle` | notices that other software has deleted, emptied or replaced a table |
 //! | `ipv6` | the pods' outgoing IPv6 connections |
 //! | `netlink`, `nfnetlink`, `nftables`, `links`, `requests` | netlink sockets and messages |
@@ -76,6 +77,7 @@ mod requests;
 pub mod requirements;
 mod route_table;
 mod routes;
+mod screening;
 mod services;
 mod shadowed;
 pub mod sleep;

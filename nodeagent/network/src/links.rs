@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, AsRawFd};
 
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope};
 use netlink_packet_route::link::{
     AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind,
     InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
@@ -49,6 +49,23 @@ pub(super) fn create_pair(pair: &VethPair<'_>, netns: &Netns) -> RouteNetlinkMes
         LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer))),
     ]));
     RouteNetlinkMessage::NewLink(host)
+}
+
+/// Creates a veth pair whose ends are both here. Without ARP, an end sends to its own MAC address, so both have the same.
+/// A reassembled datagram must fit.
+pub(super) fn create_loop(sender: &str, receiver: &str) -> RouteNetlinkMessage {
+    let [mut sender, receiver] = [sender, receiver].map(|name| {
+        let mac = LinkAttribute::Address(vec![0x02, 0x6d, 0x70, 0, 0, 1]);
+        let mut link = named(name, [mac, LinkAttribute::Mtu(u16::MAX.into())]);
+        (link.header.flags, link.header.change_mask) = (LinkFlags::Noarp, LinkFlags::Noarp);
+        link
+    });
+
+    sender.attributes.push(LinkAttribute::LinkInfo(vec![
+        LinkInfo::Kind(InfoKind::Veth),
+        LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(receiver))),
+    ]));
+    RouteNetlinkMessage::NewLink(sender)
 }
 
 /// Creates a bridge with a fixed MAC address. Otherwise the address would change when pods come and go.
@@ -129,6 +146,13 @@ pub(super) fn address(index: u32, ip: Ipv4Addr, prefix: u8) -> AddressMessage {
     message.header.prefix_len = prefix;
     message.header.index = index;
     message.attributes = vec![AddressAttribute::Local(IpAddr::V4(ip)), AddressAttribute::Address(IpAddr::V4(ip))];
+    message
+}
+
+/// As [`address`], for one that is valid only inside the machine.
+pub(super) fn host_address(index: u32, ip: Ipv4Addr) -> AddressMessage {
+    let mut message = address(index, ip, 32);
+    message.header.scope = AddressScope::Host;
     message
 }
 

@@ -80,6 +80,8 @@ pub struct NetConfig {
     pub path_mtu: Option<u32>,
     /// How far the cluster has got in enabling WireGuard encryption. `None` keeps the saved stage.
     pub stage: Option<Stage>,
+    /// Whether published ports obey the host firewall. They do from the cluster level that 0.1.3 does not support.
+    pub screens_clients: bool,
     /// Notified when an encrypted path has changed. The agent then checks [`Network::needs_update`].
     pub paths_changed: Arc<Notify>,
 }
@@ -113,6 +115,7 @@ impl NetConfig {
             wireguard_port: minipod_proto::encryption::DEFAULT_PORT,
             path_mtu: None,
             stage: None,
+            screens_clients: false,
             paths_changed: Arc::default(),
         }
     }
@@ -168,6 +171,7 @@ struct State {
     ports: PortForwards,
     cluster: Option<Cidr>,
     api: Option<ApiForward>,
+    screens_clients: bool,
     node_rules: NodeRules,
     /// A copy of [`OtherNodes::shadowed`], so that Services need not wait for the other lock.
     shadowed: crate::shadowed::ShadowedNodes,
@@ -205,6 +209,7 @@ impl Network {
             ports,
             cluster: config.cluster_cidr,
             api: config.api,
+            screens_clients: config.screens_clients,
             node_rules: NodeRules::default(),
             shadowed: BTreeMap::new(),
             service_cidr: None,
@@ -444,6 +449,25 @@ impl Network {
         Ok(())
     }
 
+    /// See [`NetConfig::screens_clients`].
+    #[must_use]
+    pub fn screens_clients(&self) -> bool {
+        self.shared.lock().screens_clients
+    }
+
+    /// Changes [`NetConfig::screens_clients`]. Open connections stay. Services follow with their next update.
+    ///
+    /// # Errors
+    /// An error from netlink or nft. [`Network::repair`] tries again.
+    pub fn set_screening(&self, screens_clients: bool) -> Result<(), NetError> {
+        if std::mem::replace(&mut self.shared.lock().screens_clients, screens_clients) == screens_clients {
+            return Ok(());
+        }
+
+        let prepared = self.shared.prepare_machine();
+        firewall::apply(&self.shared.config, &self.shared.lock().rules()).and(prepared).map_err(NetError::Rules)
+    }
+
     /// Whether [`Network::open`] or the last [`Network::repair`] has set up forwarding and the firewall rules.
     ///
     /// # Errors
@@ -530,6 +554,7 @@ impl State {
             forwards: self.ports.all(),
             nodes: self.node_rules.clone(),
             api: self.api,
+            screens_clients: self.screens_clients,
         }
     }
 }
@@ -567,7 +592,8 @@ impl Shared {
     fn prepare_machine(&self) -> io::Result<()> {
         let has_encryption = self.lock().node_rules.encryption.is_some();
         let api = self.lock().api;
-        firewall::prepare_machine(&self.config, has_encryption, api)
+        let screens_clients = self.lock().screens_clients;
+        firewall::prepare_machine(&self.config, has_encryption, api, screens_clients)
     }
 
     /// Connects the pod to the bridge with a veth pair. Returns the name of the node's end, and the interface index of

@@ -6,12 +6,16 @@ use std::io;
 use crate::programs::{find_program, run};
 use crate::{Netns, firewall};
 
-/// Uses NAT and connection tracking, as the rules of every node do.
+/// Uses NAT, connection tracking and `dup`, as the rules of every node do.
 const TRIAL_RULES: &str = "\
 table ip trial {
     chain outbound {
         type nat hook postrouting priority 100;
         ct state new masquerade
+    }
+    chain inbound {
+        type filter hook input priority 0;
+        meta mark 1 dup to 127.0.0.1 device lo
     }
 }
 ";

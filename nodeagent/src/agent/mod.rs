@@ -620,6 +620,7 @@ fn net_config(config: &Config, node: &NodeSettings, known: &KnownServers) -> Net
         wireguard_port: config.wireguard_port,
         path_mtu: config.path_mtu,
         stage: None,
+        screens_clients: false,
         paths_changed: Arc::default(),
     }
 }

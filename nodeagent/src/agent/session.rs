@@ -54,6 +54,8 @@ impl SessionHandler for Agent {
     }
 
     async fn use_registration(&self, server: &str, response: &RegisterResponse) -> Result<(), String> {
+        self.use_level().await;
+
         // Apply the encryption stage (the cluster's progress in enabling WireGuard) first, because pods can send
         // packets as soon as the network is up.
         if let Some(stage) = Stage::from_api(response.encryption()) {
@@ -347,8 +349,17 @@ impl Agent {
         self.host.services.reserve_servers([self.sessions.servers.as_slice(), &self.known_servers()].concat());
     }
 
+    /// Gives the pod network the defaults of the cluster's level.
+    pub async fn use_level(&self) {
+        if self.host.network.use_level(self.sessions.cluster.level.get()).await {
+            self.host.services.apply().await;
+        }
+    }
+
     /// Applies the pod network's encryption stage and the routes to the other nodes' pods.
     async fn use_routes(&self, message: Routes) {
+        self.use_level().await;
+
         let stage = Stage::from_api(message.encryption());
         let holders = message.moving_addresses.iter();
         let vip_owners = holders.filter_map(|(address, node)| Some((address.parse().ok()?, node.clone()))).collect();

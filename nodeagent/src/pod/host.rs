@@ -196,6 +196,7 @@ pub(super) mod tests {
             wireguard_port: 7657,
             path_mtu: None,
             stage: None,
+            screens_clients: false,
             paths_changed: Arc::default(),
         }
     }

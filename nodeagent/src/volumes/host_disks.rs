@@ -19,6 +19,8 @@ use crate::kubelet_dirs::KubeletDirs;
 pub const ACCEPT_DISK: &str = "minipod.dev/accept-disk";
 /// udev links each file system's UUID to its device.
 const BY_UUID: &str = "/dev/disk/by-uuid";
+/// These derive the id that `statvfs` reports from their UUID. That serves where udev does not run, as in a container.
+const ID_FROM_UUID: [&[u8]; 2] = [b"ext4", b"btrfs"];
 /// These are empty after each boot.
 const MEMORY_FILE_SYSTEMS: [&[u8]; 3] = [b"tmpfs", b"ramfs", b"devtmpfs"];
 
@@ -64,7 +66,7 @@ pub enum HostDiskError {
 #[serde(rename_all = "camelCase")]
 struct DiskRecord {
     path: PathBuf,
-    /// `UUID=…`, or else `TYPE:SOURCE`.
+    /// `UUID=…`, or else `TYPE:ID` or `TYPE:SOURCE`.
     file_system: String,
     mount_point: PathBuf,
 }
@@ -220,9 +222,12 @@ impl FileSystem {
         let Some(mount) = outer.max_by_key(|mount| mount.point().as_os_str().len()) else { return Ok(None) };
 
         let source = mount.source();
-        let name = match uuid_of(&source, Path::new(BY_UUID)) {
-            Some(uuid) => format!("UUID={uuid}"),
-            None => format!("{}:{}", String::from_utf8_lossy(mount.file_system), source.display()),
+        let kind = String::from_utf8_lossy(mount.file_system);
+        let id = ID_FROM_UUID.contains(&mount.file_system).then(|| rustix::fs::statvfs(&existing).ok()).flatten();
+        let name = match (id, uuid_of(&source, Path::new(BY_UUID))) {
+            (_, Some(uuid)) => format!("UUID={uuid}"),
+            (Some(found), None) => format!("{kind}:{:016x}", found.f_fsid),
+            (None, None) => format!("{kind}:{}", source.display()),
         };
         // The name is part of a list, and of a command.
         let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric() && !"=:/.-@".contains(letter), "_");

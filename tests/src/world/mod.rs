@@ -148,6 +148,14 @@ impl WanCluster {
             self.start_server(&pod_of(site), site, false);
         }
 
+        // Beside a home, the public machines would publish nothing.
+        for site in self.members.clone() {
+            if !self.node(site).is_ok_and(|node| minipod_proto::publishing::is_public(&node)) {
+                continue;
+            }
+            self.minictl(&format!("label node {} --overwrite minipod.dev/publish=all", site.name()));
+        }
+
         for &site in sites {
             self.pod(&pod_of(site));
         }

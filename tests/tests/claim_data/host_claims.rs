@@ -188,8 +188,18 @@ async fn a_host_path_behind_a_pvc_is_a_disk_too() {
     user.ok("backup restore latest --overwrite");
     assert_eq!(app.read(&cluster).await, "first");
 
+    // The PVC holds every workload that uses it, also after a reinstallation.
     user.ok("cordon node-a");
-    user.ok("delete pod -l app=db");
+    user.ok("delete deployment/db");
+    user.apply(
+        &deployment("other", "persistentVolumeClaim: {claimName: rows}").replace("\nspec:", "\nspec:\n  replicas: 2"),
+    );
+    user.until_says("why deployment/other", &["host-paths-node-a"]).await;
+    assert_has(&user.ok("backup create"), &["complete"]);
+
+    user.ok("delete deployment/other pvc/rows pv/rows");
+    user.apply(&volume_with_claim("rows", &source, "accessModes: [ReadWriteOnce]"));
+    user.apply(&deployment("db", "persistentVolumeClaim: {claimName: rows}"));
     until_waiting(&user, "host-paths-node-a").await;
     user.ok("uncordon node-a");
     assert_eq!(app.running(&cluster).await.node_name(), Some("node-a"));
@@ -198,6 +208,12 @@ async fn a_host_path_behind_a_pvc_is_a_disk_too() {
     until_waiting(&user, "minipod.dev/accept-disk=").await;
     reboot(&mut cluster, || disk.mount());
     user.until_says("exec deployment/db -- cat /data/note", &["first"]).await;
+
+    user.ok("cordon node-a");
+    user.ok("delete pod -l app=db");
+    user.ok(&format!("annotate deployment/db minipod.dev/shared-host-paths={}", path.display()));
+    assert_eq!(app.running(&cluster).await.node_name(), Some("node-b"));
+    user.refused("backup create", "--exclude-claim rows");
     cluster.local.stop().expect("taken down");
 }
 
@@ -222,6 +238,8 @@ async fn the_paths_of_a_removed_node_are_restored_although_one_app_is_tied_to_it
     let said = both(&user.run("backup restore latest --timeout 20s"));
     assert_has(&said, &[&format!("restored {}", files.display())]);
     assert_eq!(web.read(&cluster).await, "first");
-    assert_eq!(web.running(&cluster).await.node_name(), Some("node-b"));
+    let pod = web.running(&cluster).await;
+    assert_eq!(pod.node_name(), Some("node-b"));
+    assert!(minipod_proto::claims::of_pod(&pod).contains("host-paths-node-a"), "nothing holds it beside its data");
     cluster.local.stop().expect("taken down");
 }

@@ -75,6 +75,7 @@ pub fn run(downloads: &Path, roles: &[&'static str], old: Release, new: Release)
     cluster.assert_runs(new);
     cluster.assert_is_finished(new);
     cluster.start_pod("after-finish");
+    cluster.rotate_release_key();
     for member in &cluster.members {
         assert_eq!(member.machine.run(READABLE_FILES), "", "on {}", member.name);
     }
@@ -139,6 +140,34 @@ impl<'a> Cluster<'a> {
     fn upgrade(&self, arguments: &str) {
         let output = self.first().run(&format!("{FIRST_MINICTL} upgrade {arguments} 2>&1"));
         println!("$ minictl upgrade {arguments}\n{output}");
+    }
+
+    /// Replaces the key that each machine got from `install.sh`.
+    fn rotate_release_key(&self) {
+        let last = &self.members.last().expect("a machine").machine;
+        self.first().run(
+            "cp /etc/minipod/release-keys/*.pem old.pem; minictl upgrade key add old.pem
+             openssl genpkey -algorithm ed25519 | openssl pkey -pubout >new.pem",
+        );
+        let refusal = self.first().try_run("minictl upgrade key remove old.pem").expect_err("the only key");
+        assert!(refusal.contains("no key would remain"), "{refusal}");
+
+        // This change bypasses minictl's own calls to the machines, as a restored datastore does.
+        self.first().run(
+            "minictl create configmap minipod-release-keys -n kube-system --from-file=old.pem --from-file=new.pem \
+                 --dry-run=client -o yaml | minictl apply -f -",
+        );
+        last.until("test $(ls /etc/minipod/release-keys/*.pem | wc -l) = 2");
+
+        let id = self.first().run("minictl upgrade key remove old.pem >/dev/null; minictl upgrade key list");
+        for member in &self.members {
+            assert_eq!(
+                member.machine.run("basename -a -s .pem /etc/minipod/release-keys/*.pem"),
+                id,
+                "on {}",
+                member.name
+            );
+        }
     }
 
     /// Starts a pod on the last machine. From now on, it must not restart either.

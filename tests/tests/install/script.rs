@@ -125,6 +125,7 @@ fn a_download_is_installed_only_if_a_trusted_key_verifies_it() {
 fn keys_are_added_and_rotated() {
     let sandbox = Sandbox::new();
     sandbox.run("release 1.0; release 1.1 old; release 1.2 new; release 1.3 old");
+    sandbox.assert_refuses("install --from http://localhost/1.0", "use https:// or --key FILE");
     assert!(sandbox.run("install --from https://localhost/1.0").contains("warning: this machine has no release key"));
 
     sandbox.assert_refuses("install --from /www/1.1 --key old.key", "want an Ed25519 public key");

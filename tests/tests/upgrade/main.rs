@@ -6,7 +6,7 @@
 //! | `disagreeing.rs` | from version 0.1.1: API servers with different pod CIDRs |
 //! | `inactive_objects.rs` | from version 0.1.1: a volume, a token Secret, a CSR and an autoscaler that it ignored |
 //! | `evidence.rs` | reads what pods have recorded, and compares objects |
-//! | `first_release.rs` | from version 0.1.0: stored data, pods, credentials and the encryption of Secrets |
+//! | `first_release.rs` | from version 0.1.0: stored data, and the encryption of Secrets |
 //! | `formats/` | opens a stored sample of each format version, without old binaries |
 //! | `fourth_release/` | from version 0.1.2 (05f262cb): compose, rollbacks, loaded images, alerts, encryption |
 //! | `old_user.rs` | starts an old cluster, and runs the old minictl |

@@ -73,7 +73,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("nodeagent/dns/", "compose local_network workloads"),
     ("nodeagent/gateway/", "gateway"),
     ("nodeagent/image/src/cluster/", "cluster_images"),
-    ("nodeagent/network/", "blocked_pods costs encryption local_network sleep workloads"),
+    ("nodeagent/network/", "blocked_pods closed costs encryption local_network sleep workloads"),
     ("nodeagent/src/claim_data/", "claim_data"),
     ("nodeagent/storage/", "storage"),
     ("proto/", "bad_input examples upgrade"),

@@ -52,7 +52,7 @@ struct Outcome {
 }
 
 pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut ControllerPlan) {
-    let mut exposure = Exposure::with_spec(&service.object, service.spec());
+    let mut exposure = Exposure::in_cluster(&service.object, service.spec(), context.view);
     let is_on = exposure::is_balancer_on(context.view);
     let is_classless_balancer = exposure.places.contains(&ExposedAt::Nodes);
     exposure.places.retain(|place| is_on || *place != ExposedAt::Nodes);

@@ -48,7 +48,7 @@ pub(super) fn cause(
 
     let publishing: BTreeSet<&str> = nodes.iter().filter(|node| exposure.is_on(node)).map(|node| node.name()).collect();
     if publishing.is_empty() {
-        return Some(explain(service.meta(), nodes));
+        return Some(explain(service.meta(), exposure, nodes));
     }
 
     // Nodes ignore the policy at 127.0.0.1, where the client's address is lost anyway.
@@ -71,9 +71,14 @@ fn has_endpoints_only_outside(key: &str, nodes: &BTreeSet<&str>, view: &dyn Clus
 }
 
 /// Why none of these nodes opens the Service's ports.
-fn explain(service: &ObjectMeta, nodes: &[&Node]) -> (&'static str, String) {
-    let Ok(publication) = Publication::of(service) else {
-        return ("InvalidAnnotation", format!("its annotation {NODES_ANNOTATION} or {ADDRESS_ANNOTATION} is invalid"));
+fn explain(service: &ObjectMeta, exposure: &Exposure, nodes: &[&Node]) -> (&'static str, String) {
+    let Some(publication) = &exposure.publication else {
+        let cause = match Publication::mistakes_in(service).pop() {
+            Some(mistake) => mistake,
+            None if Publication::of(service).is_ok() => "its loadBalancerIP is no IPv4 address of a node".to_owned(),
+            None => format!("its annotation {NODES_ANNOTATION} or {ADDRESS_ANNOTATION} is invalid"),
+        };
+        return ("InvalidAnnotation", cause);
     };
     if nodes.iter().any(|node| publication.is_on(node)) {
         return ("AgentTooOld", "the agents of its nodes are too old to restrict it; upgrade them".to_owned());
@@ -86,7 +91,9 @@ fn explain(service: &ObjectMeta, nodes: &[&Node]) -> (&'static str, String) {
         }
         (selector, Some(address)) => {
             let which = if selector.is_some() { "selected node" } else { "node" };
-            ("AddressNotOnNode", format!("no {which} has the address {address} ({ADDRESS_ANNOTATION})"))
+            let is_annotated = service.annotations.contains_key(ADDRESS_ANNOTATION);
+            let source = if is_annotated { ADDRESS_ANNOTATION } else { "loadBalancerIP" };
+            ("AddressNotOnNode", format!("no {which} has the address {address} ({source})"))
         }
         _ => (
             "NotRequested",

@@ -15,6 +15,7 @@ use minipod_volume_binding::{
     anchor::AUTOMATIC,
     host_claims::{
         HostClaim, LocalVolume, PathUser, PathUsers, PathWorkload, USERS, is_still_needed_by, referenced_by, user_key,
+        volumes_without_node,
     },
 };
 use serde_json::json;
@@ -64,7 +65,8 @@ impl Placement {
 pub fn plan(namespace: &str, pods: &[&Pod], view: &dyn ClusterView, now: Time) -> HostClaimPlan {
     let stored = HostClaim::list(view, namespace);
     let mut placements = place_workloads(pods, view);
-    placements.extend(place_local_volumes(namespace, &stored, view));
+    placements.extend(place_local_volumes(namespace, view));
+    placements.extend(place_volumes_without_node(pods, view));
 
     let mut claims: Vec<HostClaim> = stored.clone();
     for own in claims.iter_mut().filter(|own| may_change(own)) {
@@ -125,11 +127,11 @@ fn place_workloads(pods: &[&Pod], view: &dyn ClusterView) -> BTreeMap<String, Pl
     placements
 }
 
-fn place_local_volumes(namespace: &str, claims: &[HostClaim], view: &dyn ClusterView) -> Vec<(String, Placement)> {
+fn place_local_volumes(namespace: &str, view: &dyn ClusterView) -> Vec<(String, Placement)> {
     let stored = view.list(Kind::PersistentVolumeClaim, namespace);
     let place = |claim: &Claim| {
         let LocalVolume { node, path } = LocalVolume::of_claim(claim, view)?;
-        let node = node.or_else(|| node_of_writer(&path, claims))?;
+        let node = node?;
         let user = PathUser { paths: [path].into(), ..PathUser::default() };
         let key = user_key(Kind::PersistentVolumeClaim.name(), claim.name());
         Some((key, Placement { nodes: [node].into(), has_unbound_pod: false, user }))
@@ -138,15 +140,26 @@ fn place_local_volumes(namespace: &str, claims: &[HostClaim], view: &dyn Cluster
     stored.iter().filter_map(|object| place(object.as_claim()?)).collect()
 }
 
-/// The one node on which a workload keeps data in this path.
-fn node_of_writer(path: &str, claims: &[HostClaim]) -> Option<String> {
-    let has_writer = |own: &&HostClaim| {
-        let mut workloads = own.users.iter().filter(|(key, _)| !is_local_volume(key));
-        workloads.any(|(_, user)| user.paths.contains(path))
-    };
-    let [own] = Vec::from_iter(claims.iter().filter(has_writer))[..] else { return None };
+/// Such a PVC's data is where its pods run. It has no place while a pod calls its path shared.
+fn place_volumes_without_node(pods: &[&Pod], view: &dyn ClusterView) -> BTreeMap<String, Placement> {
+    let mut placements = BTreeMap::<String, Placement>::new();
+    let mut shared = BTreeSet::new();
 
-    own.claim.node().or(own.claim.initial_node()).map(str::to_owned)
+    for pod in pods.iter().filter(|pod| !pod.is_terminal() && !pod.is_terminating()) {
+        for (name, path) in volumes_without_node(pod, view) {
+            let key = user_key(Kind::PersistentVolumeClaim.name(), name);
+            if PathWorkload::of(pod, view).shares(&path) {
+                shared.insert(key);
+            } else if let Some(node) = pod.node_name() {
+                let placement = placements.entry(key).or_default();
+                placement.nodes.insert(node.to_owned());
+                placement.user = PathUser { paths: [path].into(), is_pinned: true, deleted_at: None };
+            }
+        }
+    }
+
+    placements.extend(shared.into_iter().map(|key| (key, Placement::default())));
+    placements
 }
 
 fn is_local_volume(user_key: &str) -> bool {
@@ -187,8 +200,10 @@ fn without_pods(own: &HostClaim, key: &str, listed: &PathUser, view: &dyn Cluste
     };
 
     // After a restore, the PVC of a `local` volume is bound again only later.
-    if stored.as_claim().is_some_and(|claim| !claim.is_bound()) {
-        return Some(PathUser { paths, ..PathUser::default() });
+    if let Some(claim) = stored.as_claim() {
+        let has_same_path = |volume: LocalVolume| volume.node.is_none() && listed.paths.contains(&volume.path);
+        let stays = !claim.is_bound() || LocalVolume::of_claim(claim, view).is_some_and(has_same_path);
+        return stays.then_some(PathUser { paths, is_pinned: listed.is_pinned, deleted_at: None });
     }
 
     let pod = templates::first_pod_of(&stored)?;
@@ -277,7 +292,8 @@ fn is_stranded(pod: &Pod, claims: &[HostClaim], view: &dyn ClusterView) -> bool 
         return view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace())).is_none();
     };
     let workload = PathWorkload::of(pod, view);
-    let is_released = workload.is_pinned && !own.users.contains_key(&workload.key) && !is_still_needed_by(pod, view);
+    let may_be_pinned = workload.is_pinned || !volumes_without_node(pod, view).is_empty();
+    let is_released = may_be_pinned && !own.users.contains_key(&workload.key) && !is_still_needed_by(pod, view);
     is_released || own.claim.meta().deletion_timestamp.is_some()
 }
 

@@ -56,7 +56,11 @@ impl ClusterPorts<'_> {
         }
 
         let omitted = rows.omitted;
-        OpenPortList { ports: rows.into_sorted(), omitted, warnings: warnings(&nodes) }
+        OpenPortList {
+            ports: rows.into_sorted(self.services.is_closed_by_default),
+            omitted,
+            warnings: warnings(&nodes),
+        }
     }
 
     /// Forwarded ports come first, because they take a port's packets even if a process listens on it.
@@ -249,8 +253,10 @@ impl BoundedRows {
         self.rows.push(row);
     }
 
-    /// The rows by scope, public first, and then by node, address and port.
-    pub fn into_sorted(mut self) -> Vec<OpenPort> {
+    /// The rows by scope, public first, and then by node, address and port. In a cluster that is closed by default, the
+    /// host firewall applies to all of them.
+    pub fn into_sorted(mut self, is_closed_by_default: bool) -> Vec<OpenPort> {
+        self.rows.iter_mut().for_each(|row| row.host_firewall_applies |= is_closed_by_default);
         self.rows.sort_by_cached_key(|row| {
             let rank = match row.scope() {
                 Scope::Public | Scope::Unspecified => 0,

@@ -6,11 +6,13 @@
 //! | `opening` | a requested port |
 //! | `services`, `pods`, `daemons` | who requests which ports |
 //! | `list` | matches them with the nodes' addresses |
+//! | `level_changes` | what `minictl upgrade finish` changes for clients |
 //! | `preview` | the ports of a machine that has not joined yet |
 //!
 //! All of these modules are pure.
 
 mod daemons;
+mod level_changes;
 mod list;
 mod opening;
 mod pods;
@@ -19,22 +21,27 @@ mod services;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use minipod_api_types::ClusterView;
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_auth::{Caller, permissions::Permission};
 use minipod_apiserver_cache::{Cache, ObservedReplica};
 use minipod_apiserver_members::{Members, joining::MemberAdmission};
 use minipod_apiserver_nodes::encryption_stage;
+use minipod_apiserver_problems::data::AccessChange;
 use minipod_apiserver_tunnels::{
     servers::{others_running, without_publishing},
     sessions::Identity,
 };
-use minipod_apiserver_write::{chain::WriteChain, registry::Registry};
+use minipod_apiserver_write::{chain::WriteChain, editors, registry::Registry};
 use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind, Resource,
-    v1::{JoinPreview, JoiningMachine, ListOpenPortsRequest, OpenPortList, Pod, open_ports_server::OpenPorts},
+    publishing::{POLICY_LABEL, POLICY_REQUESTED, needs_requested_policy},
+    v1::{JoinPreview, JoiningMachine, ListOpenPortsRequest, Node, OpenPortList, Pod, open_ports_server::OpenPorts},
 };
 use tonic::{Request, Response, Status};
 
@@ -98,6 +105,41 @@ impl OpenPortsApi {
             servers.push(ServerAddresses { address, secure, second, relay });
         }
         servers
+    }
+}
+
+/// What raising the cluster's level will change for its clients. The work grows with the cluster.
+#[must_use]
+pub fn changes_of_finish(registry: &Registry) -> BTreeSet<AccessChange> {
+    let cache = &*registry.cache;
+    if cache.is_closed_by_default() {
+        return BTreeSet::new();
+    }
+
+    let mut changes = changes_in(cache, &read_pods(cache, "", false));
+    changes.extend(editors::unlabelled_namespaces(registry).iter().map(|name| level_changes::of_namespace(name)));
+    changes
+}
+
+fn changes_in(view: &dyn ClusterView, pods: &BTreeMap<String, Vec<Opening>>) -> BTreeSet<AccessChange> {
+    let nodes = view.list(Kind::Node, "");
+    let [before, after] = [view, &level_changes::Finished(view)].map(|view| {
+        let mut labelled = Vec::from_iter(nodes.iter().filter_map(|node| node.as_node()).cloned());
+        labelled.iter_mut().for_each(|node| apply_default_policy(node, &nodes, view));
+
+        let nodes = labelled.iter().collect();
+        let cluster =
+            ClusterPorts { nodes, services: ServicePorts::read(view), pods: pods.clone(), servers: Vec::new() };
+        cluster.list(&ListOpenPortsRequest::default()).ports
+    });
+
+    level_changes::between(&before, &after, view)
+}
+
+/// Gives a node the policy that the API server would give it.
+fn apply_default_policy(node: &mut Node, nodes: &[SharedObject], view: &dyn ClusterView) {
+    if view.is_closed_by_default() && needs_requested_policy(node, nodes.iter().filter_map(|other| other.as_node())) {
+        node.meta_mut().labels.insert(POLICY_LABEL.to_owned(), POLICY_REQUESTED.to_owned());
     }
 }
 

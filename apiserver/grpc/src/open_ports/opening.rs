@@ -25,7 +25,7 @@ pub(super) enum Via {
 
 impl Via {
     /// The value of `OpenPort.via`.
-    fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Via::LoadBalancer => "LoadBalancer",
             Via::NodePort => "NodePort",

@@ -36,7 +36,9 @@ pub(super) struct NewMachine {
 
 /// One row for each protocol and port that the machine would open on all its addresses, or on a fixed one.
 pub(super) fn ports(machine: &NewMachine, view: &dyn ClusterView) -> Vec<OpenPort> {
-    let node = expected_node(machine, view);
+    let mut node = expected_node(machine, view);
+    let present = view.list(Kind::Node, "");
+    super::apply_default_policy(&mut node, &present, view);
     let services = ServicePorts::read(view);
 
     let mut openings = daemon_set_openings(&node, view);
@@ -60,7 +62,7 @@ pub(super) fn ports(machine: &NewMachine, view: &dyn ClusterView) -> Vec<OpenPor
             rows.add(scope, || OpenPort { address, ..opening.row() });
         }
     }
-    rows.into_sorted()
+    rows.into_sorted(services.is_closed_by_default)
 }
 
 /// The Node that the machine's agent would report.

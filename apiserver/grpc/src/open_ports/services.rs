@@ -40,11 +40,14 @@ pub(super) struct ServicePorts {
     exposures: Vec<Exposure>,
     /// In the order in which nodes grant them: node ports first, and then the oldest request.
     pub requests: Vec<ServiceRequest>,
+    /// See [`ClusterView::is_closed_by_default`].
+    pub is_closed_by_default: bool,
 }
 
 impl ServicePorts {
     pub fn read(view: &dyn ClusterView) -> ServicePorts {
-        let mut all = ServicePorts::default();
+        let is_closed_by_default = view.is_closed_by_default();
+        let mut all = ServicePorts { is_closed_by_default, ..ServicePorts::default() };
         for service in view.list_typed::<Service>("") {
             let key = service.object().key();
             if service.spec.external_ports().is_empty() || key == API_SERVICE {
@@ -56,8 +59,9 @@ impl ServicePorts {
                 continue;
             }
 
-            let exposure = Exposure::with_spec(service.object(), &service.spec);
-            let reader = RouteReader { route: &route, exposure: &exposure, service: all.exposures.len() };
+            let exposure = Exposure::in_cluster(service.object(), &service.spec, view);
+            let reader =
+                RouteReader { route: &route, exposure: &exposure, service: all.exposures.len(), is_closed_by_default };
             all.requests.extend(reader.requests());
             all.exposures.push(exposure);
         }
@@ -82,6 +86,7 @@ struct RouteReader<'a> {
     route: &'a ServiceRoute,
     exposure: &'a Exposure,
     service: usize,
+    is_closed_by_default: bool,
 }
 
 impl RouteReader<'_> {
@@ -171,6 +176,7 @@ impl RouteReader<'_> {
         let is_own_port = self.route.ports.iter().any(|own| own.port == port && own.protocol == protocol);
         let applies = match via {
             Via::LoadBalancer | Via::VirtualIp => true,
+            Via::NodePort if self.is_closed_by_default => true,
             Via::NodePort | Via::ExternalIp => is_own_port && self.is_balancer_on_nodes(),
             _ => false,
         };

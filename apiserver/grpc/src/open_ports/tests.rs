@@ -398,3 +398,57 @@ fn the_preview_has_the_ports_of_a_new_node() {
         assert_eq!(found, want, "{policy}");
     }
 }
+
+#[test]
+fn an_upgrade_names_each_port_and_address_that_it_will_change() {
+    let mut cloud = node("cloud", "203.0.113.5");
+    network(&mut cloud).host_firewall = "ufw".into();
+    let limited = "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24], externalTrafficPolicy: Local";
+    let services = [
+        service("db", 2020, "", "type: NodePort, ports: [{port: 1, nodePort: 30001}]"),
+        service("vpn", 2021, "", &format!("{limited}, ports: [{{port: 2, nodePort: 30002, protocol: UDP}}]")),
+        service("inner", 2022, "", "ports: [{port: 3}]"),
+    ];
+    let commands = |nodes: &[Node]| {
+        let objects = Vec::from_iter(nodes.iter().cloned().map(Object::from).chain(services.clone()));
+        let changes = super::changes_in(&view(&objects), &BTreeMap::new());
+        Vec::from_iter(changes.into_iter().map(|change| change.command.split(" -n ").next().unwrap().to_owned()))
+    };
+
+    let home = node("home", "10.0.0.1");
+    assert_eq!(commands(std::slice::from_ref(&home)), ["minictl edit service/vpn"]);
+    let closed = commands(&[home.clone(), cloud.clone()]);
+    assert_eq!(closed[..3], ["minictl label node cloud minipod.dev/publish=all"; 3]);
+    assert_eq!(
+        commands(&[home, labelled(cloud, "minipod.dev/publish", "all")]),
+        [
+            "ufw allow 2/udp",
+            "ufw allow 30001/tcp",
+            "ufw allow 30002/udp",
+            "minictl patch service/db",
+            "minictl edit service/vpn"
+        ]
+    );
+}
+
+#[test]
+fn in_a_closed_cluster_a_restriction_holds_or_nothing_is_published() {
+    let nodes = [node("a", "10.0.0.1"), node("b", "10.0.0.2")];
+    for (annotations, spec, want) in [
+        ("", "", "10.0.0.1 10.0.0.2"),
+        ("", ", loadBalancerIP: 10.0.0.2", "10.0.0.2"),
+        ("metallb.io/loadBalancerIPs: 10.0.0.1", "", "10.0.0.1"),
+        ("", ", loadBalancerIP: 10.0.0.3", ""),
+        ("", ", loadBalancerIP: 127.0.0.1", ""),
+        ("minipod.dev/publishOn: a=b", "", ""),
+        ("minipod.dev/publish: requested", "", ""),
+    ] {
+        let objects =
+            view(&[service("s", 2020, annotations, &format!("type: LoadBalancer, ports: [{{port: 1}}]{spec}"))]);
+        let services = ServicePorts::read(&super::level_changes::Finished(&objects));
+        let ports = ClusterPorts { services, ..cluster(&nodes, &[]) }.list(&ListOpenPortsRequest::default()).ports;
+
+        let open = Vec::from_iter(ports.iter().filter(|row| row.port == 1).map(|row| row.address.as_str()));
+        assert_eq!(open.join(" "), want, "{annotations} {spec}");
+    }
+}

@@ -1,6 +1,8 @@
 //! Inputs to problem detection that are not in any API object: the state of the datastore, API servers and
 //! certificates. An API server collects them. They do not change while the cluster is healthy.
 
+use std::collections::BTreeSet;
+
 use minipod_apiserver_recovery::Datastore;
 use minipod_proto::v1::{DiskReport, Time};
 
@@ -22,6 +24,19 @@ pub struct DataFacts {
     pub certificates: Vec<CertificateFacts>,
     /// Set while all API servers support a higher level than the cluster's.
     pub unfinished_upgrade: Option<UnfinishedUpgrade>,
+    /// What finishing that upgrade will change for clients.
+    pub access_changes: BTreeSet<AccessChange>,
+}
+
+/// A port, permission or address that changes with the cluster's level.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AccessChange {
+    /// A short name for what changes.
+    pub subject: String,
+    /// A sentence about the change.
+    pub description: String,
+    /// The command that keeps the present clients.
+    pub command: String,
 }
 
 /// An upgrade that waits for `minictl upgrade finish`.

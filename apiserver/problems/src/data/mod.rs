@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `store.rs` | the datastore's members, space and snapshots |
 //! | `clocks.rs` | clock skew of nodes and API servers |
-//! | `upgrade.rs` | an upgrade that was not finished |
+//! | `upgrade.rs` | an upgrade that was not finished, and what finishing it changes |
 //! | `certificates.rs` | the certificates of Ingress hosts, the CA, nodes and API servers |
 //! | `space.rs` | nearly full volumes and disks |
 //! | `damage.rs` | damaged and repaired files |
@@ -41,8 +41,8 @@ use minipod_proto::{
 pub use self::{
     clocks::OFF_SECONDS,
     facts::{
-        ApiServerFacts, CertificateFacts, CertificateRole, CertificateValidity, DataFacts, OngoingFailure, StoreFacts,
-        StoreMemberFacts, UnfinishedUpgrade,
+        AccessChange, ApiServerFacts, CertificateFacts, CertificateRole, CertificateValidity, DataFacts,
+        OngoingFailure, StoreFacts, StoreMemberFacts, UnfinishedUpgrade,
     },
 };
 use crate::{Problem, ProblemKind, evaluation::Evaluation, problem::minictl};

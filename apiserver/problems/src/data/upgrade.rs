@@ -1,4 +1,4 @@
-//! The problem rule for an upgrade that nobody has finished.
+//! The problem rules for an upgrade that nobody has finished.
 
 use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation};
 
@@ -12,4 +12,11 @@ pub(super) fn find(evaluation: &mut Evaluation) {
     let object = ProblemObject::of_cluster("Upgrade", "");
     let problem = Problem::new(ProblemKind::UpgradeUnfinished, object, &cause, "minictl upgrade finish".to_owned());
     evaluation.report(Some(upgrade.since), problem);
+
+    for change in &evaluation.facts.data.access_changes {
+        let cause = format!("after `minictl upgrade finish`, {}", change.description);
+        let object = ProblemObject::of_cluster("Upgrade", &change.subject);
+        let problem = Problem::new(ProblemKind::AccessWillChange, object, &cause, change.command.clone());
+        evaluation.report(Some(upgrade.since), problem);
+    }
 }

@@ -10,9 +10,10 @@ mod members;
 mod servers;
 mod upgrade;
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
 use minipod_apiserver_claim_data::recoverability::local_datastore;
+use minipod_apiserver_grpc::open_ports::changes_of_finish;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::SharedPki;
@@ -103,6 +104,7 @@ impl DataFactsTask {
             let cluster_level = cache.level().level;
             let servers = releases(self.sessions.identity(), cache);
             let supported_level = servers.values().map(|server| server.levels.highest).min().unwrap_or(cluster_level);
+            self.find_access_changes(supported_level > cluster_level).await;
             if cache.unhealthy_reason().is_some() || recorded == Some((cluster_level, supported_level)) {
                 continue;
             }
@@ -112,6 +114,16 @@ impl DataFactsTask {
                 Err(error) => tracing::debug!(%error, "the state of the upgrade is not recorded yet"),
             }
         }
+    }
+
+    async fn find_access_changes(&self, is_unfinished: bool) {
+        let mut changes = BTreeSet::new();
+        if is_unfinished {
+            let registry = Arc::clone(&self.registry);
+            changes = tokio::task::spawn_blocking(move || changes_of_finish(&registry)).await.unwrap_or_default();
+        }
+
+        self.update(|facts| &mut facts.access_changes, |_| changes);
     }
 
     async fn record_upgrade(&self, cluster_level: i32, supported_level: i32) -> Result<(), StoreError> {

@@ -3,6 +3,7 @@
 
 pub mod addresses;
 pub(crate) mod claim_placement;
+pub mod editors;
 pub mod escalation;
 pub mod exposure;
 pub mod ingress;

@@ -13,6 +13,7 @@ use minipod_proto::{
     v1::{Object, ObjectMeta, Pod},
 };
 
+use super::editors;
 use crate::pod_security::{
     HostCall, Level, PodSecurityDecision, Policy, decide_with_stored, host_calls, is_significant, refuse_host_calls,
     warn_of_existing,
@@ -36,7 +37,19 @@ pub(crate) async fn enforced_level(registry: &Registry, namespace: &str) -> Resu
     registry.settings.known().await?;
     let default = default_level(registry);
     let namespace = registry.cached_or_stored(Kind::Namespace, namespace).await?;
-    Ok(namespace.map_or(default, |namespace| Policy::of(&namespace.object.meta().labels, default).0.enforce.level))
+    let Some(namespace) = namespace else { return Ok(default) };
+
+    let default = if editors::confine(registry, &namespace.object) { Level::Baseline } else { default };
+    Ok(Policy::of(&namespace.object.meta().labels, default).0.enforce.level)
+}
+
+/// The policy that applies to a pod. Only one beyond `baseline` needs the search for editors.
+fn policy_for(registry: &Registry, namespace: &Object, pod: &Pod) -> Policy {
+    let is_confined = editors::is_unlabelled(registry, namespace)
+        && editors::beyond_baseline(pod).is_some()
+        && editors::confine(registry, namespace);
+
+    Policy::of(&namespace.meta().labels, if is_confined { Level::Baseline } else { default_level(registry) }).0
 }
 
 /// Checks a new object: a pod against the standard of its namespace, and a namespace for invalid labels.
@@ -132,7 +145,7 @@ fn check_template(
     example: &Pod,
     old: Option<&ObjectDraft>,
 ) -> Result<(), ApiError> {
-    let (policy, _) = Policy::of(&namespace.meta().labels, default_level(registry));
+    let policy = policy_for(registry, namespace, example);
     let mut stored = calls_of_owner(registry, workload, example);
     if !host_calls(example.spec()).is_empty() {
         stored.extend(old.into_iter().flat_map(calls_of_template));
@@ -166,7 +179,7 @@ fn calls_of_owner(registry: &Registry, object: &ObjectDraft, pod: &Pod) -> BTree
 }
 
 fn check_in(registry: &Registry, namespace: &Object, pod: &Pod, stored: &BTreeSet<HostCall>) -> Result<(), ApiError> {
-    let (policy, _) = Policy::of(&namespace.meta().labels, default_level(registry));
+    let policy = policy_for(registry, namespace, pod);
     let outcome = decide_with_stored(&policy, pod, stored);
     note_violations(Kind::Pod, pod.meta(), outcome.audit);
     notes::add(|notes| notes.warnings.extend(outcome.warnings));

@@ -4,7 +4,7 @@
 
 use std::net::Ipv4Addr;
 
-use minipod_api_types::{ServiceSpec, ServiceType};
+use minipod_api_types::{ClusterView as _, ServiceSpec, ServiceType};
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_http::notes;
 use minipod_apiserver_storage::error::ApiError;
@@ -14,7 +14,7 @@ use minipod_proto::{
     Kind, Resource,
     features::RESTRICTED_PUBLISHING,
     network_names::ALSO_AT_LOOPBACK,
-    problem::{Problem, near},
+    problem::Problem,
     publishing::{self, ADDRESS_ANNOTATION, NODES_ANNOTATION, POLICY_LABEL, PUBLIC_LABEL, Publication, SITE_LABEL},
     v1::{Node, ObjectMeta},
 };
@@ -87,6 +87,18 @@ fn check_loopback(level: Level) -> Result<(), ApiError> {
     )]))
 }
 
+/// Gives a new node its default policy, so that it never publishes more than later.
+pub(crate) fn default_policy(cache: &Cache, node: &mut Node) {
+    if !cache.is_closed_by_default() || !publishing::is_public(node) {
+        return;
+    }
+
+    let entries = cache.all(Kind::Node);
+    if publishing::needs_requested_policy(node, entries.iter().filter_map(|entry| entry.object.as_node())) {
+        node.meta_mut().labels.insert(POLICY_LABEL.to_owned(), publishing::POLICY_REQUESTED.to_owned());
+    }
+}
+
 /// Checks what a write changes in a node's labels.
 ///
 /// # Errors
@@ -147,18 +159,7 @@ pub(super) fn reaches_further(cache: &Cache, old: &Exposure, new: &Exposure) -> 
 
 /// The ways in which a Service is more public, or less, than its author probably thinks.
 fn warnings(service: &ObjectMeta, spec: &ServiceSpec) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for key in service.annotations.keys().filter(|key| !ANNOTATIONS.contains(&key.as_str())) {
-        if key.contains("publish")
-            && let Some(meant) = near(key, ANNOTATIONS.into_iter())
-        {
-            warnings.push(format!("metadata.annotations[{key}] has no effect: did you mean {meant}?"));
-        }
-    }
-    for key in ANNOTATIONS.into_iter().filter(|key| service.labels.contains_key(*key)) {
-        warnings.push(format!("metadata.labels[{key}] has no effect: make it an annotation"));
-    }
-
+    let mut warnings = Publication::mistakes_in(service);
     let Some(key) = ANNOTATIONS.into_iter().find(|key| service.annotations.contains_key(*key)) else { return warnings };
     if !matches!(spec.r#type, ServiceType::LoadBalancer | ServiceType::NodePort) {
         warnings.push(format!("metadata.annotations[{key}] has no effect: want the type LoadBalancer or NodePort"));
@@ -167,7 +168,7 @@ fn warnings(service: &ObjectMeta, spec: &ServiceSpec) -> Vec<String> {
         warnings.push(format!("metadata.annotations[{key}] does not restrict spec.externalIPs"));
     }
     if !spec.load_balancer_ip.is_empty() {
-        warnings.push(format!("metadata.annotations[{key}] keeps the Service from getting its spec.loadBalancerIP"));
+        warnings.push(format!("metadata.annotations[{key}] keeps the Service from getting a virtual IP"));
     }
     warnings
 }

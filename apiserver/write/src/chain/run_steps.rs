@@ -181,6 +181,11 @@ impl<'a> Admission<'a> {
             }
             Step::Addresses if let Some(node) = new.maybe_without_text().as_node() => {
                 publishing::check_node(&registry.cache, old.map(ObjectDraft::meta), node)?;
+                if old.is_none() {
+                    let mut node = node.clone();
+                    publishing::default_policy(&registry.cache, &mut node);
+                    new.meta_mut().labels.clone_from(&node.meta().labels);
+                }
             }
             Step::Addresses if kind == Kind::Namespace => {
                 exposure::check_balancer_switch(old.map(ObjectDraft::meta), new.meta())?;
@@ -195,6 +200,9 @@ impl<'a> Admission<'a> {
                 if let Some((old, new)) = old.and_then(ObjectDraft::as_pod).zip(new.as_pod()) {
                     Box::pin(resize::check(registry, old, new)).await?;
                 }
+            }
+            Step::PodSecurity if matches!(kind, Kind::RoleBinding | Kind::ClusterRoleBinding) && old.is_none() => {
+                crate::admission::editors::check_binding(registry, new)?;
             }
             Step::PodSecurity => match old {
                 None => pod_security::check_create(registry, new).await?,

@@ -25,7 +25,7 @@ impl Registry {
         let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating() || returns_after_eviction(pod)) else {
             return self.attempt(entry, delete::decide(&entry.object, Some(0), self.now())?, guards).await;
         };
-        let (new, span) = successor(pod, self.now())?;
+        let (new, span) = self.successor_of(pod)?;
         let written = self.attempt(entry, UpdateDecision::put(new), guards).await;
         match &written {
             Ok(UpdateDecision::Keep) => span.fail(&"the pod or its node has changed meanwhile"),
@@ -34,6 +34,20 @@ impl Registry {
         }
 
         written
+    }
+
+    /// The pod that replaces this one. A workload's first pod is older than its host claim, so it gets that now. It would
+    /// otherwise start away from its data.
+    ///
+    /// # Errors
+    /// When no uid can be generated.
+    pub fn successor_of(&self, pod: &Pod) -> Result<(Object, Span), ApiError> {
+        let (mut new, span) = successor(pod, self.now())?;
+        if let Some(next) = new.as_pod_mut() {
+            minipod_volume_binding::host_claims::admit(next, &*self.cache);
+        }
+
+        Ok((new, span))
     }
 
     /// Removes a pod from a lost node, so that its controller creates a replacement. Returns what was written.
@@ -84,7 +98,7 @@ pub fn returns_after_eviction(pod: &Pod) -> bool {
 }
 
 /// A new pod with the name and the spec of `old`, and the first span of its new trace.
-pub fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
+fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
     let span = Span::first("move pod", "");
     span.link(&old.meta().traceparent);
     let mut pod = kinds::pod::as_new(old);

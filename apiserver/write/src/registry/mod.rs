@@ -23,7 +23,7 @@ mod write_batcher;
 pub(crate) use commit::{OBJECT_LIMIT_BYTES, set_resource_version};
 pub use commit::{decode_ledger, encode};
 pub(crate) use evict::{EVICTION_MESSAGE, EVICTION_REASON};
-pub use lost_nodes::{returns_after_eviction, successor};
+pub use lost_nodes::returns_after_eviction;
 pub use report::RoutineReport;
 pub use storage_index::concerns_storage;
 

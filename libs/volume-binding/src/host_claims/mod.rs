@@ -18,7 +18,7 @@ use minipod_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use self::workload::{LocalVolume, PathWorkload, SHARED_HOST_PATHS, is_host_claim, user_key};
+pub use self::workload::{LocalVolume, PathWorkload, SHARED_HOST_PATHS, is_host_claim, user_key, volumes_without_node};
 use crate::{anchor::AUTOMATIC, writers::overlap};
 
 /// Annotation of a host claim: its [`PathUsers`] as JSON.
@@ -35,7 +35,7 @@ pub type PathUsers = BTreeMap<String, PathUser>;
 pub struct PathUser {
     /// Absolute paths. Clients can write the annotation, so only the claim's own paths grant any access.
     pub paths: BTreeSet<String>,
-    /// Whether its pod stays on the node.
+    /// Whether its pods stay on the node. That of a `local` volume has no need, because the volume names its node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_pinned: bool,
     /// A deleted workload stays listed for a while, so that it finds its data if it is created again.
@@ -109,14 +109,14 @@ impl HostClaim {
 
     /// Whether a pod uses these paths, or will if it runs on the claim's node.
     fn is_used_by(&self, pod: &Pod, workload: &PathWorkload, view: &dyn ClusterView) -> bool {
+        let is_pinned = self.pins(pod, workload, view);
         let has_local_volume = claims::of_pod(pod).iter().any(|name| self.local_path(name).is_some());
         let mounted = workload.mounted_paths(pod, view);
-        if mounted.is_empty() && !has_local_volume {
+        if mounted.is_empty() && !has_local_volume && !self.pins_volume_of(pod, workload, view) {
             return false;
         }
 
         // A restore may choose another node for a claim that has none yet.
-        let is_pinned = self.pins(workload);
         let node = self.claim.node().or(self.claim.initial_node().filter(|_| !is_pinned));
         if node.is_some_and(|node| workload::names_other_node(pod, node)) {
             return false;
@@ -126,8 +126,23 @@ impl HostClaim {
         has_local_volume || is_pinned || mounted.iter().any(|path| own.iter().any(|entry| overlap(path, entry)))
     }
 
-    fn pins(&self, workload: &PathWorkload) -> bool {
-        workload.is_pinned && self.users.contains_key(&workload.key)
+    fn pins(&self, pod: &Pod, workload: &PathWorkload, view: &dyn ClusterView) -> bool {
+        (workload.is_pinned && self.users.contains_key(&workload.key)) || self.pins_volume_of(pod, workload, view)
+    }
+
+    /// Whether the pod has a PVC whose `hostPath` has its data on this node. A PVC that was created again may not be
+    /// bound yet.
+    fn pins_volume_of(&self, pod: &Pod, workload: &PathWorkload, view: &dyn ClusterView) -> bool {
+        claims::of_pod(pod).into_iter().any(|name| {
+            let user = self.users.get(&user_key(Kind::PersistentVolumeClaim.name(), name));
+            let is_built_in = || {
+                let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
+                stored.is_some_and(|object| object.as_claim().is_some_and(Claim::is_directory))
+            };
+
+            user.is_some_and(|user| user.is_pinned && !user.paths.iter().any(|path| workload.shares(path)))
+                && !is_built_in()
+        })
     }
 
     fn add_to(&self, pod: &mut Pod) {
@@ -195,7 +210,7 @@ pub fn admit(pod: &mut Pod, view: &dyn ClusterView) {
 
     // A Compose project may follow its anchor to another node.
     let awaits_restore = if workload.is_anchored { claim.is_locked() } else { claim.is_being_restored() };
-    if awaits_restore || claim.pins(&workload) {
+    if awaits_restore || claim.pins(pod, &workload, view) {
         claim.add_to(pod);
     }
 }

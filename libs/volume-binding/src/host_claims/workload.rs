@@ -83,8 +83,8 @@ impl PathWorkload {
     pub fn written_paths(&self, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
         let pod = without_injected_sidecars(pod);
         let written = writers::written_by(&pod).filter_map(|(_, storage)| match storage {
-            Storage::HostPath(path) => Some(path.to_owned()),
-            Storage::Claim(name) => path_without_node(&pod, name, view),
+            Storage::HostPath(path) => Some(path),
+            Storage::Claim(_) => None,
         });
 
         self.select(written, &pod, view)
@@ -95,16 +95,19 @@ impl PathWorkload {
         let pod = without_injected_sidecars(pod);
         let sources = pod.spec().volumes.iter().filter_map(|volume| volume.host_path.as_ref());
 
-        let inline = sources.filter(|source| may_have_data(source)).map(|source| source.path.clone());
-        let claimed = claims::of_pod(&pod).into_iter().filter_map(|name| path_without_node(&pod, name, view));
+        self.select(sources.filter(|source| may_have_data(source)).map(|source| source.path.as_str()), &pod, view)
+    }
 
-        self.select(inline.chain(claimed), &pod, view)
+    /// Whether its owner says that all nodes have the same files at this path.
+    #[must_use]
+    pub fn shares(&self, path: &str) -> bool {
+        self.shared.iter().any(|shared| is_within(path, shared))
     }
 
     /// Leaves out the shared paths, and those that a PVC of the user's stands for.
-    fn select(&self, paths: impl Iterator<Item = String>, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
-        let mut selected: BTreeSet<String> = paths.filter_map(|path| normalized(&path)).collect();
-        selected.retain(|path| !self.shared.iter().any(|shared| is_within(path, shared)));
+    fn select<'a>(&self, paths: impl Iterator<Item = &'a str>, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
+        let mut selected: BTreeSet<String> = paths.filter_map(normalized).collect();
+        selected.retain(|path| !self.shares(path));
 
         for name in claims::of_pod(pod) {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
@@ -118,12 +121,18 @@ impl PathWorkload {
     }
 }
 
-/// The path of a pod's PVC, if its PersistentVolume is a `hostPath` that leaves the node open.
-fn path_without_node(pod: &Pod, claim: &str, view: &dyn ClusterView) -> Option<String> {
-    let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{claim}", pod.namespace()))?;
-    let volume = LocalVolume::of_claim(stored.as_claim()?, view)?;
+/// The PVCs to which a pod writes and whose PersistentVolume is a `hostPath` that names no node, each with that path.
+#[must_use]
+pub fn volumes_without_node<'a>(pod: &'a Pod, view: &dyn ClusterView) -> Vec<(&'a str, String)> {
+    let with_path = |(_, storage)| {
+        let Storage::Claim(name) = storage else { return None };
+        let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()))?;
+        let volume = LocalVolume::of_claim(stored.as_claim()?, view)?;
 
-    volume.node.is_none().then_some(volume.path)
+        volume.node.is_none().then_some((name, volume.path))
+    };
+
+    writers::written_by(pod).filter_map(with_path).collect()
 }
 
 /// A workload that is scaled to zero counts too. So does a CronJob, whose runs continue each other's files.

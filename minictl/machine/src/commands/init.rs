@@ -6,6 +6,7 @@ use minictl::machine::{Address, InitArgs, MachineArgs};
 use minipod_client::daemon::JoinError;
 use minipod_client::{Client, Query};
 use minipod_identity::join::{JoinToken, TokenError};
+use minipod_installation::Installation;
 use minipod_proto::Resource;
 use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
@@ -13,7 +14,7 @@ use super::join::{agent_options, join_as_node, node_name};
 use super::join_publishing;
 use super::membership::{self, TargetCluster};
 use super::network::{self, EncryptOutcome};
-use super::{store, store_restore};
+use super::{store, store_restore, upgrade};
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::preflight::{self, Plan, Purpose};
@@ -89,6 +90,9 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     if !options.no_node {
         join_own_node(&client, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
     }
+
+    let own_keys = Installation::of_this_machine().keys();
+    upgrade::set_first_keys(&client, &own_keys).await.inspect_err(|_| remind_of_encryption())?;
 
     if new_cluster::is_encryption_pending() {
         encrypt_new_cluster(&client).await.inspect_err(|_| remind_of_encryption())?;

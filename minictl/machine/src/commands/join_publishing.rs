@@ -167,7 +167,11 @@ fn print_preview(address: Ipv4Addr, preview: Option<&JoinPreview>) {
 
     print_warning!("this machine has the public address {address}. As a node, it opens these ports:");
     print_table(&preview.ports);
-    print_stderr!("LoadBalancers, node ports and hostPorts bypass the host firewall, such as ufw or firewalld.");
+    if preview.ports.iter().any(|port| !port.host_firewall_applies) {
+        print_stderr!(
+            "LoadBalancers, node ports and hostPorts bypass the host firewall until `minictl upgrade finish`."
+        );
+    }
 }
 
 async fn print_remaining_ports(token: &JoinToken, mut joining: JoiningMachine) -> Result<(), CliError> {

@@ -16,4 +16,4 @@ pub mod store_restore;
 pub mod uninstall;
 pub mod up;
 
-use minictl::shared::commands::{alarms, backup, expose, image, network, store};
+use minictl::shared::commands::{alarms, backup, expose, image, network, store, upgrade};

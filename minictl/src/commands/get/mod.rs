@@ -70,14 +70,6 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
         }
     }
 
-    if let Some(address) = connection.client.open_port()
-        && targets.iter().any(|target| target.kind == Kind::Node)
-    {
-        print_warning!(
-            "whoever reaches the API server at {address} is root on every node; close this port with --listen=off"
-        );
-    }
-
     if let Some(path) = &options.sort_by {
         sort::sort(&mut found, path);
     }

@@ -130,7 +130,7 @@ pub struct MachineArgs {
     /// Serve kubelet metrics on port 10250, for monitoring systems that scrape nodes directly.
     #[arg(long)]
     pub kubelet_port: bool,
-    /// Which Services this node publishes on its addresses. These ports bypass the host firewall. Later runs remember
+    /// Which Services this node publishes on its addresses. Later runs remember
     /// `requested` [default: all; on a terminal, `join` asks if the machine has a public address].
     #[arg(long, value_enum, value_name = "SERVICES")]
     pub publish: Option<PublishPolicy>,

@@ -11,7 +11,7 @@ pub(super) fn objects_with(problem_kind: &str) -> Option<&'static [Kind]> {
         | "NodeServiceDown" | "DatastoreWentBack" | "NodeDuplicated" | "PodTrafficBlocked" | "DiskDamaged"
         | "DiskUnwritable" | "ScrubFailed" => &[Kind::Node],
         "PodNetworkBroken" | "NoScheduler" | "StoreDown" | "StoreMemberDown" | "StoreNearlyFull" | "SnapshotFailed"
-        | "ClockOff" | "UpgradeUnfinished" => &[],
+        | "ClockOff" | "UpgradeUnfinished" | "AccessWillChange" => &[],
         "APIServiceDown" => &[Kind::APIService],
         "NamespaceStuck" => &[Kind::Namespace],
         "AlarmTargetFailing" => &[Kind::AlarmTarget],

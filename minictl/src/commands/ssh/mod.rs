@@ -18,13 +18,14 @@ use std::path::PathBuf;
 use clap::Args;
 use minipod_client::{Client, ClientError, KUBECONFIG_VARIABLE, SERVER_VARIABLE};
 use minipod_proto::v1::{CreateJoinTokenRequest, MachineStatusRequest, machine_request};
-use minipod_release::Version;
+use minipod_release::{KEYS_DIR, Version};
 
 use self::credentials::{Contexts, NAMESPACE, SavedContext};
 use self::release::{KEY_FILE, Release};
 use self::session::Session;
 pub use self::shell::Destination;
 use super::token::Daemon;
+use super::upgrade::keys::read_key;
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::console::{print_note, print_progress, print_stderr, print_warning};
 use crate::error::{CliError, if_found};
@@ -41,6 +42,8 @@ const INSTALL: &str = r#"set -e;
     trap 'exit 1' HUP INT PIPE TERM;
     tar -xf - -C "$dir";
     MINIPOD_NO_HINT=1 sh "$dir/install.sh" --from "$dir" ${1:+--key "$dir/$1"} </dev/null"#;
+/// Saves the key on standard input in the directory `$1`, with the id `$2`.
+const SAVE_KEY: &str = r#"set -e; umask 022; mkdir -p "$1"; cat >"$1/$2.new"; mv "$1/$2.new" "$1/$2.pem""#;
 const MINICTL: &str = r#"exec minictl "$@""#;
 
 /// The options that make `init` and `join` act on another machine.
@@ -195,6 +198,10 @@ async fn prepare(
         }
         print_note!("using the minipod that is installed on {destination}");
         session.become_root(&facts).await?;
+        if let Some(key) = options.key.as_deref().map(read_key).transpose()? {
+            let arguments = [KEYS_DIR.to_owned(), key.id()];
+            session.run("saving the release key", SAVE_KEY, &arguments, key.to_pem().as_bytes()).await?;
+        }
         return Ok(session);
     };
 

@@ -6,9 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use minipod_release::{CHECKSUMS_FILE, Checksums, PublicKey, SIGNATURE_FILE, Version, sha256};
+use minipod_release::{CHECKSUMS_FILE, Checksums, SIGNATURE_FILE, Version, sha256};
 use tempfile::TempDir;
 
+use crate::commands::upgrade::keys::read_key;
 use crate::console::print_note;
 use crate::error::CliError;
 
@@ -164,10 +165,7 @@ fn read(dir: &Path, name: &str) -> Result<Vec<u8>, CliError> {
 
 /// Checks that the key in the file `key` has signed `sums`, and that `sums` lists `script`.
 fn verify(key: &Path, sums: &[u8], signature: &[u8], script: &[u8]) -> Result<(), CliError> {
-    let pem = fs::read_to_string(key).map_err(CliError::file("read", key))?;
-    let public_key = PublicKey::from_pem(&pem).map_err(|error| {
-        CliError::usage(format!("--key {}: {error}", key.display()), "name the public key of the release's publisher")
-    })?;
+    let public_key = read_key(key)?;
 
     let hint = "nothing was installed; check the key, and get the release again";
     if !public_key.verifies(sums, signature) {

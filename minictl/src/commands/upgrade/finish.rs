@@ -13,7 +13,7 @@ use super::{ScopeArgs, checks, plan};
 use crate::console::print;
 use crate::error::CliError;
 
-pub(super) async fn run(client: &Client, scope: &ScopeArgs) -> Result<(), CliError> {
+pub(super) async fn run(client: &Client, scope: &ScopeArgs, acknowledged: u32) -> Result<(), CliError> {
     let survey = Survey::take_when_settled(client, scope).await?;
     let managed: Vec<&Machine> = survey.machines.iter().filter(|machine| machine.current().is_some()).collect();
 
@@ -27,8 +27,12 @@ pub(super) async fn run(client: &Client, scope: &ScopeArgs) -> Result<(), CliErr
 
     let present = client.cluster_level().await?;
     let level = present.supported.map_or(present.level, |supported| supported.highest).max(present.level);
-    let request =
-        RaiseClusterLevelRequest { level, ignores_absent_nodes: scope.ignore_absent_nodes, dry_run: scope.dry_run };
+    let request = RaiseClusterLevelRequest {
+        level,
+        ignores_absent_nodes: scope.ignore_absent_nodes,
+        dry_run: scope.dry_run,
+        acknowledged,
+    };
     client.raise_cluster_level(request).await?;
 
     let formats = match (level > present.level, scope.dry_run) {

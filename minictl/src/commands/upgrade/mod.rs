@@ -11,10 +11,11 @@
 //! | `transfer` | sends the release to the machines |
 //! | `switching` | switches machines to a release, and follows their progress |
 //! | `lease` | keeps two commands from running at once |
-//! | `status`, `finish` | these subcommands |
+//! | `status`, `finish`, `keys` | these subcommands |
 
 mod checks;
 mod finish;
+pub mod keys;
 mod lease;
 mod plan;
 mod source;
@@ -64,9 +65,18 @@ enum UpgradeCommand {
     /// Return all machines to their previous release.
     Undo(SwitchArgs),
     /// Enable the new release's stored formats, and delete the previous release. This cannot be undone.
-    Finish(ScopeArgs),
+    Finish {
+        #[command(flatten)]
+        scope: ScopeArgs,
+        /// Accept the changes for clients that `minictl problems` lists. A run without this flag prints the number.
+        #[arg(long, value_name = "NUMBER")]
+        acknowledge: Option<u32>,
+    },
     /// Show the upgrade or downgrade notes that concern this cluster.
     Notes(NotesArgs),
+    /// Add, list or remove the keys with which the machines verify a release.
+    #[command(subcommand)]
+    Key(keys::KeyCommand),
 }
 
 #[derive(Debug, Default, PartialEq, Args)]
@@ -120,11 +130,14 @@ pub async fn run(connection: &Connection, arguments: &UpgradeArgs) -> Result<(),
     let client = &connection.client;
     match &arguments.command {
         Some(UpgradeCommand::Status(output)) => status::run(client, output).await,
+        Some(UpgradeCommand::Key(command)) => keys::run(client, command).await,
         Some(UpgradeCommand::Notes(options)) => upgrade_notes::run(connection, options).await,
         Some(UpgradeCommand::Undo(options)) => {
             lease::hold(client, &options.scope, undo(client, options)).await.map_err(with_local_undo_hint)
         }
-        Some(UpgradeCommand::Finish(scope)) => lease::hold(client, scope, finish::run(client, scope)).await,
+        Some(UpgradeCommand::Finish { scope, acknowledge }) => {
+            lease::hold(client, scope, finish::run(client, scope, acknowledge.unwrap_or_default())).await
+        }
         None => {
             let release = Release::open(arguments.release.as_deref().unwrap_or_default()).await?;
             lease::hold(client, &arguments.options.scope, upgrade(connection, release, &arguments.options)).await

@@ -69,7 +69,9 @@ pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliE
 
     for undo in start_all(connection, &undone).await? {
         let ended = operations::follow(connection, Kind::VolumeRestore, &undo, limit).await?;
+        let has_host_paths = |name: &String| claims.iter().any(|it| it.name() == name && it.host_paths().is_some());
         let Progress { claims, message, .. } = operations::progress(&ended);
+        let period = if claims.iter().any(has_host_paths) { "a day" } else { "a week" };
         let list = claims.join(", ");
 
         print_escaped(&if claims.iter().all(is_of_deletion) {
@@ -77,7 +79,7 @@ pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliE
         } else {
             format!(
                 "the restore of {list} is undone: {message}\n\
-                 the undone data stays for a week, and the same command brings it back\n"
+                 the undone data stays for {period}, and the same command brings it back\n"
             )
         })?;
     }

@@ -105,7 +105,7 @@ pub fn restriction_hint(ports: &[OpenPort]) -> String {
 
     let (namespace, name) = port.owner.split_once('/').unwrap_or_default();
     format!(
-        "The host firewall cannot close a port that bypasses it. To keep a Service off public nodes:\n  \
+        "To keep a Service off public nodes:\n  \
          minictl annotate service {name} -n {namespace} --overwrite minipod.dev/publish-on=minipod.dev/public=false\n\
          To let a node publish only the Services that ask for it:\n  \
          minictl label node {} --overwrite minipod.dev/publish=requested",

@@ -6,7 +6,6 @@ use crate::{Cidr, DNS_PORT};
 
 /// A diagnosis names at most this many firewalls.
 const MAX_SUSPECTS: usize = 3;
-const PUBLISHED_PORTS_WARNING: &str = " (this also opens the node's published ports)";
 
 /// The packets that a chain filters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,11 +127,7 @@ impl HostFirewalls {
         let is_permanent =
             suspects.iter().all(|firewall| matches!(firewall.program, Program::Firewalld | Program::Ufw));
         let saving = if is_permanent { "" } else { ", and save these rules" };
-        // firewalld admits published ports anyway.
-        let opens_published_ports = matches!(opening, Opening::Pods { .. })
-            && suspects.iter().any(|firewall| firewall.program != Program::Firewalld);
-        let warning = if opens_published_ports { PUBLISHED_PORTS_WARNING } else { "" };
-        Suspicion { cause: names.join(" or "), fix: format!("run `{}`{saving}{warning}", commands.join(" && ")) }
+        Suspicion { cause: names.join(" or "), fix: format!("run `{}`{saving}", commands.join(" && ")) }
     }
 }
 

@@ -107,7 +107,9 @@ impl PodProber {
 
         self.rounds += 1;
         self.reported.clone_from(&failure);
-        Ok(PodProbeReport { failure, host_firewall: self.firewalls.summary(), needs_repair })
+        let mut host_firewall = self.firewalls.summary();
+        host_firewall.filters_forwarded_ports |= network.screens_clients() && !host_firewall.name.is_empty();
+        Ok(PodProbeReport { failure, host_firewall, needs_repair })
     }
 
     /// Returns the namespace. Replaces it if the node's pod CIDR has changed, or if its veth was removed.

@@ -244,6 +244,9 @@ impl KnownPolicies {
         for pod in self.pods.values() {
             let Some(address) = pod.address else { continue };
             table.isolate(address, isolation(&self.selecting, pod));
+            if pod.labels.contains_key(minipod_proto::network_names::ISOLATED_LABEL) {
+                table.confine(address);
+            }
         }
 
         let mut ipv6 = Ipv6Policies::default();

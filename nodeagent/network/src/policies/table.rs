@@ -1,6 +1,6 @@
 //! Generates the nftables table that enforces NetworkPolicies, and the commands that change it. The table sees the
 //! first packet of each connection that the node forwards from or to one of its pods, after a Service has chosen the
-//! backend. Connections between a pod and its own node always pass.
+//! backend. Connections between a pod and its own node pass, except from a Compose pod without external connectivity.
 //!
 //! Each direction has a base chain, so `accept` ends the evaluation of that direction only. The base chain jumps to the
 //! list of policies, and from there to the chains of the pod's policies. These test the peers of each rule, and jump to
@@ -23,10 +23,13 @@ use sha2::{Digest as _, Sha256};
 use super::Isolation;
 use super::matches::{self, PORT_FIELDS};
 use super::transaction::{Contents, SetKind, Transaction};
-use crate::{Cidr, firewall};
+use crate::{Cidr, DNS_PORT, firewall};
 
 /// The chains that are attached to hooks.
-pub(super) const BASE_CHAINS: [&str; 2] = [Direction::Egress.chain(), Direction::Ingress.chain()];
+pub(super) const BASE_CHAINS: [&str; 3] = [Direction::Egress.chain(), Direction::Ingress.chain(), TO_NODE];
+/// The base chain with the one rule for the pods in the set [`CONFINED`], which may not connect to their own node.
+const TO_NODE: &str = "to_node";
+const CONFINED: &str = "confined";
 const RULES_PER_BASE_CHAIN: usize = 4;
 /// The set that matches the packets of an isolated pod to itself.
 const TO_ITSELF: &str = "to_itself";
@@ -101,7 +104,7 @@ impl Table {
     }
 
     pub fn contents(&self) -> Contents<'_> {
-        let base_rules = if self.is_empty() { 0 } else { BASE_CHAINS.len() * RULES_PER_BASE_CHAIN };
+        let base_rules = if self.is_empty() { 0 } else { Direction::BOTH.len() * RULES_PER_BASE_CHAIN + 1 };
         Contents {
             rule_count: base_rules + self.chains.values().map(Vec::len).sum::<usize>(),
             sets: self.sets.iter().map(|(name, set)| (name.as_str(), set.kind, &*set.members)).collect(),
@@ -127,6 +130,12 @@ impl Table {
         }
     }
 
+    /// Drops a pod's connections to its own node, except those to the DNS server.
+    pub fn confine(&mut self, address: Ipv4Addr) {
+        self.add_base();
+        self.extend_set(CONFINED, SetKind::Address, [Member::at(address)]);
+    }
+
     /// Adds the chains and sets that the base chains refer to.
     fn add_base(&mut self) {
         if !self.is_empty() {
@@ -134,6 +143,7 @@ impl Table {
         }
 
         self.extend_set(TO_ITSELF, SetKind::AddressPair, []);
+        self.extend_set(CONFINED, SetKind::Address, []);
         for direction in Direction::BOTH {
             self.extend_set(&direction.isolated_set(), SetKind::Address, []);
             self.chains.insert(direction.policy_list(), Vec::new());
@@ -268,6 +278,7 @@ impl Table {
             for direction in Direction::BOTH {
                 add_base_chain(direction, name, bridge, &mut out.commands);
             }
+            add_node_chain(name, bridge, &mut out.commands);
         }
 
         // The kernel deletes only a set that no rule refers to.
@@ -312,6 +323,14 @@ impl Table {
             }
         }
     }
+}
+
+fn add_node_chain(name: &str, bridge: &str, out: &mut String) {
+    let _ = writeln!(out, "add chain ip {name} {TO_NODE} {{ type filter hook input priority 0; policy accept; }}");
+    let _ = writeln!(
+        out,
+        "add rule ip {name} {TO_NODE} iifname \"{bridge}\" ip saddr @{CONFINED} ct state new th dport != {DNS_PORT} drop"
+    );
 }
 
 /// A base chain never changes. As in Kubernetes, a pod always reaches itself, also through a Service.

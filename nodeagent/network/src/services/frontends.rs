@@ -9,7 +9,7 @@ use minipod_proto::publishing::Labels;
 use minipod_proto::v1::{RefusedPort, ServiceRoute};
 
 pub(super) use super::grants::Frontend;
-use super::grants::{PortGrants, PortRefusal, PortRequest, RefusalCause};
+use super::grants::{PortGrants, PortRefusal, PortRequest, RefusalCause, RequestKind};
 use super::machine::{Machine, PortHolder};
 use super::published::{self, PublishedPorts};
 use super::targets::{self, Affinity, NodeLocation, ServiceHealth, Target};
@@ -152,6 +152,15 @@ impl Routing {
         let before = std::mem::replace(&mut self.here.shadowed, nodes);
         let has_changed = |node: &String| before.get(node) != self.here.shadowed.get(node);
         self.services_where(|route| route.endpoints.iter().any(|endpoint| has_changed(&endpoint.node)))
+    }
+
+    /// Sets whether the node screens outside clients. Returns the Services that the next [`Routing::change`] must get
+    /// because of that.
+    pub fn set_screening(&mut self, screens_clients: bool) -> ServiceChanges {
+        if std::mem::replace(&mut self.here.screens_clients, screens_clients) == screens_clients {
+            return ServiceChanges::new();
+        }
+        self.services_where(|_| true)
     }
 
     fn services_where(&self, is_wanted: impl Fn(&ServiceRoute) -> bool) -> ServiceChanges {
@@ -306,14 +315,15 @@ impl Routing {
         }
 
         let internal = route.ports.iter().enumerate().filter(|_| is_first).filter_map(|(index, port)| {
-            Some((Frontend::new(Some(*cluster_ip), &port.protocol, port.port)?, index, route.is_internal_local))
+            Some((Frontend::new(Some(*cluster_ip), &port.protocol, port.port)?, index, route.is_internal_local, None))
         });
         let granted = self.grants.granted.get(&key).into_iter().flatten();
         let is_local = |frontend: Frontend| route.is_external_local && !frontend.is_loopback();
-        let external = granted.map(|request| (request.frontend, request.index, is_local(request.frontend)));
+        let external =
+            granted.map(|request| (request.frontend, request.index, is_local(request.frontend), Some(request.kind)));
         let mut targets = BTreeMap::new();
 
-        for (frontend, index, is_local) in internal.chain(external) {
+        for (frontend, index, is_local, published_as) in internal.chain(external) {
             let backends = targets::backends(route, index, &self.here, is_local);
             if backends.is_empty() {
                 if !targets::holds_connections(route) || frontend.protocol != Protocol::Tcp {
@@ -325,16 +335,21 @@ impl Routing {
             }
 
             let affinity = Affinity::of(route).filter(|_| !backends.is_empty());
-            targets.insert(
-                frontend,
-                Target { backends, affinity, clients: targets::clients(route, frontend, &self.machine) },
-            );
+            let is_screened = self.here.screens_clients && published_as.is_some();
+            let clients = match published_as {
+                Some(RequestKind::NodePort) if is_screened => targets::clients_at_node_port(route),
+                _ => targets::clients(route, frontend, &self.machine),
+            };
+            targets.insert(frontend, Target { backends, affinity, clients, is_screened });
         }
 
         if route.forwards_all_ports && is_first {
             let backends = targets::backends_of_all_ports(route, &self.here);
             if !backends.is_empty() {
-                targets.insert(Frontend::all_ports(*cluster_ip), Target { backends, affinity: None, clients: None });
+                targets.insert(
+                    Frontend::all_ports(*cluster_ip),
+                    Target { backends, affinity: None, clients: None, is_screened: false },
+                );
             }
         }
 

@@ -120,8 +120,12 @@ mod tests {
             dns.ports[0].protocol = "UDP".into();
 
             let range = |text: &str| text.parse().expect("a range");
-            let layout =
-                NetworkLayout { bridge: "mp0".into(), pods: range("10.42.0.0/24"), cluster: range("10.42.0.0/16") };
+            let layout = NetworkLayout {
+                bridge: "mp0".into(),
+                pods: range("10.42.0.0/24"),
+                cluster: range("10.42.0.0/16"),
+                screens_clients: false,
+            };
             let routes = [web, dns].map(|route| restricted(route, "", "127.0.0.1"));
             let delta = self.routing.change(changes(routes), Some(machine("")));
             let (mut table, commands) = Table::after(self.table.take(), &layout, self.routing.frontends(), &delta);

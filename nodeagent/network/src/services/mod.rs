@@ -78,6 +78,7 @@ struct NetworkLayout {
     bridge: String,
     pods: Cidr,
     cluster: Cidr,
+    screens_clients: bool,
 }
 
 impl NetworkLayout {
@@ -130,7 +131,11 @@ impl ServiceRules {
     ) -> Result<(), NetError> {
         network.set_service_cidr(reserved.services);
         let (pods, cluster) = network.ranges();
-        let layout = NetworkLayout { bridge: self.bridge.clone(), pods, cluster: cluster.unwrap_or(pods) };
+        let screens_clients = network.screens_clients();
+        let layout =
+            NetworkLayout { bridge: self.bridge.clone(), pods, cluster: cluster.unwrap_or(pods), screens_clients };
+        let stale = self.routing.set_screening(screens_clients);
+        self.reapply(stale);
         let stale = self.routing.set_shadowed_nodes(network.shadowed_nodes());
         self.reapply(stale);
         self.pending.extend(changes);

@@ -24,7 +24,7 @@ use super::{NetworkLayout, loopback, removal};
 use crate::encryption::boundary::{OUTSIDER_MARK, OUTSIDER_PRIORITY};
 use crate::sleep::queue_rule::CHAIN;
 use crate::table_handle::{self, TableHandle};
-use crate::{Cidr, firewall};
+use crate::{Cidr, firewall, screening};
 
 /// The packet mark bit for "goes to a backend", set from backend selection until the packet leaves. kube-proxy uses the
 /// same bit, so other software avoids it.
@@ -135,25 +135,34 @@ struct Gate {
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum GateAction {
-    /// Drops the packets from outside these source ranges.
-    Admit(Arc<[Cidr]>),
+    /// Drops the packets from outside the source ranges, and may leave the others to the host firewall.
+    Admit { clients: Option<Arc<[Cidr]>>, is_screened: bool },
     /// Prepares a connection to 127.0.0.1 for leaving the machine, see [`loopback`].
     LeaveLoopback,
 }
 
 impl Gate {
     fn of(frontend: &Frontend, target: &Target) -> Option<Gate> {
-        let action =
-            if frontend.is_loopback() { GateAction::LeaveLoopback } else { GateAction::Admit(target.clients.clone()?) };
+        let action = match target {
+            _ if frontend.is_loopback() => GateAction::LeaveLoopback,
+            Target { clients: None, is_screened: false, .. } => return None,
+            Target { clients, is_screened, .. } => {
+                GateAction::Admit { clients: clients.clone(), is_screened: *is_screened }
+            }
+        };
         Some(Gate { action, next: choosing_chain(frontend, target) })
     }
 
     fn rules(&self, layout: &NetworkLayout) -> String {
         match &self.action {
-            GateAction::Admit(clients) => match firewall::set_of(clients.iter()) {
-                Some(ranges) => format!("ip saddr {ranges} goto {}; drop", self.next),
-                None => "drop".to_owned(),
-            },
+            GateAction::Admit { clients, is_screened } => {
+                let screen = if *is_screened { format!("jump {}; ", screening::CHAIN) } else { String::new() };
+                match clients.as_ref().map(|clients| firewall::set_of(clients.iter())) {
+                    None => format!("{screen}goto {}", self.next),
+                    Some(Some(ranges)) => format!("ip saddr != {ranges} drop; {screen}goto {}", self.next),
+                    Some(None) => "drop".to_owned(),
+                }
+            }
             GateAction::LeaveLoopback => loopback::first_packet(layout.pods.gateway(), &self.next),
         }
     }
@@ -161,7 +170,7 @@ impl Gate {
     /// The name is a digest, so a gate never changes, and frontends with equal gates share one.
     fn chain(&self) -> String {
         let action = match &self.action {
-            GateAction::Admit(clients) => firewall::set_of(clients.iter()).unwrap_or_default(),
+            GateAction::Admit { clients, is_screened } => format!("{clients:?} {is_screened}"),
             GateAction::LeaveLoopback => "loopback".to_owned(),
         };
         digest_name("gate", &(action + &self.next))
@@ -469,8 +478,11 @@ impl Table {
 /// between the two. Until the agent has put the queue's rule before the `drop`, clients retransmit their packet.
 fn rules(layout: &NetworkLayout) -> String {
     let name = layout.table();
-    let NetworkLayout { bridge, pods, cluster } = layout;
+    let NetworkLayout { bridge, pods, cluster, screens_clients } = layout;
     let gateway = pods.gateway();
+    let screen = if *screens_clients { screening::screen_chain(bridge) } else { String::new() };
+    let outside_source = if *screens_clients { screening::source_rule(*pods, *cluster) } else { String::new() };
+
     format!(
         r#"table ip {name} {{
     set cluster_ips {{ type ipv4_addr; }}
@@ -482,7 +494,7 @@ fn rules(layout: &NetworkLayout) -> String {
     chain {CHAIN} {{
         drop
     }}
-    chain asleep {{
+{screen}    chain asleep {{
         tcp flags & (syn | ack) == syn goto {CHAIN}
     }}
     chain frontends {{
@@ -512,6 +524,7 @@ fn rules(layout: &NetworkLayout) -> String {
         ip saddr . ip daddr @to_itself snat to {gateway}
         oifname "{bridge}" snat to ip saddr
         ip saddr {pods} return
+        {outside_source}
         ip daddr {cluster} snat to {gateway}
         masquerade
     }}
@@ -591,7 +604,12 @@ mod tests {
         let thread = std::thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("this test needs root");
             let range = |text: &str| text.parse().expect("a range");
-            test(NetworkLayout { bridge: "mp0".into(), pods: range("10.42.0.0/24"), cluster: range("10.42.0.0/16") });
+            test(NetworkLayout {
+                bridge: "mp0".into(),
+                pods: range("10.42.0.0/24"),
+                cluster: range("10.42.0.0/16"),
+                screens_clients: false,
+            });
         });
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     }
@@ -605,7 +623,12 @@ mod tests {
 
             let address = Ipv4Addr::new(10, 43, 0, 9);
             let frontend = Frontend { address: Some(address), protocol: Protocol::Tcp, port: 80 };
-            let target = Target { backends: vec![SocketAddrV4::new(address, 8080)], affinity: None, clients: None };
+            let target = Target {
+                backends: vec![SocketAddrV4::new(address, 8080)],
+                affinity: None,
+                clients: None,
+                is_screened: false,
+            };
             let map = Group::of(&frontend, &target).map();
             let all =
                 Frontends { targets: [(frontend, target)].into(), cluster_ips: [address].into(), ..Default::default() };

@@ -24,6 +24,8 @@ pub(super) struct NodeLocation {
     pub labels: Labels,
     /// The nodes whose address leads from here to a different machine.
     pub shadowed: ShadowedNodes,
+    /// Whether published ports obey the host firewall, and node ports obey source ranges.
+    pub screens_clients: bool,
 }
 
 impl NodeLocation {
@@ -42,6 +44,8 @@ pub(super) struct Target {
     pub affinity: Option<Affinity>,
     /// The ranges of the clients that may connect, sorted and without overlaps. `None`: all clients may connect.
     pub clients: Option<Arc<[Cidr]>>,
+    /// Whether the host firewall decides about outside clients, see [`crate::screening`].
+    pub is_screened: bool,
 }
 
 /// Session affinity: a client keeps its backend.
@@ -132,7 +136,12 @@ fn addresses<'a>(endpoints: impl Iterator<Item = &'a Endpoint>, port: usize, her
     usable.into_iter().collect()
 }
 
-/// The value of [`Target::clients`]. As in Kubernetes, the source ranges apply only to the LoadBalancer's own
+/// The value of [`Target::clients`] at a node port that obeys the source ranges.
+pub(super) fn clients_at_node_port(service: &ServiceRoute) -> Option<Arc<[Cidr]>> {
+    service.limited_balancer.as_ref().map(|balancer| widest(&balancer.source_ranges))
+}
+
+/// The value of [`Target::clients`] elsewhere. The source ranges apply to the LoadBalancer's own
 /// frontends. They apply there even if the Service was granted the same frontend as a node port or as an external IP.
 pub(super) fn clients(service: &ServiceRoute, frontend: Frontend, machine: &Machine) -> Option<Arc<[Cidr]>> {
     let balancer = service.limited_balancer.as_ref()?;

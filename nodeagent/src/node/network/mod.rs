@@ -112,6 +112,8 @@ pub struct NodeNetwork {
     nodes: Mutex<Option<Arc<OtherNodes>>>,
     /// The last stage that an API server has sent.
     stage: Mutex<Option<Stage>>,
+    /// The present value of [`NetConfig::screens_clients`].
+    screens_clients: Mutex<bool>,
     /// This node's source address as seen by the API server, if it is not a local address.
     seen_address: Mutex<Option<IpAddr>>,
     encryption: Mutex<DebouncedReport>,
@@ -153,6 +155,7 @@ impl NodeNetwork {
             next_waiting: Notify::new(),
             nodes: Mutex::default(),
             stage: Mutex::default(),
+            screens_clients: Mutex::default(),
             seen_address: Mutex::default(),
             encryption: Mutex::default(),
             ipv6: Mutex::default(),
@@ -274,6 +277,7 @@ impl NodeNetwork {
                 cluster_cidr: ranges.cluster,
                 api: self.api(),
                 stage: *lock(&self.stage),
+                screens_clients: *lock(&self.screens_clients),
                 ..self.config.clone()
             };
 
@@ -322,6 +326,20 @@ impl NodeNetwork {
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || network.set_api(api)).await {
             tracing::warn!(error = chain(&error), "pods may not reach the API");
         }
+    }
+
+    /// Follows the cluster's level. This also applies to a network that is opened later. Returns whether the rules of
+    /// Services must change too.
+    pub async fn use_level(&self, level: i32) -> bool {
+        let _no_other_network = self.next.lock().await;
+        let screens_clients = level >= minipod_proto::publishing::CLOSED_LEVEL;
+        let is_new = std::mem::replace(&mut *lock(&self.screens_clients), screens_clients) != screens_clients;
+
+        let Some(network) = self.now().filter(|_| is_new) else { return false };
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || network.set_screening(screens_clients)).await {
+            self.problems.record(Subsystem::Firewall, Err(chain(&error)));
+        }
+        true
     }
 
     /// Whether new pods can open IPv6 connections.

@@ -26,6 +26,7 @@ pub(in crate::node) fn config_of_test(data_dir: &Path) -> NetConfig {
         wireguard_port: 7657,
         path_mtu: None,
         stage: None,
+        screens_clients: false,
         paths_changed: Arc::default(),
     }
 }

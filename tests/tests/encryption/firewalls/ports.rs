@@ -51,7 +51,8 @@ pub fn publish(world: &WanCluster) {
               {{name: udp, protocol: UDP, port: 9000, nodePort: {port}}}]}}}}"
         ));
         world.create(&format!(
-            "{{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {{name: {name}}}, spec: {{
+            "{{apiVersion: networking.k8s.io/v1, kind: Ingress,
+              metadata: {{name: {name}, annotations: {{{NODES_ANNOTATION}: '*'}}}}, spec: {{
               ingressClassName: minipod, rules: [{{host: {}, http: {{paths: [{{path: /, pathType: Prefix,
               backend: {{service: {{name: {name}, port: {{number: 80}}}}}}}}]}}}}]}}}}",
             host(name)
@@ -75,7 +76,7 @@ pub fn publish(world: &WanCluster) {
     }
 
     world.create(&format!(
-        "{{apiVersion: v1, kind: Pod, metadata: {{name: host-port}}, spec: {{
+        "{{apiVersion: v1, kind: Pod, metadata: {{name: host-port, annotations: {{{NODES_ANNOTATION}: '*'}}}}, spec: {{
           nodeName: {}, terminationGracePeriodSeconds: 0, volumes: [{{name: shared, hostPath: {{path: {}}}}}],
           containers: [{{name: main, image: minipod.local/toolbox, imagePullPolicy: Never,
             command: [sh, -c, '/bin/nc -dulk 9000 >>/shared/heard & exec httpd -f -p 8080 -h /shared'],

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     ProblemKind::{self, *},
-    data::{ApiServerFacts, StoreFacts, StoreMemberFacts},
+    data::{AccessChange, ApiServerFacts, StoreFacts, StoreMemberFacts},
     tests::alerts::notified_kinds,
 };
 
@@ -51,6 +51,13 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
             of_node(NodeWarnings { clock, ..NodeWarnings::default() })
         }
         UpgradeUnfinished => unfinished_for(300_000),
+        AccessWillChange => {
+            let mut fixture = unfinished_for(900);
+            let description = "port 80/tcp will close".to_owned();
+            let change = AccessChange { subject: "a".into(), description, command: "ufw allow 80/tcp".into() };
+            fixture.facts.access_changes.insert(change);
+            fixture
+        }
         BackupFailed => of_plan("", "phase: Failed, failures: 9, dueAt: @9000", saved),
         BackupOverdue => of_plan("", "dueAt: @9000", saved),
         BackupBlocked => of_plan("destination: b", "", saved),

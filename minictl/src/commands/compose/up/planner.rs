@@ -1,9 +1,11 @@
 //! Turns a project and the facts about its cluster into the objects that `compose up` applies. It reads local files,
 //! but does not call the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_compose::{ClusterFacts, ComposePlan, PinnedImages};
+use minipod_proto::templates;
+use minipod_proto::v1::Object;
 
 use super::super::changes::{find_by_kind_and_name, is_workload};
 use super::super::context::UpContext;
@@ -27,8 +29,24 @@ pub fn translate(
         is_forced: context.is_forced,
     };
 
+    facts.services_with_plain_variables = services_with_plain_variables(context.stored, &facts.replaced_workloads);
     let translated = legacy.translate(facts, |facts| project::translate(context.project, images, facts));
     translated.map_err(project::invalid_project_error)
+}
+
+/// The containers of the workloads that keep their pods, and have a variable outside of a Secret.
+pub(super) fn services_with_plain_variables(stored: &[Object], replaced: &BTreeSet<String>) -> BTreeSet<String> {
+    let kept = stored.iter().filter(|object| is_workload(object) && !replaced.contains(&object.meta().name));
+
+    let mut services = BTreeSet::new();
+    for pod in kept.filter_map(templates::pod_of) {
+        let mut variables = pod.spec().all_containers().flat_map(|container| &container.env);
+        if variables.any(|variable| variable.value_from.is_none()) {
+            services.extend(pod.spec().all_containers().map(|container| container.name.clone()));
+        }
+    }
+
+    services
 }
 
 /// Everything that the final plan depends on, except the loaded images.

@@ -185,3 +185,27 @@ fn a_missing_backup_destination_is_named() {
         assert_eq!(blocker == Some(format!("destination {name:?} does not exist")), is_missing, "{name}");
     }
 }
+
+#[test]
+fn plain_variables_move_into_a_secret_only_with_new_pods() {
+    let project = project(&["db: {image: db, environment: {PASSWORD: hunter2}}"]);
+    let objects_for = |services_with_plain_variables| {
+        let facts = ClusterFacts { services_with_plain_variables, ..ClusterFacts::default() };
+        as_applied(translate_for(&project, &NoFiles, &PinnedImages::new(), &facts).expect("a plan"))
+    };
+    let after_up = |stored: &[Object], replaced: &[&str]| {
+        let replaced = replaced.iter().map(|name| (*name).to_owned()).collect();
+        objects_for(super::planner::services_with_plain_variables(stored, &replaced))
+    };
+    let shows_password =
+        |objects: &[Object]| objects.iter().any(|object| object.to_json().to_string().contains("hunter2"));
+
+    let earlier = objects_for(["db".to_owned()].into());
+    assert!(shows_password(&earlier));
+    assert_eq!(after_up(&earlier, &[]), earlier);
+
+    let changed = after_up(&earlier, &["db"]);
+    assert!(!shows_password(&changed));
+    assert_eq!(after_up(&changed, &[]), changed);
+    assert_eq!(after_up(&[], &[]), changed);
+}

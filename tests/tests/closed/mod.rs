@@ -1,0 +1,46 @@
+//! Tests the defaults that keep a cluster closed. The test's own machine is the outside client.
+//!
+//! | file | what it tests |
+//! |---|---|
+//! | `model.rs` | which ports answer, after random changes of Services, labels and firewalls |
+//! | `addresses.rs` | the address that a pod and its NetworkPolicy see for an outside client |
+//! | `editors.rs` | that the role `edit` gives no root on a node |
+
+mod addresses;
+mod editors;
+mod model;
+
+use minipod_tests::cluster::Cluster;
+
+use crate::manual::shell::Shell;
+
+const NODES: [&str; 2] = ["a", "b"];
+
+/// Starts two nodes, and on the first one the pod `web`. It has the `hostPort` 6110, and serves its client's address at
+/// /cgi-bin/client.
+async fn start_with_server() -> (Cluster, Shell) {
+    let cluster = Cluster::start(&NODES.map(|name| (name, "1Gi"))).await;
+    let shell = Shell::new(&cluster);
+
+    let script = r"mkdir -p /tmp/cgi-bin; cd /tmp; printf '#!/bin/sh\necho\necho $REMOTE_ADDR' >cgi-bin/client; \
+chmod +x cgi-bin/client; exec httpd -f -p 80";
+    let container = serde_json::json!({
+        "name": "main", "image": "minipod.local/busybox", "imagePullPolicy": "Never", "command": ["sh", "-c", script],
+        "ports": [{"containerPort": 80, "hostPort": 6110}], "readinessProbe": {"tcpSocket": {"port": 80}},
+    });
+    apply(
+        &shell,
+        &format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: web, labels: {{app: web}}}}, spec: {{nodeName: a, \
+             terminationGracePeriodSeconds: 0, containers: [{container}]}}}}"
+        ),
+    );
+    shell.output_of("minictl wait pod/web --for=condition=Ready --timeout=2m");
+
+    (cluster, shell)
+}
+
+fn apply(shell: &Shell, manifest: &str) {
+    shell.save("object.yaml", manifest);
+    shell.output_of("minictl apply -f object.yaml");
+}
