@@ -158,6 +158,12 @@ pub fn publishes_only_requested(node: &Labels) -> bool {
     node.get(POLICY_LABEL).is_some_and(|policy| policy != POLICY_ALL)
 }
 
+/// Whether a pod asks for its `hostPort`s to be open on a node that publishes only on request.
+#[must_use]
+pub fn pod_requests_ports(pod: &ObjectMeta) -> bool {
+    pod.annotations.get(NODES_ANNOTATION).is_some_and(|nodes| nodes.trim() == ALL_NODES)
+}
+
 /// Whether a node should get the label [`POLICY_REQUESTED`]: it is public, nobody has chosen its policy, and one of the
 /// cluster's `nodes` is private. It would otherwise offer the apps of a private network to the internet.
 pub fn needs_requested_policy<'a>(node: &Node, nodes: impl IntoIterator<Item = &'a Node>) -> bool {

@@ -4,6 +4,7 @@
 use std::{net::Ipv4Addr, sync::LazyLock, time::Duration};
 
 use minipod_routing::certificate_names::CREDENTIALS;
+use minipod_routing::publishing::{PRIVATE_DOMAINS, PRIVATE_DOMAINS_SETTING, is_within};
 use reqwest::Url;
 use ring::digest::{SHA256, digest};
 use rustls::{
@@ -16,8 +17,6 @@ use crate::{
     text::{hex, printable},
 };
 
-/// The domains that the cluster's CA may always sign for. No public CA signs for them.
-const PRIVATE_DOMAINS: [&str; 3] = ["home.arpa", "internal", "localhost"];
 /// The special-use top-level domains (RFC 6761 and its registry). A public CA cannot validate a name under them.
 const SPECIAL_DOMAINS: [&str; 7] = ["alt", "arpa", "example", "invalid", "local", "onion", "test"];
 /// The maximum number of domains in a list. Each entry in `private-domains` makes the CA's certificate larger.
@@ -242,7 +241,7 @@ impl Settings {
     /// Reads the data of the settings' ConfigMap, and of the Secret [`CREDENTIALS`].
     pub fn read<'data>(settings: Lookup<'_, 'data>, credentials: Lookup<'_, 'data>) -> Settings {
         let mut reader = Reader { settings, credentials, problems: Vec::new() };
-        let mut private_domains = reader.domains("private-domains");
+        let mut private_domains = reader.domains(PRIVATE_DOMAINS_SETTING);
         private_domains.extend(PRIVATE_DOMAINS.map(str::to_owned));
         private_domains.sort();
         private_domains.dedup();
@@ -294,10 +293,6 @@ pub fn roots(pem: &str) -> Option<RootCertStore> {
         roots.add(certificate.ok()?).ok()?;
     }
     Some(roots).filter(|roots| !roots.is_empty())
-}
-
-fn is_within(host: &str, domain: &str) -> bool {
-    host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 /// Whether a string is a DNS name in lower case, and neither a wildcard nor an address.

@@ -21,6 +21,7 @@
 //! | [`endpoints`] | decides which addresses receive a Service's requests |
 //! | [`own_service`] | the Service in front of the gateways |
 //! | [`ports`] | decides whether the gateway gets the nodes' ports, and what an Ingress's status lists |
+//! | [`publishing`] | reads on which nodes a route asks to be published |
 //! | [`gateway_api`] | translates Gateways and their routes |
 //! | [`note`] | a diagnostic about an Ingress, a Gateway or a route |
 //! | `text` | validates user input that ends up in headers and row keys |
@@ -40,6 +41,7 @@ pub mod passwords;
 pub mod paths;
 pub mod ports;
 pub mod preview;
+pub mod publishing;
 pub mod settings;
 pub mod sites;
 pub mod table;

@@ -6,7 +6,10 @@ use std::{
     net::IpAddr,
 };
 
-use minipod_routing::table::{LogFormat, Range};
+use minipod_routing::{
+    publishing::PRIVATE_DOMAINS_SETTING,
+    table::{LogFormat, Range},
+};
 
 use crate::text::{self, quoted};
 
@@ -27,7 +30,7 @@ const KEYS: [&str; 9] = [
 /// The certificate keys. The API server's certificate task reads all but the first.
 const CERTIFICATE_KEYS: [&str; 12] = [
     "default-certificate",
-    "private-domains",
+    PRIVATE_DOMAINS_SETTING,
     "acme-directory",
     "acme-email",
     "acme-ca",
@@ -66,6 +69,8 @@ pub struct Settings {
     /// The certificates that all namespaces share: `NAMESPACE/NAME` of a Secret, or a wildcard that the cluster
     /// manages.
     pub default_certificates: Vec<String>,
+    /// The value of the setting `private-domains`.
+    pub private_domains: String,
     /// Whether the built-in IngressClass has [`HSTS_BY_DEFAULT`]. The ConfigMap does not have this setting.
     pub has_hsts_default: bool,
     /// The virtual IPs on which the gateway must not serve. The ConfigMap does not have this setting.
@@ -173,6 +178,7 @@ impl Settings {
                         ));
                     }
                 }
+                PRIVATE_DOMAINS_SETTING => value.clone_into(&mut settings.private_domains),
                 "outside-backends" if value == "allow" => settings.allows_outside_backends = true,
                 "outside-backends" if !value.is_empty() => refuse("allow, or remove the key"),
                 "shared-gateways" => settings.shared_gateways = keys(value, "Gateway", &mut refuse),

@@ -7,6 +7,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use minipod_apiserver_cache::wire::EncodedMessage;
 use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_proto::v1::{GatewayChanges, ServerMessage, server_message};
+use minipod_routing::{
+    publishing::{NODE_ROW, NodePublishing},
+    table::Row,
+};
 use tokio::sync::watch;
 
 /// The size above which the rows are split into several messages. gRPC limits a message to 4 MiB.
@@ -79,12 +83,14 @@ pub(super) struct AgentGateway {
     tables: GatewayTables,
     node: String,
     sent: Option<SentTable>,
+    /// The node's own row.
+    sent_publishing: Option<NodePublishing>,
 }
 
 impl AgentGateway {
     pub(super) fn new(mut tables: GatewayTables, node: &str) -> AgentGateway {
         tables.mark_changed();
-        AgentGateway { tables, node: node.to_owned(), sent: None }
+        AgentGateway { tables, node: node.to_owned(), sent: None, sent_publishing: None }
     }
 
     /// Waits for a new table, and returns the messages for it. Cancel safe.
@@ -98,7 +104,18 @@ impl AgentGateway {
         let Some(table) = table.as_deref() else { return Vec::new() };
         let new = SentTable::of(table, &self.node);
         let wrap = |changes| ServerMessage { message: Some(server_message::Message::Gateway(changes)) };
-        let changes = changes(table, self.sent.replace(new), new);
+        let mut changes = changes(table, self.sent.replace(new), new);
+
+        let publishing = table.publishing_of(&self.node).filter(|_| new != SentTable::Empty);
+        let is_new = std::mem::replace(&mut self.sent_publishing, publishing.clone()) != publishing;
+        if let Some(publishing) = publishing.filter(|_| is_new || changes.iter().any(|part| part.is_complete)) {
+            if changes.is_empty() {
+                let GatewayTable { has_http, has_https, .. } = *table;
+                changes.push(GatewayChanges { has_http, has_https, ..GatewayChanges::default() });
+            }
+            changes[0].rows.insert(NODE_ROW.to_owned(), Row::Node(publishing).to_json().into());
+        }
+
         changes.into_iter().map(|changes| EncodedMessage::Plain(Box::new(wrap(changes)))).collect()
     }
 }

@@ -12,6 +12,7 @@
 //! | [`gateway_api`] | Gateway API kinds, and the ports and listeners of Gateways |
 //! | [`certificate_names`] | the names of the Secrets with cluster-managed certificates |
 //! | [`pool`] | the pool of virtual IPs |
+//! | [`publishing`] | which routes a node offers to outside clients |
 //! | [`control`] | the queries that an agent sends to its gateway |
 //! | [`traffic`] | what a gateway reports about recent requests |
 //!
@@ -29,6 +30,7 @@ pub mod gateway_api;
 pub mod matching;
 pub mod path;
 pub mod pool;
+pub mod publishing;
 pub mod route;
 pub mod table;
 pub mod traffic;

@@ -11,7 +11,11 @@ use std::{
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::{gateway_api::Port, route::Route};
+use crate::{
+    gateway_api::Port,
+    publishing::{NODE_ROW, NodePublishing},
+    route::Route,
+};
 
 /// One row of the table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -29,6 +33,8 @@ pub enum Row {
     Challenge(Challenge),
     /// A port of a Gateway.
     Port(Port),
+    /// What the gateway's own node publishes.
+    Node(NodePublishing),
 }
 
 /// The key prefix of a [`Site`]. It is followed by the listener name, if any, and the host.
@@ -44,6 +50,7 @@ impl Row {
     pub fn key(&self) -> String {
         match self {
             Row::Settings(_) => "settings".to_owned(),
+            Row::Node(_) => NODE_ROW.to_owned(),
             Row::Site(Site { listener: None, host, .. }) => format!("{SITE_PREFIX}{host}"),
             Row::Site(Site { listener: Some(listener), host, .. }) => format!("{SITE_PREFIX}{listener}/{host}"),
             Row::Port(port) => format!("{PORT_PREFIX}{}", Port::name_of(&port.gateway, port.number)),

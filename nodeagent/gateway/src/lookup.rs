@@ -15,6 +15,7 @@ use minipod_routing::{
 use rustls::{SignatureScheme, sign::CertifiedKey};
 
 use crate::{
+    access::publishing,
     client::Client,
     message::{local_reply::LocalReply, target::Target},
     table::{CountedRoute, Site, Table},
@@ -85,6 +86,27 @@ pub fn gateway_port<'a>(table: &'a Table, client: &Client, host: &str) -> Option
 
 /// The route for a request.
 pub fn route<'a>(
+    table: &'a Table,
+    client: &Client,
+    host: &str,
+    request: &Request<'_>,
+) -> Result<MatchedRoute<'a>, LocalReply> {
+    let found = matching_route(table, client, host, request)?;
+    offered(table, client, host, found.counted).map(|_| found)
+}
+
+/// The route, if this node offers it to the client. Otherwise the reply is that for an unknown host.
+pub fn offered<'a>(
+    table: &Table,
+    client: &Client,
+    host: &str,
+    counted: &'a CountedRoute,
+) -> Result<&'a CountedRoute, LocalReply> {
+    let is_offered = publishing::is_offered(&table.node, &counted.route, host, client.local, client.peer);
+    is_offered.then_some(counted).ok_or(NO_HOST)
+}
+
+fn matching_route<'a>(
     table: &'a Table,
     client: &Client,
     host: &str,

@@ -14,6 +14,7 @@ use http::HeaderValue;
 use minipod_routing::{
     gateway_api::Port,
     matching::{Matcher, site_for},
+    publishing::{NODE_ROW, NodePublishing},
     route::{Action, Route},
     table::{self as rows, BACKEND_PREFIX, PORT_PREFIX, Row, SITE_PREFIX, Settings},
 };
@@ -90,6 +91,8 @@ pub type Rows<T> = HashMap<Arc<str>, Arc<Compiled<T>>>;
 pub struct Table {
     /// The settings.
     pub settings: Settings,
+    /// What this node publishes.
+    pub node: NodePublishing,
     /// By host. A site that cannot be read keeps its host, so its requests do not go to a wildcard.
     pub sites: Rows<Site>,
     /// By name.
@@ -215,6 +218,11 @@ impl Table {
                 line.add(host, &self.challenges, &mut next.challenges, challenge);
             } else if let Some(name) = key.strip_prefix(PORT_PREFIX) {
                 line.add(name, &self.ports, &mut next.ports, port);
+            } else if key == NODE_ROW {
+                next.node = match Row::from_json(json.as_bytes()) {
+                    Ok(Row::Node(node)) => node,
+                    _ => NodePublishing { is_only_on_request: true, ..self.node.clone() },
+                };
             } else if key == "settings" {
                 next.settings = match Row::from_json(json.as_bytes()) {
                     Ok(Row::Settings(settings)) => settings,

@@ -60,6 +60,7 @@ pub(super) struct RuleInputs {
     /// Where the node forwards the API calls of pods.
     pub(super) api: Option<ApiForward>,
     pub(super) screens_clients: bool,
+    pub(super) is_only_on_request: bool,
 }
 
 /// Makes the machine forward the packets of pods and Services, and checks that its nft is new enough.
@@ -214,13 +215,13 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// Chain `tunnel`: accepts packets to the VXLAN port only from nodes. Any other sender could send packets into the pod
 /// network with a spoofed source.
 fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
-    let RuleInputs { cluster, forwards, nodes, api, screens_clients } = wanted;
+    let RuleInputs { cluster, forwards, nodes, api, .. } = wanted;
     let api = api.map(|api| api_chains(api, &config.bridge)).unwrap_or_default();
     let bridge = &config.bridge;
     let pods = config.pod_cidr;
     let table = table_name(&config.bridge);
     let beyond = cluster.map_or_else(String::new, |cidr| format!("ip daddr != {cidr} "));
-    let forwarding = if forwards.is_empty() { String::new() } else { port_chains(forwards, bridge, *screens_clients) };
+    let forwarding = if forwards.is_empty() { String::new() } else { port_chains(wanted, bridge) };
 
     let back = if forwards.is_empty() {
         String::new()
@@ -325,9 +326,9 @@ fn api_chains(ApiForward { service, server, .. }: ApiForward, bridge: &str) -> S
 }
 
 /// The chains that forward the `hostPort`s.
-fn port_chains(forwards: &[PortForward], bridge: &str, screens_clients: bool) -> String {
-    let screen = if screens_clients { screening::screen_chain(bridge) } else { String::new() };
-    let ports: String = forwards.iter().map(|forward| port_rules(forward, screens_clients)).collect();
+fn port_chains(wanted: &RuleInputs, bridge: &str) -> String {
+    let screen = if wanted.screens_clients { screening::screen_chain(bridge) } else { String::new() };
+    let ports: String = wanted.forwards.iter().map(|forward| port_rules(forward, wanted, bridge)).collect();
 
     format!(
         "{screen}    chain ports {{
@@ -344,11 +345,16 @@ fn port_chains(forwards: &[PortForward], bridge: &str, screens_clients: bool) ->
     )
 }
 
-fn port_rules(forward: &PortForward, screens_clients: bool) -> String {
+fn port_rules(forward: &PortForward, wanted: &RuleInputs, bridge: &str) -> String {
     let PortForward { mapping, pod_ip } = forward;
     let address = mapping.host_ip.map_or_else(String::new, |ip| format!("ip daddr {ip} "));
     let condition = format!("        {address}{} dport {}", mapping.protocol.name(), mapping.host_port);
-    let screen = if screens_clients { format!("{condition} jump {}\n", screening::CHAIN) } else { String::new() };
+    let is_published = !wanted.is_only_on_request || mapping.is_requested || mapping.host_ip.is_some();
+    let screen = match (wanted.screens_clients, is_published) {
+        (false, _) => String::new(),
+        (true, true) => format!("{condition} jump {}\n", screening::CHAIN),
+        (true, false) => format!("{condition} {} return\n", screening::from_outside(bridge)),
+    };
 
     format!("{screen}{condition} dnat to {pod_ip}:{}\n", mapping.port)
 }

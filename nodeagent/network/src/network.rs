@@ -468,6 +468,18 @@ impl Network {
         firewall::apply(&self.shared.config, &self.shared.lock().rules()).and(prepared).map_err(NetError::Rules)
     }
 
+    /// Sets whether outside clients reach only the `hostPort`s that ask for them. Open connections stay.
+    pub(super) fn set_only_on_request(&self, is_on: bool) -> Result<(), NetError> {
+        let mut state = self.shared.lock();
+        if !state.ports.set_only_on_request(is_on) {
+            return Ok(());
+        }
+
+        // The next call must try again.
+        let applied = firewall::apply(&self.shared.config, &state.rules());
+        applied.map_err(NetError::Ports).inspect_err(|_| state.ports.is_only_on_request = !is_on)
+    }
+
     /// Whether [`Network::open`] or the last [`Network::repair`] has set up forwarding and the firewall rules.
     ///
     /// # Errors
@@ -555,6 +567,7 @@ impl State {
             nodes: self.node_rules.clone(),
             api: self.api,
             screens_clients: self.screens_clients,
+            is_only_on_request: self.ports.is_only_on_request,
         }
     }
 }

@@ -58,6 +58,8 @@ pub struct PortMapping {
     pub host_port: u16,
     /// The pod's port.
     pub port: u16,
+    /// Whether the pod asks for it to be open on a node that publishes only on request. So does a `host_ip`.
+    pub is_requested: bool,
 }
 
 impl PortMapping {
@@ -94,6 +96,9 @@ impl PortForward {
 pub(super) struct PortForwards {
     dir: PathBuf,
     by_uid: BTreeMap<String, Vec<PortForward>>,
+    /// A file that exists while the node publishes only on request.
+    policy_file: PathBuf,
+    pub is_only_on_request: bool,
 }
 
 impl PortForwards {
@@ -117,7 +122,22 @@ impl PortForwards {
             }
         }
 
-        Ok(Self { dir, by_uid })
+        let policy_file = data_dir.join("ports-on-request");
+        Ok(Self { dir, by_uid, is_only_on_request: policy_file.exists(), policy_file })
+    }
+
+    /// Records the node's publishing policy. Returns whether it has changed.
+    pub(super) fn set_only_on_request(&mut self, is_on: bool) -> bool {
+        if std::mem::replace(&mut self.is_only_on_request, is_on) == is_on {
+            return false;
+        }
+
+        // Without the file, the next agent learns the policy a moment later, with its Services.
+        let saved = if is_on { fs::write(&self.policy_file, "") } else { fs::remove_file(&self.policy_file) };
+        if let Err(error) = saved {
+            tracing::warn!(path = %self.policy_file.display(), %error, "the publishing policy is not saved");
+        }
+        true
     }
 
     /// All port forwards, in a fixed order.
@@ -163,7 +183,8 @@ impl PortForwards {
 fn format_line(forward: &PortForward) -> String {
     let PortForward { mapping, pod_ip } = forward;
     let host_ip = mapping.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED);
-    format!("{} {host_ip} {} {pod_ip} {}\n", mapping.protocol.name(), mapping.host_port, mapping.port)
+    let request = if mapping.is_requested { " requested" } else { "" };
+    format!("{} {host_ip} {} {pod_ip} {}{request}\n", mapping.protocol.name(), mapping.host_port, mapping.port)
 }
 
 fn parse_line(line: &str) -> Option<PortForward> {
@@ -175,7 +196,8 @@ fn parse_line(line: &str) -> Option<PortForward> {
     let host_port = next()?.parse().ok()?;
     let pod_ip = next()?.parse().ok()?;
     let port = next()?.parse().ok()?;
-    Some(PortForward { mapping: PortMapping { protocol, host_ip, host_port, port }, pod_ip })
+    let is_requested = next().is_some();
+    Some(PortForward { mapping: PortMapping { protocol, host_ip, host_port, port, is_requested }, pod_ip })
 }
 
 #[cfg(test)]
@@ -184,7 +206,7 @@ pub(super) mod tests {
 
     pub fn forward(protocol: Protocol, host_ip: Option<&str>, host_port: u16, pod: &str, port: u16) -> PortForward {
         let host_ip = host_ip.map(|ip| ip.parse().expect("an address"));
-        let mapping = PortMapping { protocol, host_ip, host_port, port };
+        let mapping = PortMapping { protocol, host_ip, host_port, port, is_requested: false };
         PortForward { mapping, pod_ip: pod.parse().expect("an address") }
     }
 

@@ -108,7 +108,8 @@ fn the_table_of_the_network_is_repaired() {
         let network = open(dir);
         let reload = save_ruleset();
         let pod = netns();
-        let mapping = PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 53, port: 5353 };
+        let mapping =
+            PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 53, port: 5353, is_requested: false };
         let pod_ip = network.attach("pod", &pod, &[mapping]).expect("attached").ip;
         let gateway = Ipv4Addr::new(10, 99, 0, 1);
 
@@ -157,7 +158,8 @@ fn udp_flows_are_repaired_also_if_a_pod_start_has_restored_the_table() {
         firewall::nft(&format!("flush ruleset\ntable ip own {{ {chain}; }}\n")).expect("reloaded");
         assert_eq!(source_seen(), pod_ip);
 
-        let mapping = PortMapping { protocol: Protocol::Tcp, host_ip: None, host_port: 80, port: 8080 };
+        let mapping =
+            PortMapping { protocol: Protocol::Tcp, host_ip: None, host_port: 80, port: 8080, is_requested: false };
         let second_pod = netns();
         network.attach("second", &second_pod, &[mapping]).expect("attached");
         network.repair().expect("repaired");

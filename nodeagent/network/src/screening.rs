@@ -51,12 +51,17 @@ pub(crate) fn link_names(bridge: &str) -> [String; 2] {
     ["o", "i"].map(|end| format!("{}-{end}", bridge.get(..13).unwrap_or(bridge)))
 }
 
-/// The chain to which a NAT chain jumps before it forwards a published port. It returns for clients that need no
-/// screening: the machine itself, pods, other nodes over minipod's links, and packets that were admitted.
-pub(crate) fn screen_chain(bridge: &str) -> String {
+/// Matches a packet unless it is from the machine itself, a pod or another node over minipod's links, or was admitted.
+pub(crate) fn from_outside(bridge: &str) -> String {
     let [_, receiver] = link_names(bridge);
     let inside = [bridge, "lo", "mpw*", &tunnel_name(bridge), &receiver].map(|name| format!(r#"iifname != "{name}""#));
-    let outside = format!("meta iif != 0 {}", inside.join(" "));
+    format!("meta iif != 0 {}", inside.join(" "))
+}
+
+/// The chain to which a NAT chain jumps before it forwards a published port. It returns for clients that need no
+/// screening.
+pub(crate) fn screen_chain(bridge: &str) -> String {
+    let outside = from_outside(bridge);
 
     format!(
         "    chain {CHAIN} {{
@@ -81,7 +86,8 @@ fn rules(bridge: &str, pods: Cidr) -> String {
     let [sender, receiver] = link_names(bridge);
     let host_mask = Ipv4Addr::from_bits(pods.last().to_bits() ^ pods.base.to_bits());
     // The probes of the pod network have such an address too, but at both ends.
-    let is_hidden = format!(r#"oifname "{bridge}" ct state new ct status & dnat == 0 ip daddr & {host_mask} != 0.0.0.0"#);
+    let is_hidden =
+        format!(r#"oifname "{bridge}" ct state new ct status & dnat == 0 ip daddr & {host_mask} != 0.0.0.0"#);
 
     format!(
         r#"table ip {table}

@@ -826,7 +826,13 @@ fn host_ports_are_forwarded_to_pods() {
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("run ip").success());
         let a = netns();
         let b = netns();
-        let mapping = |protocol, host_ip, host_port| PortMapping { protocol, host_ip, host_port, port: 8080 };
+        let mapping = |protocol, host_ip, host_port| PortMapping {
+            protocol,
+            host_ip,
+            host_port,
+            port: 8080,
+            is_requested: false,
+        };
         let gateway = Ipv4Addr::new(10, 99, 0, 1);
         let mappings = [
             mapping(Protocol::Tcp, None, 80),
@@ -909,7 +915,8 @@ fn an_ongoing_udp_flow_follows_its_host_port_to_a_new_pod() {
         send().expect("before there is any pod");
         for uid in ["uid-a", "uid-b"] {
             let netns = netns();
-            let mapping = PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 53, port: 5353 };
+            let mapping =
+                PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 53, port: 5353, is_requested: false };
             let pod = network.attach(uid, &netns, &[mapping]).expect("attach");
             let socket = netns.run(|| std::net::UdpSocket::bind((pod.ip, 5353))).expect("enter").expect("bind");
             socket.set_nonblocking(true).expect("nonblocking");
@@ -930,7 +937,8 @@ fn a_udp_flow_started_without_rules_reaches_the_pod_after_repair() {
         ip(&["link", "set", "lo", "up"]);
         let netns = netns();
         let gateway = Ipv4Addr::new(10, 99, 0, 1);
-        let mapping = PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 53, port: 5353 };
+        let mapping =
+            PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 53, port: 5353, is_requested: false };
         let pod = network.attach("uid-a", &netns, &[mapping]).expect("attach");
         let socket = netns.run(|| std::net::UdpSocket::bind((pod.ip, 5353))).expect("enter").expect("bind");
         socket.set_nonblocking(true).expect("nonblocking");

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `model.rs` | which ports answer, after random changes of Services, labels and firewalls |
 //! | `addresses.rs` | the address that a pod and its NetworkPolicy see for an outside client |
+//! | `on_request.rs` | the routes and `hostPort`s of a node that publishes only on request |
 //! | `editors.rs` | that the role `edit` gives no root on a node |
 
 mod addresses;
 mod editors;
 mod model;
+mod on_request;
 
 use minipod_tests::cluster::Cluster;
 

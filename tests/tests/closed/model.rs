@@ -59,7 +59,9 @@ impl Model {
     }
 
     fn is_published(&self, (node, port): Place) -> bool {
-        let Some(service) = self.service_at(port) else { return node == 0 };
+        let Some(service) = self.service_at(port) else {
+            return node == 0 && !self.nodes[node].publishes_only_requested;
+        };
         let is_selected = service.node.map_or(!self.nodes[node].publishes_only_requested, |own| own == node);
         is_selected && !service.has_misspelt_key
     }
@@ -69,8 +71,11 @@ impl Model {
         let ranges_have_client = self.service_at(port).and_then(|service| service.ranges_have_client);
         let is_admitted = self.nodes[node].admitted.as_ref().is_none_or(|ports| ports.contains(&port));
 
-        self.is_published(place)
-            && if is_outside { is_admitted && ranges_have_client != Some(false) } else { ranges_have_client.is_none() }
+        if is_outside {
+            self.is_published(place) && is_admitted && ranges_have_client != Some(false)
+        } else {
+            place == (0, HOST_PORT) || (self.is_published(place) && ranges_have_client.is_none())
+        }
     }
 }
 

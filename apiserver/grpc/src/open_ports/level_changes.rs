@@ -87,15 +87,21 @@ fn about_service(verb: &str, row: &OpenPort, rest: &str) -> String {
     format!("minictl {verb} service/{name} -n {namespace} {rest}")
 }
 
+/// The command that makes a node publish everything.
+pub(super) fn publish_all(node: &str) -> String {
+    format!("minictl label node {node} --overwrite {POLICY_LABEL}={POLICY_ALL}")
+}
+
 fn closing(row: &OpenPort, view: &dyn ClusterView) -> AccessChange {
     let nodes = view.list(Kind::Node, "");
     let all = || nodes.iter().filter_map(|node| node.as_node());
     let service = view.get(Kind::Service, &row.owner);
 
-    let is_by_policy = all().any(|node| node.name() == row.node && needs_requested_policy(node, all()))
-        && service.is_some_and(|service| Publication::mistakes_in(service.meta()).is_empty());
+    let is_by_policy = !is_of_service(row)
+        || (all().any(|node| node.name() == row.node && needs_requested_policy(node, all()))
+            && service.is_some_and(|service| Publication::mistakes_in(service.meta()).is_empty()));
     let (cause, command) = if is_by_policy {
-        ("that node is public", format!("minictl label node {} {POLICY_LABEL}={POLICY_ALL}", row.node))
+        ("that node publishes only on request", publish_all(&row.node))
     } else {
         ("the Service restricts it", about_service("edit", row, "# remove its loadBalancerIP or its misspelt key"))
     };

@@ -15,7 +15,7 @@ use prost::Message;
 
 use super::{
     daemons::{self, ServerPort},
-    opening::{Opening, Via},
+    opening::{Addresses, Opening, Via},
     services::{Refusals, ServicePorts},
 };
 
@@ -70,7 +70,10 @@ impl ClusterPorts<'_> {
         let daemons = daemons::of_node(node, self.nodes.len() > 1);
         let of_pods = self.pods.get(node.name()).map_or(&[][..], Vec::as_slice);
 
-        let host_ports = of_pods.iter().filter(|opening| opening.via.is_forwarded()).map(|opening| (opening, None));
+        let is_closed = self.services.is_closed_by_default && publishing::publishes_only_requested(&node.meta().labels);
+        let is_published = |opening: &&Opening| !(is_closed && opening.addresses == Addresses::Unrequested);
+        let host_ports = of_pods.iter().filter(|opening| opening.via.is_forwarded()).filter(is_published);
+        let host_ports = host_ports.map(|opening| (opening, None));
         let services = self.services.on(node).map(|request| (&request.opening, Some(request)));
         let host_network = of_pods.iter().filter(|opening| !opening.via.is_forwarded());
         let listeners = self.servers_on(node, &addresses).into_iter().chain(&daemons).chain(host_network);

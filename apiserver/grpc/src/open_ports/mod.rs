@@ -6,7 +6,7 @@
 //! | `opening` | a requested port |
 //! | `services`, `pods`, `daemons` | who requests which ports |
 //! | `list` | matches them with the nodes' addresses |
-//! | `level_changes` | what `minictl upgrade finish` changes for clients |
+//! | `level_changes`, `route_changes` | what `minictl upgrade finish` changes for clients |
 //! | `preview` | the ports of a machine that has not joined yet |
 //!
 //! All of these modules are pure.
@@ -17,6 +17,7 @@ mod list;
 mod opening;
 mod pods;
 mod preview;
+mod route_changes;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -133,7 +134,9 @@ fn changes_in(view: &dyn ClusterView, pods: &BTreeMap<String, Vec<Opening>>) -> 
         cluster.list(&ListOpenPortsRequest::default()).ports
     });
 
-    level_changes::between(&before, &after, view)
+    let mut changes = level_changes::between(&before, &after, view);
+    changes.extend(route_changes::all(view));
+    changes
 }
 
 /// Gives a node the policy that the API server would give it.
@@ -162,7 +165,7 @@ fn add_pod(by_node: &mut BTreeMap<String, Vec<Opening>>, pod: &Pod, shows_name: 
     }
 
     let owner = if shows_name { format!("{}/{}", pod.namespace(), pod.name()) } else { String::new() };
-    let openings = pods::openings(pod.spec(), Kind::Pod.name(), &owner);
+    let openings = pods::openings(pod, Kind::Pod.name(), &owner);
     if !openings.is_empty() {
         by_node.entry(node.to_owned()).or_default().extend(openings);
     }

@@ -55,6 +55,8 @@ impl Via {
 pub(super) enum Addresses {
     All,
     AllIpv4,
+    /// The same, but none on a node that publishes only on request.
+    Unrequested,
     One(IpAddr),
 }
 
@@ -62,7 +64,7 @@ impl Addresses {
     pub fn contains(self, address: IpAddr) -> bool {
         match self {
             Addresses::All => !address.is_loopback(),
-            Addresses::AllIpv4 => address.is_ipv4() && !address.is_loopback(),
+            Addresses::AllIpv4 | Addresses::Unrequested => address.is_ipv4() && !address.is_loopback(),
             Addresses::One(only) => address == only,
         }
     }
@@ -71,7 +73,7 @@ impl Addresses {
     pub fn fixed(self) -> Option<IpAddr> {
         match self {
             Addresses::One(address) => Some(address),
-            Addresses::All | Addresses::AllIpv4 => None,
+            Addresses::All | Addresses::AllIpv4 | Addresses::Unrequested => None,
         }
     }
 }

@@ -2,12 +2,17 @@
 
 use std::net::IpAddr;
 
-use minipod_proto::v1::{ContainerPort, PodSpec};
+use minipod_proto::{
+    Resource as _,
+    publishing::pod_requests_ports,
+    v1::{ContainerPort, Pod},
+};
 
 use super::opening::{Addresses, Opening, Via};
 
-/// The ports of a pod with this spec. `owner` is the key of the pod, or of its workload.
-pub(super) fn openings(spec: &PodSpec, owner_kind: &'static str, owner: &str) -> Vec<Opening> {
+/// The ports of a pod. `owner` is the key of the pod, or of its workload.
+pub(super) fn openings(pod: &Pod, owner_kind: &'static str, owner: &str) -> Vec<Opening> {
+    let spec = pod.spec();
     let opening = |via, addresses, protocol: &str, port: i32| Opening {
         addresses,
         protocol: if protocol.is_empty() { "TCP" } else { protocol }.to_owned(),
@@ -29,7 +34,7 @@ pub(super) fn openings(spec: &PodSpec, owner_kind: &'static str, owner: &str) ->
     }
 
     for port in spec.host_ports() {
-        if let Some(addresses) = forwarded_addresses(port) {
+        if let Some(addresses) = forwarded_addresses(port, pod_requests_ports(pod.meta())) {
             openings.push(opening(Via::HostPort, addresses, &port.protocol, port.host_port));
         }
     }
@@ -37,9 +42,9 @@ pub(super) fn openings(spec: &PodSpec, owner_kind: &'static str, owner: &str) ->
 }
 
 /// `None` for an address that a node cannot forward.
-fn forwarded_addresses(port: &ContainerPort) -> Option<Addresses> {
+fn forwarded_addresses(port: &ContainerPort, is_requested: bool) -> Option<Addresses> {
     match port.host_ip.as_str() {
-        "" | "0.0.0.0" | "::" => Some(Addresses::AllIpv4),
+        "" | "0.0.0.0" | "::" => Some(if is_requested { Addresses::AllIpv4 } else { Addresses::Unrequested }),
         address => address.parse().ok().filter(IpAddr::is_ipv4).map(Addresses::One),
     }
 }

@@ -114,7 +114,7 @@ fn daemon_set_openings(node: &Node, view: &dyn ClusterView) -> Vec<Opening> {
     for set in view.list(Kind::DaemonSet, "") {
         let Some(pod) = templates::pod_of(&set) else { continue };
         if node_matches(pod.spec(), &node.meta().labels, node.name()) {
-            openings.extend(pods::openings(pod.spec(), Kind::DaemonSet.name(), &set.key()));
+            openings.extend(pods::openings(&pod, Kind::DaemonSet.name(), &set.key()));
         }
     }
     openings

@@ -7,9 +7,10 @@ use minipod_api_types::SharedObject;
 use minipod_decisions::exposure;
 use minipod_proto::{
     Kind, Resource, features,
+    publishing::NODES_ANNOTATION,
     v1::{Node, NodeGateway},
 };
-use minipod_routing::HTTP_PORT;
+use minipod_routing::{HTTP_PORT, route::Route};
 
 use super::inputs::{ExplanationInputs, StepResult, Steps, listed};
 use crate::note::{Note, Stage};
@@ -67,6 +68,24 @@ pub(super) fn check(facts: &ExplanationInputs, ports: &[u16], notes: &[&Note], s
 
     steps.notes(notes, Stage::Listener, StepResult::Warning);
     callers(facts)
+}
+
+/// Adds a step if some gateways do not offer a route to clients outside the cluster.
+pub(super) fn check_publishing(facts: &ExplanationInputs, route: &Route, steps: &mut Steps) {
+    let Some(rows) = facts.table.publishing.as_ref().filter(|_| route.guards.addresses.is_none()) else { return };
+    let gateways = Vec::from_iter(rows.iter().filter(|(node, _)| facts.table.is_for(node)));
+    let closed = Vec::from_iter(gateways.iter().filter(|(_, row)| !row.publishes(&route.source)).map(|it| it.0));
+
+    let text = format!(
+        "outside clients get 404 on {}. The annotation {NODES_ANNOTATION} chooses the nodes: write a node selector, or \
+         * for all",
+        listed(&closed)
+    );
+    match closed.len() {
+        0 => {}
+        count if count == gateways.len() => steps.wrong("address", text),
+        _ => steps.passes("address", text),
+    }
 }
 
 /// Adds a step if the gateway has a virtual IP.

@@ -26,6 +26,7 @@ use std::{
 
 pub use builder::{GatewayPlacement, ResolvedBackend, TableBuilder};
 use bytes::Bytes;
+use minipod_routing::publishing::NodePublishing;
 pub use publish::TableUpdate;
 
 use crate::note::Note;
@@ -46,6 +47,8 @@ pub struct GatewayTable {
     pub has_https: bool,
     /// The nodes that run a gateway; `None`: all.
     pub nodes: Option<BTreeSet<String>>,
+    /// What each node publishes. `None` until the cluster is closed by default: all nodes then publish all routes.
+    pub publishing: Option<Arc<BTreeMap<String, NodePublishing>>>,
     /// The notes (diagnostics) of each Ingress that the gateway serves, by its key. An Ingress without findings has an
     /// empty list.
     pub notes: BTreeMap<String, Vec<Note>>,
@@ -61,6 +64,13 @@ impl GatewayTable {
     #[must_use]
     pub fn is_for(&self, node: &str) -> bool {
         !self.rows.is_empty() && self.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
+    }
+
+    /// What a node publishes. One that this server has not seen yet publishes nothing.
+    #[must_use]
+    pub fn publishing_of(&self, node: &str) -> Option<NodePublishing> {
+        let unknown = || NodePublishing { is_only_on_request: true, ..NodePublishing::default() };
+        Some(self.publishing.as_ref()?.get(node).cloned().unwrap_or_else(unknown))
     }
 
     /// Sets or removes a row.

@@ -95,6 +95,10 @@ impl GatewayApi {
         self.all.values().any(|known| self.controller_of(&known.object) == Some(CONTROLLER))
     }
 
+    pub fn entries(&self) -> impl Iterator<Item = (&Source, &CachedObject)> {
+        self.all.iter().map(|(source, known)| (source, &*known.entry))
+    }
+
     pub fn entry(&self, source: &Source) -> Option<&CachedObject> {
         self.all.get(source).map(|known| &*known.entry)
     }

@@ -41,6 +41,8 @@ pub(super) struct Ingresses {
     /// The addresses to publish in the Ingress status, for each internal class. The key `None` is for the public
     /// classes.
     lists: BTreeMap<Option<String>, AddressList>,
+    /// The same for each Ingress that has chosen its nodes.
+    chosen_lists: BTreeMap<String, AddressList>,
     /// The keys of the Ingresses whose status may be outdated.
     unchecked: BTreeSet<String>,
 }
@@ -48,6 +50,10 @@ pub(super) struct Ingresses {
 impl Ingresses {
     pub fn entry(&self, key: &str) -> Option<&CachedObject> {
         self.all.get(key).map(|known| &*known.entry)
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = &CachedObject> {
+        self.all.values().map(|known| &*known.entry)
     }
 
     /// Records the current state of an Ingress.
@@ -109,14 +115,18 @@ impl Ingresses {
         }
     }
 
-    /// Sets the addresses and the ports at which the public classes are served.
-    pub fn set_addresses(&mut self, addresses: &[String], ports: &GatewayPorts) {
+    /// Sets the addresses and the ports at which the public classes are served. `chosen` has the addresses of the
+    /// Ingresses that have chosen their nodes.
+    pub fn set_addresses(&mut self, addresses: &[String], chosen: &[(&String, Vec<String>)], ports: &GatewayPorts) {
         let list = |addresses: &[String]| AddressList::new(&ports.status(addresses.iter().map(String::as_str)));
         let mut lists = BTreeMap::from([(None, list(addresses))]);
         for (class, addresses) in self.classes.addresses() {
             lists.insert(Some(class.clone()), list(&addresses.iter().map(ToString::to_string).collect::<Vec<_>>()));
         }
-        if std::mem::replace(&mut self.lists, lists) != self.lists {
+
+        let chosen = chosen.iter().map(|(key, addresses)| ((*key).clone(), list(addresses))).collect();
+        let has_new_choices = std::mem::replace(&mut self.chosen_lists, chosen) != self.chosen_lists;
+        if std::mem::replace(&mut self.lists, lists) != self.lists || has_new_choices {
             self.unchecked.extend(self.all.keys().cloned());
         }
     }
@@ -134,7 +144,8 @@ impl Ingresses {
         self.unchecked.retain(|key| {
             let Some(KnownIngress { entry, class, status }) = self.all.get(key) else { return false };
             let internal_class = self.classes.internal(class.as_deref()).map(str::to_owned);
-            let wanted = self.lists.get(&internal_class).filter(|_| builder.serves(key)).unwrap_or(&empty);
+            let chosen = self.chosen_lists.get(key).filter(|_| internal_class.is_none());
+            let wanted = chosen.or(self.lists.get(&internal_class)).filter(|_| builder.serves(key)).unwrap_or(&empty);
             let is_wrong =
                 status.digest != wanted.digest && (self.classes.serves(class.as_deref()) || status.is_left_over());
             writes.extend(is_wrong.then(|| GatewayWrite::Status(Arc::clone(entry), Arc::clone(&wanted.status))));

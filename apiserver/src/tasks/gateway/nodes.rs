@@ -8,7 +8,11 @@ use std::{
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_ingress::{gateway_api::service::NodeGateway, settings::NodeChoice};
-use minipod_proto::{Kind, features, v1::Node};
+use minipod_proto::{
+    Kind, features,
+    publishing::{self, Labels},
+    v1::Node,
+};
 use minipod_routing::table::Range;
 
 #[derive(Default)]
@@ -22,6 +26,8 @@ struct NodeInfo {
     /// Includes the address of the node's bridge.
     addresses: BTreeSet<Ipv4Addr>,
     is_chosen: bool,
+    /// The labels by which routes select the node.
+    labels: Labels,
     /// The address to publish in Ingress statuses, while the node is ready and its gateway is listening.
     listed: Option<String>,
     /// Whether the gateway has only one of its two ports, so that another server may respond on the other.
@@ -69,6 +75,7 @@ impl NodeInfo {
         NodeInfo {
             addresses: stated.chain(bridge).collect(),
             is_chosen,
+            labels: publishing::labels(node),
             listed: listed.map(str::to_owned),
             lacks_port,
             gateway,
@@ -113,6 +120,11 @@ impl GatewayNodes {
         (self.choice != NodeChoice::All).then(|| chosen.collect())
     }
 
+    /// Each node with the labels by which routes select it.
+    pub fn labels(&self) -> impl Iterator<Item = (&String, &Labels)> {
+        self.all.iter().map(|(name, facts)| (name, &facts.labels))
+    }
+
     /// The gateways that the nodes have reported.
     pub fn gateways(&self) -> Vec<NodeGateway<'_>> {
         let reported = self.all.iter().filter_map(|(node, facts)| Some((node, facts.gateway?)));
@@ -124,9 +136,10 @@ impl GatewayNodes {
         self.gateways().into_iter().filter(|gateway| self.all[gateway.node].has_service_ports).collect()
     }
 
-    /// The addresses to publish in Ingress statuses: those at which only the gateway responds.
-    pub fn listed(&self, virtual_ip: Option<Ipv4Addr>) -> Vec<String> {
-        let complete = self.all.values().filter(|facts| !facts.lacks_port);
+    /// The addresses to publish in Ingress statuses: those at which only the gateway responds, on the nodes whose
+    /// labels `publishes` accepts.
+    pub fn listed(&self, virtual_ip: Option<Ipv4Addr>, publishes: impl Fn(&Labels) -> bool) -> Vec<String> {
+        let complete = self.all.values().filter(|facts| !facts.lacks_port && publishes(&facts.labels));
         let of_nodes: Vec<String> = complete.filter_map(|facts| facts.listed.clone()).collect();
         // A gateway that lacks a port gets the virtual IP only if all gateways lack one.
         let all_lack_a_port = of_nodes.is_empty() && self.all.values().any(|facts| facts.listed.is_some());

@@ -6,12 +6,13 @@
 //! this server has not seen.
 
 use std::{
-    net::IpAddr,
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use minipod_api_types::SharedObject;
+use minipod_api_types::{ClusterView as _, SharedObject};
 use minipod_apiserver_cache::{Cache, LockedSecrets, States, entry::CachedObject};
 use minipod_apiserver_certificates::machine_roots;
 use minipod_apiserver_ingress::{
@@ -20,6 +21,7 @@ use minipod_apiserver_ingress::{
     objects::{ObjectReader, data_of},
     own_service,
     ports::GatewayPorts,
+    publishing::RouteChoices,
     settings::Settings,
     sites::ReferencedObjects,
     table::{GatewayPlacement, GatewayTable, TableBuilder, TableUpdate},
@@ -28,8 +30,14 @@ use minipod_apiserver_write::chain::WriteChain;
 use minipod_clock::Timers;
 use minipod_controllers::{address_pool, network::service_of};
 use minipod_decisions::{exposure, service_ranges::additional_ranges};
-use minipod_proto::{Kind, v1::Time};
-use minipod_routing::{HOSTS, NAMESPACE, PORTS, SETTINGS, gateway_api::Source, pool};
+use minipod_proto::{Kind, publishing::publishes_only_requested, v1::Time};
+use minipod_routing::{
+    HOSTS, NAMESPACE, PORTS, SETTINGS,
+    gateway_api::Source,
+    pool,
+    publishing::{NodePublishing, private_domains},
+    table::Range,
+};
 use tokio::sync::watch;
 
 use super::{
@@ -88,6 +96,9 @@ pub(super) struct GatewayState {
     /// Whether the routes need one of them.
     is_locked: bool,
     nodes: GatewayNodes,
+    choices: RouteChoices,
+    /// Whether `choices` and the nodes' publishing policies apply.
+    is_closed_by_default: bool,
     network: Network,
     ports: GatewayPorts,
     /// The addresses at which the public (non-internal) IngressClasses are served.
@@ -131,7 +142,11 @@ impl GatewayState {
             self.set_settings(chain, cache.get(Kind::ConfigMap, &format!("{NAMESPACE}/{SETTINGS}")).as_deref());
             self.ingresses.reload(cache, &mut self.builder).await;
             self.api.reload(cache);
+            self.reload_choices();
         }
+
+        let is_closed = cache.is_closed_by_default();
+        self.stale.entry_points |= std::mem::replace(&mut self.is_closed_by_default, is_closed) != is_closed;
 
         let was_active = self.is_active;
         if self.has_work() {
@@ -162,6 +177,8 @@ impl GatewayState {
         match kind {
             Kind::Custom => {
                 let Some(source) = Source::of_stored_key(&entry.key) else { return };
+                let meta = after.as_ref().map(|after| after.object.meta());
+                self.stale.entry_points |= self.choices.set(&source.to_string(), meta);
                 if self.api.set(source, after.clone()) {
                     self.builder.note_gateways();
                 }
@@ -172,6 +189,8 @@ impl GatewayState {
                 self.builder.note_gateways();
             }
             Kind::Ingress => {
+                let meta = after.as_ref().map(|after| after.object.meta());
+                self.stale.entry_points |= self.choices.set(&entry.key, meta);
                 self.ingresses.set(&entry.key, after.clone(), &mut self.builder);
                 self.stale.statuses = true;
             }
@@ -218,6 +237,38 @@ impl GatewayState {
             }
             _ => {}
         }
+    }
+
+    fn reload_choices(&mut self) {
+        self.choices = RouteChoices::default();
+        for entry in self.ingresses.entries() {
+            self.choices.set(&entry.key, Some(entry.object.meta()));
+        }
+        for (source, entry) in self.api.entries() {
+            self.choices.set(&source.to_string(), Some(entry.object.meta()));
+        }
+    }
+
+    /// See [`GatewayTable::publishing`].
+    fn node_publishing(&self, chain: &WriteChain) -> Option<Arc<BTreeMap<String, NodePublishing>>> {
+        let common = NodePublishing {
+            private_domains: private_domains(&self.settings.private_domains),
+            pods: Range::try_from(chain.registry.settings.get().pods.addresses().to_string()).ok(),
+            ..NodePublishing::default()
+        };
+        let rows = self.nodes.labels().map(|(node, labels)| (node.clone(), self.choices.on(labels, common.clone())));
+        self.is_closed_by_default.then(|| Arc::new(rows.collect()))
+    }
+
+    /// Gives each Ingress's status the addresses of the nodes that publish it.
+    fn list_addresses(&mut self, virtual_ip: Option<Ipv4Addr>) {
+        let is_closed = self.is_closed_by_default;
+        self.addresses = self.nodes.listed(virtual_ip, |_| true);
+
+        let by_default = self.nodes.listed(virtual_ip, |node| !(is_closed && publishes_only_requested(node)));
+        let choices = self.choices.iter().filter(|_| is_closed);
+        let chosen = choices.map(|(source, chosen)| (source, self.nodes.listed(virtual_ip, |it| chosen.contains(it))));
+        self.ingresses.set_addresses(&by_default, &Vec::from_iter(chosen), &self.ports);
     }
 
     fn set_records(&mut self, chain: &WriteChain, entry: Option<&CachedObject>) {
@@ -354,10 +405,9 @@ impl GatewayState {
             let ports = self.ports.clone();
             let recorded_ports = self.stored.ports.clone();
             self.builder.set_placement(GatewayPlacement { ports, recorded_ports, nodes: self.nodes.chosen() });
-            let moving = exposure::pool(&*registry.cache).gateway;
-            self.addresses = self.nodes.listed(moving);
-            self.ingresses.set_addresses(&self.addresses, &self.ports);
+            self.list_addresses(exposure::pool(&*registry.cache).gateway);
         }
+        let publishing = stale.entry_points.then(|| self.node_publishing(chain));
 
         let mut update = TableUpdate::default();
         outputs.tables.send_if_modified(|table| {
@@ -366,7 +416,9 @@ impl GatewayState {
             let table = Arc::make_mut(table.get_or_insert_default());
             let notes_version = table.notes_version;
             update = self.builder.publish(table);
-            is_first || update.has_changes || table.notes_version != notes_version
+            let has_new_publishing =
+                publishing.is_some_and(|new| std::mem::replace(&mut table.publishing, new) != table.publishing);
+            is_first || has_new_publishing || update.has_changes || table.notes_version != notes_version
         });
 
         let mut needs_api_writes = stale.entry_points || stale.api_writes;

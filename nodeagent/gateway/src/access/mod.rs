@@ -4,6 +4,7 @@
 pub mod basic;
 pub mod connections;
 pub mod external;
+pub mod publishing;
 pub mod rate;
 
 use std::net::IpAddr;

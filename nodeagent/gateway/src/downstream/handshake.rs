@@ -158,7 +158,7 @@ impl Connection {
         let began = Instant::now();
         let shared = &self.worker.shared;
         let mut call = None;
-        let (stats, result) = match found {
+        let (stats, result) = match found.and_then(|found| lookup::offered(table, &self.client, host, found)) {
             Ok(found) => {
                 let action = balancing::action(&found.route.action).0;
                 let result = Box::pin(self.connect_backend(table, &found.route, action)).await;

@@ -125,7 +125,8 @@ fn pods_pass_a_catch_all_rule_and_other_machines_do_not() {
         let network = open(dir, 1);
         let _api = serve();
         let pod = netns();
-        let mapping = PortMapping { protocol: Protocol::Tcp, host_ip: None, host_port: 8080, port: 8080 };
+        let mapping =
+            PortMapping { protocol: Protocol::Tcp, host_ip: None, host_port: 8080, port: 8080, is_requested: false };
         network.attach("pod", &pod, &[mapping]).expect("attach");
         let _server = pod.run(|| TcpListener::bind("0.0.0.0:8080")).expect("enter").expect("listen");
         let is_open = |port: u16| {

@@ -89,7 +89,8 @@ impl Node {
         let mut pods = Vec::new();
         for name in ["a", "b", "c"] {
             let inside = netns();
-            let mapping = PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 5353, port: 53 };
+            let mapping =
+                PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 5353, port: 53, is_requested: false };
             let mappings = if name == "b" { vec![mapping] } else { Vec::new() };
             known.update_pod(&pod(name));
             known.assign_address(&pod(name), network.attach(name, &inside, &mappings).expect("attached").ip);

@@ -42,7 +42,7 @@ use frontends::{Frontend, Routing};
 pub use frontends::{ServiceChanges, WaitingPort, WaitingPorts};
 use machine::Machine;
 pub use machine::ServiceExclusions;
-use minipod_proto::publishing::Labels;
+use minipod_proto::publishing::{Labels, publishes_only_requested};
 use minipod_proto::v1::RefusedPort;
 use restarts::RecentListeners;
 use table::Table;
@@ -63,6 +63,8 @@ pub struct ServiceRules {
     routing: Routing,
     /// The changes that `routing` does not have yet.
     pending: ServiceChanges,
+    /// The node's publishing policy, once its labels are known. It also applies to `hostPort`s.
+    is_only_on_request: Option<bool>,
     /// The time of the last scan of the machine, and the addresses that were reserved then.
     last_scan: Option<(Instant, ServiceExclusions)>,
     recent_listeners: RecentListeners,
@@ -95,6 +97,7 @@ impl ServiceRules {
             bridge: bridge.to_owned(),
             routing: Routing::new(node),
             pending: ServiceChanges::new(),
+            is_only_on_request: None,
             last_scan: None,
             recent_listeners: RecentListeners::default(),
             table: None,
@@ -110,6 +113,7 @@ impl ServiceRules {
 
     /// Sets the labels by which Services select this node. The next [`ServiceRules::apply`] acts on them.
     pub fn set_labels(&mut self, labels: &Labels) {
+        self.is_only_on_request = Some(publishes_only_requested(labels));
         let stale = self.routing.set_labels(labels);
         self.reapply(stale);
     }
@@ -139,6 +143,10 @@ impl ServiceRules {
         let stale = self.routing.set_shadowed_nodes(network.shadowed_nodes());
         self.reapply(stale);
         self.pending.extend(changes);
+        if let Some(is_on) = self.is_only_on_request {
+            network.set_only_on_request(is_on)?;
+        }
+
         let is_fresh =
             self.last_scan.as_ref().is_some_and(|(at, then)| at.elapsed() < MACHINE_SCAN_INTERVAL && then == reserved);
         let mut machine = None;

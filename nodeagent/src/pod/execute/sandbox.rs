@@ -140,10 +140,11 @@ async fn attach_network_to(context: &StepContext, netns: Arc<Netns>) -> Result<P
 
 /// The host ports that the pod requests.
 pub(super) fn port_mappings(pod: &Pod) -> Result<Vec<PortMapping>, String> {
-    pod.spec().host_ports().map(port_mapping).collect()
+    let is_requested = minipod_proto::publishing::pod_requests_ports(pod.meta());
+    pod.spec().host_ports().map(|port| port_mapping(port, is_requested)).collect()
 }
 
-fn port_mapping(port: &ContainerPort) -> Result<PortMapping, String> {
+fn port_mapping(port: &ContainerPort, is_requested: bool) -> Result<PortMapping, String> {
     let number = |number: i32| u16::try_from(number).map_err(|_| format!("port {number}: want 1 to 65535"));
     let host_ip = match port.host_ip.as_str() {
         "" | "0.0.0.0" | "::" => None,
@@ -151,7 +152,13 @@ fn port_mapping(port: &ContainerPort) -> Result<PortMapping, String> {
     };
     let protocol = Protocol::parse(&port.protocol).ok_or_else(|| format!("protocol {:?}", port.protocol))?;
 
-    Ok(PortMapping { protocol, host_ip, host_port: number(port.host_port)?, port: number(port.container_port)? })
+    Ok(PortMapping {
+        protocol,
+        host_ip,
+        host_port: number(port.host_port)?,
+        port: number(port.container_port)?,
+        is_requested,
+    })
 }
 
 /// The pod's host names.

@@ -194,7 +194,13 @@ fn unencrypted_and_forged_packets_reach_no_pod() {
     let [a, b, c] = [1, 2, 3].map(|number| Node::new(&mut internet, number, Uplink::Public));
     let client = a.client();
     let stranger = Ipv4Addr::new(172, 16, 0, 2);
-    let mapping = crate::PortMapping { protocol: crate::Protocol::Udp, host_ip: None, host_port: 8080, port: 8080 };
+    let mapping = crate::PortMapping {
+        protocol: crate::Protocol::Udp,
+        host_ip: None,
+        host_port: 8080,
+        port: 8080,
+        is_requested: false,
+    };
     a.machine.run(|| a.network.change_ports("pod", &[mapping])).expect("a hostPort");
     ip(&client, &format!("addr add {}/32 dev eth0", b.pod_ip));
     let forge = |data: &[u8]| {
@@ -309,7 +315,13 @@ fn a_node_that_cannot_encrypt_says_why_and_sends_nothing() {
     Connection::open(&a.pod, b.pod_ip, &b.pod).round_trip(MARKER, "when the port is free");
     capture.assert_clean(&a, "when the port is free");
 
-    let mapping = crate::PortMapping { protocol: crate::Protocol::Udp, host_ip: None, host_port: 7657, port: 80 };
+    let mapping = crate::PortMapping {
+        protocol: crate::Protocol::Udp,
+        host_ip: None,
+        host_port: 7657,
+        port: 80,
+        is_requested: false,
+    };
     assert!(a.network.takes_wireguard_port(&mapping));
     a.machine.run(|| a.network.change_ports("pod", &[mapping]).and(a.network.restore_routes())).expect("a hostPort");
     assert!(a.network.encryption().problem.is_some_and(|problem| problem.contains("7657 as its hostPort")));
