@@ -12,7 +12,7 @@ mod tests;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -106,7 +106,10 @@ impl KubeletDirs {
     /// When a directory or a mount cannot be created.
     pub fn open(&self, paths: &Paths) -> Result<(), FileError> {
         let plugins = if self.kubelet().exists() { self.prepare() } else { Ok(()) };
-        log_location::establish(paths, &self.pod_logs())?;
+        let logs = self.pod_logs();
+        log_location::establish(paths, &logs)?;
+        // A collector needs root's group to read the log files anyway. The pods' final messages are there too.
+        fs::set_permissions(&logs, fs::Permissions::from_mode(0o750)).map_err(file_error("set the mode of", &logs))?;
         self.link_all_logs()?;
         plugins
     }

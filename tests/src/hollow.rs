@@ -12,8 +12,10 @@ use bytes::Bytes;
 use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::nodes_client::NodesClient;
 use minipod_proto::v1::{
-    AgentHello, AgentMessage, Heartbeat, Node, NodeCondition, NodeStatus, ObjectMeta, PodStatusReport, RegisterRequest,
+    AgentHello, AgentMessage, Heartbeat, LevelRange, Node, NodeCondition, NodeStatus, ObjectMeta, PodStatusReport,
+    RegisterRequest,
 };
+use minipod_release::levels::Levels;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -22,6 +24,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use crate::wire;
+
+/// The cluster levels that a simulated agent supports.
+pub const LEVELS: LevelRange =
+    LevelRange { lowest: Levels::OF_THIS_RELEASE.lowest, highest: Levels::OF_THIS_RELEASE.highest };
 
 /// Maximum number of a node's messages that wait to be sent: the hello, and a few heartbeats or reports.
 const QUEUE: usize = 4;
@@ -168,6 +174,7 @@ fn node(shape: NodeTemplate<'_>) -> Node {
             capacity: resources.clone().into_iter().collect(),
             allocatable: resources.into_iter().collect(),
             conditions: vec![ready],
+            levels: Some(LEVELS),
             ..NodeStatus::default()
         }),
         ..Node::default()

@@ -59,6 +59,13 @@ async fn raise(server: &Server, level: i32, dry_run: bool) -> Result<i32, Status
     Ok(ClusterLevelsClient::new(server.channel().await).raise(request).await?.into_inner().level)
 }
 
+/// A node whose agent reports no levels.
+fn early_node(name: &str) -> Node {
+    let mut node = node(name, "1", "1Gi", "10");
+    node.status_mut().levels = None;
+    node
+}
+
 fn node_with(name: &str, levels: Levels) -> Node {
     let mut node = node(name, "1", "1Gi", "10");
     node.status_mut().levels = Some(level::to_api(levels));
@@ -110,7 +117,7 @@ async fn next_level(session: &mut Streaming<ServerMessage>) -> i32 {
 async fn new_features_wait_until_the_upgrade_is_finished() {
     let etcd = Etcd::start();
     let old = start(release(&etcd, OLD)).await;
-    assert_eq!(register(&old, node("a", "1", "1Gi", "10")).await.cluster_level, 1);
+    assert_eq!(register(&old, early_node("a")).await.cluster_level, 1);
     assert_eq!(raise(&old, 1, false).await.expect("the present level"), 1);
     assert_refused(raise(&old, 0, false).await, Code::InvalidArgument, "level: found 0");
 
@@ -156,7 +163,7 @@ async fn new_features_wait_until_the_upgrade_is_finished() {
         (2, "False", "UnsupportedLevel")
     );
 
-    let early = RegisterRequest { node: Some(node("c", "1", "1Gi", "10")), ..RegisterRequest::default() };
+    let early = RegisterRequest { node: Some(early_node("c")), ..RegisterRequest::default() };
     assert_refused(new.nodes().await.register(early).await, Code::FailedPrecondition, "node c supports only level 1");
 }
 

@@ -15,7 +15,7 @@ use std::{
 use minipod_apiserver::serve::{self, Config, RunningServer, StoreBackend};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki::SharedPki;
-use minipod_apiserver_storage::{RawEvent, Storage};
+use minipod_apiserver_storage::{RawEvent, Storage, level};
 use minipod_apiserver_write::settings::{ConfiguredSettings, Setting};
 use minipod_component_base::shutdown::{Shutdown, Trigger};
 use minipod_proto::v1::{
@@ -333,6 +333,7 @@ pub fn node(name: &str, cpu: &str, memory: &str, pods: &str) -> Node {
     let mut node = Node::default();
     node.metadata.get_or_insert_default().name = name.into();
     let status = node.status_mut();
+    status.levels = Some(level::to_api(level::Levels::OF_THIS_RELEASE));
     for (resource, amount) in [("cpu", cpu), ("memory", memory), ("pods", pods)] {
         status.allocatable.insert(resource.into(), amount.into());
         status.capacity.insert(resource.into(), amount.into());

@@ -25,7 +25,7 @@ pub struct PublishedAddress<'a> {
 
 impl PublishedAddress<'_> {
     /// Whether the host firewall decides about connections to this address.
-    fn is_filtered(&self) -> bool {
+    pub fn is_filtered(&self) -> bool {
         !self.address.is_loopback() && self.node.network().is_some_and(|network| network.filters_forwarded_ports)
     }
 }
@@ -149,7 +149,7 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
 }
 
 /// A line for each kind of firewall at these addresses, with the commands that open the Service's main ports.
-fn opening_commands(service: &Service, addresses: &[PublishedAddress], is_balancer: bool) -> Vec<String> {
+pub fn opening_commands(service: &Service, addresses: &[PublishedAddress], is_balancer: bool) -> Vec<String> {
     let filtered = addresses.iter().filter(|published| published.is_filtered());
     let firewalls = filtered.filter_map(|published| Some(published.node.network()?.host_firewall.as_str()));
 

@@ -43,6 +43,7 @@ pub fn node(index: usize) -> Node {
         size_bytes: 100 << 20,
     };
     let mut status = NodeStatus {
+        levels: Some(crate::hollow::LEVELS),
         capacity: map(&ALLOCATABLE),
         allocatable: map(&ALLOCATABLE),
         addresses: vec![node_address("InternalIP", address(index)), node_address("Hostname", name.clone())],

@@ -33,10 +33,6 @@ fn two_machines_behind_nat_become_one_encrypted_cluster() {
     let network = Network::new(downloads.path());
     network.run_on_router(NAT);
     let [one, two] = [("one", 1), ("two", 2)].map(|(name, number)| installed(&network, name, number));
-    for machine in [&one, &two] {
-        std::fs::copy("/usr/bin/wireguard-go", machine.path("/usr/bin/wireguard-go")).expect("run `cargo xtask setup`");
-        machine.run("mkdir /dev/net; mknod /dev/net/tun c 10 200");
-    }
     let refusal = one.try_run("minictl init --address one.example:6443").expect_err("a port");
     assert!(refusal.contains("want an IP address") && !one.path("/var/lib/minipod").exists(), "{refusal}");
 

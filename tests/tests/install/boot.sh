@@ -47,7 +47,8 @@ mount --bind run/boot_id proc/sys/kernel/random/boot_id
 
 mount -t tmpfs -o mode=755 tmpfs dev
 cp -a /dev/{null,zero,full,random,urandom,tty} dev/
-mkdir dev/pts
+mkdir dev/pts dev/net
+mknod dev/net/tun c 10 200
 mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
 ln -s pts/ptmx dev/ptmx
 

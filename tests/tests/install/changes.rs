@@ -15,12 +15,8 @@ const HAS_DEVICE: &str = "ls /sys/class/net/mpw*";
 fn a_cluster_heals_after_new_addresses_and_a_clone() {
     let downloads = unpacked::downloads();
     let network = Network::new(downloads.path());
-    let [home, rented, clone] = [("home", 1), ("rented", 2), ("clone", 3)].map(|(name, number)| {
-        let machine = installed(&network, name, number);
-        std::fs::copy("/usr/bin/wireguard-go", machine.path("/usr/bin/wireguard-go")).expect("run `cargo xtask setup`");
-        machine.run("mkdir /dev/net; mknod /dev/net/tun c 10 200");
-        machine
-    });
+    let [home, rented, clone] =
+        [("home", 1), ("rented", 2), ("clone", 3)].map(|(name, number)| installed(&network, name, number));
 
     network.run_on_router("ip address add 192.168.1.1/24 dev switch");
     home.run(

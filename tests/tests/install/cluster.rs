@@ -27,9 +27,7 @@ fn install(page: &Page, one: &Machine, two: &Machine) {
         machine.write("/etc/minipod/nodeagent.env", AGENT_OPTIONS);
     }
     let output = one.run(&format!("{} 2>&1", page.take("install.sh --init")));
-    // The machine has no wireguard-go, so the host's kernel decides.
-    let has_wireguard = one.try_run("ip link add probe type wireguard; ip link delete probe").is_ok();
-    assert!(output.contains(if has_wireguard { "is encrypted" } else { "is not encrypted" }), "{output}");
+    assert!(output.contains("is encrypted"), "{output}");
     assert!(output.contains("node one is ready") && output.contains("minictl token create"), "{output}");
     assert!(page.run(one, "minictl init").contains("node one is ready"), "a second run does no harm");
 

@@ -3,6 +3,8 @@
 set -euo pipefail
 
 cp -a "$DEBIAN" "$ROOT"
+# `init` needs WireGuard, which the host's kernel may lack.
+cp /usr/bin/wireguard-go "$ROOT/usr/bin"
 cd "$ROOT/etc"
 echo "$NAME" >hostname
 echo "127.0.0.1 localhost $NAME" >hosts

@@ -71,7 +71,11 @@ pub fn run(downloads: &Path, roles: &[&'static str], old: Release, new: Release)
     cluster.upgrade("new-release --observe=0s");
     cluster.assert_runs(new);
 
-    cluster.upgrade("finish");
+    if old.compiled == new.compiled {
+        cluster.upgrade("finish");
+    } else {
+        cluster.finish_and_close_a_port();
+    }
     cluster.assert_runs(new);
     cluster.assert_is_finished(new);
     cluster.start_pod("after-finish");
@@ -140,6 +144,28 @@ impl<'a> Cluster<'a> {
     fn upgrade(&self, arguments: &str) {
         let output = self.first().run(&format!("{FIRST_MINICTL} upgrade {arguments} 2>&1"));
         println!("$ minictl upgrade {arguments}\n{output}");
+    }
+
+    /// The previous release let a published port pass the host firewall. That lasts until the change is acknowledged.
+    fn finish_and_close_a_port(&self) {
+        let outside = &self.members.last().expect("a machine").machine;
+        let connect = "timeout 2 bash -c '</dev/tcp/10.0.0.1/8088'";
+        self.first().run(
+            "nft 'table inet filter { chain input { type filter hook input priority 0; tcp dport 8088 drop; }; }'
+             minictl expose deployment/web --name=outside --type=LoadBalancer --port=8088 --target-port=80",
+        );
+        outside.until(connect);
+        let problems = self.first().until("minictl problems -A -o json | grep 'tcp dport 8088 accept' || false");
+        println!("{problems}");
+
+        let refusal = self.first().try_run(&format!("{FIRST_MINICTL} upgrade finish")).expect_err("not acknowledged");
+        outside.run(connect);
+        let command = &refusal[refusal.find("minictl upgrade finish --acknowledge=").expect("a command")..];
+        self.first().run(&Vec::from_iter(command.split_whitespace().take(4)).join(" "));
+        outside.until(&format!("if {connect}; then false; fi"));
+
+        self.first().run("nft insert rule inet filter input tcp dport 8088 accept");
+        outside.until(connect);
     }
 
     /// Replaces the key that each machine got from `install.sh`.

@@ -177,3 +177,21 @@ fn set_clock(machine: &Machine, days: i64) {
     machine.write("/etc/shift.new", &format!("{}\n", days * 86_400));
     std::fs::rename(machine.path("/etc/shift.new"), machine.path("/etc/shift")).expect("renamed");
 }
+
+#[test]
+fn init_fails_while_the_network_cannot_be_encrypted() {
+    let downloads = unpacked::downloads();
+    let network = Network::new(downloads.path());
+    let one = installed(&network, "one", 1);
+
+    // Unlike a missing wireguard-go, a taken port also stops the kernel's WireGuard.
+    one.write("/etc/systemd/system/taken.socket", "[Socket]\nListenDatagram=7657\n");
+    one.write("/etc/systemd/system/taken.service", "[Service]\nExecStart=sleep 1d\n");
+    one.run("systemctl start taken.socket");
+    let failure = one.try_run("minictl init --skip-preflight").expect_err("no encryption");
+    assert!(failure.contains("cannot be encrypted") && failure.contains("--no-encryption"), "{failure}");
+
+    one.run("systemctl stop taken.socket taken.service");
+    let output = one.run("minictl init");
+    assert!(output.contains("is encrypted"), "{output}");
+}

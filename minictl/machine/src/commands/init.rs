@@ -156,7 +156,7 @@ fn preflight_plan(options: &InitArgs) -> Result<Plan<'static>, CliError> {
     Ok(plan)
 }
 
-/// Enables network encryption in a new cluster, if this machine's node supports it.
+/// Enables network encryption in a new cluster. Fails if this machine's node does not support it.
 async fn encrypt_new_cluster(client: &Client) -> Result<(), CliError> {
     // If there are other nodes, the cluster is already in use: it predates this machine, or `init` failed long ago.
     let own_node_name = OptionsFile::read(Service::Agent)?.node_name();
@@ -164,8 +164,8 @@ async fn encrypt_new_cluster(client: &Client) -> Result<(), CliError> {
     {
         network::warn_if_unencrypted(client).await;
     } else if let EncryptOutcome::Unencrypted(why) = network::turn_on(client).await? {
-        print_warning!("the network between the nodes is not encrypted: {why}");
-        print_stderr!("when that is fixed: minictl network encrypt");
+        let failure = format!("the network between the nodes cannot be encrypted: {why}");
+        return Err(CliError::failed(failure, "add no machine yet, because the pods' traffic would be readable"));
     }
     new_cluster::clear_encryption_pending()
 }

@@ -86,17 +86,42 @@ impl ClusterAddresses {
                 print_stderr!("  {}", text::line(&line));
             }
             print_stderr!(
-                "The host firewall, such as ufw or firewalld, does not apply to them. To restrict a port, give it an\n\
-                 address, as in 127.0.0.1:8080:80, or set `x-minipod: {{publish_on: {PUBLIC_LABEL}=false}}`.\n"
+                "To restrict a port, give it an address,\n\
+                 as in 127.0.0.1:8080:80, or set `x-minipod: {{publish_on: {PUBLIC_LABEL}=false}}`.\n"
             );
+        }
+
+        for line in self.firewall_lines(planned, stored) {
+            print_stderr!("{}", text::line(&line));
         }
 
         if self.nodes.is_none() && planned.iter().any(|service| opens_port_everywhere(service, stored)) {
             print_note!(
-                "new ports open on all nodes, past their host firewalls. You may not read nodes, so `up` cannot tell \
+                "new ports open on all nodes. You may not read nodes, so `up` cannot tell \
                  whether one is public. `x-minipod.publish_on` chooses the nodes"
             );
         }
+    }
+
+    /// Names each new port that a host firewall filters, with the command that allows it.
+    fn firewall_lines(&self, planned: &[&Object], stored: &[Object]) -> Vec<String> {
+        let mut lines = Vec::new();
+        for planned in planned {
+            let old = find_by_kind_and_name(stored, planned);
+            let Some(publication) = publication_after_apply(planned, old) else { continue };
+            let mut addresses = publication::addresses(&publication, self.nodes.as_deref().unwrap_or_default());
+            addresses.retain(publication::PublishedAddress::is_filtered);
+
+            // The number of a node port is not known yet.
+            let service = Service::of(planned);
+            let has_new_ports = old.is_none_or(|old| ports_of(old) != ports_of(planned));
+            if has_new_ports && service.spec.r#type == ServiceType::LoadBalancer && !addresses.is_empty() {
+                let name = service_of(planned.meta()).unwrap_or_default();
+                lines.push(format!("service {name}: the host firewall must allow it at {}", short_list(&addresses)));
+                lines.extend(publication::opening_commands(&service, &addresses, true));
+            }
+        }
+        lines
     }
 
     /// One line for each planned Service that opens a port at a public address where the project does not have it yet.
@@ -303,6 +328,22 @@ mod tests {
             let found = warning(&home_and_cloud(), &services(before), now);
             assert_eq!(found, if want.is_empty() { "" } else { &line }, "{before} to {now}");
         }
+    }
+
+    #[test]
+    fn up_names_the_command_that_allows_a_new_port() {
+        let mut cluster = home_and_cloud();
+        let network = cluster.nodes.as_mut().expect("nodes")[0].status_mut().network.get_or_insert_default();
+        network.host_firewall = "ufw".to_owned();
+        network.filters_forwarded_ports = true;
+
+        let lines = |before| cluster.firewall_lines(&Vec::from_iter(&services(OPEN)), &services(before));
+        let want = [
+            "service web: the host firewall must allow it at 192.168.1.5 (node home)",
+            "  to allow it with ufw: ufw allow 81/tcp",
+        ];
+        assert_eq!(lines(""), want);
+        assert_eq!(lines(OPEN), [""; 0]);
     }
 
     #[test]
