@@ -34,7 +34,7 @@ jobs:
         arch: [amd64, arm64]
     runs-on: ${{ vars.MINIPOD_RUNNER || 'ubuntu-24.04' }}
     # A release contains Debian 12's glibc and busybox.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     env:
       # The checkout belongs to the runner's user, and the binaries get their commit from git.
       GIT_CONFIG_COUNT: "1"

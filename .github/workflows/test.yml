@@ -26,7 +26,7 @@ jobs:
     runs-on: ${{ vars.MINIPOD_RUNNER || 'ubuntu-24.04' }}
     # The tests need root on Debian 12, with namespaces, cgroups and an IPv6 loopback address.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes:
         # Pods mount overlays there, which the container's own overlay cannot hold.

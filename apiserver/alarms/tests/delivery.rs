@@ -13,7 +13,7 @@ use tokio::{
 };
 use tokio_rustls::{
     TlsAcceptor,
-    rustls::{ServerConfig, crypto::ring, pki_types::PrivateKeyDer},
+    rustls::{ServerConfig, pki_types::PrivateKeyDer},
 };
 
 use crate::alarm_receiver::{AlertReceiver, ReceiverBehavior, URL_SECRET};
@@ -92,7 +92,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
 async fn tls_needs_a_certificate_that_the_machine_or_the_secret_trusts() {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("a key");
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(Arc::new(minipod_tls::provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let acceptor =
         TlsAcceptor::from(Arc::new(config.with_single_cert(vec![made.cert.der().clone()], key).expect("TLS")));

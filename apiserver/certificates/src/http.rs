@@ -100,7 +100,7 @@ fn is_on_loopback(url: &Url) -> bool {
 }
 
 fn builder(url: &Url, roots: RootCertStore) -> Result<reqwest::ClientBuilder, rustls::Error> {
-    let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let tls = ClientConfig::builder_with_provider(Arc::new(minipod_tls::provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();

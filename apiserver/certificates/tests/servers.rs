@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use rustls::{
     ServerConfig,
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     sign::{CertifiedKey, SingleCertAndKey},
 };
@@ -18,7 +17,7 @@ pub fn identity(address: &str) -> (String, String) {
 }
 
 pub fn acceptor(chain: &str, key: &str, protocol: &str) -> TlsAcceptor {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(minipod_tls::provider());
     let key = provider.key_provider.load_private_key(PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("PEM"));
     // `with_single_cert` would refuse the critical extension of a challenge's certificate.
     let chain = vec![CertificateDer::from_pem_slice(chain.as_bytes()).expect("PEM")];

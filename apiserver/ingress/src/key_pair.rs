@@ -108,7 +108,7 @@ impl KeyPair {
         let leaf = leaf.ok_or("tls.crt must have certificates in the format PEM")?;
         let private_key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| "tls.key must have a private key in the format PEM, without a password")?;
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = minipod_tls::provider();
         CertifiedKey::from_der(certificates.clone(), private_key, &provider).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => "tls.key must be the key of the first certificate in tls.crt",
             rustls::Error::InvalidCertificate(_) => "the first certificate in tls.crt must be valid X.509 of version 3",
@@ -126,7 +126,7 @@ impl KeyPair {
     pub fn verified_against(mut self, trusted_roots: &RootCertStore) -> KeyPair {
         let middle = Duration::from_secs(self.leaf.not_before_s.midpoint(self.leaf.not_after_s).unsigned_abs());
         let time = UnixTime::since_unix_epoch(middle);
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+        let algorithms = minipod_tls::provider().signature_verification_algorithms.all;
         let chain = std::mem::take(&mut self.unverified_chain);
         self.has_trusted_ca = chain.split_first().is_some_and(|(first, issuers)| {
             ParsedCertificate::try_from(first).is_ok_and(|first| {

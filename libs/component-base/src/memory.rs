@@ -3,12 +3,13 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
 use std::sync::Once;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use libmimalloc_sys::{mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_realloc_aligned, mi_zalloc_aligned};
+use libmimalloc_sys::{
+    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_manage_os_memory, mi_realloc_aligned, mi_zalloc_aligned,
+};
 
 /// The size of the heap's first arena, which has no huge pages. Huge pages make a large heap faster, but each one keeps
 /// 2 MiB resident. mimalloc uses whole multiples of 32 MiB; the last MiB lets it align the start.
@@ -99,18 +100,6 @@ pub fn avoid_huge_pages() {
 /// Gives mimalloc memory without huge pages; mimalloc requests huge pages in the arenas that it maps itself. Its own
 /// option to disable huge pages is unsuitable: child processes, and so all pods, would inherit the setting.
 fn add_arena(bytes: usize) {
-    // From mimalloc.h; libmimalloc-sys does not declare this function.
-    unsafe extern "C" {
-        fn mi_manage_os_memory(
-            start: *mut c_void,
-            size: usize,
-            is_committed: bool,
-            is_pinned: bool,
-            is_zero: bool,
-            numa_node: c_int,
-        ) -> bool;
-    }
-
     let access = libc::PROT_READ | libc::PROT_WRITE;
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
 

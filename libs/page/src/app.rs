@@ -4,7 +4,7 @@
 //! or scaled to zero when idle, "Data" its PersistentVolumeClaims (`claims`), and "Recovery" what would remain of it
 //! after the loss of a machine.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::text::{self, natural_order, shell_safe_name, truncate_message};
 use crate::widgets::{self, MAX_ITEMS, address, facts, health_counts, more, node_link, part, section, state_of};
@@ -64,8 +64,8 @@ fn optional<T>(
     title: &str,
     same_command: &str,
     items: &ViewPart<Vec<T>>,
-    content: impl FnOnce(&[T]) -> Markup,
-) -> Markup {
+    content: impl FnOnce(&[T]) -> Html,
+) -> Html {
     if items.shown().is_some_and(Vec::is_empty) {
         return html! {};
     }
@@ -73,11 +73,11 @@ fn optional<T>(
     section(id, title, same_command, part(items, &subject, |items| content(items)))
 }
 
-fn facts_card(lines: &[LabeledValue]) -> Markup {
+fn facts_card(lines: &[LabeledValue]) -> Html {
     html! { div.card.padded { (facts(lines)) } }
 }
 
-fn sentences(lines: &[String]) -> Markup {
+fn sentences(lines: &[String]) -> Html {
     html! {
         div.card.answer {
             @for line in lines.iter().take(MAX_ITEMS) { p { (truncate_message(line)) } }
@@ -86,7 +86,7 @@ fn sentences(lines: &[String]) -> Markup {
     }
 }
 
-fn addresses(addresses: &[AppAddress]) -> Markup {
+fn addresses(addresses: &[AppAddress]) -> Html {
     html! {
         div.card {
             ul.items {
@@ -104,7 +104,7 @@ fn addresses(addresses: &[AppAddress]) -> Markup {
     }
 }
 
-fn claims(claims: &[AppClaim]) -> Markup {
+fn claims(claims: &[AppClaim]) -> Html {
     html! {
         div.card {
             ul.items {
@@ -121,7 +121,7 @@ fn claims(claims: &[AppClaim]) -> Markup {
     }
 }
 
-fn recovery(items: &[RecoveryItem]) -> Markup {
+fn recovery(items: &[RecoveryItem]) -> Html {
     html! {
         div.card {
             ul.items {
@@ -138,7 +138,7 @@ fn recovery(items: &[RecoveryItem]) -> Markup {
     }
 }
 
-pub(crate) fn pod_table(mut pods: Vec<&PodTile>, has_namespaces: bool) -> Markup {
+pub(crate) fn pod_table(mut pods: Vec<&PodTile>, has_namespaces: bool) -> Html {
     pods.sort_by_key(|pod| (pod.state.health.urgency(), natural_order(&pod.name)));
     let (shown, rest) = pods.split_at(pods.len().min(MAX_ITEMS));
     html! {
@@ -176,7 +176,7 @@ pub(crate) fn pod_table(mut pods: Vec<&PodTile>, has_namespaces: bool) -> Markup
     }
 }
 
-fn deleted_pod_table(pods: &[DeletedPod], namespace: &str) -> Markup {
+fn deleted_pod_table(pods: &[DeletedPod], namespace: &str) -> Html {
     html! {
         div.card {
             table.rows {

@@ -1,6 +1,6 @@
 //! The dashboard's HTML shell, and the header and notices around each view.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::text::{self, truncate_message};
 use crate::widgets::{command, state};
@@ -55,7 +55,7 @@ pub fn shell() -> String {
 }
 
 /// Renders the children of `#view`. `breadcrumbs` lists the parent views, except the cluster view.
-pub(crate) fn framed(frame: &PageFrame, title: &str, breadcrumbs: &[(PageRoute, &str)], content: Markup) -> String {
+pub(crate) fn framed(frame: &PageFrame, title: &str, breadcrumbs: &[(PageRoute, &str)], content: Html) -> String {
     let problem_count = if frame.outage.is_some() { ProblemCount::Unknown } else { frame.problem_count };
     let view = html! {
         header.top id="top" {

@@ -1,6 +1,6 @@
 //! The list of problems (as in `minictl problems`) at the top of each dashboard view.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::text::{self, truncate_message};
 use crate::widgets::{MAX_ITEMS, command, more, section, state};
@@ -11,7 +11,7 @@ const UNFOLDED: usize = 5;
 
 /// Renders the problems, critical ones first and silenced ones last. `left_out` counts additional
 /// problems that `rows` lacks.
-pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
+pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Html {
     rows.sort_by_key(|row| (row.silence.is_some(), !row.is_critical, row.is_pending));
     let problem_count = rows.len().saturating_add(left_out);
     rows.truncate(MAX_ITEMS);
@@ -31,12 +31,12 @@ pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
 }
 
 /// The problems section of a workload's or pod's dashboard page. Omitted if there are none.
-pub(crate) fn of_object(rows: &[ProblemRow], namespace: &str) -> Markup {
+pub(crate) fn of_object(rows: &[ProblemRow], namespace: &str) -> Html {
     let same_command = format!("minictl problems -n {}", text::shell_safe_name(namespace));
     html! { @if !rows.is_empty() { (section("problems", "Problems", &same_command, list(rows.iter().collect(), 0))) } }
 }
 
-fn problem(row: &ProblemRow) -> Markup {
+fn problem(row: &ProblemRow) -> Html {
     let (health, severity) = if row.is_critical { (Health::Failing, "Critical") } else { (Health::Warning, "Warning") };
     html! {
         li.problem.(health.class()).pending[row.is_pending].silenced[row.silence.is_some()]

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::text::{self, counted, natural_order};
 use crate::widgets::{first_address, more_to_search, part, section, state_of};
@@ -20,7 +20,7 @@ const MIN_REQUEST_AXIS: u64 = 5;
 const MIN_LATENCY_AXIS_MICROS: u64 = 50_000;
 
 /// Renders at most `limit` of `rows`, unhealthy sites first. The section is omitted if there are none.
-pub(crate) fn list(sites: &SiteList, mut rows: Vec<&SiteRow>, limit: usize, same_command: &str) -> Markup {
+pub(crate) fn list(sites: &SiteList, mut rows: Vec<&SiteRow>, limit: usize, same_command: &str) -> Html {
     if rows.is_empty() {
         return html! {};
     }
@@ -42,7 +42,7 @@ pub(crate) fn list(sites: &SiteList, mut rows: Vec<&SiteRow>, limit: usize, same
     section("sites", "Sites", same_command, body)
 }
 
-fn missing_nodes_note(nodes: &[String]) -> Markup {
+fn missing_nodes_note(nodes: &[String]) -> Html {
     html! {
         @if let Some((first, others)) = nodes.split_first() {
             p.note {
@@ -54,7 +54,7 @@ fn missing_nodes_note(nodes: &[String]) -> Markup {
     }
 }
 
-fn row(site: &SiteRow) -> Markup {
+fn row(site: &SiteRow) -> Html {
     html! {
         li.site data-key={ (site.namespace) " " (site.object) } {
             div {
@@ -76,7 +76,7 @@ fn row(site: &SiteRow) -> Markup {
     }
 }
 
-fn graphs(minutes: &[SiteMinute]) -> Markup {
+fn graphs(minutes: &[SiteMinute]) -> Html {
     let requests = Vec::from_iter(minutes.iter().map(|minute| minute.requests));
     let request_count = sum(requests.iter().copied());
     let peak_requests = requests.iter().copied().max().unwrap_or_default();
@@ -130,7 +130,7 @@ struct Graph {
 }
 
 impl Graph {
-    fn render(&self) -> Markup {
+    fn render(&self) -> Html {
         let label = format!("{}: {}", self.title, self.description);
         html! {
             div.gauge.graph.(self.class) title=(label) {

@@ -1,7 +1,7 @@
 //! UI components shared by the dashboard views. An app is a top-level workload, and is asleep while it is paused or
 //! scaled to zero for being idle.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::text::{self, truncate_message};
 use crate::{AppName, Health, LabeledValue, PageRoute, StateText, ViewPart};
@@ -68,7 +68,7 @@ impl AppName {
 }
 
 /// A section of a view, with its title and the equivalent command.
-pub(crate) fn section(id: &str, title: &str, same_command: &str, body: Markup) -> Markup {
+pub(crate) fn section(id: &str, title: &str, same_command: &str, body: Html) -> Html {
     html! {
         section id=(id) data-part=(id) aria-labelledby={ (id) "-title" } {
             div.heading {
@@ -81,7 +81,7 @@ pub(crate) fn section(id: &str, title: &str, same_command: &str, body: Markup) -
 }
 
 /// Renders a section's content, or the reason why it is missing. `subject` is a phrase such as `the nodes`.
-pub(crate) fn part<T>(part: &ViewPart<T>, subject: &str, content: impl FnOnce(&T) -> Markup) -> Markup {
+pub(crate) fn part<T>(part: &ViewPart<T>, subject: &str, content: impl FnOnce(&T) -> Html) -> Html {
     match part {
         ViewPart::Shown(value) => content(value),
         ViewPart::Loading => html! { p.absent data-loading { "Loading " (subject) "…" } },
@@ -93,7 +93,7 @@ pub(crate) fn part<T>(part: &ViewPart<T>, subject: &str, content: impl FnOnce(&T
 }
 
 /// A button that shows a command and copies it to the clipboard.
-pub(crate) fn command(command: &str) -> Markup {
+pub(crate) fn command(command: &str) -> Html {
     // A shell would run the text before a line break as soon as the user pastes it.
     let command = truncate_message(command).replace('\n', "\\n").replace('\t', "\\t");
     let action = format!("Copy: {command}");
@@ -116,16 +116,16 @@ pub(crate) fn command(command: &str) -> Markup {
 }
 
 /// A status string with its health icon.
-pub(crate) fn state(health: Health, words: &str) -> Markup {
+pub(crate) fn state(health: Health, words: &str) -> Html {
     html! { @if !words.is_empty() { span.state.(health.class()) { span { (truncate_message(words)) } } } }
 }
 
-pub(crate) fn state_of(value: &StateText) -> Markup {
+pub(crate) fn state_of(value: &StateText) -> Html {
     state(value.health, &value.text)
 }
 
 /// The number of items in each state, such as "2 failing, 18 ready".
-pub(crate) fn health_counts(healths: impl IntoIterator<Item = Health>) -> Markup {
+pub(crate) fn health_counts(healths: impl IntoIterator<Item = Health>) -> Html {
     let mut counts = std::collections::BTreeMap::<Health, usize>::new();
     for health in healths {
         *counts.entry(health).or_default() += 1;
@@ -141,12 +141,12 @@ pub(crate) fn health_counts(healths: impl IntoIterator<Item = Health>) -> Markup
 }
 
 /// Shows how many items a truncated list omits.
-pub(crate) fn more(all: usize, shown: usize, noun: &str) -> Markup {
+pub(crate) fn more(all: usize, shown: usize, noun: &str) -> Html {
     html! { @if all > shown { p.more { "and " (text::counted(all - shown, &format!("more {noun}"))) } } }
 }
 
 /// Like [`more`], for items that the search box finds.
-pub(crate) fn more_to_search(all: usize, shown: usize, noun: &str) -> Markup {
+pub(crate) fn more_to_search(all: usize, shown: usize, noun: &str) -> Html {
     html! {
         @if all > shown {
             p.more { "and " (text::counted(all - shown, &format!("more {noun}"))) ". Search by name to find one." }
@@ -154,7 +154,7 @@ pub(crate) fn more_to_search(all: usize, shown: usize, noun: &str) -> Markup {
     }
 }
 
-pub(crate) fn facts(facts: &[LabeledValue]) -> Markup {
+pub(crate) fn facts(facts: &[LabeledValue]) -> Html {
     html! {
         @if !facts.is_empty() {
             dl.facts {
@@ -168,7 +168,7 @@ pub(crate) fn facts(facts: &[LabeledValue]) -> Markup {
 }
 
 /// A bar that is filled up to `used`, with a marker at `marked`. The text beside it has the numbers.
-pub(crate) fn bar(used: Option<u64>, marked: Option<u64>, whole: u64) -> Markup {
+pub(crate) fn bar(used: Option<u64>, marked: Option<u64>, whole: u64) -> Html {
     let is_nearly_full = used.is_some_and(|used| used as f64 >= whole as f64 * 0.9);
     html! {
         svg.bar.full[is_nearly_full] aria-hidden="true" {
@@ -184,7 +184,7 @@ pub(crate) fn bar(used: Option<u64>, marked: Option<u64>, whole: u64) -> Markup 
 }
 
 /// The size of a volume, with a bar if its usage is known.
-pub(crate) fn volume_gauge(used_bytes: Option<u64>, size_bytes: u64) -> Markup {
+pub(crate) fn volume_gauge(used_bytes: Option<u64>, size_bytes: u64) -> Html {
     html! {
         @if size_bytes > 0 {
             div.gauge {
@@ -202,7 +202,7 @@ pub(crate) fn volume_gauge(used_bytes: Option<u64>, size_bytes: u64) -> Markup {
 }
 
 /// The first address, and the number of others.
-pub(crate) fn first_address(urls: &[String]) -> Markup {
+pub(crate) fn first_address(urls: &[String]) -> Html {
     html! {
         @if let Some((first, others)) = urls.split_first() {
             (address(first))
@@ -212,7 +212,7 @@ pub(crate) fn first_address(urls: &[String]) -> Markup {
 }
 
 /// An app's address. Only HTTP(S) URLs become links.
-pub(crate) fn address(url: &str) -> Markup {
+pub(crate) fn address(url: &str) -> Html {
     html! {
         @if text::is_web_url(url) {
             a.url href=(url) target="_blank" rel="noreferrer" { (url) }
@@ -223,12 +223,12 @@ pub(crate) fn address(url: &str) -> Markup {
 }
 
 /// A link to the cluster view filtered to one node.
-pub(crate) fn node_link(node: &str) -> Markup {
+pub(crate) fn node_link(node: &str) -> Html {
     html! { @if !node.is_empty() { a href=(PageRoute::Node(node.to_owned()).href()) { (node) } } }
 }
 
 /// The section with the output of `minictl why`, which explains an object's state. `target` is the command's arguments.
-pub(crate) fn why(answer: &ViewPart<String>, target: &str) -> Markup {
+pub(crate) fn why(answer: &ViewPart<String>, target: &str) -> Html {
     let body = part(answer, "the explanation", |answer| {
         html! {
             div.card.answer {

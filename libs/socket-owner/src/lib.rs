@@ -12,7 +12,7 @@ use netlink_packet_sock_diag::{
     constants::{AF_INET, AF_INET6, IPPROTO_TCP, TCP_ESTABLISHED},
     inet::{ExtensionFlags, InetRequest, InetResponse, SocketId, StateFlags, nlas::Nla},
 };
-use netlink_sys::{Socket, SocketAddr as NetlinkAddr, protocols::NETLINK_SOCK_DIAG};
+use netlink_sys::{Socket, SocketAddr as NetlinkAddr};
 
 /// `INET_DIAG_CGROUP_ID` of linux/inet_diag.h.
 const CGROUP_ID: u16 = 21;
@@ -49,18 +49,18 @@ impl ClientSocket {
 /// # Errors
 /// A netlink error, or an unexpected response.
 pub fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Result<Option<ClientSocket>> {
-    let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
+    let socket = Socket::new(libc::NETLINK_SOCK_DIAG)?;
     socket.bind_auto()?;
     socket.connect(&NetlinkAddr::new(0, 0))?;
 
     // The kernel responds before `send` returns. If it does not, an error is better than waiting.
-    socket.set_non_blocking(true)?;
+    socket.set_nonblocking(true)?;
     socket.send(&encode_request(client, server), 0)?;
 
-    let mut buffer = Vec::with_capacity(RESPONSE_BYTES);
-    socket.recv(&mut buffer, 0)?;
+    let mut buffer = [0; RESPONSE_BYTES];
+    let length = socket.recv(&mut buffer, 0)?;
 
-    let message = NetlinkMessage::<SockDiagMessage>::deserialize(&buffer).map_err(io::Error::other)?;
+    let message = NetlinkMessage::<SockDiagMessage>::deserialize(&buffer[..length]).map_err(io::Error::other)?;
     match message.payload {
         NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(response)) => Ok(Some(parse_response(&response))),
         NetlinkPayload::Error(error_message) => match error_message.to_io() {

@@ -6,7 +6,7 @@ use minipod_component_base::unverified_tls::AnyCertificate;
 use minipod_routing::matching::host_name;
 use rustls::{
     ClientConfig, Error, ServerConfig,
-    crypto::ring::{Ticketer, default_provider},
+    crypto::ring::Ticketer,
     server::{ClientHello, ResolvesServerCert},
     sign::{CertifiedKey, SingleCertAndKey},
 };
@@ -27,7 +27,7 @@ pub struct Server(Arc<ServerConfig>);
 impl Server {
     /// Creates the configuration with a new session ticket key.
     pub fn new(table: Arc<CurrentTable>) -> Result<Server, Error> {
-        let builder = ServerConfig::builder_with_provider(default_provider().into());
+        let builder = ServerConfig::builder_with_provider(minipod_tls::provider().into());
         let builder = builder.with_safe_default_protocol_versions()?.with_no_client_auth();
         let mut config = builder.with_cert_resolver(Arc::new(Certificates(table)));
         config.alpn_protocols = [H2, HTTP1, b"http/1.0", ACME].map(Vec::from).into();
@@ -89,7 +89,7 @@ impl Connectors {
     /// When the TLS library lacks a safe version of the protocol.
     pub fn new() -> Result<Connectors, Error> {
         let connector = |protocol: &[u8]| {
-            let builder = ClientConfig::builder_with_provider(default_provider().into());
+            let builder = ClientConfig::builder_with_provider(minipod_tls::provider().into());
             let builder = builder.with_safe_default_protocol_versions()?.dangerous();
             let mut config = builder.with_custom_certificate_verifier(Arc::new(AnyCertificate)).with_no_client_auth();
             config.alpn_protocols = vec![protocol.to_vec()];

@@ -7,7 +7,7 @@ use netlink_packet_core::{
     NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkBuffer, NetlinkHeader, NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_sys::protocols::NETLINK_ROUTE;
+use nix::libc::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
 
 use crate::netns::Netns;
@@ -133,18 +133,24 @@ impl Netlink {
     /// Receives one datagram, which may hold several messages. Messages that the library cannot decode are left out: a
     /// link of an unknown kind is never one of the agent's.
     fn receive(&mut self) -> io::Result<Vec<NetlinkMessage<RouteNetlinkMessage>>> {
-        self.receive_buffer.clear();
         let Self { socket, receive_buffer, .. } = self;
-        retry(|| socket.recv(receive_buffer, 0))?;
+        retry(|| receive_datagram(socket, receive_buffer))?;
         messages(&self.receive_buffer)
     }
 }
 
 /// Connects a new netlink socket of any protocol.
-pub(super) fn connect_to_kernel(mut socket: Socket) -> io::Result<Socket> {
+pub(super) fn connect_to_kernel(socket: Socket) -> io::Result<Socket> {
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
     Ok(socket)
+}
+
+/// Replaces the buffer's content with the next datagram, or with as much of it as the buffer's capacity holds.
+pub(crate) fn receive_datagram(socket: &Socket, buffer: &mut Vec<u8>) -> io::Result<()> {
+    buffer.clear();
+    rustix::net::recv(socket, rustix::buffer::spare_capacity(buffer), rustix::net::RecvFlags::empty())?;
+    Ok(())
 }
 
 /// Decodes the messages of a datagram.

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-use netlink_sys::{Socket, protocols::NETLINK_ROUTE};
+use netlink_sys::Socket;
+use nix::libc::NETLINK_ROUTE;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::stat::fstat;
 

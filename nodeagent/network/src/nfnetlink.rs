@@ -5,7 +5,7 @@ use std::io;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_REQUEST};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use nix::libc::NETLINK_NETFILTER;
 
 use crate::netlink::{RECEIVE_BUFFER_BYTES, connect_to_kernel};
 
@@ -97,8 +97,7 @@ pub(crate) fn request(bytes: &[u8]) -> io::Result<()> {
 pub(crate) fn receive(socket: &Socket, mut on_message: impl FnMut(&[u8])) -> io::Result<()> {
     let mut response = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
     loop {
-        response.clear();
-        socket.recv(&mut response, 0)?;
+        crate::netlink::receive_datagram(socket, &mut response)?;
         for (kind, body) in messages(&response) {
             match kind {
                 NLMSG_DONE => return Ok(()),

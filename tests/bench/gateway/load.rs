@@ -9,7 +9,7 @@ use std::{
 };
 
 use minipod_component_base::unverified_tls::AnyCertificate;
-use rustls::{ClientConfig, Error, client::Resumption, crypto::ring, pki_types::ServerName};
+use rustls::{ClientConfig, Error, client::Resumption, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpSocket, TcpStream},
@@ -157,7 +157,7 @@ async fn exchange(stream: &mut impl Stream, request: &str, buffer: &mut [u8], bo
 
 /// TLS 1.3 with X25519 and AES-128-GCM for all proxies, without resumption.
 fn connector() -> Result<TlsConnector, Error> {
-    let mut provider = ring::default_provider();
+    let mut provider = minipod_tls::provider();
     provider.cipher_suites = vec![ring::cipher_suite::TLS13_AES_128_GCM_SHA256];
     provider.kx_groups = vec![ring::kx_group::X25519];
     let builder = ClientConfig::builder_with_provider(provider.into());

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_outbound::dial::Connection;
 use minipod_component_base::unverified_tls::AnyCertificate;
-use rustls::{ClientConfig, crypto::ring::default_provider, pki_types::ServerName};
+use rustls::{ClientConfig, pki_types::ServerName};
 use tokio_rustls::TlsConnector;
 
 use super::links::HOST;
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn connect(connection: impl Connection) -> Result<impl Connection, String> {
     let failed = |error: &dyn std::fmt::Display| format!("TLS: {error}");
-    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(minipod_tls::provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| failed(&error))?;
     let config = builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate)).with_no_client_auth();
     let name = ServerName::try_from(HOST).map_err(|error| failed(&error))?;

@@ -114,7 +114,7 @@ fn unusable(error: impl fmt::Display) -> TlsError {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = minipod_tls::provider();
     // Go prefers this suite too. CPUs accelerate its hash, SHA-256, but few accelerate SHA-384.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)

@@ -1,7 +1,7 @@
 //! The table of apps (top-level workloads) in the dashboard's cluster view. The sleep column says when an idle app is
 //! paused or scaled to zero.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::FilteredCluster;
 use crate::text::{counted, natural_order, truncate_message};
@@ -11,12 +11,12 @@ const MAX_ROWS: usize = 50;
 /// Namespace and node views show more rows, because they are how users reach the apps that the cluster view omits.
 const MAX_FILTERED_ROWS: usize = 300;
 
-pub(super) fn table(filtered: &FilteredCluster) -> Markup {
+pub(super) fn table(filtered: &FilteredCluster) -> Html {
     let same_command = format!("minictl get all {}", filtered.namespace_flag());
     section("apps", "Apps", &same_command, part(&filtered.view.apps, "the apps", |_| rows(filtered)))
 }
 
-fn rows(filtered: &FilteredCluster) -> Markup {
+fn rows(filtered: &FilteredCluster) -> Html {
     let mut apps = filtered.apps.clone();
     apps.sort_by_key(|app| {
         (

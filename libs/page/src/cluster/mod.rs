@@ -10,7 +10,7 @@ mod volumes;
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::text::{self, counted, shell_safe_name, truncate_message};
 use crate::widgets::{MAX_ITEMS, command, health_counts, more, part, section, state};
@@ -72,7 +72,7 @@ impl<'a> FilteredCluster<'a> {
         self.namespace.is_some() || self.node.is_some() || self.is_search
     }
 
-    fn site_list(&self) -> Markup {
+    fn site_list(&self) -> Html {
         let limit = if self.is_filtered() { MAX_ITEMS } else { MAX_SITES };
         let same_command = format!("minictl get ingresses {}", self.namespace_flag());
         sites::list(&self.view.sites, self.sites.clone(), limit, &same_command)
@@ -162,7 +162,7 @@ pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) ->
 
 /// Renders the problems, and a hint if no alert receiver (`AlarmTarget`) exists. The view reports no problems only if
 /// that is certain: `caveats` lists reasons why the report may be incomplete.
-fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &ProblemReport) -> Markup {
+fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &ProblemReport) -> Html {
     let rows = filtered.problems(report);
     let (elsewhere, left_out) = match filtered.is_filtered() {
         true => ((report.rows.len() - rows.len()).saturating_add(report.left_out), 0),
@@ -196,7 +196,7 @@ fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &Probl
     }
 }
 
-fn namespace_filter(filtered: &FilteredCluster) -> Markup {
+fn namespace_filter(filtered: &FilteredCluster) -> Html {
     let view = filtered.view;
     let mut namespaces: BTreeSet<&String> = view.only_namespaces.iter().collect();
     namespaces.extend(view.pods.shown().into_iter().flatten().map(|pod| &pod.namespace));
@@ -224,7 +224,7 @@ fn namespace_filter(filtered: &FilteredCluster) -> Markup {
     }
 }
 
-fn first_steps(filtered: &FilteredCluster) -> Markup {
+fn first_steps(filtered: &FilteredCluster) -> Html {
     let flag = filtered.namespace_flag();
     let flag = if flag == "-A" { String::new() } else { format!(" {flag}") };
     let steps = [

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::FilteredCluster;
 use super::tiles::{self, TileLimits};
@@ -36,7 +36,7 @@ impl NodeWithPods<'_> {
     }
 }
 
-pub(super) fn nodes(filtered: &FilteredCluster) -> Markup {
+pub(super) fn nodes(filtered: &FilteredCluster) -> Html {
     let view = filtered.view;
     let (waiting, nodes) = by_node(filtered);
     let (boxes, rest) = nodes.split_at(nodes.len().min(MAX_BOXES));
@@ -117,7 +117,7 @@ fn by_node<'a>(filtered: &FilteredCluster<'a>) -> (Vec<&'a PodTile>, Vec<NodeWit
     (waiting, nodes)
 }
 
-fn node_box(node: &NodeWithPods, is_alone: bool, are_pods_known: bool) -> Markup {
+fn node_box(node: &NodeWithPods, is_alone: bool, are_pods_known: bool) -> Html {
     let limits = match node.health() {
         _ if is_alone => SINGLE_NODE_LIMITS,
         // The pods of an unreachable node all have the same problem, so their names would add nothing.
@@ -152,7 +152,7 @@ fn has_request_marker(node: &NodeBox) -> bool {
     request_marker(node.cpu_millis).or(request_marker(node.memory_bytes)).is_some()
 }
 
-fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Markup {
+fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Html {
     let NodeGauge { capacity, requested, used } = gauge;
     let requests = requested.map(|requested| format!("The pods request {}.", amount(requested)));
     html! {
@@ -176,7 +176,7 @@ fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Markup {
     }
 }
 
-fn remaining_nodes(nodes: &[NodeWithPods]) -> Markup {
+fn remaining_nodes(nodes: &[NodeWithPods]) -> Html {
     let pods = || nodes.iter().flat_map(|node| &node.pods);
     html! {
         details.card.further id="more-nodes" {

@@ -1,6 +1,6 @@
 //! The table of open ports in the dashboard's cluster view.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::FilteredCluster;
 use crate::text::{counted, shell_safe_name, truncate_message};
@@ -12,7 +12,7 @@ const MAX_FILTERED_ROWS: usize = 100;
 
 /// Renders the ports, the unprotected ones first. The section is omitted if there are none, or if the user may not
 /// read them.
-pub(super) fn table(filtered: &FilteredCluster) -> Markup {
+pub(super) fn table(filtered: &FilteredCluster) -> Html {
     let is_omitted = match &filtered.view.ports {
         ViewPart::Shown(list) => filtered.ports.is_empty() && list.omitted == 0,
         ViewPart::NotAllowed => true,
@@ -27,7 +27,7 @@ pub(super) fn table(filtered: &FilteredCluster) -> Markup {
     section("ports", "Open ports", &format!("minictl network ports{node_flag}"), body)
 }
 
-fn rows(filtered: &FilteredCluster, list: &PortList) -> Markup {
+fn rows(filtered: &FilteredCluster, list: &PortList) -> Html {
     let mut ports = filtered.ports.clone();
     ports.sort_by_key(|port| !port.is_unprotected);
 
@@ -49,7 +49,7 @@ fn rows(filtered: &FilteredCluster, list: &PortList) -> Markup {
     }
 }
 
-fn row(port: &PortRow) -> Markup {
+fn row(port: &PortRow) -> Html {
     let health = if port.is_unprotected { Health::Warning } else { Health::Neutral };
     html! {
         tr data-key={ (port.node) " " (port.address) " " (port.port) " " (port.owner) } {

@@ -1,6 +1,6 @@
 //! The results of the dashboard's search box. The search filters all objects before any list is cut to its limit.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{FilteredCluster, apps, ports, volumes};
 use crate::text::{counted, natural_order};
@@ -88,11 +88,11 @@ fn problem_text(row: &ProblemRow) -> String {
 }
 
 /// Says why a list could not be searched.
-fn unsearched<T>(list: &ViewPart<T>, subject: &str) -> Markup {
+fn unsearched<T>(list: &ViewPart<T>, subject: &str) -> Html {
     part(list, subject, |_| html! {})
 }
 
-fn node_list(mut nodes: Vec<&NodeBox>) -> Markup {
+fn node_list(mut nodes: Vec<&NodeBox>) -> Html {
     nodes.sort_by_key(|node| natural_order(&node.name));
     html! {
         div.card {

@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::text::{self, counted, natural_order, truncate_message};
 use crate::{AppName, Health, PageRoute, PodTile};
@@ -28,7 +28,7 @@ pub(super) struct TileLimits {
 }
 
 /// Shows each pod once. With `names_all`, healthy pods get a line too.
-pub(super) fn pods(pods: &[&PodTile], limits: TileLimits, names_all: bool) -> Markup {
+pub(super) fn pods(pods: &[&PodTile], limits: TileLimits, names_all: bool) -> Html {
     let mut pods = pods.to_vec();
     pods.sort_by_key(|pod| {
         (pod.state.health.urgency(), &pod.namespace, pod.app.as_ref().map(app_order), natural_order(&pod.name))
@@ -65,7 +65,7 @@ fn description(pod: &PodTile) -> String {
     format!("{} in {}: {}{memory}", pod.name, pod.namespace, truncate_message(&pod.state.text))
 }
 
-fn tile(pod: &PodTile, is_tab_stop: bool) -> Markup {
+fn tile(pod: &PodTile, is_tab_stop: bool) -> Html {
     let href = href(pod);
     let description = description(pod);
     html! {
@@ -77,7 +77,7 @@ fn tile(pod: &PodTile, is_tab_stop: bool) -> Markup {
     }
 }
 
-fn named_pod(pod: &PodTile) -> Markup {
+fn named_pod(pod: &PodTile) -> Html {
     html! {
         li.(pod.state.health.class()) data-key=(href(pod)) {
             (tile(pod, false))
@@ -93,7 +93,7 @@ fn named_pod(pod: &PodTile) -> Markup {
 }
 
 /// The pods of one app, or one pod without an app.
-fn app_group(pods: &[&PodTile]) -> Markup {
+fn app_group(pods: &[&PodTile]) -> Html {
     let Some(first) = pods.first() else { return html! {} };
     let (name, href) = first.app.as_ref().map_or_else(|| (&first.name, href(first)), |app| (&app.name, app.href()));
     html! {
@@ -104,7 +104,7 @@ fn app_group(pods: &[&PodTile]) -> Markup {
     }
 }
 
-fn stacks(pods: &[&PodTile], limit: usize) -> Markup {
+fn stacks(pods: &[&PodTile], limit: usize) -> Html {
     let mut counts = BTreeMap::<(Option<&AppName>, Health), usize>::new();
     for pod in pods {
         *counts.entry((pod.app.as_ref(), pod.state.health)).or_default() += 1;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::FilteredCluster;
 use crate::VolumeRow;
@@ -13,7 +13,7 @@ const MAX_VOLUMES: usize = 12;
 const MAX_FILTERED_VOLUMES: usize = 100;
 
 /// Renders the PVCs, the unhealthy and the fullest first. The section is omitted if there are none.
-pub(super) fn list(filtered: &FilteredCluster) -> Markup {
+pub(super) fn list(filtered: &FilteredCluster) -> Html {
     let mut volumes = filtered.volumes.clone();
     if volumes.is_empty() {
         return html! {};
@@ -36,7 +36,7 @@ fn used_percent(volume: &VolumeRow) -> Option<u64> {
     volume.used_bytes?.saturating_mul(100).checked_div(volume.size_bytes)
 }
 
-fn row(volume: &VolumeRow) -> Markup {
+fn row(volume: &VolumeRow) -> Html {
     html! {
         li data-key={ (volume.namespace) " " (volume.name) } {
             p.title {

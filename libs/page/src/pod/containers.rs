@@ -1,6 +1,6 @@
 //! The container cards in the dashboard's pod view, with CPU and memory charts.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::text::{self, counted, truncate_message};
 use crate::widgets::{MAX_ITEMS, more, part, state_of};
@@ -14,7 +14,7 @@ const HEADROOM: f64 = 1.1;
 const LOWEST_TOP_MILLIS: u64 = 100;
 const LOWEST_TOP_BYTES: u64 = 32 << 20;
 
-pub(super) fn list(view: &PodView) -> Markup {
+pub(super) fn list(view: &PodView) -> Html {
     html! {
         div.card {
             ul.items { @for container in view.containers.iter().take(MAX_ITEMS) { (card(container)) } }
@@ -24,7 +24,7 @@ pub(super) fn list(view: &PodView) -> Markup {
     }
 }
 
-fn card(container: &ContainerCard) -> Markup {
+fn card(container: &ContainerCard) -> Html {
     let cpu: Vec<_> = container.samples.iter().map(|sample| (sample.at_ms, sample.cpu_millis)).collect();
     let memory: Vec<_> = container.samples.iter().map(|sample| (sample.at_ms, sample.memory_bytes)).collect();
     html! {
@@ -47,7 +47,7 @@ fn card(container: &ContainerCard) -> Markup {
 }
 
 /// `series` has the time and the value of each sample.
-fn chart(title: &str, series: &[(u64, u64)], limit: Option<u64>, lowest_top: u64, amount: fn(u64) -> String) -> Markup {
+fn chart(title: &str, series: &[(u64, u64)], limit: Option<u64>, lowest_top: u64, amount: fn(u64) -> String) -> Html {
     let (Some(&(first_ms, _)), Some(&(last_ms, latest))) = (series.first(), series.last()) else { return html! {} };
     let peak = series.iter().map(|(_, value)| *value).max().unwrap_or_default();
     let top = peak.max(limit.unwrap_or(lowest_top)).max(1) as f64 * HEADROOM;

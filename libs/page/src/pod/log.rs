@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::text::{shell_safe_name, truncate_message, without_colours};
 use crate::widgets::{MAX_ITEMS, part, section};
@@ -12,7 +12,7 @@ use crate::{PageRoute, PodView};
 const MAX_LINES: usize = 200;
 
 /// `target` is the arguments that identify the pod in a `minictl` command.
-pub(super) fn excerpt(view: &PodView, target: &str) -> Markup {
+pub(super) fn excerpt(view: &PodView, target: &str) -> Html {
     let log = &view.log;
     let mut same_command = format!("minictl logs {target}");
     same_command.extend(view.deleted_uid.as_ref().map(|uid| format!(" --gone --uid {}", shell_safe_name(uid))));
@@ -23,7 +23,7 @@ pub(super) fn excerpt(view: &PodView, target: &str) -> Markup {
 }
 
 /// Links to each container's log, if there is more than one log.
-fn choices(view: &PodView) -> Markup {
+fn choices(view: &PodView) -> Html {
     let mut logs = Vec::new();
     for container in view.containers.iter().take(MAX_ITEMS) {
         logs.push((&container.name, false));
@@ -48,7 +48,7 @@ fn choices(view: &PodView) -> Markup {
     }
 }
 
-fn lines(text: &str) -> Markup {
+fn lines(text: &str) -> Html {
     let mut last: Vec<&str> = text.lines().rev().take(MAX_LINES).collect();
     last.reverse();
     let mut repeats = HashMap::new();

@@ -1,6 +1,6 @@
 //! The waterfall chart of a pod's startup stages in the dashboard.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::text::{duration, percent, truncate_message};
 use crate::widgets::more;
@@ -8,7 +8,7 @@ use crate::{StageProgress, StartStage, StartTimeline};
 
 const MAX_STAGES: usize = 100;
 
-pub(super) fn table(timeline: &StartTimeline) -> Markup {
+pub(super) fn table(timeline: &StartTimeline) -> Html {
     let total_ms = timeline.stages.iter().filter_map(span_ms).map(|(_, ended)| ended).fold(0.0, f64::max);
     html! {
         div.card.padded {
@@ -36,7 +36,7 @@ fn span_ms(stage: &StartStage) -> Option<(f64, f64)> {
     Some((stage.began_ms.unwrap_or(ended).max(0.0).min(ended), ended))
 }
 
-fn row(stage: &StartStage, total_ms: f64) -> Markup {
+fn row(stage: &StartStage, total_ms: f64) -> Html {
     let (class, words) = match stage.progress {
         StageProgress::Ahead => ("ahead", "not yet"),
         StageProgress::Running => ("running", "goes on"),

@@ -88,7 +88,7 @@ impl Puller {
     #[must_use]
     pub fn new(store: Arc<ImageStore>, registries: Registries) -> Self {
         // An error means that the process has already chosen its TLS provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = minipod_tls::provider().install_default();
         let manifests = ManifestCache::new(store.limits().metadata_bytes);
         let blobs = Arc::new(Blobs::new(store.clone()));
         Self {

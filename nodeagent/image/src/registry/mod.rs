@@ -430,7 +430,7 @@ mod tests {
     /// These tests send no request. They check only which URLs the agent would contact, and how.
     fn registry(address: &str, mirrored: Option<&str>, registries: &Registries) -> Registry {
         // An error means that another test has installed the TLS provider already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = minipod_tls::provider().install_default();
         let clients = Arc::new(Clients::new(Duration::from_secs(1), "/nonexistent".into()).expect("clients"));
         let address = Address::parse(address).expect("an address");
         Registry::new(clients, &address, RequestedImage { path: "a/b", mirror_of: mirrored }, registries, None)

@@ -16,7 +16,7 @@ use crate::certs::Certs;
 /// # Errors
 /// When the node's client certificate does not match its key.
 pub(super) fn tls(certs: Certs) -> Result<ClientConfig, Error> {
-    let config = ClientConfig::builder();
+    let config = ClientConfig::builder_with_provider(minipod_tls::provider().into()).with_safe_default_protocol_versions()?;
     let provider = config.crypto_provider().clone();
     let config = match Verifier::new_with_extra_roots(certs.trusted.clone(), provider) {
         Ok(authorities) => {
@@ -119,8 +119,6 @@ mod tests {
 
     #[test]
     fn a_configured_certificate_is_trusted_for_its_name_and_validity_period() {
-        // An error means that another test has installed the TLS provider already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let year =
             |year: u64| UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600 + 86_400 * 30));
         for is_ca in [IsCa::Ca(BasicConstraints::Unconstrained), IsCa::ExplicitNoCa, IsCa::NoCa] {
@@ -128,7 +126,7 @@ mod tests {
             let other = self_signed(is_ca);
             let mut roots = RootCertStore::empty();
             roots.add(own.clone()).expect("usable");
-            let authorities = WebPkiServerVerifier::builder(roots.into()).build().expect("one authority");
+            let authorities = WebPkiServerVerifier::builder_with_provider(roots.into(), minipod_tls::provider().into()).build().expect("one authority");
             let verifier = WithPinned { authorities, pinned: vec![own.clone()] };
             let verify = |shown: &CertificateDer<'_>, name: &str, now| {
                 let name = ServerName::try_from(name.to_owned()).expect("a name");

@@ -11,7 +11,7 @@ use netlink_packet_sock_diag::constants::{AF_INET6, IPPROTO_TCP, IPPROTO_UDP};
 use netlink_packet_sock_diag::inet::nlas::Nla;
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_SOCK_DIAG;
+use nix::libc::NETLINK_SOCK_DIAG;
 
 use super::socket_tables::{Bound, TCP_LISTENS, UDP_LISTENS, parse_sctp, parse_socket};
 use crate::Protocol;
@@ -81,7 +81,7 @@ fn only_ipv6(protocol: Protocol) -> io::Result<BTreeSet<u32>> {
     let mut inodes = BTreeSet::new();
     loop {
         let mut response = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
-        socket.recv(&mut response, 0)?;
+        crate::netlink::receive_datagram(&socket, &mut response)?;
         let mut rest = &response[..];
         while !rest.is_empty() {
             let message = NetlinkMessage::<SockDiagMessage>::deserialize(rest).map_err(io::Error::other)?;

@@ -117,7 +117,7 @@ impl PacketQueue {
     /// An error from netlink.
     pub fn receive(&self) -> io::Result<Vec<Packet>> {
         let mut datagram = Vec::with_capacity(2_048);
-        self.socket.recv(&mut datagram, 0)?;
+        crate::netlink::receive_datagram(&self.socket, &mut datagram)?;
         let packets = messages(&datagram).filter(|(kind, _)| *kind == PACKET);
         Ok(packets.filter_map(|(_, body)| parse(attributes_of(body))).collect())
     }

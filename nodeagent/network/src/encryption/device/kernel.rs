@@ -18,7 +18,7 @@ use netlink_packet_wireguard::{
     WireguardMessage, WireguardPeer, WireguardPeerAttribute, WireguardPeerFlags,
 };
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_GENERIC;
+use nix::libc::NETLINK_GENERIC;
 
 use super::{NodeKey, PeerState, PeerUpdate, PublicKey};
 use crate::Cidr;
@@ -126,8 +126,7 @@ where
     let mut responses = Vec::new();
     let mut datagram = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
     loop {
-        datagram.clear();
-        socket.recv(&mut datagram, 0)?;
+        crate::netlink::receive_datagram(socket, &mut datagram)?;
         let mut rest = &datagram[..];
         while !rest.is_empty() {
             let message = NetlinkMessage::<GenlMessage<F>>::deserialize(rest).map_err(io::Error::other)?;
