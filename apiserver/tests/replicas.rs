@@ -203,8 +203,8 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
         .await;
     }
     // No node is connected, so the servers can learn each other's addresses only from the datastore's member list.
-    for index in 0..3 {
-        let url = format!("http://127.0.0.1:{}", servers.members[index].api);
+    for member in &servers.members {
+        let url = format!("http://127.0.0.1:{}", member.api);
         let mut stores = StoresClient::new(Channel::from_shared(url).expect("an address").connect_lazy());
         let store_status = stores.status(StoreStatusRequest {}).await.expect("answered").into_inner();
         let living = store_status.members.iter().filter(|member| member.status.is_some() && member.problem.is_empty());

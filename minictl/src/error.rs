@@ -225,7 +225,6 @@ impl CliError {
 
     /// minictl's exit code: that of the command in the container, 0 for a closed stdout, 2 for a usage error, and
     /// otherwise 1.
-    #[must_use]
     pub fn exit_code(&self) -> ExitCode {
         match self {
             // An exit code has only one byte, so this keeps the lowest byte, as a shell does. If that byte is 0 it

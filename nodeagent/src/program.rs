@@ -34,7 +34,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs the agent with this command line, until a signal stops it.
-#[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     match words.get(1).and_then(|first| first.to_str()) {
         Some(dns::FLAG) => return to_exit_code(dns::serve(&words[2..])),

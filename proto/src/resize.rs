@@ -441,7 +441,7 @@ mod tests {
             status.container_statuses.push(ContainerStatus {
                 name: "a".into(),
                 allocated_resources: map(allocated),
-                resources: Some(in_force).filter(|_| !actual.is_empty()),
+                resources: (!actual.is_empty()).then_some(in_force),
                 ..ContainerStatus::default()
             });
         }
@@ -547,7 +547,7 @@ mod tests {
         (spec.node_name, spec.overhead) = ("n".into(), map("100m"));
         spec.resources = Some(Box::new(cpu(desired, desired)));
         pod.status_mut().allocated_resources = map(allocated);
-        pod.status_mut().resources = Some(Box::new(cpu(in_force, in_force))).filter(|_| !in_force.is_empty());
+        pod.status_mut().resources = (!in_force.is_empty()).then(|| Box::new(cpu(in_force, in_force)));
         pod
     }
 
@@ -640,7 +640,7 @@ mod tests {
         ] {
             let mut reported = pod("", "1", of_container, "").status.unwrap();
             (reported.observed_generation, reported.phase) = (generation, phase.into());
-            reported.resources = Some(Box::new(cpu(of_pod, ""))).filter(|_| !of_pod.is_empty());
+            reported.resources = (!of_pod.is_empty()).then(|| Box::new(cpu(of_pod, "")));
             let running = is_running.then(ContainerStateRunning::default);
             reported.container_statuses[0].state = Some(ContainerState { running, ..ContainerState::default() });
             keep_decision(&stored, &mut reported);

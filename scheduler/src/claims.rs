@@ -12,10 +12,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use minipod_client::cache::Delta;
+use minipod_component_base::hash::fnv1a;
 use minipod_proto::v1::{
-    NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim, Pod, PodSchedulingGate, PreferredSchedulingTerm,
+    LabelSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim, Pod, PodAffinityTerm,
+    PodSchedulingGate, PreferredSchedulingTerm,
 };
 use minipod_proto::{Resource, claims, scheduling, templates};
+use minipod_volume_binding::host_claims;
 
 use crate::plan::requirements::{DATA_NODES, VOLUME_CONFLICTS, VolumeConflicts};
 use crate::volumes::{self, VolumeConstraints, Volumes};
@@ -112,7 +115,7 @@ impl Claims {
     }
 
     /// Records whether a changed or deleted (`is_deleted`) pod uses its PVCs. If the pod has just acquired or released
-    /// a `ReadWriteOncePod` PVC, returns the pods that wait for that PVC.
+    /// a `ReadWriteOncePod` or `hostPath` PVC, returns the pods that wait for that PVC.
     pub fn record_user(&mut self, pod: &Pod, is_deleted: bool) -> Vec<Arc<Pod>> {
         let is_user = pod.node_name().is_some() && !pod.is_terminal() && !is_deleted;
         let keys = self.claims_of_users.remove(pod.uid()).unwrap_or_else(|| keys(pod));
@@ -134,7 +137,7 @@ impl Claims {
             if users.is_empty() {
                 self.users.remove(&key);
             }
-            if has_changed && self.volumes.is_for_one_pod(&key) {
+            if has_changed && (self.volumes.is_for_one_pod(&key) || self.volumes.path_without_node(&key).is_some()) {
                 changed.push(key);
             }
         }
@@ -171,6 +174,26 @@ impl Claims {
     fn in_use_reason(&self, key: &str, name: &str) -> Option<String> {
         let user = self.users.get(key).filter(|_| self.volumes.is_for_one_pod(key))?.values().next()?;
         Some(claims::taken(name, user))
+    }
+
+    /// Keeps the pods of a `hostPath` volume on one node, until a host claim does. Returns the node, if one of them is
+    /// bound.
+    fn keep_with_other_users(&self, pod: &mut Pod, key: &str) -> Option<&str> {
+        let path = self.volumes.path_without_node(key)?;
+        if host_claims::referenced_by(pod).is_some() || host_claims::is_shared_by(pod, &path) {
+            return None;
+        }
+
+        let users = self.users.get(key).into_iter().flat_map(BTreeMap::keys);
+        let nodes = BTreeSet::from_iter(users.filter_map(|uid| self.volumes.node_of(uid)));
+        if nodes.is_empty() {
+            join_first_pods(pod, key);
+        }
+
+        let node =
+            nodes.first().copied().filter(|node| nodes.len() == 1 && !host_claims::names_other_node(pod, node))?;
+        require_node(pod, node);
+        Some(node)
     }
 
     /// The nodes that should not get the data of the new PVC `key`. A StatefulSet's replicas still spread: the nodes of
@@ -233,13 +256,17 @@ impl Claims {
                 }
                 Some(DataLocation::Node(node)) => {
                     require_node(&mut modified, node);
-                    locations_text.push(format!("the data of persistentvolumeclaim {name:?} is on {node}"));
+                    locations_text.push(data_location(name, node));
                     continue;
                 }
                 Some(DataLocation::Deleting) => format!("persistentvolumeclaim {name:?} is being deleted"),
                 Some(DataLocation::Locked(why)) => why.clone(),
                 Some(DataLocation::Lost(node)) => claims::lost(name, node),
-                Some(DataLocation::Volume) => continue,
+                Some(DataLocation::Volume) => {
+                    let node = self.keep_with_other_users(&mut modified, &key);
+                    locations_text.extend(node.map(|node| data_location(name, node)));
+                    continue;
+                }
                 None if claims::is_ephemeral(pod, name) => {
                     format!("the persistentvolumeclaim {name:?} of an ephemeral volume is not created yet")
                 }
@@ -348,6 +375,22 @@ fn require_node(pod: &mut Pod, node: &str) {
     // An empty term matches no node, and must not begin to match this one.
     let stated = terms.iter_mut().filter(|term| **term != NodeSelectorTerm::default());
     stated.for_each(|term| term.match_fields.push(on_node.clone()));
+}
+
+fn data_location(claim: &str, node: &str) -> String {
+    format!("the data of persistentvolumeclaim {claim:?} is on {node}")
+}
+
+/// Gives the pending pods of a PVC an affinity for each other, because the planner places several before one is bound.
+fn join_first_pods(pod: &mut Pod, key: &str) {
+    let label = format!("minipod.dev/volume-{:016x}", fnv1a(key.bytes()));
+    let selector = LabelSelector { match_labels: [(label.clone(), String::new())].into(), ..LabelSelector::default() };
+    pod.meta_mut().labels.insert(label, String::new());
+
+    let topology_key = "kubernetes.io/hostname".to_owned();
+    let term = PodAffinityTerm { label_selector: Some(selector), topology_key, ..PodAffinityTerm::default() };
+    let affinity = pod.spec_mut().affinity.get_or_insert_default().pod_affinity.get_or_insert_default();
+    affinity.required_during_scheduling_ignored_during_execution.push(term);
 }
 
 /// Makes a pod prefer all other nodes. That would outrank its own preferences, so a pod with any stays as it is.

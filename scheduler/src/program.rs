@@ -83,7 +83,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs the scheduler with these command-line arguments.
-#[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     let mut flags = Flags::parse_from(words);
     let done = match flags.command.take() {

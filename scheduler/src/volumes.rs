@@ -116,6 +116,16 @@ impl Volumes {
         self.claims.get(key).is_some_and(|claim| claim.is_for_one_pod())
     }
 
+    /// The directory of a PVC with a `hostPath` volume that names no node.
+    pub(crate) fn path_without_node(&self, key: &str) -> Option<String> {
+        self.inventory.path_without_node(self.claims.get(key)?)
+    }
+
+    /// The node on which a pod uses its PVCs.
+    pub(crate) fn node_of(&self, uid: &str) -> Option<&str> {
+        self.uses.get(uid).map(|(node, _)| node.as_str())
+    }
+
     /// Records the node, if any, on which a pod uses these PVCs.
     pub(crate) fn set_claim_usage(&mut self, uid: &str, node: Option<&str>, keys: &[String]) {
         let before = match node.filter(|_| !keys.is_empty()) {

@@ -305,7 +305,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs `minipod-store` with these arguments.
-#[must_use]
 pub fn main(argv: Vec<OsString>) -> ExitCode {
     let cli = Cli::parse_from(argv);
     let result = match cli.command {

@@ -46,7 +46,7 @@ async fn a_busy_healthy_cluster_raises_no_alert() {
     cluster.create(pod(&example("move.yaml"))).await;
     cluster.until_phase("done", "Succeeded").await;
     let load = async {
-        for round in 0.. {
+        for round in 0..u32::MAX {
             let name = format!("load-{round}");
             cluster.create(sleeper(&name, "", "sleep 1000")).await;
             cluster.until_phase(&name, "Running").await;

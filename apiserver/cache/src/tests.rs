@@ -434,8 +434,7 @@ fn incremental_budget_counts_match_a_full_recount() {
                 Some(present) if test_rng.one_in(2) => present,
                 _ => {
                     let match_labels = [("app".to_owned(), app.to_owned())].into();
-                    let selector =
-                        Some(LabelSelector { match_labels, ..Default::default() }).filter(|_| !test_rng.one_in(9));
+                    let selector = (!test_rng.one_in(9)).then(|| LabelSelector { match_labels, ..Default::default() });
                     let mut budget = PodDisruptionBudget {
                         spec: Some(PodDisruptionBudgetSpec { selector, ..Default::default() }),
                         ..Default::default()

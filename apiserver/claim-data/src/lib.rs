@@ -65,6 +65,7 @@ mod size;
 pub mod slots;
 mod standby;
 mod survey;
+mod tenancy;
 mod transfer;
 
 pub use cluster::Cluster;

@@ -9,6 +9,7 @@ use minipod_apiserver_auth::{Caller, permissions::Permission};
 use minipod_apiserver_storage::keys;
 use minipod_backup::Manifest;
 use minipod_component_base::grpc_service;
+use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
     claim_data::{DataRecord, Role},
@@ -66,8 +67,15 @@ impl ClaimDataApi {
         Ok(ClusterDestination::new(&self.0, &request.destination))
     }
 
-    async fn find(&self, destination: &DestinationClient, request: &BackupName) -> Result<Manifest, Status> {
-        let found = destination.backups(&request.namespace).await?.into_iter().rfind(|it| it.name == request.name);
+    async fn find(
+        &self,
+        destination: &DestinationClient,
+        request: &BackupName,
+        user: &User,
+    ) -> Result<Manifest, Status> {
+        let since_ms = self.0.visible_since_ms(user, &request.namespace);
+        let all = destination.backups(&request.namespace).await?;
+        let found = all.into_iter().rfind(|it| it.name == request.name && it.time_ms >= since_ms);
         let BackupName { destination, name, .. } = request;
         found.ok_or_else(|| Status::not_found(format!("backup {name:?} not found in destination {destination}")))
     }
@@ -132,10 +140,15 @@ impl ClaimDataApi {
     }
 
     async fn list_backups(&self, request: Request<BackupName>) -> Result<Response<BackupList>, Status> {
+        let user = Caller::of(&request).user;
         let request = request.into_inner();
         check_namespace(&request)?;
         let destination = ClusterDestination::new(&self.0, &request.destination);
-        Ok(Response::new(BackupList { backups: protect::summaries(&destination, &request.namespace).await? }))
+
+        let since_ms = self.0.visible_since_ms(&user, &request.namespace);
+        let mut backups = protect::summaries(&destination, &request.namespace).await?;
+        backups.retain(|backup| backup.time_ms >= since_ms);
+        Ok(Response::new(BackupList { backups }))
     }
 
     async fn read_backup(&self, request: Request<BackupName>) -> Result<Response<ReadBackupStream>, Status> {
@@ -146,7 +159,7 @@ impl ClaimDataApi {
         }
 
         let destination = self.open(&request).await?;
-        let name = self.find(&destination, &request).await?.name;
+        let name = self.find(&destination, &request, &user).await?.name;
         let mut lines = Vec::new();
         if let Some(repository) = destination.repository(&request.namespace).await? {
             lines = blocking(move || repository.read_file(&name, OBJECTS_FILE, &mut lines).map(|()| lines)).await?;
@@ -177,7 +190,7 @@ impl ClaimDataApi {
             }
         }
 
-        let found = self.find(&destination, &request).await?;
+        let found = self.find(&destination, &request, &user).await?;
         drop(destination);
         protect::delete(&self.writable_destination(&request).await?, &request.namespace, &found).await?;
         Ok(Response::new(BackupList { backups: vec![protect::summary(found)] }))

@@ -92,8 +92,7 @@ impl Definition {
         let group = text(&spec["group"]);
         let versions = elements(&spec["versions"]);
         let is_established = definition::is_established(json);
-        let accepted =
-            Some(&json["status"]["acceptedNames"]).filter(|_| is_established && definition::waits_for_names(json));
+        let accepted = (is_established && definition::waits_for_names(json)).then(|| &json["status"]["acceptedNames"]);
 
         // The kind and the plural name never change.
         let mut names = accepted.filter(|names| names.is_object()).unwrap_or(&spec["names"]).clone();

@@ -54,7 +54,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs the server with this command line, until a signal stops it.
-#[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     let args = parse(words);
     let outcome = if args.check { check(&args) } else { run(args).map(|()| ExitCode::SUCCESS) };

@@ -27,7 +27,7 @@ pub(crate) fn add_project_paths(draft: &mut ProjectDraft, path: &Path, location:
         return false;
     }
 
-    let entries = entries.into_iter().map(|entry| if entry == "" { Path::new(WHOLE_ROOT) } else { entry });
+    let entries = entries.into_iter().map(|entry| if entry.is_empty() { Path::new(WHOLE_ROOT) } else { entry });
     let paths = HostPaths { root: text_of(root), entries: entries.map(text_of).collect() };
     add(draft, PROJECT_PATHS_CLAIM, (location, "the project directory"), node, &paths);
     true

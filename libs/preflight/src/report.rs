@@ -72,7 +72,6 @@ impl DaemonReport {
     }
 
     /// Prints the report on standard output, and its errors on standard error too. Returns the daemon's exit code.
-    #[must_use]
     pub fn print(&self, program: &str) -> ExitCode {
         let errors: Vec<&Finding> = self.findings.iter().filter(|finding| finding.is_error()).collect();
         for error in &errors {

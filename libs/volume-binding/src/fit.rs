@@ -15,6 +15,7 @@ use minipod_proto::{
 use crate::{
     Inventory,
     driver::{has_driver, limits},
+    host_claims::LocalVolume,
     volume::{CsiVolume, Volume},
 };
 
@@ -104,6 +105,13 @@ impl Inventory {
 
         self.check_limits(&wanted, host, present)?;
         Ok(choices)
+    }
+
+    /// The directory of a PVC whose data is on whichever node its pods have run.
+    #[must_use]
+    pub fn path_without_node(&self, claim: &Claim) -> Option<String> {
+        let LocalVolume { node, path } = LocalVolume::of(self.volumes.get(claim.volume_name())?)?;
+        node.is_none().then_some(path)
     }
 
     /// The free volumes that fit a PVC.

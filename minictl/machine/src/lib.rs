@@ -33,7 +33,6 @@ use crate::error::CliError;
 use crate::services::Service;
 
 /// Runs minictl with all commands. `words` is the command line.
-#[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     // `up` and `demo` spawn minictl as a port forwarder. That command is internal, so it is hidden from clap.
     if words.get(1).is_some_and(|word| word == local::FORWARDER) {

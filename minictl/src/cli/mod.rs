@@ -219,7 +219,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Parses the command line and runs the command. If the command fails, prints the error with a hint.
-#[must_use]
 pub fn main(words: Vec<OsString>, machine: &dyn Machine) -> ExitCode {
     if complete::complete_if_requested(Cli::command, &words, machine) {
         return ExitCode::SUCCESS;

@@ -118,7 +118,11 @@ async fn sni_decides_who_terminates_tls() {
     let [own, second, ended, of_pod] =
         [HOST, "second.test", "ended.test", "pod.test"].map(|host| certificate(host, host));
     let key = PrivateKeyDer::from_pem_slice(of_pod.key.as_bytes()).expect("PEM");
-    let config = rustls::ServerConfig::builder_with_provider(minipod_tls::provider().into()).with_safe_default_protocol_versions().expect("versions").with_no_client_auth().with_single_cert(vec![der(&of_pod)], key);
+    let config = rustls::ServerConfig::builder_with_provider(minipod_tls::provider().into())
+        .with_safe_default_protocol_versions()
+        .expect("versions")
+        .with_no_client_auth()
+        .with_single_cert(vec![der(&of_pod)], key);
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.expect("a pair")));
     let pod = bound().listen(8).expect("a listener");
     let endpoints_of_pod = endpoints("pod", &[free_address(), pod.local_addr().expect("an address")]);

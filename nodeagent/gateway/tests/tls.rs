@@ -68,8 +68,9 @@ async fn a_session_resumes_in_both_versions() {
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
         let mut roots = RootCertStore::empty();
         roots.add(der(&own)).expect("a root");
-        let config = ClientConfig::builder_with_provider(minipod_tls::provider().into()).with_protocol_versions(&[version]);
-let config = config.expect("a version").with_root_certificates(roots);
+        let config =
+            ClientConfig::builder_with_provider(minipod_tls::provider().into()).with_protocol_versions(&[version]);
+        let config = config.expect("a version").with_root_certificates(roots);
         let config = Arc::new(config.with_no_client_auth());
         for want in [HandshakeKind::Full, HandshakeKind::Resumed] {
             let stream = tls(gateway.https, HOST, &config).await.expect("TLS");

@@ -87,7 +87,7 @@ impl ImageView {
                 Lookup::Dirs(subdirs) => Some(subdirs),
                 // An absolute target begins at the image's root.
                 Lookup::Link(target) => return Ok(PathStep::Continue(current.join(target).join(names.as_path()))),
-                Lookup::File(file) => return Ok(PathStep::End(Some(file).filter(|_| names.next().is_none()))),
+                Lookup::File(file) => return Ok(PathStep::End(names.next().is_none().then_some(file))),
                 Lookup::Nothing => break,
             };
             current.push(name);

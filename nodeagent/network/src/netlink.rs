@@ -7,8 +7,8 @@ use netlink_packet_core::{
     NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkBuffer, NetlinkHeader, NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::RouteNetlinkMessage;
-use nix::libc::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
+use nix::libc::NETLINK_ROUTE;
 
 use crate::netns::Netns;
 

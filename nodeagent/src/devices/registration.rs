@@ -76,7 +76,7 @@ impl DeviceManager {
         });
 
         let (from_plugin, to_plugin) = stream.into_split();
-        let (requests, to_server) = tokio::io::simplex(BUFFER_BYTES);
+        let (requests, to_server) = tokio::io::duplex(BUFFER_BYTES);
         let connection = TokioIo::new(tokio::io::join(requests, to_plugin));
         let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         tokio::select! {

@@ -193,15 +193,20 @@ pub fn empty_dirs(pod: &Pod, paths: &PodPaths) -> BTreeMap<String, PathBuf> {
 /// # Errors
 /// When a volume cannot be created. The remaining volumes are then not tried.
 pub fn prepare(pod: &Pod, paths: &PodPaths, inputs: &VolumeInputs<'_>) -> Result<(), VolumeError> {
-    // This comes before the hostPath volumes, which would create or miss the paths that are being restored.
-    for claim in minipod_proto::claims::of_pod(pod) {
-        if let Some(claim_dir) = claims::claim_dir(inputs.claims, pod, claim, inputs.pod_context) {
-            host_restore::finish(&claim_dir)?;
-        }
-    }
-
+    finish_restores(pod, inputs.claims, inputs.pod_context)?;
     account::prepare(pod, paths, (inputs.pod_context, inputs.writing, inputs.users))?;
     prepare_each(pod, volumes_of(pod.spec(), None), paths, inputs)
+}
+
+/// Completes the restores of the pod's host paths. Call it before any hostPath volume or PersistentVolume is prepared,
+/// which would create or miss those paths. Blocks.
+///
+/// # Errors
+/// When a path cannot be exchanged.
+pub fn finish_restores(pod: &Pod, all_claims: &Path, pod_context: &PodContext) -> Result<(), FileError> {
+    let names = minipod_proto::claims::of_pod(pod).into_iter();
+    let mut directories = names.filter_map(|claim| claims::claim_dir(all_claims, pod, claim, pod_context));
+    directories.try_for_each(|directory| host_restore::finish(&directory))
 }
 
 /// Like [`prepare`], for some volumes of the pod.

@@ -58,13 +58,12 @@ impl Machine for HashChain {
             bytes.extend_from_slice(&chunk.map_err(|source| RestoreError::Read { chunk: 0, source })?);
         }
 
-        let numbers: Vec<u64> =
-            bytes.chunks_exact(8).map(|bytes| u64::from_le_bytes(bytes.try_into().expect("eight"))).collect();
+        let numbers: Vec<u64> = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
         let (head, rest) = numbers.split_at(2);
         *self = Self {
             applied: head[0],
             hash: head[1],
-            operations: rest.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect(),
+            operations: rest.as_chunks::<2>().0.iter().copied().map(<(u64, u64)>::from).collect(),
             violations: std::mem::take(&mut self.violations),
         };
         Ok(())

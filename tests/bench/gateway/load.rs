@@ -9,7 +9,7 @@ use std::{
 };
 
 use minipod_component_base::unverified_tls::AnyCertificate;
-use rustls::{ClientConfig, Error, client::Resumption, pki_types::ServerName};
+use rustls::{ClientConfig, Error, client::Resumption, crypto::ring, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpSocket, TcpStream},

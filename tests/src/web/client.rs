@@ -59,7 +59,7 @@ impl Client {
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.ok_or_else(|| io::Error::other(format!("no length in {head:?}")))?];
         stream.read_exact(&mut body)?;
-        self.stream = Some(stream).filter(|_| !head.contains("connection: close"));
+        self.stream = (!head.contains("connection: close")).then_some(stream);
         Ok(format!("{} {}", head.split(' ').nth(1).unwrap_or_default(), String::from_utf8_lossy(&body).trim_end()))
     }
 }

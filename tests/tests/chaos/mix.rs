@@ -84,7 +84,7 @@ impl Rounds {
     /// Begins a round and returns its number; `None` when the time is up.
     pub fn next(&mut self, run: &Run) -> Option<u32> {
         self.number += 1;
-        let round = Some(self.number).filter(|_| Instant::now() < self.end);
+        let round = (Instant::now() < self.end).then_some(self.number);
         round.inspect(|round| run.journal.note(format_args!("round {round}")))
     }
 

@@ -105,6 +105,18 @@ spec:
     admin.until_says("volume orphans", &["data-queue-0@"]).await;
 }
 
+fn the_backups_of_its_predecessor_are_hidden(successor: &User, admin: &User) {
+    let listed = admin.ok("backup list");
+    let backup = listed.lines().nth(1).and_then(|row| row.split(' ').next()).unwrap_or_else(|| panic!("{listed}"));
+
+    assert!(!both(&successor.run("backup list")).contains(backup));
+    for command in ["restore", "delete"] {
+        assert!(!successor.run(&format!("backup {command} {backup}")).status.success(), "{command}");
+    }
+    assert_has(&admin.ok("backup list"), &[backup]);
+    assert!(!both(&admin.run("get pvc")).contains("db"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_volume_returns_only_to_its_owner_or_an_administrator() {
     let cluster = two_nodes(&[]).await;
@@ -127,6 +139,7 @@ async fn a_deleted_volume_returns_only_to_its_owner_or_an_administrator() {
     for command in ["volume undo db", "volume discard db"] {
         successor.refused(command, NO_DATA);
     }
+    the_backups_of_its_predecessor_are_hidden(&successor, &in_shop);
 
     in_shop.ok("volume undo db");
     assert_eq!(VolumePod::pod(&cluster, &in_shop, "db").await.read(&cluster).await, "new");

@@ -218,6 +218,27 @@ async fn a_host_path_behind_a_pvc_is_a_disk_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn replicas_that_start_together_share_one_disk_unless_it_is_on_all_nodes() {
+    let cluster = two_nodes(&[]).await;
+    let user = User::admin(&cluster);
+    let destination = Destination::create(&user, "node-b");
+
+    for (name, annotations, want) in [("own", "", 1), ("shared", "minipod.dev/shared-host-paths: /", 2)] {
+        let source = format!("hostPath: {{path: {}}}", destination.beside(name).display());
+        let volume = volume_with_claim(name, &source, "accessModes: [ReadWriteOnce]");
+        let workload = deployment(name, &format!("persistentVolumeClaim: {{claimName: {name}}}"));
+        let workload =
+            workload.replace("}\nspec:", &format!(", annotations: {{{annotations}}}}}\nspec:\n  replicas: 6"));
+        user.apply(&format!("{volume}\n---\n{workload}"));
+        user.ok(&format!("rollout status deployment/{name}"));
+
+        let nodes = user.ok(&format!("get pods -l app={name} -o jsonpath='{{.items[*].spec.nodeName}}'"));
+        assert_eq!(std::collections::BTreeSet::from_iter(nodes.split_whitespace()).len(), want, "{name}: {nodes}");
+    }
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_paths_of_a_removed_node_are_restored_although_one_app_is_tied_to_it() {
     let mut cluster = two_nodes(&[]).await;
     let user = User::admin(&cluster);

@@ -53,7 +53,10 @@ impl ChangePlanner<'_> {
         let ended = self.fence()?;
         let slot = Some(status.acquire_slot(cluster).await);
         let destination = DestinationClient::open(cluster, &spec.destination).await?;
-        let backups = destination.backups(namespace).await?;
+        let since_ms = cluster.visible_since_ms(&cluster.author(&status.meta)?, namespace);
+        let mut backups = destination.backups(namespace).await?;
+        backups.retain(|backup| backup.time_ms >= since_ms);
+
         let missing =
             || format!("destination {} has no backup {:?} of namespace {namespace}", spec.destination, spec.backup);
         let backup = backups.iter().rfind(|it| it.name == spec.backup).ok_or_else(|| JobError::fail(missing()))?;

@@ -268,7 +268,7 @@ pub fn ingress(facts: &ExplanationInputs, ingress: &IngressSummary) -> Vec<Step>
     let mut followed = 0;
 
     // A default backend may have a route in the site without a host.
-    let without_host = Some("").filter(|_| !ingress.hosts.contains(""));
+    let without_host = (!ingress.hosts.contains("")).then_some("");
     for host in ingress.hosts.iter().map(String::as_str).chain(without_host) {
         let notes = facts.notes(key, host);
         let site = facts.site(host).unwrap_or_default();

@@ -319,7 +319,7 @@ fn narrowed<'a>(candidate: Candidate<'a>, path_type: &PathType) -> PlannedRoute<
 /// all requests.
 fn behind<'a>(other: &'a Ingress, placed: PlannedRoute<'a>) -> PlannedRoute<'a> {
     PlannedRoute {
-        guarded_by: Some(other).filter(|_| !placed.candidate.ingress.options.is_guarded()),
+        guarded_by: (!placed.candidate.ingress.options.is_guarded()).then_some(other),
         is_added: true,
         ..placed
     }

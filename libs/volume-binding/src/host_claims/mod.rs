@@ -12,13 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_api_types::ClusterView;
 use minipod_proto::{
     Kind, Resource, claims,
-    host_paths::HostPaths,
+    host_paths::{HostPaths, is_within},
     selector::LabelSelector,
     v1::{PersistentVolumeClaim as Claim, PersistentVolumeClaimVolumeSource, Pod, Time, Volume},
 };
 use serde::{Deserialize, Serialize};
 
-pub use self::workload::{LocalVolume, PathWorkload, SHARED_HOST_PATHS, is_host_claim, user_key, volumes_without_node};
+pub use self::workload::{
+    LocalVolume, PathWorkload, SHARED_HOST_PATHS, is_host_claim, names_other_node, user_key, volumes_without_node,
+};
 use crate::{anchor::AUTOMATIC, writers::overlap};
 
 /// Annotation of a host claim: its [`PathUsers`] as JSON.
@@ -198,12 +200,31 @@ pub fn is_still_needed_by(pod: &Pod, view: &dyn ClusterView) -> bool {
     referenced_by(&next) == referenced_by(pod)
 }
 
+/// Whether a pod itself says that all nodes have the same files at this path. [`admit`] copies that from its workload.
+#[must_use]
+pub fn is_shared_by(pod: &Pod, path: &str) -> bool {
+    workload::shared_paths(pod.meta(), pod).iter().any(|shared| is_within(path, shared))
+}
+
+/// Tells the scheduler, which reads no workloads, that a pod's PersistentVolumes may be the same on all nodes.
+fn copy_shared_paths(pod: &mut Pod, view: &dyn ClusterView) {
+    if claims::of_pod(pod).is_empty() {
+        return;
+    }
+
+    let shared = PathWorkload::of(pod, view).shared;
+    if shared != workload::shared_paths(pod.meta(), pod) && !shared.is_empty() {
+        pod.meta_mut().annotations.insert(SHARED_HOST_PATHS.to_owned(), shared.join(","));
+    }
+}
+
 /// Makes a new pod refer to its host claim, if it must stay on that node or wait for a restore.
 pub fn admit(pod: &mut Pod, view: &dyn ClusterView) {
     if !may_concern(pod) {
         return;
     }
 
+    copy_shared_paths(pod, view);
     let mut all = HostClaim::list(view, pod.namespace());
     all.retain(|own| own.claim.meta().deletion_timestamp.is_none());
     let Some((claim, workload)) = find(pod, &all, view) else { return };

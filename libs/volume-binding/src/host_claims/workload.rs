@@ -10,7 +10,7 @@ use minipod_proto::{
     Kind, Resource, claims, helpers,
     host_paths::{HostPaths, is_within},
     node_loss,
-    v1::{HostPathVolumeSource, NodeSelectorTerm, PersistentVolumeClaim as Claim, Pod},
+    v1::{HostPathVolumeSource, NodeSelectorTerm, ObjectMeta, PersistentVolumeClaim as Claim, Pod},
 };
 
 use crate::{
@@ -47,7 +47,7 @@ pub struct PathWorkload {
     pub is_pinned: bool,
     /// Whether the anchor of its Compose project does that instead.
     pub is_anchored: bool,
-    shared: Vec<String>,
+    pub(super) shared: Vec<String>,
 }
 
 impl PathWorkload {
@@ -59,11 +59,7 @@ impl PathWorkload {
         let stored = owner.as_ref().and_then(|owner| view.get(kind?, &format!("{}/{}", pod.namespace(), owner.name)));
 
         let meta = stored.as_ref().map_or(pod.meta(), |workload| workload.meta());
-        let listed = meta.annotations.get(SHARED_HOST_PATHS).into_iter().flat_map(|paths| paths.split(','));
-        let mut shared: Vec<String> =
-            listed.map(str::trim).filter(|path| path.starts_with('/')).map(str::to_owned).collect();
-        // A pod that asks to be moved expects its files on the other nodes.
-        shared.extend((node_loss::wish(pod) == Some(node_loss::MOVE)).then(|| "/".to_owned()));
+        let shared = shared_paths(meta, pod);
 
         let is_anchored = is_anchored(pod);
         PathWorkload {
@@ -146,6 +142,17 @@ fn has_one_replica(workload: &SharedObject) -> bool {
         || (has_replicas && workload.decoded().workload().is_some_and(|fields| fields.replicas <= 1))
 }
 
+/// The paths that are the same on all nodes, according to `meta`: that of the pod, or of its workload.
+pub(super) fn shared_paths(meta: &ObjectMeta, pod: &Pod) -> Vec<String> {
+    let listed = meta.annotations.get(SHARED_HOST_PATHS).into_iter().flat_map(|paths| paths.split(','));
+    let mut shared: Vec<String> =
+        listed.map(str::trim).filter(|path| path.starts_with('/')).map(str::to_owned).collect();
+
+    // A pod that asks to be moved expects its files on the other nodes.
+    shared.extend((node_loss::wish(pod) == Some(node_loss::MOVE)).then(|| "/".to_owned()));
+    shared
+}
+
 /// An injected sidecar's files do not belong to the app.
 fn without_injected_sidecars(pod: &Pod) -> Pod {
     let mut own = pod.clone();
@@ -163,7 +170,8 @@ fn normalized(path: &str) -> Option<String> {
 }
 
 /// Whether a pod is on another node, or asks for other nodes by name. That is how a user moves a workload.
-pub(super) fn names_other_node(pod: &Pod, node: &str) -> bool {
+#[must_use]
+pub fn names_other_node(pod: &Pod, node: &str) -> bool {
     let spec = pod.spec();
     if let Some(named) = pod.node_name().or(spec.node_selector.get(HOSTNAME).map(String::as_str)) {
         return named != node;

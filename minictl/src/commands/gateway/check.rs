@@ -99,7 +99,7 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
         given = manifests::read_with_custom(connection, &args.files, args.recursive)?;
     }
 
-    let mut client = Some(&connection.client).filter(|_| !args.offline);
+    let mut client = (!args.offline).then_some(&connection.client);
     let mut known = ObjectCache::new();
     if client.is_some() {
         match stored(connection).await {

@@ -220,11 +220,11 @@ async fn to_local(mut reader: PortReader, mut local: OwnedWriteHalf) -> Result<(
     Ok(())
 }
 
-async fn to_pod(mut local: OwnedReadHalf, writer: PortWriter) -> std::convert::Infallible {
+async fn to_pod(mut local: OwnedReadHalf, writer: PortWriter) -> ! {
     let mut buffer = vec![0; READ_BYTES];
     while let Ok(length @ 1..) = local.read(&mut buffer).await {
         if !writer.send(Bytes::copy_from_slice(&buffer[..length])).await {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
     }
     writer.close().await;

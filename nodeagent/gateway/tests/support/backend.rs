@@ -58,7 +58,10 @@ impl Backend {
     pub fn start_with_tls(name: &'static str) -> Backend {
         let certificate = super::certificate("", "other.test");
         let key = PrivateKeyDer::from_pem_slice(certificate.key.as_bytes()).expect("PEM");
-        let config = rustls::ServerConfig::builder_with_provider(minipod_tls::provider().into()).with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
+        let config = rustls::ServerConfig::builder_with_provider(minipod_tls::provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_no_client_auth();
         let config = config.with_single_cert(vec![der(&certificate)], key).expect("a pair");
         Backend::with(name, Some(Arc::new(config).into()))
     }

@@ -194,7 +194,11 @@ pub fn der(certificate: &Certificate) -> CertificateDer<'static> {
 pub fn tls_config_trusting(certificates: &[&Certificate], protocol: &str) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates.iter().map(|certificate| der(certificate)));
-    let mut config = ClientConfig::builder_with_provider(minipod_tls::provider().into()).with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots).with_no_client_auth();
+    let mut config = ClientConfig::builder_with_provider(minipod_tls::provider().into())
+        .with_safe_default_protocol_versions()
+        .expect("versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     config.alpn_protocols = vec![protocol.into()];
     config
 }

@@ -16,7 +16,8 @@ use crate::certs::Certs;
 /// # Errors
 /// When the node's client certificate does not match its key.
 pub(super) fn tls(certs: Certs) -> Result<ClientConfig, Error> {
-    let config = ClientConfig::builder_with_provider(minipod_tls::provider().into()).with_safe_default_protocol_versions()?;
+    let config =
+        ClientConfig::builder_with_provider(minipod_tls::provider().into()).with_safe_default_protocol_versions()?;
     let provider = config.crypto_provider().clone();
     let config = match Verifier::new_with_extra_roots(certs.trusted.clone(), provider) {
         Ok(authorities) => {
@@ -126,7 +127,9 @@ mod tests {
             let other = self_signed(is_ca);
             let mut roots = RootCertStore::empty();
             roots.add(own.clone()).expect("usable");
-            let authorities = WebPkiServerVerifier::builder_with_provider(roots.into(), minipod_tls::provider().into()).build().expect("one authority");
+            let authorities = WebPkiServerVerifier::builder_with_provider(roots.into(), minipod_tls::provider().into())
+                .build()
+                .expect("one authority");
             let verifier = WithPinned { authorities, pinned: vec![own.clone()] };
             let verify = |shown: &CertificateDer<'_>, name: &str, now| {
                 let name = ServerName::try_from(name.to_owned()).expect("a name");

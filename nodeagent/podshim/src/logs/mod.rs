@@ -218,8 +218,8 @@ impl Logger {
 
     fn send(&mut self, message: [usize; 3]) -> io::Result<()> {
         let mut bytes = [0; MESSAGE_BYTES];
-        for (entry, number) in bytes.chunks_exact_mut(size_of::<usize>()).zip(message) {
-            entry.copy_from_slice(&number.to_ne_bytes());
+        for (entry, number) in bytes.as_chunks_mut().0.iter_mut().zip(message) {
+            *entry = number.to_ne_bytes();
         }
 
         self.messages.write_all(&bytes)

@@ -341,7 +341,9 @@ pub(super) mod tests {
     /// and the number of instructions that ran.
     pub fn run(filter: &[u8], architecture: u32, number: u32, arguments: [u64; 6]) -> (u32, usize) {
         let instructions: Vec<(u16, usize, usize, u32)> = filter
-            .chunks_exact(8)
+            .as_chunks::<8>()
+            .0
+            .iter()
             .map(|bytes| {
                 let code = u16::from_ne_bytes([bytes[0], bytes[1]]);
                 let k = u32::from_ne_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]);

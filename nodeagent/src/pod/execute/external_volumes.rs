@@ -104,6 +104,9 @@ fn prepare_mounted_volume(
     mounted: MountedVolume,
     stop: &AtomicBool,
 ) -> Result<PathBuf, VolumeError> {
+    let pod_context = context.host.pod_context(&context.pod);
+    crate::volumes::finish_restores(&context.pod, &context.host.paths.claims(), &pod_context)?;
+
     if let Some(path) = directory_of_node(context, &mounted)
         && writers::is_mounted_writable(&context.pod, volume)
     {
@@ -114,7 +117,7 @@ fn prepare_mounted_volume(
         mounted,
         MountedVolume::Directory { takes_group: true, .. } | MountedVolume::LocalDirectory { takes_group: true, .. }
     );
-    let path = external::path_on_host(&context.pod, volume, mounted, &context.host.pod_context(&context.pod))?;
+    let path = external::path_on_host(&context.pod, volume, mounted, &pod_context)?;
     if takes_group && let Err(error) = external::change_group(&context.pod, &path, &context.host.paths, stop) {
         context.warn("", "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
     }

@@ -273,8 +273,9 @@ impl Places {
         }
         if !self.swaps_children {
             make_parent_like(&self.live, &self.incoming)?;
-            set_aside(&self.live, &self.replaced)?;
-            return files::rename(&self.incoming, &self.live);
+            let put = || set_aside(&self.live, &self.replaced).and_then(|()| files::rename(&self.incoming, &self.live));
+            // Another program may create the path between the two renames.
+            return put().or_else(|_| put());
         }
 
         for name in children(&self.incoming)? {

@@ -46,7 +46,7 @@ impl AcknowledgedWrites {
 
 pub(super) async fn run(load: Arc<Load>, mut rng: Rng) {
     let mut groups: Vec<Vec<String>> = Vec::new();
-    for number in 1.. {
+    for number in 1..u64::MAX {
         load.pause(1_300, &mut rng).await;
         let _working = load.writers.read().await;
         let action = rng.u32(0..10);

@@ -92,7 +92,7 @@ pub(super) async fn create(client: &Client) {
 }
 
 pub(super) async fn write(load: Arc<Load>, mut rng: Rng) {
-    for number in 1.. {
+    for number in 1..u64::MAX {
         load.pause(400, &mut rng).await;
         let _working = load.writers.read().await;
         let patch = format!(r#"{{"data":{{"number":"{number}"}}}}"#);

@@ -90,8 +90,8 @@ fn send_syns(target: Ipv4Addr) -> SynScan {
 /// The internet checksum (RFC 1071) of an even number of bytes.
 fn checksum(bytes: &[u8]) -> u16 {
     let mut sum: u16 = 0;
-    for pair in bytes.chunks_exact(2) {
-        let (wrapped, has_carry) = sum.overflowing_add(u16::from_be_bytes([pair[0], pair[1]]));
+    for pair in bytes.as_chunks().0 {
+        let (wrapped, has_carry) = sum.overflowing_add(u16::from_be_bytes(*pair));
         sum = wrapped + u16::from(has_carry);
     }
     !sum
