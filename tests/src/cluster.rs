@@ -21,7 +21,10 @@ pub fn bin_dir() -> PathBuf {
     }
     let exe = std::env::current_exe().expect("the test has an executable");
     let dir = exe.parent().expect("it is in a directory");
-    if dir.ends_with("deps") { dir.parent().expect("deps is in a directory").to_owned() } else { dir.to_owned() }
+
+    // Cargo puts a test into build/PACKAGE/HASH/out, below the directory of the programs.
+    let build = dir.ancestors().nth(3).filter(|build| dir.ends_with("out") && build.ends_with("build"));
+    build.and_then(|build| build.parent()).unwrap_or(dir).to_owned()
 }
 
 /// The busybox and toolbox image archives that `cargo xtask images` builds.

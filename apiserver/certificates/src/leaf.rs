@@ -104,7 +104,7 @@ pub(crate) fn for_challenge(host: &str, key_authorization: &str, now: i64) -> Re
 }
 
 pub(crate) fn issue_self_signed(params: &CertificateParams) -> Result<CertificatePair, rcgen::Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     Ok(CertificatePair { chain: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
 }
 

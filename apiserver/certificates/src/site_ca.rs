@@ -108,7 +108,7 @@ impl SiteCa {
 
     /// Signs for any host. Clients reject the certificate if the host is outside the CA's domains.
     pub(crate) fn issue(&self, host: &str, now: i64) -> Result<CertificatePair, rcgen::Error> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = leaf::params(host, now, LEAF_LIFETIME)?;
         params.use_authority_key_identifier_extension = true;
         Ok(CertificatePair { chain: params.signed_by(&key, &self.issuer)?.pem(), key: key.serialize_pem() })
@@ -172,7 +172,7 @@ impl Seal {
             return Ok(key);
         }
 
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let random = random::<16>()?;
         let mut nonce = [0; NONCE_LEN];
         nonce.copy_from_slice(&random[..NONCE_LEN]);
@@ -213,7 +213,7 @@ pub(crate) mod tests {
     pub(crate) const NOW: i64 = EARLIEST + 1_000 * DAY;
 
     fn cluster_key() -> String {
-        KeyPair::generate().expect("a key").serialize_pem()
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem()
     }
 
     fn restore(cluster_key: &str, stored: &BTreeMap<String, String>, domains: &str, now: i64) -> SiteCa {
@@ -252,7 +252,9 @@ pub(crate) mod tests {
         for address in ["192.0.2.1", "2001:db8::1"] {
             let mut params = leaf::params("localhost", NOW, LEAF_LIFETIME).expect("valid");
             params.subject_alt_names = vec![rcgen::SanType::IpAddress(address.parse().expect("an address"))];
-            let leaf = params.signed_by(&KeyPair::generate().expect("a key"), &ca.issuer).expect("issued");
+            let leaf = params
+                .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"), &ca.issuer)
+                .expect("issued");
             assert_eq!(verify(&ca, &leaf.pem(), address), Err(webpki::Error::NameConstraintViolation), "{address}");
         }
     }

@@ -86,7 +86,8 @@ impl CertificateAuthority {
     /// When random number generation or the key algorithm fails.
     pub fn create(now: SystemTime) -> Result<CertificateAuthority, CaError> {
         let name = "minipod";
-        let key = KeyPair::generate().map_err(|source| CaError::Make { whom: name.to_owned(), source })?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|source| CaError::Make { whom: name.to_owned(), source })?;
         CertificateAuthority::with_key(name, key, now)
     }
 
@@ -144,7 +145,7 @@ impl CertificateAuthority {
     /// When a host name is invalid.
     pub fn issue(&self, subject: &Subject, now: SystemTime) -> Result<KeyAndCertificate, CaError> {
         let failed = |source| CaError::Make { whom: subject.name.clone(), source };
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let certificate = params(subject, now).and_then(|params| params.signed_by(&key, &self.issuer));
         Ok(KeyAndCertificate { certificate: certificate.map_err(failed)?.pem(), key: key.serialize_pem() })
     }
@@ -185,7 +186,7 @@ impl CertificateAuthority {
 /// When random number generation or the key algorithm fails.
 pub fn signing_request() -> Result<(String, String), CaError> {
     let failed = |source| CaError::Make { whom: "a signing request".to_owned(), source };
-    let key = KeyPair::generate().map_err(failed)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     let request = params.serialize_request(&key).and_then(|request| request.pem()).map_err(failed)?;

@@ -109,7 +109,9 @@ impl TokenKey {
     /// # Errors
     /// When the system's random number generator fails.
     pub fn generate() -> Result<String, TokenKeyError> {
-        Ok(KeyPair::generate().map_err(|error| TokenKeyError(error.to_string()))?.serialize_pem())
+        Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|error| TokenKeyError(error.to_string()))?
+            .serialize_pem())
     }
 
     /// Reads a key.

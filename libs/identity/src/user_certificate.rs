@@ -152,7 +152,11 @@ mod tests {
             }
         }
 
-        params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap()
+        params
+            .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .pem()
+            .unwrap()
     }
 
     fn refusal(pem: &str) -> String {

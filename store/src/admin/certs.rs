@@ -93,7 +93,7 @@ pub fn generate(dir: &Path, members: &Members, days: u32) -> Result<(), CertsErr
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, days);
 
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
         files.push(NewFile { path: dir.join(format!("{name}-key.pem")), text: key.serialize_pem(), mode: 0o600 });
         files.push(NewFile { path: dir.join(format!("{name}.pem")), text: certificate.pem(), mode: 0o644 });
@@ -122,7 +122,7 @@ fn load_or_create_ca(dir: &Path, files: &mut Vec<NewFile>) -> Result<Issuer<'sta
     match std::fs::read_to_string(&key_file) {
         Ok(pem) => Ok(Issuer::new(params, KeyPair::from_pem(&pem).map_err(failed)?)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let key = KeyPair::generate().map_err(failed)?;
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
             let certificate = params.self_signed(&key).map_err(failed)?;
             files.extend(new_cluster_keys(&dir.join(CLUSTER_KEYS))?);
             // The key comes last: if it exists, the next run assumes that the CA is complete.

@@ -232,7 +232,11 @@ impl Attempt<'_> {
         }
 
         let response = response?;
-        let order = Order { url: response.location()?, key: rcgen::KeyPair::generate()?.serialize_pem(), proof: None };
+        let order = Order {
+            url: response.location()?,
+            key: rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_pem(),
+            proof: None,
+        };
         journal.store(&order, None).await?;
         Ok((order, response))
     }

@@ -114,7 +114,7 @@ mod tests {
         let mut params = CertificateParams::new(vec!["registry.example".to_owned()]).expect("a name");
         (params.not_before, params.not_after) = (date_time_ymd(2001, 1, 1), date_time_ymd(2003, 1, 1));
         params.is_ca = is_ca;
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         params.self_signed(&key).expect("signed").der().clone()
     }
 
