@@ -375,15 +375,21 @@ async fn the_secure_port_takes_both_families_and_sees_plain_ipv4_addresses() {
 
 #[tokio::test]
 async fn a_second_server_gets_the_same_ca() {
-    let secure = SecureCluster::start().await;
+    // A server without the CA can call only a plaintext port, which the first one advertises if it has no other.
+    let etcd = support::Etcd::start();
+    let first_files = tempfile::tempdir().expect("a directory");
+    let pki = PkiSettings { dir: first_files.path().join("pki"), ..PkiSettings::default() };
+    let first = support::Server::start(minipod_apiserver::serve::Config { pki, ..support::config(&etcd) }).await;
+    let first_pki = tokio::time::timeout(WAIT_TIMEOUT, first.pki.wait()).await.expect("a CA in time");
+
     let files = tempfile::tempdir().expect("a directory");
-    let mut config = support::config(&secure.cluster.etcd);
+    let mut config = support::config(&etcd);
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     config.secure = Some(SecureListen { address, or_any_port: false });
     config.pki = PkiSettings { dir: files.path().join("pki"), ..PkiSettings::default() };
 
     let second = support::Server::start(config).await;
     let pki = tokio::time::timeout(WAIT_TIMEOUT, second.pki.wait()).await.expect("the CA in time");
-    assert_eq!(pki.authority.certificate(), secure.authority.certificate());
+    assert_eq!(pki.authority.certificate(), first_pki.authority.certificate());
     assert!(files.path().join("pki/ca-key.pem").exists() && files.path().join("pki/admin.conf").exists());
 }

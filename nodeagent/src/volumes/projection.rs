@@ -3,6 +3,8 @@
 
 use std::path::{Component, Path};
 
+use icu_properties::CodePointMapData;
+use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
 use minipod_proto::accounts::TokenSpec;
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{DownwardApiVolumeFile, KeyToPath, Pod, Volume};
@@ -230,10 +232,12 @@ fn quoted(text: &str) -> String {
     out
 }
 
-/// Whether `c` needs no escape. Combining marks count as printable. `escape_debug` escapes them only at the beginning
-/// of a string, so this function puts an `x` before the character.
+/// Whether `c` needs no escape: it is a letter, mark, number, punctuation mark, symbol or the ASCII space.
 fn is_printable(c: char) -> bool {
-    if c.is_ascii() { matches!(c, ' '..='~') } else { String::from_iter(['x', c]).escape_debug().count() == 2 }
+    use GeneralCategoryGroup as Group;
+
+    let category = CodePointMapData::<GeneralCategory>::new().get(c);
+    c == ' ' || !Group::Other.union(Group::Separator).contains(category)
 }
 
 fn stays_inside(path: &str) -> bool {

@@ -406,7 +406,7 @@ fn an_upgrade_names_each_port_and_address_that_it_will_change() {
     let limited = "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24], externalTrafficPolicy: Local";
     let services = [
         service("db", 2020, "", "type: NodePort, ports: [{port: 1, nodePort: 30001}]"),
-        service("vpn", 2021, "", &format!("{limited}, ports: [{{port: 2, nodePort: 30002, protocol: UDP}}]")),
+        service("vpn", 2021, MARKER, &format!("{limited}, ports: [{{port: 2, nodePort: 30002, protocol: UDP}}]")),
         service("inner", 2022, "", "ports: [{port: 3}]"),
     ];
     let commands = |nodes: &[Node]| {
@@ -418,7 +418,7 @@ fn an_upgrade_names_each_port_and_address_that_it_will_change() {
     let home = node("home", "10.0.0.1");
     assert_eq!(commands(std::slice::from_ref(&home)), ["minictl edit service/vpn"]);
     let closed = commands(&[home.clone(), cloud.clone()]);
-    assert_eq!(closed[..3], ["minictl label node cloud minipod.dev/publish=all"; 3]);
+    assert_eq!(closed[..3], ["minictl label node cloud --overwrite minipod.dev/publish=all"; 3]);
     assert_eq!(
         commands(&[home, labelled(cloud, "minipod.dev/publish", "all")]),
         [

@@ -28,8 +28,10 @@ pub(super) enum KeyCommand {
         files: Vec<PathBuf>,
     },
     /// Print the ids of the cluster's keys.
+    #[command(visible_alias = "ls")]
     List,
     /// Make all machines distrust a key. It cannot be added again.
+    #[command(visible_aliases = ["rm", "delete"])]
     Remove {
         /// An id from `upgrade key list`, or a file with the key.
         #[arg(value_name = "ID|FILE")]

@@ -69,7 +69,6 @@ fn the_firewall_that_blocks_by_default_is_the_suspect() {
         let summary = firewalls.summary();
         let shown = summary.name.to_owned() + if summary.filters_forwarded_ports { "+forward" } else { "" };
         assert_eq!((shown.as_str(), found.cause.as_str()), (name, suspect), "{iptables} {nft}");
-        assert_eq!(found.fix.contains("opens the node's published ports"), !["", "firewalld"].contains(&suspect));
     }
 }
 

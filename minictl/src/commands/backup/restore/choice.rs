@@ -250,6 +250,7 @@ mod tests {
     fn a_claim_gets_only_a_volume_that_was_kept_for_it() {
         let mut former = claim("csi").expect("a claim");
         former.meta_mut().namespace = "shop".into();
+        former.meta_mut().name = "a".into();
         for (spec, want) in [
             ("", true),
             ("claimRef: {namespace: shop, name: a, uid: old}", true),
