@@ -21,7 +21,8 @@ const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, anno
     rollout pause, rollout restart, rollout resume, rollout undo, run, scale, secrets rotate-key, silence add, silence \
     remove, store member add, store member remove, store restore, store snapshot, taint, token create, token delete, \
     uncordon, uninstall, up, volume discard, volume export, volume import, volume move, volume promote, volume undo, \
-    volume remove-orphan, wait, wake, restart, switch-release, upgrade finish, upgrade undo";
+    volume remove-orphan, wait, wake, restart, switch-release, upgrade finish, upgrade undo, \
+    upgrade key add, upgrade key remove";
 /// The commands that stream, or whose output is the content of a file with its own format.
 const STREAMS: &str = "attach, backup password, completion, compose exec, compose logs, compose run, debug, exec, \
     gateway ca, kubeconfig, port-forward, store dump, ui";
@@ -56,7 +57,8 @@ silence list | 0 | /items | []
 store member list | 0 | /items/0/isLearner | false
 store status | 0 | /members/0/isLeader | true
 top nodes | 0 | /items/0/capacity/memoryBytes | number
-upgrade status | 0 | /level | 1
+upgrade status | 0 | /level | 2
+upgrade key list | 0 | /items | []
 upgrade notes | 0 | /items | []
 upgrade notes --from 0.1.0 | 0 | /unread | []
 upgrade notes --downgrade 0.1.2 | 0 | /prevented | false

@@ -3,18 +3,16 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
 use std::sync::Once;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use libmimalloc_sys::{
-    mi_arena_min_alignment, mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_manage_os_memory, mi_realloc_aligned,
-    mi_zalloc_aligned,
-};
+use libmimalloc_sys::{mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_realloc_aligned, mi_zalloc_aligned};
 
 /// The size of the heap's first arena, which has no huge pages. Huge pages make a large heap faster, but each one keeps
-/// 2 MiB resident. mimalloc uses whole multiples of 32 MiB.
-const FIRST_ARENA_BYTES: usize = 128 << 20;
+/// 2 MiB resident. mimalloc uses whole multiples of 32 MiB; the last MiB lets it align the start.
+const FIRST_ARENA_BYTES: usize = (128 + 1) << 20;
 
 /// Every block of mimalloc has this alignment. Asking for it explicitly often yields a block of the next larger size.
 const NATURAL_ALIGNMENT: usize = size_of::<usize>();
@@ -95,23 +93,33 @@ fn prepare() {
 /// threads can use up the first arena's addresses with a heap of 10 MB.
 pub fn avoid_huge_pages() {
     prepare();
-    add_arena(1 << 30);
+    add_arena((1024 + 1) << 20);
 }
 
 /// Gives mimalloc memory without huge pages; mimalloc requests huge pages in the arenas that it maps itself. Its own
 /// option to disable huge pages is unsuitable: child processes, and so all pods, would inherit the setting.
 fn add_arena(bytes: usize) {
+    // From mimalloc.h; libmimalloc-sys does not declare this function.
+    unsafe extern "C" {
+        fn mi_manage_os_memory(
+            start: *mut c_void,
+            size: usize,
+            is_committed: bool,
+            is_pinned: bool,
+            is_zero: bool,
+            numa_node: c_int,
+        ) -> bool;
+    }
+
     let access = libc::PROT_READ | libc::PROT_WRITE;
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
 
     // SAFETY: the mapping is new, filled with zeros and never unmapped, and only mimalloc gets its address. If a call
     // fails, mimalloc maps its memory itself.
     unsafe {
-        let alignment = mi_arena_min_alignment();
-        let mapping = libc::mmap(null_mut(), bytes + alignment, access, flags, -1, 0);
-        if mapping != libc::MAP_FAILED {
-            libc::madvise(mapping, bytes + alignment, libc::MADV_NOHUGEPAGE);
-            let start = mapping.map_addr(|address| address.next_multiple_of(alignment));
+        let start = libc::mmap(null_mut(), bytes, access, flags, -1, 0);
+        if start != libc::MAP_FAILED {
+            libc::madvise(start, bytes, libc::MADV_NOHUGEPAGE);
             mi_manage_os_memory(start, bytes, true, false, true, -1);
         }
     }

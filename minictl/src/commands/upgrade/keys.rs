@@ -13,7 +13,8 @@ use minipod_proto::v1::{ConfigMap, ReleaseKeys};
 use minipod_release::{KEYS_CONFIG_MAP, KEYS_NAMESPACE, KeySet, PublicKey};
 
 use super::survey::{MAX_CALLS, Survey};
-use crate::console::{print, print_note, print_warning};
+use crate::args::JsonArgs;
+use crate::console::{print, print_json, print_note, print_warning};
 use crate::error::{CliError, if_found};
 use crate::operations::named;
 use crate::view::text;
@@ -29,7 +30,7 @@ pub(super) enum KeyCommand {
     },
     /// Print the ids of the cluster's keys.
     #[command(visible_alias = "ls")]
-    List,
+    List(JsonArgs),
     /// Make all machines distrust a key. It cannot be added again.
     #[command(visible_aliases = ["rm", "delete"])]
     Remove {
@@ -41,7 +42,7 @@ pub(super) enum KeyCommand {
 
 pub(super) async fn run(client: &Client, command: &KeyCommand) -> Result<(), CliError> {
     match command {
-        KeyCommand::List => list(client).await,
+        KeyCommand::List(output) => list(client, output).await,
         KeyCommand::Add { files } => {
             let added = files.iter().map(|file| read_key(file)).collect::<Result<Vec<_>, _>>()?;
             change_everywhere(client, |keys| add(keys, &added)).await?;
@@ -71,8 +72,13 @@ pub fn read_key(file: &Path) -> Result<PublicKey, CliError> {
     })
 }
 
-async fn list(client: &Client) -> Result<(), CliError> {
+async fn list(client: &Client, output: &JsonArgs) -> Result<(), CliError> {
     let keys = keys_in(read(client).await?.as_ref());
+    if output.is_json() {
+        let items = Vec::from_iter(keys.trusted().iter().map(|key| serde_json::json!({"id": key.id()})));
+        return print_json(&serde_json::json!({"items": items}));
+    }
+
     if keys.trusted().is_empty() {
         print_note!("the cluster has no release key; each machine may have its own. `upgrade key add FILE` adds one");
     }
