@@ -81,6 +81,8 @@ pub(crate) fn source_rule(pods: Cidr, cluster: Cidr) -> String {
 /// Chain `returned`: the copy has the flag "don't fragment", but a datagram may have arrived in fragments.
 ///
 /// Chains `before_policies` and `after_policies`: NetworkPolicies see the client as the pod will.
+///
+/// Chain `stray_replies`: a firewall's refusal quotes the client's packet, and would leave for the internet unencrypted.
 fn rules(bridge: &str, pods: Cidr) -> String {
     let table = firewall::table_name(bridge) + TABLE;
     let [sender, receiver] = link_names(bridge);
@@ -112,6 +114,10 @@ table ip {table} {{
     chain after_policies {{
         type filter hook forward priority 2; policy accept;
         {is_hidden} ip saddr {OUTSIDE_CLIENT} ip saddr set ct original ip saddr
+    }}
+    chain stray_replies {{
+        type filter hook postrouting priority filter; policy accept;
+        ip daddr {OUTSIDE_CLIENT} drop
     }}
     chain outside_client {{
         type nat hook postrouting priority 97; policy accept;
