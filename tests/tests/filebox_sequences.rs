@@ -53,6 +53,8 @@ impl Run {
     async fn start(seed: u64) -> Run {
         let cluster = Cluster::start(&NODES.map(|name| (name, "8Gi"))).await;
         let app = App::prepare(&cluster);
+        // A backup that saves the PVCs in turn takes them by name. Only with the files first would rows lack theirs.
+        app.run("sed -i -E 's/(name|claimName): uploads/\\1: attachments/' manifests.yaml");
         app.start(Source::Manifests);
         app.run("mkdir backups; minictl backup destination default --directory node:$PWD/backups");
 
@@ -96,7 +98,9 @@ impl Run {
                 self.cluster.local.restart(node).expect("started again");
             }
             Step::UninstallAndUndelete => {
-                self.minictl("m delete -f manifests.yaml; m volume undo database uploads; m apply -f manifests.yaml");
+                self.minictl(
+                    "m delete -f manifests.yaml; m volume undo database attachments; m apply -f manifests.yaml",
+                );
             }
             Step::Restore => self.restore(),
         }
