@@ -75,7 +75,7 @@ impl ClaimDataApi {
     ) -> Result<Manifest, Status> {
         let since_ms = self.0.visible_since_ms(user, &request.namespace);
         let all = destination.backups(&request.namespace).await?;
-        let found = all.into_iter().rfind(|it| it.name == request.name && it.time_ms >= since_ms);
+        let found = all.into_iter().rfind(|backup| backup.name == request.name && backup.time_ms >= since_ms);
         let BackupName { destination, name, .. } = request;
         found.ok_or_else(|| Status::not_found(format!("backup {name:?} not found in destination {destination}")))
     }

@@ -15,7 +15,8 @@ impl Cluster {
             return i64::MIN;
         }
 
-        let created = self.cache().get(Kind::Namespace, namespace).and_then(|it| it.object.meta().creation_timestamp);
+        let stored = self.cache().get(Kind::Namespace, namespace);
+        let created = stored.and_then(|entry| entry.object.meta().creation_timestamp);
         created.map_or(i64::MIN, |time| time.unix_ms())
     }
 }

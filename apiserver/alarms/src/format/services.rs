@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{
     AlertMessage,
-    text::{self, Html},
+    text::{self, Markup},
 };
 use crate::{clipped, findings::CRITICAL};
 
@@ -40,13 +40,13 @@ fn urgency(message: &AlertMessage) -> Urgency {
 }
 
 /// The title and the body as one text.
-fn titled_text(message: &AlertMessage, limit_bytes: usize, markup: Html) -> String {
+fn titled_text(message: &AlertMessage, limit_bytes: usize, markup: Markup) -> String {
     let title = clipped(&(markup.escape)(&text::title(message)), limit_bytes / 4);
     format!("{title}\n\n{}", text::body(message, limit_bytes - title.len() - 2, markup))
 }
 
 pub(super) fn long_text(message: &AlertMessage) -> String {
-    text::body(message, LONG_TEXT_BYTES, Html::PLAIN)
+    text::body(message, LONG_TEXT_BYTES, Markup::PLAIN)
 }
 
 pub(super) fn email_headers(message: &AlertMessage) -> Vec<(&'static str, String)> {
@@ -56,7 +56,7 @@ pub(super) fn email_headers(message: &AlertMessage) -> Vec<(&'static str, String
 
 /// Mattermost and Discord ignore `mrkdwn`, so logs are in code blocks.
 pub(super) fn slack_body(message: &AlertMessage) -> String {
-    let text = titled_text(message, SLACK_BYTES, Html { escape: slack_escape, log_fence: "\n```" });
+    let text = titled_text(message, SLACK_BYTES, Markup { escape: slack_escape, log_fence: "\n```" });
     let body = json!({
         "text": text, "mrkdwn": false, "parse": "none", "link_names": false, "unfurl_links": false,
         "unfurl_media": false,
@@ -67,14 +67,14 @@ pub(super) fn slack_body(message: &AlertMessage) -> String {
 /// Discord always renders Markdown, so the whole text is a code block.
 pub(super) fn discord_body(message: &AlertMessage) -> String {
     let limit_bytes = DISCORD_BYTES - "```\n\n```".len();
-    let text = titled_text(message, limit_bytes, Html { escape: without_fences, log_fence: "" });
+    let text = titled_text(message, limit_bytes, Markup { escape: without_fences, log_fence: "" });
     json!({"content": format!("```\n{text}\n```"), "allowed_mentions": {"parse": []}}).to_string()
 }
 
 /// The chat is in the URL's query, which Telegram merges with the body. Without `parse_mode` there is no markup, but
 /// Telegram would still detect mentions and bot commands outside a preformatted block.
 pub(super) fn telegram_body(message: &AlertMessage) -> String {
-    let text = titled_text(message, TELEGRAM_BYTES, Html::PLAIN);
+    let text = titled_text(message, TELEGRAM_BYTES, Markup::PLAIN);
     let body = json!({
         "entities": [{"type": "pre", "offset": 0, "length": text.encode_utf16().count()}],
         "text": text,
@@ -101,7 +101,7 @@ pub(super) fn gotify_body(message: &AlertMessage) -> String {
 }
 
 pub(super) fn ntfy_body(message: &AlertMessage) -> String {
-    text::body(message, NTFY_BYTES, Html::PLAIN)
+    text::body(message, NTFY_BYTES, Markup::PLAIN)
 }
 
 pub(super) fn ntfy_headers(message: &AlertMessage) -> Vec<(&'static str, String)> {

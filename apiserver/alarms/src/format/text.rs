@@ -56,14 +56,14 @@ pub(super) fn is_notice(alert: &Alarm) -> bool {
 
 /// How a receiver's text is kept from being interpreted.
 #[derive(Clone, Copy)]
-pub(super) struct Html {
+pub(super) struct Markup {
     pub escape: fn(&str) -> String,
     /// Added before and after a log.
     pub log_fence: &'static str,
 }
 
-impl Html {
-    pub const PLAIN: Html = Html { escape: str::to_owned, log_fence: "" };
+impl Markup {
+    pub const PLAIN: Markup = Markup { escape: str::to_owned, log_fence: "" };
 }
 
 /// The kind and the object, such as `PodCrashing deployment/web in shop`.
@@ -155,8 +155,8 @@ fn paragraph(alert: &Alarm) -> String {
 }
 
 /// One paragraph per changed alert. The result has at most `limit_bytes` after escaping.
-pub(super) fn body(message: &AlertMessage, limit_bytes: usize, markup: Html) -> String {
-    let Html { escape, log_fence } = markup;
+pub(super) fn body(message: &AlertMessage, limit_bytes: usize, markup: Markup) -> String {
+    let Markup { escape, log_fence } = markup;
     let changes = changes_in_order(message);
     let mut bytes_left = limit_bytes - FOOTER_BYTES;
     let mut paragraphs = Vec::new();
