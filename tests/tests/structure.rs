@@ -204,6 +204,11 @@ fn a_build_without_protoc_fails_fast_and_lists_the_packages() {
     let text = String::from_utf8_lossy(&built.stderr);
     assert!(!built.status.success() && text.contains("apt-get install protobuf-compiler"), "{text}");
     assert!(!text.contains("Compiling"), "{text}");
+
+    // With protoc, the next build must get past the cached failure. The unknown package then ends it.
+    let built = build.env_remove("PROTOC").args(["--package", "no-such-package"]).output().expect("cargo starts");
+    let text = String::from_utf8_lossy(&built.stderr);
+    assert!(text.contains("no-such-package") && !text.contains("protobuf-compiler"), "{text}");
 }
 
 #[test]
