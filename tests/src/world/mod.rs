@@ -122,6 +122,26 @@ impl WanCluster {
     /// # Panics
     /// When a node or its pod does not become ready.
     pub fn join(&mut self, sites: &[Site]) {
+        self.join_unlabelled(sites);
+
+        // Beside a home, the public machines would publish nothing.
+        for site in self.members.clone() {
+            if !self.node(site).is_ok_and(|node| minipod_proto::publishing::is_public(&node)) {
+                continue;
+            }
+            self.minictl(&format!("label node {} --overwrite minipod.dev/publish=all", site.name()));
+        }
+    }
+
+    /// As [`WanCluster::join`], but leaves the public nodes' policy for published ports to the cluster.
+    ///
+    /// # Panics
+    /// When a node or its pod does not become ready.
+    pub fn join_unlabelled(&mut self, sites: &[Site]) {
+        if sites.is_empty() {
+            return;
+        }
+
         let token = self.minictl(&format!("token create --uses={}", sites.len()));
         let no_nameservers = self.cluster.local.names().data().join("resolv.conf");
         fs::write(&no_nameservers, "").expect("written");
@@ -146,14 +166,6 @@ impl WanCluster {
                 self.minictl(&format!("image load {} --node {name}", archive.display()));
             }
             self.start_server(&pod_of(site), site, false);
-        }
-
-        // Beside a home, the public machines would publish nothing.
-        for site in self.members.clone() {
-            if !self.node(site).is_ok_and(|node| minipod_proto::publishing::is_public(&node)) {
-                continue;
-            }
-            self.minictl(&format!("label node {} --overwrite minipod.dev/publish=all", site.name()));
         }
 
         for &site in sites {

@@ -3,7 +3,7 @@
 
 mod anywhere;
 mod boundary;
-mod firewalls;
+pub mod firewalls;
 mod ipv6;
 mod markers;
 mod switch;

@@ -69,6 +69,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "claim_data::failed_disk::long_"),
     ("tests", "claim_data::idle_standby::a_long_idle"),
     ("tests", "clocks::every_jump"),
+    ("tests", "closed::model::long::"),
     ("tests", "compose::from_docker::"),
     ("tests", "compose::judge::long::"),
     ("tests", "corruption::long::"),

@@ -33,6 +33,7 @@ pub enum Prerequisite {
 /// The tests with further prerequisites, by name prefix.
 const OF_TESTS: &[(&str, &[Prerequisite])] = &[
     ("alertmanager::", &[Prerequisite::Alertmanager]),
+    ("closed::model::", &[Prerequisite::DebianWithFirewalls]),
     ("compose::first_hour::", &[Prerequisite::Podman]),
     ("compose::from_docker::", &[Prerequisite::Docker, Prerequisite::Micromamba]),
     ("compose::judge::long::", &[Prerequisite::Docker, Prerequisite::Micromamba]),

@@ -8,7 +8,7 @@
 //! All cells share one cluster, and each begins with a boot of the tested machine. `MINIPOD_FIREWALL_CELLS` selects
 //! cells by comma-separated parts of their names, such as `firewalld,ufw/after`.
 
-mod host;
+pub mod host;
 mod ports;
 mod scan;
 

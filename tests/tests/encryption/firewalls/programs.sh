@@ -127,3 +127,69 @@ END
     ip route get 198.18.0.10 | grep -q 'dev vpn'
 }
 reload_wg_quick() { systemctl restart wg-quick@vpn; }
+
+# The model test of tests/closed changes the rules of three firewalls, each with three functions:
+#
+#   trust_pods_NAME BRIDGE POD_CIDR     does what the manual or `minictl problems` asks for
+#   reset_NAME true|false               removes the rules of allow_NAME, and admits forwarded clients or not
+#   allow_NAME SOURCE PROTOCOL PORTS    admits incoming connections; commas separate the ports
+
+trust_pods_ufw() { :; }
+reset_ufw() {
+    if [ -e /run/undo ]; then sh -e /run/undo; fi
+    : >/run/undo
+    if $1; then
+        ufw route allow in on wan
+        echo ufw route delete allow in on wan >>/run/undo
+    fi
+}
+allow_ufw() {
+    local rule="allow from $1 proto $2 to any port $3"
+    ufw $rule
+    echo "ufw delete $rule" >>/run/undo
+}
+
+trust_pods_firewalld() {
+    firewall-cmd --permanent --zone=trusted --add-source="$2"
+    firewall-cmd --permanent --zone=trusted --add-interface="$1" --add-interface=mpw+
+}
+reset_firewalld() { firewall-cmd --reload; }
+allow_firewalld() {
+    local port options=()
+    for port in ${3//,/ }; do
+        if [ "$1" = 0.0.0.0/0 ]; then
+            options+=("--add-port=$port/$2")
+        else
+            options+=("--add-rich-rule=rule family=ipv4 source address=$1 port port=$port protocol=$2 accept")
+        fi
+    done
+    firewall-cmd "${options[@]}"
+}
+
+trust_pods_nftables() {
+    nft -f - <<END
+table inet filter {
+    chain allowed {
+    }
+    chain routed {
+    }
+    chain input {
+        iifname "$1" meta l4proto { tcp, udp } th dport { 7653, 6443 } accept
+        iifname "mpw*" ip saddr 240.0.0.0/4 accept
+        jump allowed
+    }
+    chain forward {
+        iifname "wan" ct state new jump routed
+        iifname "$1" accept
+        oifname "$1" accept
+        iifname "mpw*" accept
+        ct mark & 0x4000 != 0 accept
+    }
+}
+END
+}
+reset_nftables() {
+    nft "flush chain inet filter allowed; flush chain inet filter routed"
+    nft "add rule inet filter routed $($1 && echo accept || echo drop)"
+}
+allow_nftables() { nft "add rule inet filter allowed ip saddr $1 $2 dport { $3 } accept"; }
