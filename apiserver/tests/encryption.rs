@@ -1,28 +1,31 @@
 //! Tests of the stages in which WireGuard encryption between nodes is enabled, and of the peers in the route table.
 //! They use a real etcd and simulated node agents.
 
+use minipod_apiserver::serve::Config;
 use minipod_apiserver_cache::ReplicaSummary;
-use minipod_apiserver_storage::{KeyWrite, Storage, keys};
+use minipod_apiserver_storage::{KeyWrite, Storage, keys, level::Levels};
+use minipod_client::{Client, Options};
 use minipod_proto::{
     Kind, Resource, base64,
-    encryption::{RELAY_LABEL, is_relay},
+    encryption::{EncryptionChoice, RELAY_LABEL, is_relay},
     features,
     v1::{
         AgentHello, AgentMessage,
         EncryptionStage::{self, Off, On, Prepared, Sending, Unspecified},
-        GetEncryptionStageRequest, Node, NodeAddress, NodeNetwork, NodePath, PatchRequest, RegisterRequest, Routes,
-        ServerMessage, SetEncryptionStageRequest, agent_message,
+        GetEncryptionStageRequest, Node, NodeAddress, NodeNetwork, NodePath, PatchRequest, RaiseClusterLevelRequest,
+        RegisterRequest, Routes, ServerMessage, SetEncryptionStageRequest, agent_message,
         encryption_client::EncryptionClient,
         server_message,
     },
 };
+use minipod_store::admin::RESTORED_KEY;
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use crate::sessions::until_event;
-use crate::support::{Cluster, Server, WAIT_TIMEOUT, config, delete, eventually, get, node, register};
+use crate::support::{Cluster, Etcd, Server, WAIT_TIMEOUT, config, delete, eventually, get, node, register};
 
 /// The node `nNUMBER` with a key of its own, as its agent describes it.
 fn node_at(number: u8, address: &str) -> Node {
@@ -169,9 +172,61 @@ async fn the_encryption_stage_advances_when_all_nodes_have_applied_the_last_one(
     set_from(first, Sending, Prepared).await.expect("a repeated call");
     set(first, Off).await.expect("the last step waits for no node");
     assert_eq!(stage(first).await, Off);
-    // The node still reports the stage Sending, as after restoring an older datastore snapshot.
+    // The node still reports the stage Sending, as after an absence.
     assert_eq!(register(first, agent.node).await.encryption(), Off);
     assert!(until_event(first, "n1", "EncryptionOff").await.contains("minictl network encrypt"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_cluster_takes_the_stage_of_a_node_that_knows_better() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let storage = store_of(&cluster);
+    let put = async |key: &str, value: &str| {
+        storage.put(vec![KeyWrite::Put(key.into(), value.into())]).await.expect("written");
+    };
+    let mut encrypting = node_at(1, "10.0.0.1");
+    network(&mut encrypting).stage = On.into();
+    let stage_for = async |history| {
+        let request = RegisterRequest { node: Some(encrypting.clone()), history, ..RegisterRequest::default() };
+        server.nodes().await.register(request).await.expect("registered").into_inner().encryption()
+    };
+
+    // A snapshot has neither the timeline nor the revision of a later position.
+    let mut before_decrypt = register(server, node_at(1, "10.0.0.1")).await.history.expect("a position");
+    before_decrypt.timeline += 1;
+    put(keys::ENCRYPTION_STAGE, "Off").await;
+    let mut after_snapshot = before_decrypt.clone();
+    after_snapshot.revision += 1_000;
+    assert_eq!(stage_for(Some(after_snapshot.clone())).await, Off, "nobody has restored anything");
+
+    put(RESTORED_KEY, "true").await;
+    assert_eq!(stage_for(Some(before_decrypt)).await, Off, "the snapshot is newer than the node's stage");
+    assert_eq!(stage_for(Some(after_snapshot)).await, On);
+    assert_eq!(Agent::join(server, encrypting.clone()).await.1.encryption(), On);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn finishing_an_upgrade_announces_encryption_unless_it_is_declined() {
+    let etcd = Etcd::start();
+    let old = Server::start(Config { levels: Levels { lowest: 1, highest: 1 }, ..config(&etcd) }).await;
+    old.until_default_namespace().await;
+    old.stop().await;
+
+    let server = Server::start(config(&etcd)).await;
+    register(&server, node_at(1, "10.0.0.1")).await;
+    let client = Client::new(&Options::servers(&format!("http://{}", server.address))).expect("an address");
+    let is_announced = async || {
+        let request = RaiseClusterLevelRequest { level: 2, dry_run: true, ..RaiseClusterLevelRequest::default() };
+        client.raise_cluster_level(request).await.is_err_and(|error| error.to_string().contains("will be encrypted"))
+    };
+    assert!(is_announced().await);
+
+    eventually("the choice", || async {
+        client.record_encryption_choice(EncryptionChoice::Off).await.map_err(|error| error.to_string())
+    })
+    .await;
+    assert!(!is_announced().await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

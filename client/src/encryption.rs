@@ -2,14 +2,37 @@
 //! fail with `Unsupported` if the API server is too old, and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`,
 //! among others; see [`ClientError`].
 
+use minipod_proto::Resource;
+use minipod_proto::encryption::{CHOICE_ANNOTATION, CHOICE_NAMESPACE, EncryptionChoice};
 use minipod_proto::v1::encryption_client::EncryptionClient;
-use minipod_proto::v1::{EncryptionStage, GetEncryptionStageRequest, SetEncryptionStageRequest};
+use minipod_proto::v1::{EncryptionStage, GetEncryptionStageRequest, Namespace, SetEncryptionStageRequest};
 
 use crate::client::Client;
 use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
 
 impl Client {
+    /// Reads whether the cluster is meant to encrypt. `None` if no valid choice is on record.
+    ///
+    /// # Errors
+    /// The errors common to all calls.
+    pub async fn encryption_choice(&self) -> Result<Option<EncryptionChoice>, ClientError> {
+        match self.get::<Namespace>("", CHOICE_NAMESPACE).await {
+            Ok(namespace) => Ok(EncryptionChoice::of(namespace.meta()).unwrap_or_default()),
+            Err(ClientError::NotFound { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Records whether the cluster is meant to encrypt. This does not change its stage.
+    ///
+    /// # Errors
+    /// `NotFound` in the first moments of a new cluster, and the errors common to all calls.
+    pub async fn record_encryption_choice(&self, choice: EncryptionChoice) -> Result<(), ClientError> {
+        let patch = format!(r#"{{"metadata":{{"annotations":{{"{CHOICE_ANNOTATION}":"{}"}}}}}}"#, choice.name());
+        self.patch::<Namespace>("", CHOICE_NAMESPACE, &patch).await.map(drop)
+    }
+
     /// Reads the cluster's encryption stage from the datastore.
     ///
     /// # Errors

@@ -50,6 +50,7 @@ mod problems;
 pub mod queue;
 pub mod reflector;
 mod response_stream;
+mod restores;
 mod retained_logs;
 mod scrubbing;
 mod servers;

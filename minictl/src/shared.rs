@@ -110,12 +110,13 @@ pub mod commands {
     }
 
     pub mod network {
-        pub use crate::commands::network::{EncryptOutcome, report_paths, turn_on, warn_if_unencrypted};
+        pub use crate::commands::network::{EncryptOutcome, record_choice, report_paths, turn_on, warn_if_unencrypted};
     }
 
     pub mod store {
         pub use crate::commands::store::keys::{
             has_keys, is_of_other_cluster, restore as restore_keys, verify as verify_keys,
         };
+        pub use crate::commands::store::print_how_to_reopen;
     }
 }

@@ -3,7 +3,8 @@
 
 use crate::{
     Resource, features, node_loss,
-    v1::{EncryptionStage, Node, NodeNetwork},
+    problem::Problem,
+    v1::{EncryptionStage, Node, NodeNetwork, ObjectMeta},
 };
 
 /// The label with which an administrator allows (`true`) or forbids (`false`) a node to be a relay.
@@ -18,6 +19,46 @@ pub const MAX_PATHS: usize = 32;
 pub const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
 /// The key of the `NoSchedule` taint on a node whose pods are cut off from the cluster.
 pub const NETWORK_UNAVAILABLE_TAINT: &str = "node.kubernetes.io/network-unavailable";
+
+/// The namespace that has the [`CHOICE_ANNOTATION`].
+pub const CHOICE_NAMESPACE: &str = "kube-system";
+/// Records an [`EncryptionChoice`]. It is an annotation, so that earlier releases preserve it.
+pub const CHOICE_ANNOTATION: &str = "minipod.dev/network-encryption";
+
+/// Whether a cluster is meant to encrypt. Its stage says whether it does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EncryptionChoice {
+    /// An unencrypted network is a problem.
+    On,
+    /// An administrator has accepted an unencrypted network.
+    Off,
+}
+
+impl EncryptionChoice {
+    /// The value of the annotation.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::On => "on",
+            Self::Off => "off",
+        }
+    }
+
+    /// Reads the choice from a namespace. Only [`CHOICE_NAMESPACE`] can have one.
+    ///
+    /// # Errors
+    /// When the annotation has an unknown value.
+    pub fn of(namespace: &ObjectMeta) -> Result<Option<Self>, Problem> {
+        match namespace.annotations.get(CHOICE_ANNOTATION) {
+            Some(value) if namespace.name == CHOICE_NAMESPACE => {
+                let known = [Self::On, Self::Off].into_iter().find(|choice| choice.name() == value);
+                let field = format!("metadata.annotations[{CHOICE_ANNOTATION}]");
+                known.map(Some).ok_or_else(|| Problem::found(field, value, "want on or off"))
+            }
+            _ => Ok(None),
+        }
+    }
+}
 
 impl EncryptionStage {
     /// The stages, from unencrypted to encrypted. The operators `<` and `>` follow this order, with `Unspecified`

@@ -19,9 +19,9 @@ const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, anno
     release, gateway renew, gateway set, image load, image prune, image pull, image rm, image save, init, join, label, \
     network decrypt, network encrypt, node accept, node cordon, node remove, node uncordon, patch, replace, resize, \
     rollout pause, rollout restart, rollout resume, rollout undo, run, scale, secrets rotate-key, silence add, silence \
-    remove, store member add, store member remove, store restore, store snapshot, taint, token create, token delete, \
-    uncordon, uninstall, up, volume discard, volume export, volume import, volume move, volume promote, volume undo, \
-    volume remove-orphan, wait, wake, restart, switch-release, upgrade finish, upgrade undo, \
+    remove, store member add, store member remove, store reopen, store restore, store snapshot, taint, token create, \
+    token delete, uncordon, uninstall, up, volume discard, volume export, volume import, volume move, volume \
+    promote, volume undo, volume remove-orphan, wait, wake, restart, switch-release, upgrade finish, upgrade undo, \
     upgrade key add, upgrade key remove";
 /// The commands that stream, or whose output is the content of a file with its own format.
 const STREAMS: &str = "attach, backup password, completion, compose exec, compose logs, compose run, debug, exec, \

@@ -306,6 +306,7 @@ async fn a_store_that_went_back_costs_no_pod_unasked_and_no_volume_data() {
     assert!(refused.contains("changes no volume or image"), "{refused}");
 
     assert!(cluster.minictl(&["node", "accept", "--all"]).status.success());
+    assert!(text(&cluster.minictl(&["store", "reopen"]).stdout).contains("open again"), "accepting must close");
     cluster.assert_no_pod_leftovers(&database).await;
     cluster.create_all(DATABASE).await;
     cluster.until_output_has(&["problems"], "ClaimStartedEmpty").await;

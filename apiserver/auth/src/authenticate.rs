@@ -6,7 +6,7 @@ use std::sync::Arc;
 use minipod_apiserver_http::{HttpError, HttpResponse};
 use minipod_identity::{
     IMPERSONATE_GROUP, IMPERSONATE_USER, USE_TLS, User,
-    user::{ANONYMOUS, MASTERS, SERVICE_ACCOUNT},
+    user::{ANONYMOUS, MASTERS, SCHEDULER, SERVICE_ACCOUNT},
 };
 use tonic::{
     Code, Status,
@@ -53,6 +53,9 @@ impl AccessControl {
                         .known_within(if is_node { FIRST_READ_TIMEOUT_OF_NODES } else { FIRST_READ_TIMEOUT })
                         .await?;
                     self.check_revoked(certificate)?;
+                    if !is_node && certificate.user.name != SCHEDULER {
+                        self.require_open_cluster()?;
+                    }
                     recheck_inputs.certificate = Some(Arc::clone(certificate));
                 }
                 Ok(Arc::new(certificate.user.clone()))
@@ -67,6 +70,7 @@ impl AccessControl {
                 if token.is_ascii()
                     && let Some(user) = self.user_of_provider(token).await
                 {
+                    self.require_open_cluster()?;
                     return user.map(Arc::new);
                 }
 
@@ -76,6 +80,19 @@ impl AccessControl {
                 Ok(Arc::new(user))
             }
         }
+    }
+
+    /// Users with a certificate or an OpenID Connect token lose access only with their role bindings, which a restore
+    /// may have brought back.
+    fn require_open_cluster(&self) -> Result<(), Status> {
+        if !self.cache.is_closed_after_restore() {
+            return Ok(());
+        }
+
+        Err(Status::unauthenticated(
+            "the cluster's datastore was restored, and it admits no users until an administrator with admin.conf \
+             runs: minictl store reopen",
+        ))
     }
 
     /// The error response for a `/version` request with an invalid token. The path requires no authentication, but

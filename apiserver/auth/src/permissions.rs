@@ -390,6 +390,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             }
             "Encryption/GetStage" => Permissions(|_| Ok(vec![of_minipod_group("get", "networks")])),
             "Encryption/SetStage" => Permissions(|_| Ok(vec![of_minipod_group("update", "networks")])),
+            "Restores/Reopen" => Permissions(|_| Ok(vec![of_minipod_group("update", "stores")])),
             "Stores/Status" => Permissions(|_| Ok(vec![of_minipod_group("get", "stores")])),
             // The verb is not `get`, because a snapshot contains all data, including Secrets.
             "StoreAdmin/Snapshot" => Permissions(|_| Ok(vec![of_minipod_group("create", "stores")])),

@@ -73,7 +73,7 @@ impl AccessControl {
             iss: API.to_owned(),
             jti: uuid::Uuid::new_v4().to_string(),
             sub: format!("{SERVICE_ACCOUNT}{}:{}", objects.namespace, objects.serviceaccount.name),
-            kubernetes: objects,
+            kubernetes: BoundObjects { restore: self.restore_id(), ..objects },
             nbf: now,
         };
         let token = pki.tokens.sign(&claims).ok_or_else(|| Status::internal("the system has no randomness"))?;
@@ -105,8 +105,26 @@ impl AccessControl {
         self.check_objects(&claims.kubernetes).map(|()| claims)
     }
 
-    /// Checks that none of the objects to which a token is bound is deleted.
+    /// The value of [`BoundObjects::restore`] in new tokens.
+    fn restore_id(&self) -> String {
+        self.cache.last_restore().map(|restore| format!("{:016x}", restore.id)).unwrap_or_default()
+    }
+
+    /// Whether a token is from before the datastore's latest restore, which may have undone its revocation. The tokens
+    /// that agents fetch are exempt, because running pods depend on them. Only they name both a pod and a node.
+    pub fn predates_restore(&self, objects: &BoundObjects) -> bool {
+        let is_from_agent = objects.pod.is_some() && objects.node.is_some();
+        !is_from_agent && self.cache.last_restore().is_some() && objects.restore != self.restore_id()
+    }
+
+    /// Checks that none of the objects to which a token is bound is deleted, and that no restore has invalidated it.
     pub(super) fn check_objects(&self, objects: &BoundObjects) -> Result<(), String> {
+        if self.predates_restore(objects) {
+            return Err("the token has ended, because the cluster's datastore was restored; get a new one: minictl \
+                        create token NAME"
+                .into());
+        }
+
         match self.first_deleted(objects) {
             Some(Deleted { kind, name, .. }) => {
                 Err(format!("the token has ended, because its {kind} {name} was deleted"))

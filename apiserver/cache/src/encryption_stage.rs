@@ -1,7 +1,11 @@
 //! The datastore record that tracks how far node-to-node traffic encryption has been rolled out. Its value is the name
 //! of the current *stage*: Off, Prepared, Sending or On.
 
-use minipod_proto::v1::EncryptionStage;
+use minipod_proto::{
+    Kind,
+    encryption::{CHOICE_NAMESPACE, EncryptionChoice},
+    v1::EncryptionStage,
+};
 
 use crate::Cache;
 
@@ -34,6 +38,17 @@ impl Cache {
     /// The current encryption stage. It is Off until the watch cache has read the datastore.
     pub fn encryption_stage(&self) -> StoredStage {
         self.read().encryption_stage
+    }
+
+    /// Whether the cluster is meant to encrypt. `None` if no valid choice is on record.
+    pub fn encryption_choice(&self) -> Option<EncryptionChoice> {
+        let namespace = self.get(Kind::Namespace, CHOICE_NAMESPACE)?;
+        EncryptionChoice::of(namespace.object.meta()).unwrap_or_default()
+    }
+
+    /// Whether the network is not fully encrypted, and no administrator has accepted that.
+    pub fn is_unencrypted_without_consent(&self) -> bool {
+        self.encryption_stage().stage != EncryptionStage::On && self.encryption_choice() != Some(EncryptionChoice::Off)
     }
 
     /// Waits until [`Cache::encryption_stage`] may have changed. Only one task may wait. Cancel safe.

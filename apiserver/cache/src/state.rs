@@ -600,7 +600,13 @@ impl CacheState {
             StoreRecord::Leader(holder) => self.leader = holder.map(|holder| ObservedLeader { holder, revision, at }),
             StoreRecord::EncryptionStage(stage) => self.encryption_stage = stage.unwrap_or_default(),
             StoreRecord::Level(level) => self.level = level.unwrap_or_default(),
-            StoreRecord::Timelines(timelines) => self.timelines = timelines.unwrap_or_default(),
+            StoreRecord::Timelines(timelines) => {
+                let before = std::mem::replace(&mut self.timelines, timelines.unwrap_or_default());
+                // A restore concerns all published ports and token Secrets.
+                if before.last_restore != self.timelines.last_restore {
+                    self.listeners.iter().for_each(|listener| listener.miss());
+                }
+            }
             StoreRecord::Object(..) => {}
         }
     }

@@ -114,6 +114,24 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
     Some(route)
 }
 
+/// The route without anything that is reachable outside its cluster IP.
+#[must_use]
+pub fn unpublished(mut route: ServiceRoute) -> ServiceRoute {
+    route.ports.iter_mut().for_each(|port| port.node_port = 0);
+
+    ServiceRoute {
+        external_ips: Vec::new(),
+        external_ips_since_ms: Vec::new(),
+        is_load_balancer: false,
+        moving_address: String::new(),
+        limited_balancer: None,
+        restricted_ports: None,
+        health_check_node_port: 0,
+        is_also_at_loopback: false,
+        ..route
+    }
+}
+
 /// Moves the ports that all nodes would open into [`RestrictedPorts`], which only nodes that obey the restriction read.
 fn restrict(exposure: &Exposure, route: &mut ServiceRoute) {
     let is_limited_balancer = route.limited_balancer.as_mut().is_some_and(|limited| take(&mut limited.is_on_nodes));

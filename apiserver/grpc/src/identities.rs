@@ -41,7 +41,10 @@ use minipod_proto::{
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use crate::{daemon_certificates::SigningRequest, machine_names::NameCheck, open_ports::join_preview, port_probes};
+use crate::{
+    daemon_certificates::SigningRequest, machine_names::NameCheck, open_ports::join_preview, port_probes,
+    unencrypted_joins,
+};
 
 /// Default lifetime of a join token, in seconds.
 const DAY_S: i64 = 86_400;
@@ -131,6 +134,10 @@ impl IdentitiesApi {
 
         let mut preview = None;
         if matches!(daemon, Daemon::Node | Daemon::Machine) {
+            if let Some(refusal) = unencrypted_joins::refusal(&self.chain.registry.cache, request, seen) {
+                return Err(refusal);
+            }
+
             let joining = request.joining.clone().unwrap_or_default();
             preview = Some(join_preview(&self.chain.registry, joining, daemon.is_api_server()).await?);
         }
@@ -416,6 +423,12 @@ impl IdentitiesApi {
 
         // These checks come first, so that a request that cannot succeed does not use up the token.
         let pki = self.pki()?;
+        if let Some(refusal) = unencrypted_joins::refusal(&self.chain.registry.cache, &request, seen)
+            && self.examine_token(&request.token).await? == Daemon::Node
+        {
+            return Err(refusal);
+        }
+
         let mut member_admission = None;
         if request.wants_member {
             if !self.examine_token(&request.token).await?.is_api_server() {

@@ -10,12 +10,13 @@
 //! | `pod_access`, `retained_logs` | logs, exec, attach, copy and port-forward |
 //! | `images`, `cluster_images`, `image_usage` | images on individual nodes, cluster-wide images, and their users |
 //! | `image_tags` | resolves registry tags for clients |
-//! | `identities`, `daemon_certificates`, `machine_names` | tokens, certificates and joining machines |
+//! | `identities`, `daemon_certificates`, `machine_names`, `unencrypted_joins` | tokens, certificates and joining machines |
 //! | `stores`, `cluster_keys`, `encryption` | datastore administration, key rotation and network encryption |
 //! | `gateway`, `inspections`, `timelines`, `usage`, `versions` | diagnostics |
 //! | `scrubbing` | rereads and repairs the files of nodes and API servers |
 //! | `upgrades` | passes the requests of `minictl upgrade` to nodes and API servers |
 //! | `levels` | reads and raises the cluster's level |
+//! | `restores` | reopens the cluster after a restore of its datastore |
 //! | `open_ports` | the ports that other machines can reach |
 //! | `cluster_features` | what all nodes and API servers support |
 //! | `containers` | restarts one container of a pod |
@@ -50,12 +51,14 @@ pub mod objects;
 pub mod open_ports;
 pub mod pod_access;
 mod port_probes;
+pub mod restores;
 pub mod retained_logs;
 pub mod routing;
 pub mod scheduling;
 pub mod scrubbing;
 pub mod stores;
 pub mod timelines;
+mod unencrypted_joins;
 pub mod upgrades;
 pub mod usage;
 pub mod versions;

@@ -9,13 +9,14 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 use minipod_apiserver_auth::{AccessControl, Caller, Peer};
 use minipod_apiserver_cache::wire;
 use minipod_apiserver_nodes::{
-    labels,
+    history, labels,
     register::Registrar,
     reports::{Inbound, InboundStream},
     session::{self, SessionContext},
 };
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
+use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
@@ -36,6 +37,8 @@ const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The `NodeAccess` gRPC service.
 pub struct NodeAccessApi {
+    /// The datastore and its cache.
+    pub registry: Arc<Registry>,
     /// The tunnels to the node agents.
     pub tunnels: Arc<Tunnels>,
 }
@@ -50,6 +53,8 @@ impl NodeAccessApi {
     async fn accept(&self, request: Request<AcceptNodeRequest>) -> Result<Response<AcceptNodeResponse>, Status> {
         let request = request.into_inner();
         let node = keys::object_key(Kind::Node, "", &request.node)?;
+        history::accept_loss(&self.registry, &node).await?;
+
         let tunnel = self.tunnels.open(&node, RequestKind::Accept(request), "").await?;
         let late =
             |_| Status::deadline_exceeded(format!("node {node} did not respond within {} s", ACCEPT_TIMEOUT.as_secs()));

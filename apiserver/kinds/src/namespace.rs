@@ -6,6 +6,7 @@ use minipod_proto::{
     Resource,
     cluster_ip_sources::{self, AllowedSources},
     defaults,
+    encryption::{CHOICE_ANNOTATION, EncryptionChoice},
     ipv6_egress::{self, Ipv6Egress},
     names,
     problem::Problem,
@@ -89,6 +90,9 @@ impl Strategy for NamespaceStrategy {
         if old.and_then(ipv6_setting) != ipv6_setting(new) {
             problems.extend(Ipv6Egress::of(new.meta()).err());
         }
+        if old.and_then(encryption_choice) != encryption_choice(new) {
+            problems.extend(EncryptionChoice::of(new.meta()).err());
+        }
         problems
     }
 
@@ -116,6 +120,10 @@ fn source_ranges(namespace: &Namespace) -> Option<&String> {
 
 fn ipv6_setting(namespace: &Namespace) -> Option<&String> {
     namespace.meta().annotations.get(ipv6_egress::ANNOTATION)
+}
+
+fn encryption_choice(namespace: &Namespace) -> Option<&String> {
+    namespace.meta().annotations.get(CHOICE_ANNOTATION)
 }
 
 fn phase(namespace: &Namespace) -> &str {

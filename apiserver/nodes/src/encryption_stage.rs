@@ -63,6 +63,29 @@ pub async fn set(registry: &Registry, request: SetEncryptionStageRequest) -> Res
     }
 }
 
+/// Raises a stage that has gone back in time to that of a node which encrypts. The nodes have passed the stages in
+/// between already. A stage that was written at or after `seen_revision` is newer than the node's, and stays.
+///
+/// # Errors
+/// When the datastore cannot be read or written.
+pub(crate) async fn keep_stage_of(registry: &Registry, node: &Node, seen_revision: i64) -> Result<(), ApiError> {
+    let reached = node.encryption_stage();
+    loop {
+        let stored = read(&registry.storage).await?;
+        if !reached.sends_encrypted() || reached <= stored.stage || stored.revision >= seen_revision {
+            return Ok(());
+        }
+
+        let unchanged = Guard::new(keys::ENCRYPTION_STAGE, stored.revision);
+        let write = KeyWrite::Put(keys::ENCRYPTION_STAGE.into(), reached.name().into());
+        if let CommitOutcome::Done { revision } = registry.storage.txn(vec![unchanged], vec![write]).await? {
+            tracing::warn!(node = node.name(), stage = reached.name(), "the restored cluster keeps its encryption");
+            // The node's session takes the stage from the cache.
+            return registry.cache.wait_for_revision(revision).await;
+        }
+    }
+}
+
 /// A stage change requested by an administrator.
 #[derive(Clone, Copy)]
 struct StageStep {

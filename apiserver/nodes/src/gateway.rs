@@ -107,6 +107,9 @@ impl AgentGateway {
         let mut changes = changes(table, self.sent.replace(new), new);
 
         let publishing = table.publishing_of(&self.node).filter(|_| new != SentTable::Empty);
+        // Below level 2, only a closed cluster has the row, and reopening must replace it.
+        let had_row = self.sent_publishing.is_some() && new != SentTable::Empty;
+        let publishing = publishing.or_else(|| had_row.then(Default::default));
         let is_new = std::mem::replace(&mut self.sent_publishing, publishing.clone()) != publishing;
         if let Some(publishing) = publishing.filter(|_| is_new || changes.iter().any(|part| part.is_complete)) {
             if changes.is_empty() {

@@ -9,9 +9,38 @@ use minipod_apiserver_storage::{error::ApiError, timelines::Continuity};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::lock;
 use minipod_proto::{
+    Kind, Resource,
     conditions::DATASTORE_WENT_BACK,
     v1::{HistoryPosition, Node, ServerMessage, server_message::Message},
 };
+
+use crate::encryption_stage;
+
+/// The annotation of a node that waits because the datastore went back: when it last saw the newer one, in milliseconds
+/// since the Unix epoch.
+pub(crate) const LAST_SEEN: &str = "minipod.dev/datastore-last-seen";
+
+/// Treats the loss like a restore, before an administrator lets this node follow a datastore that has gone back. A
+/// node's report alone closes nothing, or one node could take all sites down.
+///
+/// # Errors
+/// When the datastore cannot be read or written.
+pub async fn accept_loss(registry: &Registry, node: &str) -> Result<(), ApiError> {
+    registry.catch_up().await?;
+    let stored = registry.cache.get(Kind::Node, node);
+    let Some(node) = stored.as_ref().and_then(|entry| entry.object.as_node()) else { return Ok(()) };
+    let Some(seen_ms) = node.meta().annotations.get(LAST_SEEN).and_then(|time| time.parse().ok()) else {
+        return Ok(());
+    };
+
+    registry.storage.close_after_rollback(seen_ms).await?;
+    registry.catch_up().await?;
+    if registry.cache.is_closed_after_restore() {
+        encryption_stage::keep_stage_of(registry, node, i64::MAX).await?;
+    }
+
+    Ok(())
+}
 
 /// The result of comparing a node's position with the datastore.
 pub(crate) struct HistoryCheck {
@@ -42,6 +71,12 @@ impl HistoryCheck {
             position: history.position().map(|position| stamped(position, cluster, registry)),
             seen: seen.map(|seen| (seen.clone(), history.continuity(seen))),
         })
+    }
+
+    /// The revision that the node had seen, if the datastore has been restored since.
+    pub fn revision_before_restore(&self) -> Option<i64> {
+        let (seen, continuity) = self.seen.as_ref()?;
+        (*continuity == Continuity::Restored).then_some(seen.revision)
     }
 
     /// The node's position if the datastore has lost it. `stored` is the Node in the datastore.

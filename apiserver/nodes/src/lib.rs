@@ -49,7 +49,7 @@ pub mod duplicates;
 pub mod encryption_stage;
 mod extended_resources;
 pub mod gateway;
-mod history;
+pub mod history;
 pub mod image_queries;
 mod image_table;
 pub mod labels;

@@ -31,7 +31,7 @@ use crate::{
     copies::{Applicant, CopyTracker, Evidence},
     duplicates::{self, AgentContact},
     encryption_stage,
-    history::HistoryCheck,
+    history::{HistoryCheck, LAST_SEEN},
     level,
     other_cluster::is_of_other_cluster,
     outage, peers,
@@ -101,7 +101,7 @@ impl Registrar {
         keys::object_key(Kind::Node, "", &name)?;
         let cluster = self.registry.storage.cluster().await?;
         let cidr = self.registry.settings.known().await?.pods;
-        let stage = encryption_stage::read(&self.registry.storage).await?.stage;
+        let mut stage = encryption_stage::read(&self.registry.storage).await?.stage;
         let cluster_level = self.registry.storage.level().await?.level;
 
         level::check_agent(submitted, cluster_level)?;
@@ -121,8 +121,14 @@ impl Registrar {
         let node = Node::try_from(node)
             .map_err(|_| ApiError::Unavailable("the datastore holds no node under the node's key".into()))?;
 
-        // A restored datastore may predate network encryption. A node's report must not advance the cluster's
-        // encryption stage (the phase of its WireGuard rollout).
+        // A restored datastore may predate network encryption. In no other case does a node's report advance the
+        // cluster's encryption stage (the phase of its WireGuard rollout).
+        if let Some(seen_revision) = history.revision_before_restore()
+            && mismatch.is_none()
+        {
+            encryption_stage::keep_stage_of(&self.registry, submitted, seen_revision).await?;
+            stage = encryption_stage::read(&self.registry.storage).await?.stage;
+        }
         if stage == EncryptionStage::Off && submitted.encryption_stage().sends_encrypted() && mismatch.is_none() {
             let message = "the node has encrypted its packets, and now follows the cluster's stage Off; to encrypt \
                            again: minictl network encrypt";
@@ -289,6 +295,7 @@ impl Registrar {
             // Keep the labels and annotations that users have added.
             let meta = node.metadata.get_or_insert_default();
             meta.labels.extend(submitted.meta().labels.clone());
+            meta.annotations.remove(LAST_SEEN);
             meta.annotations.extend(submitted.meta().annotations.clone());
             if node.spec().pod_cidr.is_empty() {
                 node.spec_mut().pod_cidr = range.to_owned();
@@ -425,6 +432,9 @@ fn node_from_request(request: &RegisterRequest, mismatch: Option<Mismatch<'_>>, 
         node.meta_mut().annotations.insert(duplicates::AGENT.to_owned(), request.agent_id.clone());
     }
 
+    if let Some(Mismatch::WentBack(seen)) = mismatch {
+        node.meta_mut().annotations.insert(LAST_SEEN.to_owned(), seen.time_ms.to_string());
+    }
     if let Some(mismatch) = mismatch {
         let (reason, message) = match mismatch {
             Mismatch::OtherCluster => (OTHER_CLUSTER, of_other_cluster(node.name())),

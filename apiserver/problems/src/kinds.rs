@@ -109,6 +109,8 @@ kinds! {
     ServiceBroken Warning 300;
     /// A LoadBalancer Service gets no address.
     LoadBalancerPending Warning 300;
+    /// A node's firewall refuses the clients of a published port or of the gateway.
+    PortBlocked Warning 0;
     /// An admission webhook that must not be skipped has no backend.
     WebhookDown Critical 180;
     /// A PersistentVolumeClaim gets no volume.
@@ -173,6 +175,10 @@ kinds! {
     UpgradeUnfinished Warning 259_200;
     /// Finishing the upgrade will change who reaches a port, or which address its pods see.
     AccessWillChange Warning 0;
+    /// The datastore was restored, and the cluster refuses outside clients and users until an administrator reopens it.
+    ClosedAfterRestore Critical 0;
+    /// The network between the nodes should be encrypted, but is not.
+    NetworkUnencrypted Warning 60;
     /// A certificate is about to expire, or has expired.
     CertificateExpiring Warning 120;
     /// An Ingress or Gateway host or an API server cannot get a certificate.

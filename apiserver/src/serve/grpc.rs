@@ -29,6 +29,7 @@ use minipod_apiserver_grpc::{
     objects::ObjectsApi,
     open_ports::OpenPortsApi,
     pod_access::PodAccessApi,
+    restores::RestoresApi,
     retained_logs::RetainedLogsApi,
     routing::RoutingApi,
     scheduling::SchedulingApi,
@@ -59,11 +60,11 @@ use minipod_proto::{
         node_access_server::NodeAccessServer, node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
         node_volumes_server::NodeVolumesServer, open_ports_server::OpenPortsServer, pod_access_server::PodAccessServer,
         problems_server::ProblemsServer, recoverability_server::RecoverabilityServer, relays_server::RelaysServer,
-        routing_peers_server::RoutingPeersServer, routing_server::RoutingServer, scheduling_server::SchedulingServer,
-        scrub_peers_server::ScrubPeersServer, scrubbing_server::ScrubbingServer, store_admin_server::StoreAdminServer,
-        stores_server::StoresServer, timelines_server::TimelinesServer, traffic_server::TrafficServer,
-        upgrade_peers_server::UpgradePeersServer, upgrades_server::UpgradesServer, usage_server::UsageServer,
-        versions_server::VersionsServer, volume_directories_server::VolumeDirectoriesServer,
+        restores_server::RestoresServer, routing_peers_server::RoutingPeersServer, routing_server::RoutingServer,
+        scheduling_server::SchedulingServer, scrub_peers_server::ScrubPeersServer, scrubbing_server::ScrubbingServer,
+        store_admin_server::StoreAdminServer, stores_server::StoresServer, timelines_server::TimelinesServer,
+        traffic_server::TrafficServer, upgrade_peers_server::UpgradePeersServer, upgrades_server::UpgradesServer,
+        usage_server::UsageServer, versions_server::VersionsServer, volume_directories_server::VolumeDirectoriesServer,
         volume_transfers_server::VolumeTransfersServer, workloads_server::WorkloadsServer,
     },
 };
@@ -187,13 +188,14 @@ pub fn services(
     services.add_service(RoutingServer::new(RoutingApi(RoutingBarrier::new(tunnels()))));
     services.add_service(WorkloadsServer::new(WorkloadsApi(registry())));
     services.add_service(EncryptionServer::new(EncryptionApi(registry())));
+    services.add_service(RestoresServer::new(RestoresApi(registry())));
     let problems =
         ProblemsApi { finder: Arc::clone(&components.problems), access: Arc::clone(&components.chain.access) };
     services.add_service(ProblemsServer::new(problems));
     services.add_service(AlarmsServer::new(AlertsApi(registry())));
     services.add_service(VersionsServer::new(VersionsApi));
     services.add_service(ClusterFeaturesServer::new(ClusterFeaturesApi(registry())));
-    services.add_service(NodeAccessServer::new(NodeAccessApi { tunnels: tunnels() }));
+    services.add_service(NodeAccessServer::new(NodeAccessApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
     services.add_service(InspectionsServer::new(inspections));
     add_daemon_services(&mut services, components);

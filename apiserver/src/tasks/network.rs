@@ -19,7 +19,7 @@ use minipod_proto::{
     Kind,
     cluster_ip_sources::{self, AllowedSources},
     ipv6_egress::{self, Ipv6Egress},
-    publishing,
+    publishing::{self, POLICY_LABEL, POLICY_REQUESTED},
     v1::{ClusterIpSources, Node, ReservedAddresses, ServiceRoute},
 };
 use tokio::sync::watch;
@@ -91,6 +91,10 @@ pub async fn run(
 
 /// The source ranges that an administrator has allowed for cluster IPs.
 fn allowed_sources(cache: &Cache) -> ClusterIpSources {
+    if cache.is_closed_after_restore() {
+        return ClusterIpSources::default();
+    }
+
     let Some(namespace) = cache.get(Kind::Namespace, cluster_ip_sources::NAMESPACE) else {
         return ClusterIpSources::default();
     };
@@ -114,12 +118,15 @@ struct Services {
     addresses: ExternalAddresses,
     is_balancer_on: bool,
     is_closed_by_default: bool,
+    /// A change of it counts as missed changes, which rebuilds all rows.
+    is_closed_after_restore: bool,
 }
 
 impl Services {
     /// Applies cache changes, and returns whether the rows changed. `None` means that some changes were missed.
     async fn follow(&mut self, cache: &Cache, changes: Option<Vec<States>>) -> bool {
         let mut stale = BTreeSet::<String>::new();
+        self.is_closed_after_restore = cache.is_closed_after_restore();
         let is_balancer_on = exposure::is_balancer_on(cache);
         let is_closed = cache.is_closed_by_default();
         let has_new_level = std::mem::replace(&mut self.is_closed_by_default, is_closed) != is_closed;
@@ -165,7 +172,11 @@ impl Services {
         }
 
         for key in stale {
-            let route = network::route(&key, &network::slices_of(&key, cache), cache);
+            let mut route = network::route(&key, &network::slices_of(&key, cache), cache);
+            if self.is_closed_after_restore {
+                route = route.map(network::unpublished);
+            }
+
             let old = self.exposed.remove(&key);
             let new = route.as_ref().and_then(exposed_addresses);
             self.addresses.change(Kind::Service, &key, &old.unwrap_or_default(), new.as_deref().unwrap_or_default());
@@ -182,7 +193,15 @@ impl Services {
         let objects = states.map(|state| state.map(|entry| entry.object.peek()));
         let [old, new] = objects.each_ref().map(|object| object.as_ref().and_then(|object| object.as_node()));
         self.addresses.change(Kind::Node, name, &own_addresses(old), &own_addresses(new));
-        self.rows.set_node(name, new.map(publishing::labels))
+
+        let mut labels = new.map(publishing::labels);
+        // This closes the node's `hostPort`s.
+        if self.is_closed_after_restore
+            && let Some(labels) = &mut labels
+        {
+            labels.insert(POLICY_LABEL.to_owned(), POLICY_REQUESTED.to_owned());
+        }
+        self.rows.set_node(name, labels)
     }
 }
 

@@ -22,7 +22,7 @@ fn decoded(value: &Json) -> String {
     String::from_utf8(base64::decode(value.as_str().expect("a text")).expect("base64")).expect("UTF-8")
 }
 
-fn token_secret(name: &str, account: &str, more: &str) -> Object {
+pub(super) fn token_secret(name: &str, account: &str, more: &str) -> Object {
     let metadata = format!("name: {name}, annotations: {{kubernetes.io/service-account.name: {account}}}");
     object("Secret", &metadata, &format!("type: kubernetes.io/service-account-token, {more}"))
 }

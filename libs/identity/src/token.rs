@@ -61,6 +61,9 @@ pub struct BoundObjects {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<ObjectId>,
     pub serviceaccount: ObjectId,
+    /// The id of the datastore's latest restore when the token was issued. Empty if there was none.
+    #[serde(rename = "minipod.dev/restore", skip_serializing_if = "String::is_empty")]
+    pub restore: String,
     /// For a non-expiring token, its SHA-256, added by the API server. The token is revoked once `secret` stops
     /// containing it.
     #[serde(skip)]

@@ -1,16 +1,20 @@
-//! Tests the defaults that keep a cluster closed. The test's own machine is the outside client.
+//! Tests the defaults that keep a cluster closed. Except in `model`, the test's own machine is the outside client.
 //!
 //! | file | what it tests |
 //! |---|---|
-//! | `model.rs` | which ports answer, after random changes of Services, labels and firewalls |
+//! | `model` | which ports each kind of client reaches, after random changes of Services, labels, firewalls and nodes |
 //! | `addresses.rs` | the address that a pod and its NetworkPolicy see for an outside client |
+//! | `blocked.rs` | that `problems` and `why` name a port that a firewall blocks |
 //! | `on_request.rs` | the routes and `hostPort`s of a node that publishes only on request |
+//! | `restore.rs` | that a restored snapshot opens no port, keeps encryption, and revives no token |
 //! | `editors.rs` | that the role `edit` gives no root on a node |
 
 mod addresses;
+mod blocked;
 mod editors;
 mod model;
 mod on_request;
+mod restore;
 
 use minipod_tests::cluster::Cluster;
 

@@ -6,7 +6,7 @@ use super::{apply, start_with_server};
 use crate::manual::shell::Shell;
 
 /// Waits until a URL gives the test's machine this status. `000` stands for no answer.
-fn until_status(shell: &Shell, host: &str, url: &str, want: &str) {
+pub(super) fn until_status(shell: &Shell, host: &str, url: &str, want: &str) {
     let command =
         format!("curl -s -m 2 -o /dev/null -w '%{{http_code}}' -H 'Host: {host}' {url}/cgi-bin/client || true");
     wait::blocking(&format!("{want} from {host} at {url}"), || {

@@ -127,6 +127,7 @@ fn restore_and_move(page: &Page, a: &Machine, b: &Machine) {
     let restore = "minictl init --restore snapshot.db";
     assert!(include_str!("../../../docs/guides/restore.md").contains(restore));
     assert!(b.run(restore).contains("node b is ready"));
+    b.run("minictl store reopen");
     assert_eq!(b.run("minictl get node b -o jsonpath={.spec.podCIDR}").trim(), "10.99.1.0/24");
     assert_eq!(b.run("minictl get secret early -o jsonpath={.data.word}").trim(), "YmVmb3Jl");
 

@@ -44,6 +44,7 @@ fn a_machine_waits_for_its_disk() {
 
     boot_without_disk(&mut one);
     one.run("minictl init --restore backup.db --no-node; minictl get namespace kept; minictl node remove one");
+    one.run("minictl store reopen");
     assert!(one.run("minictl join $(minictl token create)").contains("node one is ready"));
 
     one.run("systemctl stop minipod-nodeagent; minictl delete node one; minipod-nodeagent --reset=all");
@@ -90,6 +91,7 @@ fn a_taken_name_and_a_damaged_datastore_do_not_end_the_cluster() {
     let printed = one.until("journalctl -o cat -u minipod-apiserver | grep '^ *minictl init --restore'");
     assert!(one.run(printed.lines().next().expect("a command")).contains("node one is ready"));
     one.run("minictl get namespace precious; grep -q qrecious /var/lib/minipod/store/former-*/wal/*.wal");
+    one.run("minictl store reopen");
 }
 
 /// One attempt reports a closed port in each direction, a wrong option and a busy port, and changes nothing.

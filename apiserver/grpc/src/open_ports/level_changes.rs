@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::{ClusterView, Service, SharedObject, TrafficPolicy};
 use minipod_apiserver_problems::data::AccessChange;
+use minipod_apiserver_write::editors::{NewRefusal, trust_command};
+use minipod_decisions::restrictions::mistakes_in;
 use minipod_proto::{
     Kind, Resource,
-    publishing::{OUTSIDE_CLIENT, POLICY_ALL, POLICY_LABEL, Publication, firewall_command, needs_requested_policy},
+    publishing::{OUTSIDE_CLIENT, POLICY_ALL, POLICY_LABEL, firewall_command, needs_requested_policy},
     selector::LabelSelector,
     v1::{OpenPort, open_port::Scope},
 };
@@ -99,11 +101,14 @@ fn closing(row: &OpenPort, view: &dyn ClusterView) -> AccessChange {
 
     let is_by_policy = !is_of_service(row)
         || (all().any(|node| node.name() == row.node && needs_requested_policy(node, all()))
-            && service.is_some_and(|service| Publication::mistakes_in(service.meta()).is_empty()));
+            && service.is_some_and(|service| mistakes_in(service.meta()).is_empty()));
     let (cause, command) = if is_by_policy {
         ("that node publishes only on request", publish_all(&row.node))
     } else {
-        ("the Service restricts it", about_service("edit", row, "# remove its loadBalancerIP or its misspelt key"))
+        (
+            "the Service restricts it",
+            about_service("edit", row, "# remove its loadBalancerIP or its unknown minipod.dev key"),
+        )
     };
 
     AccessChange {
@@ -113,15 +118,36 @@ fn closing(row: &OpenPort, view: &dyn ClusterView) -> AccessChange {
     }
 }
 
-/// The change for a namespace that has users with the role `edit` or `admin`, and no Pod Security label.
-pub(super) fn of_namespace(name: &str) -> AccessChange {
+/// The change for a namespace that has editors.
+pub(super) fn of_namespace(name: &str, refusal: NewRefusal) -> AccessChange {
+    let change = match refusal {
+        NewRefusal::PodsAndEntry => {
+            "refuse new pods, workloads and Sidecars beyond the Pod Security Standard baseline, such as those with \
+             host paths, and let only administrators use exec, attach, cp and backup hooks in such pods"
+        }
+        NewRefusal::Entry => {
+            "let only administrators use exec, attach, cp and backup hooks in its pods beyond the Pod Security \
+             Standard baseline"
+        }
+    };
+
     AccessChange {
         subject: format!("namespace-{name}"),
         description: format!(
-            "namespace {name} will refuse new pods beyond the Pod Security Standard baseline, such as those with host \
-             paths, because they would give its users with the role edit or admin root on a node"
+            "namespace {name} will {change}, because the users who may edit it would get root on a node"
         ),
-        command: format!("minictl label namespace {name} pod-security.kubernetes.io/enforce=privileged"),
+        command: trust_command(name),
+    }
+}
+
+/// The change for a cluster that is not encrypted, and has no such choice on record.
+pub(super) fn of_encryption() -> AccessChange {
+    AccessChange {
+        subject: "network-encryption".to_owned(),
+        description: "the network between the nodes will be encrypted if all nodes can, which needs their WireGuard \
+                      port (UDP 7657 by default). Other machines then reach no pod IPs and cluster IPs"
+            .to_owned(),
+        command: "minictl network decrypt".to_owned(),
     }
 }
 

@@ -53,6 +53,9 @@ use self::{
 /// The label that carries a joining node's name.
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
+const CLOSED_AFTER_RESTORE: &str =
+    "the cluster is closed after a restore, and this list shows what is open after `minictl store reopen`";
+
 /// The `OpenPorts` gRPC service.
 pub struct OpenPortsApi {
     /// The cluster's objects and roles.
@@ -94,7 +97,12 @@ impl OpenPortsApi {
             };
             cluster.list(&request)
         });
-        list.await.map(Response::new)
+
+        let mut list = list.await?;
+        if self.chain.registry.cache.is_closed_after_restore() {
+            list.warnings.push(CLOSED_AFTER_RESTORE.to_owned());
+        }
+        Ok(Response::new(list))
     }
 
     fn servers(&self) -> Vec<ServerAddresses> {
@@ -118,7 +126,14 @@ pub fn changes_of_finish(registry: &Registry) -> BTreeSet<AccessChange> {
     }
 
     let mut changes = changes_in(cache, &read_pods(cache, "", false));
-    changes.extend(editors::unlabelled_namespaces(registry).iter().map(|name| level_changes::of_namespace(name)));
+    for (namespace, refusal) in editors::new_refusals(registry) {
+        changes.insert(level_changes::of_namespace(&namespace, refusal));
+    }
+
+    let has_agents = cache.all(Kind::Node).iter().any(|entry| entry.object.as_node().is_some_and(Node::can_encrypt));
+    if has_agents && cache.is_unencrypted_without_consent() {
+        changes.insert(level_changes::of_encryption());
+    }
     changes
 }
 

@@ -26,6 +26,10 @@ pub struct DataFacts {
     pub unfinished_upgrade: Option<UnfinishedUpgrade>,
     /// What finishing that upgrade will change for clients.
     pub access_changes: BTreeSet<AccessChange>,
+    /// The time of the restore that keeps the cluster closed.
+    pub closed_since: Option<Time>,
+    /// Since when the network has been unencrypted, although the cluster is meant to encrypt.
+    pub unencrypted_since: Option<Time>,
 }
 
 /// A port, permission or address that changes with the cluster's level.

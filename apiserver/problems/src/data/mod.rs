@@ -26,6 +26,7 @@ mod images;
 mod operations;
 mod plans;
 mod recovery;
+mod security;
 mod space;
 mod store;
 #[cfg(test)]
@@ -75,6 +76,7 @@ pub(crate) fn find(evaluation: &mut Evaluation) {
     store::find(evaluation);
     clocks::find(evaluation, &nodes);
     upgrade::find(evaluation);
+    security::find(evaluation);
     certificates::find(evaluation, &nodes);
     space::find(evaluation, &nodes);
     damage::find(evaluation, &nodes, &claims);

@@ -73,11 +73,16 @@ fn filled(chain: &WriteChain, pki: &Pki, secret: &Secret, account: &ObjectMeta) 
     };
 
     // A user-supplied token is kept, as in Kubernetes. But a copy of a token Secret gets a new token, because the
-    // copied one is revoked with the original.
+    // copied one is revoked with the original. So does a Secret whose token a restore has invalidated.
     let token = String::from_utf8_lossy(secret.data.get(SECRET_KEY).map_or(&[][..], |token| token));
-    let is_copy = pki.tokens.verify(&token, &[API], 0).is_ok_and(|it| it.exp.is_none() && it.kubernetes != objects);
+    let held = pki.tokens.verify(&token, &[API], 0).ok().filter(|claims| claims.exp.is_none());
+    let is_outdated = held.is_some_and(|claims| {
+        chain.access.predates_restore(&claims.kubernetes)
+            || BoundObjects { restore: String::new(), ..claims.kubernetes } != objects
+    });
+
     let mut filled = secret.clone();
-    if token.is_empty() || is_copy {
+    if token.is_empty() || is_outdated {
         let token =
             chain.access.make_non_expiring_token(objects).map_err(|status| ApiError::Relayed(Box::new(status)))?;
         filled.data.insert(SECRET_KEY.to_owned(), token.into());

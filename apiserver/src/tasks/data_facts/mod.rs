@@ -25,6 +25,10 @@ use minipod_apiserver_tunnels::{
     sessions::Sessions,
 };
 use minipod_apiserver_write::registry::Registry;
+use minipod_proto::{
+    encryption::EncryptionChoice,
+    v1::{EncryptionStage, Time},
+};
 use tokio::{sync::watch, time::sleep};
 
 pub use self::servers::LocalFailures;
@@ -89,9 +93,20 @@ impl DataFactsTask {
                 |facts| &mut facts.servers,
                 |before| servers::all(own, &self.own_failures, &others, before, now),
             );
+            self.check_security(now);
 
             sleep(interval).await;
         }
+    }
+
+    fn check_security(&self, now: Time) {
+        let cache = &self.registry.cache;
+        let closing = cache.last_restore().filter(|restore| restore.is_closed);
+        self.update(|facts| &mut facts.closed_since, |_| closing.map(|restore| Time::from_unix_ms(restore.time_ms)));
+
+        let is_unencrypted = cache.encryption_choice() == Some(EncryptionChoice::On)
+            && cache.encryption_stage().stage != EncryptionStage::On;
+        self.update(|facts| &mut facts.unencrypted_since, |before| is_unencrypted.then(|| before.unwrap_or(now)));
     }
 
     /// Reads the datastore only when the levels have changed.

@@ -143,6 +143,7 @@ impl GatewayState {
             self.ingresses.reload(cache, &mut self.builder).await;
             self.api.reload(cache);
             self.reload_choices();
+            self.stale.entry_points = true;
         }
 
         let is_closed = cache.is_closed_by_default();
@@ -251,13 +252,15 @@ impl GatewayState {
 
     /// See [`GatewayTable::publishing`].
     fn node_publishing(&self, chain: &WriteChain) -> Option<Arc<BTreeMap<String, NodePublishing>>> {
+        let is_closed = chain.registry.cache.is_closed_after_restore();
         let common = NodePublishing {
+            is_closed,
             private_domains: private_domains(&self.settings.private_domains),
             pods: Range::try_from(chain.registry.settings.get().pods.addresses().to_string()).ok(),
             ..NodePublishing::default()
         };
         let rows = self.nodes.labels().map(|(node, labels)| (node.clone(), self.choices.on(labels, common.clone())));
-        self.is_closed_by_default.then(|| Arc::new(rows.collect()))
+        (self.is_closed_by_default || is_closed).then(|| Arc::new(rows.collect()))
     }
 
     /// Gives each Ingress's status the addresses of the nodes that publish it.

@@ -5,6 +5,7 @@
 //! have been exchanged unseen. A [`HistoryPosition`] is part of the history if its revision lies within its timeline.
 //! `docs/design/datastore-rollback.md` has the reasoning.
 
+mod restore;
 #[cfg(test)]
 mod tests;
 
@@ -12,6 +13,7 @@ use minipod_proto::v1::HistoryPosition;
 use minipod_store::admin::RESTORED_KEY;
 use prost::Message;
 
+pub use self::restore::LastRestore;
 use crate::{CommitOutcome, Guard, KeyWrite, Storage, StoreError, keys};
 
 /// How many timelines are remembered. Each takes about 16 bytes.
@@ -31,6 +33,9 @@ pub struct Timelines {
     /// The ids of the timelines that a restore began, the oldest first.
     #[prost(fixed64, repeated, tag = "2")]
     restores: Vec<u64>,
+    /// Release 0.1.3 skips this field, and behaves as it always has.
+    #[prost(message, optional, tag = "3")]
+    pub last_restore: Option<LastRestore>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -114,6 +119,11 @@ impl Timelines {
     }
 }
 
+fn random_id() -> u64 {
+    let (high_bits, low_bits) = uuid::Uuid::new_v4().as_u64_pair();
+    high_bits ^ low_bits
+}
+
 fn push_bounded<T>(list: &mut Vec<T>, item: T, limit: usize) {
     list.push(item);
     list.drain(..list.len().saturating_sub(limit));
@@ -149,6 +159,10 @@ impl StoredHistory {
     pub fn has_restore_marker(&self) -> bool {
         self.marked_at > 0
     }
+
+    fn unchanged(&self) -> Vec<Guard> {
+        vec![Guard::new(keys::TIMELINES, self.written_at), Guard::new(RESTORED_KEY, self.marked_at)]
+    }
 }
 
 impl Storage {
@@ -172,18 +186,30 @@ impl Storage {
     /// Begins a new timeline after `history`, unless another API server has just done so. A datastore that takes no
     /// writes keeps its timeline, and cannot reach any revision again either.
     pub async fn begin_timeline(&self, history: &StoredHistory) {
-        let (high_bits, low_bits) = uuid::Uuid::new_v4().as_u64_pair();
-        let mut next = history.timelines.clone();
-        next.begin(high_bits ^ low_bits, history.has_restore_marker());
+        // Boxed, because this future is large, and each registration's future contains it.
+        let begun = if history.has_restore_marker() {
+            Box::pin(self.close_cluster(history)).await
+        } else {
+            self.write_timeline(history, history.timelines.last_restore).await
+        };
 
-        let guards = vec![Guard::new(keys::TIMELINES, history.written_at), Guard::new(RESTORED_KEY, history.marked_at)];
+        if let Err(error) = begun {
+            tracing::warn!(%error, "the datastore keeps its timeline");
+        }
+    }
+
+    /// Returns false if the timelines have changed since `history` was read.
+    async fn write_timeline(
+        &self,
+        history: &StoredHistory,
+        last_restore: Option<LastRestore>,
+    ) -> Result<bool, StoreError> {
+        let mut next = Timelines { last_restore, ..history.timelines.clone() };
+        next.begin(random_id(), history.has_restore_marker());
+
         let writes =
             vec![KeyWrite::Put(keys::TIMELINES.into(), next.encode_to_vec()), KeyWrite::Delete(RESTORED_KEY.into())];
-        match self.txn(guards, writes).await {
-            Ok(CommitOutcome::Done { revision }) => tracing::debug!(revision, "a new timeline begins"),
-            Ok(CommitOutcome::Conflict { .. }) => {}
-            Err(error) => tracing::warn!(%error, "the datastore keeps its timeline"),
-        }
+        Ok(matches!(self.txn(history.unchanged(), writes).await?, CommitOutcome::Done { .. }))
     }
 
     /// Begins a new timeline if the one with this id is still the newest.

@@ -8,6 +8,7 @@ use minipod_client::{Client, Query};
 use minipod_identity::join::{JoinToken, TokenError};
 use minipod_installation::Installation;
 use minipod_proto::Resource;
+use minipod_proto::encryption::EncryptionChoice;
 use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
 use super::join::{agent_options, join_as_node, node_name};
@@ -87,6 +88,9 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
         );
     }
 
+    if options.no_encryption && !client.encryption_stage().await?.sends_encrypted() {
+        network::record_choice(&client, EncryptionChoice::Off).await?;
+    }
     if !options.no_node {
         join_own_node(&client, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
     }
@@ -108,7 +112,11 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     }
     if options.restore.is_some() || has_moved {
         print_stderr!("machines that do not know this address must join again, and so must all other API servers:");
-        return print(STEPS_AFTER_A_MOVE);
+        print(STEPS_AFTER_A_MOVE)?;
+        if options.restore.is_some() {
+            store::print_how_to_reopen();
+        }
+        return Ok(());
     }
 
     print_stderr!("next:");

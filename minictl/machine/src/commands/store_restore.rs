@@ -34,6 +34,7 @@ pub fn run(options: &StoreRestoreArgs) -> Result<(), CliError> {
     }
 
     restore(snapshot, data_dir, name, &cluster, *bump_revision)?;
+    store::print_how_to_reopen();
     if is_of_service(data_dir) {
         print_stderr!(
             "start it with: minictl init{}",

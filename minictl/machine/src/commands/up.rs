@@ -7,6 +7,7 @@ use minipod_client::{Client, KUBECONFIG_VARIABLE, SERVER_VARIABLE};
 use minipod_identity::rbac::shell_quote;
 use minipod_installation::{Installation, Link};
 use minipod_proto::Resource;
+use minipod_proto::encryption::EncryptionChoice;
 use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::ImageLoadStart;
 
@@ -56,6 +57,11 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     }
 
     cluster.warnings().iter().for_each(|warning| print_stderr!("warning: {warning}"));
+    // The nodes' traffic never leaves this machine.
+    if cluster.client().encryption_choice().await?.is_none() {
+        super::network::record_choice(cluster.client(), EncryptionChoice::Off).await?;
+    }
+
     let waiting = acceptance::waiting_nodes(cluster.client()).await?;
     for node in &waiting {
         print_warning!("node {}: {}", node.name(), node.condition("Ready").map_or("", |ready| &ready.message));

@@ -19,8 +19,10 @@ use clap::{Args, Subcommand};
 use minipod_client::{Client, ClientError, Query};
 use minipod_proto::Resource;
 use minipod_proto::cluster_ip_sources::{self, AllowedSources};
+use minipod_proto::encryption::EncryptionChoice;
 use minipod_proto::ipv6_egress::Ipv6Egress;
 use minipod_proto::v1::{EncryptionStage, Namespace, Node};
+use tokio::time::{Instant, sleep};
 
 pub use self::own_node::report_paths;
 use self::steps::EncryptionRequest;
@@ -32,6 +34,10 @@ use crate::error::CliError;
 use crate::public_ports;
 use crate::view::network::{self, NetworkFinding, Severity};
 
+/// How long a new cluster may take to create its namespaces, and how often to check.
+const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(30);
+const NAMESPACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 #[derive(Debug, Subcommand)]
 pub enum NetworkCommand {
     /// Encrypt all pod traffic between nodes with WireGuard, without dropping connections.
@@ -40,6 +46,9 @@ pub enum NetworkCommand {
     /// unencrypted. If interrupted, run `encrypt` or `decrypt` again.
     Encrypt(ChangeArgs),
     /// Turn off encryption between nodes, without dropping connections.
+    ///
+    /// Also records that choice in a cluster that is unencrypted already. Then `upgrade finish` does not encrypt it,
+    /// and public nodes may join.
     Decrypt {
         #[command(flatten)]
         change: ChangeArgs,
@@ -124,6 +133,17 @@ async fn settings_namespace(client: &Client) -> Result<Option<Namespace>, Client
         Err(ClientError::NotFound { .. }) => Ok(Some(Namespace::default())),
         Err(ClientError::Denied { .. }) => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+/// Records whether the cluster is meant to encrypt. A new cluster creates the namespace for that in its first moments.
+pub async fn record_choice(client: &Client, choice: EncryptionChoice) -> Result<(), CliError> {
+    let deadline = Instant::now() + NAMESPACE_TIMEOUT;
+    loop {
+        match client.record_encryption_choice(choice).await {
+            Err(ClientError::NotFound { .. }) if Instant::now() < deadline => sleep(NAMESPACE_POLL_INTERVAL).await,
+            recorded => return Ok(recorded?),
+        }
     }
 }
 

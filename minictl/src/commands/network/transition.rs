@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minipod_client::{Client, ClientError, Query};
 use minipod_proto::Resource;
-use minipod_proto::encryption::is_absent;
+use minipod_proto::encryption::{EncryptionChoice, is_absent};
 use minipod_proto::v1::{EncryptionStage, Node};
 use tokio::time::{Instant, sleep};
 
@@ -40,8 +40,11 @@ enum TransitionOutcome {
     Stopped(EncryptionStage, TransitionBlocker),
 }
 
-/// Turns encryption on as `network encrypt` does, except that a cluster that stays unencrypted is not an error.
+/// Turns encryption on as `network encrypt` does, except that a cluster that stays unencrypted is not an error. It has
+/// the problem `NetworkUnencrypted` then.
 pub async fn turn_on(client: &Client) -> Result<EncryptOutcome, CliError> {
+    super::record_choice(client, EncryptionChoice::On).await?;
+
     let request = EncryptionRequest { goal: EncryptionStage::On, ignores_absent_nodes: false, is_forced: false };
     match run_transition(client, request, STAGE_TIMEOUT).await? {
         TransitionOutcome::Stopped(EncryptionStage::Off, blocker) => {
@@ -51,9 +54,15 @@ pub async fn turn_on(client: &Client) -> Result<EncryptOutcome, CliError> {
     }
 }
 
-/// Moves the cluster to the requested stage, and prints the result.
+/// Moves the cluster to the requested stage, records that choice, and prints the result.
 pub async fn change(client: &Client, request: EncryptionRequest, stage_timeout: Duration) -> Result<(), CliError> {
-    conclude(request, run_transition(client, request, stage_timeout).await?)
+    let outcome = run_transition(client, request, stage_timeout).await?;
+    if matches!(outcome, TransitionOutcome::Completed(_)) {
+        let choice = if request.goal == EncryptionStage::On { EncryptionChoice::On } else { EncryptionChoice::Off };
+        super::record_choice(client, choice).await?;
+    }
+
+    conclude(request, outcome)
 }
 
 fn conclude(request: EncryptionRequest, end: TransitionOutcome) -> Result<(), CliError> {

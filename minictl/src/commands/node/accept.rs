@@ -2,9 +2,11 @@
 //! one that has gone back in time.
 
 use clap::Args;
+use minipod_proto::conditions::DATASTORE_WENT_BACK;
 use minipod_proto::v1::Node;
 use minipod_proto::{Kind, Resource};
 
+use crate::commands::store::print_how_to_reopen;
 use crate::connection::Connection;
 use crate::console::{print, print_note, print_stderr, report_all};
 use crate::error::CliError;
@@ -47,6 +49,9 @@ pub async fn run(connection: &Connection, options: &AcceptArgs) -> Result<(), Cl
 
     if errors.len() < nodes.len() {
         print_note!("volume data stays on the nodes: `minictl volume orphans` lists what no claim owns");
+        if nodes.iter().filter_map(|node| node.condition("Ready")).any(|ready| ready.reason == DATASTORE_WENT_BACK) {
+            print_how_to_reopen();
+        }
     }
     report_all(errors, nodes.len())
 }

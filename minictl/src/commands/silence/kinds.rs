@@ -11,12 +11,13 @@ pub(super) fn objects_with(problem_kind: &str) -> Option<&'static [Kind]> {
         | "NodeServiceDown" | "DatastoreWentBack" | "NodeDuplicated" | "PodTrafficBlocked" | "DiskDamaged"
         | "DiskUnwritable" | "ScrubFailed" => &[Kind::Node],
         "PodNetworkBroken" | "NoScheduler" | "StoreDown" | "StoreMemberDown" | "StoreNearlyFull" | "SnapshotFailed"
-        | "ClockOff" | "UpgradeUnfinished" | "AccessWillChange" => &[],
+        | "ClockOff" | "UpgradeUnfinished" | "AccessWillChange" | "ClosedAfterRestore" | "NetworkUnencrypted" => &[],
         "APIServiceDown" => &[Kind::APIService],
         "NamespaceStuck" => &[Kind::Namespace],
         "AlarmTargetFailing" => &[Kind::AlarmTarget],
         "RouteFailing" => &[Kind::Ingress, Kind::Custom],
         "ServiceBroken" | "LoadBalancerPending" => &[Kind::Service],
+        "PortBlocked" => &[Kind::Service, Kind::Node],
         "WebhookDown" => &[Kind::MutatingWebhookConfiguration, Kind::ValidatingWebhookConfiguration],
         "PodCrashing" | "PodOutOfMemory" | "PodImageMissing" | "PodUnschedulable" | "PodNotStarting"
         | "PodNotReady" | "PodNotEnding" | "PodFailed" => &[

@@ -1,12 +1,13 @@
 //! `minictl store`: administers the cluster's datastore (embedded in the API servers, standalone, or etcd).
 //!
-//! `status`, `snapshot` and `member` go through the API server. `status` and `snapshot` can also query a member
-//! directly: the API server's `--store-listen`, a `minipod-store` or etcd. All other commands work on files, and
+//! `status`, `snapshot`, `member` and `reopen` go through the API server. `status` and `snapshot` can also query a
+//! member directly: the API server's `--store-listen`, a `minipod-store` or etcd. All other commands work on files, and
 //! `verify` can compare them with a member.
 
 mod args;
 pub mod keys;
 mod member;
+mod reopen;
 mod report;
 mod snapshot;
 mod status;
@@ -22,6 +23,7 @@ use crate::connection::ConnectionArgs;
 use crate::console::print;
 use crate::error::CliError;
 use member::MemberCommand;
+pub use reopen::print_how_to_reopen;
 use snapshot::SnapshotArgs;
 use status::StatusArgs;
 use verify::VerifyArgs;
@@ -45,6 +47,11 @@ pub enum StoreCommand {
     ///
     /// The cluster's keys are read from SNAPSHOT.keys. With --peers, restore every member from the same snapshot.
     Restore(StoreRestoreArgs),
+    /// Let outside clients and users in again, after a restore or `node accept`.
+    ///
+    /// The datastore may have lost restrictions. First check `minictl network ports`, the nodes and the role bindings.
+    /// Tokens from before the restore stay invalid.
+    Reopen,
     /// Print the write-ahead log (WAL) of a data directory, one record per line.
     Dump {
         /// Data directory of the datastore.
@@ -60,6 +67,7 @@ pub async fn run(connection: &ConnectionArgs, command: &StoreCommand, machine: &
         StoreCommand::Snapshot(options) => snapshot::run(connection, options).await,
         StoreCommand::Verify(options) => verify::run(options).await,
         StoreCommand::Restore(options) => machine.restore_store(options),
+        StoreCommand::Reopen => reopen::run(connection).await,
         StoreCommand::Dump { data_dir } => {
             // The reader may close the output (`| head`). Then the rest is not printed, and the error is returned at
             // the end.

@@ -1,16 +1,19 @@
 //! `upgrade finish`: raises the cluster's level, which enables the release's new stored formats, and deletes the
-//! previous release.
+//! previous release. From level 2, it also encrypts the network.
 
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt};
 use minipod_client::Client;
+use minipod_proto::encryption::EncryptionChoice;
+use minipod_proto::publishing::CLOSED_LEVEL;
 use minipod_proto::v1::machine_request::Action;
-use minipod_proto::v1::{PruneReleases, RaiseClusterLevelRequest};
+use minipod_proto::v1::{EncryptionStage, PruneReleases, RaiseClusterLevelRequest};
 
 use super::survey::{MAX_CALLS, Machine, Survey};
 use super::{ScopeArgs, checks, plan};
-use crate::console::print;
+use crate::commands::network::{self, EncryptOutcome};
+use crate::console::{print, print_warning};
 use crate::error::CliError;
 
 pub(super) async fn run(client: &Client, scope: &ScopeArgs, acknowledged: u32) -> Result<(), CliError> {
@@ -45,6 +48,13 @@ pub(super) async fn run(client: &Client, scope: &ScopeArgs, acknowledged: u32) -
         return print("nothing has changed (dry run)\n");
     }
 
+    let is_newly_closed = present.level < CLOSED_LEVEL && level >= CLOSED_LEVEL;
+    if should_encrypt(client.encryption_stage().await?, client.encryption_choice().await?, is_newly_closed)
+        && let EncryptOutcome::Unencrypted(why) = network::turn_on(client).await?
+    {
+        print_warning!("the network stays unencrypted: {why}. Correct that, and run: minictl network encrypt");
+    }
+
     if managed.iter().all(|machine| machine.status.previous.is_empty() && machine.status.releases.len() <= 1) {
         return print("no machine has another release to delete\n");
     }
@@ -54,4 +64,29 @@ pub(super) async fn run(client: &Client, scope: &ScopeArgs, acknowledged: u32) -
     calls.buffer_unordered(MAX_CALLS).try_collect::<Vec<_>>().await?;
 
     print("the upgrade is finished: the other releases and the snapshots in /opt/minipod are deleted\n")
+}
+
+/// Without a choice on record, only the step whose list of changes has announced it encrypts. A rerun continues.
+fn should_encrypt(stage: EncryptionStage, choice: Option<EncryptionChoice>, is_newly_closed: bool) -> bool {
+    stage != EncryptionStage::On && choice.map_or(is_newly_closed, |choice| choice == EncryptionChoice::On)
+}
+
+#[cfg(test)]
+mod tests {
+    use EncryptionStage::{Off, On, Sending};
+
+    use super::*;
+
+    #[test]
+    fn finishing_encrypts_unless_an_administrator_has_declined() {
+        for (stage, choice, is_newly_closed, want) in [
+            (Off, None, true, true),
+            (Off, Some(EncryptionChoice::Off), true, false),
+            (Off, None, false, false),
+            (Sending, Some(EncryptionChoice::On), false, true),
+            (On, None, true, false),
+        ] {
+            assert_eq!(should_encrypt(stage, choice, is_newly_closed), want, "{stage:?} {choice:?} {is_newly_closed}");
+        }
+    }
 }

@@ -11,8 +11,15 @@ pub fn is_offered(node: &NodePublishing, route: &Route, host: &str, local: IpAdd
     let is_inside =
         |address: IpAddr| address.is_loopback() || node.pods.as_ref().is_some_and(|it| it.0.contains(&address));
 
+    if peer == local || is_inside(peer) {
+        return true;
+    }
+    if node.is_closed {
+        return false;
+    }
+
     // The route of an internal class has named its addresses.
-    if peer == local || is_inside(peer) || route.guards.addresses.is_some() {
+    if route.guards.addresses.is_some() {
         return true;
     }
 
@@ -40,11 +47,13 @@ mod tests {
     fn an_outside_client_gets_only_what_is_published_for_it() {
         let open = NodePublishing {
             selected: ["asks".to_owned()].into(),
+            for_internet: ["asks".to_owned()].into(),
             excluded: ["elsewhere".to_owned()].into(),
-            private_domains: private_domains("LAN"),
+            private_domains: private_domains("Office.example"),
             pods: Range::try_from("10.42.0.0/16".to_owned()).ok(),
-            is_only_on_request: false,
+            ..NodePublishing::default()
         };
+        let restored = NodePublishing { is_closed: true, ..open.clone() };
         let closed = NodePublishing { is_only_on_request: true, ..open.clone() };
 
         for (node, case, want) in [
@@ -52,6 +61,8 @@ mod tests {
             (&open, "elsewhere shop.example 192.168.1.5 192.168.1.9", false),
             (&open, "plain photos.home.arpa 203.0.113.5 198.51.100.7", false),
             (&open, "plain nas.lan 192.168.1.5 198.51.100.7", false),
+            (&open, "plain nas 192.168.1.5 198.51.100.7", false),
+            (&open, "plain wiki.office.example 192.168.1.5 198.51.100.7", false),
             (&open, "plain nas.lan 10.42.1.2 192.88.99.99", false),
             (&open, "plain nas.lan 192.168.1.5 192.168.1.9", true),
             (&open, "plain nas.lan 2001:db8:0:1::5 2001:db8:0:1::9", true),
@@ -62,6 +73,8 @@ mod tests {
             (&closed, "plain shop.example 10.42.1.2 198.51.100.7", true),
             (&closed, "plain nas.lan 203.0.113.5 10.42.1.7", true),
             (&closed, "plain nas.lan 203.0.113.5 203.0.113.5", true),
+            (&restored, "asks shop.example 192.168.1.5 192.168.1.9", false),
+            (&restored, "plain shop.example 192.168.1.5 10.42.1.7", true),
         ] {
             let words = Vec::from_iter(case.split(' '));
             let [local, peer] = [words[2], words[3]].map(|address| address.parse().expect("an address"));

@@ -58,6 +58,10 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
             fixture.facts.access_changes.insert(change);
             fixture
         }
+        ClosedAfterRestore => Fixture::with_facts(DataFacts { closed_since: Some(ago(900)), ..DataFacts::default() }),
+        NetworkUnencrypted => {
+            Fixture::with_facts(DataFacts { unencrypted_since: Some(ago(900)), ..DataFacts::default() })
+        }
         BackupFailed => of_plan("", "phase: Failed, failures: 9, dueAt: @9000", saved),
         BackupOverdue => of_plan("", "dueAt: @9000", saved),
         BackupBlocked => of_plan("destination: b", "", saved),

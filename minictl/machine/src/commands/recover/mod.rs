@@ -15,7 +15,7 @@ use minipod_proto::{Kind, Resource};
 
 use super::backup::{self, BackupSelector, FailureCounter, LATEST, RestoreRun, workloads};
 use super::membership::{self, TargetCluster};
-use super::{alarms, init, join, network};
+use super::{alarms, init, join, network, store};
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::console::{confirm, print_escaped, print_progress, print_stderr};
 use crate::error::CliError;
@@ -86,6 +86,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     restore.cluster(Some(&journal.were_ready), &mut failures).await?;
     let age = age::since(journal.time, minipod_clock::now().into());
     print_escaped(&format!("the cluster's objects are from backup {}, which is {age} old\n", journal.backup))?;
+    store::print_how_to_reopen();
     failures.result().map_err(|_| {
         let hint = "let missing machines join, load missing images, and run the same command again";
         CliError::failed("the cluster runs, but a part of it is not back: see the errors above", hint)

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use minipod_client::{ClientError, DeleteOptions, Query};
+use minipod_proto::publishing::{POLICY_LABEL, POLICY_REQUESTED, PUBLIC_LABEL};
 use minipod_proto::v1::{Node, Object, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource};
 
@@ -19,6 +20,8 @@ use crate::{operations, waiting};
 const LOST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Prefixes of the labels and taints that describe a machine or its state. The cluster sets them itself.
 const SYSTEM_KEY_PREFIXES: [&str; 4] = ["kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "minipod.dev/"];
+/// The labels with such a prefix that restrict what a node publishes. They are safe on another machine too.
+const RESTRICTIONS: [(&str, &str); 2] = [(POLICY_LABEL, POLICY_REQUESTED), (PUBLIC_LABEL, "true")];
 /// The label on nodes that run an API server.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
@@ -87,8 +90,10 @@ pub async fn restore_labels_and_taints(connection: &Connection, journal: &mut Re
 
 fn with_settings_of(mut node: Node, old: &Node) -> Node {
     let is_of_user = |key: &str| !SYSTEM_KEY_PREFIXES.iter().any(|start| key.starts_with(start));
-    for (key, value) in old.meta().labels.iter().filter(|(key, _)| is_of_user(key) && *key != CONTROL_PLANE) {
-        node.meta_mut().labels.entry(key.clone()).or_insert_with(|| value.clone());
+    for (key, value) in &old.meta().labels {
+        if (is_of_user(key) && key != CONTROL_PLANE) || RESTRICTIONS.contains(&(key, value)) {
+            node.meta_mut().labels.entry(key.clone()).or_insert_with(|| value.clone());
+        }
     }
 
     let taints = &mut node.spec_mut().taints;
@@ -124,6 +129,15 @@ mod tests {
     fn node(labels: &str, taints: &str) -> Node {
         let text = format!("{{metadata: {{labels: {{{labels}}}}}, spec: {{taints: [{taints}]}}}}");
         serde_json::from_value(minipod_proto::manifest::parse_value(&text).expect("YAML")).expect("a node")
+    }
+
+    #[test]
+    fn a_machine_inherits_a_restriction_of_its_ports_but_no_relaxation() {
+        let restricted = node("minipod.dev/publish: requested, minipod.dev/public: 'true'", "");
+        assert_eq!(with_settings_of(node("", ""), &restricted), restricted);
+
+        let relaxed = node("minipod.dev/publish: all, minipod.dev/public: 'false'", "");
+        assert_eq!(with_settings_of(node("", ""), &relaxed), node("", ""));
     }
 
     #[test]
