@@ -17,6 +17,7 @@ mod one_change;
 mod pods;
 mod podstart;
 mod problems;
+mod published_ports;
 mod schedule_e2e;
 mod scrape;
 mod sidecar_release;
@@ -108,6 +109,8 @@ enum Bench {
     /// Pod-to-pod throughput and latency across two nodes: routed, over VXLAN, encrypted, and over manually configured
     /// WireGuard.
     Network,
+    /// Throughput and connection time at a published port, with and without the check against the host firewall.
+    PublishedPorts,
     /// From `minictl up` to the first running pod.
     Up,
     /// `compose up` of three services and an update of one, compared with Docker Compose.
@@ -154,6 +157,7 @@ async fn main() -> ExitCode {
         Bench::Sleep => ("sleep", sleep::run().await),
         Bench::Gateway(flags) => ("gateway", gateway::run(flags)),
         Bench::Network => ("network", network::run().await.map_err(|error| error.to_string())),
+        Bench::PublishedPorts => ("published-ports", published_ports::run().await.map_err(|error| error.to_string())),
         Bench::ImageUpdate => ("image-update", image_update::run().await),
         Bench::Up => ("up", up::run()),
         Bench::Compose(flags) => ("compose", compose::run(&flags).await),

@@ -18,18 +18,18 @@ use nix::sched::{CloneFlags, setns};
 
 use super::{percentile, print_measurement};
 
-const NODES: [&str; 2] = ["node-a", "node-b"];
+pub const NODES: [&str; 2] = ["node-a", "node-b"];
 /// The first round is a warm-up.
 const ROUNDS: usize = 8;
 const SENDING: Duration = Duration::from_secs(2);
 const ROUND_TRIPS: usize = 1000;
 const PUBLISHED_PORT: u16 = 8080;
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// A pod's address, and its network namespace.
-struct PodEnd {
-    address: String,
+pub struct PodEnd {
+    pub address: String,
     netns: File,
 }
 
@@ -51,7 +51,7 @@ pub async fn run() -> Outcome<()> {
         for ((_, pods), (round_trips_us, throughputs_mb_s)) in traffic_paths.iter().zip(&mut samples) {
             let (client, server) = connect(pods)?;
             round_trips_us.push(round_trip_us(&client, &server)?);
-            throughputs_mb_s.push(throughput_mb_s(&client, &server)?);
+            throughputs_mb_s.push(throughput_mb_s(&client, &server, SENDING)?);
         }
     }
 
@@ -96,7 +96,7 @@ fn measure_published_ports(cluster: &Cluster, backend: &PodEnd) -> Outcome<()> {
         for ((_, address), (round_trips_us, throughputs_mb_s)) in places.iter().zip(&mut samples) {
             let (client, server) = connect(address)?;
             round_trips_us.push(round_trip_us(&client, &server)?);
-            throughputs_mb_s.push(throughput_mb_s(&client, &server)?);
+            throughputs_mb_s.push(throughput_mb_s(&client, &server, SENDING)?);
         }
     }
 
@@ -108,7 +108,7 @@ fn measure_published_ports(cluster: &Cluster, backend: &PodEnd) -> Outcome<()> {
 }
 
 /// Runs a command whose arguments are separated by spaces.
-fn minictl(cluster: &Cluster, line: &str) -> Outcome<()> {
+pub fn minictl(cluster: &Cluster, line: &str) -> Outcome<()> {
     let output = cluster.minictl(&line.split(' ').collect::<Vec<_>>());
     if output.status.success() { Ok(()) } else { Err(format!("minictl {line}: {}", text(&output.stderr)).into()) }
 }
@@ -119,7 +119,7 @@ async fn two_nodes(tunnel: &str) -> Cluster {
     Cluster::start_with(Options::new(bin_dir(), nodes.into())).await
 }
 
-async fn start_pod(cluster: &Cluster, key: &str, node: usize) -> Outcome<PodEnd> {
+pub async fn start_pod(cluster: &Cluster, key: &str, node: usize) -> Outcome<PodEnd> {
     let name = format!("{}-{node}", key.replace('_', "-"));
     let manifest = format!(
         "apiVersion: v1
@@ -188,7 +188,7 @@ impl Drop for WireGuardByHand<'_> {
 }
 
 /// Runs a shell script in a node's network namespace, and returns its output.
-fn on_node(cluster: &Cluster, node: usize, script: &str) -> Outcome<String> {
+pub fn on_node(cluster: &Cluster, node: usize, script: &str) -> Outcome<String> {
     let netns = format!("--net={}", cluster.local.names().netns_path(node).display());
     let output = Command::new("nsenter").args([&netns, "sh", "-ec", script]).output()?;
     if !output.status.success() {
@@ -198,7 +198,7 @@ fn on_node(cluster: &Cluster, node: usize, script: &str) -> Outcome<String> {
 }
 
 /// Opens a socket in a pod's network namespace, where it stays after the thread exits.
-fn in_pod<T: Send>(pod: &PodEnd, open: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+pub fn in_pod<T: Send>(pod: &PodEnd, open: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let inside = scope.spawn(|| {
             setns(&pod.netns, CloneFlags::CLONE_NEWNET)?;
@@ -215,7 +215,7 @@ fn connect([from, to]: &[PodEnd; 2]) -> io::Result<(TcpStream, TcpStream)> {
 }
 
 /// Both ends of a client's new connection.
-fn accept(client: TcpStream, listener: &TcpListener) -> io::Result<(TcpStream, TcpStream)> {
+pub fn accept(client: TcpStream, listener: &TcpListener) -> io::Result<(TcpStream, TcpStream)> {
     let (server, _) = listener.accept()?;
     for stream in [&client, &server] {
         stream.set_nodelay(true)?;
@@ -239,14 +239,14 @@ fn round_trip_us(client: &TcpStream, server: &TcpStream) -> io::Result<f64> {
     Ok(percentile(&mut times_us, 50))
 }
 
-/// Sends for [`SENDING`], then closes the connection. A megabyte is a million bytes.
-fn throughput_mb_s(mut client: &TcpStream, server: &TcpStream) -> io::Result<f64> {
+/// Sends for the time `sending`, then closes the connection. A megabyte is a million bytes.
+pub fn throughput_mb_s(mut client: &TcpStream, server: &TcpStream, sending: Duration) -> io::Result<f64> {
     let block = vec![0; 128 << 10];
     let began = Instant::now();
     let mut server = io::BufReader::with_capacity(block.len(), server);
     let bytes = thread::scope(|scope| {
         let receiver = scope.spawn(|| io::copy(&mut server, &mut io::sink()));
-        while began.elapsed() < SENDING {
+        while began.elapsed() < sending {
             client.write_all(&block)?;
         }
         client.shutdown(Shutdown::Write)?;

@@ -81,6 +81,7 @@ const BENCHES: &[Bench] = &[
     Bench { name: "image-update", binary: "minipod-bench", arguments: &["image-update"], needs: &[] },
     Bench { name: "sleep", binary: "minipod-bench", arguments: &["sleep"], needs: &[] },
     Bench { name: "network", binary: "minipod-bench", arguments: &["network"], needs: &[] },
+    Bench { name: "published-ports", binary: "minipod-bench", arguments: &["published-ports"], needs: &[] },
     Bench { name: "access", binary: "minipod-bench", arguments: &["access"], needs: &[] },
     Bench { name: "login", binary: "minipod-bench", arguments: &["login"], needs: &[] },
     Bench { name: "up", binary: "minipod-bench", arguments: &["up"], needs: &[] },
