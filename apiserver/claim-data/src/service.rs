@@ -73,9 +73,8 @@ impl ClaimDataApi {
         request: &BackupName,
         user: &User,
     ) -> Result<Manifest, Status> {
-        let since_ms = self.0.visible_since_ms(user, &request.namespace);
-        let all = destination.backups(&request.namespace).await?;
-        let found = all.into_iter().rfind(|backup| backup.name == request.name && backup.time_ms >= since_ms);
+        let backups = self.0.visible_backups(destination, user, &request.namespace).await?;
+        let found = backups.into_iter().rfind(|backup| backup.name == request.name);
         let BackupName { destination, name, .. } = request;
         found.ok_or_else(|| Status::not_found(format!("backup {name:?} not found in destination {destination}")))
     }

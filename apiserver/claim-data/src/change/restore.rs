@@ -53,9 +53,7 @@ impl ChangePlanner<'_> {
         let ended = self.fence()?;
         let slot = Some(status.acquire_slot(cluster).await);
         let destination = DestinationClient::open(cluster, &spec.destination).await?;
-        let since_ms = cluster.visible_since_ms(&cluster.author(&status.meta)?, namespace);
-        let mut backups = destination.backups(namespace).await?;
-        backups.retain(|backup| backup.time_ms >= since_ms);
+        let backups = cluster.visible_backups(&destination, &cluster.author(&status.meta)?, namespace).await?;
 
         let missing =
             || format!("destination {} has no backup {:?} of namespace {namespace}", spec.destination, spec.backup);

@@ -11,10 +11,11 @@ use minipod_proto::Kind;
 use minipod_proto::v1::machine_request::Action;
 use minipod_proto::v1::{ConfigMap, ReleaseKeys};
 use minipod_release::{KEYS_CONFIG_MAP, KEYS_NAMESPACE, KeySet, PublicKey};
+use serde::Serialize;
 
 use super::survey::{MAX_CALLS, Survey};
 use crate::args::JsonArgs;
-use crate::console::{print, print_json, print_note, print_warning};
+use crate::console::{print, print_json_items, print_note, print_warning};
 use crate::error::{CliError, if_found};
 use crate::operations::named;
 use crate::view::text;
@@ -72,11 +73,16 @@ pub fn read_key(file: &Path) -> Result<PublicKey, CliError> {
     })
 }
 
+/// An item of `upgrade key list -o json`.
+#[derive(Serialize)]
+struct ListedKey {
+    id: String,
+}
+
 async fn list(client: &Client, output: &JsonArgs) -> Result<(), CliError> {
     let keys = keys_in(read(client).await?.as_ref());
     if output.is_json() {
-        let items = Vec::from_iter(keys.trusted().iter().map(|key| serde_json::json!({"id": key.id()})));
-        return print_json(&serde_json::json!({"items": items}));
+        return print_json_items(keys.trusted().iter().map(|key| ListedKey { id: key.id() }));
     }
 
     if keys.trusted().is_empty() {
