@@ -206,7 +206,7 @@ impl PodStreams {
         Ok(log_chunks(tunnel))
     }
 
-    /// Opens a tunnel for a request, if the pod has not terminated and the webhooks allow it.
+    /// Opens a tunnel for a request, if the pod has not terminated and admission allows it.
     async fn enter(
         &self,
         user: &User,
@@ -218,6 +218,10 @@ impl PodStreams {
         let phase = &pod.status().phase;
         if phase != "Running" && phase != "Pending" {
             return Err(ApiError::Precondition(format!("pod {} has ended: {phase}", pod.key())));
+        }
+
+        if matches!(request, RequestKind::Exec(_) | RequestKind::Attach(_) | RequestKind::Copy(_)) {
+            self.chain.check_entry(user, pod)?;
         }
 
         let (subresource, mut options) = for_webhooks(&request, outputs);

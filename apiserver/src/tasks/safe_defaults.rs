@@ -30,7 +30,7 @@ const LEVEL_CHECK_EVERY: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Labelled {
     Nodes,
-    Namespace(String),
+    Namespaces,
 }
 
 pub(crate) struct SafeDefaultsController {
@@ -42,15 +42,10 @@ impl SafeDefaultsController {
     fn unlabelled(&self, task: &Labelled) -> Vec<(Object, &'static str, String)> {
         let cache = &*self.registry.cache;
         match task {
-            Labelled::Namespace(name) => {
-                let stored = cache.get(Kind::Namespace, name).filter(|entry| {
-                    editors::is_unlabelled(&self.registry, &entry.object)
-                        && editors::has_editors(cache, Kind::RoleBinding, name)
-                });
-                Vec::from_iter(
-                    stored.map(|entry| (Object::clone(&entry.object), ENFORCE_LABEL, Level::Baseline.to_string())),
-                )
-            }
+            Labelled::Namespaces => editors::namespaces_to_label(&self.registry)
+                .iter()
+                .map(|namespace| (Object::clone(namespace), ENFORCE_LABEL, Level::Baseline.to_string()))
+                .collect(),
             Labelled::Nodes => {
                 let entries = cache.all(Kind::Node);
                 let nodes = entries.iter().filter_map(|entry| entry.object.as_node());
@@ -79,16 +74,27 @@ impl Controller for SafeDefaultsController {
     const NAME: &'static str = "safe_defaults";
 
     fn watches(kind: Kind) -> bool {
-        matches!(kind, Kind::Node | Kind::RoleBinding)
+        matches!(
+            kind,
+            Kind::Node | Kind::Namespace | Kind::ServiceAccount | Kind::Role | Kind::ClusterRole | Kind::RoleBinding
+        )
     }
 
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<Labelled>) {
         let Some(after) = change.after else { return };
-        if change.kind == Kind::RoleBinding {
-            queue.push(Labelled::Namespace(after.namespace().to_owned()));
-        } else if change.before.and_then(|before| policy_inputs(before)) != policy_inputs(after) {
-            queue.push(Labelled::Nodes);
-        }
+        let task = match change.kind {
+            Kind::Node => {
+                let has_changed = change.before.and_then(|before| policy_inputs(before)) != policy_inputs(after);
+                has_changed.then_some(Labelled::Nodes)
+            }
+            // A new namespace has no bindings yet, but an update may remove the label.
+            Kind::Namespace => change.before.is_some().then_some(Labelled::Namespaces),
+            Kind::ServiceAccount => {
+                editors::is_user_account(after.object.peek().meta()).then_some(Labelled::Namespaces)
+            }
+            _ => Some(Labelled::Namespaces),
+        };
+        queue.extend(task);
     }
 
     async fn reconcile(&self, task: &Labelled, _: Option<String>) -> Result<TaskOutcome, ApiError> {

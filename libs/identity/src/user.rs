@@ -32,6 +32,8 @@ pub const SCHEDULER: &str = "system:kube-scheduler";
 pub const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 /// The group of all service accounts. Each account is also in the group `system:serviceaccounts:NAMESPACE`.
 pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
+/// The label, with the value `true`, of a service account that stands for a person instead of an app.
+pub const USER_LABEL: &str = "minipod.dev/user";
 
 /// The prefix of a node's user name, `system:node:NAME`.
 const NODE_PREFIX: &str = "system:node:";

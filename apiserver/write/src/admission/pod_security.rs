@@ -15,8 +15,8 @@ use minipod_proto::{
 
 use super::editors;
 use crate::pod_security::{
-    HostCall, Level, PodSecurityDecision, Policy, decide_with_stored, host_calls, is_significant, refuse_host_calls,
-    warn_of_existing,
+    HostCall, Level, PodSecurityDecision, Policy, Version, decide_with_stored, evaluate, host_calls, is_significant,
+    node_privilege, refuse_host_calls, warn_of_existing,
 };
 use crate::registry::Registry;
 
@@ -39,15 +39,17 @@ pub(crate) async fn enforced_level(registry: &Registry, namespace: &str) -> Resu
     let namespace = registry.cached_or_stored(Kind::Namespace, namespace).await?;
     let Some(namespace) = namespace else { return Ok(default) };
 
-    let default = if editors::confine(registry, &namespace.object) { Level::Baseline } else { default };
+    let is_confined =
+        editors::is_unlabelled(registry, &namespace.object) && editors::is_confined(registry, &namespace.object);
+    let default = if is_confined { Level::Baseline } else { default };
     Ok(Policy::of(&namespace.object.meta().labels, default).0.enforce.level)
 }
 
 /// The policy that applies to a pod. Only one beyond `baseline` needs the search for editors.
 fn policy_for(registry: &Registry, namespace: &Object, pod: &Pod) -> Policy {
     let is_confined = editors::is_unlabelled(registry, namespace)
-        && editors::beyond_baseline(pod).is_some()
-        && editors::confine(registry, namespace);
+        && !evaluate(Level::Baseline, Version::Latest, pod.meta(), pod.spec()).is_empty()
+        && editors::is_confined(registry, namespace);
 
     Policy::of(&namespace.meta().labels, if is_confined { Level::Baseline } else { default_level(registry) }).0
 }
@@ -183,16 +185,17 @@ fn check_in(registry: &Registry, namespace: &Object, pod: &Pod, stored: &BTreeSe
     let outcome = decide_with_stored(&policy, pod, stored);
     note_violations(Kind::Pod, pod.meta(), outcome.audit);
     notes::add(|notes| notes.warnings.extend(outcome.warnings));
-    match outcome.refuse {
-        Some(why) => {
-            Err(ApiError::Refused { code: 403, message: format!("pods {:?} is forbidden: {why}", pod.name()) })
-        }
-        None => Ok(()),
+    let Some(why) = outcome.refuse else { return Ok(()) };
+
+    let mut message = format!("pods {:?} is forbidden: {why}", pod.name());
+    if node_privilege(pod).is_some() && editors::is_confined(registry, namespace) {
+        message = format!("{message}; {}", editors::advice(pod.namespace()));
     }
+    Err(ApiError::Refused { code: 403, message })
 }
 
 /// A pod as a workload would create it; `None` for other objects.
-fn template_of(object: &ObjectDraft) -> Option<Box<Pod>> {
+pub(super) fn template_of(object: &ObjectDraft) -> Option<Box<Pod>> {
     object.kind_of().filter(|kind| kind.is_in_all())?;
     let example = minipod_kube_schema::rules::example_pod(&object.content()["spec"])?;
     Pod::try_from(example).ok().map(Box::new)

@@ -22,9 +22,9 @@ use super::{
 };
 use crate::{
     admission::{
-        addresses, claim_placement, escalation, exposure, ingress, ingress_class, levels, limit_range, pod_additions,
-        pod_security, priority, publishing, quota, resize, service_account, service_links, sidecars, signers, silences,
-        storage_class,
+        addresses, claim_placement, editors, escalation, exposure, ingress, ingress_class, levels, limit_range,
+        pod_additions, pod_security, priority, publishing, quota, resize, service_account, service_links, sidecars,
+        signers, silences, storage_class,
     },
     extensions::{Payload, validate_custom},
     registry::{OBJECT_LIMIT_BYTES, addresses::AddressChange},
@@ -201,9 +201,7 @@ impl<'a> Admission<'a> {
                     Box::pin(resize::check(registry, old, new)).await?;
                 }
             }
-            Step::PodSecurity if matches!(kind, Kind::RoleBinding | Kind::ClusterRoleBinding) && old.is_none() => {
-                crate::admission::editors::check_binding(registry, new)?;
-            }
+            Step::Editors if kind != Kind::Pod => Box::pin(editors::check(registry, old, new)).await?,
             Step::PodSecurity => match old {
                 None => pod_security::check_create(registry, new).await?,
                 Some(old) => pod_security::check_update(registry, old, new)?,
@@ -219,6 +217,7 @@ impl<'a> Admission<'a> {
             }
             Step::IngressAnnotations if kind == Kind::IngressClass => ingress_class::check(&registry.cache, old, new)?,
             Step::WorkloadAnnotations => {
+                publishing::check_host_ports(old, new)?;
                 notes::add(|notes| notes.warnings.extend(kinds::misspelled_sleep_annotations(new)));
                 notes::add(|notes| notes.warnings.extend(kinds::misspelled_rollout_annotations(new)));
                 notes::add(|notes| notes.warnings.extend(kinds::misspelled_update_annotations(new)));

@@ -65,6 +65,8 @@ pub enum Step {
     Expansion,
     /// Refuses a resize that the pod's node can never carry out.
     Resize,
+    /// Keeps the users who may edit a namespace apart from workloads that would give them root on a node.
+    Editors,
     /// Checks a pod or a template against the Pod Security Standard of its namespace.
     PodSecurity,
     /// Writes CEL type-checking warnings into a ValidatingAdmissionPolicy's status.
@@ -137,6 +139,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::Expansion, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::Resize, operations: &[Update], skipped_by: NOBODY },
+    Row { step: Step::Editors, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::TypeChecking, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::IngressAnnotations, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },

@@ -64,6 +64,14 @@ pub fn evaluate(level: Level, version: Version, metadata: &ObjectMeta, spec: &Po
     baseline.chain(restricted.iter().copied()).filter_map(|rule| (rule.check)(&subject)).collect()
 }
 
+/// The first rule of `baseline` that a pod violates, apart from probes and hooks that call other hosts. Stored
+/// workloads may keep those, and they give nobody access to the node's files.
+#[must_use]
+pub fn node_privilege(pod: &Pod) -> Option<Violation> {
+    let violations = evaluate(Level::Baseline, Version::Latest, pod.meta(), pod.spec());
+    violations.into_iter().find(|violation| violation.reason != hosts::REASON)
+}
+
 /// The decision about a pod.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PodSecurityDecision {

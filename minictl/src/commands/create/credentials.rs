@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use minipod_client::{Kubeconfig, Servers};
-use minipod_proto::manifest;
-use minipod_proto::v1::{ConfigMap, CreateTokenRequest};
+use minipod_identity::user::USER_LABEL;
+use minipod_proto::v1::{CanIRequest, ConfigMap, CreateTokenRequest};
+use minipod_proto::{Kind, manifest};
 use serde_json::json;
 
 use crate::args::{SimpleFormat, duration, seconds};
@@ -112,6 +113,25 @@ async fn ca_certificate(connection: &Connection) -> Result<String, CliError> {
     }
 }
 
+/// Labels the account as a person's, so that its own roles give it no root on a node. A user who may only request its
+/// tokens leaves it unchanged.
+async fn mark_as_user(connection: &Connection, name: &str) -> Result<(), CliError> {
+    let Connection { client, namespace, .. } = connection;
+    let request = CanIRequest {
+        verb: "patch".into(),
+        resource: Kind::ServiceAccount.plural().into(),
+        namespace: namespace.clone(),
+        name: name.into(),
+        ..CanIRequest::default()
+    };
+
+    if client.can_i(&request).await?.allowed {
+        let patch = json!({"metadata": {"labels": {USER_LABEL: "true"}}});
+        client.patch_object(Kind::ServiceAccount, namespace, name, &patch.to_string()).await?;
+    }
+    Ok(())
+}
+
 async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result<String, CliError> {
     let Connection { client, namespace, .. } = connection;
     let servers: Servers = options.address.clone().unwrap_or_else(|| client.servers()).parse()?;
@@ -137,6 +157,8 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
     }
 
     let issued = client.create_token(&request(connection, &options.name, options.duration)).await?;
+    mark_as_user(connection, &options.name).await?;
+
     let ca = ca_certificate(connection).await?;
     let name = &options.name;
     let end = issued.expires.unwrap_or_default();
