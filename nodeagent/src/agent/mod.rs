@@ -499,6 +499,10 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
         std::fs::set_permissions(dir, only_root).map_err(file_error("set the mode of", dir))?;
     }
 
+    if let Err(error) = minipod_installation::close_local_clusters() {
+        tracing::warn!(%error, "other users may read the files of local clusters");
+    }
+
     for has_token in [false, true] {
         let mount_points = paths.mount_points(has_token);
         make_mount_points(&mount_points, has_token).map_err(file_error("create", &mount_points))?;

@@ -1,6 +1,7 @@
 //! Runs the commands of docs/guides/install.md and of the other pages in `page.rs`, on clean Debian machines with a
 //! real systemd. So it also tests `cargo xtask dist`, the scripts in deploy/package and the units in deploy/systemd.
 
+mod accounts;
 mod alone;
 mod anywhere;
 mod changes;

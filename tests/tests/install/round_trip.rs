@@ -7,7 +7,7 @@ use minipod_tests::wait::blocking as until;
 
 use crate::machine::{self, Machine, Network};
 use crate::unpacked::AGENT_OPTIONS;
-use crate::{NEXT_VERSION, VERSION, load, releases};
+use crate::{NEXT_VERSION, VERSION, accounts, load, releases};
 
 /// A copy of the minictl of the release that was installed first. The command `minictl` changes with each switch.
 const FIRST_MINICTL: &str = "/root/first/minictl";
@@ -26,12 +26,6 @@ const DAEMONS: &str = r#"
         version=$( (exec -a minipod-nodeagent "$binary" --version) | cut -d' ' -f2)
         echo "$(cat "$comm") ${version%+*} $(readlink "$binary")"
     done | sort"#;
-
-/// Prints the files with data that an ordinary user can read. Releases and their keys are public.
-const READABLE_FILES: &str = r"
-    setpriv --reuid=1000 --regid=1000 --clear-groups \
-        find /var/lib/minipod /var/lib/kubelet /var/log/pods /run/minipod* /opt/minipod/snapshot \
-        -type f -size +0 -readable 2>/dev/null || true";
 
 /// One of the two releases.
 #[derive(Clone, Copy)]
@@ -56,8 +50,21 @@ fn an_upgrade_its_undo_and_its_finish_restart_no_pod() {
 pub fn run(downloads: &Path, roles: &[&'static str], old: Release, new: Release) {
     let network = Network::new(downloads);
     let mut cluster = Cluster::install(&network, roles);
+    if old.compiled != new.compiled {
+        // The previous release records no choice, so finishing the upgrade encrypts the network under load.
+        cluster.first().run("minictl network decrypt");
+    }
     cluster.start_apps();
     cluster.assert_runs(old);
+
+    accounts::leave_files(cluster.first());
+    accounts::beside_local_cluster(cluster.first(), || {
+        if old.compiled == new.compiled {
+            cluster.assert_others_read_nothing();
+        }
+    });
+    // Version 0.1.3 leaves its directories like this.
+    cluster.first().run("chmod 755 /var/lib/minipod /var/lib/minipod-local/*");
 
     cluster.upgrade("new-release --observe=1s");
     cluster.assert_runs(new);
@@ -80,9 +87,7 @@ pub fn run(downloads: &Path, roles: &[&'static str], old: Release, new: Release)
     cluster.assert_is_finished(new);
     cluster.start_pod("after-finish");
     cluster.rotate_release_key();
-    for member in &cluster.members {
-        assert_eq!(member.machine.run(READABLE_FILES), "", "on {}", member.name);
-    }
+    cluster.assert_others_read_nothing();
 
     load::stop_and_assert_no_loss(cluster.first());
 }
@@ -106,6 +111,7 @@ impl<'a> Cluster<'a> {
             let name = format!("m{number}");
             let machine = Machine::new(network, &name, number);
             machine.write("/etc/minipod/nodeagent.env", AGENT_OPTIONS);
+            machine.run("chmod 600 /etc/minipod/nodeagent.env");
             members.push(Member { name, has_api_server: *role == "machine", machine });
         }
 
@@ -159,10 +165,12 @@ impl<'a> Cluster<'a> {
         println!("{problems}");
 
         let refusal = self.first().try_run(&format!("{FIRST_MINICTL} upgrade finish")).expect_err("not acknowledged");
+        assert!(refusal.contains("will be encrypted"), "{refusal}");
         outside.run(connect);
         let command = &refusal[refusal.find("minictl upgrade finish --acknowledge=").expect("a command")..];
         self.first().run(&Vec::from_iter(command.split_whitespace().take(4)).join(" "));
         outside.until(&format!("if {connect}; then false; fi"));
+        self.first().run("minictl network status | grep '^encryption: On'");
 
         self.first().run("nft insert rule inet filter input tcp dport 8088 accept");
         outside.until(connect);
@@ -226,6 +234,11 @@ impl<'a> Cluster<'a> {
         // Each agent has to reach the supervisors of its pods for this.
         self.first().run("for pod in $(minictl get pods -o name); do minictl exec $pod -- sleep 0; done");
         assert_eq!(self.first().run(WORKLOADS), self.workloads);
+    }
+
+    fn assert_others_read_nothing(&self) {
+        let paths = self.members.iter().flat_map(|member| accounts::assert_others_read_nothing(&member.machine));
+        accounts::assert_has_private_files(&Vec::from_iter(paths));
     }
 
     fn assert_is_finished(&self, release: Release) {

@@ -9,7 +9,7 @@ use super::directories::{self, BaseDir};
 use super::error::LocalError;
 use super::network;
 use super::remove::remove;
-use super::slot::{ClusterSlot, SLOTS, clusters, make_dir, saved_file};
+use super::slot::{ClusterSlot, SLOTS, clusters, make_dir, make_private_dir, saved_file};
 
 /// Lock file for assigning names, so that two clusters never get the same name.
 const NAMES_LOCK: &str = "names.lock";
@@ -63,7 +63,7 @@ fn allocate_number() -> Result<ClusterSlot, LocalError> {
         // `remove` has also deleted the lock file, so the old lock no longer excludes other processes. Create and lock
         // a new file. If another process was faster, try the next number.
         let Some(slot) = ClusterSlot::lock(number)? else { continue };
-        make_dir(&slot.data())?;
+        make_private_dir(&slot.data())?;
         return Ok(slot);
     }
 

@@ -7,6 +7,7 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::Ipv4Addr;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use minictl::local_clusters::KEPT_FILE;
@@ -42,7 +43,7 @@ impl ClusterSlot {
     pub(super) fn lock(number: u8) -> Result<Option<ClusterSlot>, LocalError> {
         directories::prepare()?;
         let dir = BaseDir::Run.of(number);
-        make_dir(&dir)?;
+        make_private_dir(&dir)?;
         let path = dir.join("lock");
         let open = File::options().create(true).truncate(false).write(true).open(&path);
         let file = match open {
@@ -286,6 +287,12 @@ fn pod_user_ids(cluster: u8, index: usize, nodes: usize) -> Option<(u32, u32)> {
 fn same_file(a: &fs::Metadata, b: &fs::Metadata) -> bool {
     use std::os::unix::fs::MetadataExt;
     (a.dev(), a.ino()) == (b.dev(), b.ino())
+}
+
+/// Creates a cluster's own directory, which other users may not enter. They may list its parent.
+pub(super) fn make_private_dir(dir: &Path) -> Result<(), LocalError> {
+    dir.parent().map_or(Ok(()), make_dir)?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(LocalError::file("make", dir))
 }
 
 pub(super) fn make_dir(dir: &Path) -> Result<(), LocalError> {

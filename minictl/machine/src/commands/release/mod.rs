@@ -24,6 +24,7 @@ use minipod_component_base::report;
 use minipod_installation::{Installation, InstallationError};
 
 use self::trial::TrialOptions;
+use crate::console::print_warning;
 use crate::error::CliError;
 use crate::services::{self, health::START_TIMEOUT};
 
@@ -31,6 +32,9 @@ use crate::services::{self, health::START_TIMEOUT};
 pub async fn run(command: &SwitchReleaseCommand) -> Result<(), CliError> {
     services::require_root()?;
     let installation = Installation::of_this_machine();
+    if let Err(error) = minipod_installation::close_local_clusters() {
+        print_warning!("other users may read the files of local clusters: {error}");
+    }
 
     match command {
         SwitchReleaseCommand::Install { tree, downgrade, observe, skip_preflight } => {
