@@ -17,7 +17,7 @@ spec:
     - {port: 8088, targetPort: http}
   # Nodes drop traffic from all other clients.
   loadBalancerSourceRanges: [203.0.113.0/24]
-  # A node port would be open to everybody.
+  # The clients need no node port.
   allocateLoadBalancerNodePorts: false
   # External traffic stays on the node that receives it. The Service gets a healthCheckNodePort.
   externalTrafficPolicy: Local

@@ -31,6 +31,8 @@ pub const SERVICE_LABEL: &str = "compose.minipod.dev/service";
 /// The label of a Compose pod without external connectivity. It reaches nothing on its node but the DNS server, which
 /// forwards none of its queries. A NetworkPolicy does the rest.
 pub const ISOLATED_LABEL: &str = "compose.minipod.dev/isolated";
+/// The annotation of a pod with `network_mode: none`. Its only interface is `lo`, which also has the pod's address.
+pub const LOOPBACK_ONLY: &str = "compose.minipod.dev/loopback-only";
 /// The prefix of the pod labels for a project's own networks.
 pub const OWN_NETWORK_PREFIX: &str = "network.compose.minipod.dev/";
 /// The prefix of the pod labels for external networks.

@@ -211,6 +211,26 @@ fn a_build_without_protoc_fails_fast_and_lists_the_packages() {
     assert!(text.contains("no-such-package") && !text.contains("protobuf-compiler"), "{text}");
 }
 
+/// An unknown key keeps a Service or a route from being published.
+#[test]
+fn each_key_of_minipod_is_known() {
+    const LIST: &str = "apiserver/decisions/src/restrictions/own_keys.txt";
+    let known = fs::read_to_string(root().join(LIST)).expect("the list");
+    let mut files = Vec::new();
+    rust_files(&root(), &mut files);
+
+    let mut missing = BTreeSet::new();
+    for file in files.iter().filter(|file| !file.starts_with(root().join("tests"))) {
+        let text = fs::read_to_string(file).expect("a source file");
+        let names = text.split(": &str = \"minipod.dev/").skip(1).filter_map(|rest| Some(rest.split_once('"')?.0));
+        let keys = names.filter(|name| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-'));
+        missing
+            .extend(keys.filter(|key| !key.is_empty() && !known.lines().any(|line| line == *key)).map(str::to_owned));
+    }
+
+    assert!(missing.is_empty(), "add {missing:?} to {LIST}");
+}
+
 #[test]
 fn unsafe_code_appears_only_where_allowed() {
     let mut files = Vec::new();

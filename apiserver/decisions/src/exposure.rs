@@ -22,7 +22,7 @@ use minipod_routing::{
     pool::{self, Pool},
 };
 
-use crate::{ClusterView, SharedObject, owner::created_ms};
+use crate::{ClusterView, SharedObject, owner::created_ms, restrictions};
 
 /// The annotation with the later additions: entries such as `TCP/80=TIME`, `192.0.2.1=TIME` and `LoadBalancer=TIME`,
 /// separated by commas. A time is in Unix milliseconds.
@@ -201,7 +201,7 @@ impl Exposure {
             return exposure;
         }
 
-        if !Publication::mistakes_in(service.meta()).is_empty() {
+        if !restrictions::mistakes_in(service.meta()).is_empty() {
             exposure.publication = None;
         }
 

@@ -6,6 +6,7 @@
 //! | module | what it decides |
 //! |---|---|
 //! | [`exposure`] | which Service first requested a port on the nodes or at an external IP |
+//! | [`restrictions`] | which restrictions of published ports cannot hold |
 //! | [`service_ranges`] | which ServiceCIDRs allocate addresses to Services |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
 //! | [`sidecar`] | the injected sidecars of a pod |
@@ -44,6 +45,7 @@ pub mod pods;
 pub mod policies;
 pub mod pull_secrets;
 pub mod quota;
+pub mod restrictions;
 pub mod rollout_analysis;
 pub mod route_fault;
 pub mod service_ranges;

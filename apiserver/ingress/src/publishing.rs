@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use minipod_decisions::restrictions::mistakes_in;
 use minipod_proto::{
-    publishing::{Labels, Publication, publishes_only_requested},
+    publishing::{Labels, PUBLIC_LABEL, Publication, publishes_only_requested},
     selector::LabelSelector,
     v1::ObjectMeta,
 };
@@ -23,7 +24,7 @@ impl ChosenNodes {
     #[must_use]
     pub fn of(meta: &ObjectMeta) -> Option<ChosenNodes> {
         match Publication::of(meta) {
-            Ok(Publication { nodes, address: None }) if Publication::mistakes_in(meta).is_empty() => {
+            Ok(Publication { nodes, address: None }) if mistakes_in(meta).is_empty() => {
                 nodes.map(ChosenNodes::Matching)
             }
             _ => Some(ChosenNodes::Invalid),
@@ -34,6 +35,14 @@ impl ChosenNodes {
     #[must_use]
     pub fn contains(&self, node: &Labels) -> bool {
         matches!(self, ChosenNodes::Matching(selector) if selector.matches(node))
+    }
+
+    /// Whether the choice offers private names to the internet on this node. A selector that restricts a route to
+    /// private nodes must not, because a router may forward the internet to them.
+    #[must_use]
+    pub fn asks_for_internet(&self, node: &Labels) -> bool {
+        let is_public = node.get(PUBLIC_LABEL).is_some_and(|value| value == "true");
+        matches!(self, ChosenNodes::Matching(selector) if selector.is_everything() || (is_public && selector.matches(node)))
     }
 }
 
@@ -62,6 +71,9 @@ impl RouteChoices {
         for (source, chosen) in &self.0 {
             let sources = if chosen.contains(node) { &mut row.selected } else { &mut row.excluded };
             sources.insert(source.clone());
+            if chosen.asks_for_internet(node) {
+                row.for_internet.insert(source.clone());
+            }
         }
         row
     }

@@ -13,7 +13,7 @@ use minipod_apiserver_ingress::{
 use minipod_proto::{
     Kind, features, manifest,
     selector::LabelSelector,
-    v1::{Node, NodeGateway, Object, Time, route_explanation::Step},
+    v1::{BlockedPort, Node, NodeGateway, Object, Time, route_explanation::Step},
 };
 use minipod_routing::{
     certificate_names::{PROBLEM_ANNOTATION, secret_name},
@@ -180,6 +180,11 @@ fn gateway(address: &str, ports: &[i32], problem: &str) -> Option<Box<NodeGatewa
     Some(Box::new(NodeGateway { address: address.into(), ports: ports.to_vec(), problem: problem.into() }))
 }
 
+fn block_https(node: &mut Node) {
+    let blocked = BlockedPort { protocol: "TCP".into(), port: 443, ..BlockedPort::default() };
+    node.status_mut().warnings.get_or_insert_default().blocked_ports.push(blocked);
+}
+
 #[test]
 fn a_healthy_request_passes_each_step() {
     let world = World::healthy();
@@ -194,7 +199,7 @@ fn a_healthy_request_passes_each_step() {
 #[test]
 fn the_first_failing_step_identifies_the_broken_component() {
     type Break = fn(&mut World);
-    let cases: [(Break, &str, &str); 18] = [
+    let cases: [(Break, &str, &str); 19] = [
         (|it| it.table.nodes = Some(BTreeSet::new()), "address", "node-label"),
         (|it| it.node(|node| node.status_mut().conditions.clear()), "address", "n: the node is not ready"),
         (|it| it.node(|node| node.status_mut().gateway = None), "address", "not started"),
@@ -211,6 +216,7 @@ fn the_first_failing_step_identifies_the_broken_component() {
         ),
         (|it| it.table.has_https = false, "listener", "port 443, because an older Service"),
         (|it| it.node(|node| node.status_mut().gateway = gateway("10.0.0.2", &[80], "busy")), "listener", "n: busy"),
+        (|it| it.node(block_https), "listener", "the firewall of n refuses clients at port 443"),
         (|it| it.certificate("other.example", 2030), "certificate", "Secret a/tls is only for other.example"),
         (|it| it.certificate(HOST, 2026), "certificate", "has expired at 2026-01-01"),
         (|it| it.reclass(""), "route", "has no class"),

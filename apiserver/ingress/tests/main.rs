@@ -17,6 +17,7 @@ mod hosts;
 mod locations;
 mod own_service;
 mod paths;
+mod publishing;
 mod rules;
 mod settings;
 mod sites;

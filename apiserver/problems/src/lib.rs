@@ -21,6 +21,7 @@
 //! | `dependencies` | the rules for autoscalers, admission webhooks, unbound PVCs and load balancers |
 //! | `nodes.rs` | the rules for nodes, the pod network and the scheduler |
 //! | `pod_network.rs` | the rules for what probes from the nodes' pod networks find |
+//! | `blocked_ports.rs` | the rule for a port whose clients a node's firewall refuses |
 //! | `overcommit.rs` | the rule for a node whose pods exceed its allocatable resources |
 //! | `node_copies.rs` | the rule for a second machine that runs as a node |
 //! | `unwritable.rs` | the rule for a node that cannot write to a disk |
@@ -34,6 +35,7 @@
 #![forbid(unsafe_code)]
 
 mod availability;
+mod blocked_ports;
 mod cases;
 mod compat;
 mod conditions;

@@ -89,6 +89,24 @@ fn add_daemon_status(object: &mut Object) {
     });
 }
 
+/// Nor for its blocked ports. The annotation `blocked` lists them, with a `+` after a `hostPort`.
+fn add_blocked_ports(object: &mut Object) {
+    use minipod_proto::v1::{BlockedPort, object};
+
+    let Some(ports) = object.meta().annotations.get("blocked").cloned() else { return };
+    let Some(object::Kind::Node(node)) = &mut object.kind else { return };
+    let blocked = ports.split_whitespace().map(|port| BlockedPort {
+        address: "192.0.2.1".to_owned(),
+        protocol: "TCP".to_owned(),
+        port: port.trim_end_matches('+').parse().expect("a port"),
+        firewall: "ufw".to_owned(),
+        fix: "run `ufw allow`".to_owned(),
+        since: None,
+        is_host_port: port.ends_with('+'),
+    });
+    node.status_mut().warnings.get_or_insert_default().blocked_ports = blocked.collect();
+}
+
 /// JSON has no fields for a node's probes either. The annotation `lacks` lists what they miss: `dns`, or other nodes.
 /// The annotation `lacksSince` is the start, and `suspect` is the firewall that the node has found.
 fn add_probe_status(object: &mut Object) {
@@ -379,6 +397,7 @@ impl Scenario {
         add_copy_status(&mut object);
         add_disk_status(&mut object);
         add_probe_status(&mut object);
+        add_blocked_ports(&mut object);
         self.tracker.note(kind, &key.1, Some(&object));
         self.objects.0.insert(key, object.into());
     }

@@ -13,7 +13,7 @@ use minipod_proto::{
 use crate::{
     ClusterFacts, Problem, ProblemId, TimeScale,
     availability::Availability,
-    cases, data, dependencies,
+    blocked_ports, cases, data, dependencies,
     evaluation::{Delay, Evaluation, Observation, SETTLE_S},
     findings::{self, Finding},
     nodes,
@@ -187,6 +187,7 @@ impl ProblemTracker {
         cases::find(&self.suspects, &mut self.availability, view, &mut evaluation);
         self.schedules.find(&mut evaluation);
         dependencies::find(&mut evaluation);
+        blocked_ports::find(&mut evaluation);
         data::find(&mut evaluation);
         routes::find(&mut evaluation);
         let notices = self.notices.current(&mut evaluation);

@@ -11,7 +11,7 @@ use minipod_compose_file::{UntypedKey, UntypedValue};
 use minipod_proto::{
     Kind,
     features::NETWORK_NAMES,
-    network_names::{HOST_GATEWAY, ISOLATED_LABEL},
+    network_names::{HOST_GATEWAY, ISOLATED_LABEL, LOOPBACK_ONLY},
     v1::{HostAlias, PodDnsConfigOption},
 };
 use serde_json::{Value, json};
@@ -105,6 +105,9 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, mut open_rule
     let is_closed = is_isolated(draft, leader);
     if is_closed && !draft.facts.is_legacy(&leader.id) {
         pod.labels.insert(ISOLATED_LABEL.to_owned(), "true".to_owned());
+        if leader.has_network_mode("none") {
+            pod.annotations.insert(LOOPBACK_ONLY.to_owned(), "true".to_owned());
+        }
     }
     if open_rules.is_empty() && !is_closed && !peers.is_empty() {
         return;

@@ -91,9 +91,8 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
 
     let Some(nodes) = nodes else { return lines_without_nodes(&service) };
     let mut lines = Vec::new();
-    if let Some(address) = pool.address_of(&object.key()) {
-        lines.push(virtual_ip_line(address));
-    }
+    let virtual_ip = pool.address_of(&object.key());
+    lines.extend(virtual_ip.map(virtual_ip_line));
 
     let external_ips = service.spec.external_ips.iter().filter(|ip| ip.parse().is_ok_and(is_public_ipv4));
     for address in external_ips.take(MAX_NAMED) {
@@ -102,7 +101,7 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
 
     let listed: Vec<&str> = listed_addresses(&service).collect();
     let mut on_nodes = addresses(&publication, nodes);
-    if listed == [service.spec.load_balancer_ip.as_str()] && pool.address_of(&object.key()).is_none() {
+    if listed == [service.spec.load_balancer_ip.as_str()] && virtual_ip.is_none() {
         on_nodes.retain(|published| published.address.to_string() == listed[0]);
     }
 
@@ -130,8 +129,8 @@ pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Ve
     let (filtered, unfiltered): (Vec<_>, Vec<_>) = on_nodes.iter().partition(|published| published.is_filtered());
     if !filtered.is_empty() {
         let filtered = short_list(filtered);
-        lines.push(format!("  the host firewall filters forwarded ports at {filtered}; it must allow them there"));
-        lines.extend(opening_commands(&service, &on_nodes, is_balancer_on_nodes));
+        lines.push(format!("  a host firewall filters them at {filtered}, and must allow the clients"));
+        lines.extend(opening_commands(&service, &on_nodes, is_balancer_on_nodes || virtual_ip.is_some()));
     }
 
     let public: Vec<&PublishedAddress> = unfiltered.into_iter().filter(|published| published.is_public).collect();
@@ -188,7 +187,7 @@ fn lines_without_nodes(service: &Service) -> Vec<String> {
     let mut lines = vec![format!("  it publishes {ports} at {}", short_list(&listed))];
     let public: Vec<&str> = listed.into_iter().filter(|listed| listed.parse().is_ok_and(is_public_address)).collect();
     if !public.is_empty() && service.spec.load_balancer_class.is_none() {
-        lines.push(format!("  public: {ports} at {}. No host firewall filters them there", short_list(public)));
+        lines.push(format!("  public: {ports} at {}. Only a firewall keeps clients out there", short_list(public)));
     }
     lines
 }
@@ -314,7 +313,13 @@ pub mod tests {
         assert_eq!(text(&lost, &nodes), "  it publishes TCP/5432 at 192.168.1.5 (node home)");
 
         nodes[0].status_mut().network.get_or_insert_default().filters_forwarded_ports = true;
-        assert!(text(&lost, &nodes).contains("the host firewall filters forwarded ports at 192.168.1.5 (node home)"));
+        assert!(text(&lost, &nodes).contains("a host firewall filters them at 192.168.1.5 (node home)"));
+
+        "ufw".clone_into(&mut nodes[0].status_mut().network.get_or_insert_default().host_firewall);
+        let pool = Pool { given: [("shop/db".to_owned(), [192, 168, 1, 200].into())].into(), ..Pool::default() };
+        let spec = "type: LoadBalancer, ports: [{port: 5432, protocol: TCP, nodePort: 31000}]";
+        let lines = service_lines(&service("", spec, "{ip: 192.168.1.200}"), Some(&nodes), &pool);
+        assert!(lines.iter().any(|line| line.ends_with("ufw allow 5432/tcp")), "{lines:?}");
     }
 
     #[test]

@@ -205,7 +205,7 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// the machine's link may have a smaller one, as in many clouds. Larger packets would be silently lost (RFC 2923).
 ///
 /// Chain `to_backends`: marks the connections of Services, so that the machine's own rules can accept them
-/// ([`host_firewall`]).
+/// ([`host_firewall`]). It also has the [`routed_client_rules`].
 ///
 /// Chain `neighbours`: drops the ICMP redirects with which the kernel would tell a pod to reach another pod of the node
 /// directly. Replies would then bypass the rules of Services.
@@ -233,6 +233,7 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
         )
     };
 
+    let routed_clients = routed_client_rules(wanted, config);
     let gateway = pods.gateway();
     let to_port = "meta l4proto { tcp, udp } th dport";
     let port = config.tunnel_port;
@@ -275,6 +276,7 @@ flush table ip {table}
     chain to_backends {{
         type filter hook forward priority mangle; policy accept;
         meta mark & {SERVICE_MARK} != 0 ct status dnat ct mark set ct mark | {SERVICE_MARK}
+        {routed_clients}
     }}
     chain neighbours {{
         type filter hook output priority filter; policy accept;
@@ -299,6 +301,17 @@ flush table ip {table}
 }}
 {encryption}{ipv6}"#
     )
+}
+
+/// The rules that leave a machine with a route to pod IPs or cluster IPs to the host firewall's forward rules. An
+/// encrypted node needs none, because it has a boundary of its own.
+fn routed_client_rules(wanted: &RuleInputs, config: &NetConfig) -> String {
+    match &wanted.nodes {
+        NodeRules { addresses: Some(nodes), encryption: None, .. } if wanted.screens_clients => {
+            screening::mark_routed_clients(&config.bridge, wanted.cluster.unwrap_or(config.pod_cidr), nodes)
+        }
+        _ => String::new(),
+    }
 }
 
 /// The chains that forward the API calls of pods: `api_prerouting` for pods on the bridge, and `api_output` for pods on
@@ -387,7 +400,7 @@ mod tests {
     use crate::ports::tests::forward;
 
     fn with_peers(tunnel_peers: Vec<Ipv4Addr>) -> RuleInputs {
-        RuleInputs { nodes: NodeRules { tunnel_peers, encryption: None }, ..RuleInputs::default() }
+        RuleInputs { nodes: NodeRules { tunnel_peers, ..NodeRules::default() }, ..RuleInputs::default() }
     }
 
     fn config(bridge: &str) -> NetConfig {

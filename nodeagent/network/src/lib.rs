@@ -27,7 +27,7 @@
 //! | `location` | the machine's addresses, and the router that identifies its site |
 //! | `reachability`, `echo`, `path_mtu`, `unencrypted_mtu` | ICMP probes and path MTU discovery |
 //! | `firewall`, `host_firewall`, `conntrack`, `sysctls` | nftables, iptables and kernel settings |
-//! | `screening` | makes published ports obey the host firewall |
+//! | `screening`, `blocked_ports` | make published ports obey the host firewall, and report those that it blocks |
 //! | `table_handle` | notices that other software has deleted, emptied or replaced a table |
 //! | `ipv6` | the pods' outgoing IPv6 connections |
 //! | `netlink`, `nfnetlink`, `nftables`, `links`, `requests` | netlink sockets and messages |
@@ -46,6 +46,7 @@
 //! each has a namespace of its own.
 #![forbid(unsafe_code)]
 
+mod blocked_ports;
 mod changes;
 mod cidr;
 mod conntrack;

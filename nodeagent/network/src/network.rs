@@ -126,7 +126,7 @@ impl NetConfig {
 pub struct PodNetwork {
     /// The address at which other pods reach the pod.
     pub ip: Ipv4Addr,
-    /// The veth's other end, on the node.
+    /// The veth's other end, on the node. Empty for a pod that has only its loopback interface.
     pub host_ifname: String,
 }
 
@@ -283,6 +283,24 @@ impl Network {
         let forwards = mappings.iter().map(|mapping| PortForward { mapping: *mapping, pod_ip: ip }).collect();
         self.shared.set_forwards(uid, forwards)?;
         Ok(PodNetwork { ip, host_ifname })
+    }
+
+    /// Like [`Network::attach`], but connects the pod to nothing. Its loopback interface gets the address.
+    ///
+    /// # Errors
+    /// [`NetError::Exhausted`] when no address is free, or an error from netlink.
+    pub fn attach_loopback(&self, uid: &str, netns: &Netns) -> Result<PodNetwork, NetError> {
+        check_uid(uid)?;
+        let mut inside =
+            Netlink::open_in(netns).map_err(|e| netlink_error("enter the network namespace of pod", uid, e))?;
+        let ip = self.shared.lock().ipam.reserve(uid)?;
+
+        let address = RouteNetlinkMessage::NewAddress(links::host_address(LOOPBACK, ip));
+        for (request, flags) in [(links::set_up(LOOPBACK), 0), (address, NLM_F_CREATE | NLM_F_REPLACE)] {
+            inside.call(request, flags).map_err(|e| netlink_error("set up lo in pod", uid, e))?;
+        }
+
+        Ok(PodNetwork { ip, host_ifname: String::new() })
     }
 
     /// Changes the `hostPort`s of a pod that is attached. If they stay the same, open connections are not touched.

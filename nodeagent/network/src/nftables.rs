@@ -1,9 +1,14 @@
 //! Encodes nftables requests for the IPv4 family. Most rules are loaded with nft instead, but it takes several
 //! milliseconds to start, and cannot express everything. The constants are those of linux/netfilter/nf_tables.h.
 
-use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE};
+use std::io;
 
-use crate::nfnetlink::{NESTED, NFNL_SUBSYS_NFTABLES, encode, message, text};
+use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP};
+use netlink_sys::Socket;
+
+use crate::nfnetlink::{
+    NESTED, NFNL_SUBSYS_NFTABLES, attribute, attributes, encode, message, message_for_family, receive, text,
+};
 
 const NFT_MSG_NEWTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8;
 pub(crate) const NFT_MSG_GETTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 1;
@@ -11,6 +16,7 @@ const NFT_MSG_NEWCHAIN: u16 = NFNL_SUBSYS_NFTABLES << 8 | 3;
 const NFT_MSG_NEWRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 6;
 pub(crate) const NFT_MSG_GETRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 7;
 const NFT_MSG_DELRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 8;
+const NFT_MSG_GETSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 13;
 
 pub(crate) const NFTA_TABLE_NAME: u16 = 1;
 pub(crate) const NFTA_CHAIN_TABLE: u16 = 1;
@@ -23,7 +29,13 @@ pub(crate) const NFTA_RULE_TABLE: u16 = 1;
 pub(crate) const NFTA_RULE_CHAIN: u16 = 2;
 const NFTA_RULE_EXPRESSIONS: u16 = 4;
 pub(crate) const NFTA_LIST_ELEM: u16 = 1;
-pub(crate) const NFTA_DATA_VALUE: u16 = 1;
+const NFTA_DATA_VALUE: u16 = 1;
+pub(crate) const NFTA_SET_ELEM_LIST_TABLE: u16 = 1;
+pub(crate) const NFTA_SET_ELEM_LIST_SET: u16 = 2;
+pub(crate) const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
+pub(crate) const NFTA_SET_ELEM_KEY: u16 = 1;
+const NFTA_SET_ELEM_EXPR: u16 = 7;
+const NFTA_COUNTER_PACKETS: u16 = 2;
 
 const NFTA_EXPR_NAME: u16 = 1;
 const NFTA_EXPR_DATA: u16 = 2;
@@ -190,4 +202,36 @@ pub(crate) fn number(kind: u16, value: u32) -> Vec<u8> {
 /// An attribute whose value is a constant or the key of a set element.
 pub(crate) fn data(kind: u16, value: &[u8]) -> Vec<u8> {
     encode(kind | NESTED, &encode(NFTA_DATA_VALUE, value))
+}
+
+/// Reads a set from the kernel, and passes the attributes of each element to `on_element`.
+pub(crate) fn for_each_element(
+    socket: &Socket,
+    family: u8,
+    table: &str,
+    set: &str,
+    mut on_element: impl FnMut(&[u8]),
+) -> io::Result<()> {
+    let filter = [text(NFTA_SET_ELEM_LIST_TABLE, table), text(NFTA_SET_ELEM_LIST_SET, set)].concat();
+    socket.send(&message_for_family(family, NFT_MSG_GETSETELEM, NLM_F_DUMP, &filter), 0)?;
+
+    receive(socket, |reply| {
+        let Some((elements, _)) = attribute(reply, NFTA_SET_ELEM_LIST_ELEMENTS) else { return };
+        attributes(elements).for_each(|(_, element, _)| on_element(element));
+    })
+}
+
+/// `None` for the element that matches everything.
+pub(crate) fn element_key(element: &[u8]) -> Option<&[u8]> {
+    let (key, _) = attribute(element, NFTA_SET_ELEM_KEY)?;
+    Some(attribute(key, NFTA_DATA_VALUE)?.0)
+}
+
+/// The packets of an element whose only expression is a counter.
+pub(crate) fn element_packets(element: &[u8]) -> Option<u64> {
+    let (expression, _) = attribute(element, NFTA_SET_ELEM_EXPR)?;
+    let (counter, _) = attribute(expression, NFTA_EXPR_DATA)?;
+    let (packets, _) = attribute(counter, NFTA_COUNTER_PACKETS)?;
+
+    Some(u64::from_be_bytes(packets.try_into().ok()?))
 }

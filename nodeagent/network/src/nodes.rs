@@ -53,6 +53,8 @@ impl OtherNode {
 pub(crate) struct NodeRules {
     /// The nodes that may send through the tunnel, the VXLAN device that carries pod traffic between nodes.
     pub(crate) tunnel_peers: Vec<Ipv4Addr>,
+    /// The InternalIPs of the other nodes. `None` while they are not known.
+    pub(crate) addresses: Option<Vec<Ipv4Addr>>,
     /// `None` on a node without encryption.
     pub(crate) encryption: Option<EncryptionRules>,
 }
@@ -96,7 +98,7 @@ impl OtherNodes {
             netlink,
             view,
             encryption,
-            rules: NodeRules { tunnel_peers: routes::peers(&existing, config), encryption: None },
+            rules: NodeRules { tunnel_peers: routes::peers(&existing, config), ..NodeRules::default() },
             has_rules: false,
             probed: ProbedNodes::default(),
             mtus: UnencryptedMtus::default(),
@@ -145,10 +147,12 @@ impl OtherNodes {
         };
         let tunnel_peers = plan.as_ref().map_or_else(|| self.rules.tunnel_peers.clone(), RoutePlan::peers);
         let encryption = encrypted.as_ref().map(|plan| plan.firewall_rules.clone());
+        let addresses = self.view.nodes.as_ref().map(|_| plain.iter().map(|route| route.via).collect());
+        let rules = NodeRules { tunnel_peers, addresses, encryption };
 
         // A tunnel that is being removed keeps its firewall rule until it is gone.
-        let guarded = if tunnel_peers.is_empty() { &self.rules.tunnel_peers } else { &tunnel_peers }.clone();
-        let loaded = self.set_rules(NodeRules { tunnel_peers: guarded, encryption: encryption.clone() }, &load);
+        let guarded = if rules.tunnel_peers.is_empty() { &self.rules } else { &rules }.tunnel_peers.clone();
+        let loaded = self.set_rules(NodeRules { tunnel_peers: guarded, ..rules.clone() }, &load);
 
         // The encryption routes prevent plaintext leaks without nft, so they are applied even if it failed.
         self.encryption.apply(&mut self.netlink, config, encrypted.as_ref(), &self.view, loaded.as_ref().err())?;
@@ -157,7 +161,7 @@ impl OtherNodes {
 
         // In encryption stage `Sending`, the tunnel is there for nodes that still send unencrypted packets.
         let tunnel = routes::make_tunnel(&mut self.netlink, config, &plan)?;
-        self.set_rules(NodeRules { tunnel_peers, encryption }, &load).map_err(NetError::Rules)?;
+        self.set_rules(rules, &load).map_err(NetError::Rules)?;
         if let Some(encrypted) = encrypted.filter(|_| stage >= Stage::Sending) {
             self.mtus = UnencryptedMtus::default();
             return routes::outcome(encrypted.unreachable.into_values().collect());

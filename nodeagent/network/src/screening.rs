@@ -9,7 +9,10 @@
 //! All later packets match the connection, and are forwarded directly. No process takes part. Without this table, step
 //! 3 is missing and the ports are closed.
 //!
-//! The table also gives outside clients that come through another node the address [`OUTSIDE_CLIENT`].
+//! The table also gives outside clients that come through another node the address [`OUTSIDE_CLIENT`], and counts the
+//! firewall's [`refusals`].
+
+pub(crate) mod refusals;
 
 use std::net::Ipv4Addr;
 use std::{fs, io};
@@ -19,6 +22,8 @@ use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::RouteNetlinkMessage;
 use nix::errno::Errno;
 
+use crate::encryption::peer::MONITORING_RANGE;
+use crate::host_firewall::SERVICE_MARK;
 use crate::netlink::Netlink;
 use crate::requests::{delete_link_named, find_link, ignore_errno};
 use crate::routes::tunnel_name;
@@ -33,7 +38,7 @@ pub(crate) const CHAIN: &str = "screen";
 const SCREENED_MARK: u32 = 0x0800_0000;
 /// A connection mark bit: an outside client has opened it, and the firewall has admitted it.
 pub(crate) const ADMITTED_MARK: u32 = 0x0800_0000;
-/// A connection mark bit: an outside client has opened it to an external IP that the machine does not have. The
+/// A connection mark bit: an outside client has opened it to an address that the machine does not have. The
 /// firewall's forward rules decide about it.
 pub(crate) const ROUTED_MARK: u32 = 0x2000_0000;
 /// After every firewall, and before the kernel confirms the connection.
@@ -72,10 +77,23 @@ pub(crate) fn screen_chain(bridge: &str) -> String {
     )
 }
 
-/// The rule with which a node hides an outside client from a pod on another node, which must reply through this one.
-/// The first address of a node's range belongs to no pod, so the other node recognises it.
-pub(crate) fn source_rule(pods: Cidr, cluster: Cidr) -> String {
-    format!("ct mark & {} != 0 ip daddr {cluster} snat to {}", ADMITTED_MARK | ROUTED_MARK, pods.base)
+/// The rules that set [`ROUTED_MARK`] if a machine outside the cluster calls a pod IP or a cluster IP.
+pub(crate) fn mark_routed_clients(bridge: &str, cluster: Cidr, nodes: &[Ipv4Addr]) -> String {
+    let not_a_node = firewall::set_of(nodes).map(|nodes| format!("ip saddr != {nodes}")).unwrap_or_default();
+    let outside = format!("ct state new {} ip saddr != {cluster} {not_a_node}", from_outside(bridge));
+    let mark = format!("ct mark set ct mark | {ROUTED_MARK}");
+
+    format!("{outside} ip daddr {cluster} {mark}; {outside} meta mark & {SERVICE_MARK} != 0 {mark}")
+}
+
+/// The rules with which a node hides an outside client from a pod on another node, which must reply through this one.
+/// The first address of a node's range belongs to no pod, so the other node recognises it. Only WireGuard carries that
+/// address to a pod on the host network.
+pub(crate) fn source_rules(pods: Cidr, cluster: Cidr) -> String {
+    let outside = format!("ct mark & {} != 0", ADMITTED_MARK | ROUTED_MARK);
+    let hidden = format!("snat to {}", pods.base);
+
+    format!(r#"{outside} ip daddr {cluster} {hidden}; {outside} oifname "mpw*" {hidden}"#)
 }
 
 /// Chain `returned`: the copy has the flag "don't fragment", but a datagram may have arrived in fragments.
@@ -83,19 +101,23 @@ pub(crate) fn source_rule(pods: Cidr, cluster: Cidr) -> String {
 /// Chains `before_policies` and `after_policies`: NetworkPolicies see the client as the pod will.
 ///
 /// Chain `stray_replies`: a firewall's refusal quotes the client's packet, and would leave for the internet unencrypted.
+/// `before_policies` has the same rule for forwarded packets, which saves them a base chain.
+///
+/// Chain `outside_client_of_host`: does the work of `outside_client` for a pod on the host network.
 fn rules(bridge: &str, pods: Cidr) -> String {
     let table = firewall::table_name(bridge) + TABLE;
     let [sender, receiver] = link_names(bridge);
     let host_mask = Ipv4Addr::from_bits(pods.last().to_bits() ^ pods.base.to_bits());
+    let counting = refusals::counting_rules(bridge);
     // The probes of the pod network have such an address too, but at both ends.
     let is_hidden =
-        format!(r#"oifname "{bridge}" ct state new ct status & dnat == 0 ip daddr & {host_mask} != 0.0.0.0"#);
+        format!(r#"ct state new oifname "{bridge}" ct status & dnat == 0 ip daddr & {host_mask} != 0.0.0.0"#);
 
     format!(
         r#"table ip {table}
 flush table ip {table}
 table ip {table} {{
-    chain admitted {{
+{counting}    chain admitted {{
         type filter hook input priority {AFTER_FIREWALLS}; policy accept;
         meta mark & {SCREENED_MARK} == 0 return
         meta mark set meta mark ^ {SCREENED_MARK} dup to {NEXT_HOP} device "{sender}"
@@ -109,6 +131,7 @@ table ip {table} {{
     }}
     chain before_policies {{
         type filter hook forward priority -1; policy accept;
+        ip daddr {OUTSIDE_CLIENT} drop
         {is_hidden} ip saddr & {host_mask} == 0.0.0.0 ip saddr set {OUTSIDE_CLIENT}
     }}
     chain after_policies {{
@@ -116,12 +139,16 @@ table ip {table} {{
         {is_hidden} ip saddr {OUTSIDE_CLIENT} ip saddr set ct original ip saddr
     }}
     chain stray_replies {{
-        type filter hook postrouting priority filter; policy accept;
+        type filter hook output priority filter; policy accept;
         ip daddr {OUTSIDE_CLIENT} drop
     }}
     chain outside_client {{
         type nat hook postrouting priority 97; policy accept;
         {is_hidden} ip saddr & {host_mask} == 0.0.0.0 snat to {OUTSIDE_CLIENT}
+    }}
+    chain outside_client_of_host {{
+        type nat hook input priority 97; policy accept;
+        iifname "mpw*" ip saddr != {MONITORING_RANGE} ip saddr & {host_mask} == 0.0.0.0 snat to {OUTSIDE_CLIENT}
     }}
 }}
 "#

@@ -307,7 +307,7 @@ impl NodeServices {
             }
         };
 
-        // Without the rules, packets for the external address of a Service would leave the node unencrypted.
+        // Without the rules, Services refuse, and packets for their external addresses leave the node unencrypted.
         let guarding = async {
             loop {
                 self.network.next_check_of_rules().await;

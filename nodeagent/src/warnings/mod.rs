@@ -150,6 +150,7 @@ impl WarningMonitor {
                     tracing::info!(failure = ?results.failure, "the results of probes from the pod network have changed");
                 }
                 warnings.pod_path = results.failure;
+                warnings.blocked_ports = results.blocked_ports;
             });
         };
         self.host.network.run_pod_probes(reported, haste, report).await;

@@ -119,15 +119,20 @@ async fn names_behave_as_in_docker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_with_only_internal_networks_does_not_reach_its_node() {
+async fn a_service_without_external_networks_does_not_reach_its_node() {
     let cluster = Cluster::start(&[("one", "1Gi")]).await;
     let projects = Projects { shell: Shell::new(&cluster) };
     let [app, db] = ["default, back", "back"].map(|networks| server("page", "one", &format!("networks: [{networks}]")));
-    projects.up("shop", &format!("app: {app}, db: {db}"), "back: {internal: true}");
+    let alone = server("page", "one", "network_mode: none");
+    projects.up("shop", &format!("app: {app}, db: {db}, alone: {alone}"), "back: {internal: true}");
     projects.until_served("shop/db", "app", "page");
 
     let ping =
         format!("ping -c 1 -W 1 {} >/dev/null && echo reached || echo dropped", cluster.local.names().node_ip(0));
     assert_eq!(["shop/app", "shop/db"].map(|service| projects.inside(service, &ping)), ["reached", "dropped"]);
+
+    projects.until_served("shop/alone", "127.0.0.1", "page");
+    assert_eq!(projects.inside("shop/alone", "ls /sys/class/net"), "lo");
+    projects.shell.output_of("minictl check");
     cluster.local.stop().expect("taken down");
 }

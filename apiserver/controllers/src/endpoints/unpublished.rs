@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use minipod_api_types::{EndpointSlice, TrafficPolicy};
+use minipod_decisions::restrictions::mistakes_in;
 use minipod_proto::{
     Resource,
     publishing::{
@@ -73,7 +74,7 @@ fn has_endpoints_only_outside(key: &str, nodes: &BTreeSet<&str>, view: &dyn Clus
 /// Why none of these nodes opens the Service's ports.
 fn explain(service: &ObjectMeta, exposure: &Exposure, nodes: &[&Node]) -> (&'static str, String) {
     let Some(publication) = &exposure.publication else {
-        let cause = match Publication::mistakes_in(service).pop() {
+        let cause = match mistakes_in(service).pop() {
             Some(mistake) => mistake,
             None if Publication::of(service).is_ok() => "its loadBalancerIP is no IPv4 address of a node".to_owned(),
             None => format!("its annotation {NODES_ANNOTATION} or {ADDRESS_ANNOTATION} is invalid"),

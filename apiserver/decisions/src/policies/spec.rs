@@ -7,6 +7,8 @@ use minipod_api_types::{
     IntOrString, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicyType, ParsedContent,
 };
 use minipod_proto::{
+    cidr,
+    publishing::OUTSIDE_CLIENT,
     selector::LabelSelector,
     v1::{
         self, SelectingPolicy,
@@ -153,12 +155,22 @@ impl RuleLocation<'_> {
                 _ if !is_readable(self.policy, &format!("{peers_path}{index}]")) => {}
                 None => selecting.extend(peer(self.namespace, given)),
                 Some(block) if block.cidr.is_empty() => {}
-                Some(block) => rule.blocks.push(Block { cidr: block.cidr.clone(), except: block.except.clone() }),
+                Some(block) => rule.blocks.push(address_block(&block.cidr, &block.except)),
             }
         }
 
         Some((rule, selecting))
     }
+}
+
+/// [`OUTSIDE_CLIENT`] may stand for any client, also for an excepted one. So a block with exceptions omits it.
+fn address_block(range: &str, except: &[String]) -> Block {
+    let mut except = except.to_vec();
+    if !except.is_empty() && cidr::parse_v4(range).is_some_and(|range| range.contains(&OUTSIDE_CLIENT)) {
+        except.push(format!("{OUTSIDE_CLIENT}/32"));
+    }
+
+    Block { cidr: range.to_owned(), except }
 }
 
 /// `None` if a selector is invalid, so that it allows nobody.

@@ -5,12 +5,12 @@ use minipod_apiserver_ingress::{objects::data_of, publishing::ChosenNodes};
 use minipod_apiserver_problems::data::AccessChange;
 use minipod_proto::{
     Kind, Resource,
-    publishing::{self, ALL_NODES, NODES_ANNOTATION, needs_requested_policy, publishes_only_requested},
+    publishing::{self, ALL_NODES, Labels, NODES_ANNOTATION, needs_requested_policy, publishes_only_requested},
     v1::{Node, Object},
 };
 use minipod_routing::{
     NAMESPACE, SETTINGS,
-    publishing::{PRIVATE_DOMAINS_SETTING, is_within, private_domains},
+    publishing::{PRIVATE_DOMAINS_SETTING, is_private_name, is_within, private_domains},
 };
 
 use super::level_changes::publish_all;
@@ -22,9 +22,7 @@ pub(super) fn all(view: &dyn ClusterView) -> Vec<AccessChange> {
 
     let settings = view.get(Kind::ConfigMap, &format!("{NAMESPACE}/{SETTINGS}"));
     let setting = settings.as_ref().and_then(|settings| data_of(settings).get(PRIVATE_DOMAINS_SETTING));
-    let mut domains = private_domains(setting.map_or("", String::as_str));
-    // No client from the internet has a use for these names.
-    domains.retain(|domain| domain != "localhost");
+    let domains = private_domains(setting.map_or("", String::as_str));
 
     let closing = gateways.iter().filter(|node| {
         publishes_only_requested(&node.meta().labels) || needs_requested_policy(node, nodes.iter().copied())
@@ -44,12 +42,21 @@ fn of_node(node: &str) -> AccessChange {
 
 fn of_ingress(ingress: &Object, gateways: &[&Node], private_domains: &[String]) -> Option<AccessChange> {
     let meta = ingress.meta();
-    let description = match ChosenNodes::of(meta) {
-        Some(chosen) if gateways.iter().all(|node| chosen.contains(&publishing::labels(node))) => return None,
-        Some(_) => "will be served only on the nodes that its annotations choose".to_owned(),
-        None => {
+    let chosen = ChosenNodes::of(meta);
+    let holds_everywhere = |test: fn(&ChosenNodes, &Labels) -> bool| {
+        chosen.as_ref().is_some_and(|chosen| gateways.iter().all(|node| test(chosen, &publishing::labels(node))))
+    };
+
+    let description = match &chosen {
+        Some(ChosenNodes::Invalid) => "will be served on no node, unless you correct its minipod.dev keys".to_owned(),
+        Some(_) if !holds_everywhere(ChosenNodes::contains) => {
+            "will be served only on the nodes that its annotations choose".to_owned()
+        }
+        _ if holds_everywhere(ChosenNodes::asks_for_internet) => return None,
+        _ => {
             let mut hosts = Ingress::of(ingress).spec.rules.into_iter().map(|rule| rule.host);
-            let host = hosts.find(|host| private_domains.iter().any(|domain| is_within(host, domain)))?;
+            // No client from the internet has a use for `localhost`.
+            let host = hosts.find(|host| is_private_name(host, private_domains) && !is_within(host, "localhost"))?;
             format!("will serve the private name {host} to no client with a public address")
         }
     };

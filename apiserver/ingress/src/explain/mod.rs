@@ -200,7 +200,7 @@ fn url_of_ingress(facts: &ExplanationInputs, url: &RequestUrl, site: Option<Site
             let worst = if route.action == Action::Refuse { StepResult::Fails } else { StepResult::Warning };
             steps.notes(&notes, Stage::Route, worst);
             route::unserved_claims(facts, &url.host, &all_sources, StepResult::Warning, &mut steps);
-            nodes::check_publishing(facts, route, &mut steps);
+            nodes::check_publishing(facts, route, &url.host, &mut steps);
             route::guards(route, &notes, worst, &mut steps);
             backend::check_all(facts, route, &site.host, &gateways, &mut BTreeSet::new(), &mut steps);
         }
@@ -297,7 +297,7 @@ pub fn ingress(facts: &ExplanationInputs, ingress: &IngressSummary) -> Vec<Step>
             }
 
             route::check(&site, route, &notes, &mut steps);
-            nodes::check_publishing(facts, route, &mut steps);
+            nodes::check_publishing(facts, route, host, &mut steps);
             route::guards(route, &notes, StepResult::Fails, &mut steps);
             backend::check_all(facts, route, host, &gateways, &mut checked_backends, &mut steps);
         }

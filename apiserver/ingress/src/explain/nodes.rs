@@ -10,7 +10,7 @@ use minipod_proto::{
     publishing::NODES_ANNOTATION,
     v1::{Node, NodeGateway},
 };
-use minipod_routing::{HTTP_PORT, route::Route};
+use minipod_routing::{HTTP_PORT, publishing::is_within, route::Route};
 
 use super::inputs::{ExplanationInputs, StepResult, Steps, listed};
 use crate::note::{Note, Stage};
@@ -70,8 +70,8 @@ pub(super) fn check(facts: &ExplanationInputs, ports: &[u16], notes: &[&Note], s
     callers(facts)
 }
 
-/// Adds a step if some gateways do not offer a route to clients outside the cluster.
-pub(super) fn check_publishing(facts: &ExplanationInputs, route: &Route, steps: &mut Steps) {
+/// Adds a step if some gateways do not offer a route to clients outside the cluster, or its host to the internet.
+pub(super) fn check_publishing(facts: &ExplanationInputs, route: &Route, host: &str, steps: &mut Steps) {
     let Some(rows) = facts.table.publishing.as_ref().filter(|_| route.guards.addresses.is_none()) else { return };
     let gateways = Vec::from_iter(rows.iter().filter(|(node, _)| facts.table.is_for(node)));
     let closed = Vec::from_iter(gateways.iter().filter(|(_, row)| !row.publishes(&route.source)).map(|it| it.0));
@@ -85,6 +85,12 @@ pub(super) fn check_publishing(facts: &ExplanationInputs, route: &Route, steps: 
         0 => {}
         count if count == gateways.len() => steps.wrong("address", text),
         _ => steps.passes("address", text),
+    }
+
+    if !is_within(host, "localhost") && gateways.iter().any(|(_, row)| row.keeps_private(&route.source, host)) {
+        let text =
+            format!("{host} is a private name: clients from the internet get 404 without {NODES_ANNOTATION}='*'");
+        steps.passes("address", text);
     }
 }
 
@@ -127,9 +133,28 @@ pub(super) fn check_port(facts: &ExplanationInputs, port: u16, notes: &[&Note], 
         steps.passes("listener", format!("{subject} at port {port}"));
     }
 
+    check_firewalls(&chosen, port, steps);
+
     let verdict = if listening > 0 { StepResult::Warning } else { StepResult::Fails };
     for (problem, nodes) in problems.into_iter().take(MAX_PROBLEMS) {
         steps.add("listener", verdict, format!("no gateway listens at port {port} of {}: {problem}", listed(nodes)));
+    }
+}
+
+/// Adds a step for each node whose firewall has refused the latest clients of a port.
+fn check_firewalls(nodes: &[SharedObject], port: u16, steps: &mut Steps) {
+    let mut texts = Vec::new();
+    for node in nodes.iter().filter_map(|node| node.as_node()) {
+        let mut all = node.status().warnings.iter().flat_map(|warnings| &warnings.blocked_ports);
+        if let Some(blocked) = all.find(|blocked| blocked.protocol == "TCP" && blocked.port == i32::from(port)) {
+            let fix = if blocked.fix.is_empty() { "allow it" } else { &blocked.fix };
+            texts.push(format!("the firewall of {} refuses clients at port {port}: {fix} there", node.name()));
+        }
+    }
+
+    let verdict = if texts.len() == nodes.len() { StepResult::Fails } else { StepResult::Warning };
+    for text in texts.into_iter().take(MAX_PROBLEMS) {
+        steps.add("listener", verdict, text);
     }
 }
 

@@ -12,6 +12,7 @@ use minipod_apiserver_ingress::{
 };
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_clock::Timers;
+use minipod_decisions::restrictions::mistakes_in;
 use minipod_proto::Kind;
 use minipod_routing::class::Classes;
 
@@ -27,6 +28,8 @@ pub fn admit(cache: &Cache, new: &mut ObjectDraft, is_dry_run: bool) {
     if !classes.serves(content.value.spec.class(new.meta())) {
         return;
     }
+
+    notes::add(|notes| notes.warnings.extend(mistakes_in(new.meta())));
 
     let written = Ingress::new(new.meta(), &content, &classes);
     let key = written.key.clone();

@@ -13,7 +13,8 @@ use crate::{
 
 /// Everything that was added after the first level. `apiserver/tests/levels/schema.rs` checks that no kind or field is
 /// missing.
-pub const GATED_FEATURES: &[GatedFeature] = &[];
+pub const GATED_FEATURES: &[GatedFeature] =
+    &[GatedFeature { level: 2, feature: Feature::Field { definition: "NodeWarnings.blockedPorts", paths: &[] } }];
 
 /// A row of [`GATED_FEATURES`].
 #[derive(Debug, Clone, Copy)]

@@ -7,15 +7,17 @@ use std::net::Ipv4Addr;
 use minipod_api_types::{ClusterView as _, ServiceSpec, ServiceType};
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_http::notes;
+use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::servers::without_publishing;
-use minipod_decisions::exposure::Exposure;
+use minipod_decisions::{exposure::Exposure, restrictions};
 use minipod_proto::{
     Kind, Resource,
     features::RESTRICTED_PUBLISHING,
     network_names::ALSO_AT_LOOPBACK,
     problem::Problem,
     publishing::{self, ADDRESS_ANNOTATION, NODES_ANNOTATION, POLICY_LABEL, PUBLIC_LABEL, Publication, SITE_LABEL},
+    templates,
     v1::{Node, ObjectMeta},
 };
 
@@ -85,6 +87,24 @@ fn check_loopback(level: Level) -> Result<(), ApiError> {
         "the namespace's Pod Security Standard forbids host ports: want another address, or a namespace with the label \
          pod-security.kubernetes.io/enforce=privileged",
     )]))
+}
+
+/// Refuses a pod or a template whose host ports ask for a restriction that would not hold, unless they did before.
+pub(crate) fn check_host_ports(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), ApiError> {
+    match host_port_problem(new) {
+        Some(problem) if old.and_then(host_port_problem).is_none() => Err(ApiError::invalid([problem])),
+        _ => Ok(()),
+    }
+}
+
+fn host_port_problem(object: &ObjectDraft) -> Option<Problem> {
+    match object.as_pod() {
+        Some(pod) => restrictions::host_port_problem(pod),
+        None if templates::KINDS.contains(&object.kind_of()?) => {
+            restrictions::host_port_problem(&templates::pod_of(&object.to_object())?)
+        }
+        None => None,
+    }
 }
 
 /// Gives a new node its default policy, so that it never publishes more than later.
@@ -159,7 +179,7 @@ pub(super) fn reaches_further(cache: &Cache, old: &Exposure, new: &Exposure) -> 
 
 /// The ways in which a Service is more public, or less, than its author probably thinks.
 fn warnings(service: &ObjectMeta, spec: &ServiceSpec) -> Vec<String> {
-    let mut warnings = Publication::mistakes_in(service);
+    let mut warnings = restrictions::mistakes_in(service);
     let Some(key) = ANNOTATIONS.into_iter().find(|key| service.annotations.contains_key(*key)) else { return warnings };
     if !matches!(spec.r#type, ServiceType::LoadBalancer | ServiceType::NodePort) {
         warnings.push(format!("metadata.annotations[{key}] has no effect: want the type LoadBalancer or NodePort"));

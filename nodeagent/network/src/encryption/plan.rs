@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use minipod_proto::publishing::OUTSIDE_CLIENT;
 use netlink_packet_route::rule::RuleAction;
 
 use super::boundary::{Boundary, protected_ranges};
@@ -193,6 +194,14 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
         // sent to.
         let source = inputs.called_address().unwrap_or(own.pod_cidr.gateway());
         let next_hop = NextHop::Device { link: index, source };
+
+        // A server on the host needs a route to an outside client that has come through any peer. Its replies get the
+        // peer's address before they leave.
+        if is_sending {
+            let outside = RouteKey { table: MAIN_TABLE, destination: Cidr::around(OUTSIDE_CLIENT, 32), metric: better };
+            routes.insert(outside, AgentRoute { next_hop, mtu: inputs.mtus.values().min().copied() });
+        }
+
         for (peer, address) in peers.iter().zip(routable_node_addresses(&own, &peers)) {
             let route = AgentRoute { mtu: inputs.mtus.get(peer.name.as_str()).copied(), ..into_device };
             pod_routes.insert(RouteKey::of_pods(peer.pod_cidr), AgentRoute { next_hop, ..route });
@@ -402,6 +411,7 @@ pub(super) mod tests {
             ("a moving address", "192.0.2.101", ["device 1200", "device 1200", "dropped"]),
             ("a moving address of a node without a key", "192.0.2.102", ["dropped"; 3]),
             ("a moving address without a holder", "192.0.2.103", ["dropped"; 3]),
+            ("an outside client", "192.88.99.99", ["plain", "device 1200", "plain"]),
             ("another machine", "192.0.2.77", ["plain"; 3]),
         ] {
             assert_eq!(plans.each_ref().map(|plan| route_taken(plan, to)), want, "{what}");

@@ -1,8 +1,8 @@
-//! Finds the machine's firewalls in the kernel's rules, and says how to open them for pods.
+//! Finds the machine's firewalls in the kernel's rules, and says how to open them.
 
 use super::{FORWARD, FilterTable, INPUT, Iptables, SERVICE_MARK, is_drop, target_of};
 use crate::programs::{find_program, run};
-use crate::{Cidr, DNS_PORT};
+use crate::{Cidr, DNS_PORT, Protocol};
 
 /// A diagnosis names at most this many firewalls.
 const MAX_SUSPECTS: usize = 3;
@@ -49,6 +49,8 @@ pub(crate) enum Opening<'a> {
     Pods { bridge: &'a str, cluster: Cidr, api_port: Option<u16> },
     /// The UDP port of WireGuard or of the VXLAN tunnel.
     Port(u16),
+    /// A port for outside clients.
+    Published(Protocol, u16),
 }
 
 /// The likely cause of dropped packets.
@@ -190,6 +192,7 @@ fn firewalld_commands(opening: Opening<'_>) -> Vec<String> {
             format!("--zone=trusted --add-interface={bridge} --add-interface=mpw+"),
         ],
         Opening::Port(port) => vec![format!("--add-port={port}/udp")],
+        Opening::Published(protocol, port) => vec![format!("--add-port={port}/{}", protocol.name())],
     };
     let commands = changes.into_iter().map(|change| format!("firewall-cmd --permanent {change}"));
     commands.chain(["firewall-cmd --reload".to_owned()]).collect()
@@ -204,6 +207,10 @@ fn ufw_commands(opening: Opening<'_>) -> Vec<String> {
             routed.into_iter().chain(local).collect()
         }
         Opening::Port(port) => vec![format!("ufw prepend allow {port}/udp")],
+        // The first command gets ahead of a wider `deny`. The second one replaces a `deny` of exactly this port.
+        Opening::Published(protocol, port) => {
+            ["prepend allow", "allow"].map(|verb| format!("ufw {verb} {port}/{}", protocol.name())).into()
+        }
     }
 }
 
@@ -219,6 +226,7 @@ fn iptables_commands(opening: Opening<'_>) -> Vec<String> {
                 .collect()
         }
         Opening::Port(port) => vec![format!("INPUT -p udp --dport {port}")],
+        Opening::Published(protocol, port) => vec![format!("INPUT -p {} --dport {port}", protocol.name())],
     };
     rules.iter().map(|rule| format!("iptables -I {rule} -j ACCEPT")).collect()
 }
@@ -236,7 +244,8 @@ fn nftables_conditions(hook: Hook, opening: Opening<'_>) -> Vec<String> {
             let ports = api_port.map_or_else(|| DNS_PORT.to_string(), |port| format!("{{ {DNS_PORT}, {port} }}"));
             vec![format!(r#"iifname "{bridge}" meta l4proto {{ tcp, udp }} th dport {ports}"#), path_monitoring]
         }
-        (Hook::Forward, Opening::Port(_)) => Vec::new(),
+        (Hook::Forward, Opening::Port(_) | Opening::Published(..)) => Vec::new(),
+        (Hook::Input, Opening::Published(protocol, port)) => vec![format!("{} dport {port}", protocol.name())],
         (Hook::Input, Opening::Port(port)) => vec![format!("udp dport {port}"), path_monitoring],
     }
 }

@@ -20,12 +20,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddrV4;
 
-use minipod_proto::v1::{PodPathFailure, Time};
+use minipod_proto::v1::{BlockedPort, PodPathFailure, Time};
 
 use self::exchange::{Responder, Target};
 pub(crate) use self::namespace::veth_name;
 pub(crate) use self::tracker::neighbours;
 use self::tracker::{FailureTracker, PeerResult, Round};
+use crate::blocked_ports::BlockedPortMonitor;
 use crate::host_firewall::detection::{FirewallSummary, Hook, HostFirewalls, Opening, Suspicion};
 use crate::{ApiForward, Cidr, DNS_PORT, NAMESERVER, NetConfig, NetError, Netns, Network, OtherNode};
 
@@ -45,12 +46,14 @@ pub(crate) struct ProbeInputs<'a> {
 }
 
 /// The results of the probes so far.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct PodProbeReport {
     /// What has failed for several rounds. It changes only when the failure does.
     pub failure: Option<PodPathFailure>,
     /// The machine's own firewall.
     pub host_firewall: FirewallSummary,
+    /// The ports at which it refuses outside clients.
+    pub blocked_ports: Vec<BlockedPort>,
     /// Whether probes have begun to fail. [`Network::repair`] may help before the failure is reported.
     pub needs_repair: bool,
 }
@@ -68,6 +71,7 @@ pub struct PodProber {
     namespace: Option<ProbeNamespace>,
     tracker: FailureTracker,
     firewalls: HostFirewalls,
+    ports: BlockedPortMonitor,
     reported: Option<PodPathFailure>,
     rounds: u64,
 }
@@ -109,7 +113,8 @@ impl PodProber {
         self.reported.clone_from(&failure);
         let mut host_firewall = self.firewalls.summary();
         host_firewall.filters_forwarded_ports |= network.screens_clients() && !host_firewall.name.is_empty();
-        Ok(PodProbeReport { failure, host_firewall, needs_repair })
+        let blocked_ports = self.ports.check(network, &inputs.config.bridge, now);
+        Ok(PodProbeReport { failure, host_firewall, blocked_ports, needs_repair })
     }
 
     /// Returns the namespace. Replaces it if the node's pod CIDR has changed, or if its veth was removed.

@@ -89,10 +89,7 @@ fn a_firewall_is_named_with_commands_that_fix_it() {
         let _neighbour = connect_neighbour();
         let network = open(dir, 1);
         let _api = serve();
-        assert_eq!(
-            probe_once(&network),
-            PodProbeReport { failure: None, host_firewall: FirewallSummary::default(), needs_repair: false }
-        );
+        assert_eq!(probe_once(&network), PodProbeReport::default());
 
         shell(
             "nft 'table inet own { chain forward { type filter hook forward priority 0; policy drop; }
@@ -204,5 +201,73 @@ fn the_namespace_is_no_pod_and_goes_with_the_prober() {
 
         drop(prober);
         wait_until("the veth goes with the namespace", || !namespace::is_attached(BRIDGE));
+    });
+}
+
+/// The neighbour is an outside client of a `hostPort` for UDP. It has a second address that nobody has seen before.
+#[test]
+fn a_port_is_blocked_only_while_the_firewall_refuses_its_usual_clients() {
+    on_a_node(|dir| {
+        let neighbour = connect_neighbour();
+        neighbour.run(|| shell("ip address add 192.168.77.3/24 dev up0")).expect("enter");
+        let network = open(dir, 1);
+        network.set_screening(true).expect("the rules");
+
+        let pod = netns();
+        let mapping =
+            PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 5353, port: 53, is_requested: false };
+        network.attach("pod", &pod, &[mapping]).expect("attach");
+        let server = pod.run(|| UdpSocket::bind("0.0.0.0:53")).expect("enter").expect("a port");
+        server.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+
+        // Such a datagram arrives in fragments.
+        let send_from = |address: &str| {
+            let client = neighbour.run(|| UdpSocket::bind((address, 0))).expect("enter").expect("a socket");
+            client.send_to(&[7; 4000], "192.168.77.1:5353").expect("sent");
+        };
+        let mut monitor = BlockedPortMonitor::default();
+        let mut blocked = || (0..4).map(|_| monitor.check(&network, BRIDGE, Time::default())).last().expect("rounds");
+
+        shell("iptables -A INPUT -p udp -s 192.168.77.3 -j DROP");
+        send_from("192.168.77.3");
+        wait_until("a blocked port", || !blocked().is_empty());
+        let [port] = &blocked()[..] else { panic!("want one port") };
+        assert_eq!((port.port, port.is_host_port, port.firewall.as_str()), (5353, true, "iptables"));
+
+        send_from("192.168.77.2");
+        assert_eq!(server.recv(&mut [0; 8000]).expect("the datagram"), 4000);
+        assert_eq!(blocked(), []);
+        send_from("192.168.77.3");
+        assert_eq!(blocked(), [], "a stranger");
+
+        shell("iptables -A INPUT -p udp -j DROP");
+        send_from("192.168.77.2");
+        wait_until("a blocked port", || !blocked().is_empty());
+    });
+}
+
+#[test]
+fn a_neighbour_with_a_route_to_pods_is_subject_to_the_forward_rules() {
+    on_a_node(|dir| {
+        let neighbour = connect_neighbour();
+        neighbour.run(|| shell("ip route add 10.99.1.0/24 via 192.168.77.1")).expect("enter");
+        shell("iptables -P FORWARD DROP");
+        let network = open(dir, 1);
+        network.set_screening(true).expect("the rules");
+
+        let pod = netns();
+        let address = network.attach("pod", &pod, &[]).expect("attach").ip;
+        let _server = pod.run(|| TcpListener::bind("0.0.0.0:80")).expect("enter").expect("a port");
+        let connect = || TcpStream::connect_timeout(&(address, 80).into(), Duration::from_millis(900)).is_ok();
+        let connects = || neighbour.run(connect).expect("enter");
+
+        network.set_nodes(None, &[other_node(2)], &[]).expect("a route");
+        wait_until("a connection from a node", connects);
+
+        network.set_nodes(None, &[other_node(3)], &[]).expect("a route");
+        assert!(!connects());
+
+        shell("iptables -I FORWARD -s 192.168.77.2 -j ACCEPT");
+        wait_until("a connection that the administrator allows", connects);
     });
 }

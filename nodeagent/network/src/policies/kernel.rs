@@ -15,8 +15,9 @@ use netlink_sys::Socket;
 use super::transaction::{Contents, ElementChange, Family, Verb};
 use crate::nfnetlink::{self, NESTED, NFNL_SUBSYS_NFTABLES, attribute, encode, message_for_family, receive, text};
 use crate::nftables::{
-    NFT_MSG_GETRULE, NFT_MSG_GETTABLE, NFTA_CHAIN_NAME, NFTA_CHAIN_TABLE, NFTA_DATA_VALUE, NFTA_LIST_ELEM,
-    NFTA_RULE_TABLE, NFTA_TABLE_NAME, data,
+    NFT_MSG_GETRULE, NFT_MSG_GETTABLE, NFTA_CHAIN_NAME, NFTA_CHAIN_TABLE, NFTA_LIST_ELEM, NFTA_RULE_TABLE,
+    NFTA_SET_ELEM_KEY, NFTA_SET_ELEM_LIST_ELEMENTS, NFTA_SET_ELEM_LIST_SET, NFTA_SET_ELEM_LIST_TABLE, NFTA_TABLE_NAME,
+    data, element_key, for_each_element,
 };
 use crate::table_handle::{self, TableHandle, count_rules};
 
@@ -25,14 +26,9 @@ pub(super) const MAX_ELEMENTS: usize = 512;
 
 const NFT_MSG_GETCHAIN: u16 = NFNL_SUBSYS_NFTABLES << 8 | 4;
 const NFT_MSG_NEWSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 12;
-const NFT_MSG_GETSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 13;
 const NFT_MSG_DELSETELEM: u16 = NFNL_SUBSYS_NFTABLES << 8 | 14;
 const NFT_MSG_GETGEN: u16 = NFNL_SUBSYS_NFTABLES << 8 | 16;
 const NFTA_GEN_ID: u16 = 1;
-const NFTA_SET_ELEM_LIST_TABLE: u16 = 1;
-const NFTA_SET_ELEM_LIST_SET: u16 = 2;
-const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
-const NFTA_SET_ELEM_KEY: u16 = 1;
 
 /// A hash of everything in a table except its set elements: its flags, its base chains with their default verdicts, and
 /// its rules. No rule has a counter, so packets do not change it.
@@ -130,21 +126,12 @@ fn family_number(family: Family) -> u8 {
 }
 
 fn read_keys(socket: &Socket, family: u8, table: &str, set: &str) -> io::Result<BTreeSet<Vec<u8>>> {
-    let filter = [text(NFTA_SET_ELEM_LIST_TABLE, table), text(NFTA_SET_ELEM_LIST_SET, set)].concat();
-    socket.send(&message_for_family(family, NFT_MSG_GETSETELEM, NLM_F_DUMP, &filter), 0)?;
-
     let mut keys = BTreeSet::new();
-    receive(socket, |reply| {
-        let Some((elements, _)) = attribute(reply, NFTA_SET_ELEM_LIST_ELEMENTS) else { return };
+    for_each_element(socket, family, table, set, |element| {
         // An element without a key matches everything. It gets an empty key, which no member has.
-        keys.extend(nfnetlink::attributes(elements).map(|(_, element, _)| parse_key(element).unwrap_or_default()));
+        keys.insert(element_key(element).unwrap_or_default().to_vec());
     })?;
     Ok(keys)
-}
-
-fn parse_key(element: &[u8]) -> Option<Vec<u8>> {
-    let (key, _) = attribute(element, NFTA_SET_ELEM_KEY)?;
-    Some(attribute(key, NFTA_DATA_VALUE)?.0.to_vec())
 }
 
 fn parse_generation(reply: &[u8]) -> Option<Generation> {

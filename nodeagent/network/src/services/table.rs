@@ -481,7 +481,7 @@ fn rules(layout: &NetworkLayout) -> String {
     let NetworkLayout { bridge, pods, cluster, screens_clients } = layout;
     let gateway = pods.gateway();
     let screen = if *screens_clients { screening::screen_chain(bridge) } else { String::new() };
-    let outside_source = if *screens_clients { screening::source_rule(*pods, *cluster) } else { String::new() };
+    let outside_source = if *screens_clients { screening::source_rules(*pods, *cluster) } else { String::new() };
 
     format!(
         r#"table ip {name} {{

@@ -19,8 +19,8 @@ use crate::report::chain;
 pub(super) const REPAIR_EVERY: Duration = Duration::from_secs(30);
 /// The repair interval while the firewall rules or the WireGuard device are failing.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
-/// How often a node with encryption enabled checks that its firewall rules exist. Without them, unencrypted packets
-/// reach its pods.
+/// How often the agent checks that its firewall rules exist. Without them, NetworkPolicies do not hold, published ports
+/// are closed, and unencrypted packets reach its pods.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
 /// interface that comes up gets its address and its routes.
@@ -78,7 +78,6 @@ impl NodeNetwork {
 
     pub(super) fn record_encryption(&self, report: EncryptionReport) {
         let is_needed = report.wanted >= Stage::Sending;
-        self.is_encrypted.send_replace(is_needed);
 
         // Recording a success while encryption is off would delay the report of the first failure.
         if is_needed || self.problems.fails(Subsystem::Encryption) {
@@ -173,11 +172,15 @@ impl NodeNetwork {
         }
     }
 
-    /// Waits until the next check for deleted firewall rules is due. That never happens while encryption is off.
+    /// Waits until the next check for deleted firewall rules is due.
     pub async fn next_check_of_rules(&self) {
-        // This cannot fail, because `self` owns the sender.
-        let _ = self.is_encrypted.subscribe().wait_for(|is_encrypted| *is_encrypted).await;
         sleep(CHECK_EVERY).await;
+    }
+
+    /// Waits until a check finds the node's main table deleted, which a firewall's reload does to all tables. Only one
+    /// task may wait. Cancel safe.
+    pub async fn rules_lost(&self) {
+        self.rules_lost.notified().await;
     }
 
     pub(super) async fn run_rule_checks(&self) {
@@ -185,6 +188,7 @@ impl NodeNetwork {
             self.next_check_of_rules().await;
             let Some(network) = self.now() else { continue };
             if check_blocking(&network, Network::has_lost_rules).await {
+                self.rules_lost.notify_one();
                 self.repair().await;
                 if self.problems.fails(Subsystem::Firewall) {
                     sleep(RETRY_EVERY).await;

@@ -118,8 +118,7 @@ pub struct NodeNetwork {
     seen_address: Mutex<Option<IpAddr>>,
     encryption: Mutex<DebouncedReport>,
     ipv6: Mutex<Ipv6Report>,
-    /// Whether the node is in the Sending or On stage.
-    is_encrypted: watch::Sender<bool>,
+    rules_lost: Notify,
     /// Held from reading the network's state until it is recorded, so that an older state cannot replace a newer one.
     observing: tokio::sync::Mutex<()>,
     /// Notified when a change in the paths to other nodes is waiting to be reported.
@@ -159,7 +158,7 @@ impl NodeNetwork {
             seen_address: Mutex::default(),
             encryption: Mutex::default(),
             ipv6: Mutex::default(),
-            is_encrypted: watch::Sender::new(false),
+            rules_lost: Notify::new(),
             observing: tokio::sync::Mutex::default(),
             paths_waiting: Notify::new(),
             route_problem: Mutex::default(),

@@ -166,7 +166,7 @@ fn changes_of_links_do_not_postpone_the_repair() {
 }
 
 #[test]
-fn a_node_that_encrypts_restores_deleted_rules_before_the_next_repair() {
+fn a_node_restores_deleted_rules_before_the_next_repair() {
     let node = std::thread::spawn(|| {
         unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace; this test needs root");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -174,7 +174,6 @@ fn a_node_that_encrypts_restores_deleted_rules_before_the_next_repair() {
             let dir = tempfile::tempdir().expect("a directory");
             let network = NodeNetwork::new(config_of_test(dir.path()), dir.path().join("pod-cidr"));
             network.use_ranges(PodCidrs::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges")).await.expect("taken");
-            network.record_encryption(EncryptionReport { wanted: Stage::On, ..EncryptionReport::default() });
             let nft = |command| std::process::Command::new("nft").arg(command).output().expect("run nft").status;
             assert!(nft("flush ruleset").success());
 
@@ -182,6 +181,9 @@ fn a_node_that_encrypts_restores_deleted_rules_before_the_next_repair() {
                 () = network.run_rule_checks() => {}
                 () = until("the table is back", || nft("list table ip minipod_mptest0").success()) => {}
             }
+
+            let is_announced = tokio::time::timeout(Duration::ZERO, network.rules_lost()).await.is_ok();
+            assert!(is_announced, "the NetworkPolicies must be loaded again too");
         });
     });
     node.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));

@@ -225,9 +225,11 @@ impl NodePolicies {
     pub async fn run(self: &Arc<Self>) {
         let mut check_at = Instant::now() + CHECK_EVERY;
         loop {
-            // Cancel safe: `Notify` stores a permit.
-            let _ = timeout_at(check_at, self.changed.notified()).await;
-            let checks = Instant::now() >= check_at;
+            // Both arms are cancel safe: `Notify` stores a permit.
+            let checks = tokio::select! {
+                _ = timeout_at(check_at, self.changed.notified()) => Instant::now() >= check_at,
+                () = self.network.rules_lost() => true,
+            };
             if checks {
                 check_at = Instant::now() + CHECK_EVERY;
             }

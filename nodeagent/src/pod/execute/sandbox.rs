@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use minipod_podshim::protocol::{Refused, SandboxStarted};
 use minipod_proto::Resource;
+use minipod_proto::network_names::LOOPBACK_ONLY;
 use minipod_proto::runtime;
 use minipod_proto::v1::{ContainerPort, Pod};
 
@@ -130,6 +131,10 @@ async fn attach_network_to(context: &StepContext, netns: Arc<Netns>) -> Result<P
     let attach = move || {
         let address = network.reserve(&uid, &host.policies.listed_addresses(&network)).map_err(StepError::Network)?;
         host.policies.admit(&network, &pod, address).map_err(StepError::NodeNetwork)?;
+        if pod.meta().annotations.contains_key(LOOPBACK_ONLY) {
+            return network.attach_loopback(&uid, &netns).map_err(StepError::Network);
+        }
+
         let attached = network.attach(&uid, &netns, &mappings).map_err(StepError::Network)?;
         network.add_ipv6(&uid, &netns).map_err(StepError::Network)?;
         network_names::assign(&host.paths, &network, &pod, &netns, address)?;
