@@ -44,11 +44,11 @@ async fn a_restored_snapshot_undoes_no_restriction() {
     assert!(said.contains("minictl store reopen"), "{said}");
     cluster.local.restart("apiserver").expect("started again");
 
-    // The gateway's 404 shows that the node has the restored tables.
+    // The 404 and the cluster IP show that the node has the restored tables.
     cluster.until_output_has(&["problems"], "minictl store reopen").await;
     until_status(&shell, "shop.example", &format!("http://{node}"), "404");
     wait::blocking("the cluster IP", || {
-        shell.run("minictl exec web -- timeout 2 wget -qO- http://web:6101/cgi-bin/client")
+        shell.run("minictl exec web -- timeout 2 wget -qO- http://web.default:6101/cgi-bin/client")
     });
     answers(["000", "000", "404"]);
     let status = shell.output_of("minictl network status");
