@@ -19,7 +19,7 @@ use minipod_proto::{
     Kind,
     cluster_ip_sources::{self, AllowedSources},
     ipv6_egress::{self, Ipv6Egress},
-    publishing::{self, POLICY_LABEL, POLICY_REQUESTED},
+    publishing::{self, POLICY_LABEL},
     v1::{ClusterIpSources, Node, ReservedAddresses, ServiceRoute},
 };
 use tokio::sync::watch;
@@ -195,11 +195,11 @@ impl Services {
         self.addresses.change(Kind::Node, name, &own_addresses(old), &own_addresses(new));
 
         let mut labels = new.map(publishing::labels);
-        // This closes the node's `hostPort`s.
+        // A value that no administrator can set closes all of the node's `hostPort`s.
         if self.is_closed_after_restore
             && let Some(labels) = &mut labels
         {
-            labels.insert(POLICY_LABEL.to_owned(), POLICY_REQUESTED.to_owned());
+            labels.insert(POLICY_LABEL.to_owned(), "closed".to_owned());
         }
         self.rows.set_node(name, labels)
     }

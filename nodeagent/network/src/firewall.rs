@@ -6,9 +6,10 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::path::Path;
 
 use super::encryption::firewall_rules::EncryptionRules;
+use super::encryption::peer::MONITORING_RANGE;
 use super::host_firewall::{self, SERVICE_MARK};
 use super::nodes::NodeRules;
-use super::ports::PortForward;
+use super::ports::{HostPortPolicy, PortForward};
 use super::programs::{find_program, run};
 use super::table_handle::{self, TableHandle};
 use super::{Cidr, NetConfig, screening, sysctls};
@@ -60,7 +61,7 @@ pub(super) struct RuleInputs {
     /// Where the node forwards the API calls of pods.
     pub(super) api: Option<ApiForward>,
     pub(super) screens_clients: bool,
-    pub(super) is_only_on_request: bool,
+    pub(super) policy: HostPortPolicy,
 }
 
 /// Makes the machine forward the packets of pods and Services, and checks that its nft is new enough.
@@ -87,7 +88,8 @@ pub(super) fn prepare_machine(
 
     let obsolete = host_firewall::for_published_ports(&config.bridge, !screens_clients);
     let accepted = host_firewall::replace(&obsolete, &rules);
-    let screened = if screens_clients { screening::install(&config.bridge, config.pod_cidr) } else { Ok(()) };
+    let screened =
+        if screens_clients { screening::install(&config.bridge, config.pod_cidr, MONITORING_RANGE) } else { Ok(()) };
 
     check_installed_nft().and(forwarding).and(accepted).and(screened)
 }
@@ -306,12 +308,18 @@ flush table ip {table}
 /// The rules that leave a machine with a route to pod IPs or cluster IPs to the host firewall's forward rules. An
 /// encrypted node needs none, because it has a boundary of its own.
 fn routed_client_rules(wanted: &RuleInputs, config: &NetConfig) -> String {
-    match &wanted.nodes {
-        NodeRules { addresses: Some(nodes), encryption: None, .. } if wanted.screens_clients => {
-            screening::mark_routed_clients(&config.bridge, wanted.cluster.unwrap_or(config.pod_cidr), nodes)
-        }
-        _ => String::new(),
-    }
+    let nodes = match &wanted.nodes {
+        NodeRules { addresses: Some(nodes), encryption: None, .. } if wanted.screens_clients => nodes,
+        _ => return String::new(),
+    };
+
+    let cluster = wanted.cluster.unwrap_or(config.pod_cidr);
+    let not_a_node = set_of(nodes).map(|nodes| format!("ip saddr != {nodes}")).unwrap_or_default();
+    let outside =
+        format!("ct state new {} ip saddr != {cluster} {not_a_node}", screening::from_outside(&config.bridge));
+    let mark = format!("ct mark set ct mark | {}", screening::ROUTED_MARK);
+
+    format!("{outside} ip daddr {cluster} {mark}; {outside} meta mark & {SERVICE_MARK} != 0 {mark}")
 }
 
 /// The chains that forward the API calls of pods: `api_prerouting` for pods on the bridge, and `api_output` for pods on
@@ -362,8 +370,7 @@ fn port_rules(forward: &PortForward, wanted: &RuleInputs, bridge: &str) -> Strin
     let PortForward { mapping, pod_ip } = forward;
     let address = mapping.host_ip.map_or_else(String::new, |ip| format!("ip daddr {ip} "));
     let condition = format!("        {address}{} dport {}", mapping.protocol.name(), mapping.host_port);
-    let is_published = !wanted.is_only_on_request || mapping.is_requested || mapping.host_ip.is_some();
-    let screen = match (wanted.screens_clients, is_published) {
+    let screen = match (wanted.screens_clients, wanted.policy.publishes(mapping)) {
         (false, _) => String::new(),
         (true, true) => format!("{condition} jump {}\n", screening::CHAIN),
         (true, false) => format!("{condition} {} return\n", screening::from_outside(bridge)),

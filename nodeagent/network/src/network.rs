@@ -29,7 +29,7 @@ use super::links::{self, Link, VethPair};
 use super::netlink::Netlink;
 use super::nodes::{NodeRules, OtherNodes};
 use super::policies::bridge_filter;
-use super::ports::{PortForward, PortForwards, PortMapping};
+use super::ports::{HostPortPolicy, PortForward, PortForwards, PortMapping};
 use super::requests::{
     all_links, creation_error, delete_link, delete_link_named, find_link, ignore_errno, is_errno, netlink_error,
 };
@@ -486,16 +486,17 @@ impl Network {
         firewall::apply(&self.shared.config, &self.shared.lock().rules()).and(prepared).map_err(NetError::Rules)
     }
 
-    /// Sets whether outside clients reach only the `hostPort`s that ask for them. Open connections stay.
-    pub(super) fn set_only_on_request(&self, is_on: bool) -> Result<(), NetError> {
+    /// Sets which `hostPort`s outside clients reach. Open connections stay.
+    pub(super) fn set_host_port_policy(&self, policy: HostPortPolicy) -> Result<(), NetError> {
         let mut state = self.shared.lock();
-        if !state.ports.set_only_on_request(is_on) {
+        let before = state.ports.policy;
+        if !state.ports.set_policy(policy) {
             return Ok(());
         }
 
         // The next call must try again.
         let applied = firewall::apply(&self.shared.config, &state.rules());
-        applied.map_err(NetError::Ports).inspect_err(|_| state.ports.is_only_on_request = !is_on)
+        applied.map_err(NetError::Ports).inspect_err(|_| state.ports.policy = before)
     }
 
     /// Whether [`Network::open`] or the last [`Network::repair`] has set up forwarding and the firewall rules.
@@ -585,7 +586,7 @@ impl State {
             nodes: self.node_rules.clone(),
             api: self.api,
             screens_clients: self.screens_clients,
-            is_only_on_request: self.ports.is_only_on_request,
+            policy: self.ports.policy,
         }
     }
 }

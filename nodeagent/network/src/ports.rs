@@ -4,10 +4,12 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
+use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use minipod_fs::{file_error, ignore_disk_failure};
+use minipod_proto::publishing::{POLICY_ALL, POLICY_REQUESTED};
 use minipod_scrub::protected::ProtectedFile;
 
 use super::ipam::{check_uid, protected};
@@ -91,14 +93,43 @@ impl PortForward {
     }
 }
 
+/// Which `hostPort`s a node opens to clients outside the cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum HostPortPolicy {
+    #[default]
+    All,
+    Requested,
+    /// As after a restore of the datastore.
+    Closed,
+}
+
+impl HostPortPolicy {
+    /// Reads a value of the node's label for publishing. An unknown one closes all ports.
+    pub(super) fn parse(value: &str) -> Self {
+        match value {
+            POLICY_ALL => Self::All,
+            POLICY_REQUESTED => Self::Requested,
+            _ => Self::Closed,
+        }
+    }
+
+    pub(super) fn publishes(self, mapping: &PortMapping) -> bool {
+        match self {
+            Self::All => true,
+            Self::Requested => mapping.is_requested || mapping.host_ip.is_some(),
+            Self::Closed => false,
+        }
+    }
+}
+
 /// The port forwards of all pods of the node.
 #[derive(Debug)]
 pub(super) struct PortForwards {
     dir: PathBuf,
     by_uid: BTreeMap<String, Vec<PortForward>>,
-    /// A file that exists while the node publishes only on request.
+    /// A file with the policy, unless that is [`HostPortPolicy::All`].
     policy_file: PathBuf,
-    pub is_only_on_request: bool,
+    pub policy: HostPortPolicy,
 }
 
 impl PortForwards {
@@ -123,17 +154,25 @@ impl PortForwards {
         }
 
         let policy_file = data_dir.join("ports-on-request");
-        Ok(Self { dir, by_uid, is_only_on_request: policy_file.exists(), policy_file })
+        let policy = match fs::read_to_string(&policy_file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => HostPortPolicy::All,
+            read => HostPortPolicy::parse(&read.unwrap_or_default()),
+        };
+        Ok(Self { dir, by_uid, policy_file, policy })
     }
 
     /// Records the node's publishing policy. Returns whether it has changed.
-    pub(super) fn set_only_on_request(&mut self, is_on: bool) -> bool {
-        if std::mem::replace(&mut self.is_only_on_request, is_on) == is_on {
+    pub(super) fn set_policy(&mut self, policy: HostPortPolicy) -> bool {
+        if std::mem::replace(&mut self.policy, policy) == policy {
             return false;
         }
 
         // Without the file, the next agent learns the policy a moment later, with its Services.
-        let saved = if is_on { fs::write(&self.policy_file, "") } else { fs::remove_file(&self.policy_file) };
+        let saved = match policy {
+            HostPortPolicy::All => fs::remove_file(&self.policy_file),
+            HostPortPolicy::Requested => fs::write(&self.policy_file, POLICY_REQUESTED),
+            HostPortPolicy::Closed => fs::write(&self.policy_file, ""),
+        };
         if let Err(error) = saved {
             tracing::warn!(path = %self.policy_file.display(), %error, "the publishing policy is not saved");
         }

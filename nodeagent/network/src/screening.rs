@@ -22,8 +22,6 @@ use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::RouteNetlinkMessage;
 use nix::errno::Errno;
 
-use crate::encryption::peer::MONITORING_RANGE;
-use crate::host_firewall::SERVICE_MARK;
 use crate::netlink::Netlink;
 use crate::requests::{delete_link_named, find_link, ignore_errno};
 use crate::routes::tunnel_name;
@@ -77,15 +75,6 @@ pub(crate) fn screen_chain(bridge: &str) -> String {
     )
 }
 
-/// The rules that set [`ROUTED_MARK`] if a machine outside the cluster calls a pod IP or a cluster IP.
-pub(crate) fn mark_routed_clients(bridge: &str, cluster: Cidr, nodes: &[Ipv4Addr]) -> String {
-    let not_a_node = firewall::set_of(nodes).map(|nodes| format!("ip saddr != {nodes}")).unwrap_or_default();
-    let outside = format!("ct state new {} ip saddr != {cluster} {not_a_node}", from_outside(bridge));
-    let mark = format!("ct mark set ct mark | {ROUTED_MARK}");
-
-    format!("{outside} ip daddr {cluster} {mark}; {outside} meta mark & {SERVICE_MARK} != 0 {mark}")
-}
-
 /// The rules with which a node hides an outside client from a pod on another node, which must reply through this one.
 /// The first address of a node's range belongs to no pod, so the other node recognises it. Only WireGuard carries that
 /// address to a pod on the host network.
@@ -104,7 +93,7 @@ pub(crate) fn source_rules(pods: Cidr, cluster: Cidr) -> String {
 /// `before_policies` has the same rule for forwarded packets, which saves them a base chain.
 ///
 /// Chain `outside_client_of_host`: does the work of `outside_client` for a pod on the host network.
-fn rules(bridge: &str, pods: Cidr) -> String {
+fn rules(bridge: &str, pods: Cidr, monitoring: Cidr) -> String {
     let table = firewall::table_name(bridge) + TABLE;
     let [sender, receiver] = link_names(bridge);
     let host_mask = Ipv4Addr::from_bits(pods.last().to_bits() ^ pods.base.to_bits());
@@ -148,18 +137,18 @@ table ip {table} {{
     }}
     chain outside_client_of_host {{
         type nat hook input priority 97; policy accept;
-        iifname "mpw*" ip saddr != {MONITORING_RANGE} ip saddr & {host_mask} == 0.0.0.0 snat to {OUTSIDE_CLIENT}
+        iifname "mpw*" ip saddr != {monitoring} ip saddr & {host_mask} == 0.0.0.0 snat to {OUTSIDE_CLIENT}
     }}
 }}
 "#
     )
 }
 
-/// Creates the veth pair and the table, or repairs them.
+/// Creates the veth pair and the table, or repairs them. The nodes probe their WireGuard paths from `monitoring`.
 ///
 /// # Errors
 /// An error from netlink or nft.
-pub(crate) fn install(bridge: &str, pods: Cidr) -> io::Result<()> {
+pub(crate) fn install(bridge: &str, pods: Cidr, monitoring: Cidr) -> io::Result<()> {
     let [sender, receiver] = link_names(bridge);
     let netlink = &mut Netlink::open()?;
     ignore_errno(netlink.call(links::create_loop(&sender, &receiver), NLM_F_CREATE | NLM_F_EXCL), Errno::EEXIST)?;
@@ -183,7 +172,7 @@ pub(crate) fn install(bridge: &str, pods: Cidr) -> io::Result<()> {
         tracing::warn!(filter, %error, "strict reverse path filtering would close the published ports");
     }
 
-    firewall::nft(&rules(bridge, pods)).map_err(|error| {
+    firewall::nft(&rules(bridge, pods, monitoring)).map_err(|error| {
         io::Error::other(format!("published ports are closed; they need the kernel module nft_dup_ipv4: {error}"))
     })
 }

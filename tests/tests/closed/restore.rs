@@ -17,7 +17,17 @@ fn who_has_token(file: &str) -> String {
 async fn a_restored_snapshot_undoes_no_restriction() {
     let (mut cluster, shell) = start_with_server().await;
     let node = cluster.local.names().node_ip(0);
+    apply(
+        &shell,
+        &format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: at-address}}, spec: {{nodeName: a, containers: [{{name: \
+             main, image: minipod.local/busybox, imagePullPolicy: Never, command: [httpd, -f, -p, '80'], ports: \
+             [{{containerPort: 80, hostPort: 6111, hostIP: {node}}}]}}], terminationGracePeriodSeconds: 0}}}}"
+        ),
+    );
     let answers = |[balancer, host_port, site]: [&str; 3]| {
+        let without_page = if host_port == "200" { "404" } else { host_port };
+        until_status(&shell, "web", &format!("http://{node}:6111"), without_page);
         until_status(&shell, "web", &format!("http://{node}:6101"), balancer);
         until_status(&shell, "web", &format!("http://{node}:6110"), host_port);
         until_status(&shell, "shop.example", &format!("http://{node}"), site);

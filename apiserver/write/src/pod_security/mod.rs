@@ -69,7 +69,9 @@ pub fn evaluate(level: Level, version: Version, metadata: &ObjectMeta, spec: &Po
 #[must_use]
 pub fn node_privilege(pod: &Pod) -> Option<Violation> {
     let violations = evaluate(Level::Baseline, Version::Latest, pod.meta(), pod.spec());
-    violations.into_iter().find(|violation| violation.reason != hosts::REASON)
+    let of_calls = hosts::check(&Subject { metadata: pod.meta(), spec: pod.spec(), minor: Version::Latest.minor() });
+
+    violations.into_iter().find(|violation| Some(violation) != of_calls.as_ref())
 }
 
 /// The decision about a pod.

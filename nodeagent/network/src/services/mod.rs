@@ -42,13 +42,14 @@ use frontends::{Frontend, Routing};
 pub use frontends::{ServiceChanges, WaitingPort, WaitingPorts};
 use machine::Machine;
 pub use machine::ServiceExclusions;
-use minipod_proto::publishing::{Labels, publishes_only_requested};
+use minipod_proto::publishing::{Labels, POLICY_LABEL};
 use minipod_proto::v1::RefusedPort;
 use restarts::RecentListeners;
 use table::Table;
 pub use targets::ServiceHealth;
 
 use crate::network::delete_connections;
+use crate::ports::HostPortPolicy;
 use crate::sleep::queue_rule::{self, WithoutAgent};
 use crate::{Cidr, NetError, Network, firewall};
 
@@ -64,7 +65,7 @@ pub struct ServiceRules {
     /// The changes that `routing` does not have yet.
     pending: ServiceChanges,
     /// The node's publishing policy, once its labels are known. It also applies to `hostPort`s.
-    is_only_on_request: Option<bool>,
+    policy: Option<HostPortPolicy>,
     /// The time of the last scan of the machine, and the addresses that were reserved then.
     last_scan: Option<(Instant, ServiceExclusions)>,
     recent_listeners: RecentListeners,
@@ -97,7 +98,7 @@ impl ServiceRules {
             bridge: bridge.to_owned(),
             routing: Routing::new(node),
             pending: ServiceChanges::new(),
-            is_only_on_request: None,
+            policy: None,
             last_scan: None,
             recent_listeners: RecentListeners::default(),
             table: None,
@@ -113,7 +114,7 @@ impl ServiceRules {
 
     /// Sets the labels by which Services select this node. The next [`ServiceRules::apply`] acts on them.
     pub fn set_labels(&mut self, labels: &Labels) {
-        self.is_only_on_request = Some(publishes_only_requested(labels));
+        self.policy = Some(labels.get(POLICY_LABEL).map(|value| HostPortPolicy::parse(value)).unwrap_or_default());
         let stale = self.routing.set_labels(labels);
         self.reapply(stale);
     }
@@ -143,8 +144,8 @@ impl ServiceRules {
         let stale = self.routing.set_shadowed_nodes(network.shadowed_nodes());
         self.reapply(stale);
         self.pending.extend(changes);
-        if let Some(is_on) = self.is_only_on_request {
-            network.set_only_on_request(is_on)?;
+        if let Some(policy) = self.policy {
+            network.set_host_port_policy(policy)?;
         }
 
         let is_fresh =
