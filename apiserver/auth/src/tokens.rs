@@ -5,12 +5,12 @@ use std::time::Duration;
 use minipod_identity::{
     User,
     token::{API, BoundObjects, Claims, ObjectId, SECRET_KEY},
-    user::SERVICE_ACCOUNT,
+    user::{SERVICE_ACCOUNT, USER_LABEL},
 };
 use minipod_proto::{
     Kind,
     accounts::{DEFAULT_LIFE_S, LIFE_S},
-    v1::{Object, Time, TokenResponse, object},
+    v1::{Object, ObjectMeta, Time, TokenResponse, object},
 };
 use sha2::{Digest, Sha256};
 use tonic::Status;
@@ -20,6 +20,10 @@ use crate::AccessControl;
 /// How long a request waits for the objects that its token is bound to to appear in the cache. Another API server may
 /// have created them a moment ago.
 const CACHE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// An agent replaces a pod's token after a day at most, so no running pod depends on an older one.
+const MAX_AGE_ACROSS_RESTORE_S: i64 = 25 * 3_600;
+const ENDED_BY_RESTORE: &str =
+    "the token has ended, because the cluster's datastore was restored; get a new one: minictl create token NAME";
 
 /// The parameters of a new token.
 #[derive(Debug, Clone, Default)]
@@ -90,6 +94,10 @@ impl AccessControl {
         let pki = self.pki.get().ok_or("this API server has no key for tokens yet")?;
         let audiences = if audiences.is_empty() { &[API] } else { audiences };
         let mut claims = pki.tokens.verify(token, audiences, now_s()).map_err(|error| error.to_string())?;
+        if self.is_from_before_restore(&claims.kubernetes) && now_s() - claims.iat > MAX_AGE_ACROSS_RESTORE_S {
+            return Err(ENDED_BY_RESTORE.into());
+        }
+
         claims.kubernetes.digest = claims.exp.is_none().then(|| Sha256::digest(token).into());
         let found = async {
             loop {
@@ -110,19 +118,32 @@ impl AccessControl {
         self.cache.last_restore().map(|restore| format!("{:016x}", restore.id)).unwrap_or_default()
     }
 
+    fn is_from_before_restore(&self, objects: &BoundObjects) -> bool {
+        self.cache.last_restore().is_some() && objects.restore != self.restore_id()
+    }
+
+    fn is_of_person(&self, objects: &BoundObjects) -> bool {
+        let key = format!("{}/{}", objects.namespace, objects.serviceaccount.name);
+        self.cache.get(Kind::ServiceAccount, &key).is_some_and(|account| is_user_account(account.object.meta()))
+    }
+
     /// Whether a token is from before the datastore's latest restore, which may have undone its revocation. The tokens
-    /// that agents fetch are exempt, because running pods depend on them. Only they name both a pod and a node.
+    /// that agents fetch are exempt, because running pods depend on them, unless their account stands for a person.
+    /// Only they name both a pod and a node.
     pub fn predates_restore(&self, objects: &BoundObjects) -> bool {
         let is_from_agent = objects.pod.is_some() && objects.node.is_some();
-        !is_from_agent && self.cache.last_restore().is_some() && objects.restore != self.restore_id()
+        self.is_from_before_restore(objects) && (!is_from_agent || self.is_of_person(objects))
     }
 
     /// Checks that none of the objects to which a token is bound is deleted, and that no restore has invalidated it.
     pub(super) fn check_objects(&self, objects: &BoundObjects) -> Result<(), String> {
         if self.predates_restore(objects) {
-            return Err("the token has ended, because the cluster's datastore was restored; get a new one: minictl \
-                        create token NAME"
-                .into());
+            return Err(ENDED_BY_RESTORE.into());
+        }
+
+        // A restored pod gets new tokens, and could hand them to its author.
+        if objects.pod.is_some() && self.cache.is_closed_after_restore() && self.is_of_person(objects) {
+            return Err("the cluster's datastore was restored, and it admits no users until it is reopened".into());
         }
 
         match self.first_deleted(objects) {
@@ -169,6 +190,12 @@ impl AccessControl {
             }
         })
     }
+}
+
+/// Whether a ServiceAccount stands for a person.
+#[must_use]
+pub fn is_user_account(account: &ObjectMeta) -> bool {
+    account.labels.get(USER_LABEL).is_some_and(|value| value == "true")
 }
 
 /// A deleted object that a token is bound to.

@@ -203,6 +203,7 @@ impl Exposure {
 
         if !restrictions::mistakes_in(service.meta()).is_empty() {
             exposure.publication = None;
+            exposure.places.retain(|place| *place == ExposedAt::Nodes);
         }
 
         let is_at_named_address = !exposure.named_address.is_empty()

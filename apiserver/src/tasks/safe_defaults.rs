@@ -7,6 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use minipod_api_types::ClusterView as _;
+use minipod_apiserver_auth::tokens::is_user_account;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
@@ -89,9 +90,7 @@ impl Controller for SafeDefaultsController {
             }
             // A new namespace has no bindings yet, but an update may remove the label.
             Kind::Namespace => change.before.is_some().then_some(Labelled::Namespaces),
-            Kind::ServiceAccount => {
-                editors::is_user_account(after.object.peek().meta()).then_some(Labelled::Namespaces)
-            }
+            Kind::ServiceAccount => is_user_account(after.object.peek().meta()).then_some(Labelled::Namespaces),
             _ => Some(Labelled::Namespaces),
         };
         queue.extend(task);

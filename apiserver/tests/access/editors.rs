@@ -113,10 +113,12 @@ async fn editors_are_people_who_may_run_code_in_pods() {
         ("edit", ROBOT, false, true),
         (CREATE_PODS, anna, false, true),
         ("edit", anna, true, true),
+        (CREATE_PODS, "{kind: Group, name: 'system:serviceaccounts:default'}", false, true),
+        (CREATE_PODS, "{kind: Group, name: 'system:serviceaccounts'}", false, true),
         // The accounts of operators.
         (EVERYTHING, ROBOT, false, false),
         (EVERYTHING, "{kind: User, name: 'system:serviceaccount:default:robot'}", false, false),
-        (EVERYTHING, "{kind: Group, name: 'system:serviceaccounts'}", false, false),
+        (EVERYTHING, "{kind: Group, name: 'system:serviceaccounts:kube-system'}", false, false),
         ("cluster-admin", ROBOT, false, false),
         ("edit", ROBOT, true, false),
         ("admin", ROBOT, true, false),

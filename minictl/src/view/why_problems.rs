@@ -10,6 +10,8 @@ use minipod_proto::{Kind, Resource, claims};
 const REPOSITORY: &str = "Backups";
 /// The object kind of the scheduler's problems.
 const SCHEDULER: &str = "Scheduler";
+/// The object kind of the problem of a cluster that is closed after a restore.
+const RESTORE: &str = "Restore";
 
 /// Refers to an object by name.
 pub fn subject(kind: &str, namespace: &str, name: &str) -> ProblemSubject {
@@ -64,6 +66,7 @@ impl ProblemScope {
         }
 
         match object.kind_of() {
+            Some(Kind::Service) => scope.depend_on(RESTORE, ""),
             Some(Kind::BackupDestination) => scope.depend_on(REPOSITORY, &object.meta().name),
             Some(Kind::BackupPlan | Kind::ClusterBackupPlan) => {
                 if let Some(plan) = BackupPlan::read(object) {
@@ -151,7 +154,7 @@ mod tests {
     fn an_object_gets_its_own_problems_and_those_of_its_dependencies() {
         let web = subject("Deployment", "shop", "web");
         let all = "Deployment/shop/web Deployment/bank/web Node//a Node/bank/a PersistentVolumeClaim/shop/data \
-                   Scheduler// Backups/bank/nas BackupDestination//nas";
+                   Scheduler// Backups/bank/nas BackupDestination//nas Restore//";
         let mut problems: Vec<Problem> = all.split(' ').map(problem).collect();
         problems.push(Problem { related: vec![web.clone()], ..problem("Node//b") });
 
@@ -162,7 +165,7 @@ mod tests {
             (Kind::Pod, in_shop, "spec: {nodeName: a}, status: {phase: Succeeded}", "Deployment/shop/web"),
             (Kind::Pod, in_shop, "spec: {}", "Deployment/shop/web Scheduler// Node//b"),
             (Kind::Deployment, in_shop, "spec: {}", "Deployment/shop/web Node//b"),
-            (Kind::Service, in_shop, "spec: {}", ""),
+            (Kind::Service, in_shop, "spec: {}", "Restore//"),
             (Kind::Node, "{name: a}", "spec: {}", "Node//a"),
             (Kind::Namespace, "{name: shop}", "spec: {}", "Deployment/shop/web PersistentVolumeClaim/shop/data"),
             (Kind::BackupPlan, in_shop, "spec: {destination: nas}", "BackupDestination//nas"),

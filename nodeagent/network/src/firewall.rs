@@ -305,11 +305,12 @@ flush table ip {table}
     )
 }
 
-/// The rules that leave a machine with a route to pod IPs or cluster IPs to the host firewall's forward rules. An
-/// encrypted node needs none, because it has a boundary of its own.
+/// The rules that leave a machine with a route to pod IPs or cluster IPs to the host firewall's forward rules. A
+/// node needs none once it accepts only encrypted packets, because it then has a boundary of its own.
 fn routed_client_rules(wanted: &RuleInputs, config: &NetConfig) -> String {
-    let nodes = match &wanted.nodes {
-        NodeRules { addresses: Some(nodes), encryption: None, .. } if wanted.screens_clients => nodes,
+    let has_boundary = wanted.nodes.encryption.as_ref().is_some_and(EncryptionRules::has_boundary);
+    let nodes = match &wanted.nodes.addresses {
+        Some(nodes) if wanted.screens_clients && !has_boundary => nodes,
         _ => return String::new(),
     };
 

@@ -8,6 +8,9 @@ use super::{apply, start_with_server};
 /// Prints the token of the pod `web`.
 const POD_TOKEN: &str = "minictl exec web -- cat /var/run/secrets/kubernetes.io/serviceaccount/token";
 
+/// The same for the pod `at-address`, which runs as a person.
+const PERSON_TOKEN: &str = "minictl exec at-address -- cat /var/run/secrets/kubernetes.io/serviceaccount/token";
+
 /// The command that presents the token in this file at the secure port.
 fn who_has_token(file: &str) -> String {
     format!("env -u MINIPOD_SERVER minictl --kubeconfig admin.conf --token $(cat {file}) auth whoami")
@@ -17,10 +20,11 @@ fn who_has_token(file: &str) -> String {
 async fn a_restored_snapshot_undoes_no_restriction() {
     let (mut cluster, shell) = start_with_server().await;
     let node = cluster.local.names().node_ip(0);
+    shell.output_of("minictl create serviceaccount ben; minictl label serviceaccount ben minipod.dev/user=true");
     apply(
         &shell,
         &format!(
-            "{{apiVersion: v1, kind: Pod, metadata: {{name: at-address}}, spec: {{nodeName: a, containers: [{{name: \
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: at-address}}, spec: {{nodeName: a, serviceAccountName: ben, containers: [{{name: \
              main, image: minipod.local/busybox, imagePullPolicy: Never, command: [httpd, -f, -p, '80'], ports: \
              [{{containerPort: 80, hostPort: 6111, hostIP: {node}}}]}}], terminationGracePeriodSeconds: 0}}}}"
         ),
@@ -43,6 +47,7 @@ async fn a_restored_snapshot_undoes_no_restriction() {
     answers(["200", "200", "200"]);
     shell.output_of(&format!(
         "minictl create serviceaccount anna; minictl create token anna >anna; {POD_TOKEN} >pod
+         {PERSON_TOKEN} >ben
          minictl store snapshot snapshot.db
          minictl delete serviceaccount anna; minictl delete service/web ingress/shop; minictl network encrypt"
     ));
@@ -61,13 +66,19 @@ async fn a_restored_snapshot_undoes_no_restriction() {
         shell.run("minictl exec web -- timeout 2 wget -qO- http://web.default:6101/cgi-bin/client")
     });
     answers(["000", "000", "404"]);
+    for object in ["service/web", "ingress/shop"] {
+        let why = shell.output_of(&format!("minictl why {object} || true"));
+        assert!(why.contains("store reopen"), "{why}");
+    }
     let status = shell.output_of("minictl network status");
     assert!(status.starts_with("encryption: On"), "{status}");
 
     shell.output_of("minictl store reopen");
     answers(["200", "200", "200"]);
-    let refusal = shell.run(&who_has_token("anna")).expect_err("a revoked token");
-    assert!(refusal.contains("was restored"), "{refusal}");
+    for person in ["anna", "ben"] {
+        let refusal = shell.run(&who_has_token(person)).expect_err("a revoked token");
+        assert!(refusal.contains("was restored"), "{refusal}");
+    }
     assert!(shell.output_of(&who_has_token("pod")).contains("system:serviceaccount"));
     cluster.local.stop().expect("taken down");
 }

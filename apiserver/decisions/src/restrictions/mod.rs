@@ -43,10 +43,10 @@ pub fn host_port_problem(pod: &Pod) -> Option<Problem> {
     let chooses_address = meta.annotations.contains_key(ADDRESS_ANNOTATION);
     let rule = format!(
         "a hostPort is open on the pod's node: choose its address with hostIP and its nodes with nodeSelector. The \
-         pod's {NODES_ANNOTATION} may only be \"*\", and it may have no {ADDRESS_ANNOTATION} or misspelt form of them"
+         pod's {NODES_ANNOTATION} may only be \"*\", and it may have no {ADDRESS_ANNOTATION} and no unknown minipod.dev annotation"
     );
 
-    let is_restricted = chooses_nodes || chooses_address || !Publication::mistakes_in(meta).is_empty();
+    let is_restricted = chooses_nodes || chooses_address || !mistakes_in(meta).is_empty();
     is_restricted.then(|| Problem::forbidden("metadata.annotations", rule))
 }
 
@@ -83,6 +83,7 @@ mod tests {
             (NODES_ANNOTATION, "disk=ssd", 0, false),
             (ADDRESS_ANNOTATION, "127.0.0.1", 80, true),
             ("minipod.dev/publishAt", "127.0.0.1", 80, true),
+            ("minipod.dev/source-ranges", "192.0.2.0/24", 80, true),
         ] {
             let mut pod = Pod { metadata: Some(annotated(key, value)), ..Pod::default() };
             let ports = vec![ContainerPort { host_port, ..ContainerPort::default() }];

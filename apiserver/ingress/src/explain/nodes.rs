@@ -72,7 +72,15 @@ pub(super) fn check(facts: &ExplanationInputs, ports: &[u16], notes: &[&Note], s
 
 /// Adds a step if some gateways do not offer a route to clients outside the cluster, or its host to the internet.
 pub(super) fn check_publishing(facts: &ExplanationInputs, route: &Route, host: &str, steps: &mut Steps) {
-    let Some(rows) = facts.table.publishing.as_ref().filter(|_| route.guards.addresses.is_none()) else { return };
+    let Some(rows) = &facts.table.publishing else { return };
+    if rows.values().any(|row| row.is_closed) {
+        steps.wrong("address", "outside clients get 404, because the datastore was restored: minictl store reopen");
+        return;
+    }
+    if route.guards.addresses.is_some() {
+        return;
+    }
+
     let gateways = Vec::from_iter(rows.iter().filter(|(node, _)| facts.table.is_for(node)));
     let closed = Vec::from_iter(gateways.iter().filter(|(_, row)| !row.publishes(&route.source)).map(|it| it.0));
 

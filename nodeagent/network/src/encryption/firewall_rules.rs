@@ -46,6 +46,11 @@ pub(crate) struct EncryptionRules {
 }
 
 impl EncryptionRules {
+    /// Whether the rules keep other machines from pod IPs and cluster IPs.
+    pub(crate) fn has_boundary(&self) -> bool {
+        self.stage == Stage::On && self.boundary.is_some()
+    }
+
     /// The first rules of the masquerading chain. Pods keep their addresses, and the machine's connections get the
     /// bridge's address.
     pub(crate) fn source_rules(&self) -> String {

@@ -331,7 +331,9 @@ impl Model {
         let is_chosen = is_on_node && address.satisfies(service.publish_at);
 
         let mut numbers = Vec::new();
-        if service.external_ip == Some(address) || (is_chosen && service.r#type == ServiceType::LoadBalancer) {
+        if (service.external_ip == Some(address) && !service.has_misspelt_key)
+            || (is_chosen && service.r#type == ServiceType::LoadBalancer)
+        {
             numbers.push(number);
         }
         if is_chosen && service.r#type != ServiceType::ClusterIp {

@@ -10,7 +10,7 @@ mod roles;
 use std::collections::BTreeSet;
 
 use minipod_api_types::{ClusterView, SharedObject};
-use minipod_apiserver_auth::{permissions::Permission, roles::KINDS as ROLE_KINDS};
+use minipod_apiserver_auth::{permissions::Permission, roles::KINDS as ROLE_KINDS, tokens::is_user_account};
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::User;
@@ -21,7 +21,6 @@ use minipod_proto::{
     v1::{Object, Pod},
 };
 
-pub use self::roles::is_user_account;
 use self::roles::{CHANGE_VERBS, Grant, Roles};
 use super::pod_security::template_of;
 use crate::{

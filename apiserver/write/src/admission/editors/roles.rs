@@ -2,7 +2,7 @@
 //!
 //! A person is an editor with any role that lets them run code in the namespace's pods. Charts give such roles to the
 //! ServiceAccounts of operators, often beside privileged pods. So a ServiceAccount counts as a person only with
-//! [`USER_LABEL`]. Without it, only a RoleBinding to `edit` or `admin` makes the account an editor.
+//! [a label](is_user_account). Without it, only a RoleBinding to `edit` or `admin` makes the account an editor.
 //!
 //! Whoever may label all namespaces can lift the restriction, and is an administrator instead.
 
@@ -12,15 +12,13 @@ use std::{
 };
 
 use minipod_api_types::ClusterView;
+use minipod_apiserver_auth::tokens::is_user_account;
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_identity::{
     rbac::{ClusterRole, PolicyRule, RoleBinding, RoleRef, Subject, aggregate, types::ALL},
-    user::{ANONYMOUS, AUTHENTICATED, SERVICE_ACCOUNT, UNAUTHENTICATED, USER_LABEL},
+    user::{ANONYMOUS, AUTHENTICATED, SERVICE_ACCOUNT, SERVICE_ACCOUNTS, UNAUTHENTICATED},
 };
-use minipod_proto::{
-    Kind, templates,
-    v1::{Object, ObjectMeta},
-};
+use minipod_proto::{Kind, templates, v1::Object};
 use serde::de::DeserializeOwned;
 
 const EDITOR_ROLES: [&str; 2] = ["edit", "admin"];
@@ -145,6 +143,12 @@ impl<'a> Roles<'a> {
 
     fn is_person(&self, holder: &Holder) -> bool {
         let name = holder.name();
+        if let Holder::Group(group) = holder
+            && let Some(namespace) = group.strip_prefix(SERVICE_ACCOUNTS)
+        {
+            return self.has_user_account(namespace.trim_start_matches(':'));
+        }
+
         let Some(account) = name.strip_prefix(SERVICE_ACCOUNT) else {
             return !name.starts_with("system:") || [AUTHENTICATED, UNAUTHENTICATED, ANONYMOUS].contains(&name);
         };
@@ -154,6 +158,17 @@ impl<'a> Roles<'a> {
             Some(written) => is_user_account(written.meta()),
             None => self.view.get(Kind::ServiceAccount, &key).is_some_and(|stored| is_user_account(stored.meta())),
         }
+    }
+
+    /// Whether a ServiceAccount of this namespace, or of any if it is empty, stands for a person.
+    fn has_user_account(&self, namespace: &str) -> bool {
+        let stored = self.view.list(Kind::ServiceAccount, namespace);
+        let written = self.written.filter(|written| {
+            written.kind_of() == Some(Kind::ServiceAccount)
+                && (namespace.is_empty() || written.meta().namespace == namespace)
+        });
+
+        stored.iter().map(|account| account.meta()).chain(written.map(ObjectDraft::meta)).any(is_user_account)
     }
 
     fn rules(&self, binding: &RoleBinding) -> Vec<PolicyRule> {
@@ -197,12 +212,6 @@ impl<'a> Roles<'a> {
         let written: Option<T> = written.and_then(|written| written.read().ok());
         stored.iter().filter_map(|object| read(object)).chain(written).collect()
     }
-}
-
-/// Whether a ServiceAccount stands for a person.
-#[must_use]
-pub fn is_user_account(account: &ObjectMeta) -> bool {
-    account.labels.get(USER_LABEL).is_some_and(|value| value == "true")
 }
 
 fn read<T: DeserializeOwned>(object: &Object) -> Option<T> {
