@@ -374,3 +374,17 @@ async fn an_upgrade_lists_the_namespaces_that_editors_will_restrict() {
         assert_eq!(refusal.message().contains(&text), entry.is_some(), "{text}: {refusal}");
     }
 }
+
+#[tokio::test]
+async fn no_operator_gets_permissions_elsewhere_beside_an_editor() {
+    let secure = SecureCluster::start().await;
+    let admin = secure.admin();
+    add_namespace(&secure, "tools").await;
+    secure.add(bind("tools", "edit", ANN)).await;
+
+    let operator = || bind("", "cluster-admin", "{kind: ServiceAccount, name: flux, namespace: tools}");
+    refused(admin.create_object(operator(), false).await, "may act as system:serviceaccount:tools:flux");
+
+    label(&admin, "tools", Some("privileged")).await.expect("labelled");
+    admin.create_object(operator(), false).await.expect("accepted");
+}

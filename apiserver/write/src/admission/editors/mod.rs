@@ -3,7 +3,7 @@
 //!
 //! Until an administrator labels a namespace `privileged`, editors and such pods therefore do not meet. With editors it
 //! accepts no such pod or template, and with such pods it gets no editor. Where they have met before, only an
-//! administrator enters the pod. Nor does it get an editor beside an operator, whose ServiceAccount they could use.
+//! administrator enters the pod. Nor does it get both an editor and an operator, whose ServiceAccount they could use.
 
 mod roles;
 
@@ -13,7 +13,7 @@ use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_auth::{permissions::Permission, roles::KINDS as ROLE_KINDS, tokens::is_user_account};
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_identity::User;
+use minipod_identity::{User, user::SERVICE_ACCOUNT};
 use minipod_proto::{
     Kind, Resource,
     sidecars::Sidecar,
@@ -21,7 +21,7 @@ use minipod_proto::{
     v1::{Object, Pod},
 };
 
-use self::roles::{CHANGE_VERBS, Grant, Roles};
+use self::roles::{CHANGE_VERBS, Grant, Holder, Roles};
 use super::pod_security::template_of;
 use crate::{
     chain::WriteChain,
@@ -125,7 +125,30 @@ pub(crate) async fn check(registry: &Registry, old: Option<&ObjectDraft>, new: &
 
     // The pod or the label may have been written just before.
     registry.catch_up().await?;
-    check_new_editors(registry, new)
+    check_new_editors(registry, new)?;
+    check_new_operators(&*registry.cache, new)
+}
+
+/// Refuses to give a ServiceAccount the pods or Secrets of other namespaces while a person may act as it.
+fn check_new_operators(view: &dyn ClusterView, written: &ObjectDraft) -> Result<(), ApiError> {
+    let roles = Roles::after_write(view, written);
+    let added = &roles.operator_accounts() - &Roles::stored(view).operator_accounts();
+
+    for account in added.iter().filter(|account| !roles.is_person(&Holder::User((*account).clone()))) {
+        let Some((namespace, _)) = account.trim_start_matches(SERVICE_ACCOUNT).split_once(':') else { continue };
+        if view.get(Kind::Namespace, namespace).is_some_and(|stored| !is_trusted(&stored))
+            && let Some(editor) = roles.local_person(namespace)
+        {
+            return Err(ApiError::Forbidden(format!(
+                "this would give {} the pods or Secrets of other namespaces, because they may act as {account}. Use \
+                 a namespace without editors for it. An administrator who trusts them with that runs: {}",
+                editor.name(),
+                trust_command(namespace)
+            )));
+        }
+    }
+
+    Ok(())
 }
 
 /// Kubernetes only warns of such a template. A stored one may stay, so that its workload can be scaled down.

@@ -134,6 +134,12 @@ impl<'a> Roles<'a> {
         accounts
     }
 
+    /// A person whom a RoleBinding makes an editor of this namespace, and who is no administrator.
+    pub fn local_person(&self, namespace: &str) -> Option<Holder> {
+        let local = self.grants(namespace).into_iter().filter(|grant| grant.namespace == namespace);
+        local.map(|grant| grant.holder).find(|holder| self.is_person(holder) && !self.is_administrator(holder))
+    }
+
     /// The RoleBindings of a namespace, or of all, and the ClusterRoleBindings, which have the same fields.
     fn bindings(&self, namespace: &str) -> Vec<RoleBinding> {
         let mut bindings: Vec<RoleBinding> = self.list(Kind::RoleBinding, namespace);
@@ -141,7 +147,7 @@ impl<'a> Roles<'a> {
         bindings
     }
 
-    fn is_person(&self, holder: &Holder) -> bool {
+    pub fn is_person(&self, holder: &Holder) -> bool {
         let name = holder.name();
         if let Holder::Group(group) = holder
             && let Some(namespace) = group.strip_prefix(SERVICE_ACCOUNTS)
