@@ -376,15 +376,27 @@ async fn an_upgrade_lists_the_namespaces_that_editors_will_restrict() {
 }
 
 #[tokio::test]
-async fn no_operator_gets_permissions_elsewhere_beside_an_editor() {
+async fn an_editor_and_an_operator_without_pods_meet_in_neither_order() {
     let secure = SecureCluster::start().await;
     let admin = secure.admin();
-    add_namespace(&secure, "tools").await;
-    secure.add(bind("tools", "edit", ANN)).await;
 
-    let operator = || bind("", "cluster-admin", "{kind: ServiceAccount, name: flux, namespace: tools}");
-    refused(admin.create_object(operator(), false).await, "may act as system:serviceaccount:tools:flux");
+    for (namespace, subject, name) in [
+        ("one", "{kind: ServiceAccount, name: flux, namespace: one}", "system:serviceaccount:one:flux"),
+        ("all", "{kind: Group, name: 'system:serviceaccounts:all'}", "system:serviceaccounts:all"),
+    ] {
+        let operator = || bind("", "cluster-admin", subject);
+        let editor = || bind(namespace, "edit", ANN);
+        add_namespace(&secure, namespace).await;
 
-    label(&admin, "tools", Some("privileged")).await.expect("labelled");
-    admin.create_object(operator(), false).await.expect("accepted");
+        secure.add(editor()).await;
+        refused(admin.create_object(operator(), false).await, &format!("may act as {name}"));
+        admin.delete_object(Kind::RoleBinding, namespace, "edit", &DeleteOptions::default()).await.expect("deleted");
+
+        secure.add(operator()).await;
+        refused(admin.create_object(editor(), false).await, &format!("through {name}"));
+
+        label(&admin, namespace, Some("privileged")).await.expect("labelled");
+        secure.add(editor()).await;
+        admin.delete_object(Kind::ClusterRoleBinding, "", "team", &DeleteOptions::default()).await.expect("deleted");
+    }
 }

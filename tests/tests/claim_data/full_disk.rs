@@ -1,7 +1,9 @@
 //! Lets a volume fill the disk of a node, and another file that of an API server.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use minipod_proto::Resource;
 use minipod_proto::claims::Directory;
@@ -44,12 +46,19 @@ async fn a_full_node_names_the_volume_and_can_be_cleaned_up() {
     cluster.local.stop().expect("taken down");
 }
 
-fn has_snapshot_with(server: &Server, word: &str) -> bool {
+/// A server that has saved no snapshot for this long has finished the writes of its start.
+const QUIET: Duration = Duration::from_secs(2);
+
+fn snapshot_files(server: &Server) -> impl Iterator<Item = PathBuf> {
     let files = fs::read_dir(server.dir.join("snapshots")).into_iter().flatten().flatten().map(|entry| entry.path());
+    files.filter(|file| file.extension() == Some("db".as_ref()))
+}
+
+fn has_snapshot_with(server: &Server, word: &str) -> bool {
     let has_word =
         |file: PathBuf| fs::read(file).unwrap_or_default().windows(word.len()).any(|part| part == word.as_bytes());
 
-    files.filter(|file| file.extension() == Some("db".as_ref())).any(has_word)
+    snapshot_files(server).any(has_word)
 }
 
 fn until_reserved(file: &Path) {
@@ -67,6 +76,21 @@ fn the_datastore_and_its_snapshots_go_on_when_the_disk_is_full() {
     let mut server = Server::new(&root, "server");
     let _disk = SmallDisk::mount_at(&server.dir, 1024);
     server.start_embedded(&["--snapshot-min-interval=5ms"]);
+
+    // A snapshot of the server's first writes would use up the reserve while the disk fills.
+    let settled = "created-after-the-start";
+    server.stdout_of(&["create", "configmap", settled]);
+    let mut last = (BTreeSet::new(), Instant::now());
+    until("the last snapshot of the start", || {
+        let files = snapshot_files(&server).collect();
+        if files != last.0 {
+            last = (files, Instant::now());
+        }
+
+        let is_quiet = last.1.elapsed() > QUIET && has_snapshot_with(&server, settled);
+        if is_quiet { Ok(()) } else { Err(server.log()) }
+    });
+
     until_reserved(&server.dir.join("wal/.reserve"));
     until_reserved(&server.dir.join("snapshots/.reserve/draft"));
     let large = server.dir.join("large");

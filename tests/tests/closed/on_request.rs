@@ -48,6 +48,15 @@ async fn routes_and_host_ports_wait_for_their_request() {
     shell.output_of("minictl annotate ingress/shop minipod.dev/publish-on=kubernetes.io/hostname=a");
     site_answers(["200", "404"]);
 
+    shell.save(
+        "restricted.yaml",
+        "{apiVersion: apps/v1, kind: Deployment, metadata: {name: db, annotations: {minipod.dev/publish-at: 127.0.0.1}}, \
+         spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: db, \
+         image: db, ports: [{containerPort: 5432, hostPort: 5432}]}]}}}}",
+    );
+    let refusal = shell.run("minictl apply -f restricted.yaml").expect_err("a restriction that would not hold");
+    assert!(refusal.contains("hostIP"), "{refusal}");
+
     let pod = shell.output_of("minictl annotate pod/web minipod.dev/publish-on='*' >&2; minictl get pod/web -o json");
     shell.output_of("minictl delete pod/web");
     let mut pod: serde_json::Value = serde_json::from_str(&pod).expect("a pod");

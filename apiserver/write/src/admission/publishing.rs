@@ -101,7 +101,15 @@ fn host_port_problem(object: &ObjectDraft) -> Option<Problem> {
     match object.as_pod() {
         Some(pod) => restrictions::host_port_problem(pod),
         None if templates::KINDS.contains(&object.kind_of()?) => {
-            restrictions::host_port_problem(&templates::pod_of(&object.to_object())?)
+            let mut pod = templates::pod_of(&object.to_object())?;
+
+            // On the workload itself, they would not hold either.
+            let own = object.meta().annotations.iter().filter(|(key, _)| ANNOTATIONS.contains(&key.as_str()));
+            for (key, value) in own.filter(|(_, value)| value.trim() != publishing::ALL_NODES) {
+                pod.meta_mut().annotations.insert(key.clone(), value.clone());
+            }
+
+            restrictions::host_port_problem(&pod)
         }
         None => None,
     }

@@ -13,7 +13,7 @@ use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_auth::{permissions::Permission, roles::KINDS as ROLE_KINDS, tokens::is_user_account};
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_identity::{User, user::SERVICE_ACCOUNT};
+use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
     sidecars::Sidecar,
@@ -132,17 +132,18 @@ pub(crate) async fn check(registry: &Registry, old: Option<&ObjectDraft>, new: &
 /// Refuses to give a ServiceAccount the pods or Secrets of other namespaces while a person may act as it.
 fn check_new_operators(view: &dyn ClusterView, written: &ObjectDraft) -> Result<(), ApiError> {
     let roles = Roles::after_write(view, written);
-    let added = &roles.operator_accounts() - &Roles::stored(view).operator_accounts();
+    let added = &roles.operators() - &Roles::stored(view).operators();
 
-    for account in added.iter().filter(|account| !roles.is_person(&Holder::User((*account).clone()))) {
-        let Some((namespace, _)) = account.trim_start_matches(SERVICE_ACCOUNT).split_once(':') else { continue };
+    for operator in added.iter().filter(|operator| !roles.is_own_account(operator)) {
+        let Some(namespace) = operator.home() else { continue };
         if view.get(Kind::Namespace, namespace).is_some_and(|stored| !is_trusted(&stored))
             && let Some(editor) = roles.local_person(namespace)
         {
             return Err(ApiError::Forbidden(format!(
-                "this would give {} the pods or Secrets of other namespaces, because they may act as {account}. Use \
+                "this would give {} the pods or Secrets of other namespaces, because they may act as {}. Use \
                  a namespace without editors for it. An administrator who trusts them with that runs: {}",
                 editor.name(),
+                operator.name(),
                 trust_command(namespace)
             )));
         }
@@ -203,11 +204,12 @@ fn check_new_editors(registry: &Registry, written: &ObjectDraft) -> Result<(), A
         return Ok(());
     }
 
-    let operators = roles.operator_accounts();
+    let operators = roles.operators();
     for namespace in view.list(Kind::Namespace, "").iter().filter(|namespace| !is_trusted(namespace)) {
         let name = &namespace.meta().name;
         if let Some(grant) = added.iter().find(|grant| grant.namespace.is_empty() || grant.namespace == *name)
-            && let Some(found) = find_privileged(registry, namespace).or_else(|| find_operator(view, grant, &operators))
+            && let Some(found) =
+                find_privileged(registry, namespace).or_else(|| find_operator(view, &roles, grant, &operators))
         {
             return Err(ApiError::Forbidden(format!(
                 "this would give {} {found}. An administrator who trusts them with that \
@@ -231,22 +233,28 @@ fn find_privileged(registry: &Registry, namespace: &Object) -> Option<String> {
     })
 }
 
-/// Says what an editor would get through a pod or workload that runs as one of the `operators`. A grant for all
-/// namespaces has no namespace to leave.
-fn find_operator(view: &dyn ClusterView, grant: &Grant, operators: &BTreeSet<String>) -> Option<String> {
+/// Says what an editor would get through one of the `operators`. A person can create its tokens. For a chart's account
+/// with the role `edit`, only an operator with a pod or workload counts. A grant for all namespaces has no namespace to
+/// leave.
+fn find_operator(view: &dyn ClusterView, roles: &Roles, grant: &Grant, operators: &BTreeSet<Holder>) -> Option<String> {
     if grant.namespace.is_empty() {
         return None;
     }
 
-    find_in_pods(view, &grant.namespace, &templates::KINDS, |source, pod| {
+    let running = find_in_pods(view, &grant.namespace, &templates::KINDS, |source, pod| {
         let name = &pod.spec().service_account_name;
         let account = User::service_account(&grant.namespace, if name.is_empty() { "default" } else { name });
-        let is_other_operator = operators.contains(&account.name) && account.name != grant.holder.name();
+        let account = Holder::User(account.name);
 
-        is_other_operator.then(|| {
-            format!("the pods or Secrets of other namespaces, through the {source}, which runs as {}", account.name)
-        })
-    })
+        let is_other_operator = operators.contains(&account) && account != grant.holder;
+        is_other_operator.then(|| format!("the {source}, which runs as {}", account.name()))
+    });
+
+    let mut neighbours = operators.iter().filter(|operator| operator.home() == Some(grant.namespace.as_str()));
+    let idle = neighbours.find(|operator| roles.is_person(&grant.holder) && !roles.is_own_account(operator));
+
+    let way = running.or_else(|| Some(idle?.name().to_owned()))?;
+    Some(format!("the pods or Secrets of other namespaces, through {way}"))
 }
 
 /// Searches a namespace's current templates of these kinds, and its active pods. `describe` gets each with the kind and

@@ -48,6 +48,14 @@ impl Holder {
         let (Holder::User(name) | Holder::Group(name)) = self;
         name
     }
+
+    /// The namespace of a ServiceAccount, or of the group of one namespace's accounts.
+    pub fn home(&self) -> Option<&str> {
+        match self {
+            Holder::User(name) => Some(name.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')?.0),
+            Holder::Group(name) => name.strip_prefix(SERVICE_ACCOUNTS)?.strip_prefix(':'),
+        }
+    }
 }
 
 /// The permissions of an editor, which an administrator may have too.
@@ -117,21 +125,25 @@ impl<'a> Roles<'a> {
         administrators.contains(holder)
     }
 
-    /// The user names of the ServiceAccounts that may run code or read Secrets outside of their own namespace.
-    pub fn operator_accounts(&self) -> BTreeSet<String> {
+    /// The ServiceAccounts, and the groups of one namespace's accounts, that may run code or read Secrets outside of
+    /// their own namespace.
+    pub fn operators(&self) -> BTreeSet<Holder> {
         let mut accounts = BTreeSet::new();
         for binding in self.bindings("") {
-            let of_own_namespace = format!("{SERVICE_ACCOUNT}{}:", binding.metadata.namespace);
             let mut holders = holders(&binding);
-            holders.retain(|holder| holder.name().starts_with(SERVICE_ACCOUNT));
-            holders.retain(|holder| !holder.name().starts_with(&of_own_namespace));
+            holders.retain(|holder| holder.home().is_some_and(|home| home != binding.metadata.namespace));
 
             if !holders.is_empty() && self.rules(&binding).iter().any(|rule| runs_code(rule) || reads_secrets(rule)) {
-                accounts.extend(holders.iter().map(|holder| holder.name().to_owned()));
+                accounts.extend(holders);
             }
         }
 
         accounts
+    }
+
+    /// Whether a holder is one person's own account, which the access guide gives several namespaces.
+    pub fn is_own_account(&self, holder: &Holder) -> bool {
+        matches!(holder, Holder::User(_)) && self.is_person(holder)
     }
 
     /// A person whom a RoleBinding makes an editor of this namespace, and who is no administrator.
