@@ -29,6 +29,10 @@ pub fn install_debian_package(page: &Page, network: &Network) {
 
     keeps_data(&machine, network);
     machine.run("minictl uninstall --yes");
+
+    // Only `--delete-volumes` erases the cluster that keeps its data.
+    assert_ne!(machine.run("ls /var/lib/minipod-local"), "");
+    machine.run("rm -r /var/lib/minipod-local");
     machine.until_clean();
 }
 
