@@ -26,6 +26,7 @@ pub fn run(page: &Page, network: &Network) {
     move_one_of_three(page, &a, &c);
     leave(page, &a, &b, &c);
     restore_and_move(page, &a, &b);
+    replace_release_key(page, &b);
 
     let refusal = a.try_run("minictl uninstall --yes").expect_err("a knows only the former address of b");
     assert!(refusal.contains("no API server responds"), "{refusal}");
@@ -137,4 +138,16 @@ fn restore_and_move(page: &Page, a: &Machine, b: &Machine) {
     b.until("journalctl -u minipod-apiserver | grep 'was at https://10.0.0.5:6443 and is now at 10.0.0.15'");
     a.run(&format!("minictl join {}", b.run("minictl token create")));
     b.until("minictl top nodes | grep -c '^[ab] .*%' | grep -x 2");
+}
+
+fn replace_release_key(page: &Page, server: &Machine) {
+    let listed = page.run(server, "upgrade key list");
+    let former = listed.lines().next().expect("the key of the installation");
+
+    server.run("openssl genpkey -algorithm ed25519 | openssl pkey -pubout >release-key.pem");
+    page.run(server, "upgrade key add");
+    page.run_with(server, "upgrade key remove", &[("ID", former)]);
+
+    let present = page.run(server, "upgrade key list");
+    assert!(present.lines().count() == 1 && !present.contains(former), "{listed} became {present}");
 }
