@@ -1,24 +1,24 @@
-//! Tests of alert delivery, with a real etcd and receivers on loopback. `apiserver/alarms` tests the rules in virtual
+//! Tests of alert delivery, with a real etcd and receivers on loopback. `apiserver/problems/alerts` tests the rules in virtual
 //! time.
 //!
 //! An alert target (`AlarmTarget`) is a URL that receives either alerts about the cluster's problems (persistent
 //! failures), or periodic heartbeats.
 
 #[allow(dead_code, reason = "the tests of clusters use the rest")]
-#[path = "../../tests/src/alarm_receiver.rs"]
+#[path = "../../tests/src/alert_receiver.rs"]
 mod receiver;
 
 use std::time::Duration;
 
 use minipod_apiserver::serve::Config;
-use minipod_apiserver_problems::TimeScale;
+use minipod_apiserver_problem_rules::TimeScale;
 use minipod_apiserver_storage::Storage;
 use minipod_proto::{
     Kind,
-    alarms::{AlarmTarget, AlarmTargetStatus},
+    alerts::{AlarmTarget, AlarmTargetStatus},
     data_kinds::new_object,
     manifest,
-    v1::{AlarmTestRequest, ObjectMeta, Secret, Time, UpdateRequest, alarms_client::AlarmsClient},
+    v1::{AlertTestRequest, ObjectMeta, Secret, Time, UpdateRequest, alarms_client::AlarmsClient},
 };
 use receiver::{AlertReceiver, ReceiverBehavior, URL_SECRET, transitions_in};
 use serde_json::{Value as Json, json};
@@ -152,7 +152,7 @@ async fn a_test_reports_the_answer_of_the_receiver() {
     let receiver = AlertReceiver::start().await;
     add_target(&cluster.server, "chat", &receiver, json!({"format": "Slack"})).await;
     let mut api = AlarmsClient::new(cluster.server.channel().await);
-    let of = |name: &str| AlarmTestRequest { name: name.into(), ..AlarmTestRequest::default() };
+    let of = |name: &str| AlertTestRequest { name: name.into(), ..AlertTestRequest::default() };
     let taken = api.test(of("chat")).await.expect("a result").into_inner();
     assert_eq!((taken.status, taken.answer.as_str(), taken.failure.as_str()), (200, "ok", ""));
     assert!(receiver.requests()[0].body.contains("minipod: AlarmTest alarmtarget/chat"));
@@ -168,7 +168,7 @@ async fn a_test_reports_the_answer_of_the_receiver() {
 
     receiver.set_behavior(ReceiverBehavior::Answering("401 No".into(), format!("who is {URL_SECRET}?")));
     let target = Some(new_object(Kind::AlarmTarget, &ObjectMeta::default(), &json!({"format": "Ntfy"})));
-    let new = AlarmTestRequest { target, secret: [("url".to_owned(), receiver.url())].into(), ..of("new") };
+    let new = AlertTestRequest { target, secret: [("url".to_owned(), receiver.url())].into(), ..of("new") };
     let refused = api.test(new).await.expect("a result").into_inner();
     assert!(refused.answer == "who is …?" && refused.advice.contains("--token-file"), "{refused:?}");
 
@@ -180,7 +180,7 @@ async fn a_test_reports_the_answer_of_the_receiver() {
         assert!(error.message().contains(field) && error.message().contains(right), "{error}");
     }
 
-    let example = manifest::parse(include_str!("../../deploy/examples/alarms.yaml")).expect("a target").remove(0);
+    let example = manifest::parse(include_str!("../../deploy/examples/alerts.yaml")).expect("a target").remove(0);
     cluster.server.objects().await.create(create(example)).await.expect("created");
     let missing = api.test(of("shop")).await.expect("a result").into_inner().failure;
     assert!(missing.starts_with("the Secret kube-system/alarm-shop is missing"), "{missing}");

@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_api_types::{ClusterView, SharedObject};
-use minipod_apiserver_claim_data::decide::{
+use minipod_apiserver_volumes::decide::{
     agenda::{Action, agenda, has_hanging_disk, has_intact_directory},
     author::author_of,
     content::BackupContent,
@@ -27,8 +27,8 @@ use minipod_clock::Timers;
 use minipod_decisions::consumers::{ImageUsage, idle_templates};
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{Hold, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
-    claim_work::{CopyName, InspectedClaim, Inspection},
+    volume_data::{Hold, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
+    volume_work::{CopyName, InspectedClaim, Inspection},
     data_kinds::{AUTHOR, Exclusion, PlanSpec},
     features,
     host_paths::HostPaths,

@@ -1,12 +1,12 @@
 //! Tests of resizing a PVC that has a standby copy (a replica on a second node), and of that copy's age.
 
-use minipod_apiserver_claim_data::decide::{
+use minipod_apiserver_volumes::decide::{
     disk::{ResizeFailure, is_standby_old, record_size},
     idle::{snapshots_of_one_instant, with_latest_time},
 };
 use minipod_proto::{
-    claim_data::{Policy, Standby, StandbyPolicy},
-    claim_work::CopyName,
+    volume_data::{Policy, Standby, StandbyPolicy},
+    volume_work::CopyName,
     manifest,
     v1::{MicroTime, PersistentVolumeClaim as Claim, Time},
     validate,

@@ -1,4 +1,4 @@
-//! Tests of PersistentVolumeClaims (PVCs), with a real etcd. A PVC's data is on one node, so all its pods must be bound
+//! Tests of PVCs, with a real etcd. A PVC's data is on one node, so all its pods must be bound
 //! there, whichever nodes the schedulers propose. A deleted PVC must disappear only when no pod uses it.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
 //! Tests that failing snapshots, expired certificates, a full datastore and full PVCs are reported as problems (the
-//! persistent failures that `minictl problems` lists). The crate `minipod_apiserver_problems` tests the rules.
+//! persistent failures that `minictl problems` lists). The crate `minipod_apiserver_problem_rules` tests the rules.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use minipod_apiserver::{
     serve::{Config, StoreBackend},
     tasks::snapshots::{Schedule, Timing},
 };
-use minipod_apiserver_problems::TimeScale;
+use minipod_apiserver_problem_rules::TimeScale;
 use minipod_proto::{
     manifest,
     v1::{

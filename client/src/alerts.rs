@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use minipod_proto::v1::alarms_client::AlarmsClient;
-use minipod_proto::v1::{AlarmTestRequest, AlarmTestResult};
+use minipod_proto::v1::{AlertTestRequest, AlertTestResult};
 
 use crate::client::Client;
 use crate::error::{ClientError, Operation};
@@ -18,7 +18,7 @@ impl Client {
     ///
     /// # Errors
     /// `NotFound` for an unknown target, `Unsupported` from an older API server, and the errors common to all calls.
-    pub async fn test_alarm_target(&self, request: &AlarmTestRequest) -> Result<AlarmTestResult, ClientError> {
+    pub async fn test_alarm_target(&self, request: &AlertTestRequest) -> Result<AlertTestResult, ClientError> {
         let call = |channel| async move { AlarmsClient::new(channel).test(request.clone()).await };
         let operation = Operation::new("test", format!("AlarmTarget {}", request.name));
         self.call_for(TEST_TIMEOUT, operation, Retry::NeverSent, call).await.map_err(ClientError::or_unknown_call)

@@ -23,7 +23,7 @@ mod access;
 mod alerts;
 pub mod cache;
 mod calls;
-mod claim_data;
+mod volume_data;
 mod client;
 mod cluster_features;
 mod cluster_images;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use minipod_proto::Kind;
 use minipod_proto::v1::backup_care_client::BackupCareClient;
-use minipod_proto::v1::claim_data_client::ClaimDataClient;
+use minipod_proto::v1::volume_data_client::ClaimDataClient;
 use minipod_proto::v1::recoverability_client::RecoverabilityClient;
 use minipod_proto::v1::{
     BackupName, BackupObject, BackupSummary, DiscardCopiesRequest, MeasureClaimsRequest, PrunedRepository,

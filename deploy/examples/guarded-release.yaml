@@ -1,5 +1,5 @@
 # A Deployment that rolls back automatically when a rollout fails. Changing its ConfigMap also triggers a rollout. See
-# docs/guides/releases.md.
+# docs/guides/rollouts.md.
 #
 #   minictl apply -f /usr/share/minipod/examples/guarded-release.yaml
 #   minictl patch configmap greeter -p '{"data":{"PORT":"eighty"}}'

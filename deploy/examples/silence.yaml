@@ -1,5 +1,5 @@
 # A pod that is unready by design. `minictl problems` lists it as silenced, and it sends no alert unless it fails in
-# another way. See docs/guides/alarms.md.
+# another way. See docs/guides/alerts.md.
 apiVersion: v1
 kind: Pod
 metadata:

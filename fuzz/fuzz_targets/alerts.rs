@@ -3,8 +3,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use minipod_apiserver_alarms::{AlertMessage, Receiver};
-use minipod_proto::alarms::{AlarmFormat, AlarmTarget, URL_KEY};
+use minipod_apiserver_alerts::{AlertMessage, Receiver};
+use minipod_proto::alerts::{AlertFormat, AlarmTarget, URL_KEY};
 use minipod_proto::silences::{ALL_KINDS, Silence};
 use minipod_proto::v1::Time;
 
@@ -16,7 +16,7 @@ fuzz_target!(|text: &str| {
     let _ = Receiver::read(|key| if key == URL_KEY { format!("smtp://{text}") } else { String::new() });
 
     let mut target = AlarmTarget::default();
-    target.spec.format = AlarmFormat::Discord;
+    target.spec.format = AlertFormat::Discord;
     let mut message = AlertMessage::test(&target, Time::default());
     message.add_log("test", text.as_bytes());
     assert_eq!(message.request().body.expect("a body").matches("```").count(), 2);

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use minipod_apiserver_ingress::ingress::Ingress;
+use minipod_apiserver_gateway_rules::ingress::Ingress;
 use minipod_proto::v1::ObjectMeta;
 
 fuzz_target!(|text: &str| {

@@ -4,7 +4,7 @@
 
 use minipod_api_types::rollout_sources::SourceTable;
 use minipod_proto::Kind;
-use minipod_proto::releases::ReleaseVerdict;
+use minipod_proto::guarded_rollouts::ReleaseVerdict;
 use minipod_proto::v1::{LogsRequest, Object};
 
 use crate::connection::Connection;

@@ -76,8 +76,8 @@ pub mod view {
 }
 
 pub mod commands {
-    pub mod alarms {
-        pub use crate::commands::alarms::warn_of_recovered_targets;
+    pub mod alerts {
+        pub use crate::commands::alerts::warn_of_recovered_targets;
     }
 
     pub mod upgrade {

@@ -2,8 +2,8 @@
 
 use minipod_client::fake::Fake;
 use minipod_proto::Kind;
-use minipod_proto::alarms::{AlarmFormat, AlarmTarget};
-use minipod_proto::v1::{AlarmTestResult, Document, ObjectMeta, Secret};
+use minipod_proto::alerts::{AlertFormat, AlarmTarget};
+use minipod_proto::v1::{AlertTestResult, Document, ObjectMeta, Secret};
 use serde_json::json;
 
 use crate::support::*;
@@ -12,8 +12,8 @@ use crate::support::*;
 const URL: &str = "https://ntfy.sh/hidden-topic";
 const OTHER_URL: &str = "https://ntfy.sh/hidden-other";
 
-fn taken() -> AlarmTestResult {
-    AlarmTestResult { status: 200, answer: "ok".into(), ..AlarmTestResult::default() }
+fn taken() -> AlertTestResult {
+    AlertTestResult { status: 200, answer: "ok".into(), ..AlertTestResult::default() }
 }
 
 fn stored(fake: &Fake, name: &str) -> Option<AlarmTarget> {
@@ -38,14 +38,14 @@ async fn a_target_is_stored_only_after_it_accepts_a_test_alert() {
     let wanted = "alarmtarget/phone created: it has taken the test, and gets all problems of shop, with logs\n";
     assert_eq!(ok(&added), wanted);
     let first = stored(&fake, "phone").expect("the target");
-    assert_eq!((first.spec.format, first.spec.cluster_name.as_str()), (AlarmFormat::Ntfy, "node-a"));
+    assert_eq!((first.spec.format, first.spec.cluster_name.as_str()), (AlertFormat::Ntfy, "node-a"));
     assert_eq!(secret(&fake), Some(format!("token=tk_hidden url={URL}")));
     assert_eq!(fake.alarm_tests()[0].secret["url"], URL);
     assert!(!format!("{first:?}").contains("hidden"));
 
     let failure = "the receiver answers with 403".into();
     let advice = "check the token".into();
-    fake.answer_alarm_tests(AlarmTestResult { failure, advice, status: 403, answer: "no\u{1b}[2J".into() });
+    fake.answer_alarm_tests(AlertTestResult { failure, advice, status: 403, answer: "no\u{1b}[2J".into() });
     let refused = minictl(&fake, &["alarms", "add", "phone", OTHER_URL]).await;
     assert_eq!(refused.code, Some(1));
     assert!(refused.stderr.contains("is not saved: the receiver answers with 403: no"), "{}", refused.stderr);
@@ -139,7 +139,7 @@ async fn targets_and_failed_tests_are_reported_as_json() {
     let listed = minictl(&fake, &["alerts", "list", "-o", "json"]).await;
     assert!(parsed(ok(&listed))["items"][0]["format"] == "Email" && !listed.stdout.contains("hidden"));
 
-    fake.answer_alarm_tests(AlarmTestResult { failure: "no".into(), status: 535, ..AlarmTestResult::default() });
+    fake.answer_alarm_tests(AlertTestResult { failure: "no".into(), status: 535, ..AlertTestResult::default() });
     let tested = minictl(&fake, &["alerts", "test", "phone", "-o", "json"]).await;
     let report = parsed(&tested.stdout);
     assert!(tested.code == Some(1) && report["accepted"] == false && report["status"] == 535, "{report}");

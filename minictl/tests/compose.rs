@@ -15,7 +15,7 @@ use minipod_api_types::revision_record::{PINS, REQUEST};
 use minipod_client::fake::Fake;
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, manifest, releases};
+use minipod_proto::{Kind, manifest, guarded_rollouts};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tonic::Status;
@@ -172,9 +172,9 @@ async fn an_api_server_that_would_ignore_a_restriction_gets_no_such_service() {
 async fn a_failed_rollout_shows_its_last_log_lines_and_is_retried() {
     let fake = fake().await;
     let dir = project(SHOP);
-    fake.log(&format!("shop/db-1/{}", releases::LAST_LINES), "no space\u{1b}\n");
+    fake.log(&format!("shop/db-1/{}", guarded_rollouts::LAST_LINES), "no space\u{1b}\n");
     let verdict = json!({"phase": "Failed", "cause": "it crashed", "failedPod": {"name": "db-1", "container": "db"}});
-    let annotations = json!({releases::ENFORCED: "true", releases::RECORD: verdict.to_string()});
+    let annotations = json!({guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: verdict.to_string()});
     let fails = change(&fake, "db", json!({"metadata": {"annotations": annotations}}));
     let (failed, ()) = tokio::join!(compose(&fake, &dir, "up web"), fails);
     assert!(
@@ -440,7 +440,7 @@ async fn nothing_changes_while_a_new_image_cannot_be_inspected() {
 /// Acts as the controller: takes up the request of `db`, and records that it serves this digest.
 async fn serve_digest(fake: &Fake, digest: &str) {
     let verdict = json!({"phase": "Released", "set": "db-1", "stable": "db-1"}).to_string();
-    let annotations = json!({releases::ENFORCED: "true", releases::RECORD: verdict, REQUEST: null});
+    let annotations = json!({guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: verdict, REQUEST: null});
     change(fake, "db", json!({"metadata": {"annotations": annotations}})).await;
 
     let uid = deployment(fake, "db")["metadata"]["uid"].take();

@@ -5,7 +5,7 @@ mod support;
 
 // Tests.
 mod alerts;
-mod claim_data;
+mod volume_data;
 mod cli;
 mod client_only;
 mod compose;

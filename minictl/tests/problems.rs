@@ -131,10 +131,10 @@ async fn a_problem_watch_reports_an_outage_and_continues() {
 #[test]
 fn the_commands_that_problems_suggest_are_understood() {
     let stories = [
-        include_str!("../../apiserver/problems/testdata/nodes.txt"),
-        include_str!("../../apiserver/problems/testdata/pods.txt"),
-        include_str!("../../apiserver/problems/testdata/workloads.txt"),
-        include_str!("../../apiserver/problems/testdata/outcomes.txt"),
+        include_str!("../../apiserver/problems/rules/testdata/nodes.txt"),
+        include_str!("../../apiserver/problems/rules/testdata/pods.txt"),
+        include_str!("../../apiserver/problems/rules/testdata/workloads.txt"),
+        include_str!("../../apiserver/problems/rules/testdata/outcomes.txt"),
     ];
     let expected = stories.iter().flat_map(|text| text.lines()).flat_map(|line| line.split(" // "));
     let commands: Vec<&str> = expected.filter_map(|problem| Some(problem.split_once("> minictl ")?.1)).collect();

@@ -10,7 +10,7 @@ use minipod_proto::sidecars::{Attach, Sidecar};
 use minipod_proto::v1::{
     BackupObject, BackupSummary, Object, OwnerReference, PersistentVolumeClaim, Time, backup_summary,
 };
-use minipod_proto::{Kind, Resource, claims, manifest, releases};
+use minipod_proto::{Kind, Resource, claims, manifest, guarded_rollouts};
 use serde_json::json;
 
 use crate::support::*;
@@ -251,9 +251,9 @@ fn guarded_app(claim: &str, image: &str, digest: &str) -> [Object; 2] {
     let meta = deployment.meta_mut().unwrap();
     let verdict = json!({"phase": "Released", "set": "app-1", "stable": "app-1"});
     meta.uid = "app-uid".into();
-    meta.annotations.insert(releases::RELEASE.into(), releases::GUARDED.into());
-    meta.annotations.insert(releases::ENFORCED.into(), "true".into());
-    meta.annotations.insert(releases::RECORD.into(), verdict.to_string());
+    meta.annotations.insert(guarded_rollouts::RELEASE.into(), guarded_rollouts::GUARDED.into());
+    meta.annotations.insert(guarded_rollouts::ENFORCED.into(), "true".into());
+    meta.annotations.insert(guarded_rollouts::RECORD.into(), verdict.to_string());
 
     let mut set = object(Kind::ReplicaSet, "app-1", &spec);
     let meta = set.meta_mut().unwrap();

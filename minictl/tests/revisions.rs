@@ -7,7 +7,7 @@ use minipod_api_types::rollout_sources::{COPIES, COPY_OF, COPY_OF_VERSION, PINNE
 use minipod_client::fake::Fake;
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::Kind;
-use minipod_proto::releases::{ENFORCED, GUARDED, RECORD, RELEASE};
+use minipod_proto::guarded_rollouts::{ENFORCED, GUARDED, RECORD, RELEASE};
 use minipod_proto::v1::{BackupObject, BackupSummary, Object};
 use serde_json::{Value as Json, json};
 

@@ -97,7 +97,7 @@ async fn undo_takes_the_last_good_template_and_names_the_old_content() {
 #[tokio::test(flavor = "multi_thread")]
 async fn why_points_to_the_retained_log_of_the_pod_that_failed_a_rollout() {
     let fake = fake().await;
-    fake.log(&format!("default/a-3-x/{}", minipod_proto::releases::LAST_LINES), "panic\n");
+    fake.log(&format!("default/a-3-x/{}", minipod_proto::guarded_rollouts::LAST_LINES), "panic\n");
     let record = json!({"phase": "RolledBack", "failedPod": {"name": "a-3-x", "container": "c"}}).to_string();
     let annotations = json!({
         "minipod.dev/release": "Guarded", "minipod.dev/release-enforced": "true", "minipod.dev/release-record": record,

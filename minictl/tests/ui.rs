@@ -1,4 +1,4 @@
-//! Tests of the `minictl ui` dashboard against a fake API server. The browser tests are in `tests/tests/page`. The
+//! Tests of the `minictl ui` dashboard against a fake API server. The browser tests are in `tests/tests/dashboard`. The
 //! dashboard URL contains a single-use *key*, which is exchanged for a session token. A *team* is a user with access to
 //! only one namespace.
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use minipod_client::fake::Fake;
 use minipod_proto::data_kinds::VolumeRestore;
 use minipod_proto::v1::{BackupObject, BackupSummary, Node, Object, Pod, backup_summary};
-use minipod_proto::{Kind, Resource, claim_data, features, manifest};
+use minipod_proto::{Kind, Resource, volume_data, features, manifest};
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -208,7 +208,7 @@ async fn a_restore_replaces_nothing_and_makes_no_claim_empty() {
     fails_with(&ran, "statefulset/csi is left out");
 
     let uploads = fake.stored(Kind::PersistentVolumeClaim, "default/uploads").unwrap();
-    assert!(uploads.as_claim().unwrap().meta().annotations.contains_key(claim_data::AWAIT_RESTORE));
+    assert!(uploads.as_claim().unwrap().meta().annotations.contains_key(volume_data::AWAIT_RESTORE));
     assert_eq!(fake.stored(Kind::PersistentVolumeClaim, "default/disk-csi-0"), None);
     assert_eq!(fake.stored(Kind::ConfigMap, "default/settings").unwrap().to_json()["data"]["color"], "new");
     assert!(fake.stored(Kind::BackupPlan, "default/nightly").is_some());

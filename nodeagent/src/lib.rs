@@ -34,7 +34,7 @@
 //!  agent                    assembles the components, and handles messages from the API server
 //!  config                   command-line flags
 //!  housekeeping, streams    eviction and image garbage collection; user requests such as logs and exec
-//!  claim_data               moves, backs up and restores the data of PersistentVolumeClaims
+//!  volume_data               moves, backs up and restores the data of PersistentVolumeClaims
 //!  kubelet_port             the optional kubelet API on port 10250
 //!  pages                    kubelet-compatible metrics and stats summary endpoints
 //!  warnings                 detects nearly full disks and volumes, clock skew, and overdue certificate renewal
@@ -56,7 +56,7 @@
 pub mod agent;
 pub mod api;
 mod check;
-pub mod claim_data;
+pub mod volume_data;
 pub mod config;
 mod connections;
 #[cfg(test)]

@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use minipod_proto::claim_work::{self, Password, WantedImage, Work};
+use minipod_proto::volume_work::{self, Password, WantedImage, Work};
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
@@ -416,7 +416,7 @@ fn an_on_demand_pull_reports_errors_and_is_cancelled_when_the_client_leaves() {
             let secrets = words.split(' ').map(|word| [(".dockerconfigjson".into(), Password(config(word)))].into());
             let reference = format!("{}/team/moving:1", registry.host);
             let work = Work::ProvideImage(WantedImage { reference, policy: policy.into(), secrets: secrets.collect() });
-            let mut tunnel = node.api.open("", Request::ClaimWork(claim_work::encode(&work))).await;
+            let mut tunnel = node.api.open("", Request::VolumeWork(volume_work::encode(&work))).await;
             let Some(Frame::End(end)) = tunnel.next().await else { panic!("{}", node.agent_log()) };
             assert!(
                 (end.code == 0) == refusal.is_empty() && end.message.contains(refusal),

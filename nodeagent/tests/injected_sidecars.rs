@@ -1,12 +1,12 @@
-//! Tests updating an injected sidecar (`PodHelper`, a container that a Sidecar object adds) in a running pod, including
+//! Tests updating an injected sidecar (`PodSidecar`, a container that a Sidecar object adds) in a running pod, including
 //! when the agent crashes before and after each step of the handover between versions.
 //!
 //! The prefixes `i:` and `a:` mark init and app containers.
 
 use minipod_podshim::cleanup;
 use minipod_proto::container_id::{SCHEME, run_of};
-use minipod_proto::helpers::{self, Role};
-use minipod_proto::v1::{Container, ContainerPort, Pod, PodHelper, PodStatus, ResourceRequirements};
+use minipod_proto::injected_sidecars::{self, Role};
+use minipod_proto::v1::{Container, ContainerPort, Pod, PodSidecar, PodStatus, ResourceRequirements};
 use nix::sys::signal::Signal;
 
 use crate::crash::{agent_with_failpoints, wait_until_it_dies_or};
@@ -15,7 +15,7 @@ use crate::support::*;
 const UID: &str = "uid-helpers";
 
 /// A sidecar version that records its start in the pod's volume, and listens on a port of its own.
-fn version(pod: &Pod, revision: i32, overlaps: bool) -> PodHelper {
+fn version(pod: &Pod, revision: i32, overlaps: bool) -> PodSidecar {
     let port = 8000 + revision;
     let container = Container {
         name: "helper".into(),
@@ -24,7 +24,7 @@ fn version(pod: &Pod, revision: i32, overlaps: bool) -> PodHelper {
         ports: vec![ContainerPort { container_port: port, ..ContainerPort::default() }],
         ..pod.spec().containers[0].clone()
     };
-    PodHelper {
+    PodSidecar {
         source: "Sidecar/helper".into(),
         revision: revision.into(),
         run_name: format!("helper-{revision}"),
@@ -32,7 +32,7 @@ fn version(pod: &Pod, revision: i32, overlaps: bool) -> PodHelper {
         container: Some(container),
         files: [("/etc/revision".into(), format!("{revision} "))].into(),
         overlaps,
-        ..PodHelper::default()
+        ..PodSidecar::default()
     }
 }
 
@@ -54,7 +54,7 @@ fn an_agent_that_dies_in_a_hand_over_starts_each_version_once() {
         node.start(&[]);
         let mut pod = scripts(UID, "Always", 20, &[("a:app", "sleep 1000")]);
         let first = version(&pod, 0, false);
-        helpers::edit(&mut pod, |list| list.push(first));
+        injected_sidecars::edit(&mut pod, |list| list.push(first));
         node.api.put(pod.clone()).await;
         node.wait_running(UID).await;
         let app = node.pid(UID, "app");
@@ -73,7 +73,7 @@ fn an_agent_that_dies_in_a_hand_over_starts_each_version_once() {
             node.end(Signal::SIGKILL);
             node.start(&[("FAILPOINTS", &failpoint)]);
             let next = version(&pod, revision, overlaps);
-            helpers::edit(&mut pod, |list| {
+            injected_sidecars::edit(&mut pod, |list| {
                 list[0].set_role(Role::Predecessor);
                 list.push(next.clone());
             });
@@ -86,7 +86,7 @@ fn an_agent_that_dies_in_a_hand_over_starts_each_version_once() {
             assert!(status.helpers.iter().all(|it| it.crash.is_empty()), "{failpoint}: {status:?}");
             assert_eq!(container(&status, "helper").restart_count, 0, "{failpoint}");
 
-            helpers::edit(&mut pod, |list| drop(list.remove(0)));
+            injected_sidecars::edit(&mut pod, |list| drop(list.remove(0)));
             node.api.put(pod.clone()).await;
             let has_two = |_: &Node| minipod_nodeagent::pod::record::Record::load(&run_dir).containers.len() == 2;
             has_died |= survive_until(&mut node, has_two).await;
@@ -121,7 +121,7 @@ fn apps_and_injected_sidecars_have_the_pod_limits_and_the_ids_of_their_logs() {
         pod.spec_mut().resources = requirements("900m", "100Mi").map(Box::new);
         pod.spec_mut().containers[1].resources = requirements("500m", "32Mi");
         let [first, next] = [0, 1].map(|revision| version(&pod, revision, true));
-        helpers::edit(&mut pod, |list| list.push(first));
+        injected_sidecars::edit(&mut pod, |list| list.push(first));
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
         assert_eq!(node.log(uid, "init", 0).trim(), POD_MEMORY_BYTES.to_string());
@@ -132,7 +132,7 @@ fn apps_and_injected_sidecars_have_the_pod_limits_and_the_ids_of_their_logs() {
         let requests = [("cpu".to_owned(), "100m".to_owned())].into();
         let wanted = Some(ResourceRequirements { requests, ..ResourceRequirements::default() });
         pod = resized(&pod, wanted.clone());
-        helpers::edit(&mut pod, |list| {
+        injected_sidecars::edit(&mut pod, |list| {
             list[0].set_role(Role::Predecessor);
             list.push(next);
         });

@@ -1,6 +1,6 @@
 //! Rust types for the AlarmTarget kind, which configures an alert receiver. In these names, *alarm* means alert.
-//! `libs/kube-schema/own/alarms.proto` describes each field.
-#![allow(missing_docs, reason = "alarms.proto describes the fields")]
+//! `libs/kube-schema/own/alerts.proto` describes each field.
+#![allow(missing_docs, reason = "alerts.proto describes the fields")]
 
 use std::ops::{Not, RangeInclusive};
 
@@ -21,7 +21,7 @@ pub const DEFAULT_HEARTBEAT_SECONDS: u32 = 60;
 pub type AlarmTarget = Typed<AlarmTargetSpec, AlarmTargetStatus>;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AlarmFormat {
+pub enum AlertFormat {
     #[default]
     Alertmanager,
     Slack,
@@ -33,13 +33,13 @@ pub enum AlarmFormat {
     Gotify,
 }
 
-impl AlarmFormat {
+impl AlertFormat {
     /// The feature level that an API server needs to send this format.
     #[must_use]
     pub fn level(self) -> Option<u32> {
         match self {
-            AlarmFormat::Alertmanager | AlarmFormat::Slack | AlarmFormat::Ntfy | AlarmFormat::Heartbeat => None,
-            AlarmFormat::Email | AlarmFormat::Telegram | AlarmFormat::Discord | AlarmFormat::Gotify => Some(1),
+            AlertFormat::Alertmanager | AlertFormat::Slack | AlertFormat::Ntfy | AlertFormat::Heartbeat => None,
+            AlertFormat::Email | AlertFormat::Telegram | AlertFormat::Discord | AlertFormat::Gotify => Some(1),
         }
     }
 }
@@ -55,7 +55,7 @@ pub enum MinSeverity {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AlarmTargetSpec {
-    pub format: AlarmFormat,
+    pub format: AlertFormat,
     pub secret_name: String,
     pub cluster_name: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]

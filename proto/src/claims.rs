@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Resource, claim_class, claim_data,
+    Resource, claim_class, volume_data,
     v1::{PersistentVolumeClaim, Pod, TypedLocalObjectReference, TypedObjectReference, Volume},
 };
 
@@ -64,7 +64,7 @@ pub enum Directory<'a> {
     At(&'a str),
 }
 
-/// The name of a PVC's directory. `uid` is a [`claim_data::copy_id`], which is unique by itself; the namespace and name
+/// The name of a PVC's directory. `uid` is a [`volume_data::copy_id`], which is unique by itself; the namespace and name
 /// help people find the directory. None of the parts can contain an underscore.
 pub fn directory_name(namespace: &str, name: &str, uid: &str) -> String {
     format!("{namespace}_{}_{uid}", name.chars().take(NAME_CHARS).collect::<String>())
@@ -323,7 +323,7 @@ impl PersistentVolumeClaim {
     /// can change them.
     pub fn keep_place_of(&mut self, stored: &PersistentVolumeClaim) {
         let annotations = &mut self.meta_mut().annotations;
-        for name in [DIRECTORY, claim_data::ANNOTATION] {
+        for name in [DIRECTORY, volume_data::ANNOTATION] {
             match stored.meta().annotations.get(name) {
                 Some(value) => drop(annotations.insert(name.to_owned(), value.clone())),
                 None => drop(annotations.remove(name)),

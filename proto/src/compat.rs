@@ -3,7 +3,7 @@
 //! because Kubernetes' conditions have no field for a client or a duration.
 
 use crate::{
-    claim_data::StandbyProblem,
+    volume_data::StandbyProblem,
     node_loss::REJECTION_SEPARATOR,
     problem::{Problem, Reason, Subtype, Violation},
     sleep::{Hold, MAX_HOLD_S, WOKEN_BY},
@@ -158,7 +158,7 @@ impl Hold {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{claim_data::DataRecord, data_kinds::Progress, node_loss, v1::Node};
+    use crate::{volume_data::DataRecord, data_kinds::Progress, node_loss, v1::Node};
 
     fn record(json: &str) -> DataRecord {
         serde_json::from_str(json).expect("a record")

@@ -50,13 +50,13 @@ pub fn run_of<'a>(pod: &'a Pod, status: &'a ContainerStatus) -> Option<(&'a str,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::v1::PodHelperStatus;
+    use crate::v1::PodSidecarStatus;
 
     #[test]
     fn both_container_id_formats_resolve_to_their_run() {
         let mut pod = Pod::default();
         pod.meta_mut().uid = "u".into();
-        let version = PodHelperStatus { run_name: "h-2".into(), attempt: Some(1), ..PodHelperStatus::default() };
+        let version = PodSidecarStatus { run_name: "h-2".into(), attempt: Some(1), ..PodSidecarStatus::default() };
         pod.status_mut().helpers.push(version);
         let mut status = ContainerStatus { name: "h".into(), restart_count: 4, ..ContainerStatus::default() };
         assert_eq!(run_of(&pod, &status), None);

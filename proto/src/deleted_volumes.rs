@@ -1,10 +1,10 @@
-//! *Deleted volumes:* the data of a deleted PersistentVolumeClaim (PVC), and data that a restore or an import has
+//! *Deleted volumes:* the data of a deleted PVC, and data that a restore or an import has
 //! overwritten. Its node keeps it for a week, unless the disk runs short. The datastore has no record of it.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    claim_data::copy_id,
+    volume_data::copy_id,
     v1::{PersistentVolumeClaim, Time, VolumeDirectory},
 };
 

@@ -27,7 +27,7 @@ pub const INIT_CONTAINER_RESIZE: &str = "InPlacePodVerticalScalingInitContainers
 pub const FILL_VOLUMES: &str = "FillVolumes";
 /// The agent stores, serves and fetches cluster images: uploaded images that nodes replicate without a registry.
 pub const CLUSTER_IMAGES: &str = "ClusterImages";
-/// The agent retains the logs of deleted pods, see [`crate::kept_logs`].
+/// The agent retains the logs of deleted pods, see [`crate::retained_logs`].
 pub const KEPT_LOGS: &str = "KeptLogs";
 /// The agent compares a volume with its snapshot, and checks and verifies standby copies (volume replicas on a second
 /// node).

@@ -1,6 +1,6 @@
 //! Annotations and results of *guarded rollouts*: Deployment updates that observe each new pod and roll back on
 //! failure. In public names, `release` means rollout and `watch` means the observation period. See
-//! `docs/guides/releases.md`.
+//! `docs/guides/rollouts.md`.
 //!
 //! The user sets [`ReleaseSettings`] on a Deployment. The controller writes a [`ReleaseVerdict`] atomically with the
 //! Deployment's status.

@@ -1,4 +1,4 @@
-//! A PersistentVolumeClaim (PVC) that *stands for* files and directories of its node.
+//! A PVC that *stands for* files and directories of its node.
 //!
 //! Pods mount these paths as hostPath volumes, and refer to the PVC without mounting it. The PVC pins them to its node,
 //! and its backups and restores cover the paths in place of its own directory. Deleting it leaves the paths alone.

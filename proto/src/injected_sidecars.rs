@@ -14,7 +14,7 @@ use crate::{
     Resource,
     container_reasons::WaitingReason,
     resources::{ResourceError, Resources, container_requests},
-    v1::{Container, ContainerPort, ObjectMeta, PinnedImage, Pod, PodHelper, PodHelperStatus, PodSpec, PodStatus},
+    v1::{Container, ContainerPort, ObjectMeta, PinnedImage, Pod, PodSidecar, PodSidecarStatus, PodSpec, PodStatus},
 };
 
 /// The pod annotation that lists its injected sidecars, as JSON.
@@ -37,7 +37,7 @@ pub enum Role {
     Leaving,
 }
 
-impl PodHelper {
+impl PodSidecar {
     /// The version's role.
     pub fn role(&self) -> Role {
         match self.role.as_str() {
@@ -85,22 +85,22 @@ impl PinnedImage {
 
 impl PodSpec {
     /// The current version of each injected sidecar.
-    pub fn current_helpers(&self) -> impl Iterator<Item = &PodHelper> {
+    pub fn current_helpers(&self) -> impl Iterator<Item = &PodSidecar> {
         self.helpers.iter().filter(|sidecar| sidecar.role() == Role::Current)
     }
 
     /// The current version of the injected sidecar whose container has this name.
-    pub fn helper(&self, container: &str) -> Option<&PodHelper> {
+    pub fn helper(&self, container: &str) -> Option<&PodSidecar> {
         self.current_helpers().find(|sidecar| sidecar.name() == container)
     }
 
     /// The version of a Sidecar's injected sidecar that has this role.
-    pub fn helper_from(&self, source: &str, role: Role) -> Option<&PodHelper> {
+    pub fn helper_from(&self, source: &str, role: Role) -> Option<&PodSidecar> {
         self.helpers.iter().find(|sidecar| sidecar.source == source && sidecar.role() == role)
     }
 
     /// The version that has this name on the node.
-    pub fn helper_run_as(&self, run_name: &str) -> Option<&PodHelper> {
+    pub fn helper_run_as(&self, run_name: &str) -> Option<&PodSidecar> {
         self.helpers.iter().find(|sidecar| sidecar.run_name == run_name)
     }
 }
@@ -110,18 +110,18 @@ impl Pod {
     /// ready.
     pub fn serving_ports(&self) -> impl Iterator<Item = &ContainerPort> {
         let spec = self.spec();
-        let is_ready = move |version: &PodHelper| self.status().of_helper(version).is_some_and(|status| status.ready);
+        let is_ready = move |version: &PodSidecar| self.status().of_helper(version).is_some_and(|status| status.ready);
         spec.all_containers().flat_map(move |container| {
             let unready = spec.helper(&container.name).filter(|current| !is_ready(current));
             let old = unready.and_then(|current| spec.helper_from(&current.source, Role::Predecessor));
-            old.filter(|old| is_ready(old)).map_or(&container.ports[..], PodHelper::ports)
+            old.filter(|old| is_ready(old)).map_or(&container.ports[..], PodSidecar::ports)
         })
     }
 }
 
 impl PodStatus {
     /// The status that the node reports for a version.
-    pub fn of_helper(&self, sidecar: &PodHelper) -> Option<&PodHelperStatus> {
+    pub fn of_helper(&self, sidecar: &PodSidecar) -> Option<&PodSidecarStatus> {
         self.helpers.iter().find(|status| status.run_name == sidecar.run_name)
     }
 }
@@ -138,7 +138,7 @@ struct AnnotationEntry {
 }
 
 impl AnnotationEntry {
-    fn of(sidecar: &PodHelper) -> AnnotationEntry {
+    fn of(sidecar: &PodSidecar) -> AnnotationEntry {
         AnnotationEntry {
             container: sidecar.name().to_owned(),
             from: sidecar.source.clone(),
@@ -168,7 +168,7 @@ pub fn hide(pod: &mut Pod) {
 pub fn show(pod: &mut Pod) {
     let spec = pod.spec_mut();
     spec.helpers.sort_by(|a, b| (a.position, &a.source).cmp(&(b.position, &b.source)));
-    let current: Vec<PodHelper> = spec.current_helpers().cloned().collect();
+    let current: Vec<PodSidecar> = spec.current_helpers().cloned().collect();
     if current.is_empty() {
         return;
     }
@@ -178,14 +178,14 @@ pub fn show(pod: &mut Pod) {
 }
 
 /// Changes `spec.helpers`, and refreshes the copies.
-pub fn edit(pod: &mut Pod, change: impl FnOnce(&mut Vec<PodHelper>)) {
+pub fn edit(pod: &mut Pod, change: impl FnOnce(&mut Vec<PodSidecar>)) {
     hide(pod);
     change(&mut pod.spec_mut().helpers);
     show(pod);
 }
 
 /// Inserts the containers of these versions before or after the pod's own init containers, and adds their volumes.
-pub fn add_to_spec(spec: &mut PodSpec, sidecars: &[PodHelper]) {
+pub fn add_to_spec(spec: &mut PodSpec, sidecars: &[PodSidecar]) {
     let containers = |starts_with_app: bool| -> Vec<Container> {
         let chosen = sidecars.iter().filter(|sidecar| sidecar.starts_with_app == starts_with_app);
         chosen.filter_map(|sidecar| sidecar.container.clone()).collect()
@@ -216,7 +216,7 @@ pub(crate) fn outgoing_host_ports(spec: &PodSpec) -> Vec<&ContainerPort> {
 /// current one starts needs only the amount by which it is larger.
 pub(crate) fn outgoing_requests(spec: &PodSpec) -> Result<Resources, ResourceError> {
     let requests =
-        |sidecar: &PodHelper| sidecar.container.as_ref().map_or(Ok(Resources::default()), container_requests);
+        |sidecar: &PodSidecar| sidecar.container.as_ref().map_or(Ok(Resources::default()), container_requests);
     let mut sum = Resources::default();
     for outgoing in spec.helpers.iter().filter(|sidecar| sidecar.role() != Role::Current) {
         let mut extra = requests(outgoing)?;

@@ -18,7 +18,7 @@
 //! - [`conditions`] merges the conditions that a node reports with those of other writers.
 //! - [`container_reasons`] has the reasons why a container waits or has terminated.
 //! - [`policies`] keeps the NetworkPolicies in the form that API servers send to nodes.
-//! - [`sidecars`] has the kinds Sidecar and ClusterSidecar, and [`helpers`] the injected sidecars that pods get from
+//! - [`sidecars`] has the kinds Sidecar and ClusterSidecar, and [`injected_sidecars`] the injected sidecars that pods get from
 //!   them.
 //! - [`silences`] has the annotations that keep problems from alerting.
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
@@ -26,12 +26,12 @@
 //! - [`encryption`] defines the stages of enabling WireGuard, and which nodes may relay traffic for others.
 //! - [`error_reason`] has the machine-readable reasons in gRPC errors.
 //! - [`image_pins`] ties image references to exact content.
-//! - [`kept_logs`] has the records of deleted pods with retained logs.
-//! - [`releases`] has the annotations and the result of guarded rollouts, which observe new pods and roll back on
+//! - [`retained_logs`] has the records of deleted pods with retained logs.
+//! - [`guarded_rollouts`] has the annotations and the result of guarded rollouts, which observe new pods and roll back on
 //!   failure.
 //! - [`sleep`] has the annotations and conditions of workloads that sleep (scale to zero or pause while idle).
 //! - [`sleep_ignore`] has the annotations for the traffic that does not keep them awake.
-//! - `claims`, `claim_data`, `claim_work` and `data_kinds` cover PVCs, and moving, replicating and backing up their
+//! - `claims`, `volume_data`, `volume_work` and `data_kinds` cover PVCs, and moving, replicating and backing up their
 //!   data. `data_kinds` has the API kinds for that, such as BackupPlan and VolumeMove.
 //! - `alarms` has the kind that configures alert receivers.
 //! - `api_level` has the Kubernetes version whose API minipod serves.
@@ -40,15 +40,15 @@
 #![forbid(unsafe_code)]
 
 pub mod accounts;
-pub mod alarms;
+pub mod alerts;
 pub mod api_level;
 pub mod apparmor;
 pub mod autoscaler_v1;
 pub mod base64;
 pub mod cidr;
 pub mod claim_class;
-pub mod claim_data;
-pub mod claim_work;
+pub mod volume_data;
+pub mod volume_work;
 pub mod claims;
 pub mod cluster_ip_sources;
 mod compat;
@@ -68,14 +68,14 @@ pub mod error_reason;
 pub mod event_sources;
 pub mod features;
 pub mod fill;
-pub mod helpers;
+pub mod injected_sidecars;
 pub mod host_paths;
 pub mod image_declarations;
 pub mod image_pins;
 pub mod images;
 pub mod ipv6_egress;
 mod json;
-pub mod kept_logs;
+pub mod retained_logs;
 mod kinds;
 pub mod manifest;
 pub mod names;
@@ -91,7 +91,7 @@ pub mod publishing;
 pub mod quantity;
 pub mod references;
 pub mod refused_ports;
-pub mod releases;
+pub mod guarded_rollouts;
 pub mod resize;
 pub mod resources;
 pub mod rules;

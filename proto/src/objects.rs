@@ -439,7 +439,7 @@ impl PodSpec {
     pub fn host_ports(&self) -> impl Iterator<Item = &ContainerPort> {
         let sidecars = self.init_containers.iter().filter(|container| container.is_sidecar());
         let ports = sidecars.chain(&self.containers).flat_map(|container| &container.ports);
-        ports.filter(|port| port.host_port > 0).chain(crate::helpers::outgoing_host_ports(self))
+        ports.filter(|port| port.host_port > 0).chain(crate::injected_sidecars::outgoing_host_ports(self))
     }
 
     /// Debug container of that name.

@@ -66,7 +66,7 @@ impl NamedPort {
     /// in each version.
     pub fn all_of(spec: &PodSpec) -> Vec<NamedPort> {
         let shown = || spec.all_containers().flat_map(|container| &container.ports);
-        let of_versions = spec.helpers.iter().flat_map(crate::v1::PodHelper::ports);
+        let of_versions = spec.helpers.iter().flat_map(crate::v1::PodSidecar::ports);
         let declared = shown().chain(of_versions.filter(|port| shown().all(|other| other != *port)));
         let named = declared.filter(|port| !port.name.is_empty()).filter_map(|port| {
             let number = u16::try_from(port.container_port).ok()?;

@@ -120,7 +120,7 @@ fn largest<'a>(
 /// desired CPU and memory of a resize do not count.
 fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceError> {
     let status = pod.status();
-    let all = requests_by(pod.spec(), crate::helpers::outgoing_requests(pod.spec())?, &|container: &Container| {
+    let all = requests_by(pod.spec(), crate::injected_sidecars::outgoing_requests(pod.spec())?, &|container: &Container| {
         let desired = container_requests(container)?;
         // The status of an injected sidecar (`helper`) may be that of its outgoing version.
         let found = differing_status(status, container).filter(|_| pod.spec().helper(&container.name).is_none());

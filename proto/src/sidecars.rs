@@ -1,4 +1,4 @@
-//! The kinds Sidecar and ClusterSidecar as Rust types. Such an object [injects a sidecar](crate::helpers) into the pods
+//! The kinds Sidecar and ClusterSidecar as Rust types. Such an object [injects a sidecar](crate::injected_sidecars) into the pods
 //! that it selects. `Attach` says whether already running pods get it too, and `Handover` whether an update stops the
 //! old container first or overlaps it with the new one. `libs/kube-schema/own/sidecar.proto` describes each field.
 #![allow(missing_docs, reason = "sidecar.proto describes the fields")]

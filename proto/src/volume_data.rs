@@ -1,4 +1,4 @@
-//! The replication and backup state (*data record*) of a PersistentVolumeClaim (PVC) that the built-in provisioner
+//! The replication and backup state (*data record*) of a PVC that the built-in provisioner
 //! backs with a directory on a node: its copies, last backup and StorageClass settings. Only the API server writes it.
 //! It is JSON in an annotation, because older API servers would drop a status field.
 //!

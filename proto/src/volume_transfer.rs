@@ -1,14 +1,14 @@
 //! The protocol between the API server and a node agent for `minictl volume import` and `export`.
 //!
-//! A *transfer* copies a directory tree between a PersistentVolumeClaim (PVC) and the client's or a node's disk. Each
-//! end on a node is one [`TransferWork`] with its own tunnel. As in [`crate::claim_work`], the agent's
-//! [`TransferReport`]s and the API server's `Order::Seal` are JSON in `claimWork` frames, and the tree travels in
+//! A *transfer* copies a directory tree between a PVC and the client's or a node's disk. Each
+//! end on a node is one [`TransferWork`] with its own tunnel. As in [`crate::volume_work`], the agent's
+//! [`TransferReport`]s and the API server's `Order::Seal` are JSON in `volumeWork` frames, and the tree travels in
 //! `data` frames. An *origin* is a text that identifies the source, so that a node recognizes a repeated transfer.
 #![allow(missing_docs, reason = "the variants describe their fields")]
 
 use serde::{Deserialize, Serialize};
 
-use crate::claim_work::CopyName;
+use crate::volume_work::CopyName;
 
 /// One end of a transfer. With `is_privileged`, the tree may contain devices, setuid files and all extended attributes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +67,7 @@ pub enum TransferReport {
     Measured {
         bytes: u64,
     },
-    /// Bytes completed. It has the same JSON as the report in [`crate::claim_work`].
+    /// Bytes completed. It has the same JSON as the report in [`crate::volume_work`].
     Progress {
         bytes: u64,
     },

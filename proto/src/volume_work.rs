@@ -1,7 +1,7 @@
 //! The protocol for volume data operations (move, replicate, back up, restore) between the API server and a node agent.
 //!
 //! Each operation ([`Work`]) uses its own tunnel, a gRPC stream. Commands from the API server ([`Order`]) and the
-//! agent's [`Report`]s are JSON in `claimWork` frames. Volume data travels in `data` frames, which the API server
+//! agent's [`Report`]s are JSON in `volumeWork` frames. Volume data travels in `data` frames, which the API server
 //! forwards between nodes. A PVC's data is a directory on a node. Its *epoch* is a generation number that each move,
 //! promotion or restore increments. *Sealing* turns a finished copy into the directory for an epoch. A *standby copy*
 //! is an asynchronous replica on a second node, and a PVC that has one is stored on its own *disk*, a btrfs image file.
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     Resource,
-    claim_data::{Role, copy_id},
+    volume_data::{Role, copy_id},
     deleted_volumes::DeletedVolume,
     host_paths::HostPaths,
     v1::PersistentVolumeClaim,

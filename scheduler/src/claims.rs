@@ -1,4 +1,4 @@
-//! Schedules pods that use PersistentVolumeClaims (PVCs). minipod's built-in volumes are node-local directories, so a
+//! Schedules pods that use PVCs. minipod's built-in volumes are node-local directories, so a
 //! pod must run on the node that has its data. It stays pending while one of its PVCs is missing, lost, unbound, being
 //! deleted, or in exclusive use by another pod.
 //!

@@ -16,7 +16,7 @@
 //! - [`filebox`] is the reference app of real programs, with a client that records its writes and a check of its data.
 //! - [`databases`] runs PostgreSQL and SQLite on persistent volumes, and records acknowledged transactions.
 //! - [`web`] has a web site with routes and clients, and `sleeper` an app that is paused or scaled to zero when idle.
-//! - [`storage`] has a CSI driver, and [`alarm_receiver`] an alert webhook.
+//! - [`storage`] has a CSI driver, and [`alert_receiver`] an alert webhook.
 //! - [`registry`] starts an image registry, with the same code as the node agent's tests.
 //!
 //! Utilities:
@@ -34,7 +34,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
-pub mod alarm_receiver;
+pub mod alert_receiver;
 pub mod app_registry;
 pub mod capture;
 pub mod cluster;

@@ -7,7 +7,7 @@ use minipod_tests::netns::Netns;
 use minipod_tests::wait;
 use serde_json::Value;
 
-use crate::claim_data::user::{User, assert_has};
+use crate::volume_data::user::{User, assert_has};
 
 const NODES: [&str; 3] = ["node-a", "node-b", "node-c"];
 

@@ -9,7 +9,7 @@ use minictl_machine::local::{LocalCluster, NodeOptions, Options, Store};
 use minipod_clock::SHIFTS_VARIABLE;
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
-use minipod_tests::alarm_receiver::AlertReceiver;
+use minipod_tests::alert_receiver::AlertReceiver;
 use minipod_tests::cluster::{Cluster, bin_dir, example, pod, text};
 use minipod_tests::{kernel, wait};
 

@@ -11,9 +11,9 @@ use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
 use tempfile::TempDir;
 
-use crate::claim_data::claims::{self, VolumePod};
-use crate::claim_data::repository::Destination;
-use crate::claim_data::user::User;
+use crate::volume_data::claims::{self, VolumePod};
+use crate::volume_data::repository::Destination;
+use crate::volume_data::user::User;
 
 const DAY_S: i64 = 86_400;
 /// Longer than any client certificate's lifetime.

@@ -1,15 +1,15 @@
-//! Plays each scenario in `apiserver/problems/testdata`, and checks that `minictl why` and the dashboard name the same
+//! Plays each scenario in `apiserver/problems/rules/testdata`, and checks that `minictl why` and the dashboard name the same
 //! causes as `minictl problems`. A fake API server serves the scenario's objects, and everything runs in process.
 
 use std::collections::BTreeSet;
 
 use minictl::reports::Reports;
-use minipod_apiserver_problems::{self as problems, scenario::Scenario};
+use minipod_apiserver_problem_rules::{self as problems, scenario::Scenario};
 use minipod_client::fake::Fake;
 use minipod_proto::Kind;
 use minipod_proto::v1::{Object, Problem, ProblemList, ProblemSubject};
 
-const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../apiserver/problems/testdata");
+const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../apiserver/problems/rules/testdata");
 
 /// The reasons that need no history, so that `why` must find them even if the API server lists no problems.
 const EVIDENT_REASONS: [&str; 8] = [

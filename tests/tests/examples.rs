@@ -1,7 +1,7 @@
 //! Runs the examples of `deploy/examples` on a cluster of real processes and checks them in the API and in the kernel.
 
 mod overlap;
-mod releases;
+mod rollouts;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

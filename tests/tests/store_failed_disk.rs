@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use minipod_tests::alarm_receiver::AlertReceiver;
+use minipod_tests::alert_receiver::AlertReceiver;
 use minipod_tests::cluster::{bin_dir, text};
 use minipod_tests::failing_disk::FailingDisk;
 use minipod_tests::port::free_port;

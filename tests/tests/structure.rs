@@ -25,7 +25,7 @@ const WITH_PARTS: &[&str] = &["apiserver", "nodeagent"];
 const RESERVED: &[(&str, &[&str])] = &[
     ("etcd-client", &["apiserver", "store"]),
     ("store", &["apiserver", "minictl", "multicall", "tests"]),
-    ("apiserver/ingress", &["apiserver", "fuzz", "minictl", "tests"]),
+    ("apiserver/gateway/rules", &["apiserver", "fuzz", "minictl", "tests"]),
     ("apiserver/pki", &["apiserver", "fuzz", "minictl", "tests"]),
 ];
 
@@ -58,7 +58,7 @@ const KERNEL_CLOCK_ALLOWED: &[&str] = &[
 
 /// Modules whose child modules must not depend on each other in a cycle. Each entry is a directory and its module path.
 const WITHOUT_CYCLES: &[(&str, &str)] = &[
-    ("apiserver/claim-data/src", "crate"),
+    ("apiserver/volumes/src", "crate"),
     ("client/src", "crate"),
     ("libs/component-base/src", "crate"),
     ("minictl/machine/src", "crate"),

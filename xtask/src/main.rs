@@ -63,7 +63,7 @@ usage: cargo xtask COMMAND
                           run Kubernetes' conformance suite from DIR against two new clusters
                           (docs/development/conformance.md)
   code-order              generate multicall/code-order.ld, which packs an idle cluster's code into few memory pages
-  picture                 generate docs/page.png, a dashboard screenshot of a cluster with the examples and one problem
+  picture                 generate docs/dashboard.png, a dashboard screenshot of a cluster with the examples and one problem
   setup                   install missing Debian packages
   images                  build target/images/*.oci.tar from Debian packages, including the tomcat-war example's images
   bench NAME [--quick-build|--debug-build]   run a benchmark on a release build, or on one that compiles faster;
@@ -134,18 +134,18 @@ fn cases(directory: &str) -> Result<(), String> {
 fn picture() -> Result<(), String> {
     const MAX_BYTES: u64 = 150_000;
     setup::install(setup::PICTURE)?;
-    suite::test(&["page::picture::"])?;
+    suite::test(&["dashboard::picture::"])?;
     let made = run::target().join("test/page/picture.png");
-    let kept = run::root().join("docs/page.png");
+    let kept = run::root().join("docs/dashboard.png");
     let mut reduce = std::process::Command::new("pngquant");
     run::command(reduce.args(["--force", "--nofs", "--strip", "--output"]).arg(&kept).arg(made))?;
 
     let bytes = kept.metadata().map_err(|e| format!("read {}: {e}", kept.display()))?.len();
     if bytes > MAX_BYTES {
-        return Err(format!("docs/page.png has {bytes} bytes, want at most {MAX_BYTES}"));
+        return Err(format!("docs/dashboard.png has {bytes} bytes, want at most {MAX_BYTES}"));
     }
 
-    run::step("docs/page.png is new");
+    run::step("docs/dashboard.png is new");
     Ok(())
 }
 

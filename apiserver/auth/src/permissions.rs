@@ -11,7 +11,7 @@ use minipod_proto::{
     defaults,
     selector::FieldSelector,
     v1::{
-        AcceptNodeRequest, AccessLogRequest, AgentMessage, AlarmTestRequest, AwaitRoutingRequest, BackupName,
+        AcceptNodeRequest, AccessLogRequest, AgentMessage, AlertTestRequest, AwaitRoutingRequest, BackupName,
         BindBatchRequest, BlobLossReport, ClusterImageLoadRequest, CopyFrame, CreateJoinTokenRequest,
         CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest, DescribeVolumeRequest,
         DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest, ExplainRouteRequest,
@@ -276,7 +276,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             // This tests an alert receiver (`AlarmTarget`). One that is passed inline can have any URL, so it is
             // equivalent to creating one with its Secret.
             "Alarms/Test" => Permissions(|bytes| {
-                let AlarmTestRequest { name, target, .. } = AlarmTestRequest::decode(bytes)?;
+                let AlertTestRequest { name, target, .. } = AlertTestRequest::decode(bytes)?;
                 let test = of_kind("create", Kind::AlarmTarget.name(), "test", String::new(), name);
                 let secret = of_kind("create", Kind::Secret.name(), "", SECRETS_NAMESPACE.into(), String::new());
                 let creation = target.map(|_| [of_minipod_group("create", Kind::AlarmTarget.plural()), secret]);

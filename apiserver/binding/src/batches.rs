@@ -1,6 +1,6 @@
 //! Splits pod bindings into *batches*, each small enough for one datastore transaction. No I/O.
 //!
-//! A binding writes the pod, possibly its PersistentVolumeClaims (PVCs), and the node's resource *ledger* (the record
+//! A binding writes the pod, possibly its PVCs, and the node's resource *ledger* (the record
 //! of its resources in use). So three pods without PVCs on one node need four keys.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Checks the PersistentVolumeClaims (PVCs) of a *batch*: the pods that one transaction binds. minipod's built-in
+//! Checks the PVCs of a *batch*: the pods that one transaction binds. minipod's built-in
 //! volumes are node-local directories. The first pod bound with such a PVC determines its node, in the same
 //! transaction.
 //!

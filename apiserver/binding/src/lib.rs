@@ -18,7 +18,7 @@
 //! | `batches` | splits a request into transactions, without I/O |
 //! | `rule_snapshot` | collects the inter-pod rules that a batch could violate, and their conflict keys |
 //! | `reservation` | keeps a server with a lagging watch cache from starving on conflict keys |
-//! | `claims` | keeps a pod on the node that has the data of its PersistentVolumeClaims (PVCs) |
+//! | `claims` | keeps a pod on the node that has the data of its PVCs |
 //! | `volumes` | checks PersistentVolumes, and selects the node for `WaitForFirstConsumer` PVCs |
 //! | `create` | creates and binds pods that set `spec.nodeName` |
 #![forbid(unsafe_code)]

@@ -1,5 +1,5 @@
 //! Checks the PersistentVolumes of a batch of bindings, by the same rules as the scheduler. A `claim` is a
-//! PersistentVolumeClaim (PVC).
+//! PVC.
 //!
 //! A pod with unbound `WaitForFirstConsumer` PVCs is not bound at once. A separate transaction, the *node selection*,
 //! records the proposed node on these PVCs and reserves available volumes for them. The scheduler proposes the pod

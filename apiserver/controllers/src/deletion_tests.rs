@@ -1,5 +1,5 @@
 //! Tests that controllers which delete user data leave alone objects that only resemble their own. `claim` is a
-//! PersistentVolumeClaim (PVC), and a Secret's *rollout copies* are the snapshots that Deployments keep for rollback.
+//! PVC, and a Secret's *rollout copies* are the snapshots that Deployments keep for rollback.
 
 use minipod_api_types::rollout_sources::{COPY_OF, COPY_OF_VERSION};
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use minipod_api_types::{ReplicaSetStatus, SpecAndStatus, WorkloadFields, template};
-use minipod_proto::{Kind, Resource, releases::READY_LIMIT, v1::Object};
+use minipod_proto::{Kind, Resource, guarded_rollouts::READY_LIMIT, v1::Object};
 
 use crate::{
     Conditions, ControllerPlan, PlanContext, SharedObject, kept_files, one_writer,

@@ -1,4 +1,4 @@
-//! The StatefulSet controller: manages the numbered pods and their PersistentVolumeClaims (PVCs).
+//! The StatefulSet controller: manages the numbered pods and their PVCs.
 //!
 //! A pod's name is its identity. A new pod can reuse the name only when the old one is gone, so no pod exists twice.
 

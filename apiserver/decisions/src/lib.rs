@@ -13,7 +13,7 @@
 //! | [`rollout_analysis`] | whether a new version works, and how many pods may get it at a time |
 //! | [`route_fault`] | why requests to a route or a Service fail |
 //! | [`sleep`] | the effects of a workload's sleep (pause or scale to zero), and which connection wakes it |
-//! | [`consumers`] | who uses a PersistentVolumeClaim (PVC) or an image, including workloads scaled to zero |
+//! | [`consumers`] | who uses a PVC or an image, including workloads scaled to zero |
 //! | [`cluster_images`] | which nodes hold an image from `minictl image load`, and which versions it has |
 //! | [`volumes`] | which PersistentVolumes a PVC has or may get |
 //! | [`policies`] | the NetworkPolicies in the form that nodes need |

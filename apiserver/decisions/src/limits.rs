@@ -1,4 +1,4 @@
-//! Applies the LimitRanges of a namespace to a new pod or PersistentVolumeClaim (PVC): first their defaults, then their
+//! Applies the LimitRanges of a namespace to a new pod or PVC: first their defaults, then their
 //! bounds.
 
 use std::collections::BTreeMap;

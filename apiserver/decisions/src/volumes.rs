@@ -1,4 +1,4 @@
-//! Finds the PersistentVolumes of PersistentVolumeClaims (PVCs), and their classes and attachments. The controllers
+//! Finds the PersistentVolumes of PVCs, and their classes and attachments. The controllers
 //! bind and attach them.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::level::raise;
-use minipod_apiserver_problems::data::AccessChange;
+use minipod_apiserver_problem_rules::data::AccessChange;
 use minipod_apiserver_storage::{
     error::ApiError,
     level::{self, FIRST_LEVEL},

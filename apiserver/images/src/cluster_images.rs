@@ -7,7 +7,7 @@ use futures_util::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
-use minipod_apiserver_images::{ImageLoad, ImageReplicas};
+use minipod_apiserver_image_replicas::{ImageLoad, ImageReplicas};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{

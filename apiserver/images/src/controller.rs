@@ -1,11 +1,11 @@
 //! Maintains two replicas of each cluster image (an image uploaded with `minictl image load`), and deletes unused older
-//! versions. The logic is in minipod-apiserver-images.
+//! versions. The logic is in minipod-apiserver-image-replicas.
 
 use std::sync::Arc;
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_claim_data::runner::LeaderElection;
-use minipod_apiserver_images::ImageReconciler;
+use minipod_apiserver_volumes::runner::LeaderElection;
+use minipod_apiserver_image_replicas::ImageReconciler;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::cluster_images::{HolderState, OLD_VERSION_GRACE};
 use minipod_proto::Kind;

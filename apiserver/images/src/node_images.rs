@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_images::current_usage;
+use minipod_apiserver_image_replicas::current_usage;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
 use minipod_decisions::consumers::ImageUsage;

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use minipod_apiserver_auth::AccessControl;
-use minipod_apiserver_images::ImageReplicas;
+use minipod_apiserver_image_replicas::ImageReplicas;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::streams::{OUTPUT_QUEUE_CAPACITY, pump_data};
 use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};

@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::join_all;
 use minipod_apiserver_auth::{AccessControl, Caller, permissions::Permission};
-use minipod_apiserver_images::{MayList, current_usage};
+use minipod_apiserver_image_replicas::{MayList, current_usage};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::grpc_service;
 use minipod_decisions::{

@@ -3,12 +3,12 @@
 use std::ops::RangeInclusive;
 
 use minipod_proto::{
-    alarms::{AlarmFormat, AlarmTargetSpec, GROUP_SECONDS, HEARTBEAT_SECONDS, MinSeverity},
+    alerts::{AlertFormat, AlarmTargetSpec, GROUP_SECONDS, HEARTBEAT_SECONDS, MinSeverity},
     names::{dns_label, dns_subdomain},
     problem::Problem,
 };
 
-use crate::{ObjectDraft, claim_data::spec_problems, storage::name, strategy::Strategy};
+use crate::{ObjectDraft, volume_data::spec_problems, storage::name, strategy::Strategy};
 
 /// The cluster name appears in the title of each alert.
 const MAX_CLUSTER_NAME_CHARS: usize = 63;
@@ -48,7 +48,7 @@ fn problems(spec: &AlarmTargetSpec) -> Vec<Problem> {
 
     found.extend(seconds("spec.groupSeconds", spec.group_seconds, &GROUP_SECONDS));
     found.extend(seconds("spec.heartbeatSeconds", spec.heartbeat_seconds, &HEARTBEAT_SECONDS));
-    if spec.format == AlarmFormat::Heartbeat {
+    if spec.format == AlertFormat::Heartbeat {
         let for_messages = [
             ("spec.namespaces", !spec.namespaces.is_empty()),
             ("spec.minSeverity", spec.min_severity != MinSeverity::Warning),

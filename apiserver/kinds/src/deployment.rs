@@ -10,7 +10,7 @@ use minipod_cluster_images::is_digest;
 use minipod_proto::{
     Kind, names,
     problem::{Problem, near},
-    releases::{self, IGNORES, READY_LIMIT, RECORD, RELEASE, ReleaseSettings, SETTINGS},
+    guarded_rollouts::{self, IGNORES, READY_LIMIT, RECORD, RELEASE, ReleaseSettings, SETTINGS},
 };
 use minipod_volume_binding::{host_claims::SHARED_HOST_PATHS, writers::ALLOW_OVERLAP};
 
@@ -39,9 +39,9 @@ impl Strategy for DeploymentStrategy {
         // and an upgrade must not change a rollout.
         if context.client.is_some() {
             let meta = new.meta_mut();
-            meta.annotations.remove(releases::ENFORCED);
-            if releases::asks_for_guard(meta) {
-                meta.annotations.insert(releases::ENFORCED.to_owned(), "true".to_owned());
+            meta.annotations.remove(guarded_rollouts::ENFORCED);
+            if guarded_rollouts::asks_for_guard(meta) {
+                meta.annotations.insert(guarded_rollouts::ENFORCED.to_owned(), "true".to_owned());
             }
         }
     }
@@ -76,7 +76,7 @@ fn prepare_revision_request(old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
 }
 
 fn request_problem(text: &str) -> Option<Problem> {
-    let path = releases::path_of(REQUEST);
+    let path = guarded_rollouts::path_of(REQUEST);
     match serde_json::from_str(text) {
         Ok(RevisionRequest::Revision(_)) => None,
         Ok(RevisionRequest::Content { pins, .. }) => {
@@ -103,14 +103,14 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
     let mut shared = meta.annotations.get(SHARED_HOST_PATHS).into_iter().flat_map(|paths| paths.split(','));
     if let Some(wrong) = shared.find(|path| !path.trim().starts_with('/')) {
         let wanted = "want absolute paths such as /mnt/nas,/srv/cache";
-        return vec![Problem::invalid(releases::path_of(SHARED_HOST_PATHS), wrong, wanted)];
+        return vec![Problem::invalid(guarded_rollouts::path_of(SHARED_HOST_PATHS), wrong, wanted)];
     }
 
     match object.kind_of() {
         Some(Kind::Deployment) => {}
         // The owner of such a workload would rely on a safeguard that does not exist.
         Some(Kind::StatefulSet | Kind::DaemonSet) if meta.annotations.contains_key(RELEASE) => {
-            return vec![Problem::forbidden(releases::path_of(RELEASE), "only Deployments have guarded rollouts")];
+            return vec![Problem::forbidden(guarded_rollouts::path_of(RELEASE), "only Deployments have guarded rollouts")];
         }
         _ => return Vec::new(),
     }
@@ -119,7 +119,7 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
     problems.extend(meta.annotations.get(REQUEST).and_then(|text| request_problem(text)));
     if let Some(value) = meta.annotations.get(ALLOW_OVERLAP).filter(|value| !matches!(value.as_str(), "true" | "false"))
     {
-        problems.push(Problem::invalid(releases::path_of(ALLOW_OVERLAP), value, r#"want "true" or "false""#));
+        problems.push(Problem::invalid(guarded_rollouts::path_of(ALLOW_OVERLAP), value, r#"want "true" or "false""#));
     }
 
     let wrong = rollout_sources::ignored(meta).find_map(|entry| match entry {
@@ -128,7 +128,7 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
     });
 
     let wanted = "want a list such as Secret/tls,ConfigMap/flags";
-    problems.extend(wrong.map(|entry| Problem::found(releases::path_of(IGNORES), entry, wanted)));
+    problems.extend(wrong.map(|entry| Problem::found(guarded_rollouts::path_of(IGNORES), entry, wanted)));
     let of_pods = &object.content()["spec"]["template"]["metadata"]["annotations"];
     problems.extend(settings().filter(|name| !of_pods[name].is_null()).map(|name| {
         let path = format!("spec.template.metadata.annotations[{name}]");

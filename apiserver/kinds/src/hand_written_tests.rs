@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minipod_cluster_images as images;
 use minipod_identity::rbac;
 use minipod_kube_schema::{Message, inlined};
-use minipod_proto::{Kind, alarms, data_kinds as data, sidecars, v1::PinnedImage};
+use minipod_proto::{Kind, alerts, data_kinds as data, sidecars, v1::PinnedImage};
 use serde::{
     Deserializer,
     de::{DeserializeOwned, Error, Visitor, value},
@@ -93,9 +93,9 @@ fn a_hand_written_type_has_the_fields_of_its_message() {
         (&[Kind::ClusterImage], "status.versions", fields::<images::ImageVersion>()),
         (&[Kind::ClusterImage], "status.versions.config", fields::<images::ImageBlob>()),
         (&[Kind::ClusterImage], "status.versions.layers", fields::<images::ImageLayer>()),
-        (&[Kind::AlarmTarget], "spec", fields::<alarms::AlarmTargetSpec>()),
-        (&[Kind::AlarmTarget], "status", fields::<alarms::AlarmTargetStatus>()),
-        (&[Kind::AlarmTarget], "status.alarms", fields::<alarms::Alarm>()),
+        (&[Kind::AlarmTarget], "spec", fields::<alerts::AlarmTargetSpec>()),
+        (&[Kind::AlarmTarget], "status", fields::<alerts::AlarmTargetStatus>()),
+        (&[Kind::AlarmTarget], "status.alarms", fields::<alerts::Alarm>()),
         (&[Kind::Role], "", fields::<rbac::Role>()),
         (&[Kind::ClusterRole], "", fields::<rbac::ClusterRole>()),
         (&[Kind::ClusterRole], "aggregationRule", fields::<rbac::AggregationRule>()),

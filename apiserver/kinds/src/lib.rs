@@ -10,13 +10,13 @@
 //! |---|---|
 //! | `shared` | the rules for all kinds |
 //! | `storage` | PersistentVolumes, storage.k8s.io and resource.k8s.io |
-//! | `claim_data` | the kinds that move, back up and restore volume data |
+//! | `volume_data` | the kinds that move, back up and restore volume data |
 #![forbid(unsafe_code)]
 
 mod alarm_target;
 mod api_service;
 mod certificate_signing_request;
-mod claim_data;
+mod volume_data;
 mod cluster_image;
 mod component_status;
 mod controller_revision;
@@ -161,10 +161,10 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::ResourceClaim => &storage::resource_claim::STRATEGY,
         Kind::ResourceClaimTemplate => &storage::resource_claim_template::STRATEGY,
         Kind::ResourceSlice => &storage::resource_slice::STRATEGY,
-        Kind::VolumeMove => &claim_data::volume_move::VolumeMoveStrategy,
-        Kind::VolumeRestore => &claim_data::volume_restore::VolumeRestoreStrategy,
-        Kind::BackupDestination => &claim_data::backup_destination::BackupDestinationStrategy,
-        Kind::BackupPlan | Kind::ClusterBackupPlan => &claim_data::backup_plan::BackupPlanStrategy,
+        Kind::VolumeMove => &volume_data::volume_move::VolumeMoveStrategy,
+        Kind::VolumeRestore => &volume_data::volume_restore::VolumeRestoreStrategy,
+        Kind::BackupDestination => &volume_data::backup_destination::BackupDestinationStrategy,
+        Kind::BackupPlan | Kind::ClusterBackupPlan => &volume_data::backup_plan::BackupPlanStrategy,
         Kind::ClusterImage => &cluster_image::ClusterImageStrategy,
         Kind::AlarmTarget => &alarm_target::AlarmTargetStrategy,
         Kind::Custom => &custom_resource::CustomResourceStrategy,

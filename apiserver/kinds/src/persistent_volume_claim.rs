@@ -1,8 +1,8 @@
-//! The write rules (strategy) for PersistentVolumeClaims (PVCs). A PVC is backed either by a PersistentVolume, or by a
+//! The write rules (strategy) for PVCs. A PVC is backed either by a PersistentVolume, or by a
 //! *directory* that the built-in provisioner creates on a node.
 
 use minipod_kube_schema::RuleError;
-use minipod_proto::{Resource, claim_data, claims, problem::Problem, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{Resource, volume_data, claims, problem::Problem, v1::PersistentVolumeClaim as Claim};
 use minipod_volume_binding::{SELECTED_FOR, removal::UNPROTECTED};
 
 use crate::{
@@ -117,7 +117,7 @@ fn keep_data_location(old: &Claim, new: &mut Claim) {
         return new.keep_place_of(old);
     }
 
-    new.meta_mut().annotations.remove(claim_data::ANNOTATION);
+    new.meta_mut().annotations.remove(volume_data::ANNOTATION);
     if old.is_barred_from_directory() || new.meta().annotations.contains_key(claims::SELECTED_NODE) {
         new.bar_from_directory();
     } else {

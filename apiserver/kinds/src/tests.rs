@@ -158,7 +158,7 @@ fn ignored_traffic_is_checked_and_takes_effect_with_a_write_of_a_client() {
 
 #[test]
 fn rollout_annotations_are_validated_and_activated_by_a_client_write() {
-    use minipod_proto::releases::{BACK_WITH_CLAIMS, GUARDED, IGNORES, RECORD, RELEASE, WATCH, is_guarded};
+    use minipod_proto::guarded_rollouts::{BACK_WITH_CLAIMS, GUARDED, IGNORES, RECORD, RELEASE, WATCH, is_guarded};
 
     let workload = |kind: Kind, name: &str, value: &str| {
         let template = "{metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}";

@@ -10,7 +10,7 @@ use minipod_apiserver_write::registry::Registry;
 use minipod_identity::User;
 use minipod_proto::{
     Kind,
-    kept_logs::MAX_RECORD_BYTES,
+    retained_logs::MAX_RECORD_BYTES,
     v1::{
         FindGonePodsRequest, GonePodList, GonePodLogsRequest, KeptLogsQuestion, LogChunk, kept_logs_question::Question,
         open_stream, tunnel_frame::Frame,

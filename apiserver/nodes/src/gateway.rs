@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use minipod_apiserver_cache::wire::EncodedMessage;
-use minipod_apiserver_ingress::table::GatewayTable;
+use minipod_apiserver_gateway_rules::table::GatewayTable;
 use minipod_proto::v1::{GatewayChanges, ServerMessage, server_message};
 use minipod_routing::{
     publishing::{NODE_ROW, NodePublishing},

@@ -15,7 +15,7 @@ use minipod_decisions::{
     node_queries::{NodeQueryError, NodeQueryErrorKind, NodeQueryResult, NodeResponse, WantedImage},
     pull_secrets::credentials,
 };
-use minipod_proto::{Kind, claim_work, features, image_declarations::InspectedImage};
+use minipod_proto::{Kind, volume_work, features, image_declarations::InspectedImage};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -67,8 +67,8 @@ pub async fn inspect(
 }
 
 /// Skips a missing Secret, as pod startup does.
-fn with_credentials(view: &dyn ClusterView, image: &WantedImage) -> claim_work::WantedImage {
-    claim_work::WantedImage {
+fn with_credentials(view: &dyn ClusterView, image: &WantedImage) -> volume_work::WantedImage {
+    volume_work::WantedImage {
         reference: image.reference.clone(),
         policy: image.pull_policy.clone(),
         secrets: image.pull_secrets.iter().filter_map(|key| credentials(view, key)).collect(),

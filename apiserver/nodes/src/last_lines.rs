@@ -14,7 +14,7 @@ use minipod_apiserver_write::registry::Registry;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
-    releases::{FailedPod, ReleaseVerdict},
+    guarded_rollouts::{FailedPod, ReleaseVerdict},
     v1::{
         FindGonePodsRequest, GonePodLogsRequest, LogsRequest, ObjectMeta, Pod, open_stream::Request,
         tunnel_frame::Frame,

@@ -9,7 +9,7 @@ use minipod_apiserver_cache::{
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::owner::top_workload;
 use minipod_proto::{
-    Kind, features, kept_logs,
+    Kind, features, retained_logs,
     v1::{PodOrigins, ServerMessage, pod_origins::Origin, server_message, watch_event::Type},
 };
 
@@ -62,7 +62,7 @@ impl AgentOrigins {
         Some(Origin {
             pod_uid: pod.summary.uid.to_string(),
             namespace_uid: namespace.summary.uid.to_string(),
-            workload: top.map(|owner| kept_logs::workload(&owner.kind, &owner.name)).unwrap_or_default(),
+            workload: top.map(|owner| retained_logs::workload(&owner.kind, &owner.name)).unwrap_or_default(),
         })
     }
 }

@@ -19,7 +19,7 @@ use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
     error_reason::ErrorReason,
-    features, releases,
+    features, guarded_rollouts,
     v1::{
         AttachStart, CopyFrame, CopyStart, CustomCommand, ExecFrame, ExecStart, LogChunk, LogsRequest, Object, Pod,
         PortFrame, PortStart, exec_frame, open_stream::Request as RequestKind, tunnel_frame::Frame,
@@ -191,7 +191,7 @@ impl PodStreams {
 
     /// Reads the log of a container.
     pub async fn open_logs(&self, user: &User, mut request: LogsRequest) -> Result<Output<LogChunk>, ApiError> {
-        if request.container == releases::LAST_LINES {
+        if request.container == guarded_rollouts::LAST_LINES {
             let lines = last_lines::read(&self.chain.registry, &self.tunnels, user, &request.namespace, &request.pod);
             let chunk = LogChunk { data: Box::pin(lines).await?, missed_lines: 0 };
             let (out, receiver) = mpsc::channel(1);

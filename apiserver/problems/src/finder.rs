@@ -196,8 +196,8 @@ impl ProblemFinder {
 mod tests {
     use minipod_apiserver_cache::Limits;
     use minipod_apiserver_grpc::explaining::SchedulerLink;
-    use minipod_apiserver_ingress::table::GatewayTable;
-    use minipod_apiserver_problems::TimeScale;
+    use minipod_apiserver_gateway_rules::table::GatewayTable;
+    use minipod_apiserver_problem_rules::TimeScale;
     use minipod_apiserver_tunnels::sessions::{Identity, Sessions};
     use minipod_component_base::metrics::Registry;
 

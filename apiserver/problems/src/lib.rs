@@ -1,5 +1,5 @@
 //! Maintains and serves the list of *problems*: persistent failures, each with its cause and a suggested command. The
-//! rules are in `minipod_apiserver_problems`, and the design is in `docs/design/problems.md`.
+//! rules are in `minipod_apiserver_problem_rules`, and the design is in `docs/design/problems.md`.
 //!
 //! | file | purpose |
 //! |---|---|

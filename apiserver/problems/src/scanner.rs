@@ -10,9 +10,9 @@ use std::{
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_grpc::explaining::SchedulerLink;
-use minipod_apiserver_ingress::{explain, table::GatewayTable};
+use minipod_apiserver_gateway_rules::{explain, table::GatewayTable};
 use minipod_apiserver_nodes::gateway::GatewayTables;
-use minipod_apiserver_problems::{
+use minipod_apiserver_problem_rules::{
     ClusterFacts, FaultStarts, ProblemId, ProblemKind, ProblemReport, ProblemTracker, TimeScale, data::DataFacts,
 };
 use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};

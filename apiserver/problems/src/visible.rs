@@ -1,6 +1,6 @@
 //! Filters the list of cluster problems (persistent failures) by a user's RBAC permissions. No I/O.
 
-use minipod_apiserver_problems::ProblemId;
+use minipod_apiserver_problem_rules::ProblemId;
 use minipod_identity::{
     User,
     rbac::{Policy, Request},

@@ -17,7 +17,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::ObservedLeader;
-use minipod_apiserver_claim_data::runner::LeaderElection;
+use minipod_apiserver_volumes::runner::LeaderElection;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, keys};
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::registry::Registry;

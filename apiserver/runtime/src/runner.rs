@@ -20,7 +20,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
-use minipod_apiserver_claim_data::runner::LeaderElection;
+use minipod_apiserver_volumes::runner::LeaderElection;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::Registry;
 use minipod_proto::Kind;

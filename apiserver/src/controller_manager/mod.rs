@@ -39,7 +39,7 @@ use futures_util::{
 pub(crate) use leader::Leader;
 use minipod_api_types::{ClusterView, image_updates};
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_claim_data::runner::LeaderElection;
+use minipod_apiserver_volumes::runner::LeaderElection;
 use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_storage::error::ApiError;

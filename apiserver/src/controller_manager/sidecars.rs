@@ -10,7 +10,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use minipod_api_types::SharedObject;
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_claim_data::runner::LeaderElection;
+use minipod_apiserver_volumes::runner::LeaderElection;
 use minipod_component_base::lock;
 use minipod_controllers::{
     ControllerTask,

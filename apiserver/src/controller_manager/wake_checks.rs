@@ -13,7 +13,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_claim_data::runner::LeaderElection;
+use minipod_apiserver_volumes::runner::LeaderElection;
 use minipod_apiserver_storage::{error::ApiError, ledger};
 use minipod_component_base::lock;
 use minipod_controllers::{

@@ -11,7 +11,7 @@ use clap::Parser;
 use minipod_apiserver_auth::{audit::AuditArgs, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
-use minipod_apiserver_problems::TimeScale;
+use minipod_apiserver_problem_rules::TimeScale;
 use minipod_apiserver_storage::{DEFAULT_MAX_OPS, EMBEDDED_MAX_OPS};
 use minipod_component_base::ip;
 use minipod_proto::quantity::Quantity;

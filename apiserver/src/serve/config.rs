@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration}
 use minipod_apiserver_auth::{audit::AuditArgs, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
-use minipod_apiserver_problems::TimeScale;
+use minipod_apiserver_problem_rules::TimeScale;
 use minipod_apiserver_storage::{EtcdAccess, level::Levels};
 use minipod_apiserver_write::{
     levels::GatedFeature,

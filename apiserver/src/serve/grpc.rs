@@ -6,7 +6,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use minipod_apiserver_auth::{listener::Connection, middleware::AuthLayer};
-use minipod_apiserver_claim_data::service::ClaimDataApi;
+use minipod_apiserver_volumes::service::ClaimDataApi;
 use minipod_apiserver_grpc::{
     REQUEST_LIMIT_BYTES,
     cluster_features::ClusterFeaturesApi,
@@ -48,7 +48,7 @@ use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES
 use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
-        alarms_server::AlarmsServer, backup_care_server::BackupCareServer, claim_data_server::ClaimDataServer,
+        alarms_server::AlarmsServer, backup_care_server::BackupCareServer, volume_data_server::ClaimDataServer,
         cluster_features_server::ClusterFeaturesServer, cluster_images_server::ClusterImagesServer,
         cluster_keys_server::ClusterKeysServer, cluster_levels_server::ClusterLevelsServer,
         containers_server::ContainersServer, encryption_server::EncryptionServer, explaining_server::ExplainingServer,
@@ -252,7 +252,7 @@ fn add_daemon_services(services: &mut RoutesBuilder, components: &Components) {
 
 /// Adds the services for volume data and backups.
 fn add_volume_services(services: &mut RoutesBuilder, components: &Components) {
-    let api = || ClaimDataApi(Arc::clone(&components.claim_data));
+    let api = || ClaimDataApi(Arc::clone(&components.volume_data));
     services.add_service(ClaimDataServer::new(api()));
     services.add_service(ImageRecoveryServer::new(api()));
     services.add_service(HostPathLocatorServer::new(api()));

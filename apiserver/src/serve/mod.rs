@@ -48,10 +48,10 @@ use minipod_apiserver_auth::{
 };
 use minipod_apiserver_binding::Binder;
 use minipod_apiserver_cache::{Cache, reflector};
-use minipod_apiserver_claim_data as claim_data;
+use minipod_apiserver_volumes as volume_data;
 use minipod_apiserver_grpc::{daemons::Daemons, explaining::SchedulerLink, upgrades::UpgradesApi, usage::UsageApi};
-use minipod_apiserver_images::{ImageReconciler, ImageReplicas};
-use minipod_apiserver_ingress::table::GatewayTable;
+use minipod_apiserver_image_replicas::{ImageReconciler, ImageReplicas};
+use minipod_apiserver_gateway_rules::table::GatewayTable;
 use minipod_apiserver_members::{Members, cluster_keys::KeyManager};
 use minipod_apiserver_nodes::session::SessionContext;
 use minipod_apiserver_outbound::Outbound;
@@ -140,7 +140,7 @@ struct Components {
     /// The current routing table of the gateway (the built-in ingress proxy).
     gateway: watch::Sender<Option<Arc<GatewayTable>>>,
     /// The current health of the datastore, the API servers and the certificates.
-    data_facts: watch::Sender<Arc<minipod_apiserver_problems::data::DataFacts>>,
+    data_facts: watch::Sender<Arc<minipod_apiserver_problem_rules::data::DataFacts>>,
     own_failures: Arc<LocalFailures>,
     scrubber: Arc<Scrubber>,
     /// The machines that were rejected as copies of nodes.
@@ -160,7 +160,7 @@ struct Components {
     key_manager: Arc<KeyManager>,
     snapshots: Option<Arc<Snapshotter>>,
     image_replicas: ImageReplicas,
-    claim_data: Arc<claim_data::Cluster>,
+    volume_data: Arc<volume_data::Cluster>,
 }
 
 /// The components of a server that is not serving yet, and the values that are each moved into a single task.
@@ -280,7 +280,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
     });
 
     let image_replicas = ImageReplicas::new(&registry, &tunnels);
-    let claim_data = claim_data::Cluster::new(&chain, &image_replicas, &sessions, &key_manager, config.node_grace);
+    let volume_data = volume_data::Cluster::new(&chain, &image_replicas, &sessions, &key_manager, config.node_grace);
     let (begun_sessions, new_sessions) = mpsc::channel(NEW_SESSION_QUEUE_SIZE);
 
     let data_facts = watch::Sender::default();
@@ -323,7 +323,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         pki: slot,
         key_manager,
         image_replicas,
-        claim_data,
+        volume_data,
     };
 
     Ok(Assembly { components, embedded_store: store.embedded, event_queue, new_sessions })
@@ -369,7 +369,7 @@ impl Components {
             config.controller_tasks,
             &self.metrics,
         );
-        tasks::spawn(claim_data::runner::run(Arc::clone(&self.claim_data), Arc::clone(&controllers.leader)), shutdown);
+        tasks::spawn(volume_data::runner::run(Arc::clone(&self.volume_data), Arc::clone(&controllers.leader)), shutdown);
 
         let chain = Arc::clone(&self.chain);
         let leader = Arc::clone(&controllers.leader);

@@ -24,7 +24,7 @@ pub(super) fn register(metrics: &Registry, cache: Arc<Cache>) {
             objects(&metrics_registry, &cache);
             api_services(&metrics_registry, &cache);
             super::workload_metrics::add(&metrics_registry, &*cache);
-            minipod_apiserver_claim_data::metrics::add(&metrics_registry, &*cache, minipod_clock::now().into());
+            minipod_apiserver_volumes::metrics::add(&metrics_registry, &*cache, minipod_clock::now().into());
         }
         metrics_registry.render() + &cpu_time().unwrap_or_default()
     });

@@ -1,10 +1,10 @@
 //! Tests of the `Problems` gRPC service, which lists the cluster's persistent failures. The rules are tested in
-//! `minipod_apiserver_problems`.
+//! `minipod_apiserver_problem_rules`.
 
 use std::time::Duration;
 
 use minipod_apiserver::serve::Config;
-use minipod_apiserver_problems::TimeScale;
+use minipod_apiserver_problem_rules::TimeScale;
 use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
 use minipod_identity::user::NODES;
 use minipod_proto::{

@@ -2,7 +2,7 @@
 //! no node: they cover validation, authorization and pod admission.
 
 use minipod_proto::{
-    Kind, Resource, helpers,
+    Kind, Resource, injected_sidecars,
     sidecars::{Phase, Sidecar, Status},
     v1::{Container, Pod},
 };
@@ -100,7 +100,7 @@ async fn a_grpc_client_cannot_write_the_injected_sidecars() {
     let mut of_old_client = stored.clone();
     let mut changed = stored.clone();
     of_old_client.spec_mut().helpers.clear();
-    helpers::edit(&mut changed, |helpers| helpers[0].image_pull_secrets.push("other/login".into()));
+    injected_sidecars::edit(&mut changed, |helpers| helpers[0].image_pull_secrets.push("other/login".into()));
     for mut written in [of_old_client, changed.clone()] {
         written.meta_mut().resource_version.clear();
         assert_eq!(secure.admin().update(written).await.expect("written").spec(), stored.spec());

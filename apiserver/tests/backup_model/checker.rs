@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, sync::Arc};
 
-use minipod_apiserver_claim_data::{decide::content::claims_of, protect::Destination};
+use minipod_apiserver_volumes::{decide::content::claims_of, protect::Destination};
 use minipod_proto::{
     Resource,
     data_kinds::{OBJECTS_FILE, Phase, newest_good_copy},

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures_util::TryStreamExt;
-use minipod_apiserver_claim_data::protect::{self, read_saved_blob};
+use minipod_apiserver_volumes::protect::{self, read_saved_blob};
 use minipod_cluster_images::{ClusterImage, ImageBlob, ImageLayer, ImageVersion};
 use minipod_proto::{
     Resource,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use futures_util::{StreamExt, stream};
-use minipod_apiserver_claim_data::protect::{self, Destination, JobError};
+use minipod_apiserver_volumes::protect::{self, Destination, JobError};
 use minipod_proto::{Kind, error_reason::ErrorReason};
 
 use self::{

@@ -9,16 +9,16 @@ use futures_util::{
     stream,
 };
 use minipod_api_types::ClusterView;
-use minipod_apiserver_claim_data::protect::{
+use minipod_apiserver_volumes::protect::{
     BackupEnvironment, BackupProblem, Destination, JobError, JobErrorKind, JobResult, LockedRepository,
     SaveClaimsRequest, WakeOutcome, keep_checks,
 };
-use minipod_apiserver_images::BlobStream;
+use minipod_apiserver_image_replicas::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest, Repository, SourceVolume};
 use minipod_cluster_images::ImageBlob;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::LastBackup,
+    volume_data::LastBackup,
     data_kinds::{Hook, OBJECTS_FILE, PlanStatus, RepositoryContents},
     v1::{PersistentVolumeClaim as Claim, Pod, Time},
 };

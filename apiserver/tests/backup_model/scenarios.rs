@@ -4,7 +4,7 @@
 //! (`care`) verifies and prunes them. *Hooks* are commands that run in a pod before and after its PVCs are saved, and
 //! wake a workload that is sleeping (scaled to zero).
 
-use minipod_apiserver_claim_data::{
+use minipod_apiserver_volumes::{
     decide::retention::expired,
     protect::{self, Destination, JobError},
 };

@@ -7,7 +7,7 @@ use std::{
 };
 
 use minipod_api_types::{ClusterView, SharedObject};
-use minipod_apiserver_claim_data::{
+use minipod_apiserver_volumes::{
     decide::{
         agenda::{Action, Job, agenda},
         content::claims_of,

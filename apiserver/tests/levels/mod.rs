@@ -235,7 +235,7 @@ async fn an_unfinished_upgrade_is_a_problem_until_it_is_finished() {
     let write = KeyWrite::Put(keys::UNFINISHED_UPGRADE.into(), four_days_ago.into_bytes());
     store_of(&etcd).put(vec![write]).await.expect("written");
 
-    let problem_time_scale = minipod_apiserver_problems::TimeScale::divided_by(1_000);
+    let problem_time_scale = minipod_apiserver_problem_rules::TimeScale::divided_by(1_000);
     let server = start(Config { problem_time_scale, ..quick() }).await;
     until_unfinished_is(&server, true).await;
 

@@ -166,7 +166,7 @@ pub fn config(etcd: &Etcd) -> Config {
         settings: ConfiguredSettings { named: Setting::ALL.into(), ..ConfiguredSettings::default() },
         controller_tasks: minipod_apiserver::controller_manager::TASKS_AT_ONCE,
         node_grace: Duration::from_secs(600),
-        problem_time_scale: minipod_apiserver_problems::TimeScale::USUAL,
+        problem_time_scale: minipod_apiserver_problem_rules::TimeScale::USUAL,
         keep_history: None,
         audit: Default::default(),
         oidc: Default::default(),

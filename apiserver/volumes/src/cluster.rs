@@ -12,7 +12,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_images::ImageReplicas;
+use minipod_apiserver_image_replicas::ImageReplicas;
 use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError, injected_bugs, keys};
 use minipod_apiserver_tunnels::{Tunnels, sessions::Sessions};
@@ -23,8 +23,8 @@ use minipod_apiserver_write::{
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::DataRecord,
-    claim_work::{CopyName, Inspection},
+    volume_data::DataRecord,
+    volume_work::{CopyName, Inspection},
     node_loss::{MOVE_AFTER_GRACE, is_marked_silent},
     unwritable,
     v1::{Node, Object, ObjectMeta, PersistentVolumeClaim as Claim},

@@ -16,8 +16,8 @@ use minipod_backup::{Manifest, Repository};
 use minipod_component_base::lock;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{DataRecord, LastBackup},
-    claim_work::{Report, Work},
+    volume_data::{DataRecord, LastBackup},
+    volume_work::{Report, Work},
     data_kinds::{BackupDestination, CARE, CareRecord, DestinationSpec, RepositoryContents},
     v1::{Object, PersistentVolumeClaim as Claim, Time},
 };

@@ -4,7 +4,7 @@
 use std::{collections::HashMap, sync::Mutex};
 
 use minipod_component_base::lock;
-use minipod_proto::{Resource, claim_data::Standby, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{Resource, volume_data::Standby, v1::PersistentVolumeClaim as Claim};
 
 /// When this server last confirmed that each volume matches its recorded snapshot, by PVC key.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Lists and recovers [deleted volumes](minipod_proto::deleted_volumes). `decide::deleted` has the rules.
 //!
-//! Recovering makes the volume a replaced copy of a PersistentVolumeClaim (PVC). An ordinary undo then switches to it,
+//! Recovering makes the volume a replaced copy of a PVC. An ordinary undo then switches to it,
 //! so a failure at any step leaves the data in the trash or recorded in the PVC.
 
 use minipod_apiserver_auth::{Caller, permissions::Permission};
@@ -8,8 +8,8 @@ use minipod_apiserver_cache::Cache;
 use minipod_apiserver_write::registry::Registry;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::DataRecord,
-    claim_work::{CopyName, Work},
+    volume_data::DataRecord,
+    volume_work::{CopyName, Work},
     deleted_volumes::DeletedVolume,
     v1::{PersistentVolumeClaim as Claim, RecoverVolumeRequest, VolumeDirectory},
 };

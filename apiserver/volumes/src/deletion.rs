@@ -1,4 +1,4 @@
-//! Completes the deletion of PersistentVolumeClaims (PVCs). First the PVC's pods must terminate and its finalizers must
+//! Completes the deletion of PVCs. First the PVC's pods must terminate and its finalizers must
 //! be removed. Then its node moves the data to its trash, unless the PersistentVolume's reclaim policy is `Retain`. Finally the
 //! object is removed.
 //!
@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_claim_data::{deleted_volume_record, remove_spares_of_deleted};
+use minipod_apiserver_volumes::{deleted_volume_record, remove_spares_of_deleted};
 use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};

@@ -24,7 +24,7 @@ use minipod_backup::{
 use minipod_component_base::lock;
 use minipod_proto::{
     Kind, Resource,
-    claim_work::{Password, Work},
+    volume_work::{Password, Work},
     data_kinds::{
         BackupDestination, DestinationSpec, NAMESPACE_PASSWORDS_KEY, PASSWORD_EXPORTS, PASSWORD_KEY, S3_KEYS,
         S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE, find_destination, password_secret,

@@ -1,4 +1,4 @@
-//! Predicts the pods that will use PersistentVolumeClaims (PVCs) that currently have none, because their workload
+//! Predicts the pods that will use PVCs that currently have none, because their workload
 //! sleeps (is scaled to zero while idle), is scaled down, or is being restored. The node chosen for the data must be
 //! able to run these pods.
 

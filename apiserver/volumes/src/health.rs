@@ -1,11 +1,11 @@
-//! Fetches what the nodes have found out about the *disks* (btrfs images) of a PersistentVolumeClaim (PVC) and of its
+//! Fetches what the nodes have found out about the *disks* (btrfs images) of a PVC and of its
 //! standby copy. The PVC's record changes only with a new result.
 
 use std::time::Duration;
 
 use minipod_proto::{
     Kind, Resource,
-    claim_work::{CopyName, DiskHealth, Report, Work},
+    volume_work::{CopyName, DiskHealth, Report, Work},
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 

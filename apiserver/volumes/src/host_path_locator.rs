@@ -11,7 +11,7 @@ use minipod_apiserver_write::chain::HostPathUse;
 use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind, Resource,
-    claim_work::{HostPathWork, Report},
+    volume_work::{HostPathWork, Report},
     v1::{HostPathLocation, LocateHostPathRequest, host_path_locator_server},
 };
 use tonic::{Request, Response, Status};

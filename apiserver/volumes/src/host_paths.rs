@@ -1,10 +1,10 @@
-//! The checks and node operations that backups and restores share for PersistentVolumeClaims (PVCs) that stand for
+//! The checks and node operations that backups and restores share for PVCs that stand for
 //! host paths.
 
 use minipod_apiserver_write::chain::HostPathUse;
 use minipod_proto::{
     Resource,
-    claim_work::{CopyName, HostPathWork, InspectedClaim, Report, Work},
+    volume_work::{CopyName, HostPathWork, InspectedClaim, Report, Work},
     features,
     host_paths::HostPaths,
     v1::{ObjectMeta, PersistentVolumeClaim as Claim},

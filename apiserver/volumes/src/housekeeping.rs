@@ -18,8 +18,8 @@ use minipod_apiserver_write::{
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{DataRecord, Role, Spare, StandbyProblem},
-    claim_work::{CopyName, Work},
+    volume_data::{DataRecord, Role, Spare, StandbyProblem},
+    volume_work::{CopyName, Work},
     data_kinds::{self, MoveSpec, VolumeMove},
     node_loss, scheduling, unwritable,
     v1::{ObjectMeta, PersistentVolumeClaim as Claim},

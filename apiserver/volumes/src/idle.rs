@@ -3,8 +3,8 @@
 use minipod_apiserver_tunnels::servers::others_running;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::Standby,
-    claim_work::{CopyName, Report, StandbyState, Work},
+    volume_data::Standby,
+    volume_work::{CopyName, Report, StandbyState, Work},
     v1::PersistentVolumeClaim as Claim,
 };
 

@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use minipod_proto::{
-    claim_data::{DataRecord, Standby},
+    volume_data::{DataRecord, Standby},
     v1::PersistentVolumeClaim as Claim,
 };
 

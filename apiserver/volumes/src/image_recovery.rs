@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures_util::{StreamExt, stream, stream::BoxStream};
-use minipod_apiserver_images::ImageReplicas;
+use minipod_apiserver_image_replicas::ImageReplicas;
 use minipod_backup::FoundBlobs;
 use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion};
 use minipod_component_base::grpc_service;

@@ -1,4 +1,4 @@
-//! The API server's controller for the data in PersistentVolumeClaims (PVCs). It moves volumes between nodes,
+//! The API server's controller for the data in PVCs. It moves volumes between nodes,
 //! replicates them to *standby copies* on a second node, and creates and restores backups. See `docs/design/data.md`
 //! for the design.
 //!

@@ -1,4 +1,4 @@
-//! In-process async locks, keyed by name. Volume jobs use them for exclusive access to PersistentVolumeClaims (PVCs)
+//! In-process async locks, keyed by name. Volume jobs use them for exclusive access to PVCs
 //! and backup repositories.
 
 use std::{

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use minipod_apiserver_tunnels::{Tenant, Tunnel, Tunnels, frame};
 use minipod_component_base::blocking_pipe::{Reader, Writer};
 use minipod_proto::{
-    claim_work::{self, CopyName, FRAME_BYTES, HostPathWork, Inspection, Order, Report, Work},
+    volume_work::{self, CopyName, FRAME_BYTES, HostPathWork, Inspection, Order, Report, Work},
     v1::{TunnelFrame, open_stream::Request, tunnel_frame::Frame},
 };
 use tokio::{sync::mpsc, task::JoinSet};
@@ -47,7 +47,7 @@ pub struct NodeTask {
 
 impl NodeTask {
     pub async fn start(tunnels: &Tunnels, node: &str, work: &Work) -> JobResult<NodeTask> {
-        let tunnel = tunnels.open_for(tenant_of(work), node, Request::ClaimWork(claim_work::encode(work)), "").await?;
+        let tunnel = tunnels.open_for(tenant_of(work), node, Request::VolumeWork(volume_work::encode(work)), "").await?;
         let (data_sender, data) = mpsc::channel(QUEUED_FRAMES);
         let (report_sender, reports) = mpsc::channel(QUEUED_REPORTS);
         let progress = Arc::<AtomicU64>::default();
@@ -110,7 +110,7 @@ impl NodeTask {
 
     /// Sends a command. If the task has terminated, the command is dropped, and the last report gives the reason.
     pub async fn order(&self, order: Order) {
-        let _ = self.outbound.send(frame(Frame::ClaimWork(claim_work::encode(&order)))).await;
+        let _ = self.outbound.send(frame(Frame::VolumeWork(volume_work::encode(&order)))).await;
     }
 
     /// Forwards this task's output to `other`. The future completes after the last byte.
@@ -221,7 +221,7 @@ async fn dispatch_frames(
                     let _ = data.send(chunk).await;
                 }
             }
-            Ok(Some(Frame::ClaimWork(bytes))) => match claim_work::decode(&bytes) {
+            Ok(Some(Frame::VolumeWork(bytes))) => match volume_work::decode(&bytes) {
                 Ok(Report::Progress { bytes }) => progress.store(bytes, Ordering::Relaxed),
                 Ok(report) => {
                     // This stops the thread that serves the repository. The task itself may go on waiting for days.

@@ -1,4 +1,4 @@
-//! The `ClaimData` gRPC service: measures PersistentVolumeClaims (PVCs), lists, reads and deletes backups, and discards
+//! The `ClaimData` gRPC service: measures PVCs, lists, reads and deletes backups, and discards
 //! leftover volume copies (the `spares` in a PVC's replication state, `claim.data()`). Every API server serves it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -12,12 +12,12 @@ use minipod_component_base::grpc_service;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{DataRecord, Role},
-    claim_work::{CopyName, InspectedClaim},
+    volume_data::{DataRecord, Role},
+    volume_work::{CopyName, InspectedClaim},
     data_kinds::{BackupPlan, OBJECTS_FILE, Phase},
     v1::{
         BackupList, BackupName, BackupObject, BackupPassword, DiscardCopiesRequest, DiscardedCopies,
-        MeasureClaimsRequest, MeasuredClaims, claim_data_server, measured_claims,
+        MeasureClaimsRequest, MeasuredClaims, volume_data_server, measured_claims,
     },
 };
 use tonic::{Request, Response, Status};
@@ -112,7 +112,7 @@ impl ClaimDataApi {
 type ReadBackupStream = stream::Iter<std::vec::IntoIter<Result<BackupObject, Status>>>;
 
 grpc_service! {
-    impl claim_data_server::ClaimData for ClaimDataApi {
+    impl volume_data_server::ClaimData for ClaimDataApi {
         type ReadBackupStream;
         fn measure(MeasureClaimsRequest) -> MeasuredClaims;
         fn list_backups(BackupName) -> BackupList;

@@ -1,10 +1,10 @@
-//! Volume expansion and usage warnings for a PersistentVolumeClaim (PVC) with a standby copy (a replica on a second
+//! Volume expansion and usage warnings for a PVC with a standby copy (a replica on a second
 //! node). Syncs, moves and restores use the actual size of the PVC's disk image, as recorded in its replication state
 //! (`claim.data()`), so a size request that no node can satisfy blocks none of them.
 
 use minipod_proto::{
     Kind, Resource,
-    claim_work::{CopyName, InspectedClaim, Work},
+    volume_work::{CopyName, InspectedClaim, Work},
     claims,
     quantity::Quantity,
     v1::PersistentVolumeClaim as Claim,

@@ -1,4 +1,4 @@
-//! Replicates a pod's PersistentVolumeClaims (PVCs) asynchronously to their *standby copies* on a second node. A sync
+//! Replicates a pod's PVCs asynchronously to their *standby copies* on a second node. A sync
 //! *round* snapshots all of them at one point in time, sends each snapshot to that node, and records them in one
 //! transaction. It skips unchanged (*idle*) PVCs. A *promotion* turns a standby copy into the primary.
 //!
@@ -13,8 +13,8 @@ use std::{
 
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{Role, Standby, StandbyProblem},
-    claim_work::{CopyName, Order, Report, Work},
+    volume_data::{Role, Standby, StandbyProblem},
+    volume_work::{CopyName, Order, Report, Work},
     error_reason::ErrorReason,
     v1::PersistentVolumeClaim as Claim,
 };

@@ -7,7 +7,7 @@ use minipod_component_base::grpc_service;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::BackupDestination;
 use minipod_proto::v1::backup_care_server::BackupCare;
-use minipod_proto::v1::claim_data_server::ClaimData;
+use minipod_proto::v1::volume_data_server::ClaimData;
 use minipod_proto::v1::{
     BackupList, BackupName, BackupObject, BackupPassword, BackupSummary, DestinationNames, DestinationUsage,
     DiscardCopiesRequest, DiscardedCopies, MeasureClaimsRequest, MeasuredClaims, PrunedRepository, VerifiedBackups,

@@ -23,7 +23,7 @@ use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_proto::Kind;
 use minipod_proto::v1::alarms_server::AlarmsServer;
 use minipod_proto::v1::backup_care_server::BackupCareServer;
-use minipod_proto::v1::claim_data_server::ClaimDataServer;
+use minipod_proto::v1::volume_data_server::ClaimDataServer;
 use minipod_proto::v1::cluster_images_server::ClusterImagesServer;
 use minipod_proto::v1::image_configs_server::ImageConfigsServer;
 use minipod_proto::v1::image_recovery_server::ImageRecoveryServer;
@@ -104,7 +104,7 @@ struct State {
     backups: backups::Repositories,
     problems: Option<ProblemList>,
     open_ports: Option<OpenPortList>,
-    alarm_tests: alerts::AlarmTests,
+    alarm_tests: alerts::AlertTests,
     copy_out: Vec<copy_frame::Frame>,
     copied_in: Vec<Vec<copy_frame::Frame>>,
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use minipod_proto::{
     Kind, duration, names,
     problem::Problem,
-    releases::path_of,
+    guarded_rollouts::path_of,
     v1::{ObjectMeta, Time},
 };
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 
 use minipod_proto::{
     Kind, claims, images,
-    releases::{ReleasePhase, ReleaseVerdict, RolloutWait},
+    guarded_rollouts::{ReleasePhase, ReleaseVerdict, RolloutWait},
     templates,
     v1::{Object, ObjectMeta, object},
 };

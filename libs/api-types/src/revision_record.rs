@@ -5,7 +5,7 @@
 //! A [`RevisionRequest`] asks the controller for content that a template cannot express.
 
 use minipod_proto::{
-    releases::ReleaseVerdict,
+    guarded_rollouts::ReleaseVerdict,
     v1::{Object, ObjectMeta},
 };
 use serde::{Deserialize, Serialize};

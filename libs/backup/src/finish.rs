@@ -1,5 +1,5 @@
 //! Completes a backup: checks its volume snapshots, then writes the final snapshot that holds the manifest, which
-//! describes the backup and its PersistentVolumeClaims (PVCs).
+//! describes the backup and its PVCs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

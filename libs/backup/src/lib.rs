@@ -1,6 +1,6 @@
 //! Backs up volumes and API objects in restic's repository format. All calls block.
 //!
-//! A [`Storage`] holds the files of a [`Repository`]. A backup consists of one snapshot per PersistentVolumeClaim (PVC)
+//! A [`Storage`] holds the files of a [`Repository`]. A backup consists of one snapshot per PVC
 //! and a final snapshot with the [`Manifest`]. Without the final snapshot, the backup is incomplete.
 //!
 //! A node saves a volume in three steps, and the pod is frozen only during the second: [`Repository::save_pre_copy`],

@@ -1,4 +1,4 @@
-//! The backup manifest, which describes a finished backup and its PersistentVolumeClaims (PVCs). This is a stored
+//! The backup manifest, which describes a finished backup and its PVCs. This is a stored
 //! format.
 
 use std::collections::BTreeMap;

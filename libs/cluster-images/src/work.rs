@@ -3,7 +3,7 @@
 //! replicated across nodes. Each agent receives a *table* of them, which says which nodes hold the replicas.
 
 use bytes::Bytes;
-use minipod_proto::claim_work::WantedImage;
+use minipod_proto::volume_work::WantedImage;
 use minipod_proto::image_declarations::InspectedImage;
 use minipod_proto::image_pins::ImagePin;
 use minipod_proto::v1::{open_stream::Request, tunnel_frame::Frame};

@@ -1,11 +1,11 @@
 //! The columns READY, STATUS and RESTARTS of a pod, computed as in kubectl (kubernetes/kubernetes,
-//! pkg/printers/internalversion, printPod). minipod adds two cases: injected sidecars (`PodHelper`), and idle pods that
+//! pkg/printers/internalversion, printPod). minipod adds two cases: injected sidecars (`PodSidecar`), and idle pods that
 //! are paused, which show as `Sleeping` (`Depth` is the sleep mode).
 
 use minipod_proto::container_reasons::{TerminationReason, WaitingReason};
 use minipod_proto::node_loss;
 use minipod_proto::sleep::Depth;
-use minipod_proto::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodHelper, Time};
+use minipod_proto::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodSidecar, Time};
 
 use super::age;
 
@@ -146,7 +146,7 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
 }
 
 /// Whether the app containers wait until this injected sidecar has started.
-fn delays_app(pod: &Pod, sidecar: &PodHelper) -> bool {
+fn delays_app(pod: &Pod, sidecar: &PodSidecar) -> bool {
     sidecar.required && !sidecar.starts_with_app && !pod.condition_true("Initialized")
 }
 
@@ -340,7 +340,7 @@ mod tests {
             } else {
                 match word {
                     "deleted" => pod.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0)),
-                    "required" | "optional" | "with-app" => spec.helpers.push(PodHelper {
+                    "required" | "optional" | "with-app" => spec.helpers.push(PodSidecar {
                         container: spec.init_containers.last().cloned(),
                         required: word != "optional",
                         starts_with_app: word == "with-app",

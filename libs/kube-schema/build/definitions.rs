@@ -86,7 +86,7 @@ fn files(out: &Path) -> Result<Vec<FileDescriptorProto>, Failure> {
     let mut protoc = Command::new(env::var_os("PROTOC").unwrap_or_else(|| "protoc".into()));
     protoc.current_dir(find_definitions(out)?).args(["--include_imports", "--include_source_info", "-I.", "-o"]);
     protoc.arg(&descriptors).arg("-I").arg(own);
-    protoc.args(["alarms.proto", "images.proto", "sidecar.proto", "volumes.proto"]);
+    protoc.args(["alerts.proto", "images.proto", "sidecar.proto", "volumes.proto"]);
     protoc.arg(format!("{}/generated.proto", newer::BETA.replace('.', "/")));
     run(protoc.args(GROUPS.split(' ').map(|group| format!("{group}/generated.proto"))))?;
     Ok(FileDescriptorSet::decode(fs::read(descriptors)?.as_slice())?.file)

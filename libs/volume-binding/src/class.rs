@@ -1,8 +1,8 @@
-//! Identifies the StorageClasses that use the built-in provisioner, which backs each PersistentVolumeClaim (PVC) with a
+//! Identifies the StorageClasses that use the built-in provisioner, which backs each PVC with a
 //! directory on a node.
 
 use minipod_api_types::{StorageClass, TypedObject, inactive};
-use minipod_proto::{claim_data::Policy, claims};
+use minipod_proto::{volume_data::Policy, claims};
 
 /// The volume settings of a class with the built-in provisioner. `None` for any other class, and for an additional such
 /// class that an earlier release stored and no client has written since.

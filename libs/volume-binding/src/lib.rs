@@ -4,7 +4,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`volume`] | matching PersistentVolumes with PersistentVolumeClaims (PVCs) |
+//! | [`volume`] | matching PersistentVolumes with PVCs |
 //! | [`class`] | which StorageClasses use the built-in provisioner |
 //! | [`removal`] | which pods block the deletion of a PVC |
 //! | [`anchor`] | the PVC that pins a Compose project to the node with its host paths |

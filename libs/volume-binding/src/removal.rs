@@ -1,4 +1,4 @@
-//! Decides which pods block the removal of a deleted PersistentVolumeClaim (PVC), and whether its data matters.
+//! Decides which pods block the removal of a deleted PVC, and whether its data matters.
 
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource, claims};

@@ -1,4 +1,4 @@
-//! Tests which volumes a pod's PersistentVolumeClaims (PVCs) get on a node, and why a pod has to wait.
+//! Tests which volumes a pod's PVCs get on a node, and why a pod has to wait.
 
 use minipod_proto::{
     Kind, Resource, claims, features, manifest,

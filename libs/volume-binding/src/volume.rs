@@ -1,4 +1,4 @@
-//! Matches PersistentVolumes with PersistentVolumeClaims (PVCs).
+//! Matches PersistentVolumes with PVCs.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Explains why a pod must wait for its PersistentVolumeClaims (PVCs), regardless of the node.
+//! Explains why a pod must wait for its PVCs, regardless of the node.
 
 use minipod_api_types::PersistentVolumePhase;
 use minipod_proto::{Resource, claims, unsupported, v1::PersistentVolumeClaim as Claim};

@@ -1,5 +1,5 @@
 //! The terms of the *one-writer rule*: a Deployment with one replica never runs two pods that write to the same
-//! ReadWriteOnce PersistentVolumeClaim (PVC) or host path. The controllers and the node agent both enforce it; see
+//! ReadWriteOnce PVC or host path. The controllers and the node agent both enforce it; see
 //! `docs/design/one-writer.md`.
 
 use std::{fmt, path::Path};

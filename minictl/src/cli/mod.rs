@@ -20,7 +20,7 @@ use minipod_client::ClientError;
 use crate::args::DryRun;
 use crate::commands::machine::{Machine, MachineCommand};
 use crate::commands::{
-    address, alarms, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon,
+    address, alerts, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon,
     cp, create, debug, delete, describe, drain, edit, events, evict, exec, explain, expose, fit, gateway, get, image,
     kubeconfig, label, logs, network, node, patch, port_forward, problems, replace, resize, restart, rollout,
     run as run_pod, scale, scrub, secrets, silence, ssh, store, taint, timeline, token, top, ui, upgrade, version,
@@ -93,7 +93,7 @@ enum Command {
     Problems(problems::ProblemsArgs),
     /// Send alerts about problems by e-mail, chat, push or webhook, or ping a heartbeat URL.
     #[command(subcommand, visible_alias = "alerts")]
-    Alarms(alarms::AlertsCommand),
+    Alarms(alerts::AlertsCommand),
     /// Stop alerts for a known problem, or during planned work.
     #[command(subcommand)]
     Silence(silence::SilenceCommand),
@@ -305,7 +305,7 @@ async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Resu
         Command::Gateway(command) => gateway::run(&connect()?, command).await,
         Command::Problems(options) => problems::run(&connect()?, options).await,
         Command::Silence(command) => silence::run(&connect()?, command).await,
-        Command::Alarms(command) => alarms::run(&connect()?, command).await,
+        Command::Alarms(command) => alerts::run(&connect()?, command).await,
         Command::Why(options) => why::run(&connect()?, options).await,
         Command::Ui(options) => ui::run(&connect()?, args, options).await,
         Command::Timeline(options) => timeline::run(&connect()?, options).await,

@@ -1,5 +1,5 @@
 //! `minictl drain`: cordons nodes and evicts their pods as PodDisruptionBudgets allow. It works in *rounds*: each round
-//! lists the remaining pods and tries to evict them. A pod with a PersistentVolumeClaim (PVC) is evicted by the
+//! lists the remaining pods and tries to evict them. A pod with a PVC is evicted by the
 //! VolumeMove that migrates its data.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Moves the PersistentVolumeClaims (PVCs) of drained pods to other nodes, for `minictl drain`. A VolumeMove evicts the
+//! Moves the PVCs of drained pods to other nodes, for `minictl drain`. A VolumeMove evicts the
 //! pods of its PVCs itself, so `drain` must not. If no move is possible, `drain` evicts the pods, and their
 //! replacements wait for the node.
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
-use minipod_proto::v1::{Object, Pod, PodHelper};
+use minipod_proto::v1::{Object, Pod, PodSidecar};
 use minipod_proto::{Kind, manifest};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
@@ -80,7 +80,7 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
 
 /// The injected sidecars (`helpers` in the API) whose containers the user has changed or removed. The API server
 /// ignores these changes.
-fn edited_sidecars<'a>(live: &'a Pod, edited: &'a Pod) -> impl Iterator<Item = &'a PodHelper> {
+fn edited_sidecars<'a>(live: &'a Pod, edited: &'a Pod) -> impl Iterator<Item = &'a PodSidecar> {
     let container = |pod: &Pod, name: &str| serde_json::to_value(pod.spec().container(name)).ok();
     live.spec().current_helpers().filter(move |it| container(live, it.name()) != container(edited, it.name()))
 }

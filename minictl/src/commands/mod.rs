@@ -3,7 +3,7 @@
 //! the crate `minictl-machine` implements.
 
 pub mod address;
-pub mod alarms;
+pub mod alerts;
 pub mod api_resources;
 pub mod apply;
 pub mod attach;

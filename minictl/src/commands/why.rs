@@ -20,7 +20,7 @@ use crate::view::why_cron_job::CronJobRuns;
 use crate::view::why_problems::subject_of;
 use crate::view::why_report::{WhyReport, joined};
 use crate::view::{
-    admission_denials, claim_data, eviction_forecast, explanation, image_updates, publication, sidecar, text, why,
+    admission_denials, volume_data, eviction_forecast, explanation, image_updates, publication, sidecar, text, why,
     why_blocked, why_other, why_workload,
 };
 use crate::{fields, loaded_images, objects, resources, sites, targets};
@@ -242,7 +242,7 @@ async fn waits_for_pods(connection: &Connection, object: &Object) -> bool {
 async fn claim_details(connection: &Connection, claim: &PersistentVolumeClaim) -> String {
     let mut lines = super::why_claims::of_claim(connection, claim).await;
     let stopped = sleep_workloads::placeholder_pods(connection, &connection.namespace, &[]).await;
-    lines.extend(claim_data::users(claim, &stopped).iter().map(|user| format!("  used by {user}")));
+    lines.extend(volume_data::users(claim, &stopped).iter().map(|user| format!("  used by {user}")));
     if claim.meta().deletion_timestamp.is_some() {
         // A user who may not list the pods still gets the rest of the output.
         let pods = connection.client.list::<Pod>(&Query::namespace(&connection.namespace)).await;

@@ -1,4 +1,4 @@
-//! Collects details about the data of PersistentVolumeClaims (PVCs) for `minictl why` and `describe`. Anything that the
+//! Collects details about the data of PVCs for `minictl why` and `describe`. Anything that the
 //! user may not read, or that no node reports (for example because it is unreachable, or "silent"), is omitted.
 
 use std::time::Duration;
@@ -8,7 +8,7 @@ use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod, measured_claims::Claim
 use minipod_proto::{Resource, claims, node_loss, unwritable};
 
 use crate::connection::Connection;
-use crate::view::claim_data::{self, NodeState};
+use crate::view::volume_data::{self, NodeState};
 use crate::view::why_operations;
 
 /// How long to wait for the size, which is only one detail of the output.
@@ -38,7 +38,7 @@ pub async fn of_claim(connection: &Connection, claim: &PersistentVolumeClaim) ->
     let now = minipod_clock::now().into();
     let (state, measured, operations) =
         tokio::join!(node_state(connection, claim), measure(connection, claim), operations(connection, claim));
-    [claim_data::lines(claim, measured.as_ref(), state, now), operations].concat()
+    [volume_data::lines(claim, measured.as_ref(), state, now), operations].concat()
 }
 
 async fn operations(connection: &Connection, claim: &PersistentVolumeClaim) -> Vec<String> {

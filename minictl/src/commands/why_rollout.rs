@@ -8,7 +8,7 @@ use minipod_api_types::revision_choice::has_same_content;
 use minipod_api_types::revision_record::RevisionRecord;
 use minipod_api_types::rollout_sources::{ABSENT, SourceName, SourceTable};
 use minipod_proto::references::{Reference, references};
-use minipod_proto::releases::{FailureKind, ReleasePhase, ReleaseVerdict, is_guarded};
+use minipod_proto::guarded_rollouts::{FailureKind, ReleasePhase, ReleaseVerdict, is_guarded};
 use minipod_proto::v1::{Object, Pod, Secret};
 use minipod_proto::{Kind, Resource, images, templates};
 

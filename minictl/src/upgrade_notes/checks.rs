@@ -5,15 +5,15 @@ use std::net::Ipv4Addr;
 use minipod_api_types::{Deployment, DeploymentStrategyType, Service, ServiceType, image_updates, inactive};
 use minipod_cluster_images::ClusterImage;
 use minipod_compose::data_layout::{IMAGE_VOLUME_OF, NODE_CLAIM, TREE_CLAIM};
-use minipod_proto::alarms::AlarmTarget;
-use minipod_proto::claim_data::DataRecord;
+use minipod_proto::alerts::AlarmTarget;
+use minipod_proto::volume_data::DataRecord;
 use minipod_proto::conditions::DATASTORE_WENT_BACK;
 use minipod_proto::container_exits::{self, RestartCondition};
 use minipod_proto::data_kinds::{BackupDestination, PLAN_KINDS, VolumeMove, VolumeRestore};
 use minipod_proto::encryption::NETWORK_UNAVAILABLE_TAINT;
 use minipod_proto::runtime_settings::{DEVICES_ANNOTATION_PREFIX, ULIMITS_ANNOTATION_PREFIX};
 use minipod_proto::v1::{EncryptionStage, Node, Object, Pod, object};
-use minipod_proto::{Kind, Resource, network_names, publishing, releases, silences, sleep, templates};
+use minipod_proto::{Kind, Resource, network_names, publishing, guarded_rollouts, silences, sleep, templates};
 use minipod_volume_binding::writers;
 
 use crate::check::inactive_feature;
@@ -70,7 +70,7 @@ pub const CHECKS: &[(&str, Check)] = &[
     ("custom-schedulers", Objects(PODS, |object| pod(object).is_some_and(has_custom_scheduler))),
     ("disruption-budgets", Objects(&[Kind::PodDisruptionBudget], any)),
     ("exit-policies", Objects(PODS, |object| pod(object).is_some_and(may_stay_exited))),
-    ("guarded-deployments", Objects(&[Kind::Deployment], |object| releases::is_guarded(object.meta()))),
+    ("guarded-deployments", Objects(&[Kind::Deployment], |object| guarded_rollouts::is_guarded(object.meta()))),
     ("image-update-authors", Objects(&image_updates::KINDS, |object| is_annotated(object, image_updates::AUTHOR))),
     ("image-updates", Objects(&image_updates::KINDS, |object| is_annotated(object, image_updates::SCHEDULE))),
     ("log-collectors", Objects(PODS, |object| pod(object).is_some_and(mounts_kubelet_directory))),

@@ -5,7 +5,7 @@ use minipod_api_types::image_pins::ImagePin;
 use minipod_api_types::revision_record::{RevisionRequest, accepts_requests, pins_of};
 use minipod_api_types::rollout_sources::{self, SourceName, SourceTable};
 use minipod_api_types::{Deployment, DeploymentCondition};
-use minipod_proto::releases::{self, FailureKind, MAX_RETRIES, ReleasePhase, ReleaseVerdict, RolloutWait};
+use minipod_proto::guarded_rollouts::{self, FailureKind, MAX_RETRIES, ReleasePhase, ReleaseVerdict, RolloutWait};
 use minipod_proto::v1::{Object, ObjectMeta, Time};
 
 use super::images::short_digest;
@@ -40,7 +40,7 @@ pub fn failure(deployment: &Object) -> Option<String> {
     let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed())?;
     let retry =
         verdict.retry_at_ms.map(|due_ms| format!(" (due at {})", Time::from_unix_ms(due_ms))).unwrap_or_default();
-    Some(condition(deployment, releases::CONDITION).map_or(verdict.cause, |released| released.message) + &retry)
+    Some(condition(deployment, guarded_rollouts::CONDITION).map_or(verdict.cause, |released| released.message) + &retry)
 }
 
 /// Whether the controller has yet to take up an undo or new image versions. The status is then about the previous
@@ -121,7 +121,7 @@ fn cause_words(kind: FailureKind) -> Option<&'static str> {
 
 /// Whether the guarded rollout of the current revision has neither succeeded nor failed yet.
 pub fn is_undecided(deployment: &ObjectMeta) -> bool {
-    releases::is_guarded(deployment)
+    guarded_rollouts::is_guarded(deployment)
         && ReleaseVerdict::of(deployment).is_none_or(|verdict| verdict.phase == ReleasePhase::Watching)
 }
 

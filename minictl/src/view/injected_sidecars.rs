@@ -1,37 +1,37 @@
-//! Describes a pod's injected sidecars (`PodHelper`) for `describe` and `why`. During a rollout a pod has several
+//! Describes a pod's injected sidecars (`PodSidecar`) for `describe` and `why`. During a rollout a pod has several
 //! versions of a sidecar, but the container status shows only one.
 
 use minipod_proto::Resource;
 use minipod_proto::container_id::run_of;
-use minipod_proto::helpers::Role;
-use minipod_proto::v1::{ContainerStatus, Pod, PodHelper};
+use minipod_proto::injected_sidecars::Role;
+use minipod_proto::v1::{ContainerStatus, Pod, PodSidecar};
 
 use super::sidecar::in_namespace;
 
 /// The version that a container's status describes. `None` if the container is not an injected sidecar.
-pub fn shown_version<'a>(pod: &'a Pod, status: &ContainerStatus) -> Option<&'a PodHelper> {
+pub fn shown_version<'a>(pod: &'a Pod, status: &ContainerStatus) -> Option<&'a PodSidecar> {
     let spec = pod.spec();
     run_of(pod, status).and_then(|(run_name, _)| spec.helper_run_as(run_name)).or_else(|| spec.helper(&status.name))
 }
 
 /// The Sidecar and the revision of a version, such as `sidecar/logs, revision 2`.
-pub fn origin(sidecar: &PodHelper) -> String {
+pub fn origin(sidecar: &PodSidecar) -> String {
     format!("{}, revision {}", sidecar.source.to_ascii_lowercase(), sidecar.revision)
 }
 
 /// A version's display name for messages.
-pub fn title(sidecar: &PodHelper) -> String {
+pub fn title(sidecar: &PodSidecar) -> String {
     format!("sidecar {} ({})", sidecar.name(), origin(sidecar))
 }
 
 /// The command that explains a sidecar's rollout.
-pub fn why_command(pod: &Pod, sidecar: &PodHelper) -> String {
+pub fn why_command(pod: &Pod, sidecar: &PodSidecar) -> String {
     let namespace = if sidecar.source.starts_with("Sidecar/") { pod.namespace() } else { "" };
     format!("minictl why {}", in_namespace(&sidecar.source.to_ascii_lowercase(), namespace))
 }
 
 /// The reason why a version is not ready. `None` if it is ready.
-pub fn problem(pod: &Pod, sidecar: &PodHelper) -> Option<String> {
+pub fn problem(pod: &Pod, sidecar: &PodSidecar) -> Option<String> {
     let Some(status) = pod.status().of_helper(sidecar) else { return Some("no node has reported it yet".to_owned()) };
     let mut text = match status.reason.as_str() {
         _ if status.ready => return None,
@@ -48,7 +48,7 @@ pub fn problem(pod: &Pod, sidecar: &PodHelper) -> Option<String> {
 }
 
 /// The current versions that a running pod's container statuses do not show yet.
-pub fn incoming(pod: &Pod) -> impl Iterator<Item = &PodHelper> {
+pub fn incoming(pod: &Pod) -> impl Iterator<Item = &PodSidecar> {
     let is_live = pod.status().start_time.is_some() && !pod.is_terminal();
     pod.spec().current_helpers().filter(move |sidecar| {
         let mut shown = pod.status().init_container_statuses.iter().filter_map(|status| shown_version(pod, status));
@@ -57,7 +57,7 @@ pub fn incoming(pod: &Pod) -> impl Iterator<Item = &PodHelper> {
 }
 
 /// A version's role while one version replaces another. `None` if it is the only version and is not being removed.
-pub fn handover(pod: &Pod, sidecar: &PodHelper) -> Option<String> {
+pub fn handover(pod: &Pod, sidecar: &PodSidecar) -> Option<String> {
     let other = |role| pod.spec().helper_from(&sidecar.source, role);
     Some(match (sidecar.role(), other(Role::Current)) {
         (Role::Current, _) => format!("replaces revision {}", other(Role::Predecessor)?.revision),
@@ -69,7 +69,7 @@ pub fn handover(pod: &Pod, sidecar: &PodHelper) -> Option<String> {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use minipod_proto::v1::{PodHelperStatus, Time};
+    use minipod_proto::v1::{PodSidecarStatus, Time};
     use serde_json::json;
 
     use super::*;
@@ -93,7 +93,7 @@ pub(crate) mod tests {
         });
         let mut pod: Pod = serde_json::from_value(json).expect("a pod");
         let container = json!({"name": "proxy", "image": "x", "restartPolicy": "Always"});
-        let version = |revision, run_name: &str, role: &str| PodHelper {
+        let version = |revision, run_name: &str, role: &str| PodSidecar {
             source: "Sidecar/mesh".into(),
             revision,
             run_name: run_name.into(),
@@ -101,15 +101,15 @@ pub(crate) mod tests {
             container: serde_json::from_value(container.clone()).expect("a container"),
             volumes: serde_json::from_value(json!([{"name": "cache", "emptyDir": {}}])).expect("volumes"),
             overlaps: true,
-            ..PodHelper::default()
+            ..PodSidecar::default()
         };
         pod.spec_mut().helpers = vec![version(1, "proxy", "Predecessor"), version(2, "proxy-abcdef", "Current")];
-        minipod_proto::helpers::show(&mut pod);
+        minipod_proto::injected_sidecars::show(&mut pod);
 
-        let report = |run_name: &str| PodHelperStatus { run_name: run_name.into(), ..PodHelperStatus::default() };
+        let report = |run_name: &str| PodSidecarStatus { run_name: run_name.into(), ..PodSidecarStatus::default() };
         pod.status_mut().helpers = vec![
-            PodHelperStatus { ready: true, ..report("proxy") },
-            PodHelperStatus { reason: "ErrImagePull".into(), message: "no\nimage".into(), ..report("proxy-abcdef") },
+            PodSidecarStatus { ready: true, ..report("proxy") },
+            PodSidecarStatus { reason: "ErrImagePull".into(), message: "no\nimage".into(), ..report("proxy-abcdef") },
         ];
         pod
     }

@@ -3,7 +3,7 @@
 pub mod access_points;
 pub mod admission_denials;
 pub mod backups;
-pub mod claim_data;
+pub mod volume_data;
 pub mod columns;
 pub mod copying;
 pub mod deleted_pods;

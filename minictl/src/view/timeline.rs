@@ -4,7 +4,7 @@
 //! node has no record, the pod's status provides the end times of most of these stages.
 
 use minipod_component_base::trace;
-use minipod_page::{StageProgress as State, StartStage};
+use minipod_dashboard_html::{StageProgress as State, StartStage};
 use minipod_proto::Resource;
 use minipod_proto::v1::pod_stage::Kind;
 use minipod_proto::v1::{Container, ContainerStatus, MicroTime, Pod, PodStage, Time, Timeline};
@@ -316,7 +316,7 @@ mod tests {
         let stages = |pod: &Pod| rows(pod, &Timeline::default()).iter().filter(|row| row.container == "proxy").count();
         assert_eq!(stages(&pod), 0);
         pod.spec_mut().helpers.pop();
-        pod.spec_mut().helpers[0].set_role(minipod_proto::helpers::Role::Current);
+        pod.spec_mut().helpers[0].set_role(minipod_proto::injected_sidecars::Role::Current);
         assert_eq!(stages(&pod), 2);
     }
 

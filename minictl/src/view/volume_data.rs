@@ -1,7 +1,7 @@
 //! Describes a PVC's data: its location, size and copies, and how to recover it when its node is lost. A *standby copy*
 //! is a replica on a second node, and a *spare* is any other retained copy.
 
-use minipod_proto::claim_data::{Role, Spare, Standby};
+use minipod_proto::volume_data::{Role, Spare, Standby};
 use minipod_proto::v1::{PersistentVolumeClaim, Pod, Time, measured_claims::Claim as Measured};
 use minipod_proto::{Resource, claims, templates};
 
@@ -296,7 +296,7 @@ pub fn users(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::claim_data::{LastBackup, Policy, StandbyPolicy};
+    use minipod_proto::volume_data::{LastBackup, Policy, StandbyPolicy};
     use minipod_proto::v1::MicroTime;
 
     use super::*;

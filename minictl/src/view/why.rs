@@ -1,4 +1,4 @@
-//! `minictl why`: explains why a pod is pending or not ready. Also covers its injected sidecars (`PodHelper`), an
+//! `minictl why`: explains why a pod is pending or not ready. Also covers its injected sidecars (`PodSidecar`), an
 //! unreachable ("silent") node, and a pod that sleeps (is paused) while idle.
 
 use std::fmt::Write as _;
@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use minipod_diagnosis::{Cause, Context, Diagnosis, Exit, State, diagnose, last_crash};
 use minipod_proto::encryption::NETWORK_UNAVAILABLE;
 use minipod_proto::sleep::POD_CONDITION;
-use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodHelper, Time};
+use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodSidecar, Time};
 use minipod_proto::{Resource, resize, unwritable};
 
 use super::pod_status::summary;
@@ -221,7 +221,7 @@ fn containers(out: &mut String, pod: &Pod) {
     }
 }
 
-fn unready_sidecar(out: &mut String, pod: &Pod, sidecar: &PodHelper, problem: &str) {
+fn unready_sidecar(out: &mut String, pod: &Pod, sidecar: &PodSidecar, problem: &str) {
     line(out, 0, &format!("{}: {problem}", injected_sidecars::title(sidecar)));
     line(out, 1, &format!("more: {}", injected_sidecars::why_command(pod, sidecar)));
 }

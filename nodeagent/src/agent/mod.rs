@@ -45,7 +45,7 @@ use crate::api::sources::Sources;
 use crate::api::start_ids::StartIds;
 use crate::api::tokens::Tokens;
 use crate::apparmor;
-use crate::claim_data::ClaimData;
+use crate::volume_data::ClaimData;
 use crate::config::Config;
 use crate::devices::DeviceManager;
 use crate::freezer::Freezer;
@@ -455,7 +455,7 @@ fn streams(config: &Config, host: &Arc<PodHost>, dialer: &Dialer, cluster: &Arc<
         pages: Arc::new(KubeletPages::new(host.clone(), config.kubeconfig_path())),
         dialer: dialer.clone(),
         cluster: cluster.clone(),
-        claim_data: Arc::new(ClaimData::new(
+        volume_data: Arc::new(ClaimData::new(
             host.node.name.clone(),
             host.paths.clone(),
             host.states.clone(),

@@ -25,7 +25,7 @@ impl Agent {
         vec![
             Arc::new(ProtectedFiles::all(Area::Keys)),
             Arc::new(ProtectedFiles::all(Area::Records)),
-            self.streams.claim_data.scrub_target(),
+            self.streams.volume_data.scrub_target(),
             Arc::new(ImageScrub(self.host.clone())),
             self.host.services.clone(),
             self.host.policies.clone(),

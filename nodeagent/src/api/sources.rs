@@ -1,4 +1,4 @@
-//! Caches *sources*: the ConfigMaps, Secrets and PersistentVolumeClaims (PVCs) that the node's pods refer to. The agent
+//! Caches *sources*: the ConfigMaps, Secrets and PVCs that the node's pods refer to. The agent
 //! keeps them in memory and in files below `--run-dir`, so that it can start pods without the API server after a
 //! restart.
 //!

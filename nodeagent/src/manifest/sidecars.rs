@@ -1,11 +1,11 @@
-//! Turns a pod's injected sidecars into ordinary sidecar containers. An injected sidecar (`PodHelper` in the API) is a
+//! Turns a pod's injected sidecars into ordinary sidecar containers. An injected sidecar (`PodSidecar` in the API) is a
 //! container that a Sidecar object adds to pods, and that can be updated while the pod runs.
 //!
 //! Users see it as one container. On the node, each of its versions is a separate container with a versioned name
 //! (`run_name`). So images, probes, logs, cgroups and the pod supervisor (shim) need not know about versions.
 
-use minipod_proto::helpers::{self, Role};
-use minipod_proto::v1::{Pod, PodHelper, PodSpec, ResourceFieldSelector, Volume};
+use minipod_proto::injected_sidecars::{self, Role};
+use minipod_proto::v1::{Pod, PodSidecar, PodSpec, ResourceFieldSelector, Volume};
 
 /// Converts a pod from the API server to versioned container names. `spec.helpers` and the status keep the user-visible
 /// names.
@@ -15,21 +15,21 @@ pub fn use_versioned_names(pod: &mut Pod) {
     }
 
     let metadata = pod.metadata.clone();
-    helpers::hide(pod);
+    injected_sidecars::hide(pod);
     pod.metadata = metadata;
     let spec = pod.spec_mut();
-    let renamed: Vec<PodHelper> = spec.helpers.iter().map(with_versioned_names).collect();
-    helpers::add_to_spec(spec, &renamed);
+    let renamed: Vec<PodSidecar> = spec.helpers.iter().map(with_versioned_names).collect();
+    injected_sidecars::add_to_spec(spec, &renamed);
 
     for debug in &mut spec.ephemeral_containers {
-        let is_target = |it: &&PodHelper| it.role() == Role::Current && it.name() == debug.target_container_name;
+        let is_target = |it: &&PodSidecar| it.role() == Role::Current && it.name() == debug.target_container_name;
         if let Some(target) = spec.helpers.iter().find(is_target) {
             debug.target_container_name.clone_from(&target.run_name);
         }
     }
 }
 
-fn with_versioned_names(sidecar: &PodHelper) -> PodHelper {
+fn with_versioned_names(sidecar: &PodSidecar) -> PodSidecar {
     let rename_volume = |name: &mut String| *name = sidecar.volume_run_name(name).to_owned();
     let rename_container = |selector: &mut ResourceFieldSelector| {
         if selector.container_name == sidecar.name() {
@@ -69,10 +69,10 @@ pub fn public_name<'a>(spec: &'a PodSpec, name: &'a str) -> &'a str {
 
 /// The volumes of one version of an injected sidecar, or with `None` those of the pod itself. The ServiceAccount token
 /// volume is not included, see [`crate::volumes::account`].
-pub fn volumes_of<'a>(spec: &'a PodSpec, owner: Option<&'a PodHelper>) -> impl Iterator<Item = &'a Volume> {
+pub fn volumes_of<'a>(spec: &'a PodSpec, owner: Option<&'a PodSidecar>) -> impl Iterator<Item = &'a Volume> {
     spec.ordinary_volumes().filter(move |volume| {
         let has_it =
-            |sidecar: &PodHelper| sidecar.volumes.iter().any(|it| sidecar.volume_run_name(&it.name) == volume.name);
+            |sidecar: &PodSidecar| sidecar.volumes.iter().any(|it| sidecar.volume_run_name(&it.name) == volume.name);
         owner.map_or_else(|| !spec.helpers.iter().any(has_it), has_it)
     })
 }

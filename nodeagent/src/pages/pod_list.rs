@@ -1,6 +1,6 @@
 //! Renders the kubelet endpoint ("page") `/pods`: the node's pods, as last received from the API server.
 
-use minipod_proto::helpers;
+use minipod_proto::injected_sidecars;
 use minipod_proto::v1::Pod;
 use serde::Serialize;
 
@@ -39,28 +39,28 @@ fn with_public_names(on_node: &Pod) -> Pod {
         debug.target_container_name = public_name(own, &debug.target_container_name).to_owned();
     }
 
-    helpers::show(&mut pod);
+    injected_sidecars::show(&mut pod);
     pod
 }
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{Container, PodHelper, Volume};
+    use minipod_proto::v1::{Container, PodSidecar, Volume};
 
     use super::*;
     use crate::manifest::sidecars::use_versioned_names;
 
     #[test]
     fn an_injected_sidecar_has_its_public_name() {
-        let sidecar = PodHelper {
+        let sidecar = PodSidecar {
             run_name: "proxy-x7k2qb".into(),
             container: Some(Container { name: "proxy".into(), ..Container::default() }),
             volumes: vec![Volume { name: "cache".into(), ..Volume::default() }],
-            ..PodHelper::default()
+            ..PodSidecar::default()
         };
 
         let mut public = Pod::default();
-        helpers::edit(&mut public, |all| all.push(sidecar));
+        injected_sidecars::edit(&mut public, |all| all.push(sidecar));
         let mut on_node = public.clone();
         use_versioned_names(&mut on_node);
         assert_ne!(on_node, public);

@@ -1,9 +1,9 @@
 //! Table-driven tests of the *handover*: how the node agent replaces one version of an injected sidecar (the
-//! predecessor) with another while the pod's app keeps running. An injected sidecar (`PodHelper` in the API) is a
+//! predecessor) with another while the pod's app keeps running. An injected sidecar (`PodSidecar` in the API) is a
 //! container that a Sidecar object adds to a pod. With `overlap`, the new version starts before the old one stops.
 
-use minipod_proto::helpers::Role;
-use minipod_proto::v1::{Container, Pod, PodHelper};
+use minipod_proto::injected_sidecars::Role;
+use minipod_proto::v1::{Container, Pod, PodSidecar};
 
 use super::plan::handover::Version;
 use super::plan::model::{
@@ -65,7 +65,7 @@ fn observed_of(words: &[&str]) -> ObservedContainer {
     observed
 }
 
-fn sidecar_of(revision: i64, words: &[&str]) -> Option<PodHelper> {
+fn sidecar_of(revision: i64, words: &[&str]) -> Option<PodSidecar> {
     let roles = [("current", Role::Current), ("predecessor", Role::Predecessor), ("leaving", Role::Leaving)];
     let container = Container {
         name: "helper".into(),
@@ -73,13 +73,13 @@ fn sidecar_of(revision: i64, words: &[&str]) -> Option<PodHelper> {
         readiness_probe: words.contains(&"probe").then(Box::default),
         ..Container::default()
     };
-    let mut injected = PodHelper {
+    let mut injected = PodSidecar {
         revision,
         run_name: format!("v{revision}"),
         container: Some(container),
         required: !words.contains(&"optional"),
         overlaps: words.contains(&"overlap"),
-        ..PodHelper::default()
+        ..PodSidecar::default()
     };
     injected.set_role(roles.into_iter().find(|(word, _)| words.contains(word))?.1);
     Some(injected)

@@ -5,9 +5,9 @@
 use minipod_diagnosis::RunOutcome;
 use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::disruption::DISRUPTION_TARGET;
-use minipod_proto::helpers::Role;
+use minipod_proto::injected_sidecars::Role;
 use minipod_proto::v1::{Container, GoneContainer, GonePod, KeptRun, Pod, Time};
-use minipod_proto::{Resource, kept_logs, node_loss};
+use minipod_proto::{Resource, retained_logs, node_loss};
 
 use super::host::PodHost;
 use super::plan::model::{Ended, RESTARTED};
@@ -83,7 +83,7 @@ fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
         namespace: pod.namespace().to_owned(),
         name: pod.name().to_owned(),
         uid: pod.uid().to_owned(),
-        workloads: controller.map(|owner| kept_logs::workload(&owner.kind, &owner.name)).into_iter().collect(),
+        workloads: controller.map(|owner| retained_logs::workload(&owner.kind, &owner.name)).into_iter().collect(),
         started_at: time(record.start_wall_ms),
         has_failed: failure.is_some(),
         reason: reason.to_owned(),
@@ -178,7 +178,7 @@ fn time(wall_ms: u64) -> Option<Time> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{OwnerReference, PodCondition, PodHelper, Probe};
+    use minipod_proto::v1::{OwnerReference, PodCondition, PodSidecar, Probe};
 
     use super::*;
     use crate::pod::plan::model::{Run, RunState, Terminal};
@@ -286,13 +286,13 @@ mod tests {
 
     #[test]
     fn the_versions_of_an_injected_sidecar_are_one_container_with_its_public_name() {
-        let version = |run_name: &str, role: &str, previous_run_name: &str| PodHelper {
+        let version = |run_name: &str, role: &str, previous_run_name: &str| PodSidecar {
             source: "Sidecar/logs".into(),
             run_name: run_name.into(),
             role: role.into(),
             previous_run_name: previous_run_name.into(),
             container: Some(container("log")),
-            ..PodHelper::default()
+            ..PodSidecar::default()
         };
 
         let mut pod = Pod::default();

@@ -1,4 +1,4 @@
-//! Bind-mounts the PersistentVolumeClaims (PVCs) and emptyDirs of all pods below `/var/lib/kubelet/pods`, where backup
+//! Bind-mounts the PVCs and emptyDirs of all pods below `/var/lib/kubelet/pods`, where backup
 //! tools expect them.
 //!
 //! A careless `rm -r` of that directory would delete the data. So these *mirrors* only exist while the node has a
@@ -13,7 +13,7 @@ use minipod_fs::{FileError, file_error};
 use minipod_nodeagent_storage::{MirrorKind, MountError};
 use minipod_podshim::mounts;
 use minipod_proto::Resource;
-use minipod_proto::claim_data::split_copy_id;
+use minipod_proto::volume_data::split_copy_id;
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{Pod, Volume, VolumeMount};
 use nix::mount::MsFlags;

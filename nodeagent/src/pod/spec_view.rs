@@ -1,11 +1,11 @@
 //! Converts a pod from the API server into the planner's input, [`PodSpecView`]. The planner decides the next steps for
-//! a pod, and the pod's task, the worker, performs them. A `PodHelper` is an injected sidecar, and `Gates` lists a
+//! a pod, and the pod's task, the worker, performs them. A `PodSidecar` is an injected sidecar, and `Gates` lists a
 //! container's probes and hooks.
 
 use std::sync::Arc;
 
 use minipod_proto::Resource;
-use minipod_proto::v1::{Container, ContainerRestartRule, Lifecycle, Pod, PodHelper};
+use minipod_proto::v1::{Container, ContainerRestartRule, Lifecycle, Pod, PodSidecar};
 use minipod_proto::{DEFAULT_GRACE_SECONDS, container_exits, resize};
 
 use crate::manifest::grace_ms;
@@ -93,7 +93,7 @@ pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
     Arc::new(granted)
 }
 
-fn sidecar_view(injected: &PodHelper) -> InjectedSidecarView {
+fn sidecar_view(injected: &PodSidecar) -> InjectedSidecarView {
     InjectedSidecarView {
         public_name: injected.name().to_owned(),
         source: injected.source.clone(),

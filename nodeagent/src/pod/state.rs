@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use minipod_component_base::lock;
 use minipod_proto::container_id::IdForm;
-use minipod_proto::helpers::Role;
+use minipod_proto::injected_sidecars::Role;
 use minipod_proto::v1::{ContainerRestartStart, Pod};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;

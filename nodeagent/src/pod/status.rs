@@ -8,11 +8,11 @@ use minipod_proto::Resource;
 use minipod_proto::conditions::is_for_node;
 use minipod_proto::container_id::SCHEME;
 use minipod_proto::container_reasons::WaitingReason;
-use minipod_proto::helpers::{HANDING_OVER, POD_INITIALIZING, Role};
+use minipod_proto::injected_sidecars::{HANDING_OVER, POD_INITIALIZING, Role};
 use minipod_proto::resize;
 use minipod_proto::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
-    ContainerUser, HostIp, LinuxContainerUser, PinnedImage, Pod, PodCondition, PodHelperStatus, PodIp, PodSpec,
+    ContainerUser, HostIp, LinuxContainerUser, PinnedImage, Pod, PodCondition, PodSidecarStatus, PodIp, PodSpec,
     PodStatus, ResourceRequirements, Time, VolumeMount, VolumeMountStatus,
 };
 
@@ -113,17 +113,17 @@ fn to_public_status(mut status: ContainerStatus, spec: &PodSpec, view: &PodView)
     status
 }
 
-fn with_time(status: &PodHelperStatus, previous: &PodStatus, now_wall_ms: u64) -> PodHelperStatus {
+fn with_time(status: &PodSidecarStatus, previous: &PodStatus, now_wall_ms: u64) -> PodSidecarStatus {
     let has_prior_failures =
         status.ready || status.gone || matches!(status.reason.as_str(), POD_INITIALIZING | HANDING_OVER);
     let known = previous.helpers.iter().find(|it| it.run_name == status.run_name).and_then(|it| it.unready_since);
-    PodHelperStatus {
+    PodSidecarStatus {
         unready_since: (!has_prior_failures).then(|| known.unwrap_or(time(now_wall_ms))),
         ..status.clone()
     }
 }
 
-fn with_image(mut status: PodHelperStatus, pod: &Pod, inputs: &PodStatusInputs<'_>) -> PodHelperStatus {
+fn with_image(mut status: PodSidecarStatus, pod: &Pod, inputs: &PodStatusInputs<'_>) -> PodSidecarStatus {
     let found = inputs.containers.get(status.run_name.as_str()).and_then(|record| record.sidecar_image());
     let container = pod.spec().container(&status.run_name);
     status.image = found.zip(container).map(|(found, it)| PinnedImage { name: it.image.clone(), ..found });

@@ -1,4 +1,4 @@
-//! Measures the file systems of PersistentVolumeClaims (PVCs), and the pods' files on the node's disk.
+//! Measures the file systems of PVCs, and the pods' files on the node's disk.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

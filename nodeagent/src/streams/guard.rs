@@ -1,7 +1,7 @@
 //! Protects the node's volumes and images from an API server whose datastore the node does not follow. That server's
 //! records do not say what is still needed.
 
-use minipod_proto::claim_work;
+use minipod_proto::volume_work;
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::volume_transfer::TransferWork;
 use tonic::Status;
@@ -21,14 +21,14 @@ pub(super) fn check(cluster: &Membership, node: &str, request: Option<&Request>)
 fn may_change_data(request: &Request) -> bool {
     match request {
         Request::ClaimRemove(_)
-        | Request::ClaimWork(_)
+        | Request::VolumeWork(_)
         | Request::RemoveVolumeDirectory(_)
         | Request::ImageLoad(_)
         | Request::ImagePrune(_)
         | Request::ImageRemove(_)
         | Request::ImageWork(_) => true,
         Request::VolumeTransfer(work) => {
-            !matches!(claim_work::decode(work), Ok(TransferWork::SendClaim { .. } | TransferWork::SendHostPath { .. }))
+            !matches!(volume_work::decode(work), Ok(TransferWork::SendClaim { .. } | TransferWork::SendHostPath { .. }))
         }
         _ => false,
     }

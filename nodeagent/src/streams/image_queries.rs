@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use minipod_cluster_images::{ImageFailure, ImageFailureKind, ImageQuery, ImageWorkResponse, QUERY_HEARTBEAT};
 use minipod_component_base::version::architecture;
-use minipod_proto::claim_work::WantedImage;
+use minipod_proto::volume_work::WantedImage;
 use minipod_proto::image_declarations::InspectedImage;
 use minipod_proto::image_pins::{ImagePin, is_pinnable};
 use minipod_proto::v1::ImagePullProgress;

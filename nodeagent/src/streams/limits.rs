@@ -67,7 +67,7 @@ impl Kind {
                 | Request::ConfirmPods(_)
                 | Request::Accept(_)
                 | Request::ClaimRemove(_)
-                | Request::ClaimWork(_)
+                | Request::VolumeWork(_)
                 | Request::SurveyVolumes(_)
                 | Request::RemoveVolumeDirectory(_)
                 | Request::ClaimDirectories(_),

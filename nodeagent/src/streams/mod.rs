@@ -2,7 +2,7 @@
 //! on the *session*, the agent's long-lived stream. The agent then opens a *tunnel*, which is a separate connection to
 //! that API server, and serves the request there. The messages on a tunnel are called frames.
 
-mod claim_work;
+mod volume_work;
 mod copy;
 mod exec;
 mod exec_user;
@@ -34,7 +34,7 @@ use tonic::{Code, Status};
 
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
-use crate::claim_data::ClaimData;
+use crate::volume_data::ClaimData;
 use crate::manifest::{Uid, any_container};
 use crate::pages::KubeletPages;
 use crate::pod::host::PodHost;
@@ -70,7 +70,7 @@ pub struct Streams {
     /// Renders the kubelet-compatible endpoints.
     pub pages: Arc<KubeletPages>,
     /// Moves, backs up and restores PersistentVolumeClaim data.
-    pub claim_data: Arc<ClaimData>,
+    pub volume_data: Arc<ClaimData>,
 }
 
 /// A container of a pod on this node.
@@ -192,10 +192,10 @@ impl Streams {
             Some(Request::ImagePull(request)) => images::pull(images, tunnel, request).await,
             Some(Request::ClaimRemove(request)) => self.remove_claim(request).await,
             Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
-            Some(Request::SurveyVolumes(request)) => orphans::survey(tunnel, &self.claim_data, request).await,
-            Some(Request::RemoveVolumeDirectory(request)) => orphans::remove(&self.claim_data, request).await,
-            Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, images, &work).await,
-            Some(Request::VolumeTransfer(work)) => volume_transfer::serve(tunnel, &self.claim_data, &work).await,
+            Some(Request::SurveyVolumes(request)) => orphans::survey(tunnel, &self.volume_data, request).await,
+            Some(Request::RemoveVolumeDirectory(request)) => orphans::remove(&self.volume_data, request).await,
+            Some(Request::VolumeWork(work)) => volume_work::serve(tunnel, &self.volume_data, images, &work).await,
+            Some(Request::VolumeTransfer(work)) => volume_transfer::serve(tunnel, &self.volume_data, &work).await,
             Some(Request::Inspect(_)) => inspect::send(tunnel, self.host.clone(), network.now()).await,
             Some(Request::Scrub(request)) => {
                 tunnel.send(Frame::ScrubStatus(self.host.scrubber.serve(request.action()).await)).await
@@ -236,8 +236,8 @@ impl Streams {
     }
 
     async fn remove_claim(&self, request: ClaimRemoveRequest) -> Result<(), Status> {
-        let claim_data = Arc::clone(&self.claim_data);
-        blocking(move || claim_data.remove_deleted(&request)).await?
+        let volume_data = Arc::clone(&self.volume_data);
+        blocking(move || volume_data.remove_deleted(&request)).await?
     }
 
     /// The pod's uid and its state. Waits until the agent knows the state.

@@ -7,20 +7,20 @@ use minipod_proto::v1::{RemoveVolumeDirectoryRequest, SurveyVolumesRequest, Volu
 use tonic::Status;
 
 use super::tunnel::{Tunnel, blocking};
-use crate::claim_data::ClaimData;
+use crate::volume_data::ClaimData;
 
 pub(super) async fn survey(
     tunnel: &mut Tunnel,
-    claim_data: &Arc<ClaimData>,
+    volume_data: &Arc<ClaimData>,
     request: SurveyVolumesRequest,
 ) -> Result<(), Status> {
-    let claim_data = Arc::clone(claim_data);
-    let directories = blocking(move || claim_data.survey(&request.measured_paths)).await??;
+    let volume_data = Arc::clone(volume_data);
+    let directories = blocking(move || volume_data.survey(&request.measured_paths)).await??;
 
     tunnel.send(Frame::VolumeDirectories(VolumeDirectoryList { directories, ..VolumeDirectoryList::default() })).await
 }
 
-pub(super) async fn remove(claim_data: &Arc<ClaimData>, request: RemoveVolumeDirectoryRequest) -> Result<(), Status> {
-    let claim_data = Arc::clone(claim_data);
-    blocking(move || claim_data.remove_orphan(request.path.as_ref())).await?
+pub(super) async fn remove(volume_data: &Arc<ClaimData>, request: RemoveVolumeDirectoryRequest) -> Result<(), Status> {
+    let volume_data = Arc::clone(volume_data);
+    blocking(move || volume_data.remove_orphan(request.path.as_ref())).await?
 }

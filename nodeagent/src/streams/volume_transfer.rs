@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use minipod_proto::claim_work;
+use minipod_proto::volume_work;
 use minipod_proto::volume_transfer::TransferWork;
 use tonic::Status;
 
-use super::claim_work::run_on_thread;
+use super::volume_work::run_on_thread;
 use super::tunnel::Tunnel;
-use crate::claim_data::ClaimData;
+use crate::volume_data::ClaimData;
 
 pub(super) async fn serve(tunnel: &mut Tunnel, data: &Arc<ClaimData>, work: &[u8]) -> Result<(), Status> {
-    let work: TransferWork = claim_work::decode(work)?;
+    let work: TransferWork = volume_work::decode(work)?;
     let data = data.clone();
 
     run_on_thread(tunnel, move |link| data.transfer(work, link)).await

@@ -1,4 +1,4 @@
-//! Backs up PersistentVolumeClaims (PVCs) to a backup repository, and restores them. The API server proxies access to
+//! Backs up PVCs to a backup repository, and restores them. The API server proxies access to
 //! the files of that one repository, so a node never learns the backup destination or its S3 keys.
 //!
 //! A plain directory is saved in two passes: first while its pods run, and then as of the moment when they are frozen.
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use minipod_backup::{PreCopy, Repository, SavedVolume, SourceVolume};
 use minipod_component_base::blocking_pipe::Reader;
-use minipod_proto::claim_work::{BackupSource, CopyName, Order, Password, Report, SavedClaim};
+use minipod_proto::volume_work::{BackupSource, CopyName, Order, Password, Report, SavedClaim};
 use minipod_proto::host_paths::RESTORE_DIRECTORY;
 use minipod_proto::v1::Time;
 use minipod_tree_copy::SyncPoint;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use minipod_component_base::blocking_pipe::{Reader, Writer, closed};
-use minipod_proto::claim_work::{self, FRAME_BYTES, Order, Report};
+use minipod_proto::volume_work::{self, FRAME_BYTES, Order, Report};
 use minipod_proto::v1::{TunnelFrame, tunnel_frame::Frame};
 use prost::bytes::Bytes;
 use tokio::sync::mpsc;
@@ -83,7 +83,7 @@ pub(super) fn refused(error: impl Error + 'static) -> Status {
 }
 
 pub(super) fn report(output: &Output, report: &Report) -> Result<(), Status> {
-    let frame = TunnelFrame { frame: Some(Frame::ClaimWork(claim_work::encode(report))) };
+    let frame = TunnelFrame { frame: Some(Frame::VolumeWork(volume_work::encode(report))) };
     output.messages.blocking_send(frame).map_err(|_| failed(closed()))
 }
 

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_fs::{file_error, is_disk_failure};
-use minipod_proto::claim_data::{Role, split_copy_id};
-use minipod_proto::claim_work::{CopyName, InspectedClaim, Inspection};
+use minipod_proto::volume_data::{Role, split_copy_id};
+use minipod_proto::volume_work::{CopyName, InspectedClaim, Inspection};
 use minipod_proto::deleted_volumes::DeletedVolume;
 use rustix::fs::{Mode, OFlags};
 use tonic::Status;
@@ -251,7 +251,7 @@ impl ClaimCopies {
         Ok(former)
     }
 
-    /// Reinstates a replaced copy. See [`minipod_proto::claim_work::Work::Revive`].
+    /// Reinstates a replaced copy. See [`minipod_proto::volume_work::Work::Revive`].
     pub fn revive(&self, present: &CopyName, epochs: &[u64], next_epoch: Option<u64>) -> Result<PathBuf, Status> {
         for copy in epochs.iter().filter(|epoch| **epoch != present.epoch).map(|epoch| present.at(*epoch)) {
             let names = [self.former(&copy)?, self.directory(&copy)?];
@@ -276,7 +276,7 @@ impl ClaimCopies {
         trash::keep(&found, &file_name, record).map_err(failed)
     }
 
-    /// Takes a volume out of the trash. See [`minipod_proto::claim_work::Work::Recover`].
+    /// Takes a volume out of the trash. See [`minipod_proto::volume_work::Work::Recover`].
     pub fn recover(&self, copy: &CopyName, path: &Path) -> Result<PathBuf, Status> {
         let former = self.former(copy)?;
         let entry = TrashEntry::at(path).filter(|_| path.parent() == former.parent() && path.is_dir());
@@ -290,7 +290,7 @@ impl ClaimCopies {
         Ok(former)
     }
 
-    /// Deletes a copy that is not the active one. See [`minipod_proto::claim_work::Work::Remove`].
+    /// Deletes a copy that is not the active one. See [`minipod_proto::volume_work::Work::Remove`].
     pub fn remove(&self, copy: &CopyName, role: Role, present_epoch: Option<u64>) -> Result<(), Status> {
         let claims = self.claims();
         match role {

@@ -1,4 +1,4 @@
-//! Remembers recently deleted PersistentVolumeClaims (PVCs). A volume data transfer that an API server started before
+//! Remembers recently deleted PVCs. A volume data transfer that an API server started before
 //! the deletion may arrive after it, and would create a copy that nothing ever deletes.
 
 use std::collections::HashMap;
@@ -31,12 +31,12 @@ impl DeletedClaims {
 mod tests {
     use std::sync::Arc;
 
-    use minipod_proto::claim_data::Role;
-    use minipod_proto::claim_work::{CopyName, Work};
+    use minipod_proto::volume_data::Role;
+    use minipod_proto::volume_work::{CopyName, Work};
     use tonic::Status;
 
     use super::*;
-    use crate::claim_data::{ClaimData, channel};
+    use crate::volume_data::{ClaimData, channel};
     use crate::freezer::Freezer;
     use crate::paths::Paths;
     use crate::volumes::disk::BtrfsDisk;

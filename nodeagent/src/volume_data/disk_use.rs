@@ -4,8 +4,8 @@ use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use minipod_proto::claim_data::split_copy_id;
-use minipod_proto::claim_work::CopyName;
+use minipod_proto::volume_data::split_copy_id;
+use minipod_proto::volume_work::CopyName;
 
 use super::copies::FORMER_PREFIX;
 use crate::volumes::disk::BtrfsDisk;

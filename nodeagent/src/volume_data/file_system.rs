@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use minipod_fs::{file_error, mountinfo};
-use minipod_proto::claim_work::Report;
+use minipod_proto::volume_work::Report;
 use tonic::Status;
 
 use super::channel::failed;

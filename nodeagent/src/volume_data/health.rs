@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use minipod_component_base::lock;
 use minipod_fs::{FileError, file_error};
-use minipod_proto::claim_work::{CopyName, DiskHealth};
+use minipod_proto::volume_work::{CopyName, DiskHealth};
 use minipod_proto::v1::Time;
 use minipod_scrub::{Area, Pass, ScrubError, ScrubTarget, Scrubber};
 

@@ -1,4 +1,4 @@
-//! Operations on the host paths that a PersistentVolumeClaim (PVC) stands for: finds, measures and restores them.
+//! Operations on the host paths that a PVC stands for: finds, measures and restores them.
 //! `backup.rs` saves them, and [`crate::volumes::host_restore`] puts restored content in place.
 
 use std::os::fd::OwnedFd;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use minipod_backup::{Repository, open_without_links, path_of_handle};
 use minipod_fs::file_error;
-use minipod_proto::claim_work::{CopyName, InspectedClaim, Inspection, Report};
+use minipod_proto::volume_work::{CopyName, InspectedClaim, Inspection, Report};
 use minipod_proto::host_paths::HostPaths;
 use minipod_tree_copy::{SyncPoint, Timestamp};
 use tonic::Status;
@@ -193,7 +193,7 @@ impl HostRestore<'_> {
     }
 }
 
-/// See [`minipod_proto::claim_work::HostPathWork::Undo`].
+/// See [`minipod_proto::volume_work::HostPathWork::Undo`].
 pub(super) fn undo(claim_copies: &ClaimCopies, claim: &CopyName, next_epoch: Option<u64>) -> Result<(), Status> {
     let journals = claim_copies.journals(claim)?;
     let Some(last) = journals.finish(claim.epoch).map_err(refused)? else {
@@ -207,7 +207,7 @@ pub(super) fn undo(claim_copies: &ClaimCopies, claim: &CopyName, next_epoch: Opt
     }
 }
 
-/// See [`minipod_proto::claim_work::HostPathWork::Finish`].
+/// See [`minipod_proto::volume_work::HostPathWork::Finish`].
 pub(super) fn finish(claim_copies: &ClaimCopies, claim: &CopyName) -> Result<Report, Status> {
     let journal = claim_copies.journals(claim)?.finish(claim.epoch).map_err(refused)?;
 

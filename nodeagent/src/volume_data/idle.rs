@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use minipod_component_base::lock;
-use minipod_proto::claim_work::{CopyName, StandbyState};
+use minipod_proto::volume_work::{CopyName, StandbyState};
 use tonic::Status;
 
 use super::channel::failed;

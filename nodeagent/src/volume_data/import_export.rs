@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use minipod_component_base::blocking_pipe::closed;
 use minipod_fs::file_error;
-use minipod_proto::claim_work::{self, CopyName};
+use minipod_proto::volume_work::{self, CopyName};
 use minipod_proto::v1::{TunnelFrame, tunnel_frame::Frame};
 use minipod_proto::volume_transfer::{ClaimContent, NewEntry, SentTree, TransferReport, TransferWork};
 use minipod_tree_copy::{
@@ -290,7 +290,7 @@ fn receive(tree: &Incoming<'_>, link: &mut OperationChannel) -> Result<bool, Sta
 }
 
 fn report(link: &OperationChannel, report: &TransferReport) -> Result<(), Status> {
-    let frame = TunnelFrame { frame: Some(Frame::ClaimWork(claim_work::encode(report))) };
+    let frame = TunnelFrame { frame: Some(Frame::VolumeWork(volume_work::encode(report))) };
     link.output.messages.blocking_send(frame).map_err(|_| failed(closed()))
 }
 

@@ -48,8 +48,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use minipod_proto::claim_data::{Role, split_copy_id};
-use minipod_proto::claim_work::{CopyName, HostPathWork, Report, Work};
+use minipod_proto::volume_data::{Role, split_copy_id};
+use minipod_proto::volume_work::{CopyName, HostPathWork, Report, Work};
 use minipod_proto::deleted_volumes::DeletedVolume;
 use minipod_proto::v1::ClaimRemoveRequest;
 use minipod_scrub::{ScrubTarget, Scrubber};

@@ -1,4 +1,4 @@
-//! Maintains a standby copy, the asynchronous replica of a PersistentVolumeClaim (PVC) on a second node. Each
+//! Maintains a standby copy, the asynchronous replica of a PVC on a second node. Each
 //! replication round snapshots the volume's btrfs image (its *disk*) and sends the incremental difference. Promotion
 //! turns a received snapshot into the live volume, with a new *epoch* (generation number).
 
@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minipod_fs::{FileError, file_error};
-use minipod_proto::claim_work::{CopyName, FRAME_BYTES, Report};
+use minipod_proto::volume_work::{CopyName, FRAME_BYTES, Report};
 use minipod_proto::v1::Time;
 use tonic::Status;
 

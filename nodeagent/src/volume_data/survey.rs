@@ -1,4 +1,4 @@
-//! Finds every copy of volume data on this node, whether or not a PersistentVolumeClaim (PVC) still owns it. Only the
+//! Finds every copy of volume data on this node, whether or not a PVC still owns it. Only the
 //! API server can tell that. `copies.rs` and `volumes/disk.rs` describe the file names.
 
 use std::os::unix::fs::MetadataExt;
@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use minipod_fs::{FileError, file_error};
-use minipod_proto::claim_data::split_copy_id;
-use minipod_proto::claim_work::CopyName;
+use minipod_proto::volume_data::split_copy_id;
+use minipod_proto::volume_work::CopyName;
 use minipod_proto::v1::{VolumeDirectory, volume_directory::Form};
 use tonic::Status;
 

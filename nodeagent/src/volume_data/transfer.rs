@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use minipod_proto::claim_work::{CopyName, Order, Report};
+use minipod_proto::volume_work::{CopyName, Order, Report};
 use minipod_tree_copy::{Pass, Sender, Totals};
 use tonic::Status;
 

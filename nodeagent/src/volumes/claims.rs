@@ -16,7 +16,7 @@ use std::sync::{Mutex, PoisonError};
 
 use minipod_fs::lookup::open_within;
 use minipod_proto::Resource;
-use minipod_proto::claim_data::split_copy_id;
+use minipod_proto::volume_data::split_copy_id;
 use minipod_proto::claims::{directory_name, is_ephemeral};
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{ClaimDirectories, ClaimRemoveRequest, Pod};

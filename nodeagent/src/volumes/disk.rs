@@ -20,7 +20,7 @@ use std::process::{Command, Stdio};
 
 use minipod_fs::replace::sync_parent;
 use minipod_fs::{FileError, file_error, ignore_absence};
-use minipod_proto::claim_work::disk_file_bytes;
+use minipod_proto::volume_work::disk_file_bytes;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::statvfs::FsFlags;
 

@@ -1,4 +1,4 @@
-//! Handles a *disk*, the btrfs image of a PersistentVolumeClaim (PVC) with a standby copy, that can no longer be
+//! Handles a *disk*, the btrfs image of a PVC with a standby copy, that can no longer be
 //! written. All functions block.
 //!
 //! After a failed write, btrfs *aborts*: it refuses all writes until it is mounted again, and even reads of what has

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use minipod_fs::replace::{Fsync, ReadableBy, replace_and_keep_open};
 use minipod_fs::{FileError, file_error};
-use minipod_proto::claim_data::ceiling;
+use minipod_proto::volume_data::ceiling;
 
 use super::disk::{BtrfsDisk, btrfs};
 use crate::node::pressure::disk_usage::{Usage, measure};

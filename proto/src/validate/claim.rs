@@ -1,4 +1,4 @@
-//! Validates PersistentVolumeClaims (PVCs). A PVC's `data()` is its replication and backup state. A PVC with a *standby
+//! Validates PVCs. A PVC's `data()` is its replication and backup state. A PVC with a *standby
 //! copy*, a replica on a second node, is stored in a disk image that enforces its size.
 
 use super::{

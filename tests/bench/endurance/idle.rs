@@ -10,7 +10,7 @@ use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::Query;
 use minipod_proto::claims;
 use minipod_proto::v1::{Namespace, PersistentVolumeClaim};
-use minipod_tests::alarm_receiver::AlertReceiver;
+use minipod_tests::alert_receiver::AlertReceiver;
 use minipod_tests::cluster::{Cluster, bin_dir};
 use minipod_tests::wait;
 

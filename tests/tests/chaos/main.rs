@@ -17,7 +17,7 @@
 //! | `load/` | background clients that check the responses |
 //! | `invariants.rs` | the checks after each round, with `injected_sidecars.rs` |
 
-mod alarms;
+mod alerts;
 mod case;
 mod claims;
 mod disruptions;

@@ -10,16 +10,16 @@ use minipod_identity::cluster_keys::{CA_CERTIFICATE, CA_KEY, SECRETS_KEYS, TOKEN
 use minipod_proto::Resource;
 use minipod_proto::v1::scrub_request::{Action, Daemon};
 use minipod_proto::v1::{DiskDamage, Node};
-use minipod_tests::alarm_receiver::AlertReceiver;
+use minipod_tests::alert_receiver::AlertReceiver;
 use minipod_tests::cluster::{Cluster, image, pod};
 use minipod_tests::databases::now_ms;
 use minipod_tests::standby_disks::{disk_file, live_disk_file};
 use minipod_tests::wait;
 
 use super::kinds::{DATASTORE, FileKind, FilesByKind, walk};
-use crate::claim_data::claims::{VolumePod, claim, claim_manifest, options, standby_class, until_standby_has};
-use crate::claim_data::repository::Destination;
-use crate::claim_data::user::{User, assert_has, both};
+use crate::volume_data::claims::{VolumePod, claim, claim_manifest, options, standby_class, until_standby_has};
+use crate::volume_data::repository::Destination;
+use crate::volume_data::user::{User, assert_has, both};
 
 const NODES: [&str; 2] = ["node-a", "node-b"];
 const SERVER: &str = "apiserver";

@@ -22,7 +22,7 @@ use tonic::transport::Endpoint;
 
 use browser::{Browser, BrowserTab, LAPTOP, PHONE, WindowSize};
 
-/// The malicious markup in `testdata/page/hostile.yaml`.
+/// The malicious markup in `testdata/dashboard/hostile.yaml`.
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 const IS_ALL_WELL: &str = "!!document.querySelector('.all-well')?.checkVisibility()";
 /// Both idle apps in `sleep.yaml` are asleep: `notes` is frozen, and `wiki` is scaled to zero.
@@ -259,7 +259,7 @@ async fn looking_wakes_no_app(cluster: &Cluster, page: &ServedPage, tab: &Browse
 async fn hostile_text_stays_text(cluster: &Cluster, page: &ServedPage, tab: &BrowserTab<'_>) {
     let has_no_markup =
         "!document.querySelector('#view :is(img, script)') && !document.body.innerText.includes('hunter2')";
-    create_in(cluster, "default", include_str!("../../testdata/page/hostile.yaml")).await;
+    create_in(cluster, "default", include_str!("../../testdata/dashboard/hostile.yaml")).await;
     tab.go(&page.url("/app?namespace=default&kind=deployment&name=hostile")).await;
     tab.until_text("#why", &[MARKUP]).await;
     tab.until("document.querySelector('#problems .problem')").await;

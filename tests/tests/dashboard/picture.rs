@@ -1,5 +1,5 @@
 //! Takes the dashboard screenshot for README.md, showing one problem (a failure that the cluster has diagnosed). `cargo
-//! xtask picture` runs this test and generates `docs/page.png` from the result.
+//! xtask picture` runs this test and generates `docs/dashboard.png` from the result.
 
 use minipod_client::SERVER_VARIABLE;
 use minipod_tests::cluster::example;
@@ -16,7 +16,7 @@ async fn the_dashboard_screenshot_shows_the_examples_with_one_problem() {
             create_in(&cluster, namespace, &example(&format!("{file}.yaml"))).await;
         }
     }
-    create_in(&cluster, "shop", include_str!("../../testdata/page/mailer.yaml")).await;
+    create_in(&cluster, "shop", include_str!("../../testdata/dashboard/mailer.yaml")).await;
     for (app, namespace) in [("shop", "shop"), ("greeter", "home")] {
         run(&cluster, &format!("expose deployment/{app} --host {app}.home.internal -n {namespace}"));
         visit(&cluster, &format!("{app}.home.internal"));

@@ -16,8 +16,8 @@ use minipod_tests::world::internet::{NARROW_BYTES, Site};
 use minipod_tests::world::{DEVICE, WanCluster, pod_of, until};
 
 use super::markers::{self, SERVICES, Talkers, assert_encrypted_during, host, until_all_arrive};
-use crate::claim_data::claims::VolumePod;
-use crate::claim_data::user::{User, assert_has};
+use crate::volume_data::claims::VolumePod;
+use crate::volume_data::user::{User, assert_has};
 
 /// The files that the servers serve, with their sizes in bytes. Even the smaller one spans many packets.
 const LARGE_FILE: &str = "large";

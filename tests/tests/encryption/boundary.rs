@@ -8,7 +8,7 @@ use minipod_tests::cluster::Cluster;
 use minipod_tests::netns::Netns;
 use minipod_tests::wait;
 
-use crate::claim_data::user::{User, assert_has, both};
+use crate::volume_data::user::{User, assert_has, both};
 
 const ALLOW: &str = "annotate namespace kube-system --overwrite minipod.dev/cluster-ip-source-ranges";
 

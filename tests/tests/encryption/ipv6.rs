@@ -9,7 +9,7 @@ use minipod_tests::netns::Netns;
 use minipod_tests::world::internet::Site;
 use minipod_tests::world::{WanCluster, pod_of, until};
 
-use crate::claim_data::user::assert_has;
+use crate::volume_data::user::assert_has;
 
 /// The address of the machine at the site `Six`, and of its router.
 const SIX: &str = "2001:db8:5::10";

@@ -15,7 +15,7 @@ use minipod_tests::world::DEVICE;
 use minipod_tests::{kernel, wait};
 
 use super::{MARKER, boundary, plain_packets};
-use crate::claim_data::user::{User, assert_has, both};
+use crate::volume_data::user::{User, assert_has, both};
 
 const PORT: u16 = 8080;
 const NODE_PORT: u16 = 30_080;

@@ -48,9 +48,9 @@ impl Pebble {
     /// Runs a nameserver that accepts dynamic updates and has no address records.
     fn run_knot(&mut self, address: Ipv4Addr) {
         let dir = self.dir.path().display().to_string();
-        let config = include_str!("../../../apiserver/certificates/testdata/knot.conf");
+        let config = include_str!("../../../apiserver/gateway/certificates/testdata/knot.conf");
         let config = config.replace("ADDRESS", &address.to_string()).replace("DIRECTORY", &dir);
-        let zone = include_str!("../../../apiserver/certificates/testdata/example.org.zone");
+        let zone = include_str!("../../../apiserver/gateway/certificates/testdata/example.org.zone");
         for (name, text) in [("example.org.zone", zone), ("knot.conf", &config)] {
             std::fs::write(self.dir.path().join(name), text).expect("written");
         }

@@ -51,7 +51,7 @@ fn the_commands_of_the_installation_work() {
         }
     });
 
-    // That restore needs PVCs and a backup. `claim_data::whole_cluster` runs it after the loss of a node.
+    // That restore needs PVCs and a backup. `volume_data::whole_cluster` runs it after the loss of a node.
     assert_eq!(page.left(), [CARGO_INSTALL, "minictl backup restore latest --cluster"]);
 }
 

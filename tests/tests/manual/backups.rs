@@ -1,5 +1,5 @@
 //! Runs the commands in the guides on volume moves, backups and restores, and the example that the backup guide refers
-//! to. The `console` blocks need a lost machine, and are covered by tests/tests/claim_data and tests/tests/install.
+//! to. The `console` blocks need a lost machine, and are covered by tests/tests/volume_data and tests/tests/install.
 
 use minipod_tests::cluster::Cluster;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::{DeleteOptions, Query};
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, bin_dir};

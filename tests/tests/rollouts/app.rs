@@ -2,7 +2,7 @@
 //! ConfigMap, its Secret and its Service.
 
 use minipod_client::{Client, Query};
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, manifest};
 use minipod_tests::cluster::Cluster;

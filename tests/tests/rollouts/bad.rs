@@ -1,7 +1,7 @@
 //! Ten kinds of bad rollout that must roll back automatically. Each has its own app, and all run concurrently.
 
 use minipod_proto::Kind;
-use minipod_proto::releases::ReleasePhase;
+use minipod_proto::guarded_rollouts::ReleasePhase;
 use minipod_proto::v1::Pod;
 use minipod_tests::cluster::{Cluster, text};
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! Automatic image updates from Debian's registry, with real backups and an alert receiver.
 
-use minipod_tests::alarm_receiver::AlertReceiver;
+use minipod_tests::alert_receiver::AlertReceiver;
 use minipod_tests::app_registry::{push_version, start_with_registry};
 use minipod_tests::cluster::example;
 use minipod_tests::registry::Registry;

@@ -2,7 +2,7 @@
 //! killed. These tests wait for deadlines.
 
 use minipod_proto::Kind;
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
 use serde_json::json;

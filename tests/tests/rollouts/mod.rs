@@ -13,7 +13,7 @@ mod visitor;
 use std::net::SocketAddr;
 use std::process::Command;
 
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, image, text};
 use minipod_tests::wait;
@@ -24,7 +24,7 @@ use self::bad::{BadRollout, KINDS};
 use self::visitor::fetch;
 use crate::manual::shell::Shell;
 
-const PAGE: &str = include_str!("../../../docs/guides/releases.md");
+const PAGE: &str = include_str!("../../../docs/guides/rollouts.md");
 
 fn address_of(cluster: &Cluster, app: &App) -> SocketAddr {
     (cluster.local.names().node_ip(0), app.node_port).into()

@@ -2,7 +2,7 @@
 //! architectures.
 
 use minipod_client::Query;
-use minipod_proto::releases::{FailureKind, ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{FailureKind, ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Kind, Resource};
 use minipod_tests::app_registry::{push_version, start_with_registry};

@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use minipod_proto::Resource;
-use minipod_proto::claim_data::Role;
-use minipod_proto::v1::claim_data_client::ClaimDataClient;
+use minipod_proto::volume_data::Role;
+use minipod_proto::v1::volume_data_client::ClaimDataClient;
 use minipod_proto::v1::{BackupName, PersistentVolumeClaim};
 use minipod_tests::cluster::Cluster;
 use minipod_tests::databases::{Databases, Engine, Options, Transaction, now_ms};

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use minipod_proto::claim_data::Role;
+use minipod_proto::volume_data::Role;
 use minipod_proto::v1::Pod;
 use minipod_proto::{Resource, node_loss};
 use minipod_tests::cluster::Cluster;

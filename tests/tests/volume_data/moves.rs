@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use minipod_client::Query;
-use minipod_proto::claim_data::{ANNOTATION, DataRecord};
+use minipod_proto::volume_data::{ANNOTATION, DataRecord};
 use minipod_proto::data_kinds::{CAUSE, DRAIN, Phase, VolumeMove};
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, image};

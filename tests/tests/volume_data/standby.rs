@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use minipod_proto::Resource;
-use minipod_proto::claim_data::Role;
+use minipod_proto::volume_data::Role;
 use minipod_proto::v1::PersistentVolumeClaim;
 use minipod_tests::databases::{Databases, Engine, Options, now_ms};
 use minipod_tests::faults::StalledDisk;

@@ -29,8 +29,8 @@ const ALSO_ON_ETCD: &[&str] = &[
 /// disturb each operation on volumes, receive alerts, and show that the checks can fail. The other chaos tests form the
 /// step `more-chaos`, unless [`LONG`] lists them.
 const CHAOS_OF_EVERY_RUN: &[&str] = &[
-    "alarms::a_crash_loop",
-    "alarms::table::",
+    "alerts::a_crash_loop",
+    "alerts::table::",
     "faults::f01",
     "faults::f02",
     "faults::f03",
@@ -62,12 +62,12 @@ const HEAVY: &[(&str, &str)] = &[
 
 /// The tests of the step `long`, in the same form.
 const LONG: &[(&str, &str)] = &[
-    ("apiserver/alarms", "alertmanager::"),
+    ("apiserver/problems/alerts", "alertmanager::"),
     ("tests", "blocked_pods::"),
     ("tests", "broken_links::long::"),
-    ("tests", "claim_data::damaged_disks::long::"),
-    ("tests", "claim_data::failed_disk::long_"),
-    ("tests", "claim_data::idle_standby::a_long_idle"),
+    ("tests", "volume_data::damaged_disks::long::"),
+    ("tests", "volume_data::failed_disk::long_"),
+    ("tests", "volume_data::idle_standby::a_long_idle"),
     ("tests", "clocks::every_jump"),
     ("tests", "closed::model::long::"),
     ("tests", "compose::from_docker::"),
@@ -76,11 +76,11 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "encryption::firewalls::long::"),
     ("tests", "gateway::browser::"),
     ("tests", "gateway::hung_daemons::"),
-    ("tests", "page::"),
-    ("tests", "releases::acknowledgements::several_api_servers"),
-    ("tests", "releases::long::"),
+    ("tests", "dashboard::"),
+    ("tests", "rollouts::acknowledgements::several_api_servers"),
+    ("tests", "rollouts::long::"),
     ("tests", "store_failed_disk::long::"),
-    ("tests chaos", "alarms::long::"),
+    ("tests chaos", "alerts::long::"),
     ("tests install", "changes::"),
     ("tests install", "debian_13::"),
     ("tests install", "laptop::"),
@@ -389,7 +389,7 @@ mod tests {
         let is_covered = |cell: &str| cell.split('`').skip(1).step_by(2).any(runs_by_default);
         let uncovered: Vec<&str> = test_cells.into_iter().filter(|cell| !is_covered(cell)).collect();
         assert_eq!(uncovered, [""; 0]);
-        assert!(!runs_by_default("tests/tests/page"));
+        assert!(!runs_by_default("tests/tests/dashboard"));
     }
 
     #[test]

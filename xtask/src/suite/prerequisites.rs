@@ -41,7 +41,7 @@ const OF_TESTS: &[(&str, &[Prerequisite])] = &[
     ("encryption::firewalls::", &[Prerequisite::DebianWithFirewalls]),
     ("gateway::browser::", &[Prerequisite::Browser]),
     ("laptop::", &[Prerequisite::DebianWithSsh]),
-    ("page::", &[Prerequisite::Browser]),
+    ("dashboard::", &[Prerequisite::Browser]),
 ];
 
 /// Where the tests' nodes keep their data, and where `minictl preflight` tries a container.

@@ -92,7 +92,7 @@ const FEATURES: &[Suite] = &[
     suite(NODEAGENT, LIBRARY, &["freezer::"]),
     suite(NODEAGENT, "devices", &["--skip", "may_fail_hang_or_end"]),
     suite(NODEAGENT, "injected_sidecars", &["--skip", "an_agent_that_dies"]),
-    suite("tests", "claim_data::frozen", &[]),
+    suite("tests", "volume_data::frozen", &[]),
     suite("tests", "node_pages", &[]),
     suite("tests", "shutdown", &["pods_end_in_order"]),
 ];

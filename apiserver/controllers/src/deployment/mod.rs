@@ -35,7 +35,7 @@ use minipod_api_types::{
 };
 use minipod_proto::{
     Kind,
-    releases::{self, ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{self, ReleasePhase, ReleaseVerdict},
     silences,
     v1::ObjectMeta,
 };
@@ -68,8 +68,8 @@ const HISTORY_LENGTH: usize = 100;
 /// The annotations that a Deployment does not pass on to its new ReplicaSet, besides [`ANNOTATION_PREFIX`].
 const NOT_PASSED_ON: &[&str] = &[
     "kubectl.kubernetes.io/last-applied-configuration",
-    releases::RECORD,
-    releases::ENFORCED,
+    guarded_rollouts::RECORD,
+    guarded_rollouts::ENFORCED,
     image_updates::AUTHOR,
     image_updates::RECORD,
     revision_record::FAILED_AS,
@@ -148,7 +148,7 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     let request = RevisionRequest::of(deployment.meta());
     let chooser = RevisionChooser { deployment, sets: &newest_first, sources: &sources, verdict: &verdict, view };
     let by_template = || find_new(deployment, &sets, &sources, context);
-    let mut desired = releases::is_guarded(deployment.meta()).then(|| match &stored {
+    let mut desired = guarded_rollouts::is_guarded(deployment.meta()).then(|| match &stored {
         Some(stored) => chooser.next(stored, request.as_ref()),
         None => chooser.adopt(&by_template().name(deployment, &sets)),
     });
@@ -384,7 +384,7 @@ fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &Stored
     let is_setting = |name: &str| {
         sleep::is_setting(name)
             || name == ALLOW_OVERLAP
-            || releases::SETTINGS.contains(&name)
+            || guarded_rollouts::SETTINGS.contains(&name)
             || image_updates::SETTINGS.contains(&name)
             || silences::parse_key(name).is_some()
     };

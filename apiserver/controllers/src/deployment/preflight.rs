@@ -9,7 +9,7 @@ use minipod_decisions::{
     cluster_images::is_fetchable,
     node_queries::{AdmittedPod, NodeQueryErrorKind, NodeRequest, NodeResponse, WantedImage},
 };
-use minipod_proto::{Kind, helpers, images, releases::FailureKind, sleep::Obstacle, v1::Pod};
+use minipod_proto::{Kind, injected_sidecars, images, guarded_rollouts::FailureKind, sleep::Obstacle, v1::Pod};
 
 use super::{
     StoredDeployment, StoredReplicaSet,
@@ -133,7 +133,7 @@ impl Preflight<'_> {
 
         // Injected sidecars have their own rollout, and their own pull Secrets.
         let mut own = pod.clone();
-        helpers::hide(&mut own);
+        injected_sidecars::hide(&mut own);
 
         // Every image is requested in every plan, because a query that a plan omits is cancelled.
         let mut state = PreflightState::Passed { pulled_on: (targets.eligible > 1).then(|| target.node.clone()) };

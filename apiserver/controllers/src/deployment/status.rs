@@ -4,7 +4,7 @@
 use minipod_api_types::DeploymentStatus;
 use minipod_proto::{
     Kind,
-    releases::{self, ReleasePhase},
+    guarded_rollouts::{self, ReleasePhase},
     sleep::State,
 };
 use serde_json::json;
@@ -96,7 +96,7 @@ pub(super) fn write(
     } else {
         // The previous rollout's result must not count for this one. It may be a failure from before guarded rollouts
         // were turned off.
-        let was_failed = || conditions.get(releases::CONDITION)["status"] == "False";
+        let was_failed = || conditions.get(guarded_rollouts::CONDITION)["status"] == "False";
         if release.map_or_else(was_failed, GuardedRollout::is_transition) {
             conditions.renew(PROGRESSING, "True", UPDATED, &format!("{name} makes progress"));
         }
@@ -105,7 +105,7 @@ pub(super) fn write(
     }
     match release {
         Some(release) => release.report(&mut conditions, plan),
-        None => conditions.remove(releases::CONDITION),
+        None => conditions.remove(guarded_rollouts::CONDITION),
     }
 
     let mut of_sets = sets.iter().rev().flat_map(|set| &set.status().conditions);

@@ -3,9 +3,9 @@
 
 use minipod_api_types::{IntOrString, ServicePort};
 use minipod_proto::{
-    Kind, helpers,
+    Kind, injected_sidecars,
     policies::NamedPort,
-    v1::{ObjectMeta, Pod, PodHelperStatus, Time},
+    v1::{ObjectMeta, Pod, PodSidecarStatus, Time},
 };
 use serde_json::json;
 
@@ -59,12 +59,12 @@ fn a_named_port_of_an_injected_sidecar_leads_to_the_version_that_serves() {
     };
 
     let mut pod = Pod::default();
-    helpers::edit(&mut pod, |list| *list = vec![version("Predecessor", 8000), version("Current", 8001)]);
+    injected_sidecars::edit(&mut pod, |list| *list = vec![version("Predecessor", 8000), version("Current", 8001)]);
     assert_eq!(NamedPort::all_of(pod.spec()).len(), 2, "a policy lets both pass");
 
     let port = ServicePort { port: 80, target_port: Some(IntOrString::String("proxy".into())), ..Default::default() };
     for (ready, wanted) in [("Predecessor", 8000), ("Predecessor Current", 8001), ("Current", 8001), ("", 8001)] {
-        let report = |name: &str| PodHelperStatus { run_name: name.into(), ready: true, ..PodHelperStatus::default() };
+        let report = |name: &str| PodSidecarStatus { run_name: name.into(), ready: true, ..PodSidecarStatus::default() };
         pod.status_mut().helpers = ready.split(' ').map(report).collect();
         assert_eq!(crate::pods::resolve_target_port(&port, &pod).map(|found| found.port()), Some(wanted), "{ready}");
     }

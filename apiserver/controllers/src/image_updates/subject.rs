@@ -15,7 +15,7 @@ use minipod_decisions::{
 };
 use minipod_proto::{
     Kind, Resource,
-    releases::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
     sidecars::{Phase, Revision, Sidecar},
     templates,
     v1::{Object, ObjectMeta, Time},

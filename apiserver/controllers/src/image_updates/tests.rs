@@ -4,7 +4,7 @@
 use fastrand::Rng;
 use minipod_api_types::image_updates::{BACKUP_TO, MIN_AGE, SCHEDULE, SETTINGS, TIME_ZONE, UpdateSettings};
 use minipod_proto::{
-    releases::path_of,
+    guarded_rollouts::path_of,
     v1::{ObjectMeta, Time},
 };
 

@@ -4,7 +4,7 @@ use minipod_decisions::node_queries::NodeQueryErrorKind;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind, Resource,
-    releases::{FailureKind, ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{FailureKind, ReleasePhase, ReleaseVerdict},
     v1::Pod,
 };
 use minipod_volume_binding::writers::{NEXT_POD_WAITING, SOLE_WRITER_OF};

@@ -14,7 +14,7 @@ use minipod_decisions::{
 };
 use minipod_proto::{
     Kind, images, manifest,
-    releases::{RECORD, ReleaseVerdict},
+    guarded_rollouts::{RECORD, ReleaseVerdict},
     v1::{Object, ObjectMeta},
 };
 

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use minipod_proto::releases::{DEFAULT_WATCH_S, ReleasePhase};
+use minipod_proto::guarded_rollouts::{DEFAULT_WATCH_S, ReleasePhase};
 
 use super::{
     content::{Content, Sources, Template, Value},

@@ -1,4 +1,4 @@
-//! Works out which content a user's edits ask for, by the rules of `docs/guides/releases.md`. Where the outcome depends
+//! Works out which content a user's edits ask for, by the rules of `docs/guides/rollouts.md`. Where the outcome depends
 //! on timing, such as for a load right after a template change, there are several alternatives.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minipod_decisions::node_queries::NodeQueryErrorKind;
-use minipod_proto::{Resource, releases::ReleasePhase, templates, v1::Object};
+use minipod_proto::{Resource, guarded_rollouts::ReleasePhase, templates, v1::Object};
 use serde_json::{Value as Json, json};
 
 use super::{

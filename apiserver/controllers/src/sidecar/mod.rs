@@ -28,7 +28,7 @@ use std::collections::HashSet;
 use minipod_decisions::sidecar::{TemplateTrial, history, selection, steps, versions};
 use minipod_proto::{
     Kind, Resource,
-    helpers::Role,
+    injected_sidecars::Role,
     sidecars::{Phase, Sidecar},
     v1::{Object, Pod},
 };

@@ -9,10 +9,10 @@ use minipod_decisions::sidecar::compat;
 use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::{
     Kind, Phase, Resource,
-    helpers::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
+    injected_sidecars::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
     sidecars::{Revision, Sidecar},
     sleep::{self, Sleeping},
-    v1::{ContainerStatus, Pod, PodHelper, PodHelperStatus, PodHelperWatch, Time},
+    v1::{ContainerStatus, Pod, PodSidecar, PodSidecarStatus, PodSidecarWatch, Time},
 };
 
 use super::{history, selected_pod::SelectedPod};
@@ -70,7 +70,7 @@ pub(super) struct Observer<'a> {
 pub(super) fn failing_jobs(sidecar: &Sidecar, selected: &[SharedObject], view: &dyn ClusterView) -> HashSet<String> {
     let source = sidecar.source();
     let status = &sidecar.status;
-    let is_earlier = |it: &PodHelper| it.revision == status.stable_revision && it.revision != status.revision;
+    let is_earlier = |it: &PodSidecar| it.revision == status.stable_revision && it.revision != status.revision;
     let mut ended: Vec<&Pod> = selected.iter().filter_map(|it| it.as_pod()).filter(|pod| pod.is_terminal()).collect();
     ended.retain(|pod| {
         pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name())
@@ -97,7 +97,7 @@ fn has_crashed_before(pod: &Pod, change: Time) -> bool {
     ends.any(|end| (change.seconds - NEAR_S..change.seconds).contains(&end.seconds))
 }
 
-fn before(pod: &Pod, version: &PodHelper, was_crashing: bool) -> PriorHealth {
+fn before(pod: &Pod, version: &PodSidecar, was_crashing: bool) -> PriorHealth {
     let watch = pod.status().of_helper(version).and_then(|report| report.watch.as_ref());
     if version.replaces_unready || watch.map_or(was_crashing, |watch| watch.was_sick) {
         PriorHealth::Unhealthy
@@ -130,13 +130,13 @@ fn has_had_its_start(pod: &Pod, seen: &Observation, now: Time) -> bool {
 }
 
 /// The app's failure as its node reports it. An older agent sends no summary.
-fn regression(PodHelperWatch { harm, harm_summary, .. }: &PodHelperWatch) -> FailureCause {
+fn regression(PodSidecarWatch { harm, harm_summary, .. }: &PodSidecarWatch) -> FailureCause {
     let summary = if harm_summary.is_empty() { compat::without_output(harm) } else { harm_summary.clone() };
     FailureCause { message: harm.clone(), summary }
 }
 
-fn breakage(report: &PodHelperStatus) -> Option<PodFinding> {
-    let PodHelperStatus { crash, reason, message, .. } = report;
+fn breakage(report: &PodSidecarStatus) -> Option<PodFinding> {
+    let PodSidecarStatus { crash, reason, message, .. } = report;
     if !crash.is_empty() {
         let mut cause = FailureCause::quoting("the sidecar has crashed", crash);
         cause.summary.extend(report.crash_exit_code.map(|code| format!(" with exit code {code}")));
@@ -231,13 +231,13 @@ impl Observer<'_> {
         (state == sleep::State::Waking || (state == sleep::State::WakeFailed && is_news)).then_some(state)
     }
 
-    fn is_near(&self, version: &PodHelper, time: Time) -> bool {
+    fn is_near(&self, version: &PodSidecar, time: Time) -> bool {
         let seconds = self.sidecar.spec.rollout.pause_seconds + NEAR_S;
         version.on_trial || version.since.is_none_or(|since| time.seconds < since.plus_seconds(seconds).seconds)
     }
 
     /// The scheduler's message, if this version requests different resources than the verified revision.
-    fn unschedulable_message(&self, pod: &Pod, version: &PodHelper) -> Option<FailureCause> {
+    fn unschedulable_message(&self, pod: &Pod, version: &PodSidecar) -> Option<FailureCause> {
         let status = &self.sidecar.status;
         let needs = |revision: Option<&Revision>| {
             let container = revision.map(|revision| &revision.template.container);
@@ -254,7 +254,7 @@ impl Observer<'_> {
     fn fault(
         &self,
         member: &SelectedPod,
-        current: &PodHelper,
+        current: &PodSidecar,
         seen: &Observation,
         before: PriorHealth,
     ) -> Option<PodFinding> {
@@ -276,7 +276,7 @@ impl Observer<'_> {
     fn progress(
         &self,
         member: &SelectedPod,
-        current: &PodHelper,
+        current: &PodSidecar,
         seen: &Observation,
         before: PriorHealth,
         is_evaluating: bool,

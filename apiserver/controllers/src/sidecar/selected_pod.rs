@@ -1,15 +1,15 @@
 //! Determines how far each pod that a Sidecar selects has progressed towards the desired revision of its injected
-//! sidecar. In the pod's API, each version of that sidecar container is a `PodHelper`.
+//! sidecar. In the pod's API, each version of that sidecar container is a `PodSidecar`.
 
 use std::collections::HashMap;
 
 use minipod_decisions::sidecar::FailedSidecarChange;
 use minipod_proto::{
     Kind, Phase, Resource, features,
-    helpers::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
+    injected_sidecars::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
     node_loss,
     sidecars::{Attach, Revision, Sidecar},
-    v1::{OwnerReference, Pod, PodHelper, PodHelperStatus, Time},
+    v1::{OwnerReference, Pod, PodSidecar, PodSidecarStatus, Time},
 };
 
 use super::{
@@ -49,7 +49,7 @@ pub(super) enum UpdateState {
 #[derive(Debug)]
 pub(super) struct SelectedPod<'a> {
     pub pod: &'a Pod,
-    pub current: Option<&'a PodHelper>,
+    pub current: Option<&'a PodSidecar>,
     pub state: UpdateState,
     /// Whether the pod's node is ready, supports injected sidecars, and has reported the pod. Otherwise its status is
     /// meaningless.
@@ -133,12 +133,12 @@ impl<'a> SelectedPod<'a> {
     }
 
     /// The node's report on the current version.
-    pub fn report(&self) -> Option<&'a PodHelperStatus> {
+    pub fn report(&self) -> Option<&'a PodSidecarStatus> {
         self.pod.status().of_helper(self.current?).filter(|_| self.is_reachable)
     }
 
     /// The current version and the outgoing ones.
-    pub fn versions(&self) -> impl Iterator<Item = &'a PodHelper> {
+    pub fn versions(&self) -> impl Iterator<Item = &'a PodSidecar> {
         let all = self.pod.spec().helpers.iter();
         all.filter(|version| self.current.is_some_and(|current| current.source == version.source))
     }
@@ -222,11 +222,11 @@ impl<'a> SelectedPod<'a> {
 
         // A rollback waits for the pods that the rollout broke.
         let replaces_unready = self.is_unready() && (!goes_back || self.current.is_some_and(|it| it.replaces_unready));
-        (target, SidecarChange::Install(Box::new(PodHelper { replaces_unready, on_trial, ..version })))
+        (target, SidecarChange::Install(Box::new(PodSidecar { replaces_unready, on_trial, ..version })))
     }
 }
 
-fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, sidecar: &Sidecar) -> UpdateState {
+fn state_of(pod: &Pod, current: Option<&PodSidecar>, wanted: Option<&PodSidecar>, sidecar: &Sidecar) -> UpdateState {
     let Some(wanted) = wanted else {
         return if current.is_some() { UpdateState::Outdated } else { UpdateState::LeftOut };
     };
@@ -245,7 +245,7 @@ fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, 
 
 /// Whether a version has the desired revision and image. Its image may have been resolved before the revision pinned
 /// one.
-fn is_wanted_version(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool {
+fn is_wanted_version(pod: &Pod, version: &PodSidecar, wanted: &PodSidecar) -> bool {
     let found = pod.status().of_helper(version).and_then(|status| status.image.as_ref());
     let has_other_image = version.pinned_image.is_none()
         && found.zip(wanted.pinned_image.as_ref()).is_some_and(|(found, pinned)| found.contradicts(pinned));

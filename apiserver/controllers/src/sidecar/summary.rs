@@ -3,7 +3,7 @@
 
 use minipod_proto::{
     Resource,
-    helpers::POD_INITIALIZING,
+    injected_sidecars::POD_INITIALIZING,
     sidecars::{Phase, PodProblem, Sidecar, Status},
     v1::{Condition, Time},
 };

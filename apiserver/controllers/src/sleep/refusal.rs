@@ -4,7 +4,7 @@
 use minipod_api_types::{
     Ingress, NetworkPolicy, Protocol, Service, SharedObject, TrafficPolicy, TypedObject, service_traffic::other_proxy,
 };
-use minipod_apiserver_ingress::{gateway_api::ApiObject, ingress::classes_in};
+use minipod_apiserver_gateway_rules::{gateway_api::ApiObject, ingress::classes_in};
 use minipod_kube_schema::selection::{POD_INDEX, POD_NAME};
 use minipod_proto::{
     Kind, Resource,

@@ -2,7 +2,7 @@
 //! while idle) enabled.
 
 use minipod_api_types::{TypedObject, service_traffic};
-use minipod_apiserver_ingress::ingress;
+use minipod_apiserver_gateway_rules::ingress;
 use minipod_proto::{
     Kind, sidecars::Sidecar, sleep::AFTER, sleep_ignore::OF_SLICE, templates::SLEEPING_KINDS as KINDS, v1::Object,
 };

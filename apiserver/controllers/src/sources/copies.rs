@@ -16,7 +16,7 @@ use minipod_api_types::{
 };
 use minipod_diagnosis::{Context, missing_config};
 use minipod_proto::{
-    Kind, Phase, Resource, releases, templates,
+    Kind, Phase, Resource, guarded_rollouts, templates,
     v1::{ConfigMap, Object, ObjectMeta, OwnerReference, Pod, Secret, object},
 };
 
@@ -68,7 +68,7 @@ impl<'a> CopiesOfSet<'a> {
 
         let owner = set.meta().controller().filter(|_| !copies.is_empty());
         let deployment = owner.and_then(|owner| view.get(Kind::Deployment, &set.key_of(&owner.name)));
-        let is_guarded = deployment.is_none_or(|deployment| releases::is_guarded(deployment.meta()));
+        let is_guarded = deployment.is_none_or(|deployment| guarded_rollouts::is_guarded(deployment.meta()));
         CopiesOfSet { set, is_guarded, copies }
     }
 

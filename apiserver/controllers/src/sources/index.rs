@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use minipod_api_types::{revision_record::PINS, rollout_sources::SourceTable};
 use minipod_cluster_images::object_name;
-use minipod_proto::{Kind, releases, templates, v1::Object};
+use minipod_proto::{Kind, guarded_rollouts, templates, v1::Object};
 
 use super::{copies::source_of_copy, pins::TemplateImages, references::sources_of};
 use crate::ControllerTask;
@@ -94,7 +94,7 @@ fn inputs_of(kind: Kind, object: &Object) -> Vec<ObjectKey> {
             }
         }
         _ => {
-            if let Some(mut pod) = releases::is_guarded(meta).then(|| templates::pod_of(object)).flatten() {
+            if let Some(mut pod) = guarded_rollouts::is_guarded(meta).then(|| templates::pod_of(object)).flatten() {
                 inputs
                     .extend(sources_of(meta, pod.spec_mut()).keys().map(|source| neighbour(source.kind, &source.name)));
             }

@@ -7,7 +7,7 @@ use minipod_cluster_images::object_name;
 use minipod_kube_schema::text;
 use minipod_proto::{
     Kind, manifest,
-    releases::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
     v1::Object,
 };
 use serde_json::Value as Json;

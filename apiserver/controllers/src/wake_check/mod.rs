@@ -13,7 +13,7 @@ mod tests;
 
 use minipod_api_types::{ReplicaSet, StatefulSet};
 use minipod_proto::{
-    Kind, Resource, claims, helpers,
+    Kind, Resource, claims, injected_sidecars,
     sleep::{CannotWake, Depth, Obstacle, Sleeping, State},
     v1::{Object, Pod, Time},
 };
@@ -174,8 +174,8 @@ pub fn refused(why: &str) -> WakeFinding {
 /// The pod without its optional injected sidecars (`helpers`), which it does not need to start.
 fn essential_part(pod: &Pod) -> Pod {
     let mut pod = pod.clone();
-    helpers::hide(&mut pod);
+    injected_sidecars::hide(&mut pod);
     pod.spec_mut().helpers.retain(|helper| helper.required);
-    helpers::show(&mut pod);
+    injected_sidecars::show(&mut pod);
     pod
 }

@@ -5,7 +5,7 @@ use minipod_proto::{
     Kind,
     sleep::{CannotWake, Depth},
     templates::SLEEPING_KINDS,
-    v1::{Container, Pod, PodHelper},
+    v1::{Container, Pod, PodSidecar},
 };
 
 use super::{CheckedWorkload, essential_part};
@@ -153,9 +153,9 @@ fn a_pod_needs_only_its_required_sidecars() {
     let mut pod = Pod::default();
     for (name, required) in [("proxy", true), ("log", false)] {
         let container = Some(Container { name: name.into(), ..Container::default() });
-        pod.spec_mut().helpers.push(PodHelper { container, required, ..PodHelper::default() });
+        pod.spec_mut().helpers.push(PodSidecar { container, required, ..PodSidecar::default() });
     }
-    minipod_proto::helpers::show(&mut pod);
+    minipod_proto::injected_sidecars::show(&mut pod);
     assert_eq!(essential_part(&pod).spec().all_containers().map(|it| &*it.name).collect::<Vec<_>>(), ["proxy"]);
 }
 

@@ -1,5 +1,5 @@
 //! Decisions about cluster images: images from `minictl image load`, which are replicated to several nodes (their
-//! *holders*). minipod-apiserver-images carries the decisions out.
+//! *holders*). minipod-apiserver-image-replicas carries the decisions out.
 //!
 //! | file | decides |
 //! |---|---|

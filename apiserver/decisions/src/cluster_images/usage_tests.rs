@@ -5,7 +5,7 @@ use std::time::Duration;
 use minipod_api_types::revision_record::{NUMBER, PINS, SERVED};
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::{
-    Kind, manifest, releases,
+    Kind, manifest, guarded_rollouts,
     v1::{ImageInfo, Node, Object, OwnerReference, image_list_summary::PerNode},
 };
 
@@ -135,9 +135,9 @@ fn pods_and_revisions_count_as_their_workload_and_only_for_those_who_may_list_it
 
 #[test]
 fn a_node_keeps_the_images_for_a_rollback_and_an_undo() {
-    for (guard, stable, kept) in [(releases::GUARDED, "b", "#b #d"), (releases::GUARDED, "d", "#b #d"), ("", "b", "")] {
+    for (guard, stable, kept) in [(guarded_rollouts::GUARDED, "b", "#b #d"), (guarded_rollouts::GUARDED, "d", "#b #d"), ("", "b", "")] {
         let record = format!(r#"{{"set": "d", "stable": "{stable}"}}"#);
-        let annotations = [(releases::RELEASE, guard), (releases::ENFORCED, "true"), (releases::RECORD, &record)];
+        let annotations = [(guarded_rollouts::RELEASE, guard), (guarded_rollouts::ENFORCED, "true"), (guarded_rollouts::RECORD, &record)];
         let mut objects = vec![annotated(object(Kind::Deployment, "web", "spec: {template: {SPEC}}"), &annotations)];
         for (letter, number, served) in
             [("a", "1", "true"), ("b", "2", "true"), ("c", "3", "false"), ("d", "4", "false")]

@@ -1,4 +1,4 @@
-//! Finds the pods that use a PersistentVolumeClaim (PVC), including *placeholders*: the pods that a sleeping workload
+//! Finds the pods that use a PVC, including *placeholders*: the pods that a sleeping workload
 //! (scaled to zero while idle) will create when it wakes.
 
 use minipod_api_types::template;

@@ -10,7 +10,7 @@ use minipod_cluster_images::is_digest;
 use minipod_proto::{
     Kind, Resource, claims,
     image_pins::ImagePins,
-    images, manifest, releases, scheduling,
+    images, manifest, guarded_rollouts, scheduling,
     sidecars::{self, Revision, Sidecar, Template},
     templates,
     v1::{ImageUser, ImageUsers, Object, PinnedImage, Pod, PodSpec},
@@ -120,7 +120,7 @@ impl ImageUsage {
             usage.insert(workload, keys);
         }
 
-        for deployment in view.list(Kind::Deployment, "").iter().filter(|object| releases::is_guarded(object.meta())) {
+        for deployment in view.list(Kind::Deployment, "").iter().filter(|object| guarded_rollouts::is_guarded(object.meta())) {
             usage.insert(deployment, rollout_keys(view, deployment, node));
         }
 

@@ -4,7 +4,7 @@
 use minipod_proto::{
     Resource,
     sidecars::{Phase, Sidecar, Status},
-    v1::{Condition, Pod, PodHelper, Time},
+    v1::{Condition, Pod, PodSidecar, Time},
 };
 
 use super::{TemplateTrial, TrialSubject, history, versions};
@@ -12,7 +12,7 @@ use crate::rollout_analysis::FailureCause;
 
 /// The dry run that shows whether a rejected pod would pass with the last good revision. `None` unless `injected` is
 /// an unverified revision.
-pub fn trial(sidecar: &Sidecar, injected: &PodHelper, pod: &Pod) -> Option<TemplateTrial> {
+pub fn trial(sidecar: &Sidecar, injected: &PodSidecar, pod: &Pod) -> Option<TemplateTrial> {
     if !awaits_first_pod(sidecar, injected) {
         return None;
     }
@@ -25,7 +25,7 @@ pub fn trial(sidecar: &Sidecar, injected: &PodHelper, pod: &Pod) -> Option<Templ
 }
 
 /// The status in which the revision of `injected` has failed. `None` if it has a result or a successor by now.
-pub fn failed_status(sidecar: &Sidecar, injected: &PodHelper, cause: &FailureCause, now: Time) -> Option<Status> {
+pub fn failed_status(sidecar: &Sidecar, injected: &PodSidecar, cause: &FailureCause, now: Time) -> Option<Status> {
     if !awaits_first_pod(sidecar, injected) {
         return None;
     }
@@ -45,7 +45,7 @@ pub fn failed_status(sidecar: &Sidecar, injected: &PodHelper, cause: &FailureCau
     Some(status)
 }
 
-fn awaits_first_pod(sidecar: &Sidecar, injected: &PodHelper) -> bool {
+fn awaits_first_pod(sidecar: &Sidecar, injected: &PodSidecar) -> bool {
     sidecar.status.phase == Phase::Complete
         && injected.source_uid == sidecar.metadata.uid
         && history::unverified(&sidecar.status).is_some_and(|revision| revision.number == injected.revision)

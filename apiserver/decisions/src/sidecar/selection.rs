@@ -4,7 +4,7 @@ use minipod_proto::{
     Kind, Resource,
     selector::{LabelSelector, Operator},
     sidecars::{Phase, Sidecar},
-    v1::{self, Pod, PodHelper, Time},
+    v1::{self, Pod, PodSidecar, Time},
 };
 
 use super::{history, steps, versions};
@@ -67,7 +67,7 @@ impl Selection {
 #[derive(Debug)]
 pub struct Injector {
     selection: Selection,
-    helper: Option<PodHelper>,
+    helper: Option<PodSidecar>,
 }
 
 impl Injector {
@@ -92,7 +92,7 @@ impl Injector {
     /// The warning for the pod's author, when the pod is skipped.
     pub fn inject(&self, pod: &mut Pod, view: &dyn ClusterView, now: Time) -> Result<(), String> {
         let Some(injected) = self.helper.as_ref().filter(|_| self.selection.has(pod, view)) else { return Ok(()) };
-        *pod = versions::new_pod_with(pod, PodHelper { since: Some(now), ..injected.clone() })
+        *pod = versions::new_pod_with(pod, PodSidecar { since: Some(now), ..injected.clone() })
             .map_err(|blocker| format!("the pod gets no sidecar from {}: {}", injected.source, blocker.message))?;
         Ok(())
     }

@@ -6,10 +6,10 @@
 
 use minipod_proto::{
     Resource, defaults,
-    helpers::{self, Role},
+    injected_sidecars::{self, Role},
     resources::MEMORY,
     sidecars::{Handover, PullSecret, Revision, Sidecar, Start},
-    v1::{Container, ContainerPort, Object, Pod, PodHelper, Time, Volume},
+    v1::{Container, ContainerPort, Object, Pod, PodSidecar, Time, Volume},
     validate,
 };
 
@@ -70,7 +70,7 @@ pub struct InjectionBlocker {
 #[expect(missing_docs, reason = "the fields are described above")]
 pub enum SidecarChange {
     /// Adds the injected sidecar, or replaces its current version. Only this change needs admission.
-    Install(Box<PodHelper>),
+    Install(Box<PodSidecar>),
     /// Makes the predecessor the current version again. If it still runs, it keeps running.
     RollBack { source: String, on_trial: bool },
     /// Lets the pod count as healthy again for its workload and its disruption budgets.
@@ -99,7 +99,7 @@ impl SidecarChange {
     }
 
     /// The sidecar versions in a pod that the change affects.
-    pub fn source_versions<'a>(&'a self, pod: &'a Pod) -> impl Iterator<Item = &'a PodHelper> {
+    pub fn source_versions<'a>(&'a self, pod: &'a Pod) -> impl Iterator<Item = &'a PodSidecar> {
         pod.spec().helpers.iter().filter(|version| version.source == self.source())
     }
 
@@ -124,7 +124,7 @@ impl SidecarChange {
         match self {
             SidecarChange::Install(version) => {
                 check_names(old, version)?;
-                install(&mut list, PodHelper { since: Some(now), ..PodHelper::clone(version) }, old);
+                install(&mut list, PodSidecar { since: Some(now), ..PodSidecar::clone(version) }, old);
             }
             SidecarChange::RollBack { source, on_trial } => roll_back(&mut list, source, *on_trial, old),
             SidecarChange::EndTrial { source } => {
@@ -150,7 +150,7 @@ impl SidecarChange {
 
         let mut new = old.clone();
         if list != old.spec().helpers {
-            helpers::edit(&mut new, |helpers| *helpers = list);
+            injected_sidecars::edit(&mut new, |helpers| *helpers = list);
             new.meta_mut().generation += 1;
         }
         Ok(new)
@@ -158,13 +158,13 @@ impl SidecarChange {
 }
 
 /// Converts a revision into a `spec.helpers` entry.
-pub fn of(sidecar: &Sidecar, revision: &Revision, joined_later: bool) -> PodHelper {
+pub fn of(sidecar: &Sidecar, revision: &Revision, joined_later: bool) -> PodSidecar {
     let template = &revision.template;
     let key_of = |secret: &PullSecret| match sidecar.metadata.namespace.as_str() {
         "" => format!("{}/{}", secret.namespace, secret.name),
         own => format!("{own}/{}", secret.name),
     };
-    let mut injected = PodHelper {
+    let mut injected = PodSidecar {
         source: sidecar.source(),
         source_uid: sidecar.metadata.uid.clone(),
         revision: revision.number,
@@ -180,7 +180,7 @@ pub fn of(sidecar: &Sidecar, revision: &Revision, joined_later: bool) -> PodHelp
         overlaps: sidecar.spec.handover == Handover::Overlap,
         pinned_image: revision.image.clone(),
         joined_later,
-        ..PodHelper::default()
+        ..PodSidecar::default()
     };
     if revision.number != sidecar.status.stable_revision {
         let rules = steps::rules(sidecar);
@@ -198,9 +198,9 @@ pub fn used_volumes(container: &Container) -> impl Iterator<Item = &String> {
 }
 
 /// Checks that the names of a version are free in a pod, and that the pod has the volumes which it mounts.
-pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), InjectionBlocker> {
+pub fn check_names(pod: &Pod, version: &PodSidecar) -> Result<(), InjectionBlocker> {
     let spec = pod.spec();
-    let check_owner = |what: &str, name: &str, owner: Option<&PodHelper>| match owner {
+    let check_owner = |what: &str, name: &str, owner: Option<&PodSidecar>| match owner {
         Some(owner) if owner.source == version.source => Ok(()),
         Some(owner) => {
             Err(BlockerReason::NameConflict.because(format!("the {what} {name:?} comes from {}", owner.source)))
@@ -240,10 +240,10 @@ pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), InjectionBlocke
 ///
 /// # Errors
 /// When the injected sidecar does not fit the pod, or makes it invalid.
-pub fn new_pod_with(pod: &Pod, version: PodHelper) -> Result<Pod, InjectionBlocker> {
+pub fn new_pod_with(pod: &Pod, version: PodSidecar) -> Result<Pod, InjectionBlocker> {
     check_names(pod, &version)?;
     let mut new = pod.clone();
-    helpers::edit(&mut new, |list| {
+    injected_sidecars::edit(&mut new, |list| {
         list.retain(|other| other.source != version.source);
         list.push(version);
     });
@@ -265,9 +265,9 @@ pub fn new_pod_with(pod: &Pod, version: PodHelper) -> Result<Pod, InjectionBlock
     Ok(Pod::try_from(new).unwrap_or_default())
 }
 
-fn install(list: &mut Vec<PodHelper>, mut version: PodHelper, pod: &Pod) {
+fn install(list: &mut Vec<PodSidecar>, mut version: PodSidecar, pod: &Pod) {
     let current = pod.spec().helper_from(&version.source, Role::Current);
-    let is_ready = |version: &&PodHelper| pod.status().of_helper(version).is_some_and(|status| status.ready);
+    let is_ready = |version: &&PodSidecar| pod.status().of_helper(version).is_some_and(|status| status.ready);
 
     // If the previous update has not progressed far, the version before it is still serving.
     let serving = pod.spec().helper_from(&version.source, Role::Predecessor).filter(is_ready);
@@ -303,13 +303,13 @@ fn install(list: &mut Vec<PodHelper>, mut version: PodHelper, pod: &Pod) {
     list.push(version);
 }
 
-fn host_ports(version: &PodHelper) -> impl Iterator<Item = &ContainerPort> {
+fn host_ports(version: &PodSidecar) -> impl Iterator<Item = &ContainerPort> {
     version.container.iter().flat_map(|container| &container.ports).filter(|port| port.host_port > 0)
 }
 
 /// Carries the restart count and the log of `old` over to its successor.
-fn inherit(version: &mut PodHelper, old: &PodHelper, pod: &Pod) {
-    let restarts = |version: &PodHelper| pod.status().of_helper(version).map_or(0, |status| status.restarts);
+fn inherit(version: &mut PodSidecar, old: &PodSidecar, pod: &Pod) {
+    let restarts = |version: &PodSidecar| pod.status().of_helper(version).map_or(0, |status| status.restarts);
     let total = old.earlier_restarts.saturating_add(restarts(old));
     version.earlier_restarts = total.saturating_sub(restarts(version)).max(version.earlier_restarts);
     let has_run = pod.status().of_helper(old).is_some_and(|status| status.attempt.is_some());
@@ -319,7 +319,7 @@ fn inherit(version: &mut PodHelper, old: &PodHelper, pod: &Pod) {
     }
 }
 
-fn roll_back(list: &mut [PodHelper], source: &str, on_trial: bool, pod: &Pod) {
+fn roll_back(list: &mut [PodSidecar], source: &str, on_trial: bool, pod: &Pod) {
     let find = |role| pod.spec().helper_from(source, role);
     let (Some(failed), Some(_)) = (find(Role::Current), find(Role::Predecessor)) else { return };
     for version in list.iter_mut().filter(|version| version.source == source) {
@@ -341,7 +341,7 @@ fn roll_back(list: &mut [PodHelper], source: &str, on_trial: bool, pod: &Pod) {
 
 /// The versions that can be dropped. A predecessor stays until the current version is ready, so that a rollback needs
 /// no admission and finds its volumes. If the pod was rolled back, the predecessor is the version that has failed.
-pub fn droppable<'a>(pod: &'a Pod, source: &'a str) -> impl Iterator<Item = &'a PodHelper> {
+pub fn droppable<'a>(pod: &'a Pod, source: &'a str) -> impl Iterator<Item = &'a PodSidecar> {
     let status = pod.status();
     let current = pod.spec().helper_from(source, Role::Current);
     let unready = current.filter(|current| !status.of_helper(current).is_some_and(|status| status.ready));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_apiserver_ingress::passwords::{Passwords, SecretType};
+use minipod_apiserver_gateway_rules::passwords::{Passwords, SecretType};
 use minipod_routing::route::{ExternalAuth, Protocol};
 
 use crate::world::{NO_NOTES, World, map, shop_with, spec};

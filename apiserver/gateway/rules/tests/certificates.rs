@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use minipod_apiserver_ingress::key_pair::{ClusterCertificate, KeyPair, challenge_row};
+use minipod_apiserver_gateway_rules::key_pair::{ClusterCertificate, KeyPair, challenge_row};
 use minipod_routing::table::{Challenge, Row};
 use serde_json::{Value as Json, json};
 

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use minipod_api_types::{ParsedContent, Service, ServiceBackendPort};
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     endpoints::{AddressOwner, BackendRef, EndpointAddressError, Network, ServiceEndpoints},
     objects::{BackendService, BackendSlice},
 };

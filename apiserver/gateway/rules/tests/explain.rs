@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::{ClusterView, SharedObject};
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     explain::{ExplanationInputs, IngressSummary, RequestUrl, ingress, url},
     note::{Note, Stage},
     table::GatewayTable,

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use minipod_api_types::{ClusterView, SharedObject};
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     endpoints::NO_ENDPOINTS,
     explain::{self, ExplanationInputs, RequestUrl},
     note::{Note, Stage},

@@ -5,13 +5,13 @@
 use std::{borrow::Cow, collections::BTreeMap, net::Ipv4Addr};
 
 use minipod_api_types::{KindContent, Service, service_traffic};
-use minipod_apiserver_ingress::gateway_api::{
+use minipod_apiserver_gateway_rules::gateway_api::{
     ApiObject,
     inner_ports::InnerPorts,
     service::{Cluster, LoadBalancerProvider, NodeGateway, name_for},
     status::GatewayApiStatus,
 };
-use minipod_apiserver_ingress::objects::BackendService;
+use minipod_apiserver_gateway_rules::objects::BackendService;
 use minipod_proto::{
     manifest,
     v1::{ObjectMeta, Time},

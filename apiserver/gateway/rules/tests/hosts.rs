@@ -1,6 +1,6 @@
 //! Tests the records of which namespace owns each hostname.
 
-use minipod_apiserver_ingress::hosts::{HostPlan, HostRecords, RETENTION_S};
+use minipod_apiserver_gateway_rules::hosts::{HostPlan, HostRecords, RETENTION_S};
 use minipod_clock::Timers;
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! Tests the Service through which in-cluster clients reach the gateway (the built-in ingress proxy).
 
-use minipod_apiserver_ingress::{gateway_api::service::NodeGateway, own_service::next_write};
+use minipod_apiserver_gateway_rules::{gateway_api::service::NodeGateway, own_service::next_write};
 
 #[test]
 fn the_slice_follows_the_gateways_and_a_foreign_service_gets_none() {

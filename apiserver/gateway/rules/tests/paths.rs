@@ -1,7 +1,7 @@
 //! Checks that this crate's path matching agrees with the route that the gateway (the built-in ingress proxy) chooses.
 
 use minipod_api_types::PathType;
-use minipod_apiserver_ingress::paths::Path;
+use minipod_apiserver_gateway_rules::paths::Path;
 use minipod_routing::{
     matching::{Matcher, RouteMatch},
     route::{Action, Route},

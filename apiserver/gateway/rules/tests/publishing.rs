@@ -1,6 +1,6 @@
 //! Tests which routes a node offers to the internet.
 
-use minipod_apiserver_ingress::publishing::RouteChoices;
+use minipod_apiserver_gateway_rules::publishing::RouteChoices;
 use minipod_proto::{
     publishing::{NODES_ANNOTATION, PUBLIC_LABEL},
     v1::ObjectMeta,

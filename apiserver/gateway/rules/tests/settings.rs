@@ -1,7 +1,7 @@
 //! Tests the administrator's settings for the gateway (the built-in ingress proxy), and which of the nodes' ports it
 //! gets.
 
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     ports::{self, GatewayPorts},
     settings::Settings,
 };

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use fastrand::Rng;
 use minipod_api_types::inactive::ENFORCED;
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     endpoints::BackendRef,
     gateway_api::ApiObject,
     hosts::{HostRecords, RETENTION_S},

@@ -8,7 +8,7 @@ use std::{
 };
 
 use minipod_api_types::{KindContent, ParsedContent, Service, inactive::ENFORCED};
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     gateway_api::{self, ApiObject, GatewayApiOutcome, inner_ports::InnerPorts},
     hosts::{HostPlan, HostRecords},
     ingress::Ingress,

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_api_types::EndpointSlice;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     gateway_api::{
         ApiObject, GatewayApiOutcome,
         inner_ports::InnerPorts,

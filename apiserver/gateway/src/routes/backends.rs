@@ -4,7 +4,7 @@ use std::{collections::HashMap, net::Ipv4Addr};
 
 use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, States};
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     endpoints::{AddressOwner, BackendRef, Network, ServiceEndpoints},
     key_pair::encode,
     objects::{BackendService, BackendSlice},

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_ingress::{endpoints::NO_ENDPOINTS, note::Note, sites::HOST_PENDING};
+use minipod_apiserver_gateway_rules::{endpoints::NO_ENDPOINTS, note::Note, sites::HOST_PENDING};
 use minipod_apiserver_write::events::Recorder;
 use minipod_proto::{Kind, v1::ObjectMeta};
 

@@ -10,7 +10,7 @@ use std::{
 
 use minipod_api_types::{ParsedContent, inactive};
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     ingress::{self, Ingress},
     ports::GatewayPorts,
     settings::HSTS_BY_DEFAULT,

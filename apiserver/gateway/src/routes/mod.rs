@@ -1,5 +1,5 @@
 //! Maintains the routing table of the gateway, minipod's built-in ingress proxy, which is pushed to the node agents.
-//! `minipod_apiserver_ingress` has the logic. This task feeds it objects and writes the results, in reconcile passes
+//! `minipod_apiserver_gateway_rules` has the logic. This task feeds it objects and writes the results, in reconcile passes
 //! called *rounds*.
 //!
 //! | file | purpose |
@@ -35,7 +35,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::{ChangeListener, States};
-use minipod_apiserver_ingress::table::GatewayTable;
+use minipod_apiserver_gateway_rules::table::GatewayTable;
 use minipod_apiserver_tunnels::routing::TableRevisions;
 use minipod_apiserver_write::{built_in_ingress_class, chain::WriteChain};
 use minipod_proto::{Kind, defaults};

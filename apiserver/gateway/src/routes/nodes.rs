@@ -7,7 +7,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_ingress::{gateway_api::service::NodeGateway, settings::NodeChoice};
+use minipod_apiserver_gateway_rules::{gateway_api::service::NodeGateway, settings::NodeChoice};
 use minipod_proto::{
     Kind, features,
     publishing::{self, Labels},

@@ -8,7 +8,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_ingress::{hosts::HostRecords, objects::data_of, ports};
+use minipod_apiserver_gateway_rules::{hosts::HostRecords, objects::data_of, ports};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,

@@ -15,7 +15,7 @@ use std::{
 use minipod_api_types::{ClusterView as _, SharedObject};
 use minipod_apiserver_cache::{Cache, LockedSecrets, States, entry::CachedObject};
 use minipod_apiserver_certificates::machine_roots;
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     endpoints::Network,
     gateway_api::service,
     objects::{ObjectReader, data_of},

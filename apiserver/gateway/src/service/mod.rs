@@ -1,5 +1,5 @@
 //! The `Gateway` and `Traffic` gRPC services: route explanations, access logs and request counts of the built-in proxy
-//! that serves Ingresses and Gateways. [`minipod_apiserver_ingress::explain`] builds the explanations for `minictl
+//! that serves Ingresses and Gateways. [`minipod_apiserver_gateway_rules::explain`] builds the explanations for `minictl
 //! why`.
 
 mod access_log;
@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_auth::{caller::Caller, permissions::Permission};
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     explain::{self, ExplanationInputs, IngressSummary, MatchedRule, RequestTrace, RequestUrl},
     table::GatewayTable,
 };

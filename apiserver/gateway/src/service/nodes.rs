@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use minipod_api_types::ClusterView;
-use minipod_apiserver_ingress::table::GatewayTable;
+use minipod_apiserver_gateway_rules::table::GatewayTable;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_proto::{
     Kind, Resource,

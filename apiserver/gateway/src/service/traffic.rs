@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use minipod_apiserver_ingress::explain::{self, ExplanationInputs, MatchedRule, subject_of};
+use minipod_apiserver_gateway_rules::explain::{self, ExplanationInputs, MatchedRule, subject_of};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_proto::v1::{ProblemSubject, RouteTraffic, TrafficMinute, TrafficReport, route_explanation::Step};
 use minipod_routing::{

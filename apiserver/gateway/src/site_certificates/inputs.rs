@@ -8,7 +8,7 @@ use std::{
 
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_certificates::{CertificatePlanner, Settings, SiteCa};
-use minipod_apiserver_ingress::table::GatewayTable;
+use minipod_apiserver_gateway_rules::table::GatewayTable;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;

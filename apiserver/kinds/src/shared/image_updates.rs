@@ -5,12 +5,12 @@ use minipod_decisions::timetable::Timetable;
 use minipod_proto::{
     Kind,
     problem::{Problem, near},
-    releases::{self, GUARDED, RELEASE, path_of},
+    guarded_rollouts::{self, GUARDED, RELEASE, path_of},
     v1::ObjectMeta,
 };
 
 use super::server_metadata::copy;
-use crate::{ObjectDraft, Subresource, WriteContext, claim_data::author_of};
+use crate::{ObjectDraft, Subresource, WriteContext, volume_data::author_of};
 
 /// The fields of Deployments and Sidecars that select the volumes to back up.
 const VOLUME_SELECTION: [&str; 5] = [
@@ -71,7 +71,7 @@ fn all_problems(object: &ObjectDraft) -> Vec<Problem> {
         Some(Kind::StatefulSet | Kind::DaemonSet | Kind::CronJob) if has_schedule => {
             return forbidden("only guarded Deployments and Sidecars have automatic updates");
         }
-        Some(Kind::Deployment) if has_schedule && !releases::asks_for_guard(meta) => {
+        Some(Kind::Deployment) if has_schedule && !guarded_rollouts::asks_for_guard(meta) => {
             return forbidden(&format!("want {RELEASE}: {GUARDED} beside it, so that a failed update is noticed"));
         }
         Some(kind) if KINDS.contains(&kind) => {}

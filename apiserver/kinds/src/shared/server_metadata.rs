@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{inactive, service_traffic};
-use minipod_proto::{Kind, releases, sleep_ignore, v1::ObjectMeta};
+use minipod_proto::{Kind, guarded_rollouts, sleep_ignore, v1::ObjectMeta};
 
 use crate::{Subresource, WriteContext, properties_of};
 
@@ -16,7 +16,7 @@ const ACTIVATION_MARKERS: [&str; 6] = [
     inactive::ENFORCED,
     service_traffic::TRAFFIC_MARKER,
     sleep_ignore::ENFORCED,
-    releases::ENFORCED,
+    guarded_rollouts::ENFORCED,
     inactive::QUOTA_SCOPE_MARKER,
     inactive::CUSTOM_COUNTS_MARKER,
 ];

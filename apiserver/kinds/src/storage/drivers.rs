@@ -7,7 +7,7 @@ use minipod_api_types::{
 };
 use minipod_kube_schema::rules::at;
 use minipod_proto::{
-    claim_data::Policy,
+    volume_data::Policy,
     claims,
     names::{Check, dns_subdomain, qualified_name},
     problem::{Problem, Reason},

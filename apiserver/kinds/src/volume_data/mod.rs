@@ -1,4 +1,4 @@
-//! The kinds that move, back up and restore the data of PersistentVolumeClaims (PVCs), and the rules that they share.
+//! The kinds that move, back up and restore the data of PVCs, and the rules that they share.
 
 pub(crate) mod backup_destination;
 pub(crate) mod backup_plan;

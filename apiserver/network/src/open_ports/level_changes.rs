@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::{ClusterView, Service, SharedObject, TrafficPolicy};
-use minipod_apiserver_problems::data::AccessChange;
+use minipod_apiserver_problem_rules::data::AccessChange;
 use minipod_apiserver_write::editors::{NewRefusal, trust_command};
 use minipod_decisions::restrictions::mistakes_in;
 use minipod_proto::{

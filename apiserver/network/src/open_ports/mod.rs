@@ -32,7 +32,7 @@ use minipod_apiserver_auth::{Caller, permissions::Permission};
 use minipod_apiserver_cache::{Cache, ObservedReplica};
 use minipod_apiserver_members::{Members, joining::MemberAdmission};
 use minipod_apiserver_nodes::encryption_stage;
-use minipod_apiserver_problems::data::AccessChange;
+use minipod_apiserver_problem_rules::data::AccessChange;
 use minipod_apiserver_tunnels::{
     servers::{others_running, without_publishing},
     sessions::Identity,

@@ -1,8 +1,8 @@
 //! Finds the routes that the gateways stop offering to some clients when an upgraded cluster becomes closed by default.
 
 use minipod_api_types::{ClusterView, Ingress};
-use minipod_apiserver_ingress::{objects::data_of, publishing::ChosenNodes};
-use minipod_apiserver_problems::data::AccessChange;
+use minipod_apiserver_gateway_rules::{objects::data_of, publishing::ChosenNodes};
+use minipod_apiserver_problem_rules::data::AccessChange;
 use minipod_proto::{
     Kind, Resource,
     publishing::{self, ALL_NODES, Labels, NODES_ANNOTATION, needs_requested_policy, publishes_only_requested},

@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use minipod_component_base::hash::fnv1a;
 use minipod_proto::{
     Kind,
-    alarms::{Alarm, AlarmFormat, AlarmTarget, MinSeverity},
+    alerts::{Alarm, AlertFormat, AlarmTarget, MinSeverity},
     v1::{Problem, Time},
 };
 
@@ -114,7 +114,7 @@ impl TargetProblems {
     /// Adds the notices for the target's namespaces. Each is announced once.
     #[must_use]
     pub fn with_notices(mut self, target: &AlarmTarget, notices: &[Problem]) -> TargetProblems {
-        self.resolves_notices = target.spec.format == AlarmFormat::Alertmanager;
+        self.resolves_notices = target.spec.format == AlertFormat::Alertmanager;
 
         let namespaces = &target.spec.namespaces;
         for notice in notices.iter().filter(|notice| namespaces.is_empty() || namespaces.contains(&notice.namespace)) {

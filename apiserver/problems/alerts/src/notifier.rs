@@ -9,8 +9,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use minipod_proto::alarms::{
-    Alarm, AlarmFormat, AlarmTarget, AlarmTargetSpec, AlarmTargetStatus, DEFAULT_GROUP_SECONDS,
+use minipod_proto::alerts::{
+    Alarm, AlertFormat, AlarmTarget, AlarmTargetSpec, AlarmTargetStatus, DEFAULT_GROUP_SECONDS,
     DEFAULT_HEARTBEAT_SECONDS,
 };
 
@@ -203,7 +203,7 @@ impl Notifier {
     fn heartbeat(&self) -> Option<Duration> {
         let spec = &self.settings.0;
         let seconds = spec.heartbeat_seconds.unwrap_or(DEFAULT_HEARTBEAT_SECONDS).max(1);
-        (spec.format == AlarmFormat::Heartbeat).then_some(Duration::from_secs(seconds.into()))
+        (spec.format == AlertFormat::Heartbeat).then_some(Duration::from_secs(seconds.into()))
     }
 
     /// Decides the next step.

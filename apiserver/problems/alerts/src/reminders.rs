@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use minipod_proto::alarms::Alarm;
+use minipod_proto::alerts::Alarm;
 
 use crate::Moment;
 

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use minipod_proto::alarms::Alarm;
+use minipod_proto::alerts::Alarm;
 
 use crate::{
     Moment, TargetProblems,

@@ -3,11 +3,11 @@
 
 use std::{process::Stdio, time::Duration};
 
-use minipod_apiserver_alarms::{
+use minipod_apiserver_alerts::{
     AlertRequest, Moment, Notifier, NotifierInputs, NotifierStep, ProblemSnapshot, SaveOutcome, TargetProblems,
 };
 use minipod_proto::{
-    alarms::AlarmTarget,
+    alerts::AlarmTarget,
     v1::{Problem, Time},
 };
 use serde_json::{Value as Json, json};
@@ -16,7 +16,7 @@ use tokio::{
     process::Command,
 };
 
-use crate::{alarm_receiver::AlertReceiver, delivery::receiver};
+use crate::{alert_receiver::AlertReceiver, delivery::receiver};
 
 /// Our requests when two problems begin, when one is resolved, and when the other is resolved.
 fn our_requests() -> Vec<AlertRequest> {

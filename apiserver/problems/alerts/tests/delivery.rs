@@ -2,9 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use minipod_apiserver_alarms::{AlertMessage, Delivery, Receiver};
+use minipod_apiserver_alerts::{AlertMessage, Delivery, Receiver};
 use minipod_proto::{
-    alarms::{AlarmFormat, AlarmTarget},
+    alerts::{AlertFormat, AlarmTarget},
     v1::Time,
 };
 use tokio::{
@@ -16,13 +16,13 @@ use tokio_rustls::{
     rustls::{ServerConfig, pki_types::PrivateKeyDer},
 };
 
-use crate::alarm_receiver::{AlertReceiver, ReceiverBehavior, URL_SECRET};
+use crate::alert_receiver::{AlertReceiver, ReceiverBehavior, URL_SECRET};
 
 pub fn receiver(values: &[(&str, &str)]) -> Result<Receiver, String> {
     Receiver::read(|key| values.iter().find(|pair| pair.0 == key).map_or("", |pair| pair.1).to_owned())
 }
 
-pub async fn send(receiver: &Receiver, format: AlarmFormat) -> Delivery {
+pub async fn send(receiver: &Receiver, format: AlertFormat) -> Delivery {
     let mut target = AlarmTarget::default();
     (target.spec.format, target.spec.cluster_name) = (format, "Büro".to_owned());
     receiver.send(AlertMessage::test(&target, Time::default()).request()).await
@@ -38,8 +38,8 @@ async fn a_request_has_the_method_and_the_credentials_of_its_target() {
     let with_token = receiver(&[("url", &format!("\u{feff}{}?a=b\r\n", server.url())), ("token", "tk_1\n")]);
     let with_password = receiver(&[("url", &server.url().replace("//", "//me:p%40ss@"))]);
     let taken = Delivery { status: 200, answer: "ok".to_owned(), failure: None };
-    assert_eq!(send(&with_token.expect("valid"), AlarmFormat::Ntfy).await, taken);
-    assert_eq!(send(&with_password.expect("valid"), AlarmFormat::Heartbeat).await, taken);
+    assert_eq!(send(&with_token.expect("valid"), AlertFormat::Ntfy).await, taken);
+    assert_eq!(send(&with_password.expect("valid"), AlertFormat::Heartbeat).await, taken);
 
     let [ntfy, heartbeat] = &server.requests()[..] else { panic!("two requests") };
     assert_eq!(ntfy.line, format!("POST /{URL_SECRET}?a=b HTTP/1.1"));
@@ -74,7 +74,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
         ),
     ] {
         server.set_behavior(mood);
-        let delivery = send(&receiver, AlarmFormat::Slack).await;
+        let delivery = send(&receiver, AlertFormat::Slack).await;
         assert_eq!(reason(&delivery), wanted);
         assert_eq!(delivery.failure.as_ref().map_or(0, |failure| failure.retry_after.as_secs()), delay, "{wanted}");
         let shown = format!("{} {}", delivery.answer, reason(&delivery));
@@ -84,7 +84,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
 
     assert!(elsewhere.requests().is_empty());
     server.set_behavior(ReceiverBehavior::Hanging);
-    let delivery = send(&receiver.with_timeout(Duration::from_millis(50)), AlarmFormat::Slack).await;
+    let delivery = send(&receiver.with_timeout(Duration::from_millis(50)), AlertFormat::Slack).await;
     assert!(reason(&delivery).starts_with("the receiver gives no response within"), "{delivery:?}");
 }
 
@@ -115,7 +115,7 @@ async fn tls_needs_a_certificate_that_the_machine_or_the_secret_trusts() {
         ("localhost", pem.as_str(), ""),
     ] {
         let receiver = receiver(&[("url", &format!("https://{host}:{port}/")), ("ca.crt", authority)]).expect("valid");
-        assert_eq!(reason(&send(&receiver, AlarmFormat::Alertmanager).await), wanted);
+        assert_eq!(reason(&send(&receiver, AlertFormat::Alertmanager).await), wanted);
     }
 
     assert_eq!(server.requests().len(), 1);
@@ -136,7 +136,7 @@ async fn a_wrong_scheme_gets_the_right_one_as_advice() {
         };
 
         let receiver = receiver(&[("url", &url)]).expect("valid");
-        let (delivery, _stream) = tokio::join!(send(&receiver, AlarmFormat::Slack), serve);
+        let (delivery, _stream) = tokio::join!(send(&receiver, AlertFormat::Slack), serve);
         let failure = delivery.failure.expect("a failure");
         assert!(failure.reason.contains("its port answers without") && failure.advice.contains(wanted), "{failure:?}");
     }
@@ -168,10 +168,10 @@ async fn a_login_page_is_not_a_delivery() {
     let server = AlertReceiver::start().await;
     let receiver = receiver(&[("url", &server.url())]).expect("valid");
     for (format, body, is_failure) in [
-        (AlarmFormat::Ntfy, "\n<!DOCTYPE html><title>Sign in</title>", true),
-        (AlarmFormat::Slack, "ok", false),
-        (AlarmFormat::Heartbeat, "<html>Thanks</html>", false),
-        (AlarmFormat::Alertmanager, r#"<html><input type="password"></html>"#, true),
+        (AlertFormat::Ntfy, "\n<!DOCTYPE html><title>Sign in</title>", true),
+        (AlertFormat::Slack, "ok", false),
+        (AlertFormat::Heartbeat, "<html>Thanks</html>", false),
+        (AlertFormat::Alertmanager, r#"<html><input type="password"></html>"#, true),
     ] {
         server.set_behavior(ReceiverBehavior::Answering("200 OK\r\nContent-Type: text/html".into(), body.into()));
         assert_eq!(reason(&send(&receiver, format).await).contains("web page"), is_failure, "{format:?}");
@@ -181,7 +181,7 @@ async fn a_login_page_is_not_a_delivery() {
 #[tokio::test]
 async fn a_rejected_chat_message_names_the_parameter_to_correct() {
     let server = AlertReceiver::start().await;
-    for (format, parameter) in [(AlarmFormat::Telegram, "chat_id"), (AlarmFormat::Discord, "thread_id")] {
+    for (format, parameter) in [(AlertFormat::Telegram, "chat_id"), (AlertFormat::Discord, "thread_id")] {
         server.set_behavior(ReceiverBehavior::Answering("400 No".into(), format!("wrong {parameter} hidden")));
         let receiver = receiver(&[("url", &format!("{}/?{parameter}=hidden", server.url()))]).expect("valid");
 
@@ -198,9 +198,9 @@ async fn telegram_discord_and_gotify_get_their_credentials_and_delays() {
     server.set_behavior(ReceiverBehavior::Answering("429 No\r\nRetry-After: 6457".into(), body.into()));
 
     for (format, path, token, delay_s) in [
-        (AlarmFormat::Telegram, "/bot123:hidden/sendMessage?chat_id=-1", "", 17),
-        (AlarmFormat::Discord, "/hidden?thread_id=1", "", 60),
-        (AlarmFormat::Gotify, "/message", "hidden", 6_457),
+        (AlertFormat::Telegram, "/bot123:hidden/sendMessage?chat_id=-1", "", 17),
+        (AlertFormat::Discord, "/hidden?thread_id=1", "", 60),
+        (AlertFormat::Gotify, "/message", "hidden", 6_457),
     ] {
         let receiver = receiver(&[("url", &(server.url() + path)), ("token", token)]).expect("valid");
         let delivery = send(&receiver, format).await;

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use minipod_proto::alarms::AlarmFormat;
+use minipod_proto::alerts::AlertFormat;
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncBufReadExt, BufReader, Lines},
@@ -66,7 +66,7 @@ async fn mail_is_sent_only_over_verified_tls() {
         (url("smtp", ports.starttls) + ",a@other.test", PASSWORD, ca, "responds with 550"),
     ] {
         let receiver = receiver(&[("url", &url), ("token", password), ("ca.crt", ca)]).expect("valid");
-        let delivery = send(&receiver, AlarmFormat::Email).await;
+        let delivery = send(&receiver, AlertFormat::Email).await;
         assert!(reason(&delivery).contains(wanted), "{url}: {delivery:?}");
         assert!(!format!("{delivery:?}").contains("hidden"), "{delivery:?}");
     }
@@ -77,8 +77,8 @@ async fn mail_is_sent_only_over_verified_tls() {
         (with_password + "&from=cluster@example.test", "", "cluster@example.test"),
     ] {
         let receiver = receiver(&[("url", &url), ("token", password), ("ca.crt", ca)]).expect("valid");
-        assert!(reason(&send(&receiver, AlarmFormat::Slack).await).contains("does not match"));
-        let delivery = send(&receiver, AlarmFormat::Email).await;
+        assert!(reason(&send(&receiver, AlertFormat::Slack).await).contains("does not match"));
+        let delivery = send(&receiver, AlertFormat::Email).await;
         assert_eq!((delivery.status, reason(&delivery)), (250, ""));
 
         let mail: Mail = next(&mut output).await;

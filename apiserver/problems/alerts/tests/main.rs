@@ -2,8 +2,8 @@
 
 // Helpers.
 #[allow(dead_code, reason = "the tests of clusters use the rest")]
-#[path = "../../../tests/src/alarm_receiver.rs"]
-mod alarm_receiver;
+#[path = "../../../tests/src/alert_receiver.rs"]
+mod alert_receiver;
 
 // Tests.
 mod alertmanager;

@@ -31,7 +31,7 @@ use minipod_decisions::{
 };
 use minipod_proto::{
     Kind, duration, manifest,
-    v1::{Container, Object, PodHelper, ProblemSubject, Time},
+    v1::{Container, Object, PodSidecar, ProblemSubject, Time},
 };
 use serde_json::{Value as Json, json};
 
@@ -390,7 +390,7 @@ impl Scenario {
         // JSON has no field for injected sidecars (`helpers`), so an annotation names the Sidecar that injected `logs`.
         if let (Some(source), Some(pod)) = (object.meta().annotations.get("helper").cloned(), object.as_pod_mut()) {
             let container = Some(Container { name: "logs".to_owned(), ..Container::default() });
-            pod.spec_mut().helpers.push(PodHelper { source, container, ..PodHelper::default() });
+            pod.spec_mut().helpers.push(PodSidecar { source, container, ..PodSidecar::default() });
         }
 
         add_daemon_status(&mut object);

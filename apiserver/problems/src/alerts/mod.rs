@@ -1,5 +1,5 @@
 //! Sends alerts about the cluster's problems (persistent failures), and heartbeats to external monitors.
-//! `minipod_apiserver_alarms` has the logic; this module does the I/O.
+//! `minipod_apiserver_alerts` has the logic; this module does the I/O.
 //!
 //! Each alert target (`AlarmTarget`) has its own task, so a hung receiver does not delay the others.
 
@@ -9,9 +9,9 @@ mod worker;
 
 use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 
-use minipod_apiserver_alarms::Receiver;
+use minipod_apiserver_alerts::Receiver;
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_problems::TimeScale;
+use minipod_apiserver_problem_rules::TimeScale;
 use minipod_apiserver_tunnels::{Tunnels, sessions::Identity};
 use minipod_apiserver_write::registry::Registry;
 use minipod_proto::{Kind, data_kinds::SECRETS_NAMESPACE, v1::object};

@@ -10,7 +10,7 @@ use std::{
 };
 
 use minipod_fs::replace::Fsync;
-use minipod_proto::alarms::Alarm;
+use minipod_proto::alerts::Alarm;
 use minipod_scrub::protected::ProtectedFile;
 use tokio::{task::spawn_blocking, time::timeout};
 

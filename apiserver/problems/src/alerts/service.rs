@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_alarms::{AlertMessage, Delivery, Receiver};
+use minipod_apiserver_alerts::{AlertMessage, Delivery, Receiver};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
-    alarms::AlarmTarget,
-    v1::{AlarmTestRequest, AlarmTestResult, alarms_server::Alarms},
+    alerts::AlarmTarget,
+    v1::{AlertTestRequest, AlertTestResult, alarms_server::Alarms},
 };
 use tonic::{Request, Response, Status};
 
@@ -20,13 +20,13 @@ pub(crate) struct AlertsApi(pub Arc<Registry>);
 
 grpc_service! {
     impl Alarms for AlertsApi {
-        fn test(AlarmTestRequest) -> AlarmTestResult;
+        fn test(AlertTestRequest) -> AlertTestResult;
     }
 }
 
 impl AlertsApi {
-    async fn test(&self, request: Request<AlarmTestRequest>) -> Result<Response<AlarmTestResult>, Status> {
-        let AlarmTestRequest { name, target, secret } = request.into_inner();
+    async fn test(&self, request: Request<AlertTestRequest>) -> Result<Response<AlertTestResult>, Status> {
+        let AlertTestRequest { name, target, secret } = request.into_inner();
         let key = keys::object_key(Kind::AlarmTarget, "", &name)?;
         let is_stored = target.is_none();
         let object = match target {
@@ -46,7 +46,7 @@ impl AlertsApi {
             Ok(receiver) => receiver,
             Err(failure) => {
                 let advice = "give the right URL, token and CA to minictl alerts add".to_owned();
-                return Ok(Response::new(AlarmTestResult { failure, advice, ..AlarmTestResult::default() }));
+                return Ok(Response::new(AlertTestResult { failure, advice, ..AlertTestResult::default() }));
             }
         };
 
@@ -61,6 +61,6 @@ impl AlertsApi {
         let Delivery { status, answer, failure } = delivery;
         let failure = failure.unwrap_or_default();
         let (failure, advice, status) = (failure.reason, failure.advice.to_owned(), status.into());
-        Ok(Response::new(AlarmTestResult { failure, advice, status, answer }))
+        Ok(Response::new(AlertTestResult { failure, advice, status, answer }))
     }
 }

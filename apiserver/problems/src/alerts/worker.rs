@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use minipod_apiserver_alarms::{
+use minipod_apiserver_alerts::{
     AlertMessage, Moment, Notifier, NotifierInputs, NotifierStep, ProblemSnapshot, REMINDER_INTERVAL, SaveOutcome,
     TargetProblems,
 };
@@ -16,7 +16,7 @@ use minipod_apiserver_nodes::last_lines;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_proto::{
     Kind,
-    alarms::{AlarmFormat, AlarmTarget, AlarmTargetStatus},
+    alerts::{AlertFormat, AlarmTarget, AlarmTargetStatus},
     v1::{Object, Time},
 };
 use tokio::sync::watch;
@@ -48,7 +48,7 @@ impl TargetView {
     /// Updates the target. `None` if this server cannot parse it.
     fn set_target(&mut self, task: &AlertsTask, object: &Object, revision: i64) -> Option<()> {
         (self.target, self.revision) = (AlarmTarget::read(object)?, revision);
-        let wants_list = self.target.spec.format != AlarmFormat::Heartbeat;
+        let wants_list = self.target.spec.format != AlertFormat::Heartbeat;
         self.list = wants_list.then(|| self.list.take().unwrap_or_else(|| task.problems.subscribe()));
         (self.found, self.findings) = Default::default();
         Some(())

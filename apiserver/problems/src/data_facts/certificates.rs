@@ -5,11 +5,11 @@
 use std::{collections::HashMap, path::Path};
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     explain::ExplanationInputs, key_pair::LeafCertificate, objects::cluster_secret, table::GatewayTable,
 };
 use minipod_apiserver_pki::Pki;
-use minipod_apiserver_problems::data::{CertificateFacts, CertificateRole, CertificateValidity, OngoingFailure};
+use minipod_apiserver_problem_rules::data::{CertificateFacts, CertificateRole, CertificateValidity, OngoingFailure};
 use minipod_proto::{
     Kind,
     v1::{Object, Time, object},
@@ -137,7 +137,7 @@ mod tests {
     use std::sync::Arc;
 
     use minipod_apiserver_cache::Limits;
-    use minipod_apiserver_ingress::note::{CERTIFICATE_MISSING, Note, Stage};
+    use minipod_apiserver_gateway_rules::note::{CERTIFICATE_MISSING, Note, Stage};
     use minipod_component_base::metrics::Registry;
     use minipod_identity::authority::CertificateAuthority;
     use minipod_proto::{Resource, v1::Secret};

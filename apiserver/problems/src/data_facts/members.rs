@@ -1,7 +1,7 @@
 //! Determines from the status reports of the datastore's members which of them are unavailable.
 
 use minipod_apiserver_members::compat;
-use minipod_apiserver_problems::data::{OngoingFailure, StoreMemberFacts};
+use minipod_apiserver_problem_rules::data::{OngoingFailure, StoreMemberFacts};
 use minipod_proto::v1::{StoreMember, Time};
 
 /// The state of all members; empty if all are healthy. `before` is the previous result.

@@ -12,12 +12,12 @@ mod upgrade;
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
-use minipod_apiserver_claim_data::recoverability::local_datastore;
+use minipod_apiserver_volumes::recoverability::local_datastore;
 use minipod_apiserver_grpc::open_ports::changes_of_finish;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::SharedPki;
-use minipod_apiserver_problems::data::{DataFacts, OngoingFailure, UnfinishedUpgrade};
+use minipod_apiserver_problem_rules::data::{DataFacts, OngoingFailure, UnfinishedUpgrade};
 use minipod_apiserver_recovery::Datastore;
 use minipod_apiserver_storage::StoreError;
 use minipod_apiserver_tunnels::{

@@ -4,7 +4,7 @@
 use std::sync::Mutex;
 
 use minipod_apiserver_cache::{ObservedReplica, ReplicaSummary, ServerFailure};
-use minipod_apiserver_problems::data::{ApiServerFacts, OFF_SECONDS, OngoingFailure};
+use minipod_apiserver_problem_rules::data::{ApiServerFacts, OFF_SECONDS, OngoingFailure};
 use minipod_apiserver_tunnels::{servers::name, sessions::Identity};
 use minipod_component_base::lock;
 use minipod_proto::v1::{DiskReport, Time};

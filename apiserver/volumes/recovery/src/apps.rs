@@ -1,4 +1,4 @@
-//! Groups workloads, pods and PersistentVolumeClaims (PVCs) into apps. An app is a Compose project, a top-level
+//! Groups workloads, pods and PVCs into apps. An app is a Compose project, a top-level
 //! workload, a pod without one, or a PVC that none of these uses.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

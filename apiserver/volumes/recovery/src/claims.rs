@@ -1,11 +1,11 @@
-//! Whether the data of a PersistentVolumeClaim (PVC) would survive the loss of its node: in a backup, or in a *standby
+//! Whether the data of a PVC would survive the loss of its node: in a backup, or in a *standby
 //! copy*, its replica on a second node.
 
 use std::cmp::Reverse;
 
 use minipod_proto::{
     Resource,
-    claim_data::DataRecord,
+    volume_data::DataRecord,
     claims::{self, Directory},
     v1::{PersistentVolumeClaim as Claim, RecoveryCopy, Time, recovery_copy, recovery_gap::Effect, recovery_part},
 };

@@ -1,4 +1,4 @@
-//! Finds the hostPath volumes that no backup saves. A backup has a host path only if a PersistentVolumeClaim (PVC)
+//! Finds the hostPath volumes that no backup saves. A backup has a host path only if a PVC
 //! *stands for* it, see [`minipod_proto::host_paths`].
 
 use std::{

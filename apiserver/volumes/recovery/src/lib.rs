@@ -2,7 +2,7 @@
 //! still have that part? `minictl backup status`, the dashboard, `minictl check`, the problem `AppNotRecoverable` and
 //! the placement of volumes all use this crate. It does no I/O. See docs/design/recovery.md.
 //!
-//! A *part* is a PersistentVolumeClaim (PVC), a host path, an image, or the app's API objects. A *copy* counts only if
+//! A *part* is a PVC, a host path, an image, or the app's API objects. A *copy* counts only if
 //! something has observed it, and a *gap* says why a part has none, with the commands that fix that.
 //!
 //! | file | purpose |

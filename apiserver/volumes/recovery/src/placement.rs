@@ -1,4 +1,4 @@
-//! The nodes that a PersistentVolumeClaim (PVC) should avoid, because one failure would destroy both its data and its
+//! The nodes that a PVC should avoid, because one failure would destroy both its data and its
 //! backups. Restores, moves, drains, standby copies and a PVC's first pod prefer other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@ use minipod_api_types::{ClusterView, SharedObject};
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{DataRecord, Policy, Standby, StandbyPolicy},
+    volume_data::{DataRecord, Policy, Standby, StandbyPolicy},
     data_kinds::{CARE, CareRecord, DestinationContents, IntactBackup, PASSWORD_EXPORTS, RepositoryContents},
     host_paths::{ANNOTATION, HostPaths},
     manifest,

@@ -4,8 +4,8 @@
 use minipod_apiserver_storage::{Guard, injected_bugs::Bug};
 use minipod_proto::{
     Kind, Resource,
-    claim_data::Role,
-    claim_work::{CopyName, WantedImage},
+    volume_data::Role,
+    volume_work::{CopyName, WantedImage},
     claims::Directory,
     data_kinds::{self, MoveSpec, RestoreSpec},
     error_reason::ErrorReason,

@@ -1,11 +1,11 @@
-//! The steps of a restore that concern the host paths which PersistentVolumeClaims (PVCs) stand for.
+//! The steps of a restore that concern the host paths which PVCs stand for.
 //!
 //! The node only stages their content before the commit, so a failed attempt leaves the paths alone. It puts the
 //! content in place after the commit: for the first pod, or for [`finish`], whichever comes first.
 
 use minipod_proto::{
     Kind, Resource,
-    claim_work::{CopyName, HostPathWork, Report},
+    volume_work::{CopyName, HostPathWork, Report},
     data_kinds::Phase,
     host_paths::HostPaths,
     v1::PersistentVolumeClaim as Claim,

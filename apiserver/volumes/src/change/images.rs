@@ -2,7 +2,7 @@
 
 use minipod_apiserver_tunnels::Tenant;
 use minipod_proto::{
-    claim_work::{self, WantedImage, Work},
+    volume_work::{self, WantedImage, Work},
     images,
     v1::{ImagePullRequest, open_stream::Request},
 };
@@ -54,7 +54,7 @@ impl ImagePuller<'_> {
 
     async fn provide(&self, node: &str, image: &WantedImage) -> JobResult<Option<String>> {
         let work = Work::ProvideImage(image.clone());
-        let Some(refusal) = self.refusal(node, Request::ClaimWork(claim_work::encode(&work))).await? else {
+        let Some(refusal) = self.refusal(node, Request::VolumeWork(volume_work::encode(&work))).await? else {
             return Ok(None);
         };
         match refusal.code() {

@@ -3,7 +3,7 @@
 //! A PVC's replication state (`claim.data()`) lists its *standby copy*, a replica on a second node, and its *spares*,
 //! such as partial copies. A node's *ledger* records its capacity and its pods' resource requests.
 
-use minipod_proto::{Resource, claim_data::Role, data_kinds::Phase, error_reason::ErrorReason};
+use minipod_proto::{Resource, volume_data::Role, data_kinds::Phase, error_reason::ErrorReason};
 use tokio::time::Instant;
 
 use super::{

@@ -1,4 +1,4 @@
-//! Warns when a move or a restore has left PersistentVolumeClaims (PVCs) on the node that stores their backups.
+//! Warns when a move or a restore has left PVCs on the node that stores their backups.
 
 use minipod_apiserver_recovery::placement::shared_node_warning;
 use minipod_apiserver_storage::keys;

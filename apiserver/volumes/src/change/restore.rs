@@ -7,8 +7,8 @@ use minipod_apiserver_auth::permissions::Permission;
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{LastBackup, Role},
-    claim_work::CopyName,
+    volume_data::{LastBackup, Role},
+    volume_work::CopyName,
     data_kinds::RestoreSpec,
     host_paths::HostPaths,
     templates,

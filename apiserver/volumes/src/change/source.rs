@@ -15,7 +15,7 @@ use minipod_apiserver_storage::injected_bugs::Bug;
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Resource,
-    claim_work::{CopyName, HostPathWork, Order, Report, Work},
+    volume_work::{CopyName, HostPathWork, Order, Report, Work},
     host_paths::HostPaths,
     unwritable,
     v1::{PersistentVolumeClaim as Claim, Time},

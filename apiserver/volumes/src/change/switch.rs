@@ -1,4 +1,4 @@
-//! The cutover of a volume move or restore: copies the data, locks the PersistentVolumeClaims (PVCs) against new pods
+//! The cutover of a volume move or restore: copies the data, locks the PVCs against new pods
 //! (`Hold`), stops the pods, and switches all PVCs to their new directories in one transaction.
 //!
 //! A PVC's replication state (`claim.data()`) may include a *standby copy*, a replica on a second node. *Promoting*
@@ -13,8 +13,8 @@ use minipod_apiserver_storage::{Guard, error::ApiError, injected_bugs::Bug};
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{DataRecord, Hold, Role, copy_id},
-    claim_work::{CopyName, Work},
+    volume_data::{DataRecord, Hold, Role, copy_id},
+    volume_work::{CopyName, Work},
     claims,
     data_kinds::{self, Phase, RestoreSet},
     v1::{EvictRequest, PersistentVolumeClaim as Claim, Pod},

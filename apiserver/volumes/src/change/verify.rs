@@ -6,8 +6,8 @@ use std::{sync::atomic::AtomicU64, time::Duration};
 use futures_util::future::join_all;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::Role,
-    claim_work::{CopyName, Report, Work},
+    volume_data::Role,
+    volume_work::{CopyName, Report, Work},
     v1::PersistentVolumeClaim as Claim,
 };
 

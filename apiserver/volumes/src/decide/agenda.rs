@@ -13,7 +13,7 @@ use minipod_api_types::ClusterView;
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{DataRecord, KEEP_SECONDS, Spare},
+    volume_data::{DataRecord, KEEP_SECONDS, Spare},
     claims::Directory,
     data_kinds::{self, BackupDestination, BackupPlan, Phase, Progress, Typed},
     node_loss::is_marked_silent,

@@ -1,4 +1,4 @@
-//! Chooses the PersistentVolumeClaims (PVCs) that a backup of a namespace saves.
+//! Chooses the PVCs that a backup of a namespace saves.
 
 use std::collections::{BTreeMap, BTreeSet};
 

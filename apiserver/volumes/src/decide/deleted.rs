@@ -1,9 +1,9 @@
-//! Decides which copies of a PersistentVolumeClaim (PVC) become [deleted volumes](minipod_proto::deleted_volumes), who
+//! Decides which copies of a PVC become [deleted volumes](minipod_proto::deleted_volumes), who
 //! sees those, and which PVC can take one back.
 
 use minipod_proto::{
     Resource,
-    claim_data::{DataRecord, KEEP_SECONDS, Role, Spare},
+    volume_data::{DataRecord, KEEP_SECONDS, Role, Spare},
     deleted_volumes::{DeletedVolume, ERASE_ON_DELETE, KEEP_HOURS},
     v1::{PersistentVolumeClaim as Claim, Time, VolumeDirectory},
 };

@@ -1,8 +1,8 @@
-//! Decisions about a PersistentVolumeClaim (PVC) with a standby copy (a replica on a second node): its resize status,
+//! Decisions about a PVC with a standby copy (a replica on a second node): its resize status,
 //! and whether the copy is stale.
 
 use minipod_proto::{
-    claim_data::{DataRecord, RESIZE_ERROR},
+    volume_data::{DataRecord, RESIZE_ERROR},
     claims::STORAGE,
     v1::{PersistentVolumeClaim as Claim, PersistentVolumeClaimCondition, Time},
 };

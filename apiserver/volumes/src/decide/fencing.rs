@@ -8,7 +8,7 @@ use minipod_api_types::ClusterView;
 use minipod_decisions::volumes::is_out_of_service;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{Standby, StandbyPolicy},
+    volume_data::{Standby, StandbyPolicy},
     claims,
     node_loss::{self, DEADLINES},
     unwritable,

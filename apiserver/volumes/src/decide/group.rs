@@ -1,4 +1,4 @@
-//! Finds the PersistentVolumeClaims (PVCs) that must stay together: all PVCs of a pod, and all pods of these PVCs.
+//! Finds the PVCs that must stay together: all PVCs of a pod, and all pods of these PVCs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

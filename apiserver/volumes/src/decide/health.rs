@@ -1,11 +1,11 @@
-//! Decisions about damage in the *disks* (btrfs images) of a PersistentVolumeClaim (PVC) and of its standby copy, the
+//! Decisions about damage in the *disks* (btrfs images) of a PVC and of its standby copy, the
 //! replica on a second node. `claim.data()` is the PVC's replication state.
 
 use minipod_api_types::ClusterView;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{DataRecord, Role},
-    claim_work::DiskHealth,
+    volume_data::{DataRecord, Role},
+    volume_work::DiskHealth,
     features::VOLUME_SCRUBS,
     v1::{PersistentVolumeClaim as Claim, Time},
 };
@@ -75,7 +75,7 @@ pub fn why_unfit_for_failover(claims: &[Claim]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::claim_data::{Hold, Standby};
+    use minipod_proto::volume_data::{Hold, Standby};
 
     use super::*;
     use crate::decide::record::{self, Commit};

@@ -1,4 +1,4 @@
-//! Decides which host paths a backup saves, and which ones a restore replaces. A PersistentVolumeClaim (PVC) can
+//! Decides which host paths a backup saves, and which ones a restore replaces. A PVC can
 //! *stand for* paths of its node, see [`minipod_proto::host_paths`].
 
 use minipod_api_types::ClusterView;

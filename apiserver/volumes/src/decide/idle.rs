@@ -1,11 +1,11 @@
-//! Decisions about idle volumes: PersistentVolumeClaims (PVCs) whose data does not change, so that syncing their
+//! Decisions about idle volumes: PVCs whose data does not change, so that syncing their
 //! standby copy (the replica on a second node) can be skipped. `claim.data()` is a PVC's replication state, and its
 //! `hold` locks pods out during a move or restore.
 
 use minipod_api_types::ClusterView;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::Standby,
+    volume_data::Standby,
     claims::Directory,
     features::STANDBY_CHECKS,
     v1::{MicroTime, PersistentVolumeClaim as Claim},

@@ -4,10 +4,10 @@ use minipod_api_types::ClusterView;
 use minipod_decisions::pull_secrets::credentials;
 use minipod_proto::{
     Resource,
-    claim_work::WantedImage,
+    volume_work::WantedImage,
     image_pins::ImagePins,
     images,
-    v1::{Pod, PodHelper},
+    v1::{Pod, PodSidecar},
 };
 
 /// The distinct images, each with its pod's registry credentials. Optional injected sidecars (`helpers`) are left out:
@@ -16,7 +16,7 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
     let mut all = Vec::new();
     for pod in pods {
         let mut app = pod.clone();
-        minipod_proto::helpers::hide(&mut app);
+        minipod_proto::injected_sidecars::hide(&mut app);
         // A pod that was pinned while it ran still names the tag, but its replacement will name the digest.
         ImagePins::of_pod(pod.meta()).apply_to_new_pod(&mut app, |_, _| None);
 
@@ -38,7 +38,7 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
 
 /// An injected sidecar's image, pull policy and pull Secret keys. The image has the same content as in other pods that
 /// run this sidecar revision.
-fn sidecar_image(sidecar: &PodHelper) -> Option<(String, &str, &[String])> {
+fn sidecar_image(sidecar: &PodSidecar) -> Option<(String, &str, &[String])> {
     let container = sidecar.container.as_ref()?;
     let tag = &container.image;
     let policy = &*container.image_pull_policy;

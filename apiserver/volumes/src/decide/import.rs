@@ -1,10 +1,10 @@
-//! Decides how `minictl volume import` may write to a PersistentVolumeClaim (PVC).
+//! Decides how `minictl volume import` may write to a PVC.
 //!
 //! An import either *stages* a new directory and switches to it like a restore, or *updates* the directory that an
 //! earlier import has left. A PVC is *locked* while it awaits its content: no pod starts on it.
 
 use minipod_proto::{
-    claim_data::{DataRecord, Hold, Role},
+    volume_data::{DataRecord, Hold, Role},
     volume_transfer::ClaimContent,
 };
 

@@ -1,4 +1,4 @@
-//! Finds the data of a namespace that no backup can save: host paths that no PersistentVolumeClaim (PVC) stands for,
+//! Finds the data of a namespace that no backup can save: host paths that no PVC stands for,
 //! and volumes on network storage. Unless the plan excludes such data, its backups are incomplete.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use minipod_apiserver_recovery::host_paths::uncovered;
 use minipod_proto::{
     Kind, Resource, claims,
     data_kinds::PlanSpec,
-    helpers,
+    injected_sidecars,
     host_paths::is_within,
     templates,
     v1::{PersistentVolumeClaim as Claim, Pod},
@@ -100,7 +100,7 @@ fn present_and_future_pods(view: &dyn ClusterView, namespace: &str, host_claims:
     pods.extend(current.filter_map(|workload| templates::first_pod_of(&workload)));
 
     for pod in &mut pods {
-        helpers::hide(pod);
+        injected_sidecars::hide(pod);
         show_use(pod, host_claims, view);
     }
     pods

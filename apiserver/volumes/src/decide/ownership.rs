@@ -1,11 +1,11 @@
 //! Decides what owns a copy of volume data that a node has found on its disk. A copy without an owner is an *orphan*,
-//! such as the directory of a PersistentVolumeClaim (PVC) that a restored datastore does not have.
+//! such as the directory of a PVC that a restored datastore does not have.
 
 use std::path::Path;
 
 use minipod_proto::{
     Resource,
-    claim_data::{Role, Spare},
+    volume_data::{Role, Spare},
     claims::{self, Directory},
     v1::{PersistentVolumeClaim as Claim, VolumeDirectory, volume_directory::Form},
 };
@@ -131,7 +131,7 @@ pub fn earlier_data<'a>(claim: &Claim, node: &str, orphans: &'a [VolumeDirectory
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::claim_data::{DataRecord, Standby};
+    use minipod_proto::volume_data::{DataRecord, Standby};
 
     use super::*;
 

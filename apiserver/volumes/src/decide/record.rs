@@ -7,7 +7,7 @@
 
 use minipod_clock::Timers;
 use minipod_proto::{
-    claim_data::{DataRecord, Hold, KEEP_SECONDS, Role, Spare, Standby},
+    volume_data::{DataRecord, Hold, KEEP_SECONDS, Role, Spare, Standby},
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 

@@ -6,7 +6,7 @@
 use minipod_api_types::ClusterView;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_proto::{
-    Kind, Resource, claim_data::ceiling, claim_work::CopyName, data_kinds::RestoreSpec,
+    Kind, Resource, volume_data::ceiling, volume_work::CopyName, data_kinds::RestoreSpec,
     v1::PersistentVolumeClaim as Claim,
 };
 

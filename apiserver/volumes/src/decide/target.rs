@@ -1,4 +1,4 @@
-//! Ranks candidate nodes for a group of PersistentVolumeClaims (PVCs). Data is useless on a node where its pods cannot
+//! Ranks candidate nodes for a group of PVCs. Data is useless on a node where its pods cannot
 //! run, so this applies the scheduler's hard constraints. It serves moves, restores, and the placement of *standby
 //! copies* (volume replicas on a second node).
 
@@ -10,8 +10,8 @@ use minipod_apiserver_storage::ledger::{self, Ledger, NodeFitError};
 use minipod_decisions::{consumers, volumes};
 use minipod_proto::{
     Kind, Resource,
-    claim_data::Role,
-    claim_work::{CopyName, Inspection, disk_file_bytes},
+    volume_data::Role,
+    volume_work::{CopyName, Inspection, disk_file_bytes},
     claims, features, images,
     rules::{Rules, Term},
     scheduling, templates,

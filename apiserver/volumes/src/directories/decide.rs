@@ -6,7 +6,7 @@
 
 use minipod_proto::{
     Resource,
-    claim_data::{Role, Spare, split_copy_id},
+    volume_data::{Role, Spare, split_copy_id},
     claims::Directory,
     v1::{ContainerStatus, PersistentVolumeClaim, Pod},
 };

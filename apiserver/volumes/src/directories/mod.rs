@@ -1,4 +1,4 @@
-//! Tracks the node-local data directories of bound PersistentVolumeClaims (PVCs). A PVC records that its directory
+//! Tracks the node-local data directories of bound PVCs. A PVC records that its directory
 //! exists, so that no agent creates a second, empty one. It becomes `Lost` when its node is deleted or lacks the
 //! directory, and `Bound` again when a node of that name has it.
 //!

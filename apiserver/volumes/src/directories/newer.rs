@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::UpdateDecision;
-use minipod_proto::{Kind, Resource, claim_data::split_copy_id};
+use minipod_proto::{Kind, Resource, volume_data::split_copy_id};
 
 use super::{DirectoryController, decide::with_newer_copy};
 

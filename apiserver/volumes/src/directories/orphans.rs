@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use minipod_apiserver_claim_data::{decide::ownership::earlier_data, orphans::NodeSurvey};
+use minipod_apiserver_volumes::{decide::ownership::earlier_data, orphans::NodeSurvey};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_component_base::lock;

@@ -1,4 +1,4 @@
-//! Imports a tree into a PersistentVolumeClaim (PVC). `decide::import` chooses the way.
+//! Imports a tree into a PVC. `decide::import` chooses the way.
 //!
 //! A staged tree becomes the PVC's directory as in a restore: the `Hold` consumes an epoch, the node seals the copy, and
 //! a transaction commits it. Unlike a restore, this stops no pod, and runs on any API server.
@@ -8,8 +8,8 @@ use std::slice::from_ref;
 use minipod_api_types::ClusterView;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{AWAIT_RESTORE, Hold, Role, copy_id},
-    claim_work::CopyName,
+    volume_data::{AWAIT_RESTORE, Hold, Role, copy_id},
+    volume_work::CopyName,
     claims,
     v1::{PersistentVolumeClaim as Claim, VolumeTransferReady, VolumeTransferResult},
     volume_transfer::{ClaimContent, NewEntry, TransferReport, TransferWork},

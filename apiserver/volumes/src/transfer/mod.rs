@@ -3,7 +3,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `request.rs` | checks the request, the permission for a host path, and the PersistentVolumeClaim (PVC) |
+//! | `request.rs` | checks the request, the permission for a host path, and the PVC |
 //! | `relay.rs` | talks to the client and the nodes |
 //! | `import.rs` | locks the PVC, fills it, and switches its directory |
 
@@ -18,7 +18,7 @@ use minipod_component_base::grpc_service;
 use minipod_identity::User;
 use minipod_proto::{
     Resource,
-    claim_work::CopyName,
+    volume_work::CopyName,
     v1::{
         VolumeTransferFrame, VolumeTransferReady, VolumeTransferResult, VolumeTransferStart,
         volume_transfer_frame::Frame, volume_transfers_server,

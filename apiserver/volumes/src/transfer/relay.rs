@@ -7,7 +7,7 @@ use bytes::Bytes;
 use minipod_apiserver_tunnels::{Tenant, Tunnel, frame};
 use minipod_proto::{
     Kind,
-    claim_work::{self, Order},
+    volume_work::{self, Order},
     features,
     v1::{
         VolumeTransferFrame, VolumeTransferReady, VolumeTransferResult, open_stream::Request, tunnel_frame::Frame,
@@ -64,7 +64,7 @@ fn client_gone() -> JobError {
 impl NodeEnd {
     pub async fn open(cluster: &Cluster, tenant: &Tenant, node: &str, work: &TransferWork) -> JobResult<NodeEnd> {
         check_agent(cluster, node)?;
-        let request = Request::VolumeTransfer(claim_work::encode(work));
+        let request = Request::VolumeTransfer(volume_work::encode(work));
 
         Ok(NodeEnd { tunnel: cluster.tunnels.open_for(tenant.clone(), node, request, "").await? })
     }
@@ -109,7 +109,7 @@ impl NodeEnd {
 
     /// Makes the received tree the directory of this epoch, and returns its path.
     pub async fn seal(&mut self, epoch: u64) -> JobResult<String> {
-        self.send(Frame::ClaimWork(claim_work::encode(&Order::Seal { epoch }))).await;
+        self.send(Frame::VolumeWork(volume_work::encode(&Order::Seal { epoch }))).await;
 
         match self.report().await? {
             TransferReport::Sealed { path } => Ok(path),
@@ -128,7 +128,7 @@ impl NodeEnd {
             let next = self.tunnel.next().await;
             match next.map_err(|status| JobError::from(status).context(&format!("node {}", self.tunnel.node)))? {
                 Some(Frame::Data(chunk)) => return Ok(NodeMessage::Data(chunk)),
-                Some(Frame::ClaimWork(json)) => return Ok(NodeMessage::Report(claim_work::decode(&json)?)),
+                Some(Frame::VolumeWork(json)) => return Ok(NodeMessage::Report(volume_work::decode(&json)?)),
                 Some(_) => {}
                 None => return Err(self.unexpected()),
             }

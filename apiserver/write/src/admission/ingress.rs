@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_http::notes;
-use minipod_apiserver_ingress::{
+use minipod_apiserver_gateway_rules::{
     ingress::{self, Ingress},
     preview,
 };

@@ -1,4 +1,4 @@
-//! Applies the LimitRanges of a namespace to pods and PersistentVolumeClaims (PVCs). The crate minipod-decisions has
+//! Applies the LimitRanges of a namespace to pods and PVCs. The crate minipod-decisions has
 //! their rules.
 
 use minipod_api_types::{ClusterView, SharedObject};

@@ -1,5 +1,5 @@
 //! Admission steps that inject the containers of Sidecar objects into a new pod, and preserve them in every later
-//! write. The API types call an injected sidecar a `helper` (`PodHelper`, `spec.helpers`).
+//! write. The API types call an injected sidecar a `helper` (`PodSidecar`, `spec.helpers`).
 
 use std::{
     collections::HashMap,
@@ -14,9 +14,9 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::sidecar::{Injector, sort_by_precedence, versions::used_volumes};
 use minipod_proto::{
     Kind, Resource,
-    helpers::{self, ANNOTATION},
+    injected_sidecars::{self, ANNOTATION},
     sidecars::{self, Sidecar},
-    v1::{Container, Object, Pod, PodHelper, Time},
+    v1::{Container, Object, Pod, PodSidecar, Time},
 };
 
 use crate::registry::Registry;
@@ -31,7 +31,7 @@ impl Injectors {
     /// Replaces the injected sidecars that a new pod was sent with by those of the Sidecars that select it.
     pub(crate) async fn inject(&self, registry: &Registry, pod: &mut Pod, now: Time) -> Result<(), ApiError> {
         let cache = &*registry.cache;
-        helpers::edit(pod, Vec::clear);
+        injected_sidecars::edit(pod, Vec::clear);
         if sidecars::KINDS.into_iter().all(|kind| cache.count(kind) == 0) {
             return Ok(());
         }
@@ -70,7 +70,7 @@ impl Injectors {
 }
 
 /// Copies the changes that defaults, webhooks and LimitRanges made to a sidecar in `pod` back into its `version`.
-pub(crate) fn take_changes(version: &mut PodHelper, pod: &Pod) {
+pub(crate) fn take_changes(version: &mut PodSidecar, pod: &Pod) {
     let spec = pod.spec();
     if let Some(changed) = spec.init_containers.iter().find(|container| container.name == version.name()) {
         let restart_policy = "Always".to_owned();
@@ -89,15 +89,15 @@ pub(crate) fn take_changes(version: &mut PodHelper, pod: &Pod) {
 ///
 /// # Errors
 /// When the rest of the pod depends on an injected sidecar, which may be removed at any time.
-pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiError> {
+pub(crate) fn set(pod: &mut Pod, versions: Vec<PodSidecar>) -> Result<(), ApiError> {
     // The first call removes the injected sidecars that the sender has seen, and the second one those of `versions`.
-    helpers::hide(pod);
+    injected_sidecars::hide(pod);
     pod.spec_mut().helpers = versions;
     if pod.spec().helpers.is_empty() {
         return Ok(());
     }
 
-    helpers::hide(pod);
+    injected_sidecars::hide(pod);
     let spec = pod.spec();
     let debug: Vec<Container> = spec.ephemeral_containers.iter().map(|debug| debug.as_container()).collect();
     for container in spec.all_containers().chain(&debug) {
@@ -123,7 +123,7 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
         }
     }
 
-    helpers::show(pod);
+    injected_sidecars::show(pod);
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 //! checked, so that a stored object can always be updated.
 
 use minipod_apiserver_kinds::ObjectDraft;
-use minipod_apiserver_problems::ProblemKind;
+use minipod_apiserver_problem_rules::ProblemKind;
 use minipod_proto::{
     Kind,
     problem::{Problem, near},

@@ -1,4 +1,4 @@
-//! Gives a new PersistentVolumeClaim (PVC) the default StorageClass, and lets a PVC grow only if its class allows that.
+//! Gives a new PVC the default StorageClass, and lets a PVC grow only if its class allows that.
 
 use std::cmp::Reverse;
 
@@ -8,7 +8,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::volumes::get_class;
 use minipod_proto::{
     Resource,
-    claim_data::{self, DataRecord, Policy},
+    volume_data::{self, DataRecord, Policy},
     claims,
     quantity::Quantity,
     v1::{Object, PersistentVolumeClaim as Claim, object},
@@ -37,7 +37,7 @@ pub async fn set_default(registry: &Registry, new: &mut Object) -> Result<(), Ap
 /// Copies the class's current parameters into the PVC's data record, the annotation with its replication and backup
 /// state.
 fn record_policy(claim: &mut Claim, policy: Option<Policy>) {
-    let awaits_restore = claim.meta().annotations.contains_key(claim_data::AWAIT_RESTORE);
+    let awaits_restore = claim.meta().annotations.contains_key(volume_data::AWAIT_RESTORE);
     if (policy.is_some() || awaits_restore) && !claim.is_barred_from_directory() {
         claim.change_data(|data| *data = DataRecord { policy, awaits_restore, ..DataRecord::default() });
     }
@@ -55,7 +55,7 @@ fn record_backup_nodes(claim: &mut Claim, view: &dyn ClusterView) {
 fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a TypedObject<StorageClass>>) {
     claim.take_annotated_class();
     claim.meta_mut().annotations.remove(claims::DIRECTORY);
-    claim.meta_mut().annotations.remove(claim_data::ANNOTATION);
+    claim.meta_mut().annotations.remove(volume_data::ANNOTATION);
     if claim.class() != claims::CLASS {
         return;
     }

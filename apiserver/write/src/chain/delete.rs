@@ -155,7 +155,7 @@ impl WriteChain {
     /// # Errors
     /// Same as [`WriteChain::evict`].
     pub fn evict_for_data(&self, eviction: EvictRequest) -> BoxFuture<'_, Result<DeleteResponse, ApiError>> {
-        let why = (minipod_proto::claim_data::EVICTION_REASON, "the data of its claims is being moved or restored");
+        let why = (minipod_proto::volume_data::EVICTION_REASON, "the data of its claims is being moved or restored");
         Box::pin(self.evict_as(WriteRequest::by_controller(Operation::Create, Kind::Pod), eviction, why))
     }
 

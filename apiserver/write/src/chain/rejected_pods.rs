@@ -8,7 +8,7 @@ use minipod_decisions::{rollout_analysis::FailureCause, sidecar::first_pod};
 use minipod_proto::{
     Kind, Resource,
     sidecars::Sidecar,
-    v1::{Object, Pod, PodHelper},
+    v1::{Object, Pod, PodSidecar},
 };
 
 use super::WriteChain;
@@ -23,7 +23,7 @@ impl WriteChain {
         })
     }
 
-    async fn blame_sidecar(&self, rejected: &Pod, injected: &PodHelper) -> Option<()> {
+    async fn blame_sidecar(&self, rejected: &Pod, injected: &PodSidecar) -> Option<()> {
         let (kind, name) = injected.source.split_once('/')?;
         let kind = Kind::from_name(kind)?;
         let key = if kind.namespaced() { format!("{}/{name}", rejected.namespace()) } else { name.to_owned() };
@@ -37,7 +37,7 @@ impl WriteChain {
         self.registry.modify_without_admission(kind, &key, decide).await.ok().map(drop)
     }
 
-    fn with_failure(&self, stored: &Object, injected: &PodHelper, cause: &FailureCause) -> Option<UpdateDecision> {
+    fn with_failure(&self, stored: &Object, injected: &PodSidecar, cause: &FailureCause) -> Option<UpdateDecision> {
         let mut document = stored.as_document()?.clone();
         let status = first_pod::failed_status(&Sidecar::read(&document)?, injected, cause, self.registry.now())?;
         set_status(&mut document, serde_json::json!(status));

@@ -10,7 +10,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::ineffective;
 use minipod_proto::{
     Kind, Resource,
-    v1::{Object, Pod, PodHelper, object},
+    v1::{Object, Pod, PodSidecar, object},
 };
 use minipod_volume_binding::host_claims;
 use prost::Message;
@@ -311,7 +311,7 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    fn keep_sidecars(&self, old: Option<&Pod>, pod: &mut Pod, mut injected: Vec<PodHelper>) -> Result<(), ApiError> {
+    fn keep_sidecars(&self, old: Option<&Pod>, pod: &mut Pod, mut injected: Vec<PodSidecar>) -> Result<(), ApiError> {
         if let Some(old) = old {
             return sidecars::keep(old, pod, self.request.subresource);
         }

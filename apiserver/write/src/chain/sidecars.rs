@@ -17,8 +17,8 @@ use minipod_decisions::{
 use minipod_proto::{
     Kind, Resource,
     error_reason::ErrorReason,
-    helpers::Role,
-    v1::{Object, Pod, PodHelper},
+    injected_sidecars::Role,
+    v1::{Object, Pod, PodSidecar},
 };
 
 use super::{WriteChain, run_steps::Admission};
@@ -139,7 +139,7 @@ impl WriteChain {
     }
 
     /// The version as admission leaves it.
-    async fn admit_version(&self, pod: &Pod, version: &PodHelper) -> Result<PodHelper, InjectionBlocker> {
+    async fn admit_version(&self, pod: &Pod, version: &PodSidecar) -> Result<PodSidecar, InjectionBlocker> {
         let candidate = versions::new_pod_with(&as_new(pod), version.clone())?;
         let admitted = self.trial(candidate, &version.source).await.map_err(|error| blocker_of(&error))?;
 

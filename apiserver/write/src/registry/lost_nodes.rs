@@ -9,9 +9,9 @@ use minipod_apiserver_kinds::{self as kinds, WriteContext};
 use minipod_apiserver_storage::{CommitOutcome, Guard, error::ApiError};
 use minipod_component_base::trace::{PodName, Span};
 use minipod_proto::{
-    Kind, Resource, claim_data,
+    Kind, Resource, volume_data,
     disruption::DISRUPTION_TARGET,
-    helpers::Role,
+    injected_sidecars::Role,
     v1::{Object, Pod, Time},
 };
 
@@ -93,7 +93,7 @@ impl Registry {
 /// Whether a pod was evicted so that its volume data can move, and no controller would recreate it.
 pub fn returns_after_eviction(pod: &Pod) -> bool {
     let is_for_data =
-        pod.condition(DISRUPTION_TARGET).is_some_and(|condition| condition.reason == claim_data::EVICTION_REASON);
+        pod.condition(DISRUPTION_TARGET).is_some_and(|condition| condition.reason == volume_data::EVICTION_REASON);
     is_for_data && pod.meta().controller().is_none()
 }
 

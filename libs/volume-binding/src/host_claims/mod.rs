@@ -1,4 +1,4 @@
-//! *Host claims*: the PersistentVolumeClaims (PVCs) that minipod creates for the data that a namespace keeps in
+//! *Host claims*: the PVCs that minipod creates for the data that a namespace keeps in
 //! directories of a node, which are its writable hostPath volumes and its [`LocalVolume`]s.
 //!
 //! A host claim [stands for](minipod_proto::host_paths) these paths, so backups and restores cover them. It also lists

@@ -7,7 +7,7 @@ use std::{
 
 use minipod_api_types::{ClusterView, SharedObject, top_workload};
 use minipod_proto::{
-    Kind, Resource, claims, helpers,
+    Kind, Resource, claims, injected_sidecars,
     host_paths::{HostPaths, is_within},
     node_loss,
     v1::{HostPathVolumeSource, NodeSelectorTerm, ObjectMeta, PersistentVolumeClaim as Claim, Pod},
@@ -156,7 +156,7 @@ pub(super) fn shared_paths(meta: &ObjectMeta, pod: &Pod) -> Vec<String> {
 /// An injected sidecar's files do not belong to the app.
 fn without_injected_sidecars(pod: &Pod) -> Pod {
     let mut own = pod.clone();
-    helpers::hide(&mut own);
+    injected_sidecars::hide(&mut own);
     own
 }
 

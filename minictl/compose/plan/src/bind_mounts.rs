@@ -1,5 +1,5 @@
 //! Translates a bind mount according to its [`MountPlace`]. Without a known place, a relative path is treated as in
-//! minipod 0.1.2: small files are copied, and each directory gets a PersistentVolumeClaim (PVC).
+//! minipod 0.1.2: small files are copied, and each directory gets a PVC.
 
 use std::{io::ErrorKind, path::Path};
 

@@ -1,4 +1,4 @@
-//! Creates the PersistentVolumeClaims (PVCs) of a Compose project.
+//! Creates the PVCs of a Compose project.
 
 use std::collections::{BTreeMap, BTreeSet};
 

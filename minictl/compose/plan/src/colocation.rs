@@ -1,4 +1,4 @@
-//! Keeps the pods that share PersistentVolumeClaims (PVCs) on one node, and chooses the node of new PVCs.
+//! Keeps the pods that share PVCs on one node, and chooses the node of new PVCs.
 //!
 //! If two pods landed on different nodes, a third that shares a PVC with each could never start. So all pods linked
 //! through PVCs reference one common PVC, even if they do not mount it. Unlike pod affinity, this also works while the

@@ -1,4 +1,4 @@
-//! Lists the PersistentVolumeClaims (PVCs) that a Compose project declares, and where each comes from. This does not
+//! Lists the PVCs that a Compose project declares, and where each comes from. This does not
 //! translate the project into objects, so it also works for files that `minictl compose up` would reject.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use minipod_compose_file::{DependencyCondition, HealthTest, Healthcheck};
 use minipod_proto::{
     image_declarations::ImageHealthcheck,
-    releases::UNHEALTHY_AFTER,
+    guarded_rollouts::UNHEALTHY_AFTER,
     v1::{Container, ExecAction, Probe},
 };
 use serde_json::json;

@@ -10,7 +10,7 @@
 //! | `pod`, `workload` | a pod template, and its Deployment or Job |
 //! | `restart`, `updates` | what happens when a process exits, and automatic image updates |
 //! | `process`, `health`, `security`, `resources`, `devices`, `pre_start` | container settings |
-//! | `mounts`, `claims`, `files` | volumes, PersistentVolumeClaims (PVCs), ConfigMaps and Secrets |
+//! | `mounts`, `claims`, `files` | volumes, PVCs, ConfigMaps and Secrets |
 //! | `data_layout`, `data_decision` | where each bind mount is, and the rules that decide it |
 //! | `bind_mounts`, `path_claims`, `inherited` | bind mounts, the PVCs that stand for host paths, and `volumes_from` |
 //! | `colocation` | the node of each PVC |

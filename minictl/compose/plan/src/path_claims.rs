@@ -1,4 +1,4 @@
-//! Creates the PersistentVolumeClaims (PVCs) that stand for host paths. Pods reference them without mounting them. That
+//! Creates the PVCs that stand for host paths. Pods reference them without mounting them. That
 //! ties the pods to the node, and lets backups and restores cover the paths. See [`minipod_proto::host_paths`].
 
 use std::{collections::BTreeSet, path::Path};

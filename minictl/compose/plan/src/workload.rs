@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 use minipod_compose_file::RestartRule;
 use minipod_proto::{
     Kind, fill,
-    releases::{BACK_WITH_CLAIMS, GUARDED, RELEASE, WATCH},
+    guarded_rollouts::{BACK_WITH_CLAIMS, GUARDED, RELEASE, WATCH},
     sleep::{self, Depth},
 };
 use serde_json::{Value, json};

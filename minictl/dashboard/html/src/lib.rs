@@ -12,7 +12,7 @@
 //! - An element with `data-key` or `id` keeps its DOM node across updates.
 //!
 //! To preview the design without a cluster, write the test samples to a directory and open them in a browser:
-//! `MINIPOD_PAGE_SAMPLES=/tmp/samples cargo test -p minipod-page samples`.
+//! `MINIPOD_PAGE_SAMPLES=/tmp/samples cargo test -p minipod-dashboard-html samples`.
 
 mod app;
 mod cluster;

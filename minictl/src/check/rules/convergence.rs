@@ -1,9 +1,9 @@
 //! A rule of `minictl check`: finds work that the cluster should have done by now, and nodes that are unreachable
 //! ("silent"), not ready or under pressure. A pod that fits on no node, keeps failing or has finished is not a finding.
 
-use minipod_proto::helpers::Role;
+use minipod_proto::injected_sidecars::Role;
 use minipod_proto::node_loss::is_marked_silent;
-use minipod_proto::v1::{Node, Pod, PodHelper};
+use minipod_proto::v1::{Node, Pod, PodSidecar};
 use minipod_proto::{Resource, defaults, features};
 
 use crate::check::cluster_state::StoreSnapshot;
@@ -77,9 +77,9 @@ fn problem_of(pod: &Pod, store: &StoreSnapshot) -> Option<String> {
     }
 }
 
-/// Checks one version of an injected sidecar (`PodHelper`). The previous version may run indefinitely, because it
+/// Checks one version of an injected sidecar (`PodSidecar`). The previous version may run indefinitely, because it
 /// serves until the new one works.
-fn sidecar_problem(pod: &Pod, sidecar: &PodHelper, now_ms: i64) -> Option<String> {
+fn sidecar_problem(pod: &Pod, sidecar: &PodSidecar, now_ms: i64) -> Option<String> {
     let title = || format!("container {} ({})", sidecar.name(), origin(sidecar));
     if pod.status().of_helper(sidecar).is_none() {
         return Some(format!("has the {}, which its node has not taken up", title()));

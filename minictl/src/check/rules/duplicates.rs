@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_proto::helpers::Role;
-use minipod_proto::v1::{PodHelper, PodRemains};
+use minipod_proto::injected_sidecars::Role;
+use minipod_proto::v1::{PodSidecar, PodRemains};
 use minipod_proto::{Resource, node_loss};
 
 use super::{ByUid, all_pod_resources, describe_process, live_runs};
@@ -66,7 +66,7 @@ fn instances(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Findi
 fn injected_sidecars(cluster_state: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     for (node, remains) in all_pod_resources(cluster_state) {
         let Some(pod) = pods.get(remains.uid.as_str()) else { continue };
-        let runs = |sidecar: &PodHelper| live_runs(remains).any(|run| run.container == sidecar.run_name);
+        let runs = |sidecar: &PodSidecar| live_runs(remains).any(|run| run.container == sidecar.run_name);
         for new in pod.spec().current_helpers().filter(|sidecar| !sidecar.overlaps && runs(sidecar)) {
             if pod.spec().helper_from(&new.source, Role::Predecessor).is_some_and(runs) {
                 let text = format!(

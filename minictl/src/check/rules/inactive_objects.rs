@@ -4,7 +4,7 @@
 
 use minipod_api_types::inactive::InactiveFeature;
 use minipod_identity::rbac::{ClusterRole, policy::impersonation};
-use minipod_proto::{Kind, names, releases, v1::Object};
+use minipod_proto::{Kind, names, guarded_rollouts, v1::Object};
 
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::{Evaluation, LISTED_KINDS};
@@ -38,7 +38,7 @@ fn warning(kind: Kind, object: &Object) -> Option<String> {
 
 fn of_deployment(kind: Kind, object: &Object) -> Option<InactiveFeature> {
     let meta = object.meta();
-    let is_dormant = kind == Kind::Deployment && releases::asks_for_guard(meta) && !releases::is_guarded(meta);
+    let is_dormant = kind == Kind::Deployment && guarded_rollouts::asks_for_guard(meta) && !guarded_rollouts::is_guarded(meta);
     is_dormant.then(|| InactiveFeature { lack: "has no guarded rollouts".to_owned(), advice: "", patch: None })
 }
 
@@ -107,10 +107,10 @@ mod tests {
     fn only_an_inactive_legacy_guarded_deployment_is_listed() {
         let found = warnings(&[Kind::Deployment], |kind| {
             let deployment = |name: &str, mark: &str| {
-                let meta = json!({"name": name, "annotations": {(releases::RELEASE): releases::GUARDED, mark: "true"}});
+                let meta = json!({"name": name, "annotations": {(guarded_rollouts::RELEASE): guarded_rollouts::GUARDED, mark: "true"}});
                 Document::from_json(json!({"kind": kind.name(), "metadata": meta})).expect("JSON")
             };
-            vec![deployment("stored", "a"), deployment("written", releases::ENFORCED)]
+            vec![deployment("stored", "a"), deployment("written", guarded_rollouts::ENFORCED)]
         });
         assert!(matches!(&found[..], [only] if only.contains("stored has no guarded rollouts")), "{found:?}");
     }

@@ -1,7 +1,7 @@
 //! A rule of `minictl check`: finds Ingresses with annotations that an earlier version stored without acting on them.
 
-use minipod_apiserver_ingress::ingress::{self, Ingress};
-use minipod_apiserver_ingress::note::AWAITS_WRITE;
+use minipod_apiserver_gateway_rules::ingress::{self, Ingress};
+use minipod_apiserver_gateway_rules::note::AWAITS_WRITE;
 use minipod_proto::Kind;
 
 use crate::check::cluster_state::ClusterState;

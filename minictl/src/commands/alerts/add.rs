@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use minipod_client::Query;
-use minipod_proto::alarms::{AlarmFormat, AlarmTarget, AlarmTargetSpec, CA_KEY, MinSeverity, TOKEN_KEY, URL_KEY};
+use minipod_proto::alerts::{AlertFormat, AlarmTarget, AlarmTargetSpec, CA_KEY, MinSeverity, TOKEN_KEY, URL_KEY};
 use minipod_proto::data_kinds::{SECRETS_NAMESPACE, new_object};
-use minipod_proto::v1::{AlarmTestRequest, Node, Object, Secret};
+use minipod_proto::v1::{AlertTestRequest, Node, Object, Secret};
 use minipod_proto::{Kind, Resource, names};
 
 use super::{HOW_TO_ADD, has_unmanaged_keys, is_own_key, scope, secret_name, targets, test};
@@ -87,17 +87,17 @@ enum FormatName {
     Heartbeat,
 }
 
-impl From<FormatName> for AlarmFormat {
-    fn from(name: FormatName) -> AlarmFormat {
+impl From<FormatName> for AlertFormat {
+    fn from(name: FormatName) -> AlertFormat {
         match name {
-            FormatName::Alertmanager => AlarmFormat::Alertmanager,
-            FormatName::Slack => AlarmFormat::Slack,
-            FormatName::Ntfy => AlarmFormat::Ntfy,
-            FormatName::Email => AlarmFormat::Email,
-            FormatName::Telegram => AlarmFormat::Telegram,
-            FormatName::Discord => AlarmFormat::Discord,
-            FormatName::Gotify => AlarmFormat::Gotify,
-            FormatName::Heartbeat => AlarmFormat::Heartbeat,
+            FormatName::Alertmanager => AlertFormat::Alertmanager,
+            FormatName::Slack => AlertFormat::Slack,
+            FormatName::Ntfy => AlertFormat::Ntfy,
+            FormatName::Email => AlertFormat::Email,
+            FormatName::Telegram => AlertFormat::Telegram,
+            FormatName::Discord => AlertFormat::Discord,
+            FormatName::Gotify => AlertFormat::Gotify,
+            FormatName::Heartbeat => AlertFormat::Heartbeat,
         }
     }
 }
@@ -138,11 +138,11 @@ fn read_text(path: &Path) -> Result<String, CliError> {
 }
 
 /// The requested format, or the one that the URL unambiguously implies. The error does not include the URL.
-fn format_of(url: &str, wanted: Option<FormatName>) -> Result<AlarmFormat, CliError> {
+fn format_of(url: &str, wanted: Option<FormatName>) -> Result<AlertFormat, CliError> {
     // The API server validates the rest of such a URL.
     let is_mail = url.starts_with("smtp://") || url.starts_with("smtps://");
     match (is_mail, wanted) {
-        (true, None | Some(FormatName::Email)) => return Ok(AlarmFormat::Email),
+        (true, None | Some(FormatName::Email)) => return Ok(AlertFormat::Email),
         (true, _) | (_, Some(FormatName::Email)) => {
             let hint = "e-mail needs a URL such as smtp://USER@HOST?to=ADDRESS, and the other formats an HTTP URL";
             return Err(CliError::usage("the URL does not match the format", hint));
@@ -153,14 +153,14 @@ fn format_of(url: &str, wanted: Option<FormatName>) -> Result<AlarmFormat, CliEr
     let parsed = url.parse::<http::Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
     let hint = "want one URL that begins with https:// or http://, such as https://ntfy.sh/TOPIC, or with smtp://";
     let uri = parsed.ok_or_else(|| CliError::usage("the URL is invalid", hint))?;
-    let Some(format) = wanted.map(AlarmFormat::from).or_else(|| implied_format(&uri)) else {
+    let Some(format) = wanted.map(AlertFormat::from).or_else(|| implied_format(&uri)) else {
         let hint = "add --format alertmanager, discord, gotify, ntfy, slack, telegram or heartbeat";
         return Err(CliError::usage("the URL does not show which format its receiver takes", hint));
     };
 
     let has_chat = uri.query().unwrap_or_default().split('&').any(|pair| pair.starts_with("chat_id="));
     // Telegram's other methods would report success without sending anything.
-    if format == AlarmFormat::Telegram && !(has_chat && uri.path().ends_with("/sendMessage")) {
+    if format == AlertFormat::Telegram && !(has_chat && uri.path().ends_with("/sendMessage")) {
         let hint = "want https://api.telegram.org/botTOKEN/sendMessage?chat_id=ID";
         return Err(CliError::usage("the Telegram URL is incomplete", hint));
     }
@@ -168,17 +168,17 @@ fn format_of(url: &str, wanted: Option<FormatName>) -> Result<AlarmFormat, CliEr
     Ok(format)
 }
 
-fn implied_format(uri: &http::Uri) -> Option<AlarmFormat> {
+fn implied_format(uri: &http::Uri) -> Option<AlertFormat> {
     let path = uri.path();
     Some(match uri.host()?.to_ascii_lowercase().as_str() {
-        "ntfy.sh" => AlarmFormat::Ntfy,
-        "hc-ping.com" => AlarmFormat::Heartbeat,
-        "api.telegram.org" => AlarmFormat::Telegram,
+        "ntfy.sh" => AlertFormat::Ntfy,
+        "hc-ping.com" => AlertFormat::Heartbeat,
+        "api.telegram.org" => AlertFormat::Telegram,
         // Slack's other URLs start workflows, which expect a different payload.
-        "hooks.slack.com" if path.starts_with("/services/") => AlarmFormat::Slack,
-        "discord.com" | "discordapp.com" if path.ends_with("/slack") => AlarmFormat::Slack,
-        "discord.com" | "discordapp.com" if path.contains("/webhooks/") => AlarmFormat::Discord,
-        _ if path.contains("/api/push/") => AlarmFormat::Heartbeat,
+        "hooks.slack.com" if path.starts_with("/services/") => AlertFormat::Slack,
+        "discord.com" | "discordapp.com" if path.ends_with("/slack") => AlertFormat::Slack,
+        "discord.com" | "discordapp.com" if path.contains("/webhooks/") => AlertFormat::Discord,
+        _ if path.contains("/api/push/") => AlertFormat::Heartbeat,
         _ => return None,
     })
 }
@@ -206,10 +206,10 @@ impl AddTargetArgs {
             || self.with_logs
             || self.group_wait.is_some();
 
-        if format == AlarmFormat::Heartbeat && has_message_options {
+        if format == AlertFormat::Heartbeat && has_message_options {
             let hint = "leave out --namespaces, --min-severity, --with-logs and --group-wait";
             return Err(CliError::usage("a heartbeat gets no messages about problems", hint));
-        } else if format != AlarmFormat::Heartbeat && self.every.is_some() {
+        } else if format != AlertFormat::Heartbeat && self.every.is_some() {
             return Err(CliError::usage("only a heartbeat takes --every", "leave it out, or use --format heartbeat"));
         }
 
@@ -271,7 +271,7 @@ pub(super) async fn run(connection: &Connection, options: &AddTargetArgs) -> Res
     meta.annotations.extend(before.and_then(super::backoff_reset_annotation));
     let object = new_object(Kind::AlarmTarget, &meta, &spec);
     write(connection, object.clone(), before.is_some(), true).await?;
-    let request = AlarmTestRequest { name: name.clone(), target: Some(object.clone()), secret: secret.clone() };
+    let request = AlertTestRequest { name: name.clone(), target: Some(object.clone()), secret: secret.clone() };
     let response = if options.no_test { None } else { Some(test(connection, &request).await?) };
 
     let secret_meta = named(SECRETS_NAMESPACE, &spec.secret_name);
@@ -290,7 +290,7 @@ pub(super) async fn run(connection: &Connection, options: &AddTargetArgs) -> Res
     write(connection, object, before.is_some(), false).await?;
 
     let verb = if before.is_some() { "configured" } else { "created" };
-    let is_heartbeat = spec.format == AlarmFormat::Heartbeat;
+    let is_heartbeat = spec.format == AlertFormat::Heartbeat;
     let gets = scope(&AlarmTarget { spec, ..AlarmTarget::default() });
     let tested = response.map_or("is not tested", |_| "has taken the test");
     print(&format!("alarmtarget/{name} {verb}: it {tested}, and gets {gets}\n"))?;
@@ -325,19 +325,19 @@ mod tests {
     #[test]
     fn a_format_is_guessed_only_where_it_is_certain() {
         for (url, wanted) in [
-            ("https://hooks.slack.com/services/T/B/x", Some(AlarmFormat::Slack)),
+            ("https://hooks.slack.com/services/T/B/x", Some(AlertFormat::Slack)),
             ("https://hooks.slack.com/triggers/T/1/x", None),
-            ("https://me:pw@NTFY.sh:443/topic", Some(AlarmFormat::Ntfy)),
+            ("https://me:pw@NTFY.sh:443/topic", Some(AlertFormat::Ntfy)),
             ("https://ntfy.sh.example.org/topic", None),
             ("https://ntfy.sh@example.org/topic", None),
-            ("https://hc-ping.com/1234", Some(AlarmFormat::Heartbeat)),
-            ("http://[2001:db8::1]:3001/api/push/x?status=up&ping=", Some(AlarmFormat::Heartbeat)),
-            ("smtps://me@example.org@mail.example.org?to=me@example.org", Some(AlarmFormat::Email)),
-            ("https://api.telegram.org/bot1:x/sendMessage?chat_id=-1", Some(AlarmFormat::Telegram)),
+            ("https://hc-ping.com/1234", Some(AlertFormat::Heartbeat)),
+            ("http://[2001:db8::1]:3001/api/push/x?status=up&ping=", Some(AlertFormat::Heartbeat)),
+            ("smtps://me@example.org@mail.example.org?to=me@example.org", Some(AlertFormat::Email)),
+            ("https://api.telegram.org/bot1:x/sendMessage?chat_id=-1", Some(AlertFormat::Telegram)),
             ("https://api.telegram.org/bot1:x/getUpdates?chat_id=-1", None),
             ("https://api.telegram.org/bot1:x/sendMessage", None),
-            ("https://discord.com/api/webhooks/1/x", Some(AlarmFormat::Discord)),
-            ("https://discord.com/api/webhooks/1/x/slack", Some(AlarmFormat::Slack)),
+            ("https://discord.com/api/webhooks/1/x", Some(AlertFormat::Discord)),
+            ("https://discord.com/api/webhooks/1/x/slack", Some(AlertFormat::Slack)),
             ("https://discord.com/channels/1/2", None),
             ("ntfy.sh/topic", None),
             ("ntfy://ntfy.sh/topic", None),

@@ -1,7 +1,7 @@
 //! The JSON output of `minictl alerts`.
 
-use minipod_proto::alarms::{AlarmTarget, AlarmTargetSpec};
-use minipod_proto::v1::{AlarmTestResult, Time};
+use minipod_proto::alerts::{AlarmTarget, AlarmTargetSpec};
+use minipod_proto::v1::{AlertTestResult, Time};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -41,7 +41,7 @@ pub(super) struct TestReport<'a> {
 }
 
 impl<'a> TestReport<'a> {
-    pub fn of(name: &'a str, result: &'a AlarmTestResult) -> TestReport<'a> {
+    pub fn of(name: &'a str, result: &'a AlertTestResult) -> TestReport<'a> {
         TestReport {
             name,
             accepted: result.failure.is_empty(),

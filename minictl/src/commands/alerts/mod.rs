@@ -6,11 +6,11 @@ mod json;
 
 use clap::Subcommand;
 use minipod_client::{ClientError, Query};
-use minipod_proto::alarms::{
-    AlarmFormat, AlarmTarget, CA_KEY, DEFAULT_HEARTBEAT_SECONDS, MinSeverity, TOKEN_KEY, URL_KEY,
+use minipod_proto::alerts::{
+    AlertFormat, AlarmTarget, CA_KEY, DEFAULT_HEARTBEAT_SECONDS, MinSeverity, TOKEN_KEY, URL_KEY,
 };
 use minipod_proto::data_kinds::SECRETS_NAMESPACE;
-use minipod_proto::v1::{AlarmTestRequest, AlarmTestResult, Secret, Time};
+use minipod_proto::v1::{AlertTestRequest, AlertTestResult, Secret, Time};
 use minipod_proto::{Kind, Resource};
 
 use crate::args::JsonArgs;
@@ -113,7 +113,7 @@ fn backoff_reset_annotation(target: &AlarmTarget) -> Option<(String, String)> {
 
 async fn test_stored(connection: &Connection, target: &AlarmTarget, output: JsonArgs) -> Result<(), CliError> {
     let name = &target.metadata.name;
-    let request = AlarmTestRequest { name: name.clone(), ..AlarmTestRequest::default() };
+    let request = AlertTestRequest { name: name.clone(), ..AlertTestRequest::default() };
     let result = send_test(connection, &request).await?;
     if output.is_json() {
         print_json(&json::TestReport::of(name, &result))?;
@@ -136,18 +136,18 @@ async fn test_stored(connection: &Connection, target: &AlarmTarget, output: Json
 }
 
 /// Returns the status and the start of the receiver's response.
-async fn test(connection: &Connection, request: &AlarmTestRequest) -> Result<String, CliError> {
+async fn test(connection: &Connection, request: &AlertTestRequest) -> Result<String, CliError> {
     accepted_response(request, &send_test(connection, request).await?)
 }
 
-async fn send_test(connection: &Connection, request: &AlarmTestRequest) -> Result<AlarmTestResult, CliError> {
+async fn send_test(connection: &Connection, request: &AlertTestRequest) -> Result<AlertTestResult, CliError> {
     connection.client.test_alarm_target(request).await.map_err(|error| match error {
         ClientError::Unsupported { .. } => explain_old_server(error),
         other => other.into(),
     })
 }
 
-fn accepted_response(request: &AlarmTestRequest, result: &AlarmTestResult) -> Result<String, CliError> {
+fn accepted_response(request: &AlertTestRequest, result: &AlertTestResult) -> Result<String, CliError> {
     let response = text::line(&result.answer);
     if result.failure.is_empty() {
         return Ok(format!("{} {response}", result.status).trim_end().to_owned());
@@ -183,7 +183,7 @@ fn list(all: &[AlarmTarget]) -> Result<(), CliError> {
 /// Describes which alerts a target receives, such as `critical problems of shop, with logs`.
 fn scope(target: &AlarmTarget) -> String {
     let spec = &target.spec;
-    if spec.format == AlarmFormat::Heartbeat {
+    if spec.format == AlertFormat::Heartbeat {
         let seconds = spec.heartbeat_seconds.unwrap_or(DEFAULT_HEARTBEAT_SECONDS);
         return format!("a call every {}", age::human(seconds.into()));
     }
@@ -198,7 +198,7 @@ fn state(target: &AlarmTarget, now: Time) -> String {
     let state = match (status.failing_since, status.delivered_at) {
         (Some(_), _) => format!("failing for {}", age::since(status.failing_since, now)),
         (None, None) => "nothing sent yet".to_owned(),
-        (None, time) if target.spec.format == AlarmFormat::Heartbeat => {
+        (None, time) if target.spec.format == AlertFormat::Heartbeat => {
             format!("working for {}", age::since(time, now))
         }
         (None, time) => format!("last message {} ago", age::since(time, now)),

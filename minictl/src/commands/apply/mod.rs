@@ -20,7 +20,7 @@ use clap::{ArgAction, Args};
 use minipod_client::ClientError;
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, helpers, validate};
+use minipod_proto::{Kind, injected_sidecars, validate};
 use serde_json::Value;
 
 pub use self::last_applied::LAST_APPLIED;
@@ -186,7 +186,7 @@ fn can_create_in_batch(group: &[Object], options: &ApplyArgs) -> bool {
 /// version of a sidecar with the current one, and the result might be invalid.
 fn without_injected_sidecars(mut object: Object) -> Object {
     if let Some(pod) = object.as_pod_mut() {
-        helpers::hide(pod);
+        injected_sidecars::hide(pod);
     }
     object
 }

@@ -13,7 +13,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use minipod_client::Query;
 use minipod_compose::PlannedUpload;
 use minipod_diagnosis::{Context, Diagnosis, diagnose};
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::{LogsRequest, Object};
 use minipod_proto::{Kind, Resource};
 use tokio::sync::watch;

@@ -11,7 +11,7 @@ use minipod_api_types::image_pins::{ImagePin, ImagePins, is_pinnable, without_di
 use minipod_api_types::image_updates::UpdateSettings;
 use minipod_api_types::revision_record::{RevisionHistory, RevisionRequest};
 use minipod_api_types::{Job, KindContent};
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, Resource, images, templates};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Decides what `compose down` removes, and why a PersistentVolumeClaim (PVC) survives `--volumes`. No I/O.
+//! Decides what `compose down` removes, and why a PVC survives `--volumes`. No I/O.
 
 use std::fmt;
 

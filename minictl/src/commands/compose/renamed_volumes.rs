@@ -1,4 +1,4 @@
-//! A volume with a new `name` gets a new PersistentVolumeClaim (PVC), as in Docker. This file refuses the cases in which
+//! A volume with a new `name` gets a new PVC, as in Docker. This file refuses the cases in which
 //! the user has not changed the name just now, so that a service would lose its data unasked. No I/O.
 
 use minipod_compose::data_layout::DataLayout;

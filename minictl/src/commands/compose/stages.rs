@@ -9,7 +9,7 @@ use minipod_api_types::Deployment;
 use minipod_compose_file::DependencyCondition;
 use minipod_diagnosis::{Cause, Context, Diagnosis, diagnose, diagnose_containers};
 use minipod_proto::container_exits::{final_exit, has_completed};
-use minipod_proto::releases::{ReleasePhase, ReleaseSettings, ReleaseVerdict, WATCH};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseSettings, ReleaseVerdict, WATCH};
 use minipod_proto::sleep::Sleeping;
 use minipod_proto::v1::{ContainerStatus, Event, Object, Pod, object};
 use minipod_proto::{Kind, Phase, Resource, claims, templates};

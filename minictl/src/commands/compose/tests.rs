@@ -13,7 +13,7 @@ use minipod_api_types::image_pins::{ImagePin, ImagePins};
 use minipod_compose::{ComposePlan, LocalEntry, LocalFiles, PinnedImages};
 use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
 use minipod_proto::v1::{Node, Object};
-use minipod_proto::{Kind, releases};
+use minipod_proto::{Kind, guarded_rollouts};
 use serde_json::{Value, json};
 
 use super::changes::{ProjectChanges, ServiceSelection, needs_new_service};
@@ -248,7 +248,7 @@ fn a_deployment_has_the_stage_of_its_rollout() {
         ("RolledBack", [2, 1, 1, 1], &none, ("db-1", &running), "Failed"),
     ] {
         let annotations =
-            json!({releases::ENFORCED: "true", releases::RECORD: json!({"phase": phase, "set": "db-2"}).to_string()});
+            json!({guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: json!({"phase": phase, "set": "db-2"}).to_string()});
         let status = json!({
             "observedGeneration": seen, "replicas": all, "updatedReplicas": all, "readyReplicas": ready,
             "availableReplicas": available, "conditions": conditions,
@@ -273,7 +273,7 @@ fn a_deployment_has_the_stage_of_its_rollout() {
 /// The Deployment `db` with one pod of the ReplicaSet `db-2`.
 fn in_rollout(service: &str, record: &Value, ready: i64) -> Object {
     let patch = json!({
-        "metadata": {"annotations": {releases::ENFORCED: "true", releases::RECORD: record.to_string()}},
+        "metadata": {"annotations": {guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: record.to_string()}},
         "spec": {"replicas": 1, "progressDeadlineSeconds": 70},
         "status": {"replicas": 1, "updatedReplicas": 1, "readyReplicas": ready},
     });

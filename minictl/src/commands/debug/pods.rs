@@ -5,7 +5,7 @@ use minipod_proto::v1::{
     NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, SeccompProfile, SecurityContext, Toleration, Volume,
     VolumeMount,
 };
-use minipod_proto::{Resource, helpers};
+use minipod_proto::{Resource, injected_sidecars};
 
 use super::args::{DebugArgs, Profile};
 use crate::args::environment;
@@ -79,7 +79,7 @@ fn container(options: &DebugArgs, name: &str, is_on_node: bool) -> Result<Contai
 /// Sidecar objects that select the copy.
 pub fn copy(pod: &Pod, name: &str, options: &DebugArgs, new: &str) -> Result<(Pod, String), CliError> {
     let mut pod = pod.clone();
-    helpers::edit(&mut pod, Vec::clear);
+    injected_sidecars::edit(&mut pod, Vec::clear);
     let mut made = Pod::default();
     (made.meta_mut().name, made.meta_mut().namespace) = (name.to_owned(), pod.namespace().to_owned());
     let keep = &options.keep;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use minipod_api_types::SharedObject;
-use minipod_apiserver_ingress::ingress::{self, Ingress};
-use minipod_apiserver_ingress::note::{NEEDLESS, Note};
-use minipod_apiserver_ingress::preview;
+use minipod_apiserver_gateway_rules::ingress::{self, Ingress};
+use minipod_apiserver_gateway_rules::note::{NEEDLESS, Note};
+use minipod_apiserver_gateway_rules::preview;
 use minipod_client::{Client, ClientError, Query};
 use minipod_clock::Timers;
 use minipod_proto::Kind;
@@ -259,7 +259,7 @@ fn third_party_route(object: &Object) -> Option<RouteReport> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_apiserver_ingress::note::Stage;
+    use minipod_apiserver_gateway_rules::note::Stage;
 
     use super::*;
 

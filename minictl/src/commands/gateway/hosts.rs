@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_apiserver_ingress::hosts::{Record, RecordState};
+use minipod_apiserver_gateway_rules::hosts::{Record, RecordState};
 use minipod_proto::names;
 use minipod_proto::v1::Time;
 use serde::Serialize;

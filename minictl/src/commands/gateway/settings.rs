@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 
-use minipod_apiserver_ingress::settings::Settings;
+use minipod_apiserver_gateway_rules::settings::Settings;
 use minipod_proto::names;
 use minipod_routing::table::Range;
 use serde::Serialize;

@@ -6,7 +6,7 @@ use std::io::IsTerminal;
 use minipod_client::ClientError;
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{FindGonePodsRequest, GonePod, GonePodList, Time};
-use minipod_proto::{Kind, kept_logs, templates};
+use minipod_proto::{Kind, retained_logs, templates};
 
 use super::lines::LineBuffer;
 use super::requests::{self, LogsArgs};
@@ -134,7 +134,7 @@ fn search(connection: &Connection, word: Option<&str>) -> Result<FindGonePodsReq
 
     match targets::parse(&[word.to_owned()])?.as_slice() {
         [target] if templates::KINDS.contains(&target.kind) && target.names.len() == 1 => {
-            Ok(FindGonePodsRequest { workload: kept_logs::workload(target.kind.name(), &target.names[0]), ..all })
+            Ok(FindGonePodsRequest { workload: retained_logs::workload(target.kind.name(), &target.names[0]), ..all })
         }
         _ => Err(CliError::usage(
             format!("the deleted pods of {word:?} cannot be found"),

@@ -7,7 +7,7 @@ use minipod_api_types::revision_record::{FAILED_AS, NUMBER, accepts_requests, ha
 use minipod_api_types::{ControllerRevision, DecodedObject, ReplicaSet};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict, is_guarded};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict, is_guarded};
 use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::{Object, ObjectMeta, Time};
 use serde::Serialize;

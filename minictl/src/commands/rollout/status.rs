@@ -4,7 +4,7 @@
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
-use minipod_proto::releases::is_guarded;
+use minipod_proto::guarded_rollouts::is_guarded;
 use minipod_proto::sidecars;
 use minipod_proto::v1::Object;
 use rustix::termios::tcgetwinsize;

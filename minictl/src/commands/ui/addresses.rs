@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use minipod_api_types::{Ingress, IntOrString, Protocol, Service, ServiceType};
 use minipod_client::ClientError;
-use minipod_page::{AppAddress, Health, StateText};
+use minipod_dashboard_html::{AppAddress, Health, StateText};
 use minipod_proto::v1::{ExplainRouteRequest, Object};
 use minipod_routing::gateway_api::{ApiKind, GROUP};
 use serde::Deserialize;

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use minipod_page::{
+use minipod_dashboard_html::{
     AppAddress, AppClaim, AppName, AppView, DeletedPod, Health, LabeledValue, PageNotice, PageRoute, StateText,
     ViewPart,
 };
 use minipod_proto::v1::{FindGonePodsRequest, GonePodList, PersistentVolumeClaim, Time};
-use minipod_proto::{Kind, Resource, kept_logs};
+use minipod_proto::{Kind, Resource, retained_logs};
 
 use super::addresses::{self, AddressIndex, HostRoutes};
 use super::cache::RefreshPolicy;
@@ -24,13 +24,13 @@ use super::{recovery, rollout, sites};
 use crate::commands::{why, why_claims};
 use crate::connection::Connection;
 use crate::error::CliError;
-use crate::view::{age, claim_data, why_sleep};
+use crate::view::{age, volume_data, why_sleep};
 
 /// The dashboard fetches certificates for at most this many URLs, and sizes for this many PVCs.
 const MAX_DETAILS: usize = 10;
 /// `why` lists the app's pods, so each pod lengthens its refresh interval by this much.
 const INTERVAL_PER_POD_MS: u64 = 10;
-/// The titles in `claim_data::facts` that need the user's attention.
+/// The titles in `volume_data::facts` that need the user's attention.
 const CLAIM_WARNINGS: [&str; 6] =
     ["Nearly full", "Size problem", "Held", "Standby problem", "No failover", "Backup problem"];
 
@@ -226,7 +226,7 @@ async fn claim_details(
     };
 
     let facts =
-        claim_data::facts(claim, measured.as_ref(), context.now).into_iter().filter(|(title, _)| *title != "Used");
+        volume_data::facts(claim, measured.as_ref(), context.now).into_iter().filter(|(title, _)| *title != "Used");
     let health = |title: &str| if CLAIM_WARNINGS.contains(&title) { Health::Warning } else { Health::Neutral };
     AppClaim {
         name: claim.name().to_owned(),
@@ -238,7 +238,7 @@ async fn claim_details(
 }
 
 async fn deleted_pods(context: &ViewContext<'_>, kind: Kind, app: &AppName) -> ViewPart<Vec<DeletedPod>> {
-    let workload = kept_logs::workload(kind.name(), &app.name);
+    let workload = retained_logs::workload(kind.name(), &app.name);
     let found = context
         .deleted_pods(FindGonePodsRequest { namespace: app.namespace.clone(), workload, ..Default::default() }, "")
         .await;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use minipod_page::{
+use minipod_dashboard_html::{
     AppRow, ClusterView, Health, NodeBox, NodeGauge, PageNotice, PageRoute, PodTile, ProblemReport, StateText, ViewPart,
 };
 use minipod_proto::v1::{Amounts, NodeDiskUsage, NodeUsage, ProblemList, Time, UsageReport, UsageRequest};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_page::AppName;
+use minipod_dashboard_html::AppName;
 
 use super::addresses::AddressIndex;
 use super::workloads::AppIndex;

@@ -1,4 +1,4 @@
-//! `minictl ui`: serves a read-only dashboard on loopback. See `docs/design/page.md` for the design.
+//! `minictl ui`: serves a read-only dashboard on loopback. See `docs/design/dashboard.md` for the design.
 //!
 //! ```text
 //! server     accepts connections and responds to requests
@@ -6,7 +6,7 @@
 //! keys       the single-use key in the URL, and the session token
 //! route      parses the URL of a view
 //!
-//! cluster, app, pod               collect the data of one view; `minipod_page` renders its HTML
+//! cluster, app, pod               collect the data of one view; `minipod_dashboard_html` renders its HTML
 //! sources    everything that the views read from the API server
 //! cache      runs API calls in the background, and caches their responses
 //! pods, workloads, rollout, addresses, sites, volumes, ports, problems   convert API objects into view data
@@ -44,7 +44,7 @@ use std::time::Duration;
 use clap::Args;
 use minipod_client::KUBECONFIG_VARIABLE;
 use minipod_component_base::clock::boot_ms;
-use minipod_page::{PageRoute, ViewPart};
+use minipod_dashboard_html::{PageRoute, ViewPart};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;

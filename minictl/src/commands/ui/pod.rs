@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use minipod_client::{ClientError, Logs};
 use minipod_component_base::clock::boot_ms;
-use minipod_page::{
+use minipod_dashboard_html::{
     ContainerCard, Health, LabeledValue, LogExcerpt, PageNotice, PageRoute, PodTile, PodView, StartTimeline, StateText,
     UsageSample, ViewPart,
 };

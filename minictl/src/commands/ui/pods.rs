@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 
 use minipod_diagnosis::{Cause, Context, Diagnosis, State, diagnose, diagnose_container, diagnose_containers};
-use minipod_page::{AppName, Health, PodTile, StateText, UsageSample};
+use minipod_dashboard_html::{AppName, Health, PodTile, StateText, UsageSample};
 use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{ContainerStatus, GonePod, Object, Pod, Time};

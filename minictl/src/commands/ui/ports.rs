@@ -1,7 +1,7 @@
 //! Collects the dashboard's list of open ports.
 
 use minipod_client::ClientError;
-use minipod_page::{PageRoute, PortList, PortRow, ViewPart};
+use minipod_dashboard_html::{PageRoute, PortList, PortRow, ViewPart};
 use minipod_proto::v1::open_port::Scope;
 use minipod_proto::v1::{ListOpenPortsRequest, OpenPort, OpenPortList};
 

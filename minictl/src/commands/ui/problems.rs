@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_page::{AppName, Health, PageRoute, ProblemCount, ProblemRow, StateText};
+use minipod_dashboard_html::{AppName, Health, PageRoute, ProblemCount, ProblemRow, StateText};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Problem, ProblemList, ProblemSilence, Time};
 
@@ -139,7 +139,7 @@ fn time_between(start: Time, end: Time) -> String {
 
 #[cfg(test)]
 mod tests {
-    use minipod_page::Health::{Failing, Good, Neutral, Warning};
+    use minipod_dashboard_html::Health::{Failing, Good, Neutral, Warning};
     use minipod_proto::v1::ProblemSubject;
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use minipod_page::{AppName, Health, LabeledValue, RecoveryItem, StateText, ViewPart};
+use minipod_dashboard_html::{AppName, Health, LabeledValue, RecoveryItem, StateText, ViewPart};
 use minipod_proto::v1::{AppRecovery, ProblemSubject, RecoveryGap, RecoveryPart, RecoveryReport, Time};
 
 use super::cache::RefreshPolicy;

@@ -5,8 +5,8 @@
 use minipod_api_types::ReplicaSet;
 use minipod_api_types::image_pins::ImagePins;
 use minipod_api_types::revision_record::{NUMBER as REVISION, pins_of};
-use minipod_page::{Health, LabeledValue};
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_dashboard_html::{Health, LabeledValue};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
 
@@ -111,7 +111,7 @@ fn failure_words(phase: ReleasePhase) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::releases::{ENFORCED, GUARDED, RECORD, RELEASE};
+    use minipod_proto::guarded_rollouts::{ENFORCED, GUARDED, RECORD, RELEASE};
     use serde_json::json;
 
     use super::*;

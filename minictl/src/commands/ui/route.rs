@@ -1,6 +1,6 @@
 //! Parses the URL of a dashboard view.
 
-use minipod_page::{AppName, MAX_SEARCH_CHARS, PageRoute};
+use minipod_dashboard_html::{AppName, MAX_SEARCH_CHARS, PageRoute};
 use minipod_proto::{Kind, names, templates};
 
 /// The inverse of [`PageRoute::href`]. `None` if the URL matches no view. All names in the result are valid.

@@ -21,7 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use minipod_component_base::clock::boot_ms;
-use minipod_page::{PageNotice, PageRoute};
+use minipod_dashboard_html::{PageNotice, PageRoute};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
@@ -109,9 +109,9 @@ impl DashboardServer {
         let secret = bearer.unwrap_or_default();
         let path = request.uri().path();
         match (path, path.strip_prefix("/view")) {
-            ("/" | "/app" | "/pod", _) => response(StatusCode::OK, HTML, minipod_page::shell()),
-            ("/style.css", _) => response(StatusCode::OK, "text/css; charset=utf-8", minipod_page::STYLE),
-            ("/script.js", _) => response(StatusCode::OK, "text/javascript; charset=utf-8", minipod_page::SCRIPT),
+            ("/" | "/app" | "/pod", _) => response(StatusCode::OK, HTML, minipod_dashboard_html::shell()),
+            ("/style.css", _) => response(StatusCode::OK, "text/css; charset=utf-8", minipod_dashboard_html::STYLE),
+            ("/script.js", _) => response(StatusCode::OK, "text/javascript; charset=utf-8", minipod_dashboard_html::SCRIPT),
             ("/session", _) => match self.keys.exchange(secret, boot_ms()) {
                 Some(token) => response(StatusCode::OK, TEXT, token.to_owned()),
                 None => response(StatusCode::UNAUTHORIZED, TEXT, "The key is wrong, used or too old.\n"),
@@ -136,17 +136,17 @@ impl DashboardServer {
         let html = match &route {
             None => Err(PageNotice::WrongAddress),
             Some(PageRoute::App(name)) => {
-                app::view(&context, name).await.map(|app| minipod_page::app_view(&frame(), &app))
+                app::view(&context, name).await.map(|app| minipod_dashboard_html::app_view(&frame(), &app))
             }
             Some(PageRoute::Pod { namespace, name, deleted_uid, container, is_previous }) => {
                 let gathered = pod::view(&context, (namespace, name), deleted_uid, container, *is_previous).await;
-                gathered.map(|pod| minipod_page::pod_view(&frame(), &pod))
+                gathered.map(|pod| minipod_dashboard_html::pod_view(&frame(), &pod))
             }
             Some(route) => {
-                cluster::view(&context, route).await.map(|all| minipod_page::cluster_view(&frame(), &all, route))
+                cluster::view(&context, route).await.map(|all| minipod_dashboard_html::cluster_view(&frame(), &all, route))
             }
         };
-        html.unwrap_or_else(|notice| minipod_page::notice_view(&context.frame, &notice))
+        html.unwrap_or_else(|notice| minipod_dashboard_html::notice_view(&context.frame, &notice))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use minipod_client::ClientError;
-use minipod_page::{Health, SiteList, SiteMinute, SiteRow, StateText, ViewPart};
+use minipod_dashboard_html::{Health, SiteList, SiteMinute, SiteRow, StateText, ViewPart};
 use minipod_proto::Kind;
 use minipod_proto::v1::{TrafficMinute, TrafficReport, TrafficRequest};
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use futures_util::future::join_all;
 use minipod_client::{Client, ClientError};
 use minipod_component_base::clock::boot_ms;
-use minipod_page::{DataOutage, PageFrame, PageNotice, PageRoute, ProblemCount, StateText, ViewPart};
+use minipod_dashboard_html::{DataOutage, PageFrame, PageNotice, PageRoute, ProblemCount, StateText, ViewPart};
 use minipod_proto::v1::measured_claims::Claim as MeasuredClaim;
 use minipod_proto::v1::{
     FindGonePodsRequest, GonePodList, Object, OpenPortList, PersistentVolumeClaim, Pod, ProblemList, RecoveryReport,

@@ -1,11 +1,11 @@
-//! Collects the PersistentVolumeClaims (PVCs) and their disk usage for the dashboard's cluster view.
+//! Collects the PVCs and their disk usage for the dashboard's cluster view.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use minipod_page::{StateText, VolumeRow};
+use minipod_dashboard_html::{StateText, VolumeRow};
 use minipod_proto::Resource;
 use minipod_proto::v1::PersistentVolumeClaim;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use minipod_api_types::{CronJob, DaemonSet, Deployment, ReplicaSet, ReplicationController, StatefulSet};
-use minipod_page::{AppName, Health, StateText};
+use minipod_dashboard_html::{AppName, Health, StateText};
 use minipod_proto::sleep::{CannotWake, Settings, Sleeping, State};
 use minipod_proto::v1::{Object, ObjectMeta, Time};
 use minipod_proto::{Kind, Resource, claims, templates};

@@ -1,10 +1,10 @@
-//! `minictl volume move` and `volume promote`. Both create a VolumeMove that relocates a PersistentVolumeClaim (PVC):
+//! `minictl volume move` and `volume promote`. Both create a VolumeMove that relocates a PVC:
 //! one copies its data, the other fails over to its standby copy (a replica on another node).
 
 use std::time::Duration;
 
 use clap::Args;
-use minipod_proto::claim_data::Role;
+use minipod_proto::volume_data::Role;
 use minipod_proto::data_kinds::{MoveSpec, Phase, Progress, VolumeMove, new_object};
 use minipod_proto::v1::{ObjectMeta, Time};
 use minipod_proto::{Kind, Resource, claims};
@@ -15,7 +15,7 @@ use crate::console::{print, print_escaped, print_warning};
 use crate::error::CliError;
 use crate::operations::{self, TimeLimit};
 use crate::targets;
-use crate::view::claim_data::{standby_age, volume_damage};
+use crate::view::volume_data::{standby_age, volume_damage};
 
 #[derive(Debug, Args)]
 pub struct MoveArgs {

@@ -1,4 +1,4 @@
-//! `minictl volume discard`: erases the old copies of a PersistentVolumeClaim (PVC), or a deleted volume.
+//! `minictl volume discard`: erases the old copies of a PVC, or a deleted volume.
 
 use clap::Args;
 use minipod_proto::Resource;

@@ -1,5 +1,5 @@
 //! `minictl volume import` and `export`: copy a directory of this machine, a directory of a node or a Docker volume into
-//! a PersistentVolumeClaim (PVC), and back.
+//! a PVC, and back.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `minictl volume`: lists, moves, imports and exports the data of PersistentVolumeClaims (PVCs), and manages its
+//! `minictl volume`: lists, moves, imports and exports the data of PVCs, and manages its
 //! copies: promotes a standby copy (a replica on another node), or reverts to or discards an old copy.
 
 mod change;
@@ -18,7 +18,7 @@ use crate::args::WideFormat;
 use crate::connection::Connection;
 use crate::console::{print, print_json_items, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::view::claim_data::{self, Layout};
+use crate::view::volume_data::{self, Layout};
 use crate::view::json;
 use change::{MoveArgs, PromoteArgs};
 use discard::DiscardArgs;
@@ -94,5 +94,5 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
     }
 
     let layout = Layout { has_namespaces: options.all_namespaces, is_wide: options.output.is_some() };
-    print(&claim_data::table(&claims, &measured, layout, minipod_clock::now().into()).render(true))
+    print(&volume_data::table(&claims, &measured, layout, minipod_clock::now().into()).render(true))
 }

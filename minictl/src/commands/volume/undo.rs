@@ -1,4 +1,4 @@
-//! `minictl volume undo`: brings back deleted volumes, or the data that the last restore of a PersistentVolumeClaim (PVC)
+//! `minictl volume undo`: brings back deleted volumes, or the data that the last restore of a PVC
 //! overwrote. A deleted volume first becomes a replaced copy of its PVC, so both end in the same VolumeRestore.
 
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use minipod_client::Query;
-use minipod_proto::claim_data::{Role, Spare};
+use minipod_proto::volume_data::{Role, Spare};
 use minipod_proto::data_kinds::{Progress, RestoreSet, RestoreSpec, RestoredClaim, VolumeRestore, new_object};
 use minipod_proto::v1::{ObjectMeta, PersistentVolumeClaim, VolumeDirectory};
 use minipod_proto::{Kind, Resource};

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use minipod_proto::Resource;
-use minipod_proto::releases::ReleaseVerdict;
+use minipod_proto::guarded_rollouts::ReleaseVerdict;
 use minipod_proto::resize::{IN_PROGRESS, PENDING};
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{
@@ -428,7 +428,7 @@ pub fn claim(
     }
 
     page.field("Size", &claim.capacity().unwrap_or_default());
-    super::claim_data::facts(claim, measured, now).iter().for_each(|(title, fact)| page.field(title, fact));
+    super::volume_data::facts(claim, measured, now).iter().for_each(|(title, fact)| page.field(title, fact));
 
     let subject = super::why_problems::subject_of(&claim.clone().into());
     for problem in problems.problems.iter().chain(&problems.pending).filter(|problem| problem.concerns(&subject)) {
@@ -436,7 +436,7 @@ pub fn claim(
     }
 
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
-    let users = super::claim_data::users(claim, pods);
+    let users = super::volume_data::users(claim, pods);
     page.field("Used by", &if users.is_empty() { "<none>".to_owned() } else { users.join(", ") });
     page.end(events, now)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minipod_proto::Resource;
-use minipod_proto::claim_data::{LastBackup, Role};
+use minipod_proto::volume_data::{LastBackup, Role};
 use minipod_proto::v1::{PersistentVolumeClaim, Time, measured_claims::Claim as Measured};
 use serde::Serialize;
 

@@ -23,7 +23,7 @@ use crate::file::read_tail;
 const RECORD: &str = "record";
 const CHECKPOINT: &str = ".pod";
 /// The node keeps the logs of at most this many containers of a pod. So a record stays below
-/// [`minipod_proto::kept_logs::MAX_RECORD_BYTES`].
+/// [`minipod_proto::retained_logs::MAX_RECORD_BYTES`].
 const MAX_CONTAINERS: usize = 40;
 const MAX_REASON_BYTES: usize = 32;
 const MAX_MESSAGE_BYTES: usize = 300;

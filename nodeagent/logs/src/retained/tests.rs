@@ -5,7 +5,7 @@
 use std::io::Read;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-use minipod_proto::kept_logs::MAX_RECORD_BYTES;
+use minipod_proto::retained_logs::MAX_RECORD_BYTES;
 use minipod_proto::v1::{GoneContainer, KeptRun};
 use prost::Message;
 use tokio_stream::StreamExt;

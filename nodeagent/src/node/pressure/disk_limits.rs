@@ -100,7 +100,7 @@ fn exceeded_limit(spec: &PodSpec, usage: &PodDiskUsage) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use minipod_proto::v1::{Container, EmptyDirVolumeSource, PodHelper, ResourceRequirements};
+    use minipod_proto::v1::{Container, EmptyDirVolumeSource, PodSidecar, ResourceRequirements};
 
     fn pod(containers: &[(&str, &str)], volumes: &[(&str, &str, &str)]) -> Pod {
         let container = |(name, limit): &(&str, &str)| {
@@ -137,7 +137,7 @@ mod tests {
             let spec = pod.spec_mut();
             spec.init_containers.extend(spec.containers.pop());
             let volumes = spec.volumes.clone();
-            spec.helpers.push(PodHelper { run_name: "helper".into(), volumes, ..PodHelper::default() });
+            spec.helpers.push(PodSidecar { run_name: "helper".into(), volumes, ..PodSidecar::default() });
             assert_eq!(eviction_reason(&pod, &used), None);
         }
     }

@@ -1,5 +1,5 @@
 //! The node agent's steps that prepare and remove injected sidecars, the containers that Sidecar objects add to pods
-//! (`PodHelper` in the API). Each *version* of one runs under its own versioned container name (`run_name`). A
+//! (`PodSidecar` in the API). Each *version* of one runs under its own versioned container name (`run_name`). A
 //! version's volumes are prepared together with its image, so that the app does not wait for them. Its *predecessor* is
 //! the version that it replaces.
 
@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use minipod_fs::file_error;
-use minipod_proto::helpers::Role;
-use minipod_proto::v1::PodHelper;
+use minipod_proto::injected_sidecars::Role;
+use minipod_proto::v1::PodSidecar;
 
 use super::containers::prepare_run;
 use super::image::{ImageOrigin, obtain_image, pin_of};
@@ -40,7 +40,7 @@ pub struct PreparedSidecar {
 }
 
 /// Provides the image, the volumes and the files of a version.
-pub(super) async fn prepare(context: &StepContext, injected: &PodHelper) -> Result<StepOutput, StepError> {
+pub(super) async fn prepare(context: &StepContext, injected: &PodSidecar) -> Result<StepOutput, StepError> {
     let name = injected.run_name.clone();
     let (image, origin, pulled_as) = unless_cancelled(context, obtain_pinned_image(context, injected)).await?;
     let mut volume_images = BTreeMap::new();
@@ -71,7 +71,7 @@ pub(super) async fn prepare(context: &StepContext, injected: &PodHelper) -> Resu
 /// `repository@digest`.
 async fn obtain_pinned_image(
     context: &StepContext,
-    injected: &PodHelper,
+    injected: &PodSidecar,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin, String), StepError> {
     let container = container(context, &injected.run_name)?;
     let tag = &container.image;
@@ -92,7 +92,7 @@ async fn obtain_pinned_image(
 }
 
 /// The version is not running at this point, so it cannot see a partially written file.
-fn write_files(context: &StepContext, injected: &PodHelper) -> Result<(), StepError> {
+fn write_files(context: &StepContext, injected: &PodSidecar) -> Result<(), StepError> {
     let dir = context.paths().sidecar_files(&injected.run_name);
     for (index, content) in injected.files.values().enumerate() {
         let file = dir.join(index.to_string());
@@ -107,8 +107,8 @@ fn write_files(context: &StepContext, injected: &PodHelper) -> Result<(), StepEr
 
 /// Builds the next run's spec while the predecessor is still running, so that the predecessor is not stopped for a
 /// version that cannot start, for example because a Secret is missing. Returns whether the two run as different users.
-fn dry_run_start(context: &StepContext, injected: &PodHelper) -> Result<bool, StepError> {
-    let record_of = |version: &PodHelper| context.record.containers.get(&version.run_name);
+fn dry_run_start(context: &StepContext, injected: &PodSidecar) -> Result<bool, StepError> {
+    let record_of = |version: &PodSidecar| context.record.containers.get(&version.run_name);
     let predecessor = context.pod.spec().helper_from(&injected.source, Role::Predecessor).and_then(record_of);
     let Some(predecessor) = predecessor.filter(|record| record.run.as_ref().is_some_and(Run::is_running)) else {
         return Ok(false);
@@ -120,7 +120,7 @@ fn dry_run_start(context: &StepContext, injected: &PodHelper) -> Result<bool, St
 }
 
 /// Prepares the pod's network for the start of a version.
-pub(super) async fn prepare_network(context: &StepContext, injected: &PodHelper) -> Result<(), StepError> {
+pub(super) async fn prepare_network(context: &StepContext, injected: &PodSidecar) -> Result<(), StepError> {
     let spec = context.pod.spec();
     if spec.host_network || injected.role() != Role::Current {
         return Ok(());

@@ -6,7 +6,7 @@
 //! handover, the predecessor stops as soon as the current version has everything it needs to start. With `Overlap`, it
 //! stops once the current version is ready. For a rollback the API server swaps the two roles, so the same rules apply.
 
-use minipod_proto::helpers::Role;
+use minipod_proto::injected_sidecars::Role;
 
 use super::model::{
     ContainerSpecView, Image, InjectedSidecarView, ObservedContainer, ObservedPod, PodSpecView, REPLACED, Run, Step,

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_diagnosis::{Context, ExitDetails, FailedProbe, FinishedRun, RunOutcome};
 use minipod_proto::container_exits::ExitPolicy;
 use minipod_proto::container_reasons::TerminationReason;
-use minipod_proto::helpers::Role;
+use minipod_proto::injected_sidecars::Role;
 use serde::{Deserialize, Serialize};
 
 use super::backoff::Backoff;

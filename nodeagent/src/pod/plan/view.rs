@@ -5,9 +5,9 @@
 
 use minipod_diagnosis::FailedProbe;
 use minipod_proto::container_reasons::{TerminationReason, WaitingReason};
-use minipod_proto::helpers::{CREATING, HANDING_OVER, POD_INITIALIZING};
+use minipod_proto::injected_sidecars::{CREATING, HANDING_OVER, POD_INITIALIZING};
 use minipod_proto::node_loss::SHUTDOWN;
-use minipod_proto::v1::PodHelperStatus;
+use minipod_proto::v1::PodSidecarStatus;
 
 use super::handover::Version;
 use super::model::{
@@ -121,7 +121,7 @@ pub struct PodView {
     /// sidecar appears with only one version.
     pub containers: Vec<ContainerView>,
     /// The status of each injected sidecar version (`status.helpers`), without its image and timestamp.
-    pub helpers: Vec<PodHelperStatus>,
+    pub helpers: Vec<PodSidecarStatus>,
     /// CPU and memory of the pod's cgroup, while the pod has a sandbox.
     pub applied: Option<Resources>,
 }
@@ -191,7 +191,7 @@ fn sidecar_status(
     view: &ContainerView,
     spec: &PodSpecView,
     observed: &ObservedPod,
-) -> PodHelperStatus {
+) -> PodSidecarStatus {
     let state = observed.container(&view.name);
     let saved = state.injected.clone().unwrap_or_default();
     let awaits_turn = !observed.volumes || waits_for_init_list(spec, version.container, observed);
@@ -219,7 +219,7 @@ fn sidecar_status(
     };
 
     let number = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
-    PodHelperStatus {
+    PodSidecarStatus {
         run_name: view.name.clone(),
         ready: version.is_ready(),
         gone: version.has_terminated(),
@@ -229,7 +229,7 @@ fn sidecar_status(
         message: message.to_owned(),
         crash: saved.crash.clone(),
         crash_exit_code: saved.crash_exit_code,
-        ..PodHelperStatus::default()
+        ..PodSidecarStatus::default()
     }
 }
 

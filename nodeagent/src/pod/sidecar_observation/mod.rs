@@ -1,5 +1,5 @@
 //! Observes whether a pod stays healthy with a new version of an injected sidecar, a container that a Sidecar object
-//! adds to the pod (`PodHelper` in the API). The API server uses the report (`PodHelperWatch`) to continue or roll back
+//! adds to the pod (`PodSidecar` in the API). The API server uses the report (`PodSidecarWatch`) to continue or roll back
 //! the Sidecar's rollout; its field `harm` describes a regression. This module does no I/O.
 //!
 //! An *observation* records which containers are healthy when the update begins, and counts their crashes from then on.
@@ -13,8 +13,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use minipod_proto::helpers::Role;
-use minipod_proto::v1::{Pod, PodHelper, PodHelperWatch};
+use minipod_proto::injected_sidecars::Role;
+use minipod_proto::v1::{Pod, PodSidecar, PodSidecarWatch};
 use serde::{Deserialize, Serialize};
 
 use crate::pod::plan::handover::Version;
@@ -68,7 +68,7 @@ struct Observation {
     passed_ms: Option<u64>,
     /// When the observation period ends, unless `report.passed` changes.
     end_ms: u64,
-    report: PodHelperWatch,
+    report: PodSidecarWatch,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +89,7 @@ fn to_ms(seconds: i64) -> u64 {
 
 /// The time that a version has to become ready.
 #[must_use]
-pub fn deadline_ms(injected: &PodHelper) -> u64 {
+pub fn deadline_ms(injected: &PodSidecar) -> u64 {
     if injected.deadline_seconds > 0 { to_ms(injected.deadline_seconds) } else { DEFAULT_DEADLINE_MS }
 }
 
@@ -123,7 +123,7 @@ impl Observations {
         has_changed
     }
 
-    fn begin(&self, injected: &PodHelper, snapshot: PodSnapshot<'_>) -> Observation {
+    fn begin(&self, injected: &PodSidecar, snapshot: PodSnapshot<'_>) -> Observation {
         let PodSnapshot { pod, spec, observed, .. } = snapshot;
         // After a reboot, only the API server has the result.
         let stored = pod.status().of_helper(injected).and_then(|status| status.watch.clone());
@@ -237,7 +237,7 @@ impl Observations {
 
     /// The report on a version.
     #[must_use]
-    pub fn report(&self, run_name: &str) -> Option<PodHelperWatch> {
+    pub fn report(&self, run_name: &str) -> Option<PodSidecarWatch> {
         self.versions.get(run_name).map(|observation| observation.report.clone())
     }
 
@@ -261,7 +261,7 @@ impl Observations {
 }
 
 impl Observation {
-    fn advance(&mut self, injected: &PodHelper, PodSnapshot { pod, spec, observed, now_ms, .. }: PodSnapshot<'_>) {
+    fn advance(&mut self, injected: &PodSidecar, PodSnapshot { pod, spec, observed, now_ms, .. }: PodSnapshot<'_>) {
         let Some(version) = spec.container(&injected.run_name).and_then(|it| Version::of(it, spec, observed)) else {
             return;
         };

@@ -1,8 +1,8 @@
 //! Tests the observation period, in which the node agent checks that a pod stays healthy after an injected sidecar
-//! (`PodHelper`) is updated. The result is a `PodHelperWatch`. The tests use simulated timelines with the real probe
+//! (`PodSidecar`) is updated. The result is a `PodSidecarWatch`. The tests use simulated timelines with the real probe
 //! schedule.
 
-use minipod_proto::v1::{Container, PodHelperStatus, Probe};
+use minipod_proto::v1::{Container, PodSidecarStatus, Probe};
 
 use super::*;
 use crate::manifest::sidecars::use_versioned_names;
@@ -81,12 +81,12 @@ impl Timeline {
             let run_name = run_name.into();
             let role = role.into();
             let container = Some(container);
-            pod.spec_mut().helpers.push(PodHelper {
+            pod.spec_mut().helpers.push(PodSidecar {
                 run_name,
                 role,
                 container,
                 watch_seconds: 30,
-                ..PodHelper::default()
+                ..PodSidecar::default()
             });
         }
 
@@ -145,11 +145,11 @@ impl Timeline {
 
     fn reboot(&mut self) {
         let watch = std::mem::take(&mut self.observations).report("v2");
-        self.pod.status_mut().helpers = vec![PodHelperStatus { run_name: "v2".into(), watch, ..Default::default() }];
+        self.pod.status_mut().helpers = vec![PodSidecarStatus { run_name: "v2".into(), watch, ..Default::default() }];
     }
 }
 
-fn describe(second: u64, (report, is_over): &(PodHelperWatch, bool)) -> String {
+fn describe(second: u64, (report, is_over): &(PodSidecarWatch, bool)) -> String {
     let restarts = report.app_restarts.to_string();
     let words = [
         ("new", report.was_new),

@@ -4,7 +4,7 @@
 
 use minipod_diagnosis::RunOutcome;
 use minipod_proto::container_reasons::TerminationReason;
-use minipod_proto::helpers::Role;
+use minipod_proto::injected_sidecars::Role;
 use minipod_proto::v1::PodSpec;
 
 use super::Worker;

@@ -8,7 +8,7 @@
 
 use std::time::{Duration, Instant};
 
-use minipod_proto::helpers::Role;
+use minipod_proto::injected_sidecars::Role;
 use minipod_proto::sleep::{Depth, FAILED, MAX_WAKE_TIMEOUT_S, POD_CONDITION, PodSleep, WakeMessage};
 use minipod_proto::v1::PodCondition;
 use tokio::sync::watch;

@@ -5,7 +5,7 @@
 use minipod_podshim::protocol::{EventKind, SandboxEnded};
 use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::{
-    Container, ContainerState, ContainerStateTerminated, ContainerStatus, ObjectMeta, PodHelper, PodSpec, PodStatus,
+    Container, ContainerState, ContainerStateTerminated, ContainerStatus, ObjectMeta, PodSidecar, PodSpec, PodStatus,
     PodStatusAck, ResourceRequirements, Time,
 };
 
@@ -512,7 +512,7 @@ async fn a_sidecar_that_never_becomes_ready_keeps_its_pod_awake_only_for_a_while
     let mut fixture = Fixture::new(|pod| {
         let annotation = minipod_proto::sleep::PodSleep::default().to_annotation();
         pod.metadata.get_or_insert_default().annotations.insert(minipod_proto::sleep::OF_POD.into(), annotation);
-        let injected = PodHelper { run_name: "v1".into(), deadline_seconds: 10, ..PodHelper::default() };
+        let injected = PodSidecar { run_name: "v1".into(), deadline_seconds: 10, ..PodSidecar::default() };
         pod.spec_mut().helpers.push(injected);
         crate::manifest::sidecars::use_versioned_names(pod);
     });

@@ -1,4 +1,4 @@
-//! Puts restored content at the host paths that a PersistentVolumeClaim (PVC) stands for.
+//! Puts restored content at the host paths that a PVC stands for.
 //!
 //! A restore stages its content beside the paths, and records a [`Journal`] for the PVC's next *epoch* (the generation
 //! number of its directory). The paths stay as they are until the API server has committed that epoch. From then on the
@@ -23,7 +23,7 @@ use std::sync::{Mutex, PoisonError};
 
 use minipod_fs::replace::sync_parent;
 use minipod_fs::{FileError, file_error};
-use minipod_proto::claim_data::split_copy_id;
+use minipod_proto::volume_data::split_copy_id;
 use minipod_proto::v1::Time;
 use minipod_scrub::protected::ProtectedFile;
 

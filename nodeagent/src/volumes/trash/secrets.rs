@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use minipod_component_base::lock;
-use minipod_proto::claim_data::split_copy_id;
+use minipod_proto::volume_data::split_copy_id;
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::Pod;
 

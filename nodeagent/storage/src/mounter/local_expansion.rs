@@ -1,5 +1,5 @@
 //! Expands the file systems of `local` volumes. An administrator enlarges the disk and the PersistentVolume, and marks
-//! the PersistentVolumeClaim (PVC) for expansion. Directories and raw block devices need no work, so the node only
+//! the PVC for expansion. Directories and raw block devices need no work, so the node only
 //! confirms their new size.
 
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 //! them back (`Core::forget`) if too few fit. The gang may then preempt other pods. While the victims terminate, each
 //! member is nominated for its node (see `preemption`).
 //!
-//! An *unplaced* PersistentVolumeClaim (PVC) is a node-local volume that has no node yet. A `class` is an equivalence
+//! An *unplaced* PVC is a node-local volume that has no node yet. A `class` is an equivalence
 //! class: pods with identical scheduling requirements. A *report* writes a message to a pod's `PodScheduled` condition.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

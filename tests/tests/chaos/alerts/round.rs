@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use minipod_proto::Kind;
-use minipod_proto::alarms::{AlarmTarget, AlarmTargetStatus};
-use minipod_tests::alarm_receiver::{AlertReceiver, transitions_in};
+use minipod_proto::alerts::{AlarmTarget, AlarmTargetStatus};
+use minipod_tests::alert_receiver::{AlertReceiver, transitions_in};
 use minipod_tests::wait;
 use tokio::net::TcpListener;
 

@@ -1,7 +1,7 @@
 //! Checks alerting across an upgrade, with a webhook receiver and a heartbeat receiver on loopback, and an alert that
 //! fires throughout.
 
-use minipod_tests::alarm_receiver::AlertReceiver;
+use minipod_tests::alert_receiver::AlertReceiver;
 use tokio::runtime::Runtime;
 
 use crate::old_user::OldUser;

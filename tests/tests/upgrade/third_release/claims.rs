@@ -1,7 +1,7 @@
 //! Volumes of the upgrade test: an ordinary PersistentVolumeClaim and one with a standby copy (an asynchronous replica)
 //! in the namespace `data`, and a PVC that moves between nodes in the namespace `moves`.
 
-use minipod_proto::claim_data::{ANNOTATION, DataRecord};
+use minipod_proto::volume_data::{ANNOTATION, DataRecord};
 use minipod_tests::databases::now_ms;
 use serde_json::Value;
 

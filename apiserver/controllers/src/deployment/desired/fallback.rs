@@ -8,7 +8,7 @@
 use minipod_api_types::rollout_sources::SourceTable;
 use minipod_proto::{
     Kind,
-    releases::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
 };
 use serde::{Deserialize, Serialize};
 

@@ -17,7 +17,7 @@ use minipod_api_types::{
 };
 use minipod_proto::{
     Kind,
-    releases::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
     v1::ObjectMeta,
 };
 use serde::{Deserialize, Serialize};

@@ -13,7 +13,7 @@ use minipod_cluster_images::object_name;
 use minipod_kube_schema::text;
 use minipod_proto::{
     Kind, Resource,
-    releases::{
+    guarded_rollouts::{
         RECORD,
         ReleasePhase::{Released, RolledBack, Waiting},
         ReleaseVerdict,

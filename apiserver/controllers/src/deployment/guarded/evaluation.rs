@@ -5,7 +5,7 @@
 
 use minipod_proto::{
     Kind, Resource,
-    releases::{FailedPod, FailureKind, RolloutWait},
+    guarded_rollouts::{FailedPod, FailureKind, RolloutWait},
     v1::Time,
 };
 

@@ -1,6 +1,6 @@
 //! Guarded rollouts for Deployments. A new pod counts as available only once it is *verified*: it has stayed healthy
 //! for an observation period. A failed rollout is rolled back to the *stable* ReplicaSet, the last verified one. The
-//! API calls a guarded rollout a `release`. See `docs/design/releases.md` for the rationale.
+//! API calls a guarded rollout a `release`. See `docs/design/rollouts.md` for the rationale.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -38,7 +38,7 @@ use std::collections::BTreeMap;
 use minipod_api_types::{image_pins::ImagePins, revision_record::FAILED_AS};
 use minipod_proto::{
     Kind,
-    releases::{READY_LIMIT, RECORD, ReleasePhase, ReleaseSettings, ReleaseVerdict},
+    guarded_rollouts::{READY_LIMIT, RECORD, ReleasePhase, ReleaseSettings, ReleaseVerdict},
     v1::ObjectMeta,
 };
 pub(crate) use pull_first::wanted_images;

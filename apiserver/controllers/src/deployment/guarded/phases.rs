@@ -13,7 +13,7 @@
 use minipod_api_types::{image_pins::ImagePins, revision_record::pins_of};
 use minipod_proto::{
     Kind, Resource, claims, container_exits,
-    releases::{FailureKind, MAX_RETRIES, ReleasePhase, ReleaseSettings, RolloutWait},
+    guarded_rollouts::{FailureKind, MAX_RETRIES, ReleasePhase, ReleaseSettings, RolloutWait},
     templates,
 };
 

@@ -14,7 +14,7 @@ use minipod_proto::{
     Kind, Resource,
     accounts::DEFAULT_ACCOUNT,
     defaults, images,
-    releases::FailureKind,
+    guarded_rollouts::FailureKind,
     templates,
     v1::{Pod, Time},
 };

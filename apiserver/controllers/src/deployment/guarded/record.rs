@@ -3,7 +3,7 @@
 //! Deployment, and the controller keeps no other state.
 
 use minipod_proto::{
-    releases::{RECORD, ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{RECORD, ReleasePhase, ReleaseVerdict},
     v1::{ObjectMeta, Time},
 };
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! Reports the state of a guarded rollout in the Deployment's conditions and events. Such a rollout (`release` in the
 //! API) observes each new pod, and returns to the last good (*stable*) ReplicaSet if one fails.
 
-use minipod_proto::releases::{BACK_WITH_CLAIMS, CONDITION, FailureKind, MAX_RETRIES, ReleasePhase, RolloutWait};
+use minipod_proto::guarded_rollouts::{BACK_WITH_CLAIMS, CONDITION, FailureKind, MAX_RETRIES, ReleasePhase, RolloutWait};
 
 use super::GuardedRollout;
 use crate::{Conditions, ControllerPlan};

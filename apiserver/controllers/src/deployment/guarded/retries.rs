@@ -9,7 +9,7 @@ use minipod_api_types::{
 };
 use minipod_proto::{
     Kind,
-    releases::{CONDITION, FailureKind, MAX_RETRIES, ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{CONDITION, FailureKind, MAX_RETRIES, ReleasePhase, ReleaseVerdict},
     v1::Time,
 };
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use minipod_proto::{
     Kind,
-    releases::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
     v1::Object,
 };
 

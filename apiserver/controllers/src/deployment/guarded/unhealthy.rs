@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use minipod_diagnosis::status::own_containers;
 use minipod_proto::{
-    releases::UNHEALTHY_AFTER,
+    guarded_rollouts::UNHEALTHY_AFTER,
     v1::{ContainerStatus, ObjectMeta, Pod, Time, probe_failure::Outcome},
 };
 

@@ -4,7 +4,7 @@
 
 use minipod_proto::{
     disruption::is_on_trial,
-    v1::{ContainerStatus, PodHelperWatch},
+    v1::{ContainerStatus, PodSidecarWatch},
 };
 
 use super::*;
@@ -25,7 +25,7 @@ fn slow_report(pod: &mut Pod, now: Time) {
     for version in &pod.spec().helpers {
         let current = pod.spec().helper_from(&version.source, Role::Current).expect("a current version");
         let age = now.seconds - current.since.expect("a time").seconds;
-        let mut report = PodHelperStatus { run_name: version.run_name.clone(), ..PodHelperStatus::default() };
+        let mut report = PodSidecarStatus { run_name: version.run_name.clone(), ..PodSidecarStatus::default() };
         if version.role() == Role::Current {
             let image = version.container.as_ref().map_or("", |container| &container.image);
             let is_harmed = HARMS
@@ -38,7 +38,7 @@ fn slow_report(pod: &mut Pod, now: Time) {
             report.image = Some(PinnedImage { name: image.into(), ..PinnedImage::default() });
             report.crash.extend((is_harmed && image.ends_with("crash")).then_some("exit code 1"));
 
-            let mut watch = PodHelperWatch { passed: age >= PASSED_S && !is_harmed, ..PodHelperWatch::default() };
+            let mut watch = PodSidecarWatch { passed: age >= PASSED_S && !is_harmed, ..PodSidecarWatch::default() };
             watch.failing.extend((image == "wrong-upstream" && age >= 10).then_some("status 502"));
             watch.harm.extend(is_harmed.then_some(image));
             if version.watch_seconds > 0 && !pod.meta().labels.contains_key("old-agent") {

@@ -11,7 +11,7 @@ use minipod_kube_schema::defaults;
 use minipod_proto::{
     Resource, features, manifest, node_loss, resize,
     sidecars::{Handover, Spec},
-    v1::{Document, Node, PinnedImage, PodHelper, PodHelperStatus, Time},
+    v1::{Document, Node, PinnedImage, PodSidecar, PodSidecarStatus, Time},
 };
 use serde_json::json;
 
@@ -187,12 +187,12 @@ fn image_of(pod: &Pod) -> &str {
 }
 
 fn report(pod: &mut Pod, now: Time) {
-    let status = |injected: &PodHelper| {
+    let status = |injected: &PodSidecar| {
         let image = injected.container.as_ref().map_or("", |container| &container.image);
         let gone = injected.role() != Role::Current;
         let ready = !gone && !matches!(image, "missing" | "unready") && pod.status().reason != "Rebooting";
         let unready_since = pod.status().of_helper(injected).and_then(|it| it.unready_since).unwrap_or(now);
-        PodHelperStatus {
+        PodSidecarStatus {
             run_name: injected.run_name.clone(),
             gone,
             ready,
@@ -201,7 +201,7 @@ fn report(pod: &mut Pod, now: Time) {
             crash: if image == "crashes" { "exit code 1 (Error) hunter2" } else { "" }.into(),
             crash_exit_code: (image == "crashes").then_some(1),
             image: (image != "missing").then(|| PinnedImage { name: image.into(), ..PinnedImage::default() }),
-            ..PodHelperStatus::default()
+            ..PodSidecarStatus::default()
         }
     };
     pod.status_mut().helpers = pod.spec().helpers.iter().map(status).collect();

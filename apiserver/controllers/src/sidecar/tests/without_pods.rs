@@ -145,7 +145,7 @@ fn pods_that_are_left_out_show_and_allow_a_trial() {
     for image in ["good", "refused"] {
         let mut world = World::new(0);
         world.pods.push(world.new_pod("old"));
-        minipod_proto::helpers::edit(&mut world.pods[0], Vec::clear);
+        minipod_proto::injected_sidecars::edit(&mut world.pods[0], Vec::clear);
         world.sidecar.metadata.creation_timestamp = Some(world.now);
         world.begin_anew(image);
         if image == "refused" {

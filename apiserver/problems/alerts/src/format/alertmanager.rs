@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use minipod_component_base::hash::fnv1a;
-use minipod_proto::alarms::Alarm;
+use minipod_proto::alerts::Alarm;
 use serde::Serialize;
 
 use super::{AlertMessage, text};

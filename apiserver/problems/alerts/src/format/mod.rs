@@ -9,7 +9,7 @@ mod text;
 use std::collections::BTreeMap;
 
 use minipod_proto::{
-    alarms::{Alarm, AlarmFormat, AlarmTarget},
+    alerts::{Alarm, AlertFormat, AlarmTarget},
     v1::Time,
 };
 
@@ -27,7 +27,7 @@ const MAX_LOG_REQUESTS: usize = 30;
 /// A message for one target.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlertMessage {
-    format: AlarmFormat,
+    format: AlertFormat,
     cluster: String,
     target: String,
     /// The changed alerts, and all others that are firing.
@@ -43,7 +43,7 @@ pub struct AlertMessage {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlertRequest {
     /// The kind of receiver.
-    pub format: AlarmFormat,
+    pub format: AlertFormat,
     /// For HTTP, the values are ASCII.
     pub headers: Vec<(&'static str, String)>,
     /// The body of a POST or an e-mail; `None` for a GET.
@@ -94,7 +94,7 @@ impl AlertMessage {
         for alert in &mut self.alarms {
             alert.ended_at = Some(now);
         }
-        (self.format == AlarmFormat::Alertmanager).then_some(self)
+        (self.format == AlertFormat::Alertmanager).then_some(self)
     }
 
     /// Adds the tail of one of the [wanted logs](AlertMessage::wanted_logs). Only the first few non-empty logs are
@@ -112,15 +112,15 @@ impl AlertMessage {
     pub fn request(&self) -> AlertRequest {
         let json = |body: String| (vec![("content-type", "application/json".to_owned())], Some(body));
         let (headers, body) = match self.format {
-            AlarmFormat::Alertmanager => json(alertmanager::body(self)),
-            AlarmFormat::Slack => json(services::slack_body(self)),
-            AlarmFormat::Discord => json(services::discord_body(self)),
-            AlarmFormat::Telegram => json(services::telegram_body(self)),
-            AlarmFormat::Gotify => json(services::gotify_body(self)),
-            AlarmFormat::Ntfy => (services::ntfy_headers(self), Some(services::ntfy_body(self))),
-            AlarmFormat::Email => (services::email_headers(self), Some(services::long_text(self))),
+            AlertFormat::Alertmanager => json(alertmanager::body(self)),
+            AlertFormat::Slack => json(services::slack_body(self)),
+            AlertFormat::Discord => json(services::discord_body(self)),
+            AlertFormat::Telegram => json(services::telegram_body(self)),
+            AlertFormat::Gotify => json(services::gotify_body(self)),
+            AlertFormat::Ntfy => (services::ntfy_headers(self), Some(services::ntfy_body(self))),
+            AlertFormat::Email => (services::email_headers(self), Some(services::long_text(self))),
             // Older releases of Uptime Kuma accept only GET.
-            AlarmFormat::Heartbeat => (Vec::new(), None),
+            AlertFormat::Heartbeat => (Vec::new(), None),
         };
         AlertRequest { format: self.format, headers, body }
     }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use minipod_columns::age;
 use minipod_component_base::log_line;
-use minipod_proto::{Kind, alarms::Alarm};
+use minipod_proto::{Kind, alerts::Alarm};
 
 use super::{AlertMessage, LIST_COMMAND};
 use crate::{

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use minipod_apiserver_certificates::http;
 use minipod_component_base::log_line;
-use minipod_proto::alarms::{AlarmFormat, CA_KEY, TOKEN_KEY, URL_KEY};
+use minipod_proto::alerts::{AlertFormat, CA_KEY, TOKEN_KEY, URL_KEY};
 use percent_encoding::percent_decode_str;
 use reqwest::{Response, Url};
 
@@ -114,9 +114,9 @@ impl Receiver {
     pub async fn send(&self, request: AlertRequest) -> Delivery {
         let mismatch = |advice| Delivery::failed("the URL does not match the target's format".to_owned(), advice);
         match (&self.mail, request.format) {
-            (Some(account), AlarmFormat::Email) => Box::pin(self.send_mail(account, request)).await,
+            (Some(account), AlertFormat::Email) => Box::pin(self.send_mail(account, request)).await,
             (Some(_), _) => mismatch("use the format Email for an SMTP server"),
-            (None, AlarmFormat::Email) => mismatch(email::URL_ADVICE),
+            (None, AlertFormat::Email) => mismatch(email::URL_ADVICE),
             (None, _) => self.send_http(request).await,
         }
     }
@@ -144,7 +144,7 @@ impl Receiver {
         let client = client.map_err(|error| self.unreachable(&error.to_string()))?;
 
         let mut url = self.url.clone();
-        if request.format == AlarmFormat::Discord && !url.query_pairs().any(|(name, _)| name == "wait") {
+        if request.format == AlertFormat::Discord && !url.query_pairs().any(|(name, _)| name == "wait") {
             // Otherwise Discord reports success before it has saved the message.
             url.query_pairs_mut().append_pair("wait", "true");
         }
@@ -158,7 +158,7 @@ impl Receiver {
         }
         if !self.token.is_empty() {
             builder = match request.format {
-                AlarmFormat::Gotify => builder.header("x-gotify-key", &self.token),
+                AlertFormat::Gotify => builder.header("x-gotify-key", &self.token),
                 _ => builder.bearer_auth(&self.token),
             };
         }

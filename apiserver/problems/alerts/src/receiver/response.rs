@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minipod_proto::alarms::AlarmFormat;
+use minipod_proto::alerts::AlertFormat;
 use reqwest::StatusCode;
 use serde::Deserialize;
 
@@ -22,10 +22,10 @@ struct TelegramErrorParameters {
 }
 
 /// The delay that the receiver requests. `header_s` is the value of `Retry-After`.
-pub(super) fn retry_after(format: AlarmFormat, header_s: u64, body: &str) -> Duration {
+pub(super) fn retry_after(format: AlertFormat, header_s: u64, body: &str) -> Duration {
     Duration::from_secs(match format {
-        AlarmFormat::Discord => header_s.min(MAX_DISCORD_DELAY_S),
-        AlarmFormat::Telegram => {
+        AlertFormat::Discord => header_s.min(MAX_DISCORD_DELAY_S),
+        AlertFormat::Telegram => {
             serde_json::from_str(body).map_or(header_s, |error: TelegramError| error.parameters.retry_after)
         }
         _ => header_s,
@@ -34,7 +34,7 @@ pub(super) fn retry_after(format: AlarmFormat, header_s: u64, body: &str) -> Dur
 
 /// The reason and the advice, if the delivery has failed. `shown` is the redacted start of `body`.
 pub(super) fn failure(
-    format: AlarmFormat,
+    format: AlertFormat,
     status: StatusCode,
     body: &str,
     shown: &str,
@@ -57,26 +57,26 @@ pub(super) fn failure(
 }
 
 /// The content type is no evidence, because many servers label a plain `ok` as HTML.
-fn is_unexpected_page(format: AlarmFormat, body: &str) -> bool {
+fn is_unexpected_page(format: AlertFormat, body: &str) -> bool {
     let text = body.trim_start_matches('\u{feff}').trim_start().to_ascii_lowercase();
     let is_page = text.starts_with('<');
     match format {
         // Such a receiver may be any program, and may confirm with a page.
-        AlarmFormat::Alertmanager | AlarmFormat::Heartbeat => {
+        AlertFormat::Alertmanager | AlertFormat::Heartbeat => {
             is_page && text.replace(['"', '\''], "").contains("type=password")
         }
         _ => is_page,
     }
 }
 
-fn advice_for(format: AlarmFormat, status: StatusCode) -> &'static str {
+fn advice_for(format: AlertFormat, status: StatusCode) -> &'static str {
     match (format, status.as_u16()) {
-        (AlarmFormat::Telegram, 400 | 403) => "check chat_id, and send /start to the bot or add it to the group",
-        (AlarmFormat::Telegram, 401 | 404) => "check the bot's token: the URL's path is /botTOKEN/sendMessage",
-        (AlarmFormat::Discord, 400) => "check the webhook's URL: a forum channel needs ?thread_id=ID",
-        (AlarmFormat::Discord, 401 | 404) => "copy the webhook's URL again from the channel's settings",
-        (AlarmFormat::Gotify, 401 | 403) => "give the token of a Gotify application with --token-file",
-        (AlarmFormat::Gotify, 404 | 405) => "check the URL: its path ends with /message",
+        (AlertFormat::Telegram, 400 | 403) => "check chat_id, and send /start to the bot or add it to the group",
+        (AlertFormat::Telegram, 401 | 404) => "check the bot's token: the URL's path is /botTOKEN/sendMessage",
+        (AlertFormat::Discord, 400) => "check the webhook's URL: a forum channel needs ?thread_id=ID",
+        (AlertFormat::Discord, 401 | 404) => "copy the webhook's URL again from the channel's settings",
+        (AlertFormat::Gotify, 401 | 403) => "give the token of a Gotify application with --token-file",
+        (AlertFormat::Gotify, 404 | 405) => "check the URL: its path ends with /message",
         (_, 300..400) => "minipod follows no redirect: give the final URL, which often begins with https://",
         (_, 401 | 403) => "check the URL, and give the receiver's token with --token-file",
         (_, 404 | 410) => "check the URL: the receiver does not know it, or its channel or check is gone",

@@ -10,7 +10,7 @@ fn warnings(count: usize) -> Vec<Problem> {
 
 #[test]
 fn a_rise_in_severity_resolves_the_warning_and_fires_a_critical_alert() {
-    let mut world = World::with(1, target(AlarmFormat::Alertmanager));
+    let mut world = World::with(1, target(AlertFormat::Alertmanager));
     assert_eq!(world.have(&[problem("PodCrashing", "a")], 11), ["+a"]);
     assert_eq!(world.have(&[critical("a")], 11), ["+a"]);
     assert_eq!(world.have(&[problem("PodCrashing", "a")], 30), SILENCE);

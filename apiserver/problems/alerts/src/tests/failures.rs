@@ -214,7 +214,7 @@ fn a_late_message_has_the_newest_description_and_announces_no_fixed_problem_as_o
     assert_eq!(Vec::from_iter(alerts.iter().map(|alert| &alert.severity)), ["critical"; 3]);
 
     let mut world = World::new(1);
-    (world.target.spec.min_severity, world.refusal) = (minipod_proto::alarms::MinSeverity::Critical, refusal(0));
+    (world.target.spec.min_severity, world.refusal) = (minipod_proto::alerts::MinSeverity::Critical, refusal(0));
     world.have(&[changed("a", "critical")], 100);
     world.refusal = None;
     assert_eq!(world.have(&[changed("a", "warning")], 300), ["+a"]);
@@ -238,7 +238,7 @@ fn a_sender_that_is_too_old_for_a_new_format_is_replaced() {
     let mut world = World::new(3);
     world.run(20);
     let old = world.sender();
-    world.target.spec.format = AlarmFormat::Telegram;
+    world.target.spec.format = AlertFormat::Telegram;
 
     // The old server stays alive, but cannot read the target.
     world.servers[old].is_frozen = true;

@@ -9,7 +9,7 @@ use super::*;
 const NASTY: &str = "<!channel> @here *b* & <http://a|b>\r\nX-Click: y\u{1b}[2J\u{202e} \"ü🔥\" img@sha256";
 
 /// The first message about these problems, with this log for each that wants one.
-fn first_message(format: AlarmFormat, cluster: &str, problems: &[Problem], log: &[u8]) -> AlertMessage {
+fn first_message(format: AlertFormat, cluster: &str, problems: &[Problem], log: &[u8]) -> AlertMessage {
     let mut world = World::with(1, target(format));
     (world.target.spec.cluster_name, world.target.spec.with_logs) = (cluster.to_owned(), true);
     world.have(problems, 12);
@@ -78,7 +78,7 @@ fn user_text_is_escaped_in_messages() {
     let log = [b"old\n1\n2\n\n3\n\xff\tx\n", NASTY.replace("\r\n", " ").as_bytes()].concat();
     let message = |format| first_message(format, "Büro <1>", &[crash("web", NASTY)], &log);
 
-    let slack = json_of(&message(AlarmFormat::Slack));
+    let slack = json_of(&message(AlertFormat::Slack));
     let text = slack["text"].as_str().expect("a text");
     assert!(
         text.starts_with("Büro &lt;1&gt;: ") && text.contains("&lt;!channel&gt; @\u{2060}here *b* &amp;"),
@@ -87,7 +87,7 @@ fn user_text_is_escaped_in_messages() {
     assert!(!text.contains(['<', '>', '\r', '\u{1b}', '\u{202e}']) && text.contains("img@sha256"), "{text}");
     assert!(slack["mrkdwn"] == false && slack["link_names"] == false && slack["unfurl_links"] == false);
 
-    let ntfy = message(AlarmFormat::Ntfy);
+    let ntfy = message(AlertFormat::Ntfy);
     let title = header(&ntfy, "x-title");
     let encoded = title.strip_prefix("=?UTF-8?B?").and_then(|rest| rest.strip_suffix("?=")).expect("RFC 2047");
     assert_eq!(
@@ -96,10 +96,10 @@ fn user_text_is_escaped_in_messages() {
     );
     let body = ntfy.request().body.expect("a body");
     assert!(!body.contains("\nX-Click") && body.contains("web\n| 1\n| 2\n| 3\n| \u{fffd}  x\n| <!channel>"), "{body}");
-    let disguised = first_message(AlarmFormat::Ntfy, "=?UTF-8?Q?a=0Ab?=", &[crash("web", "")], b"");
+    let disguised = first_message(AlertFormat::Ntfy, "=?UTF-8?Q?a=0Ab?=", &[crash("web", "")], b"");
     assert!(header(&disguised, "x-title").starts_with("=?UTF-8?B?"));
 
-    let annotations = &json_of(&message(AlarmFormat::Alertmanager))["alerts"][0]["annotations"];
+    let annotations = &json_of(&message(AlertFormat::Alertmanager))["alerts"][0]["annotations"];
     assert!(
         annotations["description"] == NASTY && annotations["log"].as_str().is_some_and(|log| log.starts_with("1\n"))
     );
@@ -118,12 +118,12 @@ fn no_text_exceeds_the_limit_of_its_receiver() {
         let cluster = letter.repeat(63);
         let log = (letter.repeat(random.usize(1..900)) + "\n").repeat(20);
         let message = |format| first_message(format, &cluster, &problems, log.as_bytes());
-        let slack = json_of(&message(AlarmFormat::Slack))["text"].as_str().expect("a text").to_owned();
-        let ntfy = message(AlarmFormat::Ntfy).request();
+        let slack = json_of(&message(AlertFormat::Slack))["text"].as_str().expect("a text").to_owned();
+        let ntfy = message(AlertFormat::Ntfy).request();
         assert!(ntfy.headers.iter().all(|(_, value)| value.is_ascii() && !value.contains(char::is_control)));
 
-        let discord = json_of(&message(AlarmFormat::Discord))["content"].as_str().expect("a text").to_owned();
-        let telegram = json_of(&message(AlarmFormat::Telegram))["text"].as_str().expect("a text").to_owned();
+        let discord = json_of(&message(AlertFormat::Discord))["content"].as_str().expect("a text").to_owned();
+        let telegram = json_of(&message(AlertFormat::Telegram))["text"].as_str().expect("a text").to_owned();
         assert_eq!(discord.matches("```").count(), 2, "{discord}");
 
         for (text, limit) in [(slack, 2_000), (discord, 2_000), (telegram, 4_096), (ntfy.body.expect("a body"), 4_095)]
@@ -135,7 +135,7 @@ fn no_text_exceeds_the_limit_of_its_receiver() {
 
 #[test]
 fn a_webhook_is_resolved_only_when_no_alert_of_its_group_is_open() {
-    let mut world = World::with(1, target(AlarmFormat::Alertmanager));
+    let mut world = World::with(1, target(AlertFormat::Alertmanager));
     let a = problem("NodeLost", "a");
     let b = problem("PodCrashing", "b");
     world.have(&[a.clone(), b], 20);
@@ -171,7 +171,7 @@ fn a_webhook_is_resolved_only_when_no_alert_of_its_group_is_open() {
 #[test]
 fn a_container_without_output_leaves_its_place_to_the_next_one() {
     let crashes = ["1", "2", "3", "4", "5", "6", "7"].map(|name| crash(name, ""));
-    let mut message = first_message(AlarmFormat::Ntfy, "home", &crashes, b"\n");
+    let mut message = first_message(AlertFormat::Ntfy, "home", &crashes, b"\n");
     for (index, (id, _)) in message.wanted_logs.clone().iter().enumerate() {
         message.add_log(id, if index < 3 { String::new() } else { format!("line {index}") }.as_bytes());
     }
@@ -200,16 +200,16 @@ fn chat_and_push_messages_have_the_remedy_and_no_markup() {
     let text = format!("{title}\n\n{details}");
 
     let discord = json!({"content": format!("```\n{text}\n```"), "allowed_mentions": {"parse": []}});
-    assert_eq!(body(AlarmFormat::Discord), discord);
+    assert_eq!(body(AlertFormat::Discord), discord);
 
-    let telegram = body(AlarmFormat::Telegram);
+    let telegram = body(AlertFormat::Telegram);
     assert!(telegram["text"] == text && telegram["parse_mode"].is_null(), "{telegram}");
     assert_eq!(telegram["entities"][0]["length"], text.chars().count() + 1, "the emoji has two UTF-16 units");
 
-    let gotify = body(AlarmFormat::Gotify);
+    let gotify = body(AlertFormat::Gotify);
     assert!(gotify["title"] == title && gotify["message"] == details && gotify["priority"] == 5, "{gotify}");
 
-    let slack = body(AlarmFormat::Slack);
+    let slack = body(AlertFormat::Slack);
     assert!(slack["text"].as_str().expect("a text").ends_with("web\n```\n| # db://a:***@\u{2060}c\n```"), "{slack}");
-    assert_eq!(body(AlarmFormat::Alertmanager)["alerts"][0]["annotations"]["remedy"], "raise the limit");
+    assert_eq!(body(AlertFormat::Alertmanager)["alerts"][0]["annotations"]["remedy"], "raise the limit");
 }

@@ -1,7 +1,7 @@
 //! Tests which messages an alert target gets when delivery works. Each alert (`Alarm` in the API) is about a *problem*,
 //! a lasting bad state. One *overflow* alert (`further`) covers the problems beyond a per-kind limit.
 
-use minipod_proto::alarms::MinSeverity;
+use minipod_proto::alerts::MinSeverity;
 
 use super::*;
 use crate::tracker::MAX_INDIVIDUAL_ALERTS;
@@ -145,7 +145,7 @@ fn logs_are_fetched_only_on_request_and_for_new_alerts() {
 
 #[test]
 fn a_heartbeat_is_one_call_a_minute_without_a_write() {
-    let mut world = World::with(3, target(AlarmFormat::Heartbeat));
+    let mut world = World::with(3, target(AlertFormat::Heartbeat));
     world.have(&[problem("NodeLost", "a")], 10);
     let writes = world.writes;
     world.run(230);
@@ -162,7 +162,7 @@ fn a_heartbeat_is_one_call_a_minute_without_a_write() {
     world.servers.iter_mut().for_each(|server| server.is_cut_off = false);
     assert_eq!(world.run(30).len(), 1);
 
-    let mut world = World::with(3, target(AlarmFormat::Heartbeat));
+    let mut world = World::with(3, target(AlertFormat::Heartbeat));
     world.has_summaries = false;
     world.run(100);
     let writes = world.writes;

@@ -13,7 +13,7 @@ mod silences;
 use std::time::Duration;
 
 use minipod_proto::{
-    alarms::{AlarmFormat, AlarmTarget},
+    alerts::{AlertFormat, AlarmTarget},
     v1::{Problem, Time},
 };
 
@@ -43,7 +43,7 @@ fn critical(name: &str) -> Problem {
     Problem { severity: "critical".to_owned(), ..problem("PodCrashing", name) }
 }
 
-fn target(format: AlarmFormat) -> AlarmTarget {
+fn target(format: AlertFormat) -> AlarmTarget {
     let mut target = AlarmTarget::default();
     (target.metadata.name, target.spec.format, target.spec.cluster_name) = ("ops".into(), format, "home".into());
     target
@@ -120,7 +120,7 @@ struct World {
 
 impl World {
     fn new(servers: usize) -> World {
-        World::with(servers, target(AlarmFormat::Ntfy))
+        World::with(servers, target(AlertFormat::Ntfy))
     }
 
     fn with(servers: usize, target: AlarmTarget) -> World {

@@ -1,6 +1,6 @@
 //! Tests notices, the alerts about something that has succeeded.
 
-use minipod_proto::alarms::MinSeverity;
+use minipod_proto::alerts::MinSeverity;
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn updated() -> Vec<Problem> {
 
 #[test]
 fn a_notice_is_sent_once_and_only_a_webhook_gets_its_resolution() {
-    for (format, resolution) in [(AlarmFormat::Ntfy, &[][..]), (AlarmFormat::Alertmanager, &["-web"])] {
+    for (format, resolution) in [(AlertFormat::Ntfy, &[][..]), (AlertFormat::Alertmanager, &["-web"])] {
         let mut world = World::with(1, target(format));
         world.notices = updated();
         assert_eq!(world.run(300), ["+web"]);
@@ -37,9 +37,9 @@ fn a_notice_is_no_open_problem() {
 
 #[test]
 fn a_notice_skips_the_targets_for_other_namespaces_and_for_critical_problems() {
-    let mut of_blog = target(AlarmFormat::Ntfy);
+    let mut of_blog = target(AlertFormat::Ntfy);
     of_blog.spec.namespaces = vec!["blog".to_owned()];
-    let mut pager = target(AlarmFormat::Ntfy);
+    let mut pager = target(AlertFormat::Ntfy);
     pager.spec.min_severity = MinSeverity::Critical;
 
     for target in [of_blog, pager] {

@@ -1,5 +1,5 @@
 //! Groups each workload's pod symptoms and *findings* (bad states in its status) into a *case*, and sets aside those
-//! that a node, a PersistentVolumeClaim (PVC) or the scheduler explains. `choice.rs` turns the rest into *problems*,
+//! that a node, a PVC or the scheduler explains. `choice.rs` turns the rest into *problems*,
 //! the lasting failures that `minictl problems` lists.
 
 mod choice;

@@ -1,4 +1,4 @@
-//! Problem rules for PersistentVolumeClaims (PVCs) that have lost their data, or whose backups or standby copy (a
+//! Problem rules for PVCs that have lost their data, or whose backups or standby copy (a
 //! replica on a second node) give less protection than their owner requested. A PVC's `DataRecord` holds its
 //! replication and backup state.
 
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_proto::{
     Kind, Resource,
-    claim_data::DataRecord,
+    volume_data::DataRecord,
     claims::Directory,
     data_kinds::{BackupDestination, BackupPlan, Phase},
     v1::{PersistentVolumeClaim as Claim, Time},

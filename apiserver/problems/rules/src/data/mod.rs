@@ -1,4 +1,4 @@
-//! The problem rules for PersistentVolumeClaims (PVCs), backups, certificates, images, clocks and the datastore. A
+//! The problem rules for PVCs, backups, certificates, images, clocks and the datastore. A
 //! *problem* is a bad state that has lasted for some time. An *early report* shows such a state in `minictl check`
 //! before then.
 //!

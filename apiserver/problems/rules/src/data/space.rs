@@ -1,4 +1,4 @@
-//! Problem rules for PersistentVolumeClaims (PVCs) and disks that their nodes report as nearly full.
+//! Problem rules for PVCs and disks that their nodes report as nearly full.
 
 use std::collections::BTreeMap;
 

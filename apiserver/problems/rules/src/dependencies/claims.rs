@@ -1,4 +1,4 @@
-//! The problem rule for PersistentVolumeClaims (PVCs) that get no volume. One that waits for its first pod is fine.
+//! The problem rule for PVCs that get no volume. One that waits for its first pod is fine.
 
 use std::collections::BTreeSet;
 

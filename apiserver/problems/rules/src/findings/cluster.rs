@@ -2,7 +2,7 @@
 
 use minipod_decisions::owner::StoredDocument;
 use minipod_proto::{
-    alarms::AlarmTarget,
+    alerts::AlarmTarget,
     v1::{Namespace, Object},
 };
 

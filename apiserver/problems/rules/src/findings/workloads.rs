@@ -4,7 +4,7 @@ use minipod_api_types::{DaemonSet, Deployment, ReplicaSet, ReplicationController
 use minipod_decisions::{owner::StoredDocument, sleep};
 use minipod_proto::{
     Kind,
-    releases::{self, ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{self, ReleasePhase, ReleaseVerdict},
     sleep::CannotWake,
 };
 
@@ -78,7 +78,7 @@ fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
         ReleasePhase::Waiting => format!("the rollout has failed ({}), and {consequence}", verdict.cause),
         _ => format!("the rollout has failed, and {consequence}: {}", verdict.cause),
     };
-    let since = condition(releases::CONDITION).and_then(|released| released.last_transition_time);
+    let since = condition(guarded_rollouts::CONDITION).and_then(|released| released.last_transition_time);
     let mut finding = Finding::new(ProblemKind::ReleaseFailed, subject.clone(), &cause, since);
     if let Some(pod) = verdict.failed_pod {
         (finding.problem.pod, finding.problem.container) = (pod.name, pod.container);

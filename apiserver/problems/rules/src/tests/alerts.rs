@@ -3,11 +3,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use minipod_apiserver_alarms::{
+use minipod_apiserver_alerts::{
     Moment, Notifier, NotifierInputs, NotifierStep, ProblemSnapshot, SaveOutcome, TargetProblems,
 };
 use minipod_proto::{
-    alarms::{AlarmFormat, AlarmTarget},
+    alerts::{AlertFormat, AlarmTarget},
     v1::Time,
 };
 use serde_json::Value as Json;
@@ -19,7 +19,7 @@ use crate::{Problem, ProblemId, ProblemKind, ProblemReport};
 const LAST_LIST_MS: i64 = 7_200_000;
 
 /// The request bodies that an alert target receives for a sequence of timestamped problem lists.
-fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> {
+fn messages(lists: &[(i64, ProblemReport)], format: AlertFormat) -> Vec<String> {
     let moment = |ms: i64| Moment { running: Duration::from_millis(ms.unsigned_abs()), wall: Time::from_unix_ms(ms) };
     let mut target = AlarmTarget::default();
     let mut bodies = Vec::new();
@@ -68,7 +68,7 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
 /// agree.
 pub(crate) fn notified_kinds(lists: &[(i64, ProblemReport)]) -> BTreeSet<ProblemKind> {
     let [webhook, ntfy, slack] =
-        [AlarmFormat::Alertmanager, AlarmFormat::Ntfy, AlarmFormat::Slack].map(|format| messages(lists, format));
+        [AlertFormat::Alertmanager, AlertFormat::Ntfy, AlertFormat::Slack].map(|format| messages(lists, format));
     let mut open = BTreeSet::new();
     let mut notified = BTreeSet::new();
     for (index, body) in webhook.iter().enumerate() {
@@ -129,7 +129,7 @@ fn a_thousand_pods_that_begin_to_crash_and_go_within_minutes_give_a_handful_of_m
     }
 
     scenario.play("+1h");
-    let bodies = messages(&scenario.lists, AlarmFormat::Alertmanager);
+    let bodies = messages(&scenario.lists, AlertFormat::Alertmanager);
     let last: Json = serde_json::from_str(bodies.last().expect("a message")).expect("JSON");
     assert!(bodies.len() <= 6 && last["status"] == "resolved", "{} messages, and the last is {last}", bodies.len());
 }

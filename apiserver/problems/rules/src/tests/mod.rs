@@ -234,7 +234,7 @@ fn user_text_is_sanitized_to_one_short_line_or_one_word() {
 
 #[test]
 fn the_reference_has_a_row_for_each_kind() {
-    let page = include_str!("../../../../docs/reference/problems.md");
+    let page = include_str!("../../../../../docs/reference/problems.md");
     let first_cells: String = page.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next()).collect();
     let missing: Vec<_> =
         ProblemKind::ALL.iter().filter(|kind| !first_cells.contains(&format!("`{}`", kind.name()))).collect();

@@ -1,4 +1,4 @@
-//! Has the node agents back up PersistentVolumeClaims (PVCs) into a repository, as of one instant.
+//! Has the node agents back up PVCs into a repository, as of one instant.
 //!
 //! The module `protect` orchestrates backups and decides which PVCs to save. `run.plan` is the BackupPlan object, which
 //! specifies what to back up and when. A `CopyName` or `copy_id` identifies a directory with a PVC's data on a node,
@@ -14,7 +14,7 @@ use futures_util::future::{join_all, try_join_all};
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Resource,
-    claim_work::{BackupSource, CopyName, InspectedClaim, Order, Report, Work},
+    volume_work::{BackupSource, CopyName, InspectedClaim, Order, Report, Work},
     v1::PersistentVolumeClaim as Claim,
 };
 

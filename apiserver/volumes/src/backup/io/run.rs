@@ -10,14 +10,14 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_auth::permissions::Permission;
-use minipod_apiserver_images::BlobStream;
+use minipod_apiserver_image_replicas::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_cluster_images::ImageBlob;
 use minipod_component_base::lock;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
-    claim_work::CopyName,
+    volume_work::CopyName,
     data_kinds::{BackupPlan, Hook, Phase, PlanStatus},
     v1::{PersistentVolumeClaim as Claim, Pod},
 };

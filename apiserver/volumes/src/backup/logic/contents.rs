@@ -1,4 +1,4 @@
-//! Summarizes what a backup repository could restore: the newest intact copy of each PersistentVolumeClaim (PVC) and
+//! Summarizes what a backup repository could restore: the newest intact copy of each PVC and
 //! cluster image, and of the objects. The destination records the summary, so that `minictl backup status` and alerts
 //! rest on what was seen in the repository, and not on what a plan intended.
 

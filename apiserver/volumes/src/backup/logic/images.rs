@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::StreamExt;
 use minipod_api_types::ClusterView;
-use minipod_apiserver_images::BlobStream;
+use minipod_apiserver_image_replicas::BlobStream;
 use minipod_backup::{FoundBlobs, MISSING_IMAGE, Manifest, SavedBlobs};
 use minipod_cluster_images::{
     BLOB_FRAME_BYTES, ClusterImage, ImageBlob, ImageVersion, node_local_names, node_local_warning,

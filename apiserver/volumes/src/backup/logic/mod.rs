@@ -40,12 +40,12 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use minipod_api_types::ClusterView;
-use minipod_apiserver_images::BlobStream;
+use minipod_apiserver_image_replicas::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest, Repository, SharedStorage};
 use minipod_cluster_images::ImageBlob;
 use minipod_proto::{
-    claim_data::LastBackup,
-    claim_work::Password,
+    volume_data::LastBackup,
+    volume_work::Password,
     data_kinds::{Hook, PlanStatus, RepositoryContents},
     v1::{PersistentVolumeClaim as Claim, Pod, Time},
 };

@@ -1,4 +1,4 @@
-//! Backs up the PersistentVolumeClaims (PVCs) and API objects of one namespace. All PVCs are saved from one
+//! Backs up the PVCs and API objects of one namespace. All PVCs are saved from one
 //! instant. If that fails, each group is saved by itself, so that a failure affects only the PVCs involved.
 
 use std::{

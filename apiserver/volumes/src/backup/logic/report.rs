@@ -1,4 +1,4 @@
-//! Reports the state of backup repositories on PersistentVolumeClaims (PVCs) and BackupDestinations, and in backup
+//! Reports the state of backup repositories on PVCs and BackupDestinations, and in backup
 //! lists.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use minipod_backup::{Manifest, VerifyReport};
 use minipod_proto::{
     Resource,
-    claim_data::{DataRecord, LastBackup},
+    volume_data::{DataRecord, LastBackup},
     v1::{BackupSummary, PersistentVolumeClaim as Claim, Time, backup_summary},
 };
 

@@ -1,4 +1,4 @@
-//! Finds the PersistentVolumeClaims (PVCs) that are newer than a restored datastore. They are missing although nobody
+//! Finds the PVCs that are newer than a restored datastore. They are missing although nobody
 //! deleted them, so their last backup must be kept.
 
 use std::collections::BTreeSet;

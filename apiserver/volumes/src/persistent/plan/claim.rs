@@ -1,4 +1,4 @@
-//! Reconciles a PersistentVolumeClaim (PVC) that is not backed by a node directory of the built-in provisioner: finds
+//! Reconciles a PVC that is not backed by a node directory of the built-in provisioner: finds
 //! its PersistentVolume, and tracks that volume's state.
 
 use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim as Claim};

@@ -1,4 +1,4 @@
-//! Binds PersistentVolumes to PersistentVolumeClaims (PVCs), and releases them. It also creates a PersistentVolume for
+//! Binds PersistentVolumes to PVCs, and releases them. It also creates a PersistentVolume for
 //! each node directory with which the built-in provisioner backs a PVC.
 //!
 //! A binding is two writes, as in Kubernetes: first the volume gets the claim's uid in `claimRef`, then the claim gets

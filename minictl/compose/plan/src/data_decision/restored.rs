@@ -1,4 +1,4 @@
-//! Corrects the record by what the PersistentVolumeClaims (PVCs) say. A restore may have brought the files to another
+//! Corrects the record by what the PVCs say. A restore may have brought the files to another
 //! node, or into an ordinary PVC. The PVCs also stand in for a lost record.
 
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use minipod_proto::{
     features::RUNTIME_SETTINGS,
     image_declarations::{ImageDeclarations, ImageHealthcheck},
-    releases::UNHEALTHY_AFTER,
+    guarded_rollouts::UNHEALTHY_AFTER,
     templates,
     v1::{Object, Pod},
 };

@@ -72,7 +72,7 @@ fn each_untyped_key_is_classified_once() {
 
 #[test]
 fn the_manual_names_each_key() {
-    let manual = include_str!("../../../../docs/reference/compose.md");
+    let manual = include_str!("../../../../../docs/reference/compose.md");
     let typed = SAMPLES.split("; ").filter_map(|entry| entry.split(':').next());
     for key in typed.chain(UNTYPED_SERVICE_KEYS.iter().copied()) {
         let last = key.rsplit('.').next().unwrap_or(key);

@@ -1,4 +1,4 @@
-//! The disk usage of PersistentVolumeClaims (PVCs) in the dashboard's cluster view.
+//! The disk usage of PVCs in the dashboard's cluster view.
 
 use std::cmp::Reverse;
 

@@ -15,7 +15,7 @@ use minipod_proto::{Kind, Resource};
 
 use super::backup::{self, BackupSelector, FailureCounter, LATEST, RestoreRun, workloads};
 use super::membership::{self, TargetCluster};
-use super::{alarms, init, join, network, store};
+use super::{alerts, init, join, network, store};
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::console::{confirm, print_escaped, print_progress, print_stderr};
 use crate::error::CliError;
@@ -74,7 +74,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
         journal.save_stage(RecoveryStage::Joined)?;
     }
     network::warn_if_unencrypted(&connection.client).await;
-    alarms::warn_of_recovered_targets(connection).await;
+    alerts::warn_of_recovered_targets(connection).await;
     let destination = point_destination(connection, options, &journal.own_node, &password).await?;
     // Pods without PVCs can start now. The restore below tries again with all machines, and reports the failures.
     RestoreRun::new(connection, &destination, &options.common).images().await;

@@ -1,31 +1,31 @@
-//! Tests of the `minictl check` rules for pods with an injected sidecar (`PodHelper`).
+//! Tests of the `minictl check` rules for pods with an injected sidecar (`PodSidecar`).
 
 use minipod_proto::features;
-use minipod_proto::helpers::{self, Role};
+use minipod_proto::injected_sidecars::{self, Role};
 
 use super::*;
 
 /// The container name of the sidecar's second version on the node.
 const NEW: &str = "h-abcdef";
 
-fn version(revision: i64, run_name: &str) -> PodHelper {
+fn version(revision: i64, run_name: &str) -> PodSidecar {
     let container = json!({"name": "h", "restartPolicy": "Always", "resources": {"requests": {"cpu": "100m"}}});
-    PodHelper {
+    PodSidecar {
         source: "Sidecar/s".into(),
         revision,
         run_name: run_name.into(),
         container: serde_json::from_value(container).expect("a container"),
         required: true,
-        ..PodHelper::default()
+        ..PodSidecar::default()
     }
 }
 
 impl ClusterState {
-    fn version(&mut self, index: usize) -> &mut PodHelper {
+    fn version(&mut self, index: usize) -> &mut PodSidecar {
         &mut self.p().spec_mut().helpers[index]
     }
 
-    fn report(&mut self, index: usize) -> &mut PodHelperStatus {
+    fn report(&mut self, index: usize) -> &mut PodSidecarStatus {
         &mut self.p().status_mut().helpers[index]
     }
 
@@ -34,11 +34,11 @@ impl ClusterState {
         self
     }
 
-    fn start(&mut self, version: PodHelper) {
+    fn start(&mut self, version: PodSidecar) {
         let run_name = version.run_name.clone();
-        helpers::edit(self.p(), |all| all.push(version));
+        injected_sidecars::edit(self.p(), |all| all.push(version));
         self.remains().cgroups.push(cgroup(&format!("{run_name}.0"), 30));
-        let report = PodHelperStatus { run_name, ready: true, attempt: Some(0), ..PodHelperStatus::default() };
+        let report = PodSidecarStatus { run_name, ready: true, attempt: Some(0), ..PodSidecarStatus::default() };
         self.p().status_mut().helpers.push(report);
     }
 
@@ -60,7 +60,7 @@ impl ClusterState {
     /// Two versions run, and the container's status shows the old one.
     fn overlap(&mut self) -> &mut ClusterState {
         self.sidecar_since(0).version(0).set_role(Role::Predecessor);
-        self.start(PodHelper { overlaps: true, ..version(2, NEW) });
+        self.start(PodSidecar { overlaps: true, ..version(2, NEW) });
         self.cpu(800)
     }
 
@@ -74,7 +74,7 @@ impl ClusterState {
 
     /// The sidecar must terminate within 30 s of this second. The current time is second 100.
     fn leaving_since(&mut self, second: i64) {
-        helpers::edit(self.sidecar_since(0).p(), |all| all[0].set_role(Role::Leaving));
+        injected_sidecars::edit(self.sidecar_since(0).p(), |all| all[0].set_role(Role::Leaving));
         self.version(0).since = Some(at(second));
         self.p().spec_mut().termination_grace_period_seconds = Some(30);
         self.p().status_mut().init_container_statuses.remove(0);

@@ -1,4 +1,4 @@
-//! Decides which PersistentVolumeClaims (PVCs) and objects `minictl backup restore` restores, and in which order. To
+//! Decides which PVCs and objects `minictl backup restore` restores, and in which order. To
 //! *fill* a PVC is to restore its data. No I/O.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Creates the PersistentVolumeClaims (PVCs) during `minictl backup restore`, and determines which of them need to be
+//! Creates the PVCs during `minictl backup restore`, and determines which of them need to be
 //! *filled* with data from a backup.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,7 +9,7 @@ use minipod_api_types::rollout_sources::SourceName;
 use minipod_api_types::{Deployment, KindContent};
 use minipod_cluster_images::ClusterImage;
 use minipod_proto::Kind;
-use minipod_proto::releases::is_guarded;
+use minipod_proto::guarded_rollouts::is_guarded;
 use minipod_proto::v1::{Object, object};
 use serde_json::Value as Json;
 

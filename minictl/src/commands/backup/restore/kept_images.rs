@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_api_types::image_pins::{ImagePin, ImagePins, without_digest};
 use minipod_api_types::revision_choice::plan_restore;
 use minipod_api_types::revision_record::{RevisionHistory, pins_of};
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, claims, images, templates};
 

@@ -1,4 +1,4 @@
-//! `minictl backup restore`: restores the PersistentVolumeClaims (PVCs) and objects of a backup. Every step is
+//! `minictl backup restore`: restores the PVCs and objects of a backup. Every step is
 //! idempotent, so a rerun resumes an interrupted restore.
 //!
 //! | file | what it does |

@@ -6,7 +6,7 @@ use std::time::Duration;
 use minipod_api_types::revision_record::{HASH_LABEL, plain_template};
 use minipod_api_types::{Deployment, KindContent, ReplicaSet};
 use minipod_proto::Kind;
-use minipod_proto::releases::is_guarded;
+use minipod_proto::guarded_rollouts::is_guarded;
 use minipod_proto::v1::{Object, ObjectMeta};
 use serde_json::Value as Json;
 

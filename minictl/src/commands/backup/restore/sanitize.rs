@@ -5,7 +5,7 @@ use minipod_api_types::service_traffic::{self, SOURCE_RANGES};
 use minipod_api_types::{Job, JsonField, KindContent, Service, ServiceType};
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{Document, Object, ObjectMeta, PersistentVolumeClaim};
-use minipod_proto::{Kind, Resource, claim_data, claims, data_kinds, helpers, host_paths, manifest};
+use minipod_proto::{Kind, Resource, volume_data, claims, data_kinds, injected_sidecars, host_paths, manifest};
 
 use crate::objects::remove_field;
 
@@ -18,8 +18,8 @@ const SERVERS_ANNOTATIONS: [&str; 12] = [
     "minipod.dev/ports-added-at",
     minipod_volume_binding::SELECTED_FOR,
     claims::DIRECTORY,
-    claim_data::ANNOTATION,
-    claim_data::AWAIT_RESTORE,
+    volume_data::ANNOTATION,
+    volume_data::AWAIT_RESTORE,
     data_kinds::AUTHOR,
     host_paths::ANNOTATION,
     host_paths::INITIAL_NODE,
@@ -47,7 +47,7 @@ pub fn object(saved: &Object) -> Object {
     let mut object = manifest::for_creation(saved.clone());
     let kind = object.kind_of();
     if let Some(pod) = object.as_pod_mut() {
-        helpers::hide(pod);
+        injected_sidecars::hide(pod);
         pod.spec_mut().helpers.clear();
         pod.status = None;
     }
@@ -84,7 +84,7 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
         meta.annotations.retain(|key, _| !key.ends_with("/last-applied-configuration"));
     }
     if awaits_restore {
-        meta.annotations.insert(claim_data::AWAIT_RESTORE.to_owned(), "true".to_owned());
+        meta.annotations.insert(volume_data::AWAIT_RESTORE.to_owned(), "true".to_owned());
     }
 
     claim
@@ -257,7 +257,7 @@ pub mod tests {
                     minipod.dev/directory: made, minipod.dev/data: '{}', pv.kubernetes.io/bind-completed: 'yes'}";
         let saved = saved(Kind::PersistentVolumeClaim, meta, "spec: {volumeName: pvc-old}, status: {phase: Bound}");
         let new = claim(saved.as_claim().expect("a claim"), "b", true);
-        assert_eq!(Vec::from_iter(new.meta().annotations.keys()), [claim_data::AWAIT_RESTORE]);
+        assert_eq!(Vec::from_iter(new.meta().annotations.keys()), [volume_data::AWAIT_RESTORE]);
         assert!(new.name() == "b" && new.is_directory() && new.status.is_none() && new.meta().finalizers.is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! The PersistentVolumeClaim (PVC) that holds a project's uploaded files.
+//! The PVC that holds a project's uploaded files.
 
 use minipod_client::ClientError;
 use minipod_compose::PROJECT_LABEL;

@@ -3,7 +3,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `sources.rs` | matches the engine's volumes with the project's PersistentVolumeClaims (PVCs) |
+//! | `sources.rs` | matches the engine's volumes with the project's PVCs |
 //! | `sharing.rs` | finds the containers that use the same data |
 
 mod sharing;
@@ -20,7 +20,7 @@ use minipod_client::{ClientError, Query};
 use minipod_compose::data_layout::DataLayout;
 use minipod_compose::{ComposePlan, object_name};
 use minipod_compose_file::ComposeProject;
-use minipod_proto::claim_data::AWAIT_RESTORE;
+use minipod_proto::volume_data::AWAIT_RESTORE;
 use minipod_proto::host_paths::INITIAL_NODE;
 use minipod_proto::v1::{Object, PersistentVolumeClaim};
 use minipod_proto::{Kind, Resource, features};

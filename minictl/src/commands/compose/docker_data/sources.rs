@@ -1,4 +1,4 @@
-//! Matches the volumes of the container engine with the PersistentVolumeClaims (PVCs) of a project. It does no I/O.
+//! Matches the volumes of the container engine with the PVCs of a project. It does no I/O.
 
 use minipod_compose::data_layout::{DataLayout, anonymous_claim};
 use minipod_compose::object_name;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minipod_proto::container_exits::ANNOTATION;
 use minipod_proto::v1::{Object, Pod};
-use minipod_proto::{Kind, releases};
+use minipod_proto::{Kind, guarded_rollouts};
 use serde_json::{Value, json};
 
 use super::super::stages::{AppliedGroup, EXITED, GroupStage, WatchedProject, after_apply};
@@ -53,7 +53,7 @@ fn a_container_has_dockers_state() {
 fn stage_of(container: Value, is_started_again: bool, waited_s: u64) -> GroupStage {
     let record = json!({"phase": "Released", "set": "seed-1"}).to_string();
     let annotations =
-        json!({releases::RELEASE: releases::GUARDED, releases::ENFORCED: "true", releases::RECORD: record});
+        json!({guarded_rollouts::RELEASE: guarded_rollouts::GUARDED, guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: record});
     let deployment = json!({
         "apiVersion": "apps/v1",
         "kind": "Deployment",

@@ -17,7 +17,7 @@ use minipod_api_types::{
     NetworkPolicyType, Protocol, Service, ServicePort,
 };
 use minipod_proto::network_names::{ALL_PORTS, SHORT_NAMES};
-use minipod_proto::releases::ReleaseVerdict;
+use minipod_proto::guarded_rollouts::ReleaseVerdict;
 use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, templates};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Tests what `up` writes while a rollout can still be rolled back.
 
 use minipod_compose::{ClusterFacts, SERVICE_LABEL};
-use minipod_proto::releases::{ENFORCED, RECORD};
+use minipod_proto::guarded_rollouts::{ENFORCED, RECORD};
 
 use super::super::changes::{ProjectChanges, ServiceSelection};
 use super::super::origin::ObjectOrigin;

@@ -7,7 +7,7 @@ use minipod_client::Query;
 use minipod_compose::ComposePlan;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupDestination, BackupPlan};
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
 
 use super::super::changes::{ProjectChanges, ServiceGroup, find_by_kind_and_name};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use minipod_compose::ComposePlan;
 use minipod_proto::container_exits::final_exit;
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::{Container, Object, Pod};
 use minipod_proto::{Kind, Resource, templates};
 

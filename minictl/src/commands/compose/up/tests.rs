@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minipod_compose::{ClusterFacts, ComposePlan, PinnedImages, translate_for};
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, releases};
+use minipod_proto::{Kind, guarded_rollouts};
 use serde_json::json;
 
 use super::super::changes::{ProjectChanges, ServiceSelection, is_workload};
@@ -166,7 +166,7 @@ fn after_a_rollback_a_dry_run_compares_the_volumes_with_the_last_good_revision()
     let sets = [Object::from_json(Kind::ReplicaSet, set).expect("a ReplicaSet")];
 
     let verdict = json!({"phase": "RolledBack", "set": "db-2", "stable": "db-1"}).to_string();
-    let annotations = json!({"metadata": {"annotations": {releases::ENFORCED: "true", releases::RECORD: verdict}}});
+    let annotations = json!({"metadata": {"annotations": {guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: verdict}}});
     let failed = named(&stored_by(&["db: {image: typo, volumes: [/data]}"]), "deployment/db");
     let stored = [patched(&failed, &annotations)];
 

@@ -1,4 +1,4 @@
-//! Copies a directory tree into or out of a PersistentVolumeClaim (PVC), for `minictl volume` and `minictl compose`.
+//! Copies a directory tree into or out of a PVC, for `minictl volume` and `minictl compose`.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -13,7 +13,7 @@ mod session;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use minipod_proto::claim_data::AWAIT_RESTORE;
+use minipod_proto::volume_data::AWAIT_RESTORE;
 use minipod_proto::v1::{PersistentVolumeClaim, VolumeTransferOwner, VolumeTransferResult, VolumeTransferStart};
 use minipod_proto::{Resource, claims};
 

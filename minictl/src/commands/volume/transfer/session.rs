@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use minipod_client::{ClientError, VolumeTransfer};
 use minipod_component_base::blocking_pipe::{Reader, Writer};
-use minipod_proto::claim_work::FRAME_BYTES;
+use minipod_proto::volume_work::FRAME_BYTES;
 use minipod_proto::v1::volume_transfer_frame::Frame;
 use minipod_proto::v1::{VolumeTransferFrame, VolumeTransferReady, VolumeTransferResult, VolumeTransferStart};
 use tokio::sync::{mpsc, oneshot};

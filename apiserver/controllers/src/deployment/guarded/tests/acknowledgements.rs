@@ -1,7 +1,7 @@
 //! Tests that an observation period of a guarded rollout ends only when the pods' nodes have acknowledged it.
 
 use minipod_decisions::node_queries::NodeRequest;
-use minipod_proto::releases::{
+use minipod_proto::guarded_rollouts::{
     FailureKind,
     ReleasePhase::{Released, RolledBack},
     RolloutWait,

@@ -4,7 +4,7 @@
 use minipod_proto::{
     Kind,
     image_pins::without_digest,
-    releases::{RECORD, ReleasePhase},
+    guarded_rollouts::{RECORD, ReleasePhase},
     v1::Object,
 };
 

@@ -10,7 +10,7 @@ use minipod_proto::{
     Kind,
     data_kinds::BackupPlan,
     host_paths::HostPaths,
-    releases::{FailureKind, ReleasePhase},
+    guarded_rollouts::{FailureKind, ReleasePhase},
     sleep::Depth,
 };
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use minipod_decisions::node_queries::{NodeQueryErrorKind, NodeRequest};
-use minipod_proto::releases::{
+use minipod_proto::guarded_rollouts::{
     FailureKind,
     ReleasePhase::{Failed, Released, RolledBack},
     RolloutWait,

@@ -1,7 +1,7 @@
 //! Tests when a failed guarded rollout is tried again.
 
 use minipod_decisions::node_queries::NodeQueryErrorKind;
-use minipod_proto::releases::{
+use minipod_proto::guarded_rollouts::{
     MAX_RETRIES, RECORD,
     ReleasePhase::{Released, RolledBack, Waiting, Watching},
     ReleaseVerdict,

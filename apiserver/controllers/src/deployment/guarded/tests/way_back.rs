@@ -2,7 +2,7 @@
 
 use minipod_proto::{
     Resource,
-    releases::{
+    guarded_rollouts::{
         RECORD,
         ReleasePhase::{Failed, GoingBack, Held, Released, RolledBack, Watching},
     },

@@ -8,7 +8,7 @@ use minipod_decisions::node_queries::NodeQueryErrorKind;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind, Resource,
-    releases::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
     v1::{Pod, Time},
 };
 use serde_json::{Value as Json, json};

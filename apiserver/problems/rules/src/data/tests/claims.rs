@@ -2,7 +2,7 @@
 //! *standby copy* is its replica on a second node, and its *epoch* is the generation number of its data directory.
 
 use minipod_proto::{
-    claim_data::{DataRecord, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
+    volume_data::{DataRecord, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
     claims::{LOST, SELECTED_NODE},
     data_kinds::CareRecord,
     v1::{FullFileSystem, MicroTime, PersistentVolumeClaim},

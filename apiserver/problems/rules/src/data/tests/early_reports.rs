@@ -2,7 +2,7 @@
 
 use minipod_cluster_images::{AVAILABLE, REDUNDANT};
 use minipod_proto::{
-    claim_data::{Policy, StandbyPolicy},
+    volume_data::{Policy, StandbyPolicy},
     data_kinds::CareRecord,
 };
 

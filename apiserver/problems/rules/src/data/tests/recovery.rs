@@ -2,7 +2,7 @@
 
 use minipod_apiserver_recovery::Datastore;
 use minipod_proto::{
-    claim_data::LastBackup,
+    volume_data::LastBackup,
     data_kinds::{CareRecord, DestinationContents, IntactBackup, RepositoryContents},
 };
 

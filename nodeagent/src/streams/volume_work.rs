@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use minipod_proto::claim_work::{self, Order, Report, Work};
+use minipod_proto::volume_work::{self, Order, Report, Work};
 use minipod_proto::v1::TunnelFrame;
 use minipod_proto::v1::tunnel_frame::Frame;
 use prost::bytes::Bytes;
@@ -13,8 +13,8 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::{Status, Streaming};
 
 use super::tunnel::{Tunnel, frame};
-use crate::claim_data::ClaimData;
-use crate::claim_data::channel::{self, OperationChannel, OperationFeed};
+use crate::volume_data::ClaimData;
+use crate::volume_data::channel::{self, OperationChannel, OperationFeed};
 use crate::pod::images::Images;
 
 /// The interval between progress reports.
@@ -26,7 +26,7 @@ pub(super) async fn serve(
     images: &Images,
     work: &[u8],
 ) -> Result<(), Status> {
-    let work: Work = claim_work::decode(work)?;
+    let work: Work = volume_work::decode(work)?;
     if let Work::ProvideImage(wanted) = &work {
         return super::images::provide(images, tunnel, wanted).await;
     }
@@ -65,7 +65,7 @@ async fn forward_frames(incoming: &mut Streaming<TunnelFrame>, feed: OperationFe
     while let Ok(Some(TunnelFrame { frame })) = incoming.message().await {
         match frame {
             Some(Frame::Data(chunk)) if !chunk.is_empty() => drop(feed.data.send(chunk).await),
-            Some(Frame::ClaimWork(order)) => match claim_work::decode(&order)? {
+            Some(Frame::VolumeWork(order)) => match volume_work::decode(&order)? {
                 Order::EndOfData => drop(feed.data.send(Bytes::new()).await),
                 order => drop(feed.orders.send(order).await),
             },
@@ -82,7 +82,7 @@ async fn report_progress(sender: &mpsc::Sender<TunnelFrame>, progress: &AtomicU6
         tokio::time::sleep(PROGRESS_EVERY).await;
         let bytes = progress.load(Ordering::Relaxed);
         if std::mem::replace(&mut reported, bytes) != bytes {
-            let report = frame(Frame::ClaimWork(claim_work::encode(&Report::Progress { bytes })));
+            let report = frame(Frame::VolumeWork(volume_work::encode(&Report::Progress { bytes })));
             sender.send(report).await.map_err(|_| Status::cancelled("the API server has ended the work"))?;
         }
     }
