@@ -3,7 +3,7 @@
 
 use minipod_proto::{
     features,
-    v1::{FindGonePodsRequest, kept_logs_client::KeptLogsClient},
+    v1::{FindRetainedPodsRequest, kept_logs_client::KeptLogsClient},
 };
 
 use crate::support::*;
@@ -16,7 +16,7 @@ async fn a_search_names_a_node_that_is_away_and_only_counts_an_old_agent() {
     away.status_mut().declared_features.push(features::KEPT_LOGS.into());
     register(&cluster.server, away).await;
     register(&cluster.server, node("old", "4", "4Gi", "10")).await;
-    let request = FindGonePodsRequest { namespace: "default".into(), ..FindGonePodsRequest::default() };
+    let request = FindRetainedPodsRequest { namespace: "default".into(), ..FindRetainedPodsRequest::default() };
     let found = KeptLogsClient::new(cluster.server.channel().await).find(request).await.expect("a list").into_inner();
     assert_eq!((Vec::from_iter(found.silent_nodes.into_keys()), found.nodes_without_keeping), (vec!["away".into()], 1));
 }

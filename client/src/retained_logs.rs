@@ -1,9 +1,9 @@
-//! Client calls for the logs that nodes retain for deleted pods (`GonePod`).
+//! Client calls for the logs that nodes retain for deleted pods (`RetainedPod`).
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
 use minipod_proto::v1::kept_logs_client::KeptLogsClient;
-use minipod_proto::v1::{FindGonePodsRequest, GonePod, GonePodList, GonePodLogsRequest, LogsRequest};
+use minipod_proto::v1::{FindRetainedPodsRequest, RetainedPod, RetainedPodList, RetainedPodLogsRequest, LogsRequest};
 
 use crate::access::Logs;
 use crate::client::Client;
@@ -18,7 +18,7 @@ impl Client {
     /// # Errors
     /// `NotFound` for the namespace, `Invalid`, `Unsupported` from an older API server, and the errors common to all
     /// calls.
-    pub async fn find_gone_pods(&self, request: FindGonePodsRequest) -> Result<GonePodList, ClientError> {
+    pub async fn find_gone_pods(&self, request: FindRetainedPodsRequest) -> Result<RetainedPodList, ClientError> {
         let operation = Operation::new("find", format!("the deleted pods of namespace {}", request.namespace));
         let call = |channel| async { KeptLogsClient::new(channel).find(request.clone()).await };
         self.call(operation, Retry::Always, call).await
@@ -29,10 +29,10 @@ impl Client {
     ///
     /// # Errors
     /// The errors common to all calls. The first [`Logs::next`] returns `NotFound` if the node no longer keeps the log.
-    pub async fn gone_pod_logs(&self, pod: &GonePod, options: LogsRequest) -> Result<Logs, ClientError> {
+    pub async fn gone_pod_logs(&self, pod: &RetainedPod, options: LogsRequest) -> Result<Logs, ClientError> {
         let operation = Operation::new("read the kept logs of", format!("Pod {}/{}", pod.namespace, pod.name));
         let logs = LogsRequest { namespace: pod.namespace.clone(), pod: pod.name.clone(), ..options };
-        let request = GonePodLogsRequest { logs: Some(logs), uid: pod.uid.clone(), node: pod.node.clone() };
+        let request = RetainedPodLogsRequest { logs: Some(logs), uid: pod.uid.clone(), node: pod.node.clone() };
         let call = |channel| async { KeptLogsClient::new(channel).logs(request.clone()).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
         Ok(Logs::new(ResponseStream { stream, operation }))

@@ -2,20 +2,20 @@
 //! "silent" node is an unreachable one.
 
 use minipod_client::fake::Fake;
-use minipod_proto::v1::{GoneContainer, GonePod, GonePodList, KeptRun, Time};
+use minipod_proto::v1::{RetainedContainer, RetainedPod, RetainedPodList, RetainedRun, Time};
 
 use crate::support::*;
 
 /// A pod of the CronJob `night` with the containers `init` and `app`. The previous run of `app` exited with
 /// `exit_code`.
-fn gone(fake: &Fake, (name, uid): (&str, &str), hours_ago: i64, exit_code: i32) -> GonePod {
+fn gone(fake: &Fake, (name, uid): (&str, &str), hours_ago: i64, exit_code: i32) -> RetainedPod {
     let finished_at = Some(Time::from(minipod_clock::now()).plus_seconds(-hours_ago * 3_600));
-    let run = |code| Some(KeptRun { exit_code: Some(code), has_failed: code != 0, finished_at, ..KeptRun::default() });
+    let run = |code| Some(RetainedRun { exit_code: Some(code), has_failed: code != 0, finished_at, ..RetainedRun::default() });
     for container in ["init", "app"] {
         fake.log(&format!("default/{uid}/{container}"), &format!("{container} of {uid}\n"));
     }
 
-    GonePod {
+    RetainedPod {
         namespace: "default".into(),
         name: name.into(),
         uid: uid.into(),
@@ -23,11 +23,11 @@ fn gone(fake: &Fake, (name, uid): (&str, &str), hours_ago: i64, exit_code: i32) 
         workloads: vec!["CronJob/night".into()],
         has_failed: exit_code != 0,
         containers: vec![
-            GoneContainer { name: "init".into(), last: run(0), previous: None },
-            GoneContainer { name: "app".into(), last: run(0), previous: run(exit_code) },
+            RetainedContainer { name: "init".into(), last: run(0), previous: None },
+            RetainedContainer { name: "app".into(), last: run(0), previous: run(exit_code) },
         ],
         default_container: "app".into(),
-        ..GonePod::default()
+        ..RetainedPod::default()
     }
 }
 
@@ -40,7 +40,7 @@ async fn deleted_pods_are_found_by_name_or_workload() {
     let fake = fake().await;
     let pods = vec![gone(&fake, ("a", "new"), 4, 0), gone(&fake, ("a", "old"), 9, 3), gone(&fake, ("b", "mid"), 5, 0)];
     let silent_nodes = [("node-b".to_owned(), "it did not respond in time".to_owned())].into();
-    fake.gone_pods(GonePodList { pods, silent_nodes, ..GonePodList::default() });
+    fake.gone_pods(RetainedPodList { pods, silent_nodes, ..RetainedPodList::default() });
     fake.put(running("b"));
     fake.log("default/b/main", "alive\n");
     logs(&fake, "mistyped").await;

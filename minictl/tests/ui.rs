@@ -9,7 +9,7 @@ use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use minipod_client::fake::Fake;
-use minipod_proto::v1::{GoneContainer, GonePod, GonePodList, OpenPort, OpenPortList, Problem, ProblemList};
+use minipod_proto::v1::{RetainedContainer, RetainedPod, RetainedPodList, OpenPort, OpenPortList, Problem, ProblemList};
 use minipod_proto::{Kind, Resource, manifest};
 
 use crate::support::{Running, WAIT_TIMEOUT, command, fake, minictl, running};
@@ -195,10 +195,10 @@ async fn the_views_are_read_only_and_escape_text() {
     fake.put_problems(ProblemList { problems, ..ProblemList::default() });
     fake.log("default/web-1/main", &format!("said {MARKUP}\n"));
     let [namespace, name, uid, default_container] = ["default", "web-0", "u0", "main"].map(str::to_owned);
-    let containers = vec![GoneContainer { name: "main".into(), ..GoneContainer::default() }];
+    let containers = vec![RetainedContainer { name: "main".into(), ..RetainedContainer::default() }];
     let workloads = vec!["Deployment/web".to_owned()];
-    let gone = GonePod { namespace, name, uid, workloads, containers, default_container, ..GonePod::default() };
-    fake.gone_pods(GonePodList { pods: vec![gone], ..GonePodList::default() });
+    let gone = RetainedPod { namespace, name, uid, workloads, containers, default_container, ..RetainedPod::default() };
+    fake.gone_pods(RetainedPodList { pods: vec![gone], ..RetainedPodList::default() });
     fake.log("default/u0/main", &format!("last said {MARKUP}\n"));
     let port = OpenPort { protocol: "TCP".into(), port: 5432, host_firewall: MARKUP.into(), ..OpenPort::default() };
     fake.put_open_ports(OpenPortList { ports: vec![port], ..OpenPortList::default() });

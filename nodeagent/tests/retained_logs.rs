@@ -1,14 +1,14 @@
-//! Tests the logs of deleted pods (`GonePod` in the API): the node agent retains them, even across a reboot, until it
+//! Tests the logs of deleted pods (`RetainedPod` in the API): the node agent retains them, even across a reboot, until it
 //! runs low on disk space.
 //!
 //! The prefixes `i:` and `a:` mark init and app containers.
 
 use crate::support::*;
 use minipod_podshim::cleanup;
-use minipod_proto::v1::kept_logs_question::Question;
+use minipod_proto::v1::retained_logs_query::Question;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
-    FindGonePodsRequest, GonePod, GonePodLogsRequest, KeptLogsQuestion, LogsRequest, PodOrigins, open_stream,
+    FindRetainedPodsRequest, RetainedPod, RetainedPodLogsRequest, RetainedLogsQuery, LogsRequest, PodOrigins, open_stream,
     pod_origins::Origin, server_message,
 };
 use nix::sys::signal::Signal;
@@ -19,8 +19,8 @@ const AWAY: &str = "uid-kept-away";
 
 /// Sends a query about retained logs. Returns all messages (frames) of the response, including the final one.
 async fn query(node: &Node, namespace_uid: &str, question: Question) -> Vec<Frame> {
-    let asked = KeptLogsQuestion { namespace_uid: namespace_uid.into(), question: Some(question) };
-    let mut tunnel = node.api.open("", open_stream::Request::KeptLogs(asked)).await;
+    let asked = RetainedLogsQuery { namespace_uid: namespace_uid.into(), question: Some(question) };
+    let mut tunnel = node.api.open("", open_stream::Request::RetainedLogs(asked)).await;
     let mut frames = Vec::new();
     while !matches!(frames.last(), Some(Frame::End(_))) {
         frames.push(tunnel.next().await.expect("a frame"));
@@ -28,10 +28,10 @@ async fn query(node: &Node, namespace_uid: &str, question: Question) -> Vec<Fram
     frames
 }
 
-async fn find(node: &Node, namespace_uid: &str, pod: &str) -> Option<GonePod> {
-    let request = FindGonePodsRequest { pod: pod.into(), ..FindGonePodsRequest::default() };
+async fn find(node: &Node, namespace_uid: &str, pod: &str) -> Option<RetainedPod> {
+    let request = FindRetainedPodsRequest { pod: pod.into(), ..FindRetainedPodsRequest::default() };
     match query(node, namespace_uid, Question::Find(request)).await.swap_remove(0) {
-        Frame::GonePods(mut list) => list.pods.pop(),
+        Frame::RetainedPods(mut list) => list.pods.pop(),
         other => panic!("{other:?}"),
     }
 }
@@ -39,7 +39,7 @@ async fn find(node: &Node, namespace_uid: &str, pod: &str) -> Option<GonePod> {
 /// The text of a retained log, followed by the error message, if any.
 async fn read(node: &Node, namespace_uid: &str, uid: &str, logs: LogsRequest) -> String {
     let logs = Some(LogsRequest { pod: uid.into(), ..logs });
-    let question = Question::Logs(GonePodLogsRequest { logs, uid: uid.into(), node: String::new() });
+    let question = Question::Logs(RetainedPodLogsRequest { logs, uid: uid.into(), node: String::new() });
     let text_of = |frame| match frame {
         Frame::Data(data) => String::from_utf8_lossy(&data).into_owned(),
         Frame::End(end) => end.message,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::{ChangeKind, Client, Query};
 use minipod_proto::Resource;
-use minipod_proto::v1::{FindGonePodsRequest, LogsRequest, Node, Pod};
+use minipod_proto::v1::{FindRetainedPodsRequest, LogsRequest, Node, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir, client_of, exec, logs, pod, text};
 use minipod_tests::kernel::{self, Process};
 use minipod_tests::wait;
@@ -125,7 +125,7 @@ async fn until_nodes_are_ready(cluster: &Cluster) {
 
 /// Every server finds and reads the logs of all `count` deleted pods, and reports a node that does not respond.
 async fn kept_logs_are_reached_through_each_server(cluster: &mut Cluster, count: usize) {
-    let all = FindGonePodsRequest { namespace: "default".into(), ..FindGonePodsRequest::default() };
+    let all = FindRetainedPodsRequest { namespace: "default".into(), ..FindRetainedPodsRequest::default() };
     for server in addresses(cluster) {
         let client = client_of(&server);
         let pods = wait::until(&format!("the deleted pods through {server}"), || async {

@@ -15,7 +15,7 @@ use minipod_proto::{
         BindBatchRequest, BlobLossReport, ClusterImageLoadRequest, CopyFrame, CreateJoinTokenRequest,
         CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest, DescribeVolumeRequest,
         DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest, ExplainRouteRequest,
-        FindGonePodsRequest, FitRequest, GetRequest, GonePodLogsRequest, ImageConfigRequest, ListRequest,
+        FindRetainedPodsRequest, FitRequest, GetRequest, RetainedPodLogsRequest, ImageConfigRequest, ListRequest,
         ListVolumeDirectoriesRequest, LogsRequest, MachineRequest, MeasureClaimsRequest, NamedImagesRequest,
         NodeVolumesReport, Object, PatchRequest, PodTokenRequest, PodUseRequest, PortFrame, PreemptRequest,
         ReadBlobRequest, RecoverVolumeRequest, RegisterRequest, RemoveVolumeDirectoryRequest,
@@ -175,11 +175,11 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
             }),
             "KeptLogs/Find" => Permissions(|bytes| {
-                let request = FindGonePodsRequest::decode(bytes)?;
+                let request = FindRetainedPodsRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
             }),
             "KeptLogs/Logs" => Permissions(|bytes| {
-                let request = GonePodLogsRequest::decode(bytes)?.logs.unwrap_or_default();
+                let request = RetainedPodLogsRequest::decode(bytes)?.logs.unwrap_or_default();
                 Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
             }),
             "PodAccess/Exec" | "PodAccess/Attach" => Permissions(|bytes| {

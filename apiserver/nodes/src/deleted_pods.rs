@@ -12,7 +12,7 @@ use minipod_proto::{
     Kind,
     retained_logs::MAX_RECORD_BYTES,
     v1::{
-        FindGonePodsRequest, GonePodList, GonePodLogsRequest, KeptLogsQuestion, LogChunk, kept_logs_question::Question,
+        FindRetainedPodsRequest, RetainedPodList, RetainedPodLogsRequest, RetainedLogsQuery, LogChunk, retained_logs_query::Question,
         open_stream, tunnel_frame::Frame,
     },
 };
@@ -46,7 +46,7 @@ impl DeletedPodLogs {
     ///
     /// # Errors
     /// When the request is invalid, its namespace does not exist, or the datastore cannot be read.
-    pub fn find(&self, user: &User, request: FindGonePodsRequest) -> BoxFuture<'_, Result<GonePodList, ApiError>> {
+    pub fn find(&self, user: &User, request: FindRetainedPodsRequest) -> BoxFuture<'_, Result<RetainedPodList, ApiError>> {
         let tenant = Tenant::user(user);
         Box::pin(async move {
             let query = self.question(&request.namespace, Question::Find(request.clone())).await?;
@@ -57,7 +57,7 @@ impl DeletedPodLogs {
             let deadline = Instant::now() + TIMEOUT;
             let queries = keeping.into_iter().map(|node| self.ask(tenant.clone(), node, query.clone(), deadline));
             let mut responses = stream::iter(queries.collect::<Vec<_>>()).buffer_unordered(NODES_AT_ONCE);
-            let mut all = GonePodList { nodes_without_keeping, ..GonePodList::default() };
+            let mut all = RetainedPodList { nodes_without_keeping, ..RetainedPodList::default() };
 
             while let Some((node, response)) = responses.next().await {
                 match response {
@@ -73,7 +73,7 @@ impl DeletedPodLogs {
     ///
     /// # Errors
     /// As [`Self::find`], and when the node does not respond.
-    pub async fn open_logs(&self, user: &User, request: GonePodLogsRequest) -> Result<Output<LogChunk>, ApiError> {
+    pub async fn open_logs(&self, user: &User, request: RetainedPodLogsRequest) -> Result<Output<LogChunk>, ApiError> {
         let logs = request.logs.clone().unwrap_or_default();
         keys::object_key(Kind::Pod, &logs.namespace, &logs.pod)?;
         let node = keys::object_key(Kind::Node, "", &request.node)?;
@@ -82,7 +82,7 @@ impl DeletedPodLogs {
     }
 
     /// Adds the namespace's current uid to a query, so that a recreated namespace cannot read its predecessor's logs.
-    async fn question(&self, namespace: &str, query: Question) -> Result<KeptLogsQuestion, ApiError> {
+    async fn question(&self, namespace: &str, query: Question) -> Result<RetainedLogsQuery, ApiError> {
         let key = keys::object_key(Kind::Namespace, "", namespace)?;
         let bytes = query.encoded_len();
         if bytes > MAX_REQUEST_BYTES {
@@ -93,11 +93,11 @@ impl DeletedPodLogs {
         self.registry.catch_up().await?;
         let found = self.registry.cache.get(Kind::Namespace, &key);
         let found = found.ok_or(ApiError::NotFound { kind: Kind::Namespace, key })?;
-        Ok(KeptLogsQuestion { namespace_uid: found.summary.uid.to_string(), question: Some(query) })
+        Ok(RetainedLogsQuery { namespace_uid: found.summary.uid.to_string(), question: Some(query) })
     }
 
-    async fn open(&self, tenant: Tenant, node: &str, query: KeptLogsQuestion) -> Result<Tunnel, ApiError> {
-        self.tunnels.open_for(tenant, node, open_stream::Request::KeptLogs(query), "").await
+    async fn open(&self, tenant: Tenant, node: &str, query: RetainedLogsQuery) -> Result<Tunnel, ApiError> {
+        self.tunnels.open_for(tenant, node, open_stream::Request::RetainedLogs(query), "").await
     }
 
     /// Returns the node's name with its response, or with the reason why there is none.
@@ -105,15 +105,15 @@ impl DeletedPodLogs {
         &self,
         tenant: Tenant,
         node: String,
-        query: KeptLogsQuestion,
+        query: RetainedLogsQuery,
         deadline: Instant,
-    ) -> (String, Result<GonePodList, String>) {
+    ) -> (String, Result<RetainedPodList, String>) {
         if Instant::now() >= deadline {
             return (node, Err("other nodes have used up the time of the search".to_owned()));
         }
 
         let response = async {
-            let list_in = |frame| if let Frame::GonePods(list) = frame { Some(list) } else { None };
+            let list_in = |frame| if let Frame::RetainedPods(list) = frame { Some(list) } else { None };
             let list = self.open(tenant, &node, query).await?.last_response(list_in).await?;
             list.ok_or_else(|| Status::unavailable("its stream has ended without a response"))
         };
@@ -127,7 +127,7 @@ impl DeletedPodLogs {
 
 /// Merges a node's response without trusting it: it must not impersonate another node, list unrequested pods, or be too
 /// large.
-fn merge_response(all: &mut GonePodList, request: &FindGonePodsRequest, node: &str, response: GonePodList) {
+fn merge_response(all: &mut RetainedPodList, request: &FindRetainedPodsRequest, node: &str, response: RetainedPodList) {
     for mut pod in response.pods {
         node.clone_into(&mut pod.node);
         if pod.namespace == request.namespace && request.selects(&pod) && pod.encoded_len() <= MAX_RECORD_BYTES {
@@ -140,34 +140,34 @@ fn merge_response(all: &mut GonePodList, request: &FindGonePodsRequest, node: &s
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{GonePod, Time};
+    use minipod_proto::v1::{RetainedPod, Time};
 
     use super::*;
 
     #[test]
     fn the_answers_of_a_thousand_nodes_become_one_short_list() {
-        let request = FindGonePodsRequest { namespace: "shop".into(), pod: "db-0".into(), workload: String::new() };
-        let mut all = GonePodList::default();
+        let request = FindRetainedPodsRequest { namespace: "shop".into(), pod: "db-0".into(), workload: String::new() };
+        let mut all = RetainedPodList::default();
         for number in 0..1_000 {
-            let pod = GonePod {
+            let pod = RetainedPod {
                 namespace: "shop".into(),
                 name: "db-0".into(),
                 node: "forged".into(),
                 has_failed: number == 7,
                 removed_at: Some(Time::from_unix(number, 0)),
-                ..GonePod::default()
+                ..RetainedPod::default()
             };
             let pods = vec![
-                GonePod { namespace: "other".into(), ..pod.clone() },
-                GonePod { name: "db-1".into(), ..pod.clone() },
-                GonePod { message: "x".repeat(MAX_RECORD_BYTES), ..pod.clone() },
+                RetainedPod { namespace: "other".into(), ..pod.clone() },
+                RetainedPod { name: "db-1".into(), ..pod.clone() },
+                RetainedPod { message: "x".repeat(MAX_RECORD_BYTES), ..pod.clone() },
                 pod,
             ];
             merge_response(
                 &mut all,
                 &request,
                 &number.to_string(),
-                GonePodList { pods, omitted: 1, ..Default::default() },
+                RetainedPodList { pods, omitted: 1, ..Default::default() },
             );
         }
 

@@ -16,7 +16,7 @@ use minipod_proto::{
     Kind, Resource,
     guarded_rollouts::{FailedPod, ReleaseVerdict},
     v1::{
-        FindGonePodsRequest, GonePodLogsRequest, LogsRequest, ObjectMeta, Pod, open_stream::Request,
+        FindRetainedPodsRequest, RetainedPodLogsRequest, LogsRequest, ObjectMeta, Pod, open_stream::Request,
         tunnel_frame::Frame,
     },
 };
@@ -85,12 +85,12 @@ pub(crate) async fn read(
 
 /// Reads the last lines from the logs that a node has retained.
 async fn of_deleted_pod(logs: &DeletedPodLogs, user: &User, namespace: &str, pod: &FailedPod) -> Option<Vec<u8>> {
-    let search = FindGonePodsRequest { namespace: namespace.to_owned(), pod: pod.name.clone(), ..Default::default() };
+    let search = FindRetainedPodsRequest { namespace: namespace.to_owned(), pod: pod.name.clone(), ..Default::default() };
     let found = logs.find(user, search).await.ok()?.pods.into_iter().next()?;
     let container = found.containers.iter().find(|container| container.name == pod.container)?;
 
     let tail = tail_request(namespace, &pod.name, &pod.container, container.previous.is_some());
-    let request = GonePodLogsRequest { logs: Some(tail), uid: found.uid, node: found.node };
+    let request = RetainedPodLogsRequest { logs: Some(tail), uid: found.uid, node: found.node };
     let mut chunks = logs.open_logs(user, request).await.ok()?;
     let mut lines = Vec::new();
     while let Some(chunk) = chunks.next().await {

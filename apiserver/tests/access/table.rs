@@ -47,8 +47,8 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
         "Containers/Restart" => with!(RestartContainerRequest { namespace }).encode_to_vec(),
         "Workloads/Wake" => with!(WakeWorkloadRequest { kind, namespace, name }).encode_to_vec(),
         "PodAccess/Logs" => with!(LogsRequest { namespace }).encode_to_vec(),
-        "KeptLogs/Find" => with!(FindGonePodsRequest { namespace }).encode_to_vec(),
-        "KeptLogs/Logs" => with!(GonePodLogsRequest { logs: Some(with!(LogsRequest { namespace })) }).encode_to_vec(),
+        "KeptLogs/Find" => with!(FindRetainedPodsRequest { namespace }).encode_to_vec(),
+        "KeptLogs/Logs" => with!(RetainedPodLogsRequest { logs: Some(with!(LogsRequest { namespace })) }).encode_to_vec(),
         "PodAccess/Exec" => {
             ExecFrame { frame: Some(exec_frame::Frame::Start(with!(ExecStart { namespace }))) }.encode_to_vec()
         }

@@ -36,7 +36,7 @@ use minipod_proto::v1::pod_access_server::PodAccessServer;
 use minipod_proto::v1::problems_server::ProblemsServer;
 use minipod_proto::v1::scheduling_server::SchedulingServer;
 use minipod_proto::v1::{
-    GonePodList, ImageLoadStart, LogsRequest, Object, OpenPortList, ProblemList, Time, copy_frame, watch_event,
+    RetainedPodList, ImageLoadStart, LogsRequest, Object, OpenPortList, ProblemList, Time, copy_frame, watch_event,
 };
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -98,7 +98,7 @@ struct State {
     logs: HashMap<String, Bytes>,
     missed_lines: u64,
     log_requests: Vec<LogsRequest>,
-    gone_pods: GonePodList,
+    gone_pods: RetainedPodList,
     images: Vec<(ImageLoadStart, Vec<u8>)>,
     kept_images: cluster_images::ClusterImageState,
     backups: backups::Repositories,
@@ -138,7 +138,7 @@ impl Fake {
             .add_service(ObjectsServer::new(shared.clone()))
             .add_service(SchedulingServer::new(shared.clone()))
             .add_service(PodAccessServer::new(shared.clone()))
-            .add_service(KeptLogsServer::new(retained_logs::FakeKeptLogs(shared.clone())))
+            .add_service(KeptLogsServer::new(retained_logs::FakeRetainedLogs(shared.clone())))
             .add_service(ClaimDataServer::new(shared.clone()))
             .add_service(BackupCareServer::new(backups::FakeBackupMaintenance(shared.clone())))
             .add_service(ClusterImagesServer::new(cluster_images::FakeClusterImages(shared.clone())))

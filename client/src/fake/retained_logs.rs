@@ -1,9 +1,9 @@
-//! The fake API server's `KeptLogs` service, which serves the retained logs of deleted pods (`GonePod`).
+//! The fake API server's `KeptLogs` service, which serves the retained logs of deleted pods (`RetainedPod`).
 
 use futures_util::{stream, stream::BoxStream};
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::kept_logs_server::KeptLogs;
-use minipod_proto::v1::{FindGonePodsRequest, GonePodList, GonePodLogsRequest, LogChunk};
+use minipod_proto::v1::{FindRetainedPodsRequest, RetainedPodList, RetainedPodLogsRequest, LogChunk};
 use tonic::{Request, Response, Status};
 
 use super::{Fake, RpcResult, Shared};
@@ -12,18 +12,18 @@ type LogsStream = BoxStream<'static, Result<LogChunk, Status>>;
 
 /// A separate type, because `PodAccess` also has a `logs` method.
 #[derive(Debug)]
-pub(super) struct FakeKeptLogs(pub(super) Shared);
+pub(super) struct FakeRetainedLogs(pub(super) Shared);
 
 grpc_service! {
-    impl KeptLogs for FakeKeptLogs {
+    impl KeptLogs for FakeRetainedLogs {
         type LogsStream;
-        fn find(FindGonePodsRequest) -> GonePodList;
-        fn logs(GonePodLogsRequest) -> LogsStream;
+        fn find(FindRetainedPodsRequest) -> RetainedPodList;
+        fn logs(RetainedPodLogsRequest) -> LogsStream;
     }
 }
 
-impl FakeKeptLogs {
-    async fn find(&self, request: Request<FindGonePodsRequest>) -> RpcResult<GonePodList> {
+impl FakeRetainedLogs {
+    async fn find(&self, request: Request<FindRetainedPodsRequest>) -> RpcResult<RetainedPodList> {
         let request = request.into_inner();
         let mut list = self.0.call("find_gone_pods")?.gone_pods.clone();
         list.pods.retain(|pod| pod.namespace == request.namespace && request.selects(pod));
@@ -31,8 +31,8 @@ impl FakeKeptLogs {
         Ok(Response::new(list))
     }
 
-    async fn logs(&self, request: Request<GonePodLogsRequest>) -> RpcResult<LogsStream> {
-        let GonePodLogsRequest { logs, uid, .. } = request.into_inner();
+    async fn logs(&self, request: Request<RetainedPodLogsRequest>) -> RpcResult<LogsStream> {
+        let RetainedPodLogsRequest { logs, uid, .. } = request.into_inner();
         let request = logs.unwrap_or_default();
         let mut state = self.0.call("gone_pod_logs")?;
         let key = format!("{}/{uid}/{}", request.namespace, request.container);
@@ -44,7 +44,7 @@ impl FakeKeptLogs {
 
 impl Fake {
     /// Sets the deleted pods of all namespaces. [`Fake::log`] sets their logs, by `namespace/uid/container`.
-    pub fn gone_pods(&self, list: GonePodList) {
+    pub fn gone_pods(&self, list: RetainedPodList) {
         self.shared.lock().gone_pods = list;
     }
 }

@@ -1,6 +1,6 @@
-//! The output of `minictl logs` about deleted pods (`GonePod`), whose logs the nodes retain for a while.
+//! The output of `minictl logs` about deleted pods (`RetainedPod`), whose logs the nodes retain for a while.
 
-use minipod_proto::v1::{GonePod, GonePodList, Time};
+use minipod_proto::v1::{RetainedPod, RetainedPodList, Time};
 
 use super::age;
 use super::table::Table;
@@ -12,16 +12,16 @@ const NAMED_NODES: usize = 5;
 /// A hint lists at most this many uids.
 const NAMED_UIDS: usize = 10;
 
-fn short_uid(pod: &GonePod) -> String {
+fn short_uid(pod: &RetainedPod) -> String {
     pod.uid.chars().take(UID_CHARS).collect()
 }
 
-fn ended(pod: &GonePod, now: Time) -> String {
+fn ended(pod: &RetainedPod, now: Time) -> String {
     age::human(now.unix_ms().saturating_sub(pod.ended_ms()).max(0) / 1000)
 }
 
 /// A table of the pods, in the given order.
-pub fn table(pods: &[GonePod], now: Time) -> Table {
+pub fn table(pods: &[RetainedPod], now: Time) -> Table {
     let mut table = Table::new(&["POD", "UID", "WORKLOAD", "NODE", "ENDED", "FAILED", "RESULT"]);
     for pod in pods {
         table.row([
@@ -39,8 +39,8 @@ pub fn table(pods: &[GonePod], now: Time) -> Table {
 }
 
 /// When, where and how a pod terminated.
-pub fn termination(pod: &GonePod, now: Time) -> String {
-    let GonePod { name, node, message, .. } = pod;
+pub fn termination(pod: &RetainedPod, now: Time) -> String {
+    let RetainedPod { name, node, message, .. } = pod;
     let ago = ended(pod, now);
     let at = Time::from_unix_ms(pod.ended_ms());
     let message = if message.is_empty() { String::new() } else { format!(". {}", message.trim_end()) };
@@ -48,7 +48,7 @@ pub fn termination(pod: &GonePod, now: Time) -> String {
 }
 
 /// The flags that would show a failed container run, if the run that the user just viewed did not fail.
-pub fn flags_for_failure(pod: &GonePod, container: &str, previous: bool) -> Option<String> {
+pub fn flags_for_failure(pod: &RetainedPod, container: &str, previous: bool) -> Option<String> {
     if pod.container(container)?.run(previous)?.has_failed {
         return None;
     }
@@ -59,7 +59,7 @@ pub fn flags_for_failure(pod: &GonePod, container: &str, previous: bool) -> Opti
 }
 
 /// The ("silent") nodes that did not respond to a search, with the first one's reason.
-pub fn unreachable_nodes(list: &GonePodList) -> Option<String> {
+pub fn unreachable_nodes(list: &RetainedPodList) -> Option<String> {
     let (first, reason) = list.silent_nodes.first_key_value()?;
     let names: Vec<&str> = list.silent_nodes.keys().take(NAMED_NODES).map(String::as_str).collect();
     Some(match list.silent_nodes.len() {
@@ -73,7 +73,7 @@ pub fn unreachable_nodes(list: &GonePodList) -> Option<String> {
 
 /// The message and hint for a search with no results. `others` are the pods that `--uid` or `--since` filtered out.
 /// `scope` describes the target and the namespace.
-pub fn no_results(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str) -> (String, String) {
+pub fn no_results(list: &RetainedPodList, others: &[RetainedPod], scope: &str, uid: &str) -> (String, String) {
     let (kept, hint) = if others.is_empty() {
         (format!("logs of deleted pods{scope}"), limits(list))
     } else if others.iter().any(|pod| pod.uid.starts_with(uid)) {
@@ -102,7 +102,7 @@ pub fn no_results(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str
 }
 
 /// Why the nodes may have retained no logs.
-fn limits(list: &GonePodList) -> String {
+fn limits(list: &RetainedPodList) -> String {
     let usual = "a healthy pod without any output leaves no logs; a node keeps the others for a day by default, and \
                  only while its disk has room";
     match list.nodes_without_keeping {
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_search_without_a_result_says_only_what_is_known() {
-        let pods = ["5b1f9c02-long", "77aa"].map(|uid| GonePod { uid: uid.into(), ..GonePod::default() });
+        let pods = ["5b1f9c02-long", "77aa"].map(|uid| RetainedPod { uid: uid.into(), ..RetainedPod::default() });
         for (is_silent, omitted, others, uid, sentence, hint) in [
             (false, 0, &[][..], "", "no node keeps logs of deleted pods for a", "a healthy pod without any output"),
             (true, 0, &[], "", "unknown whether a node keeps logs of deleted pods for a: 1 of the nodes", "try again"),
@@ -128,7 +128,7 @@ mod tests {
         ] {
             let silent_nodes = is_silent.then(|| ("node-b".to_owned(), String::new())).into_iter().collect();
             let said =
-                no_results(&GonePodList { silent_nodes, omitted, ..GonePodList::default() }, others, " for a", uid);
+                no_results(&RetainedPodList { silent_nodes, omitted, ..RetainedPodList::default() }, others, " for a", uid);
             assert!(said.0.contains(sentence) && said.1.contains(hint), "{said:?}");
         }
     }

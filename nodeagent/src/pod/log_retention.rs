@@ -1,12 +1,12 @@
 //! Describes a pod for the node's retained logs, which stay readable after the pod is deleted. The description
-//! (`GonePod` in the API) says how each container last exited and whether the pod failed. A *run* is one execution of a
+//! (`RetainedPod` in the API) says how each container last exited and whether the pod failed. A *run* is one execution of a
 //! container.
 
 use minipod_diagnosis::RunOutcome;
 use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::disruption::DISRUPTION_TARGET;
 use minipod_proto::injected_sidecars::Role;
-use minipod_proto::v1::{Container, GoneContainer, GonePod, KeptRun, Pod, Time};
+use minipod_proto::v1::{Container, RetainedContainer, RetainedPod, RetainedRun, Pod, Time};
 use minipod_proto::{Resource, retained_logs, node_loss};
 
 use super::host::PodHost;
@@ -48,11 +48,11 @@ pub fn add_missing_checkpoints(host: &PodHost, pods: &Pods) {
 }
 
 /// Injected sidecars (`helpers`) appear in `pod` under their versioned container names (`run_name`).
-fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
+fn describe(pod: &Pod, record: &Record, now_ms: u64) -> RetainedPod {
     let spec = pod.spec();
     let has_succeeded = record.terminal.as_ref().is_some_and(|terminal| terminal.succeeded);
     let own = spec.all_containers().map(|container| (&container.name, true));
-    let mut containers: Vec<GoneContainer> = Vec::new();
+    let mut containers: Vec<RetainedContainer> = Vec::new();
     for (run_name, can_fail) in own.chain(spec.ephemeral_containers.iter().map(|debug| (&debug.name, false))) {
         let injected = spec.helper_run_as(run_name);
         let injected = injected.map(|version| spec.helper_from(&version.source, Role::Current).unwrap_or(version));
@@ -70,7 +70,7 @@ fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
         // on SIGTERM also gives its pod the phase Succeeded.
         last.has_failed &= can_fail && (!has_succeeded || last.reason == UNHEALTHY);
         previous.iter_mut().for_each(|run| run.has_failed &= can_fail);
-        containers.push(GoneContainer { name: name.to_owned(), last: Some(last), previous });
+        containers.push(RetainedContainer { name: name.to_owned(), last: Some(last), previous });
     }
 
     // A deleted pod is also Failed if a container exits non-zero on SIGTERM, but then the reason is empty.
@@ -79,7 +79,7 @@ fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
     let failure = failure.or_else(|| failure_without_crash(pod, record));
     let (reason, message) = failure.unwrap_or_default();
     let controller = pod.meta().controller();
-    GonePod {
+    RetainedPod {
         namespace: pod.namespace().to_owned(),
         name: pod.name().to_owned(),
         uid: pod.uid().to_owned(),
@@ -90,7 +90,7 @@ fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
         message: message.to_owned(),
         containers,
         default_container: pod.default_container().to_owned(),
-        ..GonePod::default()
+        ..RetainedPod::default()
     }
 }
 
@@ -138,20 +138,20 @@ fn unready_seconds(pod: &Pod, started_at: Time) -> Option<i64> {
 }
 
 /// The last run of a container, and the one before it. Without any run, the first has only `run_name` set.
-fn runs_of(record: &Record, run_name: &str, now_ms: u64) -> (KeptRun, Option<KeptRun>) {
-    let unknown = KeptRun { run_name: run_name.to_owned(), ..KeptRun::default() };
+fn runs_of(record: &Record, run_name: &str, now_ms: u64) -> (RetainedRun, Option<RetainedRun>) {
+    let unknown = RetainedRun { run_name: run_name.to_owned(), ..RetainedRun::default() };
     let container = record.containers.get(run_name);
     let Some(run) = container.and_then(|container| container.run.as_ref()) else { return (unknown, None) };
-    let running = KeptRun { attempt: run.attempt, started_at: time(run.started_wall_ms), ..unknown };
+    let running = RetainedRun { attempt: run.attempt, started_at: time(run.started_wall_ms), ..unknown };
     let previous = container.and_then(|container| container.previous.as_ref()).zip(run.attempt.checked_sub(1));
     let previous = previous.map(|(ended, attempt)| {
         let run = ended_run(run_name, attempt, ended);
-        KeptRun { has_failed: run.has_failed && now_ms.saturating_sub(ended.finished_wall_ms) < RECENT_MS, ..run }
+        RetainedRun { has_failed: run.has_failed && now_ms.saturating_sub(ended.finished_wall_ms) < RECENT_MS, ..run }
     });
     (run.ended().map_or(running, |ended| ended_run(run_name, run.attempt, ended)), previous)
 }
 
-fn ended_run(run_name: &str, attempt: u32, ended: &Ended) -> KeptRun {
+fn ended_run(run_name: &str, attempt: u32, ended: &Ended) -> RetainedRun {
     // After a reboot the exits come from the pod's status, which has only the reason.
     let is_stopped = ended.is_stopped || ended.reason == node_loss::SHUTDOWN || ended.reason == RESTARTED;
     let has_plain_reason = ended.typed_reason().is_plain_exit();
@@ -160,7 +160,7 @@ fn ended_run(run_name: &str, attempt: u32, ended: &Ended) -> KeptRun {
         _ if has_plain_reason && is_stopped => STOPPED,
         reason => reason,
     };
-    KeptRun {
+    RetainedRun {
         run_name: run_name.to_owned(),
         attempt,
         started_at: time(ended.started_wall_ms),
@@ -168,7 +168,7 @@ fn ended_run(run_name: &str, attempt: u32, ended: &Ended) -> KeptRun {
         exit_code: Some(ended.exit_code),
         reason: reason.to_owned(),
         has_failed: ended.is_unhealthy || (ended.exit_code != 0 && !is_stopped),
-        ..KeptRun::default()
+        ..RetainedRun::default()
     }
 }
 

@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 
 use minipod_clock::Timers;
 use minipod_proto::error_reason::ErrorReason;
-use minipod_proto::v1::kept_logs_question::Question;
+use minipod_proto::v1::retained_logs_query::Question;
 use minipod_proto::v1::tunnel_frame::Frame;
-use minipod_proto::v1::{GonePodLogsRequest, KeptLogsQuestion, LogsRequest, Time};
+use minipod_proto::v1::{RetainedPodLogsRequest, RetainedLogsQuery, LogsRequest, Time};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -80,15 +80,15 @@ pub(super) async fn send(
 pub(super) async fn send_retained(
     tunnel: &mut Tunnel,
     host: Arc<PodHost>,
-    query: KeptLogsQuestion,
+    query: RetainedLogsQuery,
 ) -> Result<(), Status> {
-    let KeptLogsQuestion { namespace_uid, question } = query;
+    let RetainedLogsQuery { namespace_uid, question } = query;
     match question.ok_or_else(|| Status::unimplemented("this agent does not know the question"))? {
         Question::Find(request) => {
             let list = blocking(move || host.retained_logs.find(&namespace_uid, &request, Timers::now())).await?;
-            tunnel.send(Frame::GonePods(list)).await
+            tunnel.send(Frame::RetainedPods(list)).await
         }
-        Question::Logs(GonePodLogsRequest { logs, uid, .. }) => {
+        Question::Logs(RetainedPodLogsRequest { logs, uid, .. }) => {
             let request = logs.unwrap_or_default();
             let options = LogOptions { follow: false, ..options_of(&request) };
             let path = blocking(move || host.retained_logs.log_file(&namespace_uid, &uid, &request)).await?;

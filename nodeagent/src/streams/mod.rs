@@ -206,7 +206,7 @@ impl Streams {
             Some(Request::Accept(_)) => self.accept_cluster(),
             Some(Request::GatewayQuestion(query)) => pages::query_gateway(tunnel, paths.clone(), query).await,
             Some(Request::ImageWork(work)) => image_work::serve(images, tunnel, &work).await,
-            Some(Request::KeptLogs(query)) => logs::send_retained(tunnel, self.host.clone(), query).await,
+            Some(Request::RetainedLogs(query)) => logs::send_retained(tunnel, self.host.clone(), query).await,
             None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))
             }

@@ -1,11 +1,11 @@
-//! `minictl logs --gone`: finds deleted pods (`GonePod` in the API) whose logs the nodes have retained, chooses among
+//! `minictl logs --gone`: finds deleted pods (`RetainedPod` in the API) whose logs the nodes have retained, chooses among
 //! them, and prints their logs.
 
 use std::io::IsTerminal;
 
 use minipod_client::ClientError;
 use minipod_proto::error_reason::ErrorReason;
-use minipod_proto::v1::{FindGonePodsRequest, GonePod, GonePodList, Time};
+use minipod_proto::v1::{FindRetainedPodsRequest, RetainedPod, RetainedPodList, Time};
 use minipod_proto::{Kind, retained_logs, templates};
 
 use super::lines::LineBuffer;
@@ -125,16 +125,16 @@ fn now() -> Time {
 }
 
 /// The query for `NAME` or `KIND/NAME`, or without an argument for all deleted pods in the namespace.
-fn search(connection: &Connection, word: Option<&str>) -> Result<FindGonePodsRequest, CliError> {
-    let all = FindGonePodsRequest { namespace: connection.namespace.clone(), ..FindGonePodsRequest::default() };
+fn search(connection: &Connection, word: Option<&str>) -> Result<FindRetainedPodsRequest, CliError> {
+    let all = FindRetainedPodsRequest { namespace: connection.namespace.clone(), ..FindRetainedPodsRequest::default() };
     let Some(word) = word else { return Ok(all) };
     if let Some(pod) = targets::pod_name(word).ok().filter(|name| !name.is_empty()) {
-        return Ok(FindGonePodsRequest { pod: pod.to_owned(), ..all });
+        return Ok(FindRetainedPodsRequest { pod: pod.to_owned(), ..all });
     }
 
     match targets::parse(&[word.to_owned()])?.as_slice() {
         [target] if templates::KINDS.contains(&target.kind) && target.names.len() == 1 => {
-            Ok(FindGonePodsRequest { workload: retained_logs::workload(target.kind.name(), &target.names[0]), ..all })
+            Ok(FindRetainedPodsRequest { workload: retained_logs::workload(target.kind.name(), &target.names[0]), ..all })
         }
         _ => Err(CliError::usage(
             format!("the deleted pods of {word:?} cannot be found"),
@@ -144,7 +144,7 @@ fn search(connection: &Connection, word: Option<&str>) -> Result<FindGonePodsReq
 }
 
 /// Queries the nodes, and warns about unreachable ones.
-async fn find(connection: &Connection, request: FindGonePodsRequest) -> Result<GonePodList, CliError> {
+async fn find(connection: &Connection, request: FindRetainedPodsRequest) -> Result<RetainedPodList, CliError> {
     let list = match connection.client.find_gone_pods(request).await {
         Err(ClientError::Unsupported { .. }) => {
             let message = "the API server is of an earlier release, in which no node keeps the logs of deleted pods";
@@ -162,7 +162,7 @@ async fn find(connection: &Connection, request: FindGonePodsRequest) -> Result<G
 async fn print_pod(
     connection: &Connection,
     options: &LogsArgs,
-    pod: &GonePod,
+    pod: &RetainedPod,
     output: &mut LogOutput,
 ) -> Result<(), CliError> {
     print_note!("{}", deleted_pods::termination(pod, now()));

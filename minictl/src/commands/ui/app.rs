@@ -10,7 +10,7 @@ use minipod_dashboard_html::{
     AppAddress, AppClaim, AppName, AppView, DeletedPod, Health, LabeledValue, PageNotice, PageRoute, StateText,
     ViewPart,
 };
-use minipod_proto::v1::{FindGonePodsRequest, GonePodList, PersistentVolumeClaim, Time};
+use minipod_proto::v1::{FindRetainedPodsRequest, RetainedPodList, PersistentVolumeClaim, Time};
 use minipod_proto::{Kind, Resource, retained_logs};
 
 use super::addresses::{self, AddressIndex, HostRoutes};
@@ -240,12 +240,12 @@ async fn claim_details(
 async fn deleted_pods(context: &ViewContext<'_>, kind: Kind, app: &AppName) -> ViewPart<Vec<DeletedPod>> {
     let workload = retained_logs::workload(kind.name(), &app.name);
     let found = context
-        .deleted_pods(FindGonePodsRequest { namespace: app.namespace.clone(), workload, ..Default::default() }, "")
+        .deleted_pods(FindRetainedPodsRequest { namespace: app.namespace.clone(), workload, ..Default::default() }, "")
         .await;
     map_part(&found, |list| deleted_pod_rows(list, context.now))
 }
 
-fn deleted_pod_rows(list: &GonePodList, now: Time) -> Vec<DeletedPod> {
+fn deleted_pod_rows(list: &RetainedPodList, now: Time) -> Vec<DeletedPod> {
     let rows = list.pods.iter().map(|pod| DeletedPod {
         name: pod.name.clone(),
         uid: pod.uid.clone(),

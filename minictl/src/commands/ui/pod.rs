@@ -1,5 +1,5 @@
 //! Collects the data for the `minictl ui` dashboard view of one pod, including its injected sidecars (`helpers` in the
-//! API). The pod may be a deleted one whose logs its node retains (`GonePod`).
+//! API). The pod may be a deleted one whose logs its node retains (`RetainedPod`).
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use minipod_dashboard_html::{
     ContainerCard, Health, LabeledValue, LogExcerpt, PageNotice, PageRoute, PodTile, PodView, StartTimeline, StateText,
     UsageSample, ViewPart,
 };
-use minipod_proto::v1::{Container, FindGonePodsRequest, GonePod, LogsRequest, Pod, UsageRequest};
+use minipod_proto::v1::{Container, FindRetainedPodsRequest, RetainedPod, LogsRequest, Pod, UsageRequest};
 use minipod_proto::{Kind, Resource, node_loss, resources};
 
 use super::addresses::AddressIndex;
@@ -211,7 +211,7 @@ async fn deleted_pod(
     mut request: LogsRequest,
 ) -> Result<PodView, PageNotice> {
     let find =
-        FindGonePodsRequest { namespace: request.namespace.clone(), pod: request.pod.clone(), ..Default::default() };
+        FindRetainedPodsRequest { namespace: request.namespace.clone(), pod: request.pod.clone(), ..Default::default() };
     let found = match context.deleted_pods(find, uid).await {
         ViewPart::Failed(reason) => {
             Err(PageNotice::Failed(format!("{subject} is gone, and its log is unknown: {reason}")))
@@ -253,7 +253,7 @@ async fn deleted_pod(
     })
 }
 
-fn top_workload(pod: &GonePod) -> Option<WorkloadName> {
+fn top_workload(pod: &RetainedPod) -> Option<WorkloadName> {
     let (kind, name) = pod.workloads.first()?.split_once('/')?;
     Some(WorkloadName { namespace: pod.namespace.clone(), kind: Kind::from_name(kind)?, name: name.to_owned() })
 }

@@ -8,7 +8,7 @@ use minipod_diagnosis::{Cause, Context, Diagnosis, State, diagnose, diagnose_con
 use minipod_dashboard_html::{AppName, Health, PodTile, StateText, UsageSample};
 use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::resources::{self, Resources};
-use minipod_proto::v1::{ContainerStatus, GonePod, Object, Pod, Time};
+use minipod_proto::v1::{ContainerStatus, RetainedPod, Object, Pod, Time};
 use minipod_proto::{Phase, Resource};
 
 use super::cache::ObjectSummary;
@@ -144,7 +144,7 @@ fn is_running_unready(diagnosis: &Diagnosis) -> bool {
 }
 
 /// How a deleted pod terminated.
-pub fn deleted_state(pod: &GonePod) -> StateText {
+pub fn deleted_state(pod: &RetainedPod) -> StateText {
     StateText::new(if pod.has_failed { Health::Failing } else { Health::Done }, pod.ending())
 }
 

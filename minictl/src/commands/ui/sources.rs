@@ -10,7 +10,7 @@ use minipod_component_base::clock::boot_ms;
 use minipod_dashboard_html::{DataOutage, PageFrame, PageNotice, PageRoute, ProblemCount, StateText, ViewPart};
 use minipod_proto::v1::measured_claims::Claim as MeasuredClaim;
 use minipod_proto::v1::{
-    FindGonePodsRequest, GonePodList, Object, OpenPortList, PersistentVolumeClaim, Pod, ProblemList, RecoveryReport,
+    FindRetainedPodsRequest, RetainedPodList, Object, OpenPortList, PersistentVolumeClaim, Pod, ProblemList, RecoveryReport,
     Time, Timeline, TrafficReport, UsageReport,
 };
 use minipod_proto::{Kind, templates};
@@ -56,7 +56,7 @@ pub struct DashboardCaches {
     pub certificates: ResponseCache<StateText>,
     pub claim_sizes: ResponseCache<Option<MeasuredClaim>>,
     pub namespace_claim_sizes: ResponseCache<Vec<MeasuredClaim>>,
-    deleted_pods: ResponseCache<GonePodList>,
+    deleted_pods: ResponseCache<RetainedPodList>,
     pub pod: ResponseCache<Option<Pod>>,
     pub timelines: ResponseCache<Timeline>,
     pub samples: ResponseCache<()>,
@@ -310,7 +310,7 @@ impl ViewContext<'_> {
 
     /// The deleted ("gone") pods whose logs the nodes retain. An empty list counts only if all nodes have responded. A
     /// view that needs a specific `uid` gets its own cache entry, because an earlier response may lack that pod.
-    pub async fn deleted_pods(&self, request: FindGonePodsRequest, uid: &str) -> ViewPart<Rc<GonePodList>> {
+    pub async fn deleted_pods(&self, request: FindRetainedPodsRequest, uid: &str) -> ViewPart<Rc<RetainedPodList>> {
         let key = format!("{uid} {} {} {}", request.namespace, request.pod, request.workload);
         let client = self.sources.connection.client.clone();
         let call = async move { client.find_gone_pods(request).await.map_err(CliError::from) };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use minipod_proto::v1::{GonePod, GonePodList, MicroTime, Time};
+use minipod_proto::v1::{RetainedPod, RetainedPodList, MicroTime, Time};
 use minipod_routing::control::AccessLogEntry;
 use serde::Serialize;
 
@@ -65,12 +65,12 @@ struct DeletedPod<'a> {
     containers: Vec<&'a String>,
 }
 
-pub fn deleted_pods(list: &GonePodList) -> DeletedPods<'_> {
+pub fn deleted_pods(list: &RetainedPodList) -> DeletedPods<'_> {
     let items = list.pods.iter().map(deleted_pod).collect();
     DeletedPods { items, omitted_count: list.omitted, node_errors: &list.silent_nodes }
 }
 
-fn deleted_pod(pod: &GonePod) -> DeletedPod<'_> {
+fn deleted_pod(pod: &RetainedPod) -> DeletedPod<'_> {
     DeletedPod {
         namespace: &pod.namespace,
         name: &pod.name,

@@ -1,10 +1,10 @@
-//! The on-disk layout of *retained logs*, the log tails that a node keeps after a pod is deleted. A *run* (`KeptRun`)
+//! The on-disk layout of *retained logs*, the log tails that a node keeps after a pod is deleted. A *run* (`RetainedRun`)
 //! is one execution of a container. Its `run_name` is the container's name on the node, which is versioned for an
 //! injected sidecar.
 //!
 //! | file | content |
 //! |---|---|
-//! | `DIR/UID/record` | the deleted pod's [`GonePod`]. Written last, so a directory without it is an interrupted copy |
+//! | `DIR/UID/record` | the deleted pod's [`RetainedPod`]. Written last, so a directory without it is an interrupted copy |
 //! | `DIR/UID/CONTAINER.last`, `.previous` | the log tail of the container's last or previous run |
 //! | `POD-LOGS/.pod` | the *checkpoint* of an existing pod: its record so far, in case the node reboots |
 
@@ -15,7 +15,7 @@ use std::{fs, io};
 
 use minipod_fs::checksum;
 use minipod_fs::replace::{Fsync, ReadableBy, replace, replace_by_exchange};
-use minipod_proto::v1::{GoneContainer, GonePod, KeptRun};
+use minipod_proto::v1::{RetainedContainer, RetainedPod, RetainedRun};
 use prost::Message;
 
 use crate::file::read_tail;
@@ -36,26 +36,26 @@ pub(super) fn is_path_component(name: &str) -> bool {
     matches!(Path::new(name).components().next(), Some(Component::Normal(first)) if first == name)
 }
 
-fn read(path: &Path) -> Option<GonePod> {
+fn read(path: &Path) -> Option<RetainedPod> {
     let stored = fs::read(path).ok()?;
-    GonePod::decode(checksum::verify(&stored)?).ok().filter(|pod| is_path_component(&pod.uid))
+    RetainedPod::decode(checksum::verify(&stored)?).ok().filter(|pod| is_path_component(&pod.uid))
 }
 
 /// Without the checksum, damage could move the logs to another namespace.
-fn encode(pod: &GonePod) -> Vec<u8> {
+fn encode(pod: &RetainedPod) -> Vec<u8> {
     checksum::add(&pod.encode_to_vec())
 }
 
-pub(super) fn read_checkpoint(pod_logs: &Path) -> Option<GonePod> {
+pub(super) fn read_checkpoint(pod_logs: &Path) -> Option<RetainedPod> {
     read(&pod_logs.join(CHECKPOINT))
 }
 
-pub(super) fn write_checkpoint(pod_logs: &Path, pod: &GonePod) -> io::Result<()> {
+pub(super) fn write_checkpoint(pod_logs: &Path, pod: &RetainedPod) -> io::Result<()> {
     replace_by_exchange(&pod_logs.join(CHECKPOINT), &pod_logs.join(".pod.spare"), &encode(pod))
 }
 
 /// `None` if the copy was interrupted, or the record is damaged.
-pub(super) fn read_record(dir: &Path) -> Option<GonePod> {
+pub(super) fn read_record(dir: &Path) -> Option<RetainedPod> {
     read(&dir.join(RECORD)).filter(|pod| dir.ends_with(&pod.uid) && pod.removed_at.is_some())
 }
 
@@ -70,21 +70,21 @@ pub(super) fn remove(dir: &Path) -> io::Result<()> {
 }
 
 /// The disk space that a pod's retained logs use.
-pub(super) fn disk_bytes(pod: &GonePod) -> u64 {
+pub(super) fn disk_bytes(pod: &RetainedPod) -> u64 {
     let files = runs(pod).map(|run| run.bytes).chain([pod.encoded_len() as u64, BLOCK_BYTES]);
     files.map(|bytes| bytes.min(u32::MAX.into()).next_multiple_of(BLOCK_BYTES)).sum()
 }
 
-fn runs(pod: &GonePod) -> impl Iterator<Item = &KeptRun> {
+fn runs(pod: &RetainedPod) -> impl Iterator<Item = &RetainedRun> {
     pod.containers.iter().flat_map(|container| container.last.iter().chain(&container.previous))
 }
 
-fn has_failed(container: &GoneContainer) -> bool {
+fn has_failed(container: &RetainedContainer) -> bool {
     container.last.iter().chain(&container.previous).any(|run| run.has_failed)
 }
 
 /// Completes a record with the runs whose logs are in `pod_logs`, and drops the containers that have never run.
-pub(super) fn complete(pod: &mut GonePod, pod_logs: &Path) {
+pub(super) fn complete(pod: &mut RetainedPod, pod_logs: &Path) {
     for container in &mut pod.containers {
         let mut newest = newest_runs(container, pod_logs).into_iter();
         (container.last, container.previous) = (newest.next(), newest.next());
@@ -96,7 +96,7 @@ pub(super) fn complete(pod: &mut GonePod, pod_logs: &Path) {
         pod.default_container = failed.or(pod.containers.last()).map(|found| found.name.clone()).unwrap_or_default();
     }
 
-    let need = |container: &GoneContainer| (container.name == pod.default_container, has_failed(container));
+    let need = |container: &RetainedContainer| (container.name == pod.default_container, has_failed(container));
     while pod.containers.len() > MAX_CONTAINERS
         && let Some(least) = (0..pod.containers.len()).min_by_key(|index| need(&pod.containers[*index]))
     {
@@ -109,7 +109,7 @@ pub(super) fn complete(pod: &mut GonePod, pod_logs: &Path) {
 }
 
 /// The runs of a container, the newest first. The newest counts as failed if its exit status is unknown.
-fn newest_runs(container: &GoneContainer, pod_logs: &Path) -> Vec<KeptRun> {
+fn newest_runs(container: &RetainedContainer, pod_logs: &Path) -> Vec<RetainedRun> {
     let known = || container.last.iter().chain(&container.previous);
     let mut run_names: Vec<&str> =
         known().map(|run| run.run_name.as_str()).filter(|name| is_path_component(name)).collect();
@@ -121,7 +121,7 @@ fn newest_runs(container: &GoneContainer, pod_logs: &Path) -> Vec<KeptRun> {
         let ended = of_name().filter(|run| run.exit_code.is_some()).map(|run| run.attempt);
         let attempts: BTreeSet<u32> = crate::attempts_in(&pod_logs.join(run_name)).chain(ended).collect();
         for attempt in attempts.into_iter().rev() {
-            let unknown = KeptRun { run_name: run_name.to_owned(), attempt, ..KeptRun::default() };
+            let unknown = RetainedRun { run_name: run_name.to_owned(), attempt, ..RetainedRun::default() };
             let mut run = of_name().find(|run| run.attempt == attempt).cloned().unwrap_or(unknown);
             run.has_failed |= run.exit_code.is_none() && all.is_empty();
             run.reason.truncate(run.reason.floor_char_boundary(MAX_REASON_BYTES));
@@ -135,7 +135,7 @@ fn newest_runs(container: &GoneContainer, pod_logs: &Path) -> Vec<KeptRun> {
 /// Copies the tail of each run's log from `pod_logs` into the new directory `dir`, and writes the record. Returns false
 /// and writes nothing for a healthy pod without any output.
 pub(super) fn copy(
-    pod: &mut GonePod,
+    pod: &mut RetainedPod,
     pod_logs: &Path,
     dir: &Path,
     (run_bytes, pod_bytes): (u64, u64),

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::ops::Range;
 
-use minipod_proto::v1::GonePod;
+use minipod_proto::v1::RetainedPod;
 use prost::Message;
 
 use super::files;
@@ -22,13 +22,13 @@ pub(super) struct RetainedPod<'a> {
     pub has_failed: bool,
     pub removed_ms: i64,
     pub disk_bytes: u64,
-    /// The encoded [`GonePod`], which takes a fraction of the memory of a decoded one.
+    /// The encoded [`RetainedPod`], which takes a fraction of the memory of a decoded one.
     record: &'a [u8],
 }
 
 impl RetainedPod<'_> {
-    pub(super) fn decoded(self) -> GonePod {
-        GonePod::decode(self.record).unwrap_or_default()
+    pub(super) fn decoded(self) -> RetainedPod {
+        RetainedPod::decode(self.record).unwrap_or_default()
     }
 }
 
@@ -54,7 +54,7 @@ struct Entry {
 }
 
 impl Index {
-    pub(super) fn add(&mut self, pod: &GonePod) {
+    pub(super) fn add(&mut self, pod: &RetainedPod) {
         self.push(RetainedPod {
             uid: &pod.uid,
             name: &pod.name,
@@ -138,12 +138,12 @@ impl Index {
 mod tests {
     use super::*;
 
-    fn pod(number: usize) -> GonePod {
-        GonePod {
+    fn pod(number: usize) -> RetainedPod {
+        RetainedPod {
             uid: format!("uid-{number}"),
             namespace_uid: format!("namespace-{number}"),
             workloads: vec![format!("Job/{number}")],
-            ..GonePod::default()
+            ..RetainedPod::default()
         }
     }
 

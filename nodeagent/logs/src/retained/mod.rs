@@ -1,5 +1,5 @@
 //! *Retained logs*: the node keeps the log tails of deleted pods for a while, so that users can still read them. See
-//! docs/design/node.md. In the API, a deleted pod is a `GonePod` and a retained container run is a `KeptRun`.
+//! docs/design/node.md. In the API, a deleted pod is a `RetainedPod` and a retained container run is a `RetainedRun`.
 //!
 //! A pod's *origin* is its namespace's uid and its owning workloads, as sent by the API server. Its *checkpoint* is a
 //! record saved beside its logs while it exists, in case it is deleted while the node is down.
@@ -22,7 +22,7 @@ use std::sync::{Mutex, Once};
 use minipod_clock::Timers;
 use minipod_component_base::lock;
 use minipod_proto::v1::{
-    FindGonePodsRequest, GonePod, GonePodList, LogsRequest, PodOrigins, Time, pod_origins::Origin,
+    FindRetainedPodsRequest, RetainedPod, RetainedPodList, LogsRequest, PodOrigins, Time, pod_origins::Origin,
 };
 
 use eviction::PodUsage;
@@ -161,7 +161,7 @@ impl RetainedLogs {
     }
 
     /// Writes the checkpoint of an existing pod beside its logs. `pod` is as for [`Self::keep`].
-    pub fn save_checkpoint(&self, pod_logs: &Path, pod: GonePod) {
+    pub fn save_checkpoint(&self, pod_logs: &Path, pod: RetainedPod) {
         if self.limits.seconds == 0 || !files::is_path_component(&pod.uid) {
             return;
         }
@@ -184,7 +184,7 @@ impl RetainedLogs {
 
     /// Fills in the pod's origin. `None` if no API server has sent the uid of its namespace, in which case nobody could
     /// read the logs.
-    fn with_origin(&self, mut pod: GonePod, checkpoint: Option<&GonePod>) -> Option<GonePod> {
+    fn with_origin(&self, mut pod: RetainedPod, checkpoint: Option<&RetainedPod>) -> Option<RetainedPod> {
         let origin = lock(&self.state).origins.get(&pod.uid).cloned();
         let checkpoint = checkpoint.filter(|checkpoint| checkpoint.uid == pod.uid);
         let of_origin = origin.as_ref().map(|origin| &origin.namespace_uid);
@@ -204,7 +204,7 @@ impl RetainedLogs {
     /// `pod` is what the agent knows: the pod's direct controller as its workload, and every container with at least
     /// `last.run_name` (its name on the node, which is versioned for an injected sidecar). If `pod` is `None`, the
     /// checkpoint is used.
-    pub fn keep(&self, pod_logs: &Path, pod: Option<GonePod>, now_ms: i64) {
+    pub fn keep(&self, pod_logs: &Path, pod: Option<RetainedPod>, now_ms: i64) {
         if self.limits.seconds == 0 || lock(&self.state).is_paused {
             return;
         }
@@ -271,7 +271,7 @@ impl RetainedLogs {
 
     /// The pods of the namespace with this uid that the request selects.
     #[must_use]
-    pub fn find(&self, namespace_uid: &str, request: &FindGonePodsRequest, timers: Timers) -> GonePodList {
+    pub fn find(&self, namespace_uid: &str, request: &FindRetainedPodsRequest, timers: Timers) -> RetainedPodList {
         self.load(timers);
         let pods = lock(&self.state)
             .pods
@@ -280,7 +280,7 @@ impl RetainedLogs {
             .map(RetainedPod::decoded)
             .filter(|pod| request.selects(pod))
             .collect();
-        let mut list = GonePodList { pods, ..GonePodList::default() };
+        let mut list = RetainedPodList { pods, ..RetainedPodList::default() };
         list.shorten();
         list
     }

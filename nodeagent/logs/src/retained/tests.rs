@@ -1,4 +1,4 @@
-//! Tests of the log tails that a node retains for deleted pods (`GonePod`). A *run* (`KeptRun`) is one execution of a
+//! Tests of the log tails that a node retains for deleted pods (`RetainedPod`). A *run* (`RetainedRun`) is one execution of a
 //! container. A pod's *origin* is its namespace's uid and its owning workload. Its *checkpoint* is a record saved
 //! beside its logs, in case it is deleted while the node is down.
 
@@ -6,7 +6,7 @@ use std::io::Read;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use minipod_proto::retained_logs::MAX_RECORD_BYTES;
-use minipod_proto::v1::{GoneContainer, KeptRun};
+use minipod_proto::v1::{RetainedContainer, RetainedRun};
 use prost::Message;
 use tokio_stream::StreamExt;
 
@@ -28,24 +28,24 @@ fn lines(numbers: std::ops::Range<u32>) -> String {
     numbers.map(|number| format!("2027-01-15T08:00:00.000000000Z stdout F line {number:04}\n")).collect()
 }
 
-fn run(run_name: &str, attempt: u32, exit_code: Option<i32>) -> Option<KeptRun> {
+fn run(run_name: &str, attempt: u32, exit_code: Option<i32>) -> Option<RetainedRun> {
     let has_failed = exit_code.is_some_and(|code| code != 0);
-    Some(KeptRun { run_name: run_name.into(), attempt, exit_code, has_failed, ..KeptRun::default() })
+    Some(RetainedRun { run_name: run_name.into(), attempt, exit_code, has_failed, ..RetainedRun::default() })
 }
 
-fn container(name: &str, last: Option<KeptRun>, previous: Option<KeptRun>) -> GoneContainer {
-    GoneContainer { name: name.into(), last, previous }
+fn container(name: &str, last: Option<RetainedRun>, previous: Option<RetainedRun>) -> RetainedContainer {
+    RetainedContainer { name: name.into(), last, previous }
 }
 
 /// A pod of the Job `job` with one container. Its name is its uid.
-fn pod(uid: &str, exit_code: i32) -> GonePod {
-    GonePod {
+fn pod(uid: &str, exit_code: i32) -> RetainedPod {
+    RetainedPod {
         name: uid.into(),
         uid: uid.into(),
         workloads: vec!["Job/job".into()],
         containers: vec![container("app", run("app", 0, Some(exit_code)), None)],
         default_container: "app".into(),
-        ..GonePod::default()
+        ..RetainedPod::default()
     }
 }
 
@@ -83,7 +83,7 @@ impl TestNode {
         self.write(uid, "app/0.log", &lines(0..3));
     }
 
-    fn keep(&self, pod: GonePod) {
+    fn keep(&self, pod: RetainedPod) {
         self.retained.keep(&self.logs_of(&pod.uid), Some(pod), self.timers.now_ms);
     }
 
@@ -93,8 +93,8 @@ impl TestNode {
         self.keep(pod(uid, exit_code));
     }
 
-    fn found(&self, namespace_uid: &str) -> Vec<GonePod> {
-        self.retained.find(namespace_uid, &FindGonePodsRequest::default(), self.timers).pods
+    fn found(&self, namespace_uid: &str) -> Vec<RetainedPod> {
+        self.retained.find(namespace_uid, &FindRetainedPodsRequest::default(), self.timers).pods
     }
 
     /// The uids that have a directory, sorted.
@@ -133,7 +133,7 @@ async fn the_tail_of_each_run_is_retained_across_a_rotation_unnoticed_by_collect
         container("app", run("app", 7, Some(0)), run("app", 6, Some(2))),
         container("never-started", run("never-started", 0, None), None),
     ];
-    node.keep(GonePod { containers, ..pod("p", 0) });
+    node.keep(RetainedPod { containers, ..pod("p", 0) });
     fs::remove_dir_all(node.logs_of("p")).expect("the teardown");
 
     // Each line is 50 bytes.
@@ -196,7 +196,7 @@ fn only_the_same_namespace_and_the_right_name_lead_to_a_log() {
     for (pod, workload, count) in
         [("p", "", 1), ("q", "", 0), ("", "CronJob/a", 1), ("", "Job/job", 1), ("", "Job/a", 0)]
     {
-        let request = FindGonePodsRequest { pod: pod.into(), workload: workload.into(), ..Default::default() };
+        let request = FindRetainedPodsRequest { pod: pod.into(), workload: workload.into(), ..Default::default() };
         assert_eq!(node.retained.find("ns", &request, node.timers).pods.len(), count, "{request:?}");
         assert!(node.retained.find("new-ns", &request, node.timers).pods.is_empty());
     }
@@ -308,7 +308,7 @@ async fn a_pod_deleted_during_a_reboot_is_retained_from_its_checkpoint() {
 
     let [retained] = &node.found("ns")[..] else { panic!("{:?}", node.found("ns")) };
     assert_eq!((retained.ending().as_str(), node.on_disk().as_str()), ("exit code unknown", "p"));
-    assert_eq!(retained.containers[0].previous.as_ref().map(KeptRun::ending).as_deref(), Some("exit code 3"));
+    assert_eq!(retained.containers[0].previous.as_ref().map(RetainedRun::ending).as_deref(), Some("exit code 3"));
     assert_eq!(retained.workloads, ["CronJob/a", "Job/job"]);
     assert_eq!(node.read("p", "", false).await.as_deref(), Ok("line 0007\n"));
 }
@@ -387,7 +387,7 @@ fn the_largest_pod_has_a_bounded_record_and_bounded_logs() {
         node.write(&uid, &format!("{name}/1000.log"), &lines(0..30));
         let known = |attempt| {
             let run = run(&name, attempt, Some(-i32::from(number == 0)))?;
-            Some(KeptRun { started_at: time, finished_at: time, reason: "r".repeat(999), ..run })
+            Some(RetainedRun { started_at: time, finished_at: time, reason: "r".repeat(999), ..run })
         };
         container(&name, known(1000), known(999))
     });
@@ -395,7 +395,7 @@ fn the_largest_pod_has_a_bounded_record_and_bounded_logs() {
     let workloads = vec![name.clone(); 2];
     let reason = "ö".repeat(999);
     let message = "ö".repeat(999);
-    node.keep(GonePod { node: name.clone(), name, containers, workloads, reason, message, ..pod(&uid, 0) });
+    node.keep(RetainedPod { node: name.clone(), name, containers, workloads, reason, message, ..pod(&uid, 0) });
 
     let [retained] = &node.found(&uid)[..] else { panic!("not kept") };
     assert!(retained.encoded_len() <= MAX_RECORD_BYTES, "{}", retained.encoded_len());

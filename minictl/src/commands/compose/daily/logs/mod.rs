@@ -13,7 +13,7 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use minipod_client::ClientError;
 use minipod_compose_file::ComposeOptions;
-use minipod_proto::v1::{FindGonePodsRequest, GonePod, Time};
+use minipod_proto::v1::{FindRetainedPodsRequest, RetainedPod, Time};
 
 use self::reader::{LogPosition, LogReader};
 use super::containers::{self, ContainerPlace, ServiceContainer, not_running_error};
@@ -154,8 +154,8 @@ impl LogSession<'_> {
         Ok(())
     }
 
-    async fn retained_pods(&self) -> Result<Vec<GonePod>, CliError> {
-        let request = FindGonePodsRequest { namespace: self.namespace.clone(), ..FindGonePodsRequest::default() };
+    async fn retained_pods(&self) -> Result<Vec<RetainedPod>, CliError> {
+        let request = FindRetainedPodsRequest { namespace: self.namespace.clone(), ..FindRetainedPodsRequest::default() };
         match self.connection.client.find_gone_pods(request).await {
             Err(ClientError::Unsupported { .. }) => Ok(Vec::new()),
             found => Ok(found?.pods),

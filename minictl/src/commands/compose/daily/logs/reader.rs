@@ -2,7 +2,7 @@
 //! line that was printed.
 
 use minipod_client::{ClientError, Logs};
-use minipod_proto::v1::{GonePod, LogsRequest, Time};
+use minipod_proto::v1::{RetainedPod, LogsRequest, Time};
 
 use super::{ComposeLogsArgs, LogSession};
 use crate::commands::logs::{LineBuffer, warn_of_missed_lines};
@@ -56,7 +56,7 @@ impl LogReader<'_> {
         self.copy(client.logs(request.clone()).await, &request, position).await
     }
 
-    pub async fn print_retained(&self, pod: &GonePod) -> Result<(), CliError> {
+    pub async fn print_retained(&self, pod: &RetainedPod) -> Result<(), CliError> {
         let Some(container) = pod.container(&self.container) else { return Ok(()) };
         let mut position = LogPosition::first(self.session.options);
 
