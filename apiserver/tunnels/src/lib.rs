@@ -6,6 +6,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `calls` | the requests that have a single response |
 //! | `sessions` | the sessions on this server, and the last contact with each node |
 //! | [`relay`] | forwards a request to the API server that holds the node's session |
 //! | [`routing`] | finds out when all nodes have loaded a change of Service endpoints |
@@ -15,6 +16,7 @@
 //! | `usage` | collects CPU and memory usage from nodes |
 #![forbid(unsafe_code)]
 
+mod calls;
 pub mod relay;
 pub mod routing;
 pub mod servers;
@@ -43,6 +45,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use crate::sessions::{Identity, SessionLocation, Sessions};
+pub use calls::{CallTarget, FindRetainedPods, NodeCall};
 use relay::{Dialer, RelayError};
 pub use tenant::Tenant;
 
@@ -275,16 +278,16 @@ impl Tunnel {
         }
     }
 
-    /// Reads all frames, and returns the last response that `extract` finds.
+    /// Waits until the agent has completed the request, and returns its last frame.
     ///
     /// # Errors
     /// As [`Tunnel::next`].
-    pub async fn last_response<T>(mut self, extract: fn(Frame) -> Option<T>) -> Result<Option<T>, Status> {
-        let mut response = None;
+    pub async fn finish(mut self) -> Result<Option<Frame>, Status> {
+        let mut last_frame = None;
         while let Some(frame) = self.next().await? {
-            response = extract(frame).or(response);
+            last_frame = Some(frame);
         }
-        Ok(response)
+        Ok(last_frame)
     }
 }
 

@@ -66,23 +66,12 @@ impl Tunnels {
     async fn measure(&self, uids_by_node: BTreeMap<String, Vec<String>>) -> Vec<NodeUsage> {
         let deadline = Instant::now() + TIMEOUT;
         let responses = stream::iter(uids_by_node).map(|(node, pod_uids)| async move {
-            let problem = match timeout_at(deadline, self.measure_node(&node, MeasureRequest { pod_uids })).await {
-                Ok(Ok(usage)) => return NodeUsage { node, problem: String::new(), ..usage },
-                Ok(Err(status)) if status.code() == Code::Unimplemented => "its agent is too old to measure".to_owned(),
-                Ok(Err(status)) => status.message().to_owned(),
-                Err(_) => format!("it did not respond within {} s", TIMEOUT.as_secs()),
-            };
-            NodeUsage { node, problem, ..NodeUsage::default() }
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            match self.call(&node, MeasureRequest { pod_uids }, timeout).await {
+                Ok(usage) => NodeUsage { node, problem: String::new(), ..usage },
+                Err(status) => NodeUsage { node, problem: status.message().to_owned(), ..NodeUsage::default() },
+            }
         });
         responses.buffer_unordered(NODES_AT_ONCE).collect().await
-    }
-
-    async fn measure_node(&self, node: &str, request: MeasureRequest) -> Result<NodeUsage, Status> {
-        let tunnel = self.open(node, open_stream::Request::Measure(request), "").await?;
-        let usage_in = |frame| if let Frame::Usage(usage) = frame { Some(usage) } else { None };
-        tunnel
-            .last_response(usage_in)
-            .await?
-            .ok_or_else(|| Status::unavailable("its stream has ended without a response"))
     }
 }
