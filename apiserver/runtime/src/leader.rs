@@ -17,7 +17,6 @@ use std::{
 };
 
 use minipod_apiserver_cache::ObservedLeader;
-use minipod_apiserver_volumes::runner::LeaderElection;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, keys};
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::registry::Registry;
@@ -27,7 +26,16 @@ use tokio::sync::Mutex;
 const MIN_TERM: Duration = Duration::from_secs(2);
 const MAX_TERM: Duration = Duration::from_secs(10);
 
-pub(crate) struct Leader {
+/// Decides which API server runs the controllers. Tests of a loop replace it.
+pub trait LeaderElection: Send + Sync {
+    /// Whether no other server is the leader.
+    fn may_lead(&self) -> bool;
+    /// Acquires or renews leadership. Returns whether this server is the leader.
+    fn confirm(&self) -> impl Future<Output = bool> + Send;
+}
+
+/// This server's part in the election.
+pub struct Leader {
     registry: Arc<Registry>,
     /// This server's id and address, separated by a space.
     name: String,
@@ -39,6 +47,7 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
+    /// Another server takes over within `node_grace` after this one has stopped.
     pub fn new(registry: Arc<Registry>, server: &Identity, node_grace: Duration) -> Leader {
         let name = format!("{} {}", server.id, server.relay);
         let term = (node_grace * 2 / 3).clamp(MIN_TERM, MAX_TERM);

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::queue_metrics::QueueMetrics;
+use crate::queue_metrics::QueueMetrics;
 
 /// The delay after a task's first failure. It doubles with each consecutive failure, up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -21,16 +21,19 @@ const REPLAN_DELAY: Duration = Duration::from_millis(5);
 
 /// The result of one run of a task.
 #[derive(Debug)]
-pub(crate) enum TaskOutcome {
+pub enum TaskOutcome {
+    /// The task has succeeded.
     Done {
+        /// When it runs again without a change.
         again_at: Option<Instant>,
     },
     /// The task stays in the queue without a timer, until a change makes it due.
     Waiting,
     /// An object changed after the task had read it.
     Outdated,
-    /// A write has failed. If the server has refused to create or scale an object, `refusal` is the reason.
+    /// A write has failed.
     Failed {
+        /// The reason, if the server has refused to create or scale an object.
         refusal: Option<String>,
     },
 }
@@ -40,6 +43,7 @@ impl TaskOutcome {
     pub const DONE: TaskOutcome = TaskOutcome::Done { again_at: None };
 
     /// The task runs again after this delay, or earlier after a change.
+    #[must_use]
     pub fn again_after(delay: Duration) -> TaskOutcome {
         TaskOutcome::Done { again_at: Some(Instant::now() + delay) }
     }
@@ -55,17 +59,19 @@ struct TaskState {
 }
 
 /// The tasks of one controller, by key.
-pub(crate) struct TaskQueue<Key> {
+pub struct TaskQueue<Key> {
     states: HashMap<Key, TaskState>,
     /// The tasks that wait to start, ordered by their due time. Running tasks are not in this set.
     order: BTreeSet<(Instant, Key)>,
     metrics: QueueMetrics,
-    /// Whether the queue has a task. See [`super::Controller::watches_while_busy`].
+    /// Whether the queue has a task. See [`crate::Controller::watches_while_busy`].
     pub(super) is_busy: Arc<AtomicBool>,
 }
 
 impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
-    pub(super) fn new(metrics: QueueMetrics) -> TaskQueue<Key> {
+    /// An empty queue.
+    #[must_use]
+    pub fn new(metrics: QueueMetrics) -> TaskQueue<Key> {
         TaskQueue { states: HashMap::new(), order: BTreeSet::new(), metrics, is_busy: Arc::default() }
     }
 
@@ -90,7 +96,7 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
     }
 
     /// Makes all queued tasks due now.
-    pub(super) fn repeat_all(&mut self) {
+    pub fn repeat_all(&mut self) {
         self.extend(Vec::from_iter(self.states.keys().cloned()));
     }
 
@@ -113,12 +119,14 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
         }
     }
 
-    pub(super) fn next_timer(&self) -> Option<Instant> {
+    /// When the next task is due.
+    #[must_use]
+    pub fn next_timer(&self) -> Option<Instant> {
         self.order.first().map(|(due, _)| *due)
     }
 
     /// Marks the task that has been due longest as running. Returns it with the refusal of its last run, if any.
-    pub(super) fn start_next(&mut self, now: Instant) -> Option<(Key, Option<String>)> {
+    pub fn start_next(&mut self, now: Instant) -> Option<(Key, Option<String>)> {
         self.next_timer().filter(|due| *due <= now)?;
         let (due, task) = self.order.pop_first()?;
         self.metrics.note_start(now - due);
@@ -127,7 +135,8 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
         Some((task, state.refusal.clone()))
     }
 
-    pub(super) fn finish(&mut self, task: Key, outcome: TaskOutcome, now: Instant) {
+    /// Ends the run of a task, and queues it again if its outcome or a change asks for that.
+    pub fn finish(&mut self, task: Key, outcome: TaskOutcome, now: Instant) {
         let Some(old) = self.states.remove(&task) else { return };
         let is_waiting = matches!(outcome, TaskOutcome::Waiting);
         let (again_at, failures, refusal) = match outcome {

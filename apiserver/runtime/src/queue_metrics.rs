@@ -10,8 +10,9 @@ use minipod_component_base::metrics::{Counter, Gauge, Histogram, Registry};
 /// Counting a long queue is slow, so it is done at most this often.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
+/// The metrics of one queue. The default value is not registered anywhere.
 #[derive(Clone, Default)]
-pub(crate) struct QueueMetrics {
+pub struct QueueMetrics {
     adds: Arc<Counter>,
     depth: Arc<Gauge>,
     waits: Arc<Histogram>,
@@ -19,6 +20,7 @@ pub(crate) struct QueueMetrics {
 }
 
 impl QueueMetrics {
+    /// Registers the metrics of this controller.
     pub fn new(registry: &Registry, controller: &str) -> QueueMetrics {
         let labels = &[("name", controller)];
         QueueMetrics {
@@ -29,12 +31,12 @@ impl QueueMetrics {
         }
     }
 
-    pub fn note_start(&self, waited: Duration) {
+    pub(crate) fn note_start(&self, waited: Duration) {
         self.adds.increment();
         self.waits.observe(waited);
     }
 
-    pub fn note_depth(&mut self, mut due: impl Iterator, now: Instant) {
+    pub(crate) fn note_depth(&mut self, mut due: impl Iterator, now: Instant) {
         if due.next().is_none() {
             self.depth.set(0);
         } else if self.counted.is_none_or(|counted| now >= counted + COUNT_EVERY) {

@@ -15,7 +15,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const QUIET_START: Duration = Duration::from_secs(1);
 
 /// Repeats an attempt until it succeeds. Logs `warning` with each error that differs from the last logged one.
-pub(crate) async fn retry<T, E, F>(warning: &str, attempt: impl Fn() -> F) -> T
+pub async fn retry<T, E, F>(warning: &str, attempt: impl Fn() -> F) -> T
 where
     E: Display,
     F: Future<Output = Result<T, E>>,
@@ -39,7 +39,7 @@ where
 /// Waits until the cache has everything that was in the datastore when this server started. Before that, the cache is
 /// empty or shows a past revision. A route or Service table built from it could lack entries, and the node agents would
 /// remove them.
-pub(super) async fn caught_up(registry: &Registry) {
+pub async fn caught_up(registry: &Registry) {
     registry.cache.wait_past_revision(0).await;
     retry("a table for the nodes waits for the datastore", || registry.catch_up()).await;
 }

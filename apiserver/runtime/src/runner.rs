@@ -20,25 +20,24 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
-use minipod_apiserver_volumes::runner::LeaderElection;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::Registry;
 use minipod_proto::Kind;
 use tokio::task::JoinSet;
 
-use super::{
-    leader::Leader,
+use crate::{
+    leader::{Leader, LeaderElection},
     queue::{TaskOutcome, TaskQueue},
     queue_metrics::QueueMetrics,
 };
 
 /// How often a non-leader checks whether it may take over.
-pub(super) const STANDBY_POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub const STANDBY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// High enough that writes share transactions, and that one slow webhook or node does not block other tasks.
 const DEFAULT_MAX_RUNNING: usize = 8;
 
 /// Reconciles objects toward their desired state, one key at a time.
-pub(crate) trait Controller: Send + Sync + 'static {
+pub trait Controller: Send + Sync + 'static {
     /// Identifies a task (a work queue item), usually by an object key.
     type Key: Clone + Debug + Hash + Ord + Send + Sync + 'static;
 
@@ -61,6 +60,7 @@ pub(crate) trait Controller: Send + Sync + 'static {
         stream::pending().boxed()
     }
 
+    /// The API servers that perform the tasks.
     fn runs_on(&self) -> RunsOn<'_> {
         RunsOn::EveryServer
     }
@@ -93,7 +93,7 @@ pub(crate) trait Controller: Send + Sync + 'static {
 }
 
 /// The API servers that perform the tasks of a controller.
-pub(crate) enum RunsOn<'a> {
+pub enum RunsOn<'a> {
     /// Each write must be harmless if another server performs it too.
     EveryServer,
     /// Like `EveryServer`, but only while the cluster settings enable the built-in controllers.
@@ -103,7 +103,8 @@ pub(crate) enum RunsOn<'a> {
 }
 
 /// A change to an object. A change of uid is reported as a deletion followed by a creation.
-pub(crate) struct ObjectChange<'a> {
+pub struct ObjectChange<'a> {
+    /// The kind under which the object is stored.
     pub kind: Kind,
     /// `None` for a new object.
     pub before: Option<&'a Arc<CachedObject>>,
@@ -123,7 +124,7 @@ impl<'a> ObjectChange<'a> {
 }
 
 /// Runs a controller until the future is dropped.
-pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registry>, metrics: QueueMetrics) {
+pub async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registry>, metrics: QueueMetrics) {
     // Wait for the cache's initial sync.
     registry.cache.wait_past_revision(0).await;
     until_turned_on(controller.runs_on(), &registry).await;

@@ -24,15 +24,23 @@ use minipod_store::service::{Config, Store};
 use serde_json::Value as Json;
 use tempfile::TempDir;
 
+/// A write chain with a datastore of its own.
 pub struct TestChain {
+    /// The chain that a controller writes through.
     pub chain: Arc<WriteChain>,
+    /// The events that have been recorded.
     pub events: Queue,
+    /// The datastore.
     pub store: Store,
     _feed: Trigger,
     _dir: TempDir,
 }
 
 impl TestChain {
+    /// Starts the datastore, and waits until the cache is in sync with it.
+    ///
+    /// # Panics
+    /// When the datastore does not start.
     pub async fn start() -> TestChain {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::open(Config::single_member(dir.path().join("store"))).await.expect("a new datastore");
@@ -62,6 +70,9 @@ impl TestChain {
 }
 
 /// Waits for a condition. The timeout only guards against hangs.
+///
+/// # Panics
+/// When the condition does not hold within a minute.
 pub async fn until(holds: impl Fn() -> bool) {
     let wait = async {
         while !holds() {

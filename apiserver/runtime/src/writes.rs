@@ -6,7 +6,10 @@ use minipod_proto::v1::Object;
 
 /// Applies `decide(object)` without admission, and waits until the cache reflects it. Returns false if the object was
 /// deleted or has another resourceVersion, because another API server may have newer information.
-pub(super) async fn write_unless_changed(
+///
+/// # Errors
+/// When the datastore does not accept the write.
+pub async fn write_unless_changed(
     registry: &Registry,
     object: Object,
     decide: fn(Object) -> UpdateDecision,
