@@ -5,6 +5,8 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use crate::v1::{PodSpec, ServiceAccountTokenProjection};
 
+/// The Secret type that holds a service account token.
+pub const TOKEN_SECRET: &str = "kubernetes.io/service-account-token";
 /// The service account that every namespace has. New pods that specify no account get this account.
 pub const DEFAULT_ACCOUNT: &str = "default";
 /// The directory in which containers find the files `token`, `ca.crt` and `namespace`.
@@ -34,8 +36,7 @@ impl TokenSpec {
     }
 }
 
-/// Whether the pod gets a token in [`TOKEN_PATH`]. Version 0.1.0 stored pods without an account, and such pods get no
-/// token.
+/// Whether the pod gets a token in [`TOKEN_PATH`]. A pod without an account gets none.
 #[must_use]
 pub fn mounts_token(spec: &PodSpec) -> bool {
     !spec.service_account_name.is_empty() && spec.automount_service_account_token != Some(false)

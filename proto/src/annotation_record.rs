@@ -12,6 +12,13 @@ use crate::{Kind, v1::ObjectMeta};
 pub trait AnnotationRecord: Serialize + DeserializeOwned {
     /// The annotation's key.
     const KEY: &'static str;
+    /// A longer value is unreadable. Set it for a record that tenants can write, and that many readers hold in memory.
+    const MAX_BYTES: usize = usize::MAX;
+
+    /// Describes a value that has the record's form, but is out of range.
+    fn defect(&self) -> Option<String> {
+        None
+    }
 
     /// Reads the record; `None` if the object has none.
     ///
@@ -19,7 +26,16 @@ pub trait AnnotationRecord: Serialize + DeserializeOwned {
     /// When the annotation exists, but is not such a record.
     fn read(meta: &ObjectMeta) -> Result<Option<Self>, RecordError> {
         let Some(json) = meta.annotations.get(Self::KEY) else { return Ok(None) };
-        serde_json::from_str(json).map(Some).map_err(|error| RecordError::new(meta, Self::KEY, &error))
+        if json.len() > Self::MAX_BYTES {
+            let cause = format!("it has {} bytes: want at most {}", json.len(), Self::MAX_BYTES);
+            return Err(RecordError::new(meta, Self::KEY, &cause));
+        }
+
+        let record: Self = serde_json::from_str(json).map_err(|error| RecordError::new(meta, Self::KEY, &error))?;
+        match record.defect() {
+            Some(defect) => Err(RecordError::new(meta, Self::KEY, &defect)),
+            None => Ok(Some(record)),
+        }
     }
 
     /// Replaces the object's record.
@@ -88,6 +104,11 @@ mod tests {
 
     impl AnnotationRecord for Epoch {
         const KEY: &'static str = "example.com/epoch";
+        const MAX_BYTES: usize = 16;
+
+        fn defect(&self) -> Option<String> {
+            (self.number == 0).then(|| "want a number from 1".to_owned())
+        }
     }
 
     #[test]
@@ -98,7 +119,9 @@ mod tests {
         Epoch { number: 7 }.write(&mut meta);
         assert_eq!(Epoch::read(&meta), Ok(Some(Epoch { number: 7 })));
 
-        for damaged in ["", "null", "{}", r#"{"number":7"#, r#"{"number":"7"}"#] {
+        for damaged in
+            ["", "null", "{}", r#"{"number":7"#, r#"{"number":"7"}"#, r#"{"number":0}"#, r#"{"number":1234567}"#]
+        {
             meta.annotations.insert(Epoch::KEY.to_owned(), damaged.to_owned());
 
             let error = Epoch::read(&meta).expect_err(damaged);

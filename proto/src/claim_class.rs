@@ -3,7 +3,7 @@
 //!
 //! In protobuf, an empty string and an absent one are the same. So the manifest parser sets the field
 //! `emptyStorageClassName`. It also gives the PVC the annotation [`ANNOTATION`], which has the same meaning in
-//! Kubernetes, and which components of earlier releases send and understand.
+//! Kubernetes.
 
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::Value as Json;

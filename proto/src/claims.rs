@@ -5,16 +5,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Resource, claim_class, volume_data,
+    Resource, claim_class,
     v1::{PersistentVolumeClaim, Pod, TypedLocalObjectReference, TypedObjectReference, Volume},
+    volume_data,
 };
 
 /// PVC annotation with a node name. For a directory-backed PVC, this node holds the directory, and only the API server
 /// writes the annotation. For any other PVC, it is the node to provision the volume for, and the provisioner may remove
 /// it.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// Annotation of a bound PVC: the state of its [`Directory`]. Only the API server writes it. It is not a status field,
-/// because older API servers would drop such a field.
+/// Annotation of a bound PVC: the state of its [`Directory`]. Only the API server writes it.
 pub const DIRECTORY: &str = "minipod.dev/directory";
 /// Values of [`DIRECTORY`] that are not paths.
 const NOT_MADE: &str = "not-made-yet";
@@ -54,7 +54,7 @@ pub const STORAGE: &str = "storage";
 /// The recorded state of a PVC's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Directory<'a> {
-    /// The PVC has no node, or an older API server bound it.
+    /// The PVC has no node, or nothing is recorded about its directory.
     Unknown,
     /// There is no evidence yet that the node has created the directory.
     NotMade,
@@ -203,7 +203,8 @@ impl PersistentVolumeClaim {
     /// Whether the PVC's class is the built-in one, or another class with its provisioner.
     fn has_own_provisioner(&self) -> bool {
         let class = self.spec.as_ref().map_or("", |spec| &spec.storage_class_name);
-        matches!(class, "" | CLASS) || self.data().policy.is_some()
+        // Only the PVCs of that provisioner get a record, so an unreadable one counts too.
+        matches!(class, "" | CLASS) || !self.data().is_ok_and(|data| data.policy.is_none())
     }
 
     /// Whether the PVC is barred from getting a directory, regardless of its spec.
@@ -274,8 +275,7 @@ impl PersistentVolumeClaim {
         match self.meta().annotations.get(DIRECTORY).map(String::as_str) {
             Some(NOT_MADE) => Directory::NotMade,
             Some(MADE) => Directory::Made,
-            // An older API server keeps the annotation when an exported PVC is re-created, so the path may belong to
-            // another PVC.
+            // A path that was copied from another PVC says nothing about this one.
             Some(path) if is_path_for(path, self.uid()) => Directory::At(path),
             _ => Directory::Unknown,
         }
@@ -346,11 +346,14 @@ impl PersistentVolumeClaim {
 
         let bound = self.spec.as_ref().filter(|_| node.is_some());
         let access_modes = bound.map(|spec| spec.access_modes.clone()).unwrap_or_default();
-        let size = bound.and_then(|_| self.capacity()).map(|size| (STORAGE.to_owned(), size));
+        let capacity = if bound.is_some() { self.capacity() } else { Ok(None) };
         let status = self.status.get_or_insert_default();
         status.phase = if node.is_some() { BOUND } else { PENDING }.to_owned();
         status.access_modes = access_modes;
-        status.capacity = BTreeMap::from_iter(size);
+        // While the record is unreadable, the status keeps the last known capacity.
+        if let Ok(capacity) = capacity {
+            status.capacity = BTreeMap::from_iter(capacity.map(|size| (STORAGE.to_owned(), size)));
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The source ranges from which machines outside a cluster with WireGuard encryption may connect to cluster IPs.
 //!
-//! The setting is an annotation. Older API servers store it too, so it can be set before an upgrade.
+//! The setting is an annotation.
 
 use crate::{
     cidr::{self, IpNet, Ipv4Net},

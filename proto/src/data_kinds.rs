@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     Kind,
+    annotation_record::{AnnotationRecord, RecordError},
     error_reason::ErrorReason,
     v1::{BackupSummary, LabelSelector, Object, ObjectMeta, Time, backup_summary},
 };
@@ -20,8 +21,7 @@ use crate::{
 pub const PLAN_KINDS: [Kind; 2] = [Kind::BackupPlan, Kind::ClusterBackupPlan];
 /// The annotation of a backup plan with its [`Author`] as JSON. Only the API server writes it.
 pub const AUTHOR: &str = "minipod.dev/author";
-/// The BackupDestination annotation with its maintenance record ([`CareRecord`]) as JSON. It is not a status, because
-/// earlier releases cannot read a destination that has one.
+/// The BackupDestination annotation with its maintenance record ([`CareRecord`]) as JSON.
 pub const CARE: &str = "minipod.dev/care";
 /// The label of a VolumeMove that the API server has created. Its value is [`DRAIN`] or [`FAILOVER`].
 pub const CAUSE: &str = "minipod.dev/cause";
@@ -47,7 +47,7 @@ pub const PASSWORD_KEY: &str = "password";
 /// and no [`PASSWORD_KEY`] is read-only, and restores only those namespaces.
 pub const NAMESPACE_PASSWORDS_KEY: &str = "namespace-passwords";
 /// The annotation of that Secret with a JSON map from each password that a user has printed or supplied to the time of
-/// that event. The keys are namespaces, and the empty key is the cluster password. Earlier releases do not write it.
+/// that event. The keys are namespaces, and the empty key is the cluster password.
 pub const PASSWORD_EXPORTS: &str = "minipod.dev/password-exports";
 /// The keys in the Secret of an S3 destination. The last one is optional.
 pub const S3_KEYS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "ca.crt"];
@@ -192,10 +192,6 @@ impl Progress {
     /// Whether a failed move found no target node.
     #[must_use]
     pub fn no_node_fits(&self) -> bool {
-        if self.reason.is_empty() {
-            return crate::compat::no_node_fits(&self.message);
-        }
-
         self.reason == ErrorReason::NoNodeFits.name()
     }
 }
@@ -285,8 +281,11 @@ pub struct CareRecord {
     pub contents: Option<DestinationContents>,
 }
 
-/// What a destination could restore. Earlier releases drop it when they write a [`CareRecord`], so it never outlives a
-/// change that they make.
+impl AnnotationRecord for CareRecord {
+    const KEY: &'static str = CARE;
+}
+
+/// What a destination could restore.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DestinationContents {
@@ -333,9 +332,11 @@ pub struct IntactBackup {
 
 impl BackupDestination {
     /// The destination's maintenance record; empty if it has none.
-    pub fn care(&self) -> CareRecord {
-        let record = self.metadata.annotations.get(CARE).and_then(|json| serde_json::from_str::<CareRecord>(json).ok());
-        record.filter(|record| record.uid == self.metadata.uid).unwrap_or_default()
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn care(&self) -> Result<CareRecord, RecordError> {
+        Ok(CareRecord::read(&self.metadata)?.filter(|record| record.uid == self.metadata.uid).unwrap_or_default())
     }
 }
 
@@ -477,13 +478,19 @@ pub struct Author {
     pub uid: String,
 }
 
+impl AnnotationRecord for Author {
+    const KEY: &'static str = AUTHOR;
+}
+
 impl BackupPlan {
     pub fn kind(&self) -> Kind {
         if self.metadata.namespace.is_empty() { Kind::ClusterBackupPlan } else { Kind::BackupPlan }
     }
 
-    pub fn author(&self) -> Option<Author> {
-        serde_json::from_str(self.metadata.annotations.get(AUTHOR)?).ok()
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn author(&self) -> Result<Option<Author>, RecordError> {
+        Author::read(&self.metadata)
     }
 
     /// Whether the plan's author expects this PVC in its backups.

@@ -2,7 +2,7 @@
 //! turns encryption on in *stages*. A *relay* is a node that forwards packets between nodes without a direct path.
 
 use crate::{
-    Resource, features, node_loss,
+    Resource, node_loss,
     problem::Problem,
     v1::{EncryptionStage, Node, NodeNetwork, ObjectMeta},
 };
@@ -22,7 +22,7 @@ pub const NETWORK_UNAVAILABLE_TAINT: &str = "node.kubernetes.io/network-unavaila
 
 /// The namespace that has the [`CHOICE_ANNOTATION`].
 pub const CHOICE_NAMESPACE: &str = "kube-system";
-/// Records an [`EncryptionChoice`]. It is an annotation, so that earlier releases preserve it.
+/// Records an [`EncryptionChoice`].
 pub const CHOICE_ANNOTATION: &str = "minipod.dev/network-encryption";
 
 /// Whether a cluster is meant to encrypt. Its stage says whether it does.
@@ -94,17 +94,10 @@ impl EncryptionStage {
 }
 
 impl Node {
-    /// The node's network status. `None` if its agent is too old to encrypt.
+    /// The node's network status. `None` until an agent has reported it.
     #[must_use]
     pub fn network(&self) -> Option<&NodeNetwork> {
         self.status().network.as_deref()
-    }
-
-    /// Whether the node's agent can encrypt. An older API server drops `status.network` when it writes a node, but
-    /// keeps the declared features.
-    #[must_use]
-    pub fn can_encrypt(&self) -> bool {
-        self.network().is_some() || self.declares(features::ENCRYPTION)
     }
 
     /// Why the node cannot reach the cluster's stage, with the remedy.
@@ -113,7 +106,7 @@ impl Node {
         self.network().map(|network| network.problem.as_str()).filter(|problem| !problem.is_empty())
     }
 
-    /// The stage that the node has reached. An agent that is too old to encrypt is in the stage Off.
+    /// The stage that the node has reached. A node without a network status is in the stage Off.
     #[must_use]
     pub fn encryption_stage(&self) -> EncryptionStage {
         self.network().map_or(EncryptionStage::Off, |network| network.stage().max(EncryptionStage::Off))

@@ -1,7 +1,6 @@
 //! The names under which minipod reports events.
 //!
-//! Exporters and alerts select events by the names of Kubernetes' components, such as `kubelet`. Earlier releases had
-//! four names of their own. Scripts still select by these, and stored events have them for an hour after an upgrade.
+//! Exporters and alerts select events by the names of Kubernetes' components, such as `kubelet`.
 
 use crate::{Kind, defaults, deleted_volumes::ERASED_EARLY, images, node_loss};
 
@@ -24,20 +23,8 @@ pub enum Reporter {
 }
 
 impl Reporter {
-    const ALL: [Reporter; 4] = [Reporter::Agent, Reporter::Scheduler, Reporter::ApiServer, Reporter::Controllers];
-
-    /// The name in the events of earlier releases.
-    fn former_name(self) -> &'static str {
-        match self {
-            Reporter::Agent => "nodeagent",
-            Reporter::Scheduler => "scheduler",
-            Reporter::ApiServer => "apiserver",
-            Reporter::Controllers => "controllers",
-        }
-    }
-
     /// The Kubernetes component that would report an event with this reason for this kind. Events without a Kubernetes
-    /// equivalent keep the former name.
+    /// equivalent have minipod's own names.
     #[must_use]
     pub fn name(self, kind: Kind, reason: &str) -> &'static str {
         match (self, kind, reason) {
@@ -56,8 +43,8 @@ impl Reporter {
             (Reporter::ApiServer, Kind::Pod, "TaintManagerEviction" | "FailedEviction") => "taint-eviction-controller",
             (Reporter::ApiServer, Kind::Node | Kind::Pod, _) => "node-controller",
             (Reporter::Controllers, Kind::Pod, "FailedAttachVolume") => "attachdetach-controller",
-            (Reporter::Controllers, ..) => controller_of(kind).unwrap_or(self.former_name()),
-            (Reporter::ApiServer, ..) => self.former_name(),
+            (Reporter::Controllers, ..) => controller_of(kind).unwrap_or("controllers"),
+            (Reporter::ApiServer, ..) => "apiserver",
         }
     }
 }
@@ -79,27 +66,13 @@ fn controller_of(kind: Kind) -> Option<&'static str> {
     })
 }
 
-/// Whether one name is the former name of a reporter, and the other is its current name for such an event.
-pub(crate) fn are_synonyms(one: &str, other: &str, event: &crate::v1::Event) -> bool {
-    let kind = || event.involved_object.as_ref().and_then(|object| Kind::from_name(&object.kind));
-    let is_renamed = |former: &str, present: &str| {
-        let reporter = Reporter::ALL.into_iter().find(|reporter| reporter.former_name() == former);
-        reporter.is_some_and(|reporter| reporter.name(kind().unwrap_or(Kind::Custom), &event.reason) == present)
-    };
-    is_renamed(one, other) || is_renamed(other, one)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        selector::FieldSelector,
-        v1::{Event, EventSource, ObjectReference},
-    };
 
     #[test]
-    fn a_selector_finds_an_event_by_its_present_and_its_former_name() {
-        for (reporter, kind, reason, present) in [
+    fn events_are_reported_under_the_names_of_kubernetes_components() {
+        for (reporter, kind, reason, expected) in [
             (Reporter::Agent, Kind::Pod, "Started", "kubelet"),
             (Reporter::Scheduler, Kind::Pod, "Scheduled", "default-scheduler"),
             (Reporter::ApiServer, Kind::Node, "NodeSilent", "node-controller"),
@@ -110,31 +83,7 @@ mod tests {
             (Reporter::Controllers, Kind::PersistentVolumeClaim, "VolumeResizeFailed", "kubelet"),
             (Reporter::Controllers, Kind::Sidecar, "Released", "controllers"),
         ] {
-            assert_eq!(reporter.name(kind, reason), present);
-            let names = [present, reporter.former_name()];
-            for stored in names {
-                let event = Event {
-                    involved_object: Some(ObjectReference { kind: kind.name().into(), ..ObjectReference::default() }),
-                    reason: reason.into(),
-                    source: Some(EventSource { component: stored.into(), host: String::new() }),
-                    reporting_component: stored.into(),
-                    ..Event::default()
-                };
-                let selects = |text: String| {
-                    FieldSelector::parse(Kind::Event, &text).expect("a selector").matches(&event.clone().into())
-                };
-
-                for field in ["source", "reportingComponent"] {
-                    for name in names {
-                        assert!(selects(format!("{field}={name}")), "{field}={name} on {stored}");
-                        assert!(!selects(format!("{field}!={name}")), "{field}!={name} on {stored}");
-                    }
-                    assert!(!selects(format!("{field}=job-controller")), "{field} on {stored}");
-                    let other = if reporter == Reporter::Scheduler { "nodeagent" } else { "scheduler" };
-                    assert!(!selects(format!("{field}={other}")), "{field} on {stored}");
-                }
-                assert!(!selects(format!("type={stored}")));
-            }
+            assert_eq!(reporter.name(kind, reason), expected);
         }
     }
 }

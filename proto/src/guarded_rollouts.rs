@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    annotation_record::{AnnotationRecord, RecordError},
     duration,
     problem::Problem,
     v1::{LogsRequest, ObjectMeta},
@@ -32,8 +33,6 @@ pub const UNHEALTHY_AFTER: &str = "minipod.dev/release-unhealthy-after";
 /// The annotations that enable and tune guarded rollouts.
 pub const SETTINGS: [&str; 4] = [RELEASE, IGNORES, BACK_WITH_CLAIMS, WATCH];
 
-/// The marker annotation that activates [`RELEASE`]. The API server adds it when a client writes the Deployment.
-pub const ENFORCED: &str = "minipod.dev/release-enforced";
 /// The Deployment annotation that holds its [`ReleaseVerdict`] in JSON. Only the controller can write it.
 pub const RECORD: &str = "minipod.dev/release-record";
 /// Annotation of a ReplicaSet that is still under observation: the maximum number of ready pods that its status may
@@ -98,16 +97,10 @@ pub fn path_of(annotation: &str) -> String {
     format!("metadata.annotations[{annotation}]")
 }
 
-/// Whether a Deployment has [`RELEASE`], whether or not it has been activated.
-#[must_use]
-pub fn asks_for_guard(deployment: &ObjectMeta) -> bool {
-    deployment.annotations.get(RELEASE).is_some_and(|text| text == GUARDED)
-}
-
-/// Whether the rollouts of a stored Deployment are guarded.
+/// Whether the rollouts of a Deployment are guarded.
 #[must_use]
 pub fn is_guarded(deployment: &ObjectMeta) -> bool {
-    asks_for_guard(deployment) && deployment.annotations.contains_key(ENFORCED)
+    deployment.annotations.get(RELEASE).is_some_and(|text| text == GUARDED)
 }
 
 /// The phase of a revision's rollout.
@@ -245,7 +238,7 @@ pub struct ReleaseVerdict {
     /// The pod that `cause` refers to; `None` if the rollout failed without one, such as in admission or a pull.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_pod: Option<FailedPod>,
-    /// The kind of `cause`. Earlier versions of minipod recorded none.
+    /// The kind of `cause`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause_kind: Option<FailureKind>,
     /// How often the controller has retried this rollout, at most [`MAX_RETRIES`].
@@ -267,11 +260,17 @@ fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
+impl AnnotationRecord for ReleaseVerdict {
+    const KEY: &'static str = RECORD;
+}
+
 impl ReleaseVerdict {
     /// The stored result of a Deployment. `None` if it is not guarded, or if its controller has not seen it yet.
-    #[must_use]
-    pub fn of(deployment: &ObjectMeta) -> Option<ReleaseVerdict> {
-        serde_json::from_str(deployment.annotations.get(RECORD).filter(|_| is_guarded(deployment))?).ok()
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn of(deployment: &ObjectMeta) -> Result<Option<ReleaseVerdict>, RecordError> {
+        if is_guarded(deployment) { ReleaseVerdict::read(deployment) } else { Ok(None) }
     }
 }
 
@@ -280,10 +279,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verdicts_of_earlier_and_later_versions_are_readable() {
-        let earlier = r#"{"phase":"RolledBack","set":"a-2","stable":"a-1","cause":"it exits"}"#;
-        let verdict: ReleaseVerdict = serde_json::from_str(earlier).unwrap();
-        assert_eq!(serde_json::to_string(&verdict).unwrap(), earlier);
+    fn a_verdict_may_lack_fields_or_have_unknown_values() {
+        let minimal = r#"{"phase":"RolledBack","set":"a-2","stable":"a-1","cause":"it exits"}"#;
+        let verdict: ReleaseVerdict = serde_json::from_str(minimal).unwrap();
+        assert_eq!(serde_json::to_string(&verdict).unwrap(), minimal);
 
         let later = r#"{"causeKind":"Other","waitsFor":{"kind":"Approval","user":"a"}}"#;
         let verdict: ReleaseVerdict = serde_json::from_str(later).unwrap();

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Resource, problem::Problem, v1::PersistentVolumeClaim};
+use crate::{Resource, annotation_record::RecordError, problem::Problem, v1::PersistentVolumeClaim};
 
 /// PVC annotation: [`HostPaths`] as JSON. Only a new PVC can get it, and it then also needs [`INITIAL_NODE`]. Its
 /// writer must be allowed to mount the paths.
@@ -121,9 +121,12 @@ fn field(suffix: &str) -> String {
 
 impl PersistentVolumeClaim {
     /// The paths that a stored PVC stands for. The API server copies them from [`ANNOTATION`] into the PVC's data
-    /// record once it has admitted them, so an annotation that an earlier release has stored does not count.
-    pub fn host_paths(&self) -> Option<HostPaths> {
-        self.data().host_paths
+    /// record once it has admitted them, so the annotation alone does not count.
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn host_paths(&self) -> Result<Option<HostPaths>, RecordError> {
+        Ok(self.data()?.host_paths)
     }
 
     /// The value of [`INITIAL_NODE`].

@@ -1,7 +1,7 @@
 //! *Pins* tie an image reference to exact content, so that pods keep their version when a tag moves or is loaded again.
 //! Registry images, loaded images and Sidecars share this one form.
 //!
-//! A new pod gets a registry's digest in its image reference, where admission policies and older agents see it. Pods
+//! A new pod gets a registry's digest in its image reference, where admission policies see it. Pods
 //! also have their pins in [`POD_ANNOTATION`], for what a reference cannot express: an image for each architecture, and
 //! the image of a container that already runs.
 
@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    annotation_record::{AnnotationRecord, RecordError},
     defaults,
     v1::{ObjectMeta, PinnedImage, Pod},
 };
@@ -119,6 +120,10 @@ impl From<&PinnedImage> for ImagePin {
     }
 }
 
+impl AnnotationRecord for ImagePins {
+    const KEY: &'static str = POD_ANNOTATION;
+}
+
 impl ImagePins {
     /// Whether no reference has an entry.
     pub fn is_empty(&self) -> bool {
@@ -141,9 +146,12 @@ impl ImagePins {
             && self.0.values().zip(other.0.values()).all(|(own, pin)| own == pin || own.is_same_content(pin))
     }
 
-    /// Reads a pod's [`POD_ANNOTATION`]. An invalid value pins nothing.
-    pub fn of_pod(pod: &ObjectMeta) -> Self {
-        pod.annotations.get(POD_ANNOTATION).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    /// Reads a pod's [`POD_ANNOTATION`]. A pod without it has no pins.
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn of_pod(pod: &ObjectMeta) -> Result<Self, RecordError> {
+        Ok(Self::read(pod)?.unwrap_or_default())
     }
 
     /// Pins the images of an existing pod, which restarts nothing. Without pins, removes the annotation. Returns
@@ -153,7 +161,7 @@ impl ImagePins {
             return pod.annotations.remove(POD_ANNOTATION).is_some();
         }
 
-        let json = serde_json::to_string(self).unwrap_or_default();
+        let json = self.to_annotation();
         pod.annotations.insert(POD_ANNOTATION.to_owned(), json.clone()) != Some(json)
     }
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Resource,
+    annotation_record::{AnnotationRecord, RecordError},
     container_reasons::WaitingReason,
     resources::{ResourceError, Resources, container_requests},
     v1::{Container, ContainerPort, ObjectMeta, PinnedImage, Pod, PodSidecar, PodSidecarStatus, PodSpec, PodStatus},
@@ -146,15 +147,31 @@ impl AnnotationEntry {
             volumes: sidecar.volumes.iter().map(|volume| volume.name.clone()).collect(),
         }
     }
+}
 
-    fn take_all(meta: &mut ObjectMeta) -> Vec<AnnotationEntry> {
-        meta.annotations.remove(ANNOTATION).and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
-    }
+/// The value of [`ANNOTATION`]. It repeats `spec.helpers`, for the sake of exported pods.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct ShownSidecars(Vec<AnnotationEntry>);
+
+impl AnnotationRecord for ShownSidecars {
+    const KEY: &'static str = ANNOTATION;
 }
 
 /// Removes everything that [`show`] has added. This works for an exported pod too, which lacks `spec.helpers`.
-pub fn hide(pod: &mut Pod) {
-    let mut listed = pod.metadata.as_mut().map(AnnotationEntry::take_all).unwrap_or_default();
+///
+/// # Errors
+/// If [`ANNOTATION`] is unreadable, so that injected containers cannot be told from the pod's own.
+pub fn hide(pod: &mut Pod) -> Result<(), RecordError> {
+    let ShownSidecars(listed) = ShownSidecars::read(pod.meta())?.unwrap_or_default();
+    remove_shown(pod, listed);
+    Ok(())
+}
+
+fn remove_shown(pod: &mut Pod, mut listed: Vec<AnnotationEntry>) {
+    if let Some(meta) = &mut pod.metadata {
+        meta.annotations.remove(ANNOTATION);
+    }
+
     listed.extend(pod.spec().current_helpers().map(AnnotationEntry::of));
     let Some(spec) = pod.spec.as_mut().filter(|_| !listed.is_empty()) else { return };
     let containers: BTreeSet<&String> = listed.iter().map(|entry| &entry.container).collect();
@@ -173,13 +190,15 @@ pub fn show(pod: &mut Pod) {
         return;
     }
     add_to_spec(spec, &current);
-    let listed: Vec<AnnotationEntry> = current.iter().map(AnnotationEntry::of).collect();
-    pod.meta_mut().annotations.insert(ANNOTATION.to_owned(), serde_json::to_string(&listed).unwrap_or_default());
+    ShownSidecars(current.iter().map(AnnotationEntry::of).collect()).write(pod.meta_mut());
 }
 
 /// Changes `spec.helpers`, and refreshes the copies.
 pub fn edit(pod: &mut Pod, change: impl FnOnce(&mut Vec<PodSidecar>)) {
-    hide(pod);
+    // `spec.helpers` is the source of the annotation, so an unreadable one loses nothing here.
+    if hide(pod).is_err() {
+        remove_shown(pod, Vec::new());
+    }
     change(&mut pod.spec_mut().helpers);
     show(pod);
 }

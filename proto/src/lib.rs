@@ -24,6 +24,7 @@
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 //! - [`encryption`] defines the stages of enabling WireGuard, and which nodes may relay traffic for others.
+//! - [`annotation_record`] reads and writes the state that minipod stores in annotations.
 //! - [`error_reason`] has the machine-readable reasons in gRPC errors.
 //! - [`image_pins`] ties image references to exact content.
 //! - [`retained_logs`] has the records of deleted pods with retained logs.
@@ -33,7 +34,7 @@
 //! - [`sleep_ignore`] has the annotations for the traffic that does not keep them awake.
 //! - `claims`, `volume_data`, `volume_work` and `data_kinds` cover PVCs, and moving, replicating and backing up their
 //!   data. `data_kinds` has the API kinds for that, such as BackupPlan and VolumeMove.
-//! - `alarms` has the kind that configures alert receivers.
+//! - `alerts` has the kind that configures alert receivers.
 //! - `api_level` has the Kubernetes version whose API minipod serves.
 //! - `fill` has the annotation that populates a pod's volumes with initial content.
 //! - `node_pages` lists the kubelet HTTP endpoints that a node serves.
@@ -50,7 +51,6 @@ pub mod cidr;
 pub mod claim_class;
 pub mod claims;
 pub mod cluster_ip_sources;
-mod compat;
 pub mod conditions;
 pub mod container_exits;
 pub mod container_id;
@@ -119,8 +119,21 @@ mod wake;
 #[cfg(test)]
 mod examples_tests;
 
+use annotation_record::RecordType;
 pub use kinds::Kind;
 pub use objects::{DEFAULT_GRACE_SECONDS, Phase, Resource, RestartPolicy};
+
+/// The records that this crate defines, with the kinds that store them.
+pub const RECORDS: &[RecordType] = &[
+    RecordType::on::<volume_data::DataRecord>(Kind::PersistentVolumeClaim),
+    RecordType::on::<data_kinds::CareRecord>(Kind::BackupDestination),
+    RecordType::on::<data_kinds::Author>(Kind::BackupPlan),
+    RecordType::on::<data_kinds::Author>(Kind::ClusterBackupPlan),
+    RecordType::on::<guarded_rollouts::ReleaseVerdict>(Kind::Deployment),
+    RecordType::on::<image_pins::ImagePins>(Kind::Pod),
+    RecordType::on::<sleep::PodSleep>(Kind::Pod),
+    RecordType::on::<sleep_ignore::ServiceSleep>(Kind::EndpointSlice),
+];
 
 /// The generated types: messages of core.proto and api.proto, and the services' clients and servers.
 #[allow(missing_docs, clippy::all, clippy::pedantic, rustdoc::all)]

@@ -17,15 +17,12 @@ use crate::{
 pub const ANNOTATION: &str = "minipod.dev/on-node-loss";
 /// The only value of [`ANNOTATION`].
 pub const MOVE: &str = "Move";
-/// The condition that the API server sets on a new pod with the annotation. Only pods with this condition move, so the
-/// annotation has no effect on a pod that version 0.1.0 has stored.
+/// The condition that the API server sets on a new pod with the annotation. Only pods with this condition move.
 pub const MOVABLE: &str = "minipod.dev/Movable";
 /// Key of the NoExecute taint of an unreachable node.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// Key of the taint with which an administrator declares a node powered off.
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-/// The entry in `status.declaredFeatures` by which a node promises to give every movable pod a deadline.
-pub const DEADLINES: &str = "PodDeadlines";
 /// The reason used in node and pod conditions, container states and events while a node shuts down.
 pub const SHUTDOWN: &str = crate::container_reasons::WaitingReason::NodeShutdown.as_str();
 /// The reason that the API server sets in a pod's Ready condition when its node is unreachable.
@@ -38,12 +35,6 @@ pub const TERM_AFTER_GRACE: Duration = Duration::from_secs(7);
 pub const KILL_AFTER_GRACE: Duration = Duration::from_secs(10);
 /// The API server may move the pod this long after the node's grace period expires.
 pub const MOVE_AFTER_GRACE: Duration = Duration::from_secs(12);
-
-/// The entry in `status.declaredFeatures` that exempts one pod from [`DEADLINES`]. An older version of minipod started
-/// this pod without a deadline, so it must not move.
-pub fn without_deadline(uid: &str) -> String {
-    format!("{DEADLINES}/Except/{uid}")
-}
 
 /// The node-loss behavior that the pod requests: the value of its [`ANNOTATION`].
 pub fn wish(pod: &Pod) -> Option<&str> {
@@ -96,12 +87,6 @@ pub fn are_enough_heard(heard: usize, all: usize) -> bool {
     heard * 2 >= all
 }
 
-/// Whether a taint can evict running pods. Version 0.1.0 stored NoExecute taints without `timeAdded`. Such taints evict
-/// no pods, so that an upgrade evicts nothing.
-fn can_evict(taint: &Taint) -> bool {
-    taint.effect == NO_EXECUTE && taint.time_added.is_some()
-}
-
 /// Whether an API server has marked the node as unreachable, by setting its Ready condition to `Unknown`.
 #[must_use]
 pub fn is_marked_silent(node: &Node) -> bool {
@@ -110,32 +95,30 @@ pub fn is_marked_silent(node: &Node) -> bool {
 
 /// The taint with which an API server has marked the node as unreachable.
 pub fn unreachable(node: &Node) -> Option<&Taint> {
-    node.spec().taints.iter().find(|taint| taint.key == UNREACHABLE && can_evict(taint))
+    node.spec().taints.iter().find(|taint| taint.key == UNREACHABLE && taint.effect == NO_EXECUTE)
 }
 
 /// Adds the unreachable taint, unless the node already has it.
 pub fn set_unreachable(node: &mut Node, now: Time) {
     if unreachable(node).is_none() {
-        let taints = &mut node.spec_mut().taints;
-        taints.retain(|taint| taint.key != UNREACHABLE || taint.effect != NO_EXECUTE);
         let key = UNREACHABLE.to_owned();
         let effect = NO_EXECUTE.to_owned();
-        taints.push(Taint { key, value: String::new(), effect, time_added: Some(now) });
+        node.spec_mut().taints.push(Taint { key, value: String::new(), effect, time_added: Some(now) });
     }
 }
 
 /// Removes the unreachable taint.
 pub fn clear_unreachable(node: &mut Node) {
-    node.spec_mut().taints.retain(|taint| taint.key != UNREACHABLE || !can_evict(taint));
+    node.spec_mut().taints.retain(|taint| taint.key != UNREACHABLE || taint.effect != NO_EXECUTE);
 }
 
 /// Sets `timeAdded` of the node's new NoExecute taints to `now`. `stored` has the node's taints before this update;
-/// those taints keep their `timeAdded`, even if it is unset.
+/// those taints keep their `timeAdded`.
 pub fn date_taints(node: &mut Node, stored: &[Taint], now: Time) {
     for taint in node.spec.iter_mut().flat_map(|spec| &mut spec.taints).filter(|taint| taint.effect == NO_EXECUTE) {
         let same =
             stored.iter().find(|old| old.key == taint.key && old.value == taint.value && old.effect == NO_EXECUTE);
-        taint.time_added = same.map_or(Some(now), |old| old.time_added);
+        taint.time_added = same.and_then(|old| old.time_added).or(Some(now));
     }
 }
 
@@ -159,7 +142,7 @@ fn tolerated_until(pod: &Pod, taint: &Taint) -> Option<Time> {
 
 /// The node's taints that evict pods. [`UNREACHABLE`] is not among them, because [`leaves_at`] handles it.
 pub fn evicting_taints(node: &Node) -> impl Iterator<Item = &Taint> {
-    node.spec().taints.iter().filter(|taint| can_evict(taint) && taint.key != UNREACHABLE)
+    node.spec().taints.iter().filter(|taint| taint.effect == NO_EXECUTE && taint.key != UNREACHABLE)
 }
 
 /// The taint that evicts the pod first, and the time of that eviction.
@@ -180,9 +163,7 @@ pub enum Stays {
     HasClaim,
     /// The pod has not opted in to being moved.
     NotAsked,
-    /// The pod has the annotation but not the condition [`MOVABLE`], because version 0.1.0 created it.
-    OldPod,
-    /// The node runs the pod without a deadline, so the pod may still be running there.
+    /// No agent has registered the node. Nothing enforces a deadline, so the pod may still be running there.
     NoDeadline,
     /// The pod tolerates the taint forever: its toleration has no `tolerationSeconds`.
     Tolerates,
@@ -198,8 +179,8 @@ pub fn leaves_at(pod: &Pod, node: &Node, taint: &Taint) -> Result<Time, Stays> {
     } else if !claims::all_of_pod(pod).is_empty() && !has_shared_claims(pod) {
         Err(Stays::HasClaim)
     } else if !is_movable(pod) {
-        Err(if wish(pod) == Some(MOVE) { Stays::OldPod } else { Stays::NotAsked })
-    } else if !node.declares(DEADLINES) || node.declares(&without_deadline(pod.uid())) {
+        Err(Stays::NotAsked)
+    } else if !node.has_agent() {
         Err(Stays::NoDeadline)
     } else {
         tolerated_until(pod, taint).ok_or(Stays::Tolerates)
@@ -257,10 +238,7 @@ pub const REJECTION_SEPARATOR: &str = "; the API server has refused its agent: "
 /// Why the API server last rejected the agent of an unreachable node.
 #[must_use]
 pub fn agent_rejection(node: &Node) -> Option<AgentRejection> {
-    node.status().agent_rejection.as_deref().cloned().or_else(|| {
-        let (ready_message, reason) = crate::compat::split_rejection(&node.condition("Ready")?.message)?;
-        Some(AgentRejection { reason: reason.to_owned(), ready_message: ready_message.to_owned() })
-    })
+    node.status().agent_rejection.as_deref().cloned()
 }
 
 /// Records why the API server rejected a node's agent, and shows it in the Ready condition.

@@ -8,9 +8,9 @@ fn at(seconds: i64) -> Time {
     Time::from_unix(seconds, 0)
 }
 
-/// A pod as version 0.1.0 stored it: without the condition that makes it movable. `wish` is the value of the annotation
+/// A pod as a client sends it: without the condition that makes it movable. `wish` is the value of the annotation
 /// `minipod.dev/on-node-loss`; an empty one leaves the annotation out.
-fn old_pod(wish: &str, spec: &str) -> Pod {
+fn sent_pod(wish: &str, spec: &str) -> Pod {
     let annotation = if wish.is_empty() { String::new() } else { format!("{ANNOTATION}: {wish}") };
     let text = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: p, uid: u, annotations: {{{annotation}}}}}\nspec:\n  \
@@ -22,7 +22,7 @@ fn old_pod(wish: &str, spec: &str) -> Pod {
 }
 
 fn new_pod(wish: &str, spec: &str) -> Pod {
-    let mut pod = old_pod(wish, spec);
+    let mut pod = sent_pod(wish, spec);
     admit(&mut pod, at(0));
     pod
 }
@@ -54,24 +54,21 @@ fn only_a_pod_with_a_deadline_leaves_an_unreachable_node() {
     let claim = "volumes: [{name: v, persistentVolumeClaim: {claimName: c}}]";
     let mut ended = new_pod(MOVE, "");
     ended.status_mut().phase = "Succeeded".into();
-    for (pod, features, want) in [
-        (new_pod(MOVE, ""), "PodDeadlines", Ok(100)),
-        (new_pod(MOVE, ""), "PodDeadlines PodDeadlines/Except/other", Ok(100)),
-        (new_pod(MOVE, ""), "PodDeadlines PodDeadlines/Except/u", Err(Stays::NoDeadline)),
-        (new_pod(MOVE, ""), "", Err(Stays::NoDeadline)),
-        (old_pod(MOVE, ""), "PodDeadlines", Err(Stays::OldPod)),
-        (new_pod("", &tolerating(UNREACHABLE, 5)), "PodDeadlines", Err(Stays::NotAsked)),
-        (new_pod(MOVE, claim), "PodDeadlines", Err(Stays::HasClaim)),
-        (new_pod(MOVE, &tolerating(UNREACHABLE, 60)), "PodDeadlines", Ok(160)),
-        (new_pod(MOVE, "tolerations: [{operator: Exists}]"), "PodDeadlines", Err(Stays::Tolerates)),
-        (ended, "PodDeadlines", Err(Stays::Ended)),
+    for (pod, has_agent, want) in [
+        (new_pod(MOVE, ""), true, Ok(100)),
+        (new_pod(MOVE, ""), false, Err(Stays::NoDeadline)),
+        (new_pod("", &tolerating(UNREACHABLE, 5)), true, Err(Stays::NotAsked)),
+        (new_pod(MOVE, claim), true, Err(Stays::HasClaim)),
+        (new_pod(MOVE, &tolerating(UNREACHABLE, 60)), true, Ok(160)),
+        (new_pod(MOVE, "tolerations: [{operator: Exists}]"), true, Err(Stays::Tolerates)),
+        (ended, true, Err(Stays::Ended)),
     ] {
         let mut node = Node::default();
-        node.status_mut().declared_features = features.split_whitespace().map(str::to_owned).collect();
+        node.status_mut().levels = has_agent.then(crate::v1::LevelRange::default);
         set_unreachable(&mut node, at(100));
         set_unreachable(&mut node, at(200));
         let taint = unreachable(&node).expect("tainted");
-        assert_eq!(leaves_at(&pod, &node, taint), want.map(at), "{features}: {pod:?}");
+        assert_eq!(leaves_at(&pod, &node, taint), want.map(at), "{has_agent}: {pod:?}");
     }
 
     assert!(!is_movable(&new_pod(MOVE, claim)), "a pod that cannot move needs no deadline");
@@ -81,7 +78,6 @@ fn only_a_pod_with_a_deadline_leaves_an_unreachable_node() {
 fn the_first_untolerated_taint_evicts_a_pod() {
     for (taints, spec, bound, want) in [
         ("a@100", String::new(), 0, Some(("a", 100))),
-        ("a", String::new(), 0, None),
         ("node.kubernetes.io/unreachable@100", String::new(), 0, None),
         ("a@100", "tolerations: [{operator: Exists}]".to_owned(), 0, None),
         ("a@100", tolerating("a", 30), 0, Some(("a", 130))),
@@ -101,7 +97,7 @@ fn the_first_untolerated_taint_evicts_a_pod() {
 #[test]
 fn only_a_new_taint_gets_a_timestamp() {
     for (stored, given, want) in
-        [("", "a", "a@9"), ("", "a@1", "a@9"), ("a@5", "a", "a@5"), ("a", "a b", "a b@9"), ("a", "a@1", "a")]
+        [("", "a", "a@9"), ("", "a@1", "a@9"), ("a@5", "a", "a@5"), ("a@5", "a@1 b", "a@5 b@9")]
     {
         let mut node = tainted(given);
         date_taints(&mut node, &tainted(stored).spec().taints, at(9));
@@ -117,16 +113,30 @@ fn heartbeats_from_half_of_the_nodes_are_enough() {
 
 #[test]
 fn the_annotation_is_checked_at_the_creation_and_does_not_change() {
-    let problems = validate::create(&old_pod("move", "").into());
+    let problems = validate::create(&sent_pod("move", "").into());
     assert!(problems[0].to_string().contains("on-node-loss]: Invalid value: \"move\": want Move"), "{problems:?}");
     for (stored, wish, is_valid) in [
         (new_pod(MOVE, ""), MOVE, true),
         (new_pod(MOVE, ""), "", false),
         (new_pod("", ""), MOVE, false),
-        (old_pod("anything", ""), "anything", true),
-        (old_pod(MOVE, ""), "", true),
+        (sent_pod("anything", ""), "anything", true),
+        (sent_pod(MOVE, ""), "", true),
     ] {
-        let problems = validate::update(&stored.into(), &old_pod(wish, "").into());
+        let problems = validate::update(&stored.into(), &sent_pod(wish, "").into());
         assert_eq!(problems.is_empty(), is_valid, "{wish}: {problems:?}");
+    }
+}
+
+#[test]
+fn a_new_rejection_replaces_the_last_one() {
+    let mut node = Node::default();
+    node.status_mut().set_condition("Ready", "Unknown", "NodeSilent", "silent", at(0));
+
+    for why in ["revoked", "unknown"] {
+        set_agent_rejection(&mut node, why);
+
+        let message = format!("silent; the API server has refused its agent: {why}");
+        assert_eq!(node.condition("Ready").expect("a condition").message, message);
+        assert_eq!(agent_rejection(&node).expect("a rejection").reason, why);
     }
 }

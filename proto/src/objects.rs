@@ -567,7 +567,14 @@ impl PodStatus {
 }
 
 impl Node {
-    /// Whether the node's agent has one of the [`features`](crate::features). An older agent lacks the newer ones.
+    /// Whether a node agent has registered this node, even if it is stopped now. `false` for a Node that a client has
+    /// only created, because manifests cannot state the agent's levels.
+    #[must_use]
+    pub fn has_agent(&self) -> bool {
+        self.status().levels.is_some()
+    }
+
+    /// Whether the node's agent has one of the [`features`](crate::features).
     #[must_use]
     pub fn declares(&self, feature: &str) -> bool {
         self.status().declared_features.iter().any(|declared| declared == feature)

@@ -5,8 +5,9 @@ use std::fmt::{self, Write as _};
 
 use serde::Serialize;
 
+mod violation;
+
 /// One problem: where it is, and what would be valid there. [`Problem::violation`] classifies it.
-// Users' programs build this struct with literals, so it cannot get another field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// The 1-based manifest line; 0 if the object was not parsed from text.

@@ -1,5 +1,4 @@
-//! Container settings that Docker has and a pod's spec lacks or restricts: devices, resource limits and sysctls. Nodes
-//! with the feature [`RUNTIME_SETTINGS`](crate::features::RUNTIME_SETTINGS) apply them.
+//! Container settings that Docker has and a pod's spec lacks or restricts: devices, resource limits and sysctls.
 
 /// Pod annotation prefix, followed by a container name. The value is a JSON list of mount paths. The container may open
 /// the [shareable devices](is_shareable_device) of the hostPath volumes that it mounts there, without being privileged.

@@ -4,7 +4,7 @@
 use std::{borrow::Cow, collections::BTreeMap, fmt};
 
 use crate::{
-    Kind, event_sources, names,
+    Kind, names,
     v1::{self, Object, object},
 };
 
@@ -508,12 +508,6 @@ fn event_source(event: &v1::Event) -> &str {
     if component.is_empty() { &event.reporting_component } else { component }
 }
 
-/// Whether the field is an event's reporter, and the two values are its legacy and current names.
-fn names_same_reporter(object: &Object, field: &str, found: &str, wanted: &str) -> bool {
-    let Some(object::Kind::Event(event)) = &object.kind else { return false };
-    matches!(field, "source" | "reportingComponent") && event_sources::are_synonyms(found, wanted, event)
-}
-
 impl FieldSelector {
     /// Parses text such as `spec.nodeName=node-a,status.phase!=Running`. In a value, a backslash must escape each ',',
     /// '=' and '\'. An empty string selects everything.
@@ -592,7 +586,7 @@ impl FieldSelector {
         self.terms.iter().all(|(field, value, equal)| {
             let read = known.iter().find(|(name, _)| name == field).map(|(_, read)| read);
             let found = read.map_or_else(|| content_field(object, field).into(), |read| read(object));
-            (found == value.as_str() || names_same_reporter(object, field, &found, value)) == *equal
+            (found == value.as_str()) == *equal
         })
     }
 }

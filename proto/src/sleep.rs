@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::WakeMessage;
-pub use crate::wake::{CannotWake, DEFAULT_HOLD_S, DeniedWake, Hold, MAX_HOLD_S, Obstacle};
+pub use crate::wake::{CannotWake, DEFAULT_HOLD_S, DeniedWake, Hold, MAX_HOLD_S, Obstacle, WakeMessage};
 use crate::{
+    annotation_record::{AnnotationRecord, RecordError},
     duration,
     problem::Problem,
     sleep_ignore::Ignored,
@@ -140,18 +140,22 @@ pub struct PodSleep {
     pub ignored: Ignored,
 }
 
+impl AnnotationRecord for PodSleep {
+    const KEY: &'static str = OF_POD;
+
+    fn defect(&self) -> Option<String> {
+        let wrong = self.after_seconds.filter(|after_s| !(1..=MAX_AFTER_S).contains(after_s))?;
+        Some(format!("found afterSeconds {wrong}: want 1 to {MAX_AFTER_S}"))
+    }
+}
+
 impl PodSleep {
     /// Reads the annotation of a pod.
-    #[must_use]
-    pub fn of(pod: &Pod) -> Option<PodSleep> {
-        let sleep: PodSleep = serde_json::from_str(pod.metadata.as_ref()?.annotations.get(OF_POD)?).ok()?;
-        sleep.after_seconds.is_none_or(|after_s| (1..=MAX_AFTER_S).contains(&after_s)).then_some(sleep)
-    }
-
-    /// The value of the annotation.
-    #[must_use]
-    pub fn to_annotation(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn of(pod: &Pod) -> Result<Option<PodSleep>, RecordError> {
+        pod.metadata.as_ref().map_or(Ok(None), PodSleep::read)
     }
 }
 

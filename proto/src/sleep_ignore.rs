@@ -10,6 +10,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    annotation_record::AnnotationRecord,
     cidr, names,
     problem::Problem,
     selector::LabelSelector,
@@ -22,8 +23,6 @@ pub const PORTS: &str = "minipod.dev/sleep-ignore-ports";
 pub const PATHS: &str = "minipod.dev/sleep-ignore-paths";
 /// Workload annotation: the [`Client`]s to ignore.
 pub const CLIENTS: &str = "minipod.dev/sleep-ignore-clients";
-/// The marker that activates these annotations. The API server adds it when a client writes them.
-pub const ENFORCED: &str = "minipod.dev/sleep-ignore-enforced";
 /// EndpointSlice annotation that holds its [`ServiceSleep`].
 pub const OF_SLICE: &str = "minipod.dev/sleep-ignored";
 /// The name of the address group for all gateways in a [`PolicySet`](crate::policies::PolicySet). The group for a
@@ -57,9 +56,6 @@ impl Ignored {
     /// The entries in effect for a workload. One invalid entry disables its whole annotation.
     #[must_use]
     pub fn of(workload: &ObjectMeta) -> Ignored {
-        if !workload.annotations.contains_key(ENFORCED) {
-            return Ignored::default();
-        }
         let [ports, paths, clients] = read(&workload.annotations).map(Result::unwrap_or_default);
         Ignored { ports, paths, clients }
     }
@@ -140,12 +136,9 @@ pub struct ServiceSleep {
     pub is_asleep: bool,
 }
 
-impl ServiceSleep {
-    /// Reads the annotation of an EndpointSlice. A tenant can write anything there, so the size is limited.
-    #[must_use]
-    pub fn of(slice: &ObjectMeta) -> Option<ServiceSleep> {
-        serde_json::from_str(slice.annotations.get(OF_SLICE).filter(|text| text.len() <= 8 * MAX_BYTES)?).ok()
-    }
+impl AnnotationRecord for ServiceSleep {
+    const KEY: &'static str = OF_SLICE;
+    const MAX_BYTES: usize = 8 * MAX_BYTES;
 }
 
 fn read(annotations: &BTreeMap<String, String>) -> [Result<Vec<String>, Problem>; 3] {

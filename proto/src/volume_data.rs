@@ -1,6 +1,5 @@
 //! The replication and backup state (*data record*) of a PVC that the built-in provisioner
 //! backs with a directory on a node: its copies, last backup and StorageClass settings. Only the API server writes it.
-//! It is JSON in an annotation, because older API servers would drop a status field.
 //!
 //! A *standby copy* is an asynchronous replica on a second node, and *promotion* makes it the primary. A PVC with a
 //! standby copy has its own *disk*, a btrfs image file. Each move, promotion or restore increments the PVC's *epoch*,
@@ -12,7 +11,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Resource, claims,
+    Resource,
+    annotation_record::{AnnotationRecord, RecordError},
+    claims,
     host_paths::HostPaths,
     problem::Problem,
     quantity::Quantity,
@@ -117,6 +118,10 @@ pub struct DataRecord {
     /// The nodes that were to store the PVC's backups when it was created. The scheduler prefers others for its data.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backup_nodes: Vec<String>,
+}
+
+impl AnnotationRecord for DataRecord {
+    const KEY: &'static str = ANNOTATION;
 }
 
 /// What is wrong with a PVC's standby copy.
@@ -310,7 +315,7 @@ impl DataRecord {
             return None;
         }
 
-        Some(self.standby_problem_code.unwrap_or_else(|| crate::compat::standby_problem(&self.standby_problem)))
+        Some(self.standby_problem_code.unwrap_or(StandbyProblem::SyncFailed))
     }
 
     /// Records what is wrong with the standby copy.
@@ -334,7 +339,7 @@ impl DataRecord {
     /// The destination in which the PVC's newest backup is damaged.
     #[must_use]
     pub fn damaged_destination(&self) -> Option<&str> {
-        self.backup_damaged_in.as_deref().or_else(|| crate::compat::damaged_destination(&self.backup_problem))
+        self.backup_damaged_in.as_deref()
     }
 
     /// The settings of the standby copy, if the PVC has one.
@@ -386,7 +391,7 @@ impl Spare {
     }
 }
 
-/// The suffix of a PVC's directory name. In epoch 0 it is the PVC's uid, as in earlier releases.
+/// The suffix of a PVC's directory name. In epoch 0 it is the PVC's uid.
 pub fn copy_id(uid: &str, epoch: u64) -> String {
     if epoch == 0 { uid.to_owned() } else { format!("{epoch}.{uid}") }
 }
@@ -398,37 +403,45 @@ pub fn split_copy_id(id: &str) -> (&str, u64) {
 
 impl PersistentVolumeClaim {
     /// The PVC's record; an empty one if it has none.
-    pub fn data(&self) -> DataRecord {
-        self.data_of_any_uid().filter(|record| record.uid == self.uid()).unwrap_or_default()
-    }
-
-    fn data_of_any_uid(&self) -> Option<DataRecord> {
-        serde_json::from_str(self.meta().annotations.get(ANNOTATION)?).ok()
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn data(&self) -> Result<DataRecord, RecordError> {
+        Ok(DataRecord::read(self.meta())?.filter(|record| record.uid == self.uid()).unwrap_or_default())
     }
 
     /// Changes the PVC's record.
-    pub fn change_data(&mut self, change: impl FnOnce(&mut DataRecord)) {
-        let mut record = self.data();
+    ///
+    /// # Errors
+    /// If the record is unreadable. It then stays as it is.
+    pub fn change_data(&mut self, change: impl FnOnce(&mut DataRecord)) -> Result<(), RecordError> {
+        let mut record = self.data()?;
         change(&mut record);
         self.set_data(record);
+        Ok(())
     }
 
     fn set_data(&mut self, record: DataRecord) {
-        let record = DataRecord { uid: self.uid().to_owned(), ..record };
-        let text = serde_json::to_string(&record).unwrap_or_default();
-        self.meta_mut().annotations.insert(ANNOTATION.to_owned(), text);
+        DataRecord { uid: self.uid().to_owned(), ..record }.write(self.meta_mut());
     }
 
     /// Writes a new PVC's final uid into the record that admission created.
-    pub fn adopt_data(&mut self) {
-        if let Some(record) = self.data_of_any_uid() {
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn adopt_data(&mut self) -> Result<(), RecordError> {
+        if let Some(record) = DataRecord::read(self.meta())? {
             self.set_data(record);
         }
+        Ok(())
     }
 
     /// The [`copy_id`] of the PVC's directory.
-    pub fn copy_id(&self) -> String {
-        copy_id(self.uid(), self.data().epoch)
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn copy_id(&self) -> Result<String, RecordError> {
+        Ok(copy_id(self.uid(), self.data()?.epoch))
     }
 
     /// The requested size in bytes; 0 if it is invalid.
@@ -438,23 +451,32 @@ impl PersistentVolumeClaim {
     }
 
     /// The volume's actual capacity. It differs from the requested size until a disk has grown.
-    pub fn capacity_bytes(&self) -> u64 {
-        self.data().disk_bytes.unwrap_or_else(|| self.size_bytes())
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn capacity_bytes(&self) -> Result<u64, RecordError> {
+        Ok(self.data()?.disk_bytes.unwrap_or_else(|| self.size_bytes()))
     }
 
     /// [`Self::capacity_bytes`] as a quantity, such as `1Gi`.
-    pub fn capacity(&self) -> Option<String> {
-        match self.data().disk_bytes {
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn capacity(&self) -> Result<Option<String>, RecordError> {
+        Ok(match self.data()?.disk_bytes {
             Some(bytes) if bytes != self.size_bytes() => Some(Quantity::from_size(bytes).to_string()),
             _ => claims::size(self).map(str::to_owned),
-        }
+        })
     }
 
     /// The disk size for a new copy of the PVC. A lost PVC has no disk to expand first, so it gets the requested size,
     /// unless resizing to it has already failed.
-    pub fn new_disk_bytes(&self) -> u64 {
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn new_disk_bytes(&self) -> Result<u64, RecordError> {
         let may_grow = self.is_lost() && self.resize_problem().is_none();
-        self.capacity_bytes().max(if may_grow { self.size_bytes() } else { 0 })
+        Ok(self.capacity_bytes()?.max(if may_grow { self.size_bytes() } else { 0 }))
     }
 
     /// Why the PVC cannot be resized to its current request.
@@ -495,9 +517,37 @@ mod tests {
     fn a_copy_record_is_valid_only_in_its_own_pvc() {
         let mut claim = PersistentVolumeClaim::default();
         claim.meta_mut().uid = "one".into();
-        claim.change_data(|data| data.epoch = 3);
-        assert_eq!(split_copy_id(&claim.copy_id()), ("one", 3));
+        claim.change_data(|data| data.epoch = 3).expect("no record yet");
+        assert_eq!(split_copy_id(&claim.copy_id().expect("a record")), ("one", 3));
         claim.meta_mut().uid = "two".into();
-        assert_eq!(claim.copy_id(), "two");
+        assert_eq!(claim.copy_id().as_deref(), Ok("two"));
+    }
+
+    #[test]
+    fn an_unreadable_record_is_neither_empty_nor_overwritten() {
+        let mut claim = PersistentVolumeClaim::default();
+        claim.spec.get_or_insert_default().storage_class_name = "replicated".into();
+        claim.meta_mut().annotations.insert(ANNOTATION.into(), r#"{"epoch":3"#.into());
+        claim.status.get_or_insert_default().capacity.insert(claims::STORAGE.into(), "2Gi".into());
+
+        assert!(claim.copy_id().is_err());
+        assert!(claim.change_data(|data| data.epoch = 4).is_err());
+        assert!(claim.adopt_data().is_err());
+
+        claim.place(Some("node-a"));
+        assert_eq!(claim.meta().annotations[ANNOTATION], r#"{"epoch":3"#);
+        assert_eq!(claim.status.expect("a status").capacity[claims::STORAGE], "2Gi");
+    }
+
+    #[test]
+    fn a_standby_problem_is_classified_by_its_code() {
+        for (json, expected) in [
+            (r#"{"standbyProblem": "why", "standbyProblemCode": "FailoverHeld"}"#, Some(StandbyProblem::FailoverHeld)),
+            (r#"{"standbyProblem": "why", "standbyProblemCode": "Newer"}"#, Some(StandbyProblem::SyncFailed)),
+            ("{}", None),
+        ] {
+            let record: DataRecord = serde_json::from_str(json).expect("a record");
+            assert_eq!(record.standby_problem_kind(), expected, "{json}");
+        }
     }
 }

@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     Resource,
-    volume_data::{Role, copy_id},
+    annotation_record::RecordError,
     deleted_volumes::DeletedVolume,
     host_paths::HostPaths,
     v1::PersistentVolumeClaim,
+    volume_data::{Role, copy_id},
 };
 
 /// Maximum size of a `data` frame. Large frames cost less CPU time.
@@ -40,15 +41,18 @@ pub struct CopyName {
 
 impl CopyName {
     /// The PVC's current directory.
-    pub fn of(claim: &PersistentVolumeClaim) -> CopyName {
-        let data = claim.data();
-        CopyName {
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn of(claim: &PersistentVolumeClaim) -> Result<CopyName, RecordError> {
+        let data = claim.data()?;
+        Ok(CopyName {
             namespace: claim.namespace().to_owned(),
             name: claim.name().to_owned(),
             uid: claim.uid().to_owned(),
             epoch: data.epoch,
-            disk_bytes: data.standby_policy().map(|_| claim.new_disk_bytes()),
-        }
+            disk_bytes: data.standby_policy().map(|_| claim.new_disk_bytes()).transpose()?,
+        })
     }
 
     /// The same PVC in another epoch.
@@ -132,10 +136,9 @@ pub enum Work {
     CheckStandby { claim: CopyName, snapshot: u64, current_at_ms: Option<i64> },
     /// Reads the whole standby copy from the node's disk, verifies its checksums, and reports [`Report::Verified`].
     VerifyStandby { claim: CopyName },
-    /// Reports [`Report::Health`] for the disk with the PVC's directory or its standby copy, without reading it. Needs
-    /// [`crate::features::VOLUME_SCRUBS`].
+    /// Reports [`Report::Health`] for the disk with the PVC's directory or its standby copy, without reading it.
     CheckHealth { claim: CopyName },
-    /// Needs [`crate::features::HOST_PATHS`].
+    /// Work on directories of the machine, see [`crate::host_paths`].
     HostPaths(HostPathWork),
 }
 
@@ -185,7 +188,7 @@ pub struct BackupSource {
     pub parent: Option<String>,
     /// Path patterns to exclude from the backup.
     pub exclude: Vec<String>,
-    /// The paths to save in place of the PVC's directory. Older agents ignore this: see [`SavedClaim::host_paths`].
+    /// The paths to save in place of the PVC's directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_paths: Option<HostPaths>,
 }
@@ -314,7 +317,7 @@ pub struct InspectedClaim {
     pub files: u64,
     /// Whether the measurement has seen all files.
     pub is_complete: bool,
-    /// The limit that the PVC's disk enforces; `bytes` is then the usage counted against it. Older agents omit this.
+    /// The limit that the PVC's disk enforces; `bytes` is then the usage counted against it.
     pub limit_bytes: Option<u64>,
 }
 
@@ -324,7 +327,7 @@ pub struct SavedClaim {
     pub snapshot: String,
     pub bytes: u64,
     pub files: u64,
-    /// The space that a restore needs, excluding sparse holes and counting hard links once. Older agents omit this.
+    /// The space that a restore needs, excluding sparse holes and counting hard links once.
     pub disk_bytes: Option<u64>,
     /// Those of [`BackupSource::host_paths`] that existed, and are saved.
     #[serde(skip_serializing_if = "Option::is_none")]

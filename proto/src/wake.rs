@@ -1,9 +1,10 @@
 //! The wake-related conditions that a sleeping (scaled to zero or paused) workload can have besides `Sleeping`. Each
-//! exists only while it is true.
+//! exists only while it is true. Conditions have no field for a client or a duration, so these are encoded in the
+//! message and the reason.
 
 use serde_json::Value as Json;
 
-use crate::v1::Time;
+use crate::{sleep::WOKEN_BY, v1::Time};
 
 /// The default duration of a keep-awake request ([`Hold`]).
 pub const DEFAULT_HOLD_S: u32 = 60;
@@ -24,6 +25,7 @@ pub struct Hold {
 impl Hold {
     /// The type of the condition.
     pub const CONDITION: &str = "KeptAwake";
+    const BY: &str = "kept awake by ";
 
     /// Finds the condition in the status of a workload.
     #[must_use]
@@ -36,6 +38,61 @@ impl Hold {
     #[must_use]
     pub fn until(&self) -> Time {
         self.since.plus_seconds(i64::from(self.seconds) + 1)
+    }
+
+    /// The reason of the condition, such as `For60Seconds`.
+    #[must_use]
+    pub fn reason(&self) -> String {
+        format!("For{}Seconds", self.seconds)
+    }
+
+    /// The message of the condition.
+    #[must_use]
+    pub fn message(&self) -> String {
+        format!("{}{}", Hold::BY, self.by)
+    }
+
+    /// Reverses [`Self::reason`] and [`Self::message`].
+    fn decode(reason: &str, message: &str, since: Time) -> Option<Hold> {
+        let seconds: u32 = reason.strip_prefix("For")?.strip_suffix("Seconds")?.parse().ok()?;
+        let by = message.strip_prefix(Hold::BY).unwrap_or(message).to_owned();
+        Some(Hold { since, seconds: seconds.min(MAX_HOLD_S), by })
+    }
+}
+
+/// The message of a condition that says who woke a pod or workload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WakeMessage<'a> {
+    /// The client, user or operation.
+    pub by: &'a str,
+}
+
+impl<'a> WakeMessage<'a> {
+    const BEFORE_FAILURE: &'static str = ", but ";
+
+    /// The stored message.
+    #[must_use]
+    pub fn encode(self) -> String {
+        format!("{WOKEN_BY}{}", self.by)
+    }
+
+    /// The stored message of a wake that has failed.
+    #[must_use]
+    pub fn encode_failed(self, failure: &str) -> String {
+        format!("{}{}{failure}", self.encode(), Self::BEFORE_FAILURE)
+    }
+
+    /// Reverses [`Self::encode`]. `None` for any other message.
+    #[must_use]
+    pub fn decode(message: &'a str) -> Option<Self> {
+        message.strip_prefix(WOKEN_BY).map(|by| Self { by })
+    }
+
+    /// Reverses [`Self::encode_failed`]. `None` for any other message.
+    #[must_use]
+    pub fn decode_failed(message: &'a str) -> Option<Self> {
+        let (wake, _) = message.rsplit_once(Self::BEFORE_FAILURE)?;
+        Self::decode(wake)
     }
 }
 
@@ -123,4 +180,27 @@ pub(crate) fn find<'a>(status: &'a Json, kind: &str) -> Option<(&'a str, Time, &
     let condition = status["conditions"].as_array()?.iter().find(|it| it["type"] == kind)?;
     let since = condition["lastTransitionTime"].as_str()?.parse().ok()?;
     Some((condition["reason"].as_str()?, since, condition["message"].as_str().unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wake_keeps_its_stored_format() {
+        let wake = WakeMessage { by: "Ann, but late" };
+
+        assert_eq!(wake.encode_failed("no pod"), "woken by Ann, but late, but no pod");
+        assert_eq!(WakeMessage::decode(&wake.encode()), Some(wake));
+        assert_eq!(WakeMessage::decode_failed(&wake.encode_failed("no pod")), Some(wake));
+        assert_eq!(WakeMessage::decode("it sleeps"), None);
+    }
+
+    #[test]
+    fn a_hold_keeps_its_stored_format() {
+        let hold = Hold { since: Time::default(), seconds: 60, by: "Ann".into() };
+
+        assert_eq!([hold.reason(), hold.message()], ["For60Seconds", "kept awake by Ann"]);
+        assert_eq!(Hold::decode(&hold.reason(), &hold.message(), hold.since), Some(hold));
+    }
 }

@@ -9,7 +9,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pins_survive_their_annotation_and_truncated_ones_pin_nothing() {
+    fn pins_survive_their_annotation_and_truncated_ones_are_unreadable() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..500 {
             let reference: String = (0..random.usize(..12)).map(|_| random.char('\0'..='\u{ff}')).collect();
@@ -19,11 +19,11 @@ mod tests {
 
             let mut pod = ObjectMeta::default();
             assert!(pins.annotate(&mut pod));
-            assert_eq!(ImagePins::of_pod(&pod), pins);
+            assert_eq!(ImagePins::of_pod(&pod), Ok(pins));
 
             let annotation = pod.annotations.get_mut(POD_ANNOTATION).expect("an annotation");
             *annotation = annotation.chars().take(random.usize(..annotation.chars().count())).collect();
-            assert_eq!(ImagePins::of_pod(&pod), ImagePins::default());
+            assert!(ImagePins::of_pod(&pod).is_err());
         }
     }
 }

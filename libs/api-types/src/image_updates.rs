@@ -4,9 +4,13 @@
 use std::collections::BTreeMap;
 
 use minipod_proto::{
-    Kind, duration, names,
-    problem::Problem,
+    Kind,
+    annotation_record::{AnnotationRecord, RecordError},
+    data_kinds::Author,
+    duration,
     guarded_rollouts::path_of,
+    names,
+    problem::Problem,
     v1::{ObjectMeta, Time},
 };
 use serde::{Deserialize, Serialize};
@@ -27,7 +31,7 @@ pub const BACKUP_TO: &str = "minipod.dev/update-backup-to";
 /// All annotations that a user writes.
 pub const SETTINGS: [&str; 4] = [SCHEDULE, TIME_ZONE, MIN_AGE, BACKUP_TO];
 
-/// The server-managed annotation with the user whose permissions the backups run with. It also activates [`SCHEDULE`].
+/// The server-managed annotation with the [`UpdateAuthor`].
 pub const AUTHOR: &str = "minipod.dev/update-author";
 /// The server-managed annotation with the [`UpdateRecord`].
 pub const RECORD: &str = "minipod.dev/update-record";
@@ -58,7 +62,7 @@ pub struct UpdateSettings {
 }
 
 impl UpdateSettings {
-    /// The settings of a stored object. `None` unless they are active.
+    /// The settings of a stored object. `None` without an author, because updates need that user's permissions.
     #[must_use]
     pub fn of(meta: &ObjectMeta) -> Option<UpdateSettings> {
         meta.annotations.get(AUTHOR)?;
@@ -91,6 +95,14 @@ impl UpdateSettings {
             destination: destination.to_owned(),
         }))
     }
+}
+
+/// The user whose permissions the backups before an update run with.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateAuthor(pub Author);
+
+impl AnnotationRecord for UpdateAuthor {
+    const KEY: &'static str = AUTHOR;
 }
 
 /// All that the controller remembers about an object's updates.
@@ -134,17 +146,17 @@ pub struct UpdateRecord {
     pub protected_backups: Vec<Vec<UpdateBackup>>,
 }
 
+impl AnnotationRecord for UpdateRecord {
+    const KEY: &'static str = RECORD;
+}
+
 impl UpdateRecord {
     /// The record of a stored object.
-    #[must_use]
-    pub fn of(meta: &ObjectMeta) -> Option<UpdateRecord> {
-        let record: UpdateRecord = serde_json::from_str(meta.annotations.get(RECORD)?).ok()?;
-        (record.uid == meta.uid).then_some(record)
-    }
-
-    /// Writes the record into an object's metadata.
-    pub fn store(&self, meta: &mut ObjectMeta) {
-        meta.annotations.insert(RECORD.to_owned(), serde_json::json!(self).to_string());
+    ///
+    /// # Errors
+    /// If the record is unreadable.
+    pub fn of(meta: &ObjectMeta) -> Result<Option<UpdateRecord>, RecordError> {
+        Ok(UpdateRecord::read(meta)?.filter(|record| record.uid == meta.uid))
     }
 
     /// The update that has requested these pins, while it is rolling out or its failure is unresolved.
@@ -310,7 +322,7 @@ pub enum UpdateOutcome {
     Cancelled,
 }
 
-/// Marks a BackupPlan as part of an update.
+/// Marks a BackupPlan as part of an update. A plan that a user has created lacks it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupPurpose {
@@ -322,12 +334,8 @@ pub struct BackupPurpose {
     pub protected: Vec<String>,
 }
 
-impl BackupPurpose {
-    /// `None` for a plan that a user has created.
-    #[must_use]
-    pub fn of(plan: &ObjectMeta) -> Option<BackupPurpose> {
-        serde_json::from_str(plan.annotations.get(BACKUP_PURPOSE)?).ok()
-    }
+impl AnnotationRecord for BackupPurpose {
+    const KEY: &'static str = BACKUP_PURPOSE;
 }
 
 /// Abbreviates a digest for a message.

@@ -29,8 +29,7 @@
 //! |---|---|
 //! | `generated`, `value`, `content` | the generated types and their JSON conversion |
 //! | `shared`, `view` | cached objects and read access to them |
-//! | `network`, `storage`, `workload`, `template` | accessors that interpret fields |
-//! | `inactive` | legacy objects that an earlier version stored without acting on them |
+//! | `namespace`, `network`, `quota`, `storage`, `workload`, `template` | accessors that interpret fields |
 //! | `service_cidr`, `service_traffic` | address ranges and traffic rules of Services |
 //! | `revision_choice` | the revision that an undo or a restore returns to |
 //! | `revision_record` | the revisions of a guarded Deployment, and requests for one |
@@ -42,10 +41,11 @@ mod certificate_request;
 mod content;
 pub mod image_pins;
 pub mod image_updates;
-pub mod inactive;
 #[macro_use]
 mod generated;
+pub mod namespace;
 mod network;
+pub mod quota;
 pub mod revision_choice;
 pub mod revision_record;
 pub mod rollout_sources;
@@ -64,8 +64,22 @@ mod workload;
 pub use certificate_request::CLIENT_SIGNER;
 pub use content::{KindContent, ParsedContent, SpecAndStatus, UnreadableObjectError};
 pub use generated::*;
+use minipod_proto::{Kind, annotation_record::RecordType};
 pub use shared::{DecodedObject, SharedObject, TypedObject};
 pub use spec_change::has_new_spec;
 pub use value::{IntOrString, JsonField, OtherFields, ValueTypeError};
 pub use view::{ClusterView, top_workload};
 pub use workload::{WorkloadFields, WorkloadSelectorError};
+
+/// The records that this crate defines, with the kinds that store them.
+pub const RECORDS: &[RecordType] = &[
+    RecordType::on::<image_updates::UpdateRecord>(Kind::Deployment),
+    RecordType::on::<image_updates::UpdateRecord>(Kind::Sidecar),
+    RecordType::on::<image_updates::UpdateRecord>(Kind::ClusterSidecar),
+    RecordType::on::<image_updates::UpdateAuthor>(Kind::Deployment),
+    RecordType::on::<image_updates::UpdateAuthor>(Kind::Sidecar),
+    RecordType::on::<image_updates::UpdateAuthor>(Kind::ClusterSidecar),
+    RecordType::on::<image_updates::BackupPurpose>(Kind::BackupPlan),
+    RecordType::on::<revision_record::RevisionRequest>(Kind::Deployment),
+    RecordType::on::<revision_record::RevisionPins>(Kind::ReplicaSet),
+];

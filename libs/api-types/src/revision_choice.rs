@@ -2,9 +2,11 @@
 //! the client must write for it. No I/O.
 
 use minipod_proto::{
-    Kind, claims, images,
+    Kind,
+    annotation_record::{AnnotationRecord, RecordError},
+    claims,
     guarded_rollouts::{ReleasePhase, ReleaseVerdict, RolloutWait},
-    templates,
+    images, templates,
     v1::{Object, ObjectMeta, object},
 };
 
@@ -29,21 +31,25 @@ pub struct UndoPlan {
 
 /// Plans a return to the revision with this number, or else to the previous good one. `None` if there is none. `sets`
 /// has the Deployment's ReplicaSets.
+///
+/// # Errors
+/// If a record of the Deployment or of one of its ReplicaSets is unreadable.
 pub fn plan_undo<'a>(
     deployment: &Object,
     sets: impl IntoIterator<Item = &'a Object>,
     number: Option<i64>,
-) -> Option<UndoPlan> {
-    let history = RevisionHistory::of(deployment.meta(), sets);
+) -> Result<Option<UndoPlan>, RecordError> {
+    let history = RevisionHistory::of(deployment.meta(), sets)?;
     let target = match number {
         Some(number) => history.numbered(number),
         None if has_pending_change(deployment, &history) => history.last_good().or_else(|| history.previous_good()),
         None => history.previous_good(),
-    }?;
+    };
+    let Some(target) = target else { return Ok(None) };
 
     let mut meta = deployment.meta().clone();
-    RevisionRequest::Revision(target.set.clone()).write_to(&mut meta);
-    Some(UndoPlan { target: target.clone(), deployment: with_template(deployment, target, meta) })
+    RevisionRequest::Revision(target.set.clone()).write(&mut meta);
+    Ok(Some(UndoPlan { target: target.clone(), deployment: with_template(deployment, target, meta) }))
 }
 
 /// Whether the user's last change has no revision yet. An undo then takes back only that change.
@@ -52,7 +58,7 @@ fn has_pending_change(deployment: &Object, history: &RevisionHistory) -> bool {
     let settled = status.conditions.iter().find(|condition| condition.r#type == rollout_sources::CONDITION);
 
     settled.is_some_and(|settled| settled.status == "False")
-        || RevisionRequest::of(deployment.meta()).is_some()
+        || deployment.meta().annotations.contains_key(REQUEST)
         || history.current().is_some_and(|current| current.template != plain_template(&spec.template))
 }
 
@@ -97,12 +103,14 @@ impl RestorePlan {
 
 /// Plans the restore of a Deployment from all `saved` objects of its namespace. `None` if it is not guarded, or if the
 /// backup lacks its revisions. The originals stay as they are, because other workloads may have moved on with them.
-#[must_use]
-pub fn plan_restore(deployment: &Object, saved: &[Object]) -> Option<RestorePlan> {
-    let verdict = ReleaseVerdict::of(deployment.meta())?;
+///
+/// # Errors
+/// If a record of the Deployment or of one of its ReplicaSets is unreadable.
+pub fn plan_restore(deployment: &Object, saved: &[Object]) -> Result<Option<RestorePlan>, RecordError> {
+    let Some(verdict) = ReleaseVerdict::of(deployment.meta())? else { return Ok(None) };
     let sets: Vec<&Object> = controlled(saved, Kind::ReplicaSet, &deployment.meta().name).collect();
-    let history = RevisionHistory::of(deployment.meta(), sets.iter().copied());
-    let revision = revision_to_restore(&verdict, &history, &sets)?;
+    let history = RevisionHistory::of(deployment.meta(), sets.iter().copied())?;
+    let Some(revision) = revision_to_restore(&verdict, &history, &sets) else { return Ok(None) };
 
     let mut meta = deployment.meta().clone();
     meta.annotations.remove(DESIRED);
@@ -131,7 +139,7 @@ pub fn plan_restore(deployment: &Object, saved: &[Object]) -> Option<RestorePlan
         }
     }
 
-    Some(plan)
+    Ok(Some(plan))
 }
 
 /// The last good revision, unless a later one has replaced it or may have migrated the data.
@@ -164,7 +172,7 @@ fn has_pods(revision: &RevisionRecord, sets: &[&Object]) -> bool {
     sets.iter().any(|set| set.meta().name == revision.set && ReplicaSet::of(set).status.replicas > 0)
 }
 
-/// Earlier versions of minipod pinned no registry image, but the saved pods report the digests that they ran.
+/// For an image that the revision could not pin, the saved pods report the digest that they ran.
 fn pins_to_restore(restored: &Object, revision: &RevisionRecord, saved: &[Object]) -> ImagePins {
     let pods = controlled(saved, Kind::Pod, &revision.set).filter_map(Object::as_pod);
     let mut proven = ImagePins::proven_by(pods.map(|pod| (pod, UNKNOWN_ARCHITECTURE)));

@@ -5,6 +5,7 @@
 //! A [`RevisionRequest`] asks the controller for content that a template cannot express.
 
 use minipod_proto::{
+    annotation_record::{AnnotationRecord, RecordError},
     guarded_rollouts::ReleaseVerdict,
     v1::{Object, ObjectMeta},
 };
@@ -13,13 +14,13 @@ use serde_json::Value as Json;
 
 use crate::{
     ReplicaSet,
-    image_pins::{ImagePin, ImagePins},
-    rollout_sources::{ABSENT, SourceName, SourceTable, pinned_images},
+    image_pins::ImagePins,
+    rollout_sources::{ABSENT, SourceName, SourceTable},
 };
 
 /// ReplicaSet annotation: the revision's number.
 pub const NUMBER: &str = "deployment.kubernetes.io/revision";
-/// ReplicaSet annotation: its [`ImagePins`] in JSON. See [`pins_of`].
+/// ReplicaSet annotation: its [`RevisionPins`].
 pub const PINS: &str = "minipod.dev/revision-pins";
 /// ReplicaSet annotation: whether the revision has ever passed its observation period, as `true` or `false`.
 pub const SERVED: &str = "minipod.dev/revision-served";
@@ -35,7 +36,7 @@ pub const DESIRED: &str = "minipod.dev/desired-revision";
 pub const SUPERSEDED: &str = "minipod.dev/superseded";
 /// The label that distinguishes the pods of different ReplicaSets.
 pub const HASH_LABEL: &str = "pod-template-hash";
-/// The key in [`ImagePin::ids`] for an id that an earlier version stored without its architecture.
+/// The key in [`ImagePin::ids`](crate::image_pins::ImagePin::ids) for an id whose architecture is unknown.
 pub const UNKNOWN_ARCHITECTURE: &str = "";
 
 /// One revision of a Deployment.
@@ -59,18 +60,20 @@ pub struct RevisionRecord {
 
 impl RevisionRecord {
     /// Reads a ReplicaSet.
-    #[must_use]
-    pub fn of(set: &Object) -> RevisionRecord {
+    ///
+    /// # Errors
+    /// If its pins are unreadable.
+    pub fn of(set: &Object) -> Result<RevisionRecord, RecordError> {
         let meta = set.meta();
-        RevisionRecord {
+        Ok(RevisionRecord {
             set: meta.name.clone(),
             number: meta.annotations.get(NUMBER).and_then(|text| text.parse().ok()).unwrap_or(0),
             template: plain_template(&ReplicaSet::of(set).spec.template),
             copies: SourceTable::copies_of(meta),
-            pins: pins_of(meta),
+            pins: pins_of(meta)?,
             has_served: has_served(meta),
             failed_as: meta.annotations.get(FAILED_AS).cloned(),
-        }
+        })
     }
 
     /// Whether an undo may choose this revision by itself. One without a recorded outcome qualifies, as in Kubernetes.
@@ -96,9 +99,15 @@ pub struct RevisionHistory {
 
 impl RevisionHistory {
     /// `sets` has the ReplicaSets that the Deployment controls.
-    pub fn of<'a>(deployment: &ObjectMeta, sets: impl IntoIterator<Item = &'a Object>) -> RevisionHistory {
-        let verdict = ReleaseVerdict::of(deployment).unwrap_or_default();
-        let mut revisions: Vec<RevisionRecord> = sets.into_iter().map(RevisionRecord::of).collect();
+    ///
+    /// # Errors
+    /// If the Deployment's verdict, or the pins of a ReplicaSet, are unreadable.
+    pub fn of<'a>(
+        deployment: &ObjectMeta,
+        sets: impl IntoIterator<Item = &'a Object>,
+    ) -> Result<RevisionHistory, RecordError> {
+        let verdict = ReleaseVerdict::of(deployment)?.unwrap_or_default();
+        let mut revisions: Vec<RevisionRecord> = sets.into_iter().map(RevisionRecord::of).collect::<Result<_, _>>()?;
         revisions.sort_by_key(|revision| revision.number);
 
         // The controller writes the verdict before it marks the ReplicaSet.
@@ -106,7 +115,7 @@ impl RevisionHistory {
             stable.has_served = Some(true);
         }
 
-        RevisionHistory { revisions, verdict }
+        Ok(RevisionHistory { revisions, verdict })
     }
 
     /// The revision of the latest rollout, whatever its outcome.
@@ -161,29 +170,10 @@ impl RevisionRequest {
     pub fn for_pins(pins: ImagePins) -> RevisionRequest {
         RevisionRequest::Content { copies: SourceTable::default(), pins }
     }
-
-    /// The request that the controller has not taken up yet.
-    #[must_use]
-    pub fn of(deployment: &ObjectMeta) -> Option<RevisionRequest> {
-        serde_json::from_str(deployment.annotations.get(REQUEST)?).ok()
-    }
-
-    /// The value of [`REQUEST`].
-    #[must_use]
-    pub fn to_annotation(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
-    }
-
-    /// Puts the request on an object, in place of any earlier one.
-    pub fn write_to(&self, meta: &mut ObjectMeta) {
-        meta.annotations.insert(REQUEST.to_owned(), self.to_annotation());
-    }
 }
 
-/// Whether a stored Deployment is guarded by a controller that knows [`RevisionRequest`].
-#[must_use]
-pub fn accepts_requests(deployment: &ObjectMeta) -> bool {
-    deployment.annotations.contains_key(DESIRED)
+impl AnnotationRecord for RevisionRequest {
+    const KEY: &'static str = REQUEST;
 }
 
 /// Whether a ReplicaSet has ever passed its observation period. `None` if it is older than this record or the guard.
@@ -194,16 +184,19 @@ pub fn has_served(set: &ObjectMeta) -> Option<bool> {
 
 /// The pins of a ReplicaSet. A reference without an entry is not resolved yet. One with an empty pin could not be
 /// pinned, so pods follow its tag.
-#[must_use]
-pub fn pins_of(set: &ObjectMeta) -> ImagePins {
-    let stored = set.annotations.get(PINS).and_then(|text| serde_json::from_str(text).ok());
-    let mut pins: ImagePins = stored.unwrap_or_default();
-    for (reference, id) in pinned_images(set) {
-        let ids = [(UNKNOWN_ARCHITECTURE.to_owned(), id.to_owned())].into();
-        pins.0.entry(reference.to_owned()).or_insert(ImagePin { ids, ..ImagePin::default() });
-    }
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevisionPins(pub ImagePins);
 
-    pins
+impl AnnotationRecord for RevisionPins {
+    const KEY: &'static str = PINS;
+}
+
+/// The [`RevisionPins`] of a ReplicaSet; empty if it has none.
+///
+/// # Errors
+/// If the record is unreadable.
+pub fn pins_of(set: &ObjectMeta) -> Result<ImagePins, RecordError> {
+    Ok(RevisionPins::read(set)?.unwrap_or_default().0)
 }
 
 /// A template without what the controller adds for a ReplicaSet: [`HASH_LABEL`] and [`SUPERSEDED`].
@@ -244,9 +237,10 @@ fn remove_metadata_entry(template: &mut Json, field: &str, key: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::image_pins::ImagePin;
 
     #[test]
-    fn requests_survive_their_annotation_and_truncated_ones_are_ignored() {
+    fn requests_survive_their_annotation_and_truncated_ones_are_unreadable() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..500 {
             let text: String = (0..random.usize(..12)).map(|_| random.char('\0'..='\u{ff}')).collect();
@@ -259,13 +253,13 @@ mod tests {
             };
 
             let mut meta = ObjectMeta::default();
-            request.write_to(&mut meta);
-            assert_eq!(RevisionRequest::of(&meta).as_ref(), Some(&request));
+            request.write(&mut meta);
+            assert_eq!(RevisionRequest::read(&meta), Ok(Some(request.clone())));
 
             let whole = request.to_annotation();
             let length = random.usize(..whole.chars().count());
             meta.annotations.insert(REQUEST.to_owned(), whole.chars().take(length).collect());
-            assert_eq!(RevisionRequest::of(&meta), None);
+            assert!(RevisionRequest::read(&meta).is_err());
         }
     }
 }

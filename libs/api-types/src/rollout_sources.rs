@@ -17,8 +17,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 pub const IGNORES: &str = "minipod.dev/release-ignores";
 /// ReplicaSet annotation: a [`SourceTable`] with the name suffix of each copy.
 pub const COPIES: &str = "minipod.dev/sources";
-/// ReplicaSet annotation: its [`pinned_images`], for earlier versions. [`crate::revision_record::pins_of`] has all pins.
-pub const PINNED_IMAGES: &str = "minipod.dev/images";
 /// Annotation on a copy: its source's name.
 pub const COPY_OF: &str = "minipod.dev/copy-of";
 /// Annotation on a copy: its source's uid and resourceVersion, as `UID/VERSION`.
@@ -115,12 +113,6 @@ impl<'de> Deserialize<'de> for SourceTable {
 pub fn ignored(deployment: &ObjectMeta) -> impl Iterator<Item = Result<SourceName, &str>> {
     let entries = deployment.annotations.get(IGNORES).into_iter().flat_map(|text| text.split(','));
     entries.map(str::trim).filter(|entry| !entry.is_empty()).map(|entry| SourceName::parse(entry).ok_or(entry))
-}
-
-/// The cluster images (from `minictl image load`) of a ReplicaSet: the reference in its template, and the id of the
-/// version that its pods get. The annotation has the form `app:v1=sha256:ID,tool=sha256:ID`.
-pub fn pinned_images(set: &ObjectMeta) -> impl Iterator<Item = (&str, &str)> {
-    set.annotations.get(PINNED_IMAGES).into_iter().flat_map(|text| pairs(text))
 }
 
 fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {

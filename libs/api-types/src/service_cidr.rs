@@ -7,10 +7,10 @@ use minipod_proto::{
     v1::ObjectMeta,
 };
 
-use crate::{
-    ServiceCIDR,
-    inactive::{self, DEFAULT_SERVICE_CIDR},
-};
+use crate::ServiceCIDR;
+
+/// The name of the ServiceCIDR that shows the cluster's `--service-cidr`.
+pub const DEFAULT_SERVICE_CIDR: &str = "kubernetes";
 
 /// Reserved ranges: "this host", loopback, link-local and multicast.
 const SPECIAL: [Ipv4Net; 4] = [
@@ -20,11 +20,11 @@ const SPECIAL: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4),
 ];
 
-/// Whether a ServiceCIDR is an *additional range*: it is active (not just stored by an earlier release that ignored
-/// it), and is not [`DEFAULT_SERVICE_CIDR`], which only mirrors the cluster's setting.
+/// Whether a ServiceCIDR is an *additional range*: any but [`DEFAULT_SERVICE_CIDR`], which only mirrors the cluster's
+/// setting.
 #[must_use]
 pub fn is_additional(meta: &ObjectMeta) -> bool {
-    meta.name != DEFAULT_SERVICE_CIDR && inactive::is_enforced(meta)
+    meta.name != DEFAULT_SERVICE_CIDR
 }
 
 /// The IPv4 network of an additional range. `pods` is the cluster's pod CIDR.

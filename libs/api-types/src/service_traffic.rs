@@ -1,17 +1,11 @@
 //! The fields, labels and annotations by which a Service limits or steers its traffic.
-//!
-//! Earlier releases stored them without effect, and an upgrade must not cut off clients or open ports. So they take
-//! effect only with the annotation [`TRAFFIC_MARKER`], which the API server adds when a client writes the Service.
 
 use minipod_proto::{cidr, v1::ObjectMeta};
 
-use crate::{ParsedContent, Service, ServiceSpec, ServiceType, SessionAffinity, TrafficDistribution, TrafficPolicy};
+use crate::{ParsedContent, Service, ServiceSpec, ServiceType, SessionAffinity, TrafficPolicy};
 
 /// The spec field with the port on which nodes report to a load balancer whether they run a pod of the Service.
 pub const HEALTH_PORT: &str = "healthCheckNodePort";
-/// The marker that activates these rules. It differs from [`crate::inactive::ENFORCED`], because stored Services that
-/// share an address already have that one.
-pub const TRAFFIC_MARKER: &str = "minipod.dev/enforced-traffic";
 /// The older form of `loadBalancerSourceRanges`: a comma-separated list. The field takes precedence.
 pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 /// The label on a headless Service's EndpointSlices and Endpoints.
@@ -27,30 +21,6 @@ const OTHER_PROXY_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name
 const TOPOLOGY_ANNOTATIONS: [&str; 2] =
     ["service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints"];
 
-/// Whether a Service has the annotation [`TRAFFIC_MARKER`].
-#[must_use]
-pub fn has_traffic_marker(service: &ObjectMeta) -> bool {
-    service.annotations.contains_key(TRAFFIC_MARKER)
-}
-
-/// The names of the Service's settings that take effect only with the marker.
-#[must_use]
-pub fn rules_needing_marker(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<&'static str> {
-    let spec = &content.value.spec;
-    if spec.r#type == ServiceType::ExternalName || spec.is_headless() {
-        return Vec::new();
-    }
-
-    let fields = [
-        ("loadBalancerSourceRanges", source_ranges(service, content).is_some()),
-        (HEALTH_PORT, needs_health_port(spec)),
-        ("trafficDistribution", spec.traffic_distribution != TrafficDistribution::Unset),
-        ("sessionAffinityConfig", own_affinity_s(spec).is_some()),
-    ];
-    let asked = fields.into_iter().filter_map(|(field, is_asked)| is_asked.then_some(field));
-    asked.chain(other_proxy_label(service)).collect()
-}
-
 /// The timeout of a Service's session affinity, if it is valid and not the default.
 #[must_use]
 pub fn own_affinity_s(spec: &ServiceSpec) -> Option<u32> {
@@ -65,21 +35,16 @@ pub fn needs_health_port(spec: &ServiceSpec) -> bool {
     spec.r#type == ServiceType::LoadBalancer && spec.external_traffic_policy == TrafficPolicy::Local
 }
 
-/// The label that delegates a Service to another proxy, if it is active.
+/// The label that delegates a Service to another proxy.
 #[must_use]
 pub fn other_proxy(service: &ObjectMeta) -> Option<&'static str> {
-    other_proxy_label(service).filter(|_| has_traffic_marker(service))
+    OTHER_PROXY_LABELS.into_iter().find(|label| service.labels.contains_key(*label))
 }
 
-/// Whether nodes skip this EndpointSlice when they proxy its Service. As on a Service, the label [`HEADLESS`] needs the
-/// marker.
+/// Whether nodes skip this EndpointSlice when they proxy its Service.
 #[must_use]
 pub fn is_slice_unproxied(slice: &ObjectMeta) -> bool {
-    slice.labels.contains_key(HEADLESS) && has_traffic_marker(slice)
-}
-
-fn other_proxy_label(service: &ObjectMeta) -> Option<&'static str> {
-    OTHER_PROXY_LABELS.into_iter().find(|label| service.labels.contains_key(*label))
+    slice.labels.contains_key(HEADLESS)
 }
 
 /// The entries of the annotation [`SOURCE_RANGES`], including invalid ones.

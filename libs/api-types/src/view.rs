@@ -23,10 +23,6 @@ pub trait ClusterView {
     /// The objects that list this uid in their `ownerReferences`.
     fn dependents(&self, uid: &str) -> Vec<SharedObject>;
 
-    /// Whether the `ownerReferences` of the object with this uid take effect. References that minipod 0.1.0 has stored
-    /// are ignored.
-    fn obeys_owners(&self, uid: &str) -> bool;
-
     /// Whether the cluster has reached [`minipod_proto::publishing::CLOSED_LEVEL`].
     fn is_closed_by_default(&self) -> bool {
         false

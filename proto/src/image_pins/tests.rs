@@ -30,7 +30,7 @@ fn a_new_pod_gets_a_digest_only_where_every_node_understands_it() {
         assert_eq!(format!("{} {}", container.image, container.image_pull_policy), expected);
 
         let mut meta = pod.metadata.unwrap_or_default();
-        assert_eq!(ImagePins::of_pod(&meta), pins);
+        assert_eq!(ImagePins::of_pod(&meta).as_ref(), Ok(&pins));
         assert!(!pins.annotate(&mut meta));
     }
 }

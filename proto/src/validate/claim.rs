@@ -103,7 +103,7 @@ fn data_source(spec: &PersistentVolumeClaimSpec) -> Option<Problem> {
 
 /// Whether a user may withdraw an expansion that has not happened, and request `size` instead.
 fn may_lower(claim: &PersistentVolumeClaim, size: Quantity) -> bool {
-    let data = claim.data();
+    let Ok(data) = claim.data() else { return false };
     if data.standby_policy().is_some() {
         // If the node has not reported the disk size, a healthy standby copy is the only evidence that the disk has the
         // requested size.
@@ -121,8 +121,13 @@ pub(super) fn update(validator: &mut Validator, old: &PersistentVolumeClaim, new
         && now < before
         && !may_lower(old, now)
     {
-        let least = old.data().disk_bytes.map_or(before, Quantity::from_size);
-        let rule = format!("field can not be less than previous value: want at least {least}, found {now}");
+        let rule = match old.data() {
+            Ok(data) => {
+                let least = data.disk_bytes.map_or(before, Quantity::from_size);
+                format!("field can not be less than previous value: want at least {least}, found {now}")
+            }
+            Err(error) => format!("field can not be less than previous value: {error}"),
+        };
         validator.problems.push(Problem::forbidden("spec.resources.requests.storage", rule));
     }
 

@@ -11,8 +11,7 @@ fn field() -> String {
     format!("metadata.annotations[{ANNOTATION}]")
 }
 
-/// Checks the annotation's value in a new pod. Existing pods are not checked in this way, because minipod 0.1.0 did not
-/// know the annotation and stored any value.
+/// Checks the annotation's value in a new pod.
 pub(super) fn create(validator: &mut Validator, pod: &Pod) {
     if let Some(value) = wish(pod).filter(|value| *value != MOVE) {
         validator.invalid(&field(), value, "want Move, or no such annotation");

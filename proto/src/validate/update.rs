@@ -307,7 +307,7 @@ fn secret(validator: &mut Validator, old: &Secret, new: &Secret) {
     let same = old.data == new.data && new.string_data.is_empty();
     immutable(validator, old.immutable, new.immutable, same);
 
-    // Version 0.1.0 stored Secrets that lack the keys their type requires. Updates that do not change the data of such
+    // A stored Secret may lack the keys that its type requires. Updates that do not change the data of such
     // a Secret, for example to its labels or finalizers, must still succeed.
     if !same {
         simple_kinds::secret_type(validator, new);
