@@ -80,9 +80,33 @@ pub struct PlannerPod<'a> {
     pub ends_reservation: bool,
 }
 
+impl DataLocation {
+    fn of(claim: &PersistentVolumeClaim) -> DataLocation {
+        if claim.meta().deletion_timestamp.is_some() {
+            return DataLocation::Deleting;
+        }
+
+        // An unreadable record may hold a lock.
+        let data = match claim.data() {
+            Ok(data) => data,
+            Err(error) => return DataLocation::Locked(error.to_string()),
+        };
+        if let Some(why) = data.why_held(claim.name()) {
+            return DataLocation::Locked(why);
+        }
+
+        match claim.node() {
+            Some(node) if claim.is_lost() => DataLocation::Lost(node.to_owned()),
+            Some(node) => DataLocation::Node(node.to_owned()),
+            None if claim.is_directory() => DataLocation::Undecided(data.backup_nodes),
+            None => DataLocation::Volume,
+        }
+    }
+}
+
 /// Whether a pod must go through [`Claims::for_planner`].
 pub(crate) fn has_storage(pod: &Pod) -> bool {
-    !claims::of_pod(pod).is_empty() || minipod_volume_binding::has_own_storage(pod) || volumes::needs_population(pod)
+    !claims::of_pod(pod).is_empty() || minipod_volume_binding::has_own_storage(pod)
 }
 
 impl Claims {
@@ -91,14 +115,7 @@ impl Claims {
         self.volumes.apply_claim(&delta);
         let (claim, location) = match delta {
             Delta::Added(claim) | Delta::Modified { new: claim, .. } => {
-                let location = match (claim.node(), claim.data().why_held(claim.name())) {
-                    _ if claim.meta().deletion_timestamp.is_some() => DataLocation::Deleting,
-                    (_, Some(why)) => DataLocation::Locked(why),
-                    (Some(node), _) if claim.is_lost() => DataLocation::Lost(node.to_owned()),
-                    (Some(node), _) => DataLocation::Node(node.to_owned()),
-                    (None, _) if claim.is_directory() => DataLocation::Undecided(claim.data().backup_nodes),
-                    (None, _) => DataLocation::Volume,
-                };
+                let location = DataLocation::of(&claim);
                 (claim, Some(location))
             }
             Delta::Deleted(claim) => (claim, None),
@@ -463,9 +480,20 @@ mod tests {
     }
 
     #[test]
+    fn a_pod_waits_while_the_record_of_its_claim_is_unreadable() {
+        let mut damaged = PersistentVolumeClaim::clone(&claim("a", Some("x")));
+        damaged.meta_mut().annotations.insert(minipod_proto::volume_data::ANNOTATION.into(), "{".into());
+        let mut claims = Claims::default();
+        claims.apply(Delta::Added(Arc::new(damaged)));
+
+        let problem = claims.for_planner(&pod(&["a"])).claim_problem.expect("the pod waits");
+        assert!(problem.contains("is unreadable"), "{problem}");
+    }
+
+    #[test]
     fn the_first_pod_of_a_claim_prefers_nodes_without_its_backups() {
         let mut new = PersistentVolumeClaim::clone(&claim("data-db-1", None));
-        new.change_data(|data| data.backup_nodes = vec!["z".to_owned()]);
+        new.change_data(|data| data.backup_nodes = vec!["z".to_owned()]).expect("no record yet");
         let mut claims = Claims::default();
         claims.apply(Delta::Added(Arc::new(new)));
         claims.apply(Delta::Added(claim("data-db-0", Some("x"))));
@@ -601,7 +629,7 @@ mod tests {
         assert!(claims.outdated().is_empty());
 
         claims.volumes.apply_node(&Delta::Added(Arc::default()));
-        assert_eq!(claims.outdated().len(), 1, "the new node's agent is too old");
+        assert_eq!(claims.outdated().len(), 1, "the new node has no agent");
     }
 
     #[test]

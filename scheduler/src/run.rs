@@ -53,8 +53,8 @@ const MAX_IDLE: Duration = Duration::from_secs(5);
 const STUCK_MS: i64 = 30_000;
 /// The delay before a failed report is retried.
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long to wait for the initial list of Services. The scheduler must be able to start without it: an old API server
-/// has no Services, and the scheduler may lack permission to list them.
+/// How long to wait for the initial list of Services. The scheduler must be able to start without it: it may lack
+/// permission to list them.
 const SERVICES_WAIT: Duration = Duration::from_secs(1);
 /// The same for storage objects, such as PersistentVolumes. The API server rejects a binding that ignores them.
 const STORAGE_WAIT: Duration = Duration::from_secs(1);

@@ -1,13 +1,12 @@
 //! The scheduler's volume filter. It finds the nodes that cannot provide a pod's PersistentVolumes or its `nfs`, `csi`
-//! and `ephemeral` volumes, or cannot populate its volumes with initial content. A `claim` is a PersistentVolumeClaim
-//! (PVC).
+//! and `ephemeral` volumes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use minipod_client::cache::Delta;
 use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod, Taint};
-use minipod_proto::{Resource, claims, features, fill, scheduling};
+use minipod_proto::{Resource, claims, scheduling};
 use minipod_volume_binding::{Host, Inventory, SELECTED_FOR, has_own_storage};
 
 use crate::plan::requirements::{GROUP, NodeInfo, Requirements, VolumeConflicts};
@@ -35,13 +34,12 @@ struct NodeLimits {
     /// Empty if the node is invalid. No pod fits then, because each requests one of the resource `pods`.
     allocatable: Vec<(String, i64)>,
     taints: Vec<Taint>,
-    populates_volumes: bool,
 }
 
 impl NodeLimits {
     fn of(node: &Node) -> NodeLimits {
         let (allocatable, taints) = NodeInfo::new(node).map(|info| (info.allocatable, info.taints)).unwrap_or_default();
-        NodeLimits { allocatable, taints, populates_volumes: node.declares(features::FILL_VOLUMES) }
+        NodeLimits { allocatable, taints }
     }
 }
 
@@ -62,17 +60,11 @@ pub(crate) fn may_reserve(pod: &Pod) -> bool {
     !pod.is_terminating() && !pod.meta().annotations.contains_key(GROUP)
 }
 
-/// Whether the pod would fit on the empty node. A pod can grow after the node was selected for its PVCs, and earlier
-/// versions let clients write that selection.
+/// Whether the pod would fit on the empty node. A pod can grow after the node was selected for its PVCs.
 fn could_run(pod: &Pod, node: &NodeLimits) -> bool {
     let Ok(requirements) = Requirements::new(pod) else { return false };
     let has = |(name, amount): &(String, i64)| node.allocatable.iter().any(|(own, size)| own == name && size >= amount);
     requirements.requests.iter().all(has) && scheduling::untolerated(&node.taints, &pod.spec().tolerations).is_none()
-}
-
-/// Whether any of the pod's volumes must be populated with initial content.
-pub(crate) fn needs_population(pod: &Pod) -> bool {
-    fill::wanted(pod.meta()).is_ok_and(|wanted| !wanted.is_empty())
 }
 
 impl Volumes {
@@ -84,10 +76,7 @@ impl Volumes {
     pub(crate) fn apply_node(&mut self, delta: &Delta<Node>) {
         match delta {
             Delta::Added(node) | Delta::Modified { new: node, .. } => {
-                let limits = NodeLimits::of(node);
-                let populates_volumes = limits.populates_volumes;
-                let old = self.nodes.insert(node.name().to_owned(), limits);
-                self.has_changed |= old.is_some_and(|old| old.populates_volumes != populates_volumes);
+                self.nodes.insert(node.name().to_owned(), NodeLimits::of(node));
 
                 let before = self.hosts.insert(node.name().to_owned(), Host::of(node));
                 self.has_changed |= before.as_ref() != self.hosts.get(node.name());
@@ -137,17 +126,6 @@ impl Volumes {
 
     /// Computes a pod's volume constraints. `keys` are its PVCs; those that do not exist are ignored.
     pub(crate) fn constraints(&self, pod: &Pod, keys: &[String]) -> VolumeConstraints {
-        let mut constraints = self.storage_constraints(pod, keys);
-        if needs_population(pod) {
-            // An older node agent would start the pod with empty volumes, which could then never be populated.
-            let why = "its agent is too old to fill the pod's volumes, and needs an upgrade";
-            let old_nodes = self.nodes.iter().filter(|(_, node)| !node.populates_volumes);
-            constraints.refusals.extend(old_nodes.map(|(name, _)| (name.clone(), why.to_owned())));
-        }
-        constraints
-    }
-
-    fn storage_constraints(&self, pod: &Pod, keys: &[String]) -> VolumeConstraints {
         let mut own: Vec<&PersistentVolumeClaim> = self.get(keys).collect();
         if let Err(why) = own.iter().try_for_each(|claim| claims::check_owner(pod, claim)) {
             return VolumeConstraints { wait: Some(why), ..VolumeConstraints::default() };
@@ -196,26 +174,5 @@ mod tests {
         volumes.apply_node(&Delta::Added(Arc::clone(&node)));
 
         assert_eq!((volumes.nodes.len(), Arc::strong_count(&node)), (1, 1));
-    }
-
-    #[test]
-    fn a_pod_that_needs_volume_population_avoids_older_agents() {
-        let mut volumes = Volumes::default();
-        let mut node = Node::default();
-        node.meta_mut().name = "a".into();
-        let refused = |volumes: &Volumes, wanted: &str| {
-            let mut pod = Pod::default();
-            pod.meta_mut().annotations.insert(fill::ANNOTATION.into(), wanted.into());
-            volumes.constraints(&pod, &[]).refusals.len()
-        };
-
-        let values = [r#"{"data": "Image"}"#, "{}", "of an earlier release"];
-        volumes.apply_node(&Delta::Added(Arc::new(node.clone())));
-        assert_eq!(values.map(|wanted| refused(&volumes, wanted)), [1, 0, 0]);
-
-        volumes.has_changed = false;
-        node.status_mut().declared_features.push(features::FILL_VOLUMES.into());
-        volumes.apply_node(&Delta::Added(Arc::new(node)));
-        assert_eq!((volumes.has_changed, refused(&volumes, values[0])), (true, 0));
     }
 }

@@ -360,7 +360,7 @@ async fn join(
             Err(error) => error,
         };
 
-        if !matches!(error, StoreError::RunsElsewhere { .. } | StoreError::MemberDataLost { .. }) {
+        if !matches!(error, StoreError::RunsElsewhere { .. }) {
             refused_at = None;
         } else if refused_at.get_or_insert_with(Instant::now).elapsed() < timeout {
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -430,7 +430,6 @@ async fn try_to_join(
                 match request_replacement(&cluster_info, tls, member_id).await {
                     ReplaceOutcome::Removed => return Ok(None),
                     ReplaceOutcome::StillRunning => return Err(StoreError::RunsElsewhere { member_id, url }),
-                    ReplaceOutcome::Unsupported => return Err(StoreError::MemberDataLost { member_id, url }),
                     ReplaceOutcome::Failed(reason) => last = reason,
                 }
                 continue;

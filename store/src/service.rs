@@ -153,19 +153,6 @@ pub enum StoreError {
         /// The error from the last address that was tried.
         last: String,
     },
-    /// The data directory is empty, but the member was part of the cluster before. The leader runs an older release,
-    /// which cannot replace the member.
-    #[error(
-        "member {member_id:x} has been part of this cluster, {url} says, and its data directory is empty now: a member without its data must \
-         not vote again. Members of this release take it in again by themselves, and an earlier one runs there: remove the member (etcdctl member remove \
-         {member_id:x}) and start it again"
-    )]
-    MemberDataLost {
-        /// The member.
-        member_id: u64,
-        /// The address of the member that reported this.
-        url: String,
-    },
     /// The data directory is empty, and another process is running with the member's data.
     #[error(
         "member {member_id:x} runs elsewhere with its data, {url} says, and the data directory here is empty: name the right directory, or end \

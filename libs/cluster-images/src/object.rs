@@ -3,7 +3,7 @@
 #![allow(missing_docs, reason = "images.proto describes the fields")]
 
 use minipod_proto::{
-    Kind, features, images,
+    Kind, images,
     v1::{Condition, Document, Node, Object, ObjectMeta},
 };
 use serde::{Deserialize, Serialize};
@@ -18,10 +18,10 @@ pub const REDUNDANT: &str = "Redundant";
 /// The readable part of an object's name is truncated to this length, because a name has at most 253 bytes.
 const READABLE_NAME_BYTES: usize = 200;
 
-/// Whether a node's agent supports cluster images.
+/// Whether a node can store cluster images.
 #[must_use]
 pub fn can_hold_replicas(node: &Node) -> bool {
-    node.declares(features::CLUSTER_IMAGES)
+    node.has_agent()
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]

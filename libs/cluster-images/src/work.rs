@@ -3,10 +3,10 @@
 //! replicated across nodes. Each agent receives a *table* of them, which says which nodes hold the replicas.
 
 use bytes::Bytes;
-use minipod_proto::volume_work::WantedImage;
 use minipod_proto::image_declarations::InspectedImage;
 use minipod_proto::image_pins::ImagePin;
 use minipod_proto::v1::{open_stream::Request, tunnel_frame::Frame};
+use minipod_proto::volume_work::WantedImage;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tonic::Status;
 
@@ -89,7 +89,7 @@ pub struct DescribedImage {
     pub names: Vec<String>,
     /// The API server fills in `load`, `current` and the nodes.
     pub version: ImageVersion,
-    /// The size of its layers after unpacking. Older agents leave it at 0.
+    /// The size of its layers after unpacking.
     #[serde(default)]
     pub unpacked_bytes: u64,
 }

@@ -367,10 +367,10 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
         SelectorOrAll(path) if labels(path).is_empty() => "<all>".to_owned(),
         SelectorOrAll(path) => labels(path),
         Computed(make) => make(&object),
-        Cell::Maintenance(make) => {
-            let maintenance = document.read::<BackupDestination>().unwrap_or_default().care();
-            or_none(&make(&maintenance, now).unwrap_or_default())
-        }
+        Cell::Maintenance(make) => match document.read::<BackupDestination>().unwrap_or_default().care() {
+            Ok(maintenance) => or_none(&make(&maintenance, now).unwrap_or_default()),
+            Err(_) => "<unreadable>".to_owned(),
+        },
     };
     shown(document.kind_of().unwrap_or(Kind::Custom), is_wide).map(cell).collect()
 }

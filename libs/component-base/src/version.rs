@@ -16,7 +16,7 @@ pub fn set_commit(commit: &str) {
     }
 }
 
-/// The version with the commit if that is known, as in `0.1.0+892139e`.
+/// The version with the commit if that is known, as in `1.2.0+abc1234`.
 #[must_use]
 pub fn full() -> &'static str {
     WITH_COMMIT.get().map_or(VERSION, String::as_str)

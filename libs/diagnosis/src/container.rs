@@ -9,8 +9,8 @@ use minipod_proto::{
 };
 
 use crate::{
-    Cause, Context, Crash, Diagnosis, Exit, FailedProbe, FinishedRun, ProbeReport, RootCause, RunOutcome, compat,
-    crash_of,
+    Cause, Context, Crash, Diagnosis, Exit, FailedProbe, FinishedRun, ProbeReport, RootCause, RunOutcome, crash_of,
+    kubernetes_messages,
     pod::{GRACE_S, explain_creation},
     references::missing_environment,
     startup_allowance_s,
@@ -139,7 +139,7 @@ impl<'a> Subject<'a> {
                 Diagnosis { root, ..self.with(Cause::Misconfigured { reason, message }) }
             }
             reason if reason.lacks_image() || reason.is_failed_pull() => {
-                let message = compat::pull_error(&message).to_owned();
+                let message = kubernetes_messages::pull_error(&message).to_owned();
                 let pull_policy = self.spec.image_pull_policy.clone();
                 self.with(Cause::ImageMissing { image: self.spec.image.clone(), pull_policy, reason, message })
             }

@@ -10,7 +10,7 @@ use minipod_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Context, Crash, Exit, FailedProbe, MemoryLimit, compat,
+    Context, Crash, Exit, FailedProbe, MemoryLimit,
     status::{must_keep_running, started_at, terminations},
 };
 
@@ -114,13 +114,19 @@ impl FinishedRun {
     pub fn may_be_probe_kill(&self, container: Option<&Container>) -> bool {
         match self.details {
             Some(details) => details.killed_for.is_some(),
-            None => container.is_some_and(|container| compat::may_be_probe_kill(container, self.exit_code)),
+            None => container.is_some_and(|container| fits_probe_kill(container, self.exit_code)),
         }
     }
 
     pub(crate) fn killed_for(&self) -> Option<FailedProbe> {
         self.details?.killed_for
     }
+}
+
+/// Whether an exit code fits a kill after a failed probe.
+fn fits_probe_kill(container: &Container, exit_code: i32) -> bool {
+    let mut probes = container.liveness_probe.iter().chain(&container.startup_probe);
+    probes.any(|probe| crate::probe::can_give_up(probe)) && (exit_code == 0 || KILL_EXIT_CODES.contains(&exit_code))
 }
 
 /// A container's last crash, and the termination that shows it. A planned restart supersedes earlier crashes.

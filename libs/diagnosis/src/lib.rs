@@ -7,11 +7,11 @@
 #![forbid(unsafe_code)]
 
 mod cause;
-mod compat;
 mod container;
 mod context;
 mod diagnosis;
 mod exit;
+mod kubernetes_messages;
 mod messages;
 pub mod network;
 mod pod;

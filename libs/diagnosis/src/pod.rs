@@ -3,7 +3,7 @@
 use minipod_proto::{Phase, Resource, RestartPolicy, container_exits, defaults, node_loss, sleep, v1::Pod};
 
 use crate::{
-    Cause, Context, Diagnosis, RootCause, compat, diagnose_container, diagnose_containers, missing_config,
+    Cause, Context, Diagnosis, RootCause, diagnose_container, diagnose_containers, kubernetes_messages, missing_config,
     references::missing_claim,
     status::{all_containers, changed_at, last_transition, terminations},
 };
@@ -89,12 +89,12 @@ fn unscheduled(pod: &Pod, context: &Context) -> Diagnosis {
         && scheduled.reason != "SchedulingGated"
     {
         let message = scheduled.message.clone();
-        let node_selector = if compat::has_label_mismatch(&message) {
+        let node_selector = if kubernetes_messages::has_label_mismatch(&message) {
             spec.node_selector.iter().map(|(key, value)| format!("{key}={value}")).collect()
         } else {
             Vec::new()
         };
-        let has_cordoned_node = compat::has_cordoned_node(&message);
+        let has_cordoned_node = kubernetes_messages::has_cordoned_node(&message);
         return Diagnosis {
             root: missing_claim(pod, context),
             ..with(Cause::Unschedulable { message, node_selector, has_cordoned_node })

@@ -5,8 +5,6 @@ use minipod_proto::{
     v1::{Container, ContainerStateTerminated, ContainerStatus, Pod, Time},
 };
 
-use crate::compat;
-
 /// The containers of the pod's template with their statuses, init containers first.
 pub fn own_containers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
     let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
@@ -59,11 +57,8 @@ pub fn terminations(status: &ContainerStatus) -> impl Iterator<Item = &Container
 /// The whole restart delay that a container is waiting out.
 #[must_use]
 pub fn back_off_seconds(status: &ContainerStatus) -> Option<i64> {
-    let waiting = status.state.as_ref()?.waiting.as_ref()?;
-    match status.back_off_seconds {
-        0 => compat::back_off_seconds(&waiting.message),
-        seconds => Some(seconds.into()),
-    }
+    status.state.as_ref()?.waiting.as_ref()?;
+    (status.back_off_seconds != 0).then_some(status.back_off_seconds.into())
 }
 
 pub(crate) fn changed_at(pod: &Pod, condition: &str) -> Option<Time> {

@@ -9,7 +9,7 @@
 //! | `receive` | verifies and unpacks an uploaded release |
 //! | `launch` | starts a switch in a systemd unit of its own |
 //! | `serve` | handles the requests of `minictl upgrade` |
-//! | `local_clusters` | closes the directories of `minictl up` to other users |
+//! | `migrate` | closes the directories of `minictl up` to other users |
 //! | [`notify`] | reports a daemon's health to systemd, where a switch reads it |
 #![forbid(unsafe_code)]
 
@@ -17,7 +17,7 @@ mod error;
 mod keys;
 mod launch;
 mod layout;
-mod local_clusters;
+mod migrate;
 pub mod notify;
 mod receive;
 mod report;
@@ -28,6 +28,6 @@ mod tests;
 pub use error::InstallationError;
 pub use launch::is_switch_running;
 pub use layout::{INFO_FILE, Installation, Link, ROOT, read_info};
-pub use local_clusters::close_local_clusters;
+pub use migrate::close_local_clusters;
 pub use report::is_final;
 pub use serve::serve;

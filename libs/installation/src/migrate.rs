@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 
-/// Each has a subdirectory for each local cluster, as in `minictl/src/local_clusters.rs`.
+/// Each has a subdirectory for each local cluster, as in `minictl/core/src/local_clusters.rs`.
 const BASE_DIRS: [&str; 2] = ["/run/mp", "/var/lib/minipod-local"];
 
 /// Lets only root enter the directories of its local clusters, whether these run or only keep their data.

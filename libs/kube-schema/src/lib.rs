@@ -11,7 +11,7 @@
 //! - [`decodable`] finds values that Go's types cannot decode. [`timestamps`] repairs such values in stored objects.
 //! - [`check`] validates against the schema, and [`rules`] adds the validation specific to each kind.
 //! - [`semantic_equality`] keeps the stored representation of values that an update does not really change.
-//! - [`review`] chooses the review version for a webhook. [`go_compat`] adds the empty fields that webhooks expect.
+//! - [`review`] chooses the review version for a webhook. [`go_empty_members`] adds the empty fields that webhooks expect.
 //! - [`ineffective`] warns about fields that minipod stores but does not act on.
 //! - [`selection`] checks whether a Service selects the pods of a workload.
 //! - [`strategic`] applies strategic merge patches. [`three_way`] computes the patch of `kubectl apply`.
@@ -23,7 +23,7 @@ pub mod check;
 pub mod decodable;
 pub mod defaults;
 mod facts;
-pub mod go_compat;
+pub mod go_empty_members;
 pub mod ineffective;
 pub mod inlined;
 mod json_names;

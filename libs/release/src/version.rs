@@ -1,4 +1,4 @@
-//! Release versions, such as `0.2.0`, `0.2.0~rc1` or `0.1.3+20270104120000.05f262c`. They sort as dpkg sorts them,
+//! Release versions, such as `0.2.0`, `0.2.0~rc1` or `0.1.3+20270104120000.abc1234`. They sort as dpkg sorts them,
 //! because they are also the versions of the Debian package. The `semver` crate rejects `~`.
 
 use std::cmp::Ordering;

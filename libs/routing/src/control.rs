@@ -18,7 +18,7 @@ pub enum GatewayQuery {
     LogLines,
     /// Returns why the gateway cannot apply its routing table file; empty if it can.
     Problem,
-    /// Returns [`PONG`] once each worker thread has handled a message. Older gateways return nothing.
+    /// Returns [`PONG`] once each worker thread has handled a message.
     Ping,
     /// Waits until the gateway has loaded the current file of its routing table. The response is empty.
     AwaitTable,

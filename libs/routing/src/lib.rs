@@ -18,8 +18,7 @@
 //!
 //! During an upgrade, a gateway may be older than the API server, and it must not ignore an access rule that it does
 //! not know. The access rule types therefore reject unknown fields, and a gateway serves nothing for a row that it
-//! cannot parse. New fields are omitted when empty, so that an older gateway still serves the sites that do not use
-//! them.
+//! cannot parse. New fields are omitted when empty, so that only the sites that use them are affected.
 #![forbid(unsafe_code)]
 
 pub mod certificate_names;

@@ -34,7 +34,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
 /// The version of the protocol. Members of different versions reject each other.
 pub const VERSION: &str = "1";
@@ -299,8 +299,6 @@ pub enum ReplaceOutcome {
     Removed,
     /// The supposedly lost member was active recently, so it may still be running with its data.
     StillRunning,
-    /// The request reached a member that runs an older version, which does not support it.
-    Unsupported,
     /// The lost member was not removed, for this reason.
     Failed(String),
 }
@@ -327,11 +325,7 @@ pub async fn request_replacement(cluster_info: &ClusterInfo, tls: Option<&PeerTl
                 return ReplaceOutcome::Removed;
             }
             Ok(refused) if refused == EtcdError::MemberExists.to_string() => return ReplaceOutcome::StillRunning,
-            // A follower always rejects the request. That must not overwrite an earlier `Unsupported`, which may have
-            // come from the leader.
-            Ok(_) if last == ReplaceOutcome::Unsupported => {}
             Ok(refused) => last = ReplaceOutcome::Failed(format!("{url}: {refused}")),
-            Err(status) if status.code() == Code::Unimplemented => last = ReplaceOutcome::Unsupported,
             Err(status) => last = ReplaceOutcome::Failed(format!("{url}: {}", reason_of(&status))),
         }
     }

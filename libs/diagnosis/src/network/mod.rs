@@ -1,6 +1,6 @@
 //! Decides from all nodes' reports which nodes are to blame for a broken pod network.
 //!
-//! A node cannot tell a broken path from a peer that is down, restarting or too old to respond. So a path counts as
+//! A node cannot tell a broken path from a peer that is down or restarting. So a path counts as
 //! broken only if both of its ends report it. A node is blamed only on evidence from its own machine, or if two nodes
 //! that reach others confirm that it reaches nobody.
 
@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_proto::{
     Resource,
     encryption::{NETWORK_UNAVAILABLE_TAINT, is_absent, is_relay},
-    features::POD_PATH_PROBES,
     v1::{Node, PodPathFailure, Taint, Time, node_path},
 };
 
@@ -68,12 +67,8 @@ impl<'a> NetworkDiagnosis<'a> {
         }
 
         let reaches_nobody = |name: &str| {
-            if nodes[name].declares(POD_PATH_PROBES) {
-                failure_of(nodes[name])
-                    .is_some_and(|failure| failure.reached_nodes == 0 && !failure.lacked_nodes.is_empty())
-            } else {
-                lacked[name].len() + 1 == nodes.len()
-            }
+            failure_of(nodes[name])
+                .is_some_and(|failure| failure.reached_nodes == 0 && !failure.lacked_nodes.is_empty())
         };
         let mut isolated = BTreeSet::new();
         for (&name, others) in &broken {
@@ -269,7 +264,7 @@ fn lacked_nodes<'a>(nodes: &BTreeMap<&'a str, &'a Node>) -> BTreeMap<&'a str, BT
     lacked
 }
 
-/// Whether a node's failed probes show broken paths, rather than peers that are down or too old to respond. `broken`
+/// Whether a node's failed probes show broken paths, rather than peers that are down. `broken`
 /// has the other ends of its broken paths, and `ready` has all ready nodes.
 fn confirms_probes(node: &Node, broken: &BTreeSet<&str>, ready: &BTreeMap<&str, &Node>) -> bool {
     let Some(failure) = failure_of(node) else { return true };

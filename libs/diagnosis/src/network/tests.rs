@@ -15,7 +15,6 @@ fn node(notation: &str, mut probed_nodes: usize) -> Node {
     let mut words = notation.split_whitespace();
     let mut node = Node::default();
     node.meta_mut().name = words.next().expect("a name").to_owned();
-    node.status_mut().declared_features.push(POD_PATH_PROBES.to_owned());
     node.status_mut().set_condition("Ready", "True", "", "", Time::default());
 
     let mut failure = PodPathFailure::default();
@@ -36,7 +35,6 @@ fn node(notation: &str, mut probed_nodes: usize) -> Node {
             ("nat", _) => network.is_behind_nat = true,
             ("relay", _) => network.has_api_server = true,
             ("firewalld", _) => word.clone_into(&mut network.host_firewall),
-            ("old", _) => node.status_mut().declared_features.clear(),
             ("ring", _) => probed_nodes = failure.lacked_nodes.len(),
             ("down", _) => node.status_mut().conditions.clear(),
             _ => panic!("unknown word {word}"),
@@ -65,9 +63,9 @@ fn only_the_nodes_at_fault_are_blamed() {
     // The nodes that are blocked, that have other broken paths, and that get no new pods.
     for (cluster, blocked, with_paths, cut_off) in [
         ("a; b; c", "", "", ""),
-        // A peer that is down, restarting or old confirms nothing.
+        // A peer that is down or restarting confirms nothing.
         ("a -c; b -c; c", "", "", ""),
-        ("a -b -c; b old; c old", "", "", ""),
+        ("a -b -c; b; c", "", "", ""),
         ("a -c; b -c; c -a -b down", "", "", ""),
         // Two nodes: either one may be at fault, unless it has evidence of its own.
         ("a -b suspect; b -a", "", "ab", ""),
@@ -78,12 +76,11 @@ fn only_the_nodes_at_fault_are_blamed() {
         ("a -c; b -c; c -a -b", "", "cab", "c"),
         ("a -c suspect; b -c; c -a -b suspect", "c", "", "c"),
         ("a -c; b -c; c -a -b suspect no-udp", "", "cab", "c"),
-        ("a !c; b !c; c !a !b old", "", "cab", "c"),
         ("a -b; b -a; c", "", "ab", ""),
         ("a !b; b !a; c", "", "ab", ""),
         ("a -b -c; b -a -c; c down", "", "ab", ""),
-        // The silence of old and dead neighbours says nothing about a node's other paths.
-        ("a -b -c -d; b -a; c -a; d old", "", "abc", ""),
+        // The silence of restarting and dead neighbours says nothing about a node's other paths.
+        ("a -b -c -d; b -a; c -a; d", "", "abc", ""),
         ("a -d !b !c ring; b !a; c !a; d down", "", "abc", ""),
         ("a -b -c -d; b -a; c -a; d down", "", "abc", "a"),
         // Only the path probes fail, and pods work.

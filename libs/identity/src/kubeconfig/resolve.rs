@@ -21,7 +21,7 @@ impl Kubeconfig {
     /// The server and credentials of `context`, or of the current context if `context` is `None`. `path` is the path of
     /// the kubeconfig file. Relative paths in the kubeconfig are resolved against that file's directory.
     ///
-    /// A [`Login`] has no proxy. The client connects directly, as daemons of version 0.1.1 did, and a warning says so.
+    /// A [`Login`] has no proxy. The client connects directly, and a warning says so.
     ///
     /// # Errors
     /// As [`Kubeconfig::resolve`]. Also when the context sets `as` (impersonation), which a [`Login`] cannot hold.

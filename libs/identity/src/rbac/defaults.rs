@@ -283,7 +283,7 @@ const ROLES: &[(&str, &str, &[Rule])] = &[
     ("system:public-info-viewer", "", PUBLIC_INFO_VIEWER),
 ];
 
-/// Default roles that version 0.1.1 lacked, each with the group or account of its default binding (empty: none).
+/// Default roles that an existing cluster may lack, each with the group or account of its default binding (empty: none).
 /// [`super::applicable_defaults`] decides whether a cluster gets them.
 pub(super) const LATER_ROLES: &[(&str, &str, &[Rule])] = &[
     (
@@ -360,13 +360,6 @@ pub fn defaults() -> ClusterObjects {
         metadata.annotations.insert(AUTOUPDATE.to_owned(), "true".to_owned());
     }
     ClusterObjects { roles, bindings }
-}
-
-/// The binding that lets anyone who may write a Service set its `externalIPs`, as version 0.1.1 did. It is not a
-/// default binding: a cluster gets it once, when it is upgraded.
-#[must_use]
-pub fn external_ips_for_all() -> ClusterRoleBinding {
-    same_name(EXTERNAL_IPS, vec![Subject::group(AUTHENTICATED)])
 }
 
 /// A binding that has the same name as the role that it refers to.

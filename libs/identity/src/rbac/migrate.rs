@@ -2,9 +2,17 @@
 //! because it came with a Helm chart. Such a binding grants nothing, and an upgrade must not change that.
 
 use super::{
-    defaults::{BOOTSTRAPPING_LABEL, LATER_ROLES, defaults},
-    types::{ClusterObjects, Objects},
+    defaults::{BOOTSTRAPPING_LABEL, EXTERNAL_IPS, LATER_ROLES, defaults},
+    types::{ClusterObjects, ClusterRoleBinding, Objects, Subject},
 };
+use crate::user::AUTHENTICATED;
+
+/// The binding that lets anyone who may write a Service set its `externalIPs`, as version 0.1.1 did. It is not a
+/// default binding: a cluster gets it once, when it is upgraded.
+#[must_use]
+pub fn external_ips_for_all() -> ClusterRoleBinding {
+    ClusterRoleBinding::new(EXTERNAL_IPS, EXTERNAL_IPS, vec![Subject::group(AUTHENTICATED)])
+}
 
 /// The default roles and bindings that a cluster with these objects should have. Also returns a log message about each
 /// role that the cluster does not get.

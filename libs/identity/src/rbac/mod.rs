@@ -16,11 +16,11 @@ pub mod aggregate;
 pub mod defaults;
 mod denial;
 pub mod escalation;
+mod migrate;
 pub mod policy;
 pub mod reconcile;
 mod rule;
 pub mod types;
-mod upgrade;
 pub mod validate;
 
 #[cfg(test)]
@@ -29,13 +29,13 @@ mod random_tests;
 mod testing;
 
 pub use aggregate::aggregate;
-pub use defaults::{defaults, external_ips_for_all};
+pub use defaults::defaults;
 pub use denial::shell_quote;
 pub use escalation::EscalationError;
+pub use migrate::{applicable_defaults, external_ips_for_all};
 pub use policy::{Decision, PathRequest, Policy, Request};
 pub use reconcile::{Changes, reconcile};
 pub use types::{
     AggregationRule, ClusterObjects, ClusterRole, ClusterRoleBinding, Objects, PolicyRule, Role, RoleBinding, RoleRef,
     Subject,
 };
-pub use upgrade::applicable_defaults;

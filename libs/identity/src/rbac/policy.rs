@@ -114,17 +114,15 @@ impl Policy {
     #[must_use]
     pub fn new(objects: &Objects) -> Policy {
         let mut policy = Policy::default();
-        let cluster_roles = impersonation::cluster_roles_in_effect(&objects.cluster.roles);
-        let mut aggregated = aggregate::aggregate(&cluster_roles);
-        for role in cluster_roles.iter() {
+        let mut aggregated = aggregate::aggregate(&objects.cluster.roles);
+        for role in &objects.cluster.roles {
             let name = &role.metadata.name;
             let rules = aggregated.remove(name).unwrap_or_else(|| role.rules.clone());
             policy.add_role("", name, rules);
         }
 
         for role in objects.roles.iter().filter(|role| !role.metadata.namespace.is_empty()) {
-            let rules = impersonation::rules_in_effect(&role.metadata, &role.rules);
-            policy.add_role(&role.metadata.namespace, &role.metadata.name, rules);
+            policy.add_role(&role.metadata.namespace, &role.metadata.name, role.rules.clone());
         }
 
         policy.roles.sort_unstable_by(|one, other| one.key().cmp(&other.key()));

@@ -66,7 +66,7 @@ impl ProtectedFile {
         self
     }
 
-    /// Lets administrators and earlier releases change the file. Valid new content replaces the copy, unless it is
+    /// Lets administrators and their tools change the file. Valid new content replaces the copy, unless it is
     /// what damage would leave: the beginning of the copy, the copy with one different byte, or binary data for text.
     #[must_use]
     pub fn editable(mut self) -> Self {

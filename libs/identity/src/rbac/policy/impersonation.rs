@@ -1,17 +1,8 @@
 //! The verbs of constrained impersonation (KEP-5284). With them, a role lets a user impersonate someone for specific
 //! requests only. `impersonate:MODE` selects the identities, and `impersonate-on:MODE:VERB` selects the requests.
 
-use std::borrow::Cow;
-
-use minipod_proto::v1::ObjectMeta;
-
-use crate::rbac::types::{ClusterRole, PolicyRule};
-
 /// The API group of the identities in rules.
 pub const GROUP: &str = "authentication.k8s.io";
-/// The annotation that enables a role's constrained impersonation verbs. Earlier versions stored these verbs but
-/// ignored them, and an upgrade must not grant new permissions.
-pub const ENABLE_ANNOTATION: &str = "minipod.dev/constrained-impersonation";
 
 /// The kind of identity that a user impersonates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,52 +54,14 @@ pub fn is_constrained_verb(verb: &str) -> bool {
     is_identity_verb(verb) || on.is_some_and(|(name, _)| Mode::ALL.into_iter().any(|mode| mode.name() == name))
 }
 
-/// Whether a role with these rules uses constrained impersonation verbs but lacks the [`ENABLE_ANNOTATION`].
-#[must_use]
-pub fn has_inactive_verbs(meta: &ObjectMeta, rules: &[PolicyRule]) -> bool {
-    !meta.annotations.contains_key(ENABLE_ANNOTATION)
-        && rules.iter().flat_map(|rule| &rule.verbs).any(|it| is_constrained_verb(it))
-}
-
-impl ClusterRole {
-    /// The rules that the role's author has written. An aggregated role has none.
-    #[must_use]
-    pub fn own_rules(&self) -> &[PolicyRule] {
-        if self.aggregation_rule.is_some() { &[] } else { &self.rules }
-    }
-}
-
-/// A role's rules, without constrained impersonation verbs that the annotation has not enabled.
-pub(super) fn rules_in_effect(meta: &ObjectMeta, rules: &[PolicyRule]) -> Vec<PolicyRule> {
-    let mut rules = rules.to_vec();
-    if has_inactive_verbs(meta, &rules) {
-        rules.retain_mut(|rule| {
-            rule.verbs.retain(|verb| !is_constrained_verb(verb));
-            !rule.verbs.is_empty()
-        });
-    }
-    rules
-}
-
-/// The cluster roles without their inactive verbs, so that no aggregated role collects these.
-pub(super) fn cluster_roles_in_effect(roles: &[ClusterRole]) -> Cow<'_, [ClusterRole]> {
-    if !roles.iter().any(|role| has_inactive_verbs(&role.metadata, role.own_rules())) {
-        return Cow::Borrowed(roles);
-    }
-    let in_effect =
-        |role: &ClusterRole| ClusterRole { rules: rules_in_effect(&role.metadata, &role.rules), ..role.clone() };
-    Cow::Owned(roles.iter().map(in_effect).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use minipod_proto::v1::LabelSelector;
 
-    use super::*;
     use crate::{
         User,
         rbac::{
-            AggregationRule, ClusterRoleBinding, Objects, Policy, Role, RoleBinding, RoleRef, Subject,
+            AggregationRule, ClusterRole, ClusterRoleBinding, Objects, Policy, Role, RoleBinding, RoleRef, Subject,
             testing::{allows, rule},
         },
     };
@@ -116,14 +69,12 @@ mod tests {
     const AS_ACCOUNT: &str = "impersonate:serviceaccount serviceaccounts.authentication.k8s.io";
 
     /// A policy in which the user eve has these rules in the namespace `a`. `role_kind` is the kind of her role.
-    fn policy(role_kind: &str, rules: &[&str], is_annotated: bool) -> Policy {
-        let mut source = ClusterRole::new("source", rules.iter().map(|text| rule(text)).collect());
-        source.metadata.annotations.extend(is_annotated.then(|| (ENABLE_ANNOTATION.to_owned(), "true".to_owned())));
+    fn policy(role_kind: &str, rules: &[&str]) -> Policy {
+        let source = ClusterRole::new("source", rules.iter().map(|text| rule(text)).collect());
         let mut objects = Objects::default();
         let eve = vec![Subject::user("eve")];
         if role_kind == "namespaced" {
-            let mut role = Role::new("a", "source", source.rules);
-            role.metadata.annotations = source.metadata.annotations;
+            let role = Role::new("a", "source", source.rules);
             let role_ref = RoleRef { kind: "Role".into(), ..RoleRef::cluster_role("source") };
             objects.roles.push(role);
             objects.bindings.push(RoleBinding::new("a", "b", role_ref, eve));
@@ -138,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_verbs_grant_nothing_without_the_annotation() {
+    fn every_kind_of_role_grants_the_verbs() {
         let eve = User::new("eve", []);
         let rules = [
             "impersonate:serviceaccount authentication.k8s.io serviceaccounts -",
@@ -146,13 +97,11 @@ mod tests {
         ];
 
         for role_kind in ["source", "aggregated", "namespaced"] {
-            for is_annotated in [false, true] {
-                let policy = policy(role_kind, &rules, is_annotated);
-                let found = [AS_ACCOUNT, "impersonate-on:serviceaccount:list pods", "get pods"]
-                    .map(|request| allows(&policy, &eve, request, "a", ""));
-                assert_eq!(found, [is_annotated, is_annotated, true], "{role_kind}");
-                assert_eq!(policy.covers(&eve, "a", &[rule(rules[0])]).is_ok(), is_annotated, "{role_kind}");
+            let policy = policy(role_kind, &rules);
+            for request in [AS_ACCOUNT, "impersonate-on:serviceaccount:list pods", "get pods"] {
+                assert!(allows(&policy, &eve, request, "a", ""), "{role_kind}: {request}");
             }
+            assert!(policy.covers(&eve, "a", &[rule(rules[0])]).is_ok(), "{role_kind}");
         }
     }
 
@@ -163,7 +112,7 @@ mod tests {
         for (text, want) in
             [("* * * -", true), ("* authentication.k8s.io * -", false), ("* * serviceaccounts -", false)]
         {
-            let policy = policy("source", &[text, "* - pods -"], false);
+            let policy = policy("source", &[text, "* - pods -"]);
             assert_eq!(allows(&policy, &eve, AS_ACCOUNT, "a", ""), want, "{text}");
             assert_eq!(policy.covers(&eve, "a", &wanted).is_ok(), want, "{text}");
             assert!(policy.covers(&eve, "a", &[rule(text)]).is_ok(), "{text}");
