@@ -2,9 +2,8 @@
 //!
 //! The file begins with a snapshot: a complete `NetworkRules` protobuf message. Each change is appended as field 15, so
 //! the cost for the writer and the reader is proportional to the change. When the changes outgrow the snapshot, the
-//! agent rewrites the file. A file from version 0.1.1 is a snapshot without changes. The agent does not fsync the file,
-//! so after a power failure a reader applies the changes up to the first corrupt one. The snapshot and each change begin
-//! with their checksum.
+//! agent rewrites the file. The agent does not fsync the file, so after a power failure a reader applies the changes up
+//! to the first corrupt one. The snapshot and each change begin with their checksum.
 //!
 //! The fuzz target `rules_file` includes this module, so it uses no other module of its crate.
 

@@ -137,7 +137,7 @@ impl Zone {
             return self.addresses_for(client, &client.namespace, &services);
         }
 
-        // A Service from an earlier release, or from a manifest, has only its own name.
+        // A Service from a manifest has only its own name.
         if !short.contains('.')
             && let Some(records) = self.find(&format!("{short}{domain}"))
         {

@@ -16,8 +16,8 @@ use super::Digest;
 use super::pull::Credentials;
 use super::recent_set::RecentSet;
 
-/// The permissions for an image, by repository, because a registry authorizes per repository. Empty if an older agent
-/// loaded the image and recorded no permissions. All pods may use such an image.
+/// The permissions for an image, by repository, because a registry authorizes per repository. Empty if the image was
+/// loaded without a name. All pods may use such an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Access(BTreeMap<String, Grant>);

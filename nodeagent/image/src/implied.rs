@@ -37,7 +37,7 @@ fn read(layer: &Path) -> Result<Paths, ImageError> {
     let file = layer.join(FILE);
     match std::fs::read(&file) {
         Ok(text) => Ok(text.split(|byte| *byte == 0).filter(|path| !path.is_empty()).map(<[u8]>::to_vec).collect()),
-        // The layer implies no directories, or an older agent unpacked it without a list.
+        // The layer implies no directories.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Paths::new()),
         Err(error) => Err(io_error("read", &file)(error)),
     }

@@ -152,7 +152,7 @@ pub struct ImageRecord {
     /// deletion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) name_origins: BTreeMap<String, NameOrigin>,
-    /// The names that have moved to newer images. `None` if an older agent did not record them.
+    /// The names that have moved to newer images. `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) former_names: Option<RecentSet<String>>,
     /// Whether all names were from registries, when the image last lost one to a newer image.
@@ -160,7 +160,7 @@ pub struct ImageRecord {
     pub was_pulled: bool,
     /// How to run the image's process.
     pub config: ImageConfig,
-    /// False if an agent of an earlier release wrote the record. It dropped the healthcheck and the exposed ports.
+    /// False if the image may have a healthcheck or exposed ports that `config` lacks.
     #[serde(default)]
     pub(super) has_all_declarations: bool,
     /// The architecture in the image's config, if it is not the node's. Otherwise empty.
@@ -223,8 +223,8 @@ impl ImageRecord {
         self.names.iter().map(String::as_str).chain(digests.map(Digest::as_str))
     }
 
-    /// Whether a tag resolves or once resolved to this image on this node. Of an image that lost its names under an
-    /// older agent, only the repositories are known.
+    /// Whether a tag resolves or once resolved to this image on this node. If the former names of an image
+    /// are unknown, its repositories decide.
     #[must_use]
     pub fn has_had_name(&self, tag: &Reference) -> bool {
         let Some(name) = tag.name() else { return false };

@@ -636,19 +636,6 @@ fn nothing_stays_of_an_archive_with_one_bad_layer() {
 }
 
 #[test]
-fn a_record_of_an_older_agent_is_known_by_its_digest() {
-    let dir = tempfile::tempdir().expect("tempdir");
-    let image =
-        load(&store(dir.path()), dir.path(), &oci(&[tarball(&[(FILE, "a", "a")])], no_change), "").expect("load");
-    let file = dir.path().join(format!("images/{}.json", image[0].id.hex()));
-    let mut record: serde_json::Value = serde_json::from_slice(&fs::read(&file).expect("read")).expect("JSON");
-    record.as_object_mut().expect("an object").remove("digests").expect("there");
-    fs::write(&file, record.to_string()).expect("written");
-    let pinned = format!("minipod.local/x@{}", image[0].manifest_digest.as_ref().expect("of an archive"));
-    assert_eq!(store(dir.path()).get(&pinned).map(|found| found.id), Some(image[0].id.clone()));
-}
-
-#[test]
 fn crash_leftovers_are_removed_at_the_next_start() {
     let dir = tempfile::tempdir().expect("tempdir");
     let layer = tarball(&[(FILE, "a", "a")]);

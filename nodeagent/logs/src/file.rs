@@ -265,7 +265,7 @@ fn successor(path: &Path, current: &File) -> io::Result<Option<File>> {
 }
 
 /// The number of lines between the end of `current` and the beginning of `next`. 0 if the supervisor has not stored the
-/// line numbers, because it is an older version or the file system has no extended attributes.
+/// line numbers, because the file system has no extended attributes.
 fn lines_between(current: &File, next: &File) -> u64 {
     let Some(read) = line_count::get(current, line_count::AFTER) else { return 0 };
     for _ in 0..MAX_ABSENT {

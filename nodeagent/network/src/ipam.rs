@@ -156,7 +156,7 @@ impl Ipam {
     }
 }
 
-/// The file of a pod's address or ports. An earlier release deletes the copies as broken entries, so none is outdated.
+/// The file of a pod's address or ports.
 pub(super) fn protected(path: &Path) -> ProtectedFile {
     ProtectedFile::new(path).with_fsync(Fsync::Nothing)
 }

@@ -95,11 +95,6 @@ pub(super) fn set_alias(name: &str, alias: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(named(name, [LinkAttribute::IfAlias(alias.to_owned())]))
 }
 
-/// Puts a link into a group, which firewall rules can test.
-pub(super) fn set_group(name: &str, group: u32) -> RouteNetlinkMessage {
-    RouteNetlinkMessage::SetLink(named(name, [LinkAttribute::Group(group)]))
-}
-
 /// Keeps the kernel from giving a link an IPv6 address. The pod network needs none, and the bridge would carry the
 /// announcement of each new address to all pods of the node. Fails with EAFNOSUPPORT if the kernel has no IPv6.
 pub(super) fn set_no_link_local(name: &str) -> RouteNetlinkMessage {

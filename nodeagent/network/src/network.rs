@@ -235,7 +235,6 @@ impl Network {
         };
         let outcome = shared.prepare_machine().and(applied).map_err(|error| error.to_string());
         shared.lock().rules_outcome = outcome;
-        shared.group_veths()?;
 
         let reaper = thread::Builder::new().name("veth-reaper".to_owned()).spawn({
             let shared = Arc::clone(&shared);
@@ -702,19 +701,6 @@ impl Shared {
             Err(error) if is_errno(&error, Errno::EEXIST) => Err(netlink_error("create eth0 for", name, error)),
             Err(error) => Err(creation_error("create veth", "veth", name, error)),
         }
-    }
-
-    /// Assigns the veths of running pods to their interface groups. Agents before version 0.1.2 created them without
-    /// one.
-    fn group_veths(&self) -> Result<(), NetError> {
-        let state = &mut *self.lock();
-        for link in self.veths(&mut state.netlink)? {
-            let Some(ip) = link.alias.strip_prefix(ALIAS).and_then(|uid| state.ipam.get(uid)) else { continue };
-            let grouped = state.netlink.call(links::set_group(&link.name, group_of(ip)), 0);
-            // The veth of a terminating pod may be gone by now.
-            ignore_errno(grouped, Errno::ENODEV).map_err(|e| netlink_error("set the group of veth", &link.name, e))?;
-        }
-        Ok(())
     }
 
     /// The agent's veths on this bridge.

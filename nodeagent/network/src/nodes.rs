@@ -264,7 +264,6 @@ impl OtherNodes {
             wanted,
             stage: if problem.is_some() || lacks_nodes { Stage::Off } else { wanted },
             problem,
-            awaits_sources: self.view.awaits_sources,
             implementation: self.encryption.implementation(),
             replacements: self.encryption.replacements,
             key: self.encryption.key(),

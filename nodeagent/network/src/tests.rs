@@ -677,7 +677,7 @@ fn pod_traffic_passes_the_host_firewall() {
     });
 }
 
-/// The node has the rules that version 0.1.1 installed alongside Docker. The backend simulates a pod on another node.
+/// The host firewall forwards only traffic of the pods' bridge. The backend simulates a pod on another node.
 #[test]
 fn node_port_traffic_passes_the_host_firewall_to_other_nodes() {
     use minipod_proto::v1::ServiceRoute;

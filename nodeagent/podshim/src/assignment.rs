@@ -8,7 +8,7 @@
 /// The first argument of a spare supervisor.
 pub const SPARE: &str = "--spare";
 /// A spare sends this byte when it is ready. If it has prepared a network namespace for the pod, the namespace's
-/// descriptor comes with the byte. Old versions of the supervisor do not support spare mode and never send it.
+/// descriptor comes with the byte.
 pub const READY: u8 = b'r';
 /// Mount options of the tmpfs at each pod's /dev/shm, with the usual 64 MiB. The kernel charges a page to the container
 /// that uses it first. Spares prepare such a tmpfs.

@@ -61,8 +61,7 @@ pub enum SupervisorLiveness {
 /// The last state that the supervisor has saved.
 #[must_use]
 pub fn saved_state(dir: &Path) -> Option<State> {
-    let read = |name: &str| State::decode(std::fs::read(dir.join(name)).ok()?.as_slice()).ok();
-    read(files::STATE).or_else(|| read(files::NEW_STATE))
+    State::decode(std::fs::read(dir.join(files::STATE)).ok()?.as_slice()).ok()
 }
 
 /// The saved events that the node agent has not acknowledged. An incomplete last event is skipped: the supervisor died

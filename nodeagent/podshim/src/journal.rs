@@ -143,10 +143,5 @@ mod tests {
             write_state(dir.path(), &State { sandbox, ..State::default() });
             assert_eq!(saved_state(dir.path()).map(|state| state.sandbox), Some(sandbox));
         }
-
-        // Simulate an older supervisor that died after it had removed the old state file, but before it had renamed the
-        // new file.
-        std::fs::rename(dir.path().join(files::STATE), dir.path().join(files::NEW_STATE)).expect("rename");
-        assert_eq!(saved_state(dir.path()).map(|state| state.sandbox), Some(2));
     }
 }

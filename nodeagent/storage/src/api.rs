@@ -9,7 +9,7 @@ use minipod_proto::v1::{
 };
 use tokio::sync::watch;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use crate::MountError;
 
@@ -53,9 +53,6 @@ impl Api {
 async fn await_response<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, MountError> {
     match tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(|_| no_server())? {
         Ok(response) => Ok(response.into_inner()),
-        Err(status) if status.code() == Code::Unimplemented => {
-            Err(MountError::Api("the API server is of an earlier release: upgrade it".to_owned()))
-        }
         Err(status) => Err(MountError::Api(status.message().to_owned())),
     }
 }

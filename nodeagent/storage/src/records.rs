@@ -103,11 +103,6 @@ impl MountRecords {
 
         let mut entries = BTreeMap::new();
         for path in files.iter().filter(|path| path.extension().is_some_and(|extension| extension == "json")) {
-            if is_leftover(path, &dir.with_file_name("pods")) {
-                ignore_disk_failure(protected(path).remove()).map_err(file_error("remove", path))?;
-                continue;
-            }
-
             let read = protected(path).read().and_then(|bytes| Ok(serde_json::from_slice::<MountRecord>(&bytes)?));
             let record = read.map_err(file_error("read the record of a mounted volume", path))?;
             entries.insert(record.target.clone(), Entry { record, check_at: Some(Instant::now()) });
@@ -207,12 +202,6 @@ fn protected(path: &Path) -> ProtectedFile {
     ProtectedFile::new(path).validated_by(is_valid).editable().with_remedy(remedy)
 }
 
-/// Whether only the copy of a record is left, and its pod is gone. An earlier release leaves that after an unmount.
-fn is_leftover(path: &Path, pods_dir: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    !path.exists() && name.split_once('_').is_some_and(|(pod_uid, _)| !pods_dir.join(pod_uid).exists())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -243,18 +232,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_missing_record_returns_only_while_its_pod_exists() {
+    async fn a_missing_record_returns_from_its_copy() {
         let dir = tempfile::tempdir().expect("tempdir");
         let load = || MountRecords::load(dir.path().join("mounts")).expect("loaded");
         let record = MountRecord { target: "/a".into(), pod_uid: "u".into(), ..MountRecord::default() };
         let path = load().path(&record);
         load().save(&record).await.expect("saved");
 
-        std::fs::create_dir_all(dir.path().join("pods/u")).expect("the pod's directory");
         std::fs::remove_file(&path).expect("removed");
         assert_eq!(load().get(&record.target).as_ref(), Some(&record));
-
-        std::fs::remove_dir(dir.path().join("pods/u")).and_then(|()| std::fs::remove_file(&path)).expect("removed");
-        assert_eq!(load().get(&record.target), None);
     }
 }

@@ -60,7 +60,7 @@ impl Address {
     /// Parses a mirror's address into all its possible interpretations, in the order in which the agent tries them.
     ///
     /// A path without `v2` is ambiguous. For `host/cache` the agent first tries `host/v2/cache/NAME`. Then it tries
-    /// `host/cache/v2/NAME`, which was the meaning in minipod 0.1.0.
+    /// `host/cache/v2/NAME`.
     ///
     /// # Errors
     /// As [`Address::parse`].
@@ -73,8 +73,8 @@ impl Address {
         }
 
         match (address, Self::parse(&format!("{text}/v2"))) {
-            (Ok(address), legacy) => Ok(std::iter::once(address).chain(legacy).collect()),
-            (Err(_), Ok(legacy)) => Ok(vec![legacy]),
+            (Ok(address), below_path) => Ok(std::iter::once(address).chain(below_path).collect()),
+            (Err(_), Ok(below_path)) => Ok(vec![below_path]),
             (Err(problem), Err(_)) => Err(problem),
         }
     }

@@ -139,7 +139,7 @@ impl ImageStore {
         Ok(if checksums.is_from_source { LayerHealth::Intact } else { LayerHealth::Unproven })
     }
 
-    /// `absence` says why the layer has no usable checksums. Earlier releases wrote none.
+    /// `absence` says why the layer has no usable checksums.
     fn record_first_sight(&self, layer: &Digest, absence: &io::Error, pass: &Pass) -> Result<LayerHealth, FileError> {
         let dir = self.layers.layer_dir(layer);
         let checksums = Checksums::at_first_sight(&dir, pass)?;

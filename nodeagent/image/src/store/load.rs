@@ -421,16 +421,7 @@ impl ImageStore {
         let mut changed = Vec::new();
         for other in self.all() {
             if other.id == record.id {
-                let mut access = other.access.clone();
-                if access.is_empty() {
-                    // An old record without permissions allows all pods. The merge below would lose that meaning, so it
-                    // is first turned into an explicit permission for all pods in each repository.
-                    for name in other.repositories() {
-                        access.grant(&record.id, &name, None);
-                    }
-                }
-
-                record.access.merge_older(&access);
+                record.access.merge_older(&other.access);
                 record.former_names.clone_from(&other.former_names);
                 for (name, digest) in &other.pulled {
                     record.pulled.entry(name.clone()).or_insert_with(|| digest.clone());

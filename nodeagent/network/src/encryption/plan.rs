@@ -129,14 +129,8 @@ impl PlanInputs<'_> {
             return None;
         }
 
-        let mut ranges: Vec<Cidr> = self.cluster_cidr.into_iter().chain(view.service_cidr).collect();
-        let mut allowed_sources = view.cluster_ip_sources.clone();
-        if view.awaits_sources {
-            // Any network may turn out to be allowed, so the node protects only the addresses that no setting can
-            // expose.
-            ranges.clear();
-            allowed_sources = vec![Cidr { base: Ipv4Addr::UNSPECIFIED, prefix: 0 }];
-        }
+        let ranges: Vec<Cidr> = self.cluster_cidr.into_iter().chain(view.service_cidr).collect();
+        let allowed_sources = view.cluster_ip_sources.clone();
 
         let others = view.nodes().iter().filter(|node| !self.is_here(node.pod_cidr, node.address));
         let mut in_use = vec![config.pod_cidr, Cidr::around(NAMESERVER, 32)];

@@ -39,9 +39,8 @@ pub(crate) struct ClusterView {
     /// The machines outside the cluster that may use cluster IPs.
     #[serde(default)]
     pub(crate) cluster_ip_sources: Vec<Cidr>,
-    /// True from an upgrade until an API server has sent `cluster_ip_sources`. Cluster IPs stay open until then, so
-    /// that the allowed machines lose no packet.
-    #[serde(default = "true_in_older_files")]
+    /// Always false. It is written for 0.1.3, which opens the cluster IPs to everybody if the key is missing.
+    #[serde(skip_deserializing)]
     pub(crate) awaits_sources: bool,
     /// `None` until an API server has sent the other nodes. The existing unencrypted routes stay until then.
     pub(crate) nodes: Option<Vec<OtherNode>>,
@@ -52,10 +51,6 @@ pub(crate) struct ClusterView {
     /// The nodes whose unencrypted traffic needs the VXLAN tunnel. This is remembered for when encryption is turned
     /// off, because an encrypted node cannot probe it.
     pub(crate) tunnelled: BTreeSet<Ipv4Addr>,
-}
-
-fn true_in_older_files() -> bool {
-    true
 }
 
 /// The stage that the agent with this data directory has last saved.
@@ -74,8 +69,8 @@ impl ClusterView {
         self.nodes.as_deref().unwrap_or_default()
     }
 
-    /// An API server sends no peers in encryption stage `Off`, or if its version does not support stages. The previous
-    /// peers are then kept.
+    /// An API server sends no peers in encryption stage `Off`. The previous peers are then kept, as they are without a
+    /// stage.
     pub(crate) fn set_nodes(&mut self, stage: Option<Stage>, nodes: &[OtherNode], peers: &[Peer]) {
         if stage.is_some_and(|stage| stage != Stage::Off) {
             self.peers = peers.to_vec();
@@ -152,7 +147,7 @@ mod tests {
     use crate::encryption::plan::tests::{node_of, peer};
 
     #[test]
-    fn an_api_server_without_stages_changes_neither_the_stage_nor_the_remaining_peers() {
+    fn an_update_without_a_stage_changes_neither_the_stage_nor_the_remaining_peers() {
         let peers = [peer(1), peer(2)];
         let nodes = peers.each_ref().map(node_of);
         let mut view = ClusterView::default();

@@ -54,9 +54,6 @@ pub struct EncryptionReport {
     /// Why the node has not reached `wanted`, and how to fix that. From [`Stage::Sending`] on, such a node drops the
     /// packets for other nodes.
     pub problem: Option<String>,
-    /// Whether cluster IPs are still open to all LAN neighbours, because no API server has sent the allowed source
-    /// ranges since the agent's upgrade.
-    pub awaits_sources: bool,
     /// "kernel" or "wireguard-go". Empty without a WireGuard device.
     pub implementation: &'static str,
     /// How often this agent has replaced a `wireguard-go` that did not respond.

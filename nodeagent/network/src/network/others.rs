@@ -101,10 +101,7 @@ impl Network {
             return;
         }
 
-        let updated = self.shared.update_others(|others| {
-            others.view.cluster_ip_sources = ranges.to_vec();
-            others.view.awaits_sources = false;
-        });
+        let updated = self.shared.update_others(|others| others.view.cluster_ip_sources = ranges.to_vec());
         if let Err(error) = updated {
             tracing::debug!(%error, "the next repair makes the routes and rules again");
         }

@@ -68,8 +68,8 @@ pub(super) fn add_changes(name: &str, old: Option<&BridgeFilter>, new: Option<&B
 }
 
 /// Chain `from_pod`: a pod sends only with its own addresses. An IPv4 packet for a neighbour's MAC address goes to the
-/// node instead, which routes it. Pods created by minipod 0.1.0 send such packets. An IPv6 packet with the
-/// [`SENDER_MARK`] passes, because the node's IPv6 table applies the policies to it.
+/// node instead, which routes it. An IPv6 packet with the [`SENDER_MARK`] passes, because the node's
+/// IPv6 table applies the policies to it.
 ///
 /// Chain `between_pods`: an isolated pod exchanges only ARP and unicast IPv4 with its neighbours. The bridge forwards
 /// the latter only with `br_netfilter`, after a Service's DNAT, and the connection rules then see it.

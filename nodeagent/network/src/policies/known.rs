@@ -5,7 +5,7 @@ use std::mem;
 use std::net::Ipv4Addr;
 
 use minipod_proto::policies::{Member, Members, NamedPort, PolicySet};
-use minipod_proto::v1::{NetworkRules, Pod, PodPolicy, SelectingPolicy};
+use minipod_proto::v1::{NetworkRules, Pod, SelectingPolicy};
 
 use super::PolicyPlan;
 use super::bridge_filter::BridgeFilter;
@@ -49,8 +49,6 @@ struct LocalPod {
 #[derive(Debug, Default)]
 pub struct KnownPolicies {
     selecting: PolicySet,
-    /// The policies from an API server of version 0.1.1, by key. They list their pods by address.
-    resolved: BTreeMap<String, PodPolicy>,
     /// By uid.
     pods: BTreeMap<String, LocalPod>,
     awaits_pods: bool,
@@ -62,8 +60,7 @@ pub struct KnownPolicies {
 impl KnownPolicies {
     /// Applies the policies in a message from the API server.
     pub fn apply_message(&mut self, message: NetworkRules) {
-        let Some(changes) = message.policy_changes else { return self.take_resolved(message) };
-        self.resolved.clear();
+        let Some(changes) = message.policy_changes else { return };
 
         // A policy's deletion may arrive before that of its pods. So all pods stay isolated until it is known which of
         // them were deleted.
@@ -85,18 +82,6 @@ impl KnownPolicies {
         self.selecting.apply(changes);
     }
 
-    fn take_resolved(&mut self, message: NetworkRules) {
-        if message.is_complete {
-            self.selecting = PolicySet::default();
-            self.resolved.clear();
-            self.restore(&BTreeMap::new());
-        }
-        for key in &message.removed_policies {
-            self.resolved.remove(key);
-        }
-        self.resolved.extend(message.policies.into_iter().map(|policy| (policy.key.clone(), policy)));
-    }
-
     /// Whether a follow-up message is expected, which lifts the isolation left by deleted policies.
     #[must_use]
     pub fn awaits_pods(&self) -> bool {
@@ -106,12 +91,7 @@ impl KnownPolicies {
     /// The message with all policies.
     #[must_use]
     pub fn complete(&self) -> NetworkRules {
-        NetworkRules {
-            policies: self.resolved.values().cloned().collect(),
-            policy_changes: self.resolved.is_empty().then(|| self.selecting.complete()),
-            is_complete: true,
-            ..NetworkRules::default()
-        }
+        NetworkRules { policy_changes: Some(self.selecting.complete()), is_complete: true, ..NetworkRules::default() }
     }
 
     /// The isolation that pods have from deleted policies, by uid.
@@ -259,12 +239,8 @@ impl KnownPolicies {
         }
         self.planned = planned;
 
-        for policy in self.resolved.values() {
-            table.add_resolved(policy, range);
-        }
-
         // A forged packet may harm a pod of any node.
-        let has_policies = !(table.is_empty() && self.selecting.is_empty() && self.resolved.is_empty());
+        let has_policies = !(table.is_empty() && self.selecting.is_empty());
         let bridge_filter = has_policies.then(|| BridgeFilter {
             range,
             no_ingress: table.isolated(Direction::Ingress),

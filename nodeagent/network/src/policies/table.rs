@@ -15,15 +15,14 @@ use std::slice;
 use std::sync::Arc;
 
 use minipod_proto::policies::{Member, Members, NamedPort, PolicySet};
-use minipod_proto::v1::pod_policy::Permit;
-use minipod_proto::v1::selecting_policy::{Port, Rule};
-use minipod_proto::v1::{PodPolicy, SelectingPolicy};
+use minipod_proto::v1::SelectingPolicy;
+use minipod_proto::v1::selecting_policy::Rule;
 use sha2::{Digest as _, Sha256};
 
 use super::Isolation;
 use super::matches::{self, PORT_FIELDS};
 use super::transaction::{Contents, SetKind, Transaction};
-use crate::{Cidr, DNS_PORT, firewall};
+use crate::{DNS_PORT, firewall};
 
 /// The chains that are attached to hooks.
 pub(super) const BASE_CHAINS: [&str; 3] = [Direction::Egress.chain(), Direction::Ingress.chain(), TO_NODE];
@@ -193,25 +192,6 @@ impl Table {
         self.add_policy(direction, name, pods.iter().map(|pod| pod.address), lines);
     }
 
-    /// Adds a policy from an API server of version 0.1.1, for those of its pods that are in `range`.
-    pub fn add_resolved(&mut self, policy: &PodPolicy, range: Cidr) {
-        let pods = policy.pods.iter().filter_map(|text| text.parse().ok());
-        let pods: BTreeSet<Ipv4Addr> = pods.filter(|address| range.contains(*address)).collect();
-        for pod in &pods {
-            self.isolate(*pod, Isolation { ingress: policy.isolates_ingress, egress: policy.isolates_egress });
-        }
-
-        for direction in Direction::BOTH {
-            let permits = match direction {
-                Direction::Ingress if policy.isolates_ingress && !pods.is_empty() => &policy.ingress,
-                Direction::Egress if policy.isolates_egress && !pods.is_empty() => &policy.egress,
-                _ => continue,
-            };
-            let lines = permits.iter().filter_map(|permit| permit_rule(permit, direction)).collect();
-            self.add_policy(direction, chain_name(direction, &policy.key), pods.iter().copied(), lines);
-        }
-    }
-
     fn add_policy(
         &mut self,
         direction: Direction,
@@ -354,19 +334,4 @@ fn add_base_chain(direction: Direction, name: &str, bridge: &str, out: &mut Stri
 fn chain_name(direction: Direction, key: &str) -> String {
     let digest = Sha256::digest(key).first_chunk().copied().map_or(0, u128::from_be_bytes);
     format!("{}_{digest:032x}", direction.chain())
-}
-
-/// `None` if the permit (a rule already resolved to addresses and ports) matches no IPv4 connection.
-fn permit_rule(permit: &Permit, direction: Direction) -> Option<String> {
-    let mut words = vec![matches::addresses(direction.peer(), matches::without(&permit.peers, &permit.except))?];
-    if !permit.receivers.is_empty() {
-        words.push(matches::addresses("daddr", matches::without(&permit.receivers, &[]))?);
-    }
-
-    if !permit.protocol.is_empty() {
-        let protocol = permit.protocol.clone();
-        let port = Port { protocol, first: permit.first_port, last: permit.last_port, name: String::new() };
-        words.push(matches::ports(&[port]).pop()?);
-    }
-    Some(words.join(" ") + " accept")
 }

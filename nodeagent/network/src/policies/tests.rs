@@ -8,8 +8,7 @@ use minipod_proto::policies::Member;
 use minipod_proto::v1::policy_changes::Group;
 use minipod_proto::v1::selecting_policy::{Block, Port, Rule};
 use minipod_proto::v1::{
-    Container, ContainerPort, LabelSelector, NetworkRules, ObjectMeta, Pod, PodPolicy, PolicyChanges, SelectingPolicy,
-    pod_policy::Permit,
+    Container, ContainerPort, LabelSelector, NetworkRules, ObjectMeta, Pod, PolicyChanges, SelectingPolicy,
 };
 
 use super::known::MAX_UNUSED_POLICIES;
@@ -435,30 +434,6 @@ fn only_the_connections_of_the_given_addresses_are_forgotten() {
             }
         });
     }
-}
-
-#[test]
-fn policies_of_an_older_api_server_hold() {
-    on_a_node(|dir| {
-        let mut node = Node::new(dir);
-        node.set(vec![policy("c", Some(Vec::new()), None)], Vec::new());
-        let permit = Permit {
-            peers: vec!["10.99.0.0/24".into()],
-            except: vec![ip(C).to_string()],
-            protocol: "UDP".into(),
-            first_port: 53,
-            last_port: 53,
-            receivers: vec![ip(B).to_string()],
-        };
-
-        let pods = vec![ip(B).to_string(), "10.99.1.2".into()];
-        let old =
-            PodPolicy { key: "n/p".into(), pods, isolates_ingress: true, ingress: vec![permit], ..Default::default() };
-        node.apply_message(NetworkRules { policies: vec![old], is_complete: true, ..NetworkRules::default() });
-        for (from, to, port, arrives) in [(A, B, 53, true), (A, B, 54, false), (C, B, 53, false), (A, C, 53, true)] {
-            node.expect(from, to, port, arrives);
-        }
-    });
 }
 
 #[test]

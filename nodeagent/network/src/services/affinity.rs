@@ -50,8 +50,7 @@ impl AffinityChain {
             let action =
                 format!("meta l4proto {protocol} update @{set} {{ ip saddr timeout {timeout_s}s }} dnat to {backend}");
 
-            // Earlier minipod versions use the same hash, so an upgrade moves no client. All nodes also make the same
-            // choice.
+            // The seed is fixed, so that all nodes make the same choice and an upgrade moves no client.
             let choice = match affinity.timeout_s {
                 None => format!("jhash ip saddr mod {count} seed 1 == {number}"),
                 Some(_) => format!("numgen random mod {} == 0", count - number),

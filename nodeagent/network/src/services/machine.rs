@@ -14,7 +14,7 @@ const LOCAL_API_PORT: u16 = 7650;
 /// The addresses of the cluster that no Service may take.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceExclusions {
-    /// The range of the cluster IPs. API servers of version 0.1.1 do not send it.
+    /// The range of the cluster IPs, once an API server has sent it.
     pub services: Option<Cidr>,
     /// The TCP ports of the API servers and of the datastore.
     pub servers: BTreeSet<SocketAddrV4>,

@@ -18,7 +18,7 @@ const MAX_SENDERS: usize = 4_096;
 const OUTDATED: u8 = 1;
 
 /// How unsuitable a node is as the owner of an address. The node with the lowest penalty wins. In a packet, it occupies
-/// the flag bits above [`OUTDATED`], which earlier releases leave empty.
+/// the flag bits above [`OUTDATED`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Penalty(u8);
 

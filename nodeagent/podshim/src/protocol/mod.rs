@@ -25,21 +25,12 @@ pub use spec::*;
 
 /// The version that this build writes, and the highest that it reads.
 pub const VERSION: u16 = 1;
-/// The feature level of this build, which [`State::version`] reports. The number increases with every new field that an
-/// old supervisor must not ignore:
-///
-/// - 2: [`Mount::sub_path`]
-/// - 3: [`Exec::terminal`]
-/// - 4: [`ContainerSpec::terminal`], [`ContainerSpec::stdin_once`], [`ContainerSpec::pid_of`], [`RequestKind::Attach`],
-///   [`Run::user`]
-/// - 5: [`RequestKind::Resize`]
-/// - 6: [`SandboxSpec::users`]
-/// - 7: [`ContainerSpec::apparmor_profile`], [`SandboxSpec::shared_memory`], [`MountKind::SharedMemory`]
-/// - 8: [`SandboxSpec::has_deadline`]
-/// - 9: [`RequestKind::Forget`]
-/// - 10: [`ContainerSpec::devices`], [`ContainerSpec::hooks`]
-/// - 11: [`Exec::user`], [`Exec::cwd`], [`Exec::is_detached`], and an [`Exec::env`] that replaces variables
+/// The feature level of this build, which [`State::version`] reports. The number increases with every new field that a
+/// supervisor must not ignore.
 pub const FEATURE_LEVEL: u32 = 11;
+/// The lowest feature level with which the agent starts containers. Supervisors outlive upgrades, so raising it makes
+/// users restart their pods.
+pub const MIN_FEATURE_LEVEL: u32 = 11;
 /// The maximum message size in bytes. It is several times as large as the spec of a container with the largest
 /// environment.
 pub const MAX_MESSAGE_BYTES: usize = 4 << 20;
@@ -57,8 +48,7 @@ pub mod files {
     pub const LOCK: &str = "shim.lock";
     /// The supervisor's [`super::State`]. It is replaced through [`NEW_STATE`], see [`minipod_fs::replace`].
     pub const STATE: &str = "shim.state";
-    /// The temporary name of the state file. If [`STATE`] is missing, this file has the state. A supervisor with a
-    /// [`super::FEATURE_LEVEL`] below 7 can leave the files like that.
+    /// The temporary name of the state file.
     pub const NEW_STATE: &str = "shim.state.new";
     /// The supervisor's [`super::Event`]s as frames. It writes each event here before it sends it. When the file is
     /// large and the agent has acknowledged all events, the supervisor starts a new file.

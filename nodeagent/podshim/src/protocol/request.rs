@@ -187,7 +187,7 @@ pub enum Input {
     #[prost(bytes = "vec", tag = "1")]
     Stdin(Vec<u8>),
     /// EOF on stdin. If an attached container's stdin stays open, the supervisor responds with `Done` when it has
-    /// written all input. Supervisors of version 0.1.1 do not respond.
+    /// written all input.
     #[prost(message, tag = "2")]
     StdinClosed(Empty),
     /// A signal, by its number.

@@ -101,7 +101,7 @@ pub struct SandboxStarted {
     /// The infra container's PID in the host's PID namespace.
     #[prost(uint32, tag = "1")]
     pub pause_pid: u32,
-    /// When the supervisor began and finished creating the sandbox. Older supervisors do not report it.
+    /// When the supervisor began and finished creating the sandbox.
     #[prost(message, optional, tag = "2")]
     pub timing: Option<Timing>,
 }
@@ -127,8 +127,7 @@ pub struct Started {
     /// Settings that the node could not apply. The agent reports them as pod Events.
     #[prost(string, repeated, tag = "6")]
     pub warnings: Vec<String>,
-    /// The period from the creation of the run's cgroup to the start of its process. Older supervisors do not report
-    /// it.
+    /// The period from the creation of the run's cgroup to the start of its process.
     #[prost(message, optional, tag = "7")]
     pub timing: Option<Timing>,
 }

@@ -69,21 +69,18 @@ pub fn requested_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&
 /// The name of a container's AppArmor profile. Empty if the container runs without a profile.
 ///
 /// A privileged container never gets the RuntimeDefault profile, as in other container runtimes. But it does get a
-/// Localhost profile that its manifest specifies. `can_set` says whether the pod's supervisor supports AppArmor
-/// profiles.
+/// Localhost profile that its manifest specifies.
 ///
 /// # Errors
 /// When the manifest requests a profile, but the node has no AppArmor or could not load the RuntimeDefault profile. If
 /// the manifest requests no profile there is no error: a container that cannot have the RuntimeDefault profile starts
-/// without a profile. So the containers of a pod whose supervisor is older and cannot set profiles can still be
-/// restarted.
-pub fn profile(pod: &Pod, container: &Container, node: &Support, can_set: bool) -> Result<String, AppArmorError> {
+/// without a profile.
+pub fn profile(pod: &Pod, container: &Container, node: &Support) -> Result<String, AppArmorError> {
     let requested = requested_profile(pod, container);
     let kind = requested.map(|requested| requested.r#type.as_str());
     let privileged = container.security_context.as_deref().is_some_and(is_privileged);
     match (kind, node) {
         (Some("Unconfined"), _) | (None, Support::None) => Ok(String::new()),
-        (None, _) if !can_set => Ok(String::new()),
         (Some(_), Support::None) => Err(AppArmorError::NotEnabled),
         (Some("Localhost"), _) => {
             Ok(requested.map(|requested| requested.localhost_profile.clone()).unwrap_or_default())
@@ -248,17 +245,10 @@ mod tests {
             for (node, wanted) in [(&Support::None, without), (&enabled, with), (&bare, unloaded)] {
                 let what = format!("pod {of_pod:?}, container {own:?}, privileged {privileged}, {node:?}");
                 let container = &pod.spec().containers[0];
-                match profile(&pod, container, node, true) {
+                match profile(&pod, container, node) {
                     Ok(name) => assert_eq!(name, wanted, "{what}"),
                     Err(error) => assert!(error.to_string().contains(wanted) && !wanted.is_empty(), "{what}: {error}"),
                 }
-
-                // With an older supervisor a container starts without the default profile, but not without a requested
-                // one.
-                let old = profile(&pod, container, node, false);
-                let requested = requested_profile(&pod, container).is_some();
-                let new = profile(&pod, container, node, true);
-                assert_eq!(old, if requested { new } else { Ok(String::new()) }, "{what}, an older supervisor");
             }
         }
     }

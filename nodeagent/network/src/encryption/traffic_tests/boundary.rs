@@ -261,32 +261,13 @@ fn a_lan_inside_the_ranges_works_but_reaches_no_pod_and_no_cluster_ip() {
 }
 
 #[test]
-fn an_upgraded_node_closes_cluster_ips_when_it_knows_the_allowed_sources() {
+fn a_node_remembers_the_allowed_sources() {
     let mut internet = Internet::new();
     let mut a = Node::new(&mut internet, 1, Uplink::Public);
     let neighbour = a.client();
-    let of_version_0_1_2 = r#"{"stage":"On","hasSent":true,"address":"198.18.1.10","isBehindNat":false,
-        "serviceCidr":"10.43.0.0/16","nodes":[],"peers":[],"moving":{},"tunnelled":[]}"#;
-    std::fs::write(a.machine.dir().join(VIEW_FILE), of_version_0_1_2).expect("written");
-    a.reopen();
     a.serve(&[a.pod_ip]);
-    let open = Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod);
-    assert!(a.network.encryption().awaits_sources);
-
-    // Pod traffic is protected immediately.
-    let b = Node::new(&mut internet, 2, Uplink::Public);
-    add_vpn(&internet, &a);
-    push_nodes_to_all(Stage::On, &[&a, &b]);
-    let capture = Capture::start(&internet);
-    ip(&a.machine.netns, "rule add priority 100 lookup 52");
-    send(&a.pod, ANY, b.pod_ip, MARKER);
-    react(&a);
-    Connection::open(&a.pod, b.pod_ip, &b.pod).round_trip(MARKER, "beside a VPN");
-    capture.assert_clean(&a, "before an API server has sent the sources");
-
+    push_nodes_to_all(Stage::On, &[&a]);
     allow(&a, &["172.16.0.2/32"]);
-    assert!(!a.network.encryption().awaits_sources);
-    open.round_trip(MARKER, "when an API server has answered");
 
     a.reopen();
     Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod)
