@@ -12,6 +12,7 @@ use crate::{
     format::{id::Id, snapshot::Snapshot},
     maintenance::damage_record::DamageRecord,
     manifest::{MANIFEST_FILE, Manifest},
+    migrate,
     reader::{BlobSource, ReloadingReader},
     repository::Repository,
 };
@@ -84,7 +85,7 @@ impl Catalog {
                 Err(error) if !error.is_damage() => return Err(error),
                 json => json,
             };
-            let manifest = match json.and_then(|json| Manifest::decode(&json)) {
+            let manifest = match json.and_then(|json| migrate::read_manifest(&json)) {
                 Ok(manifest) => Manifest { name, ..manifest },
                 Err(error) => unreadable(name, error.to_string()),
             };

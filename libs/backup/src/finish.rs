@@ -53,7 +53,11 @@ impl Repository {
             let catalog = Catalog::load(&self.files)?;
             let old = catalog.visible(&manifest.name).filter(|old| old.is_readable());
             let old = old.ok_or_else(|| Error::new("the repository has no readable backup of this name"))?;
-            let manifest = Manifest { first_sequence: Some(old.manifest.sort_order()), ..manifest.clone() };
+            let manifest = Manifest {
+                first_sequence: Some(old.manifest.sort_order()),
+                objects_format: old.manifest.objects_format,
+                ..manifest.clone()
+            };
             let written = self.write_manifest(&catalog, manifest, old.top, Vec::new(), blobs.files);
             if written.as_ref().is_err_and(Error::is_damage) {
                 // Record the damage, so that the backup list shows that retrying is pointless.
@@ -80,7 +84,7 @@ impl Repository {
         for claim in &manifest.claims {
             if let Some(damage) = find_damage(claim, &catalog.snapshots, &reader, &mut walk)? {
                 damaged_groups
-                    .insert(claim.group, format!("the copy of claim {} has failed its check: {damage}", claim.name));
+                    .insert(claim.group, format!("the copy of PVC {} has failed its check: {damage}", claim.name));
             }
         }
         let last = catalog.manifests.last().map_or(0, |stored| stored.manifest.sequence);
@@ -168,7 +172,7 @@ fn finalize_manifest(manifest: &mut Manifest, sequence: u64, damaged_groups: &BT
     manifest.sequence = sequence;
     manifest.damage = None;
     for claim in manifest.claims.extract_if(.., |claim| damaged_groups.contains_key(&claim.group)) {
-        let sentence = format!("claim {} is not saved, because {}", claim.name, damaged_groups[&claim.group]);
+        let sentence = format!("PVC {} is not saved, because {}", claim.name, damaged_groups[&claim.group]);
         manifest.left_out.push(sentence.clone());
         manifest.reasons.insert(claim.name.clone(), sentence);
         if !manifest.missing.contains(&claim.name) {

@@ -11,9 +11,10 @@ use crate::{
     format::{
         id::Id,
         is_default,
-        pack::{self, Key, Kind, Slot},
+        pack::{self, Key, Slot},
     },
     maintenance::damage_record::DamageRecord,
+    migrate::{MigratedIndexFile, StoredIndexFile},
 };
 
 /// The maximum number of blobs per index file, about 500 kB. That fits in the reserved space of a full disk.
@@ -58,16 +59,13 @@ impl PackListing {
 #[derive(Deserialize, Serialize)]
 pub(crate) struct IndexFile<L = PackListing> {
     pub packs: Vec<L>,
-    /// Earlier releases kept unused packs here for a day. A snapshot may still need one.
-    #[serde(default, skip_serializing)]
-    packs_to_delete: Vec<PackListing>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub damage: Option<DamageRecord>,
 }
 
 impl<L> IndexFile<L> {
     pub(crate) fn new(packs: Vec<L>, damage: Option<DamageRecord>) -> IndexFile<L> {
-        IndexFile { packs, packs_to_delete: Vec::new(), damage }
+        IndexFile { packs, damage }
     }
 }
 
@@ -87,18 +85,18 @@ pub(crate) struct PackListings {
 impl PackListings {
     pub(crate) fn load(files: &RepositoryFiles) -> Result<PackListings, Error> {
         let mut all = PackListings::default();
-        for (id, file) in files.read_all::<IndexFile>(INDEX, |_| true)? {
+        for (id, file) in files.read_all::<StoredIndexFile>(INDEX, |_| true)? {
             all.loaded.push(id);
             all.unreadable_files += u64::from(file.is_none());
-            let file = file.unwrap_or_else(|| IndexFile::new(Vec::new(), None));
+            let MigratedIndexFile { file, unlisted, is_outdated } = file.unwrap_or_default().migrate();
             match file.damage {
                 Some(record) if file.packs.is_empty() => drop(all.records.insert(id, record)),
-                None if !file.packs.is_empty() && file.packs_to_delete.is_empty() => {}
+                None if !file.packs.is_empty() && !is_outdated => {}
                 _ => drop(all.stale.insert(id)),
             }
 
             all.packs.extend(file.packs.into_iter().map(|listing| PackListing { file: Some(id), ..listing }));
-            all.packs.extend(file.packs_to_delete.into_iter().filter(|listing| !listing.blobs.is_empty()));
+            all.packs.extend(unlisted);
         }
 
         all.packs.iter_mut().for_each(|listing| listing.blobs.sort_by_key(|slot| slot.offset));
@@ -264,11 +262,5 @@ impl Index {
     pub(crate) fn copies(&self, key: Key) -> impl Iterator<Item = (Id, &Slot)> {
         let entries = &self.entries[self.number(key).unwrap_or(self.len())..];
         entries.iter().map(|entry| entry.find(&self.listings)).take_while(move |(_, slot)| slot.key() == key)
-    }
-
-    /// The key under which a blob's content can be read. Earlier releases stored only one blob for a file and a
-    /// directory with the same content.
-    pub(crate) fn resolve(&self, key: Key) -> Option<Key> {
-        [key, Key(key.0, Kind::Data), Key(key.0, Kind::Tree)].into_iter().find(|key| self.has(*key))
     }
 }

@@ -12,15 +12,16 @@
 //! | `save`, `finish`, `image_blobs` | write a backup |
 //! | `catalog`, `manifest`, `restore` | list and restore backups |
 //! | `maintenance` | verify, repair, delete and prune |
+//! | `migrate` | reads the manifests and indexes of every earlier format |
 //! | `format` | restic's file formats and terms (blob, pack, index, snapshot) |
 //! | `files`, `index`, `reader` | read and write encrypted files, and locate blobs in them |
 //! | `storage`, `node_access` | directory, S3 and remote backends, and wrappers that restrict them |
+//! | `previous_release` | what a rolling upgrade needs |
 //!
 //! Only Linux can save and restore volumes. On other systems the crate serves `minictl backup fetch`.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only volumes need some parts of the format"))]
 
 mod catalog;
-mod compat;
 mod error;
 mod files;
 mod finish;
@@ -30,7 +31,9 @@ mod index;
 mod keys;
 mod maintenance;
 mod manifest;
+mod migrate;
 mod node_access;
+mod previous_release;
 mod reader;
 mod repository;
 #[cfg(target_os = "linux")]

@@ -1,5 +1,4 @@
-//! The backup manifest, which describes a finished backup and its PVCs. This is a stored
-//! format.
+//! The backup manifest, which describes a finished backup and its PVCs. This is a stored format.
 
 use std::collections::BTreeMap;
 
@@ -35,13 +34,14 @@ pub struct Manifest {
     pub claims: Vec<ClaimCopy>,
     /// The number of saved objects.
     pub objects: u64,
+    /// The datastore format of those objects. An amended backup keeps it.
+    pub objects_format: u32,
     /// The namespaces that a cluster backup covers.
     pub namespaces: Vec<String>,
     /// Messages that describe what the backup omits.
     pub left_out: Vec<String>,
-    /// Increases with each manifest in a repository, independently of clocks. It is 0 in manifests from earlier
-    /// releases. A nonzero value means that the snapshots were checked against the index before the manifest was
-    /// written.
+    /// Increases with each manifest in a repository, independently of clocks. A nonzero value means that the
+    /// snapshots were checked against the index before the manifest was written.
     pub sequence: u64,
     /// For an amended backup, the `sequence` of its first manifest. It determines the order of the backups.
     pub first_sequence: Option<u64>,
@@ -83,8 +83,7 @@ pub struct ClaimCopy {
     pub group: u32,
     /// The [`Manifest::sequence`] of the first manifest that had this copy.
     pub sequence: u64,
-    /// The space that a restore needs, excluding holes and counting hard-linked files once. Earlier releases did not
-    /// record it.
+    /// The space that a restore needs, excluding holes and counting hard-linked files once. `None` if unknown.
     pub disk_bytes: Option<u64>,
     /// The glob patterns of excluded paths.
     pub excluded: Vec<String>,
@@ -94,27 +93,12 @@ pub struct ClaimCopy {
     /// The saved paths, relative to `host_root`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_entries: Vec<String>,
-    /// The size of the files in each of `host_entries`. Earlier releases did not record it.
+    /// The size of the files in each of `host_entries`. Empty if unknown.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_entry_bytes: Vec<u64>,
     /// Why the copy cannot be restored. Only `Repository::backups` sets it.
     #[serde(skip)]
     pub damage: Option<String>,
-}
-
-/// The only field common to all format versions.
-#[derive(Deserialize)]
-struct Version {
-    #[serde(default)]
-    format: u32,
-}
-
-fn check_format(format: u32) -> Result<(), Error> {
-    if format > FORMAT {
-        let text = format!("the manifest has format {format}, but this minipod reads up to {FORMAT}: use a newer one");
-        return Err(Error::new(text));
-    }
-    Ok(())
 }
 
 impl Manifest {
@@ -123,37 +107,13 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Result<String, Error> {
-        check_format(self.format)?;
+        if self.format > FORMAT {
+            return Err(Error::new(format!(
+                "the manifest has format {}, which this minipod cannot write",
+                self.format
+            )));
+        }
+
         serde_json::to_string(&Manifest { format: FORMAT, ..self.clone() }).context("encode the manifest")
-    }
-
-    pub(crate) fn decode(json: &[u8]) -> Result<Manifest, Error> {
-        check_format(serde_json::from_slice::<Version>(json).context("decode the manifest")?.format)?;
-        let mut manifest: Manifest = serde_json::from_slice(json).context("decode the manifest")?;
-        if manifest.sequence == 0 {
-            // Earlier releases stored only the message.
-            manifest.lacks_kinds = crate::compat::lacks_kinds(&manifest.left_out);
-        }
-        Ok(manifest)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_newer_format_is_refused_whatever_its_fields_are() {
-        let error = Manifest::decode(br#"{"format":2,"claims":{}}"#).unwrap_err();
-        assert!(error.to_string().contains("format 2"), "{error}");
-        assert_eq!(Manifest::decode(br#"{"format":1,"timeMs":5,"later":1}"#).unwrap().time_ms, 5);
-    }
-
-    #[test]
-    fn only_known_legacy_messages_are_interpreted() {
-        for (sequence, lacks_kinds) in [(0, true), (1, false)] {
-            let json = format!(r#"{{"sequence":{sequence},"leftOut":["dev may not list roles in shop"]}}"#);
-            assert_eq!(Manifest::decode(json.as_bytes()).unwrap().lacks_kinds, lacks_kinds);
-        }
     }
 }

@@ -22,6 +22,7 @@ use crate::{
         snapshot::CLAIMS,
     },
     index::{Index, PackListings},
+    migrate,
 };
 
 /// Small files and directories that are neighbours in a tree are neighbours in a pack. So a read of a small blob
@@ -152,7 +153,7 @@ impl Reader {
 impl BlobSource for Reader {
     fn get(&self, key: Key) -> Result<BlobContent, Error> {
         let mut last_pack = None;
-        for (pack, slot) in self.index.copies(self.index.resolve(key).unwrap_or(key)) {
+        for (pack, slot) in self.index.copies(migrate::stored_key(&self.index, key).unwrap_or(key)) {
             match self.read_copy(pack, slot)? {
                 Some(content) => return Ok(content),
                 None => last_pack = Some(pack),

@@ -12,12 +12,11 @@ use crate::{
     error::{Context, Error},
     files::{INDEX, PACKS, RepositoryFiles, SNAPSHOTS},
     format::{
-        blob::LEVEL,
         cipher::{Cipher, random},
         id::Id,
     },
     keys::{self, UnlockedKey, WITHOUT_KEY},
-    save::{rabin::Polynomial, writer::PACK_BYTES},
+    save::rabin::Polynomial,
     storage::{SharedStorage, Storage},
 };
 
@@ -36,28 +35,11 @@ struct Config {
     version: u32,
     id: Id,
     chunker_polynomial: String,
-    /// Only older node agents read this field and the following ones. The values keep their memory use low.
-    #[serde(skip_deserializing)]
-    compression: i32,
-    #[serde(skip_deserializing)]
-    datapack_size: usize,
-    #[serde(skip_deserializing)]
-    datapack_growfactor: u32,
-    #[serde(skip_deserializing)]
-    treepack_growfactor: u32,
 }
 
 impl Config {
     fn new() -> Config {
-        Config {
-            version: 2,
-            id: Id(random()),
-            chunker_polynomial: format!("{:x}", Polynomial::random().0),
-            compression: LEVEL,
-            datapack_size: PACK_BYTES,
-            datapack_growfactor: 0,
-            treepack_growfactor: 0,
-        }
+        Config { version: 2, id: Id(random()), chunker_polynomial: format!("{:x}", Polynomial::random().0) }
     }
 
     fn seal(&self, master: &Cipher) -> Result<Vec<u8>, Error> {

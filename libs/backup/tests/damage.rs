@@ -226,7 +226,7 @@ fn a_backup_is_not_complete_without_its_snapshots_and_their_blobs() {
     let manifest = Manifest { name: "backup".into(), claims, ..Manifest::default() };
     let manifest = fixture.repository.finish(&manifest, Vec::new()).unwrap();
     assert_eq!(manifest.missing, ["forgotten", "db", "log", "other"]);
-    assert!(manifest.left_out[2].starts_with("claim log is not saved, because the copy of claim db"), "{manifest:?}");
+    assert!(manifest.left_out[2].starts_with("PVC log is not saved, because the copy of PVC db"), "{manifest:?}");
     assert_eq!(manifest.reasons["log"], manifest.left_out[2]);
     assert_eq!(manifest.claims.len(), 1);
     assert_eq!(fixture.repository.backups().unwrap(), [manifest]);

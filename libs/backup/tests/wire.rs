@@ -152,11 +152,6 @@ fn a_destination_names_its_repositories_and_no_other_directories() {
     fs::write(dir.path().join("namespaces/notes"), "").unwrap();
     assert!(["", "..", "other"].iter().all(|dir| served.directories(dir).is_err()));
     assert_eq!(served.directories("namespaces").unwrap(), ["a", "b"]);
-
-    let responses = [vec![5], field(b"\"namespaces\" is in no repository"), vec![0], field(b"abc")].concat();
-    let earlier_agent = remote(Cursor::new(responses), io::sink());
-    assert_eq!(earlier_agent.directories("namespaces").unwrap_err().kind(), ErrorKind::Unsupported);
-    assert_eq!(earlier_agent.read("cluster/config", None).unwrap(), "abc");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The damage record, which lists the snapshots of a restic repository that cannot be restored. This is a stored
 //! format.
 //!
-//! It is written as an index file without packs, because restic and older node agents accept that. It is padded to a
+//! It is written as an index file without packs, because restic accepts that. It is padded to a
 //! multiple of 1,024 bytes, so that listing backups can find it without reading the whole index.
 
 use std::collections::{BTreeMap, BTreeSet};

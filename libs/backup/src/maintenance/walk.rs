@@ -11,6 +11,7 @@ use crate::{
         id::Id,
         pack::{Key, Kind},
     },
+    migrate,
     reader::{BlobSource, Reader},
 };
 
@@ -107,7 +108,7 @@ impl SnapshotWalker<'_> {
     fn mark_used(&mut self, key: Key) -> bool {
         let index = &self.reader.index;
         let number = index.number(key).or_else(|| {
-            let stored_key = index.resolve(key)?;
+            let stored_key = migrate::stored_key(index, key)?;
             self.used_blobs.misfiled.insert(key);
             index.number(stored_key)
         });

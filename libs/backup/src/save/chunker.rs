@@ -131,7 +131,8 @@ impl Chunker {
 
     fn read_to_boundary(&self, source: &mut dyn Source, bytes: &mut Vec<u8>) -> io::Result<usize> {
         let rabin = self.rabin.get_or_init(|| Box::new(Rabin::new(self.polynomial)));
-        // The first hash windows skip the last byte of a minimum-size chunk, as they did in earlier releases.
+        // The first hash windows skip the last byte of a minimum-size chunk. Other boundaries would share no blobs with
+        // the stored backups.
         let first = [&[0], &bytes[MIN_CHUNK_BYTES - WINDOW_BYTES..MIN_CHUNK_BYTES - 1], &bytes[MIN_CHUNK_BYTES..]];
         if let Some(position) = rabin.find_boundary(&first.concat()) {
             return Ok(MIN_CHUNK_BYTES + position);

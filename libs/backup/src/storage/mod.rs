@@ -22,7 +22,7 @@ const FREE_SPACE_HINT: &str = "delete backups, and run minictl backup prune";
 pub trait Storage: Send + Sync + 'static {
     /// The base name and size of each file below `dir`, recursively. A missing directory counts as empty.
     fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>>;
-    /// The names of the directories directly in `dir`. Older node agents return `Unsupported`.
+    /// The names of the directories directly in `dir`. Only the storage of a whole destination needs it.
     fn directories(&self, _dir: &str) -> io::Result<Vec<String>> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -16,6 +16,7 @@ use std::{
 use bytes::{Buf, BufMut, Bytes};
 
 use super::{SharedStorage, Storage, names};
+use crate::previous_release::is_reserve_probe;
 
 /// Four times the largest pack (restic data file), and enough for a list of 800,000 packs.
 const MAX_BODY_BYTES: usize = 64 << 20;
@@ -30,10 +31,7 @@ const WRITE: u8 = 3;
 const REMOVE: u8 = 4;
 /// The response is a list whose sizes are 0.
 const DIRECTORIES: u8 = 5;
-/// With an empty body, this only probes whether the peer supports the operation.
 const WRITE_WITH_RESERVE: u8 = 6;
-/// Older node agents respond to [`DIRECTORIES`] with an error that has this suffix.
-const NO_REPOSITORY: &str = "is in no repository";
 
 const SUCCESS: u8 = 0;
 /// An error's status byte is its index here plus one. The last kind covers all others.
@@ -127,7 +125,7 @@ fn check_in_destination(operation: u8, name: &str) -> io::Result<()> {
     match within_repository(name) {
         Some(rest) => check_in_repository(operation, rest),
         None if operation == DIRECTORIES && name == names::NAMESPACES => Ok(()),
-        None => Err(invalid(format!("{name:?} {NO_REPOSITORY}"))),
+        None => Err(invalid(format!("{name:?} is in no repository"))),
     }
 }
 
@@ -199,7 +197,7 @@ fn perform(storage: &dyn Storage, operation: u8, name: &str, body: Bytes) -> io:
         DIRECTORIES => encode_list(&Vec::from_iter(storage.directories(name)?.into_iter().map(|name| (name, 0)))),
         READ => storage.read(name, decode_range(&body)?)?,
         WRITE => storage.write(name, vec![body]).map(|()| Bytes::new())?,
-        WRITE_WITH_RESERVE if body.is_empty() => body,
+        WRITE_WITH_RESERVE if is_reserve_probe(std::slice::from_ref(&body)) => body,
         WRITE_WITH_RESERVE => storage.write_with_reserve(name, vec![body]).map(|()| Bytes::new())?,
         REMOVE => storage.remove(name).map(|()| Bytes::new())?,
         _ => return Err(invalid(format!("the operation {operation} is unknown"))),
@@ -267,13 +265,7 @@ impl Storage for Remote {
     }
 
     fn directories(&self, dir: &str) -> io::Result<Vec<String>> {
-        match self.call(DIRECTORIES, dir, &[]) {
-            Err(error) if crate::compat::lacks_directory_listing(&error) => Err(io::Error::new(
-                ErrorKind::Unsupported,
-                format!("the node's agent cannot list the directories in {dir:?}"),
-            )),
-            response => Ok(decode_list(&response?)?.into_iter().map(|(name, _)| name).collect()),
-        }
+        Ok(decode_list(&self.call(DIRECTORIES, dir, &[])?)?.into_iter().map(|(name, _)| name).collect())
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
@@ -286,9 +278,8 @@ impl Storage for Remote {
     }
 
     fn write_with_reserve(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
-        // Older node agents close the connection when an unknown operation has a large body.
-        let is_known = !content.iter().all(Bytes::is_empty) && self.call(WRITE_WITH_RESERVE, name, &[]).is_ok();
-        self.call(if is_known { WRITE_WITH_RESERVE } else { WRITE }, name, &content).map(drop)
+        let operation = if is_reserve_probe(&content) { WRITE } else { WRITE_WITH_RESERVE };
+        self.call(operation, name, &content).map(drop)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
