@@ -3,11 +3,11 @@
 //! [`minipod_proto::host_paths`]).
 
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};
-use minipod_proto::{Resource, claims};
+use minipod_proto::{Resource, claims, volume_data::DataRecord};
 
 /// The label of the PVCs that minipod creates for host paths, see [`crate::host_claims`].
 pub const AUTOMATIC: &str = "minipod.dev/automatic-host-paths";
-/// The name that `minictl compose` has given the anchor in every release.
+/// The name that `minictl compose` gives the anchor.
 const NAME: &str = "node-paths";
 const PROJECT_LABEL: &str = "compose.minipod.dev/project";
 
@@ -24,10 +24,12 @@ pub struct HostPathAnchor<'a> {
 
 impl<'a> HostPathAnchor<'a> {
     /// Finds the anchor among PVCs that move together. A PVC that one of `pods` mounts is an ordinary volume.
+    ///
+    /// A PVC with an unreadable record may stand for paths, so it is an anchor too.
     #[must_use]
     pub fn among(claims: impl IntoIterator<Item = &'a PersistentVolumeClaim>, pods: &[Pod]) -> Option<Self> {
         let claims: Vec<&PersistentVolumeClaim> = claims.into_iter().collect();
-        let mut with_paths = claims.iter().copied().filter(|claim| claim.host_paths().is_some());
+        let mut with_paths = claims.iter().copied().filter(|claim| may_stand_for_paths(claim));
         if let Some(anchor) = with_paths.find_map(|claim| Some(HostPathAnchor { claim, node: claim.node()? })) {
             return Some(anchor);
         }
@@ -44,7 +46,7 @@ impl<'a> HostPathAnchor<'a> {
     /// Whether the PVC stands for the paths. Such an anchor never moves.
     #[must_use]
     pub fn stands_for_paths(&self) -> bool {
-        self.claim.host_paths().is_some()
+        may_stand_for_paths(self.claim)
     }
 
     /// The other node that has the host paths too, according to [`COPIED_TO`].
@@ -66,6 +68,10 @@ impl<'a> HostPathAnchor<'a> {
     /// Explains why the PVCs cannot move, and how to allow it.
     #[must_use]
     pub fn explanation(&self) -> String {
+        if let Err(error) = self.claim.data() {
+            return error.to_string();
+        }
+
         if let Some(fact) = self.describe_paths() {
             let remedy = if self.claim.meta().labels.contains_key(PROJECT_LABEL) {
                 ". To free the project, run `minictl compose down`, `compose data upload` and `compose up`"
@@ -90,14 +96,23 @@ impl<'a> HostPathAnchor<'a> {
     /// Explains why the pods of an anchor that [stands for its paths](Self::stands_for_paths) cannot fail over.
     #[must_use]
     pub fn explanation_for_lost_node(&self) -> String {
+        if let Err(error) = self.claim.data() {
+            return error.to_string();
+        }
+
         let fact = self.describe_paths().unwrap_or_default();
         format!("{fact}, which have no standby copy. If that node is lost, remove it, and restore a backup")
     }
 
     fn describe_paths(&self) -> Option<String> {
-        let paths = self.claim.host_paths()?.absolute().join(", ");
-        Some(format!("claim {} stands for host paths of node {} ({paths})", self.claim.key(), self.node))
+        let Ok(DataRecord { host_paths: Some(paths), .. }) = self.claim.data() else { return None };
+        let paths = paths.absolute().join(", ");
+        Some(format!("PVC {} stands for host paths of node {} ({paths})", self.claim.key(), self.node))
     }
+}
+
+fn may_stand_for_paths(claim: &PersistentVolumeClaim) -> bool {
+    !claim.data().is_ok_and(|data| data.host_paths.is_none())
 }
 
 /// Whether the anchor of its Compose project keeps a pod on its node.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use minipod_proto::{
-    Resource, claims, features,
+    Resource, claims,
     quantity::Quantity,
     v1::{Node, PersistentVolumeClaim as Claim, Pod},
 };
@@ -24,15 +24,13 @@ use crate::{
 pub struct Host {
     name: String,
     labels: BTreeMap<String, String>,
-    mounts_volumes: bool,
 }
 
 impl Host {
     /// Reads a node.
     #[must_use]
     pub fn of(node: &Node) -> Host {
-        let mounts_volumes = node.declares(features::PERSISTENT_VOLUMES);
-        Host { name: node.name().to_owned(), labels: node.meta().labels.clone(), mounts_volumes }
+        Host { name: node.name().to_owned(), labels: node.meta().labels.clone() }
     }
 }
 
@@ -74,10 +72,6 @@ impl Inventory {
     /// # Errors
     /// Why the node does not fit.
     pub fn fit(&self, claims: &[&Claim], host: &Host, present: &[&Claim]) -> Result<Vec<VolumeChoice>, String> {
-        if !host.mounts_volumes {
-            return Err("its agent is too old for the pod's volumes, and needs an upgrade".to_owned());
-        }
-
         // A small PVC must not take the only volume that is large enough for another one.
         let mut ordered = claims.to_vec();
         ordered.sort_by_cached_key(|claim| Reverse(size(claim)));

@@ -22,8 +22,7 @@ pub enum StorageQuery {
     VolumesOfClaim,
     /// The volumes with this `volumeHandle`, of any driver.
     VolumesOfHandle,
-    /// The volumes of this class that have no `claimRef`, except legacy ones that an earlier release stored without
-    /// effect (*inactive*), ordered by [`Volume::rank`].
+    /// The volumes of this class that have no `claimRef`, ordered by [`Volume::rank`].
     FreeVolumes,
     /// The volumes of this class whose phase is not `Bound`.
     UnboundVolumes,
@@ -111,7 +110,7 @@ fn of_volume(volume: &Volume) -> Vec<Member> {
     let mut members = Vec::new();
     if let Some(claim) = volume.claim_key() {
         members.push(member(StorageQuery::VolumesOfClaim, &claim));
-    } else if !volume.is_inactive() {
+    } else {
         members.push(Member { rank: Some(Box::new(volume.rank())), ..member(StorageQuery::FreeVolumes, class) });
     }
 

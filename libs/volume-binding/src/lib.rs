@@ -30,11 +30,15 @@ pub mod volume;
 mod wait;
 pub mod writers;
 
+use minipod_proto::{Kind, annotation_record::RecordType};
+
 pub use fit::{Host, VolumeChoice, has_own_storage};
 pub use index::{HANDLE, StorageIndex, StorageQuery};
 pub use inventory::Inventory;
 pub use wait::VolumeWaitReason;
 
+/// The records that this crate stores in annotations.
+pub const RECORDS: &[RecordType] = &[RecordType::on::<host_claims::PathUsersRecord>(Kind::PersistentVolumeClaim)];
 /// Annotation of a PVC: the uid of the pod for which its node was selected. Schedulers reserve that pod's capacity on
 /// the node until the volume exists.
 pub const SELECTED_FOR: &str = "minipod.dev/selected-for";

@@ -1,11 +1,20 @@
 //! Tests which volumes a pod's PVCs get on a node, and why a pod has to wait.
 
 use minipod_proto::{
-    Kind, Resource, claims, features, manifest,
+    Kind, Resource,
+    annotation_record::AnnotationRecord,
+    claims,
+    host_paths::HostPaths,
+    manifest,
     v1::{Document, Node, PersistentVolumeClaim as Claim},
+    volume_data,
 };
 
-use super::*;
+use super::{
+    anchor::{AUTOMATIC, HostPathAnchor},
+    host_claims::{HostClaim, PathUsersRecord, is_unused},
+    *,
+};
 
 const LATE: &str = "StorageClass late provisioner: d, volumeBindingMode: WaitForFirstConsumer";
 const BY_HAND: &str = "StorageClass late volumeBindingMode: WaitForFirstConsumer";
@@ -17,10 +26,7 @@ fn inventory(objects: &[&str]) -> Inventory {
     let mut inventory = Inventory::default();
     for text in objects {
         let [kind, name, fields] = text.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
-        let yaml = format!(
-            "{{metadata: {{name: {name}, annotations: {{{}: 'true'}}}}, {fields}}}",
-            minipod_api_types::inactive::ENFORCED
-        );
+        let yaml = format!("{{metadata: {{name: {name}}}, {fields}}}");
         let document = Document::from_json(manifest::parse_value(&yaml).expect("YAML")).expect("an object");
         inventory.set(Kind::from_name(kind).expect("a kind"), name, Some(&document));
     }
@@ -49,7 +55,6 @@ fn host(zone: &str) -> Host {
     let mut node = Node::default();
     node.meta_mut().name = zone.into();
     node.meta_mut().labels.insert("zone".into(), zone.into());
-    node.status_mut().declared_features.push(features::PERSISTENT_VOLUMES.into());
     Host::of(&node)
 }
 
@@ -85,7 +90,6 @@ fn a_claim_gets_a_volume_only_where_there_is_or_can_be_one() {
     }
 
     assert!(shown(inventory(&[&local]).fit(&[&bound("c", "v")], &host("b"), &[])).contains("node affinity"));
-    assert!(shown(inventory(&[]).fit(&[], &Host::of(&Node::default()), &[])).contains("too old"));
 }
 
 #[test]
@@ -121,7 +125,7 @@ fn each_wait_has_its_reason() {
     let cases: [(&[&str], &[&Claim], Option<&str>); 13] = [
         (&[&disk("v", "1Mi", "")], &[&open], Some("\"v\" is too small")),
         (&[&disk("v", "1Gi", "claimRef: {uid: gone}")], &[&open], Some("Released")),
-        (&["StorageClass late provisioner: minipod.dev/local-path"], &[&open], Some("write it again")),
+        (&["StorageClass late provisioner: minipod.dev/local-path"], &[&open], Some("has invalid parameters")),
         (&[], &[&open], Some("\"late\" does not exist")),
         (&[BY_HAND], &[&open], Some("makes none")),
         (&[LATE], &[&open], None),
@@ -140,4 +144,34 @@ fn each_wait_has_its_reason() {
             (found, want) => assert_eq!(found.as_deref(), want, "{objects:?}"),
         }
     }
+}
+
+#[test]
+fn a_host_claim_with_an_unreadable_record_is_locked_and_not_unused() {
+    let mut readable = claim("host-paths-a", "1Mi");
+    readable.meta_mut().labels.insert(AUTOMATIC.into(), "true".into());
+    let paths = HostPaths { root: "/".into(), entries: vec!["srv".into()] };
+    readable.change_data(|data| data.host_paths = Some(paths)).expect("a new record");
+    assert!(is_unused(&readable) && !HostClaim::of(&readable).expect("a host claim").is_locked());
+
+    for key in [volume_data::ANNOTATION, PathUsersRecord::KEY] {
+        let mut damaged = readable.clone();
+        damaged.meta_mut().annotations.insert(key.into(), "{".into());
+
+        let found = HostClaim::of(&damaged).expect("a host claim");
+        assert!(found.is_locked() && !is_unused(&damaged), "{key}");
+        assert_eq!(found.unreadable.map(|error| error.key), Some(key));
+    }
+}
+
+#[test]
+fn a_claim_with_an_unreadable_record_keeps_its_group_on_the_node() {
+    let mut placed = claim("c", "1Gi");
+    placed.spec.get_or_insert_default().storage_class_name = claims::CLASS.into();
+    placed.bind("a");
+    assert!(placed.node() == Some("a") && HostPathAnchor::among([&placed], &[]).is_none());
+
+    placed.meta_mut().annotations.insert(volume_data::ANNOTATION.into(), "{".into());
+    let anchor = HostPathAnchor::among([&placed], &[]).expect("an anchor");
+    assert!(!anchor.allows("b") && anchor.explanation().contains("unreadable"));
 }

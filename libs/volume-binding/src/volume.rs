@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{
-    KindContent, OtherFields, ParsedContent, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus, inactive,
+    KindContent, OtherFields, ParsedContent, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus,
 };
 use minipod_proto::{
     Kind, Resource, claims,
@@ -80,7 +80,7 @@ impl Volume {
     /// Why the volume lacks the size or the modes that a PVC requests; `None` if it has them.
     #[must_use]
     pub fn mismatch(&self, claim: &PersistentVolumeClaim) -> Option<&'static str> {
-        let Some(wanted) = &claim.spec else { return Some("cannot serve a claim without a spec") };
+        let Some(wanted) = &claim.spec else { return Some("cannot serve a PVC without a spec") };
         let attributes = self.spec.volume_attributes_class_name();
         if self.meta.deletion_timestamp.is_some() {
             Some("is being deleted")
@@ -91,7 +91,7 @@ impl Volume {
         } else if attributes != wanted.volume_attributes_class_name {
             Some("has another volumeAttributesClassName")
         } else if !wanted.access_modes.iter().all(|mode| self.spec.access_modes.contains(mode)) {
-            Some("lacks one of the claim's accessModes")
+            Some("lacks one of the PVC's accessModes")
         } else {
             None
         }
@@ -102,12 +102,10 @@ impl Volume {
     pub fn refusal(&self, claim: &PersistentVolumeClaim) -> Option<&'static str> {
         // A PVC that specifies a volume but no class also accepts a volume without a class.
         let stated_class = claim.spec.as_ref().map_or("", |spec| spec.storage_class_name.as_str());
-        if self.is_inactive() {
-            Some("is from an earlier release, and has no effect until you write it again")
-        } else if self.is_bound_to(claim) || self.is_reserved_for(claim) {
+        if self.is_bound_to(claim) || self.is_reserved_for(claim) {
             None
         } else if self.spec.claim_ref.is_some() {
-            Some("has another or a former claim in its spec.claimRef; remove that field to use a Released volume again")
+            Some("has another or a former PVC in its spec.claimRef; remove that field to use a Released volume again")
         } else if ![stated_class, claim.class()].contains(&self.spec.storage_class_name.as_str()) {
             Some("has another storageClassName")
         } else {
@@ -121,7 +119,6 @@ impl Volume {
         let selector = claim.spec.as_ref().and_then(|spec| spec.selector.as_ref());
         self.spec.claim_ref.is_none()
             && self.spec.storage_class_name == claim.class()
-            && !self.is_inactive()
             && self.mismatch(claim).is_none()
             && selector.is_none_or(|it| LabelSelector::from_message(it).is_ok_and(|it| it.matches(&self.meta.labels)))
     }
@@ -135,9 +132,7 @@ impl Volume {
     /// Whether the volume is pre-bound to a PVC through its `claimRef`. The classes need not match in that case.
     #[must_use]
     pub fn is_prebound_to(&self, claim: &PersistentVolumeClaim) -> bool {
-        self.is_reserved_for(claim)
-            && !self.is_inactive()
-            && (self.is_bound_to(claim) || self.mismatch(claim).is_none())
+        self.is_reserved_for(claim) && (self.is_bound_to(claim) || self.mismatch(claim).is_none())
     }
 
     /// Writes the PVC with its uid into `claimRef`.
@@ -151,12 +146,6 @@ impl Volume {
     #[must_use]
     pub fn size(&self) -> Option<Quantity> {
         self.spec.capacity.get(claims::STORAGE)?.parse().ok()
-    }
-
-    /// Whether the volume is from an earlier release, and no client has written it since.
-    #[must_use]
-    pub fn is_inactive(&self) -> bool {
-        !inactive::is_enforced(&self.meta)
     }
 
     /// Whether the volume represents a node-local directory that minipod created for its PVC.

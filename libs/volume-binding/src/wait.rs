@@ -72,7 +72,7 @@ impl Inventory {
             let node_suffix = claim.selected_node().map(|node| format!(" for node {node}")).unwrap_or_default();
             return Some(VolumeWaitReason::Provisioner(format!(
                 "persistentvolumeclaim {name:?} waits until the provisioner {provisioner} has made its volume{node_suffix}. \
-                 If this lasts, read the claim's events, and check that the provisioner runs"
+                 If this lasts, read the PVC's events, and check that the provisioner runs"
             )));
         }
 
@@ -90,7 +90,7 @@ impl Inventory {
             _ if class_name.is_empty() => "it has no storage class".to_owned(),
             None => format!("its storage class {class_name:?} does not exist"),
             Some(class) if class.provisioner == claims::PROVISIONER && claim.why_no_directory().is_none() => {
-                format!("its class {class_name:?} has no effect until you write it again, with valid parameters")
+                format!("its class {class_name:?} is new, or has invalid parameters")
             }
             Some(_) => claim.why_no_directory().unwrap_or_else(|| format!("its class {class_name:?} makes none")),
         };
@@ -103,7 +103,7 @@ impl Inventory {
         let subject = format!("PersistentVolume {:?} of persistentvolumeclaim {:?}", claim.volume_name(), claim.name());
         if claim.is_lost() {
             return Some(VolumeWaitReason::Lost(format!(
-                "the {subject} is gone or has another claim, so the claim is Lost"
+                "the {subject} is gone or is bound to another PVC, so this one is Lost"
             )));
         }
 

@@ -205,10 +205,6 @@ mod tests {
         fn dependents(&self, _: &str) -> Vec<SharedObject> {
             Vec::new()
         }
-
-        fn obeys_owners(&self, _: &str) -> bool {
-            true
-        }
     }
 
     #[test]

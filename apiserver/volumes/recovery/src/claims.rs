@@ -5,9 +5,10 @@ use std::cmp::Reverse;
 
 use minipod_proto::{
     Resource,
-    volume_data::DataRecord,
+    annotation_record::RecordError,
     claims::{self, Directory},
     v1::{PersistentVolumeClaim as Claim, RecoveryCopy, Time, recovery_copy, recovery_gap::Effect, recovery_part},
+    volume_data::DataRecord,
 };
 
 use crate::{
@@ -19,10 +20,14 @@ use crate::{
 };
 
 pub(crate) fn assess(context: &Context<'_>, app: &App, claim: &Claim) -> Part {
-    let label = format!("claim {}", claim.name());
+    let label = format!("PVC {}", claim.name());
+    let data = match claim.data() {
+        Ok(data) => data,
+        Err(error) => return with_unreadable_record(claim, &error),
+    };
 
     // A backup on the node that has lost the data is as good as any other.
-    let is_intact = !claim.is_lost() && claim.data().volume_damage.is_empty();
+    let is_intact = !claim.is_lost() && data.volume_damage.is_empty();
     let node = if is_intact { claim.node() } else { None };
     let need = Need {
         content: Content::Claim(claim.meta()),
@@ -35,36 +40,45 @@ pub(crate) fn assess(context: &Context<'_>, app: &App, claim: &Claim) -> Part {
     let mut part = Part::new(recovery_part::Kind::Claim, claim.name(), node);
     if !claim.is_directory() {
         part.gaps.extend(claim.is_bound().then(|| external_volume(context, &need)));
-    } else if claim.data().awaits_restore {
+    } else if data.awaits_restore {
         part.gaps.push(awaited_restore(claim));
-    } else if has_data(app, claim) {
-        add_copies(context, &need, claim, &mut part);
+    } else if has_data(app, claim, &data) {
+        add_copies(context, &need, claim, &data, &mut part);
     }
 
     part
 }
 
+/// No backup or standby sync includes such a PVC, and none of its copies can be restored into it.
+fn with_unreadable_record(claim: &Claim, error: &RecordError) -> Part {
+    let gap = Gap::new(Effect::Unknown, GapReason::RecordUnreadable, error.to_string(), Vec::new());
+
+    Part {
+        gaps: vec![Gap { is_unexpected: true, ..gap }],
+        ..Part::new(recovery_part::Kind::Claim, claim.name(), claim.node())
+    }
+}
+
 /// A node creates a PVC's directory when the first pod starts, and reports that only later.
-fn has_data(app: &App, claim: &Claim) -> bool {
+fn has_data(app: &App, claim: &Claim, data: &DataRecord) -> bool {
     let mut users = app.pods().filter(|pod| claims::of_pod(pod).contains(claim.name()));
-    let is_made = claim.directory() != Directory::NotMade || claim.host_paths().is_some();
+    let is_made = claim.directory() != Directory::NotMade || data.host_paths.is_some();
 
     claim.node().is_some() && (is_made || users.any(|pod| pod.node_name().is_some() && !pod.uid().is_empty()))
 }
 
-fn add_copies(context: &Context<'_>, need: &Need<'_>, claim: &Claim, part: &mut Part) {
-    let data = claim.data();
+fn add_copies(context: &Context<'_>, need: &Need<'_>, claim: &Claim, data: &DataRecord, part: &mut Part) {
     part.copies = context.backups(need);
     let has_backup = !part.copies.is_empty();
 
     // A standby copy of a PVC that stands for host paths has only the PVC's own, empty directory.
     if data.host_paths.is_none() {
-        part.copies.extend(standby_copy(context, &data));
+        part.copies.extend(standby_copy(context, data));
         part.copies.sort_by_key(|copy| Reverse(copy.time.map_or(i64::MAX, |time| time.seconds)));
     }
 
     if part.copies.is_empty() {
-        part.gaps.push(missing_copy(context, need, claim));
+        part.gaps.push(missing_copy(context, need, claim, data));
     } else if need.node.is_none() {
         let restore = restore_command(claim, &part.copies[0]);
         part.gaps.extend(context.last_copy(need, &part.copies, restore));
@@ -97,8 +111,7 @@ fn standby_copy(context: &Context<'_>, data: &DataRecord) -> Option<RecoveryCopy
     })
 }
 
-fn missing_copy(context: &Context<'_>, need: &Need<'_>, claim: &Claim) -> Gap {
-    let data = claim.data();
+fn missing_copy(context: &Context<'_>, need: &Need<'_>, claim: &Claim, data: &DataRecord) -> Gap {
     let mut gap = context.missing_backup(need);
 
     let may_move =
@@ -131,7 +144,7 @@ fn external_volume(context: &Context<'_>, need: &Need<'_>) -> Gap {
 }
 
 fn awaited_restore(claim: &Claim) -> Gap {
-    let cause = format!("claim {} waits for its restore", claim.name());
+    let cause = format!("PVC {} waits for its restore", claim.name());
     let command = minictl(&["backup", "restore", "latest", "--claim", claim.name(), "-n", claim.namespace()]);
 
     Gap::new(Effect::Unknown, GapReason::AwaitsRestore, cause, vec![command])

@@ -120,6 +120,10 @@ impl<'a> Context<'a> {
             return Some(format!("destination {} is on node {node}, which is not ready", destination.name));
         }
 
+        if let Some(error) = &destination.unreadable {
+            return Some(error.to_string());
+        }
+
         self.facts.unreadable.get(&(destination.name.clone(), repository.to_owned())).cloned()
     }
 

@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use minipod_api_types::ClusterView;
 use minipod_proto::{
     Kind,
+    annotation_record::{AnnotationRecord, RecordError},
     data_kinds::{
-        BackupDestination, BackupPlan, DestinationContents, DestinationSpec, IntactBackup, PASSWORD_EXPORTS,
-        PLAN_KINDS, SECRETS_NAMESPACE, password_secret,
+        BackupDestination, BackupPlan, CareRecord, DestinationContents, DestinationSpec, IntactBackup,
+        PASSWORD_EXPORTS, PLAN_KINDS, SECRETS_NAMESPACE, password_secret,
     },
     v1::{ObjectMeta, Time},
 };
+use serde::{Deserialize, Serialize};
 
 /// The file systems that keep their files on another machine, as /proc/mounts names them.
 const NETWORK_FILE_SYSTEMS: [&str; 17] = [
@@ -45,7 +47,9 @@ pub(crate) struct Destination {
     contents: DestinationContents,
     /// A message for each repository with damage.
     damage: BTreeMap<String, String>,
-    /// See [`password_exports`].
+    /// Set if nothing is known of the contents, because their record is unreadable.
+    pub unreadable: Option<RecordError>,
+    /// See [`PasswordExports`]. `None` if that record is absent or unreadable.
     exports: Option<BTreeMap<String, Time>>,
 }
 
@@ -53,34 +57,49 @@ pub(crate) struct Destination {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PasswordState {
     Exported,
-    /// An earlier release has created the password, and has not recorded its use.
+    /// No readable record covers the whole life of the password.
     Unknown,
     NeverExported,
 }
 
-/// What was last seen at a destination's present address. Empty if nothing was.
-#[must_use]
-pub fn contents_of(destination: &BackupDestination) -> DestinationContents {
-    let address = destination.spec.address();
-    let seen = destination.care().contents.filter(|contents| contents.address == address);
+/// The record on a destination's password Secret: when a user last printed or supplied each password, by namespace.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PasswordExports(BTreeMap<String, Time>);
 
-    seen.unwrap_or(DestinationContents { address, ..DestinationContents::default() })
+impl AnnotationRecord for PasswordExports {
+    const KEY: &'static str = PASSWORD_EXPORTS;
 }
 
-/// When a user last printed or supplied each password of a destination, by namespace. `secret` is the metadata of its
-/// password Secret. `None` if nothing has recorded that.
-fn password_exports(secret: &ObjectMeta) -> Option<BTreeMap<String, Time>> {
-    serde_json::from_str(secret.annotations.get(PASSWORD_EXPORTS)?).ok()
+/// What `record` has last seen at the destination's present address. Empty if nothing was.
+#[must_use]
+pub fn contents_of(destination: &DestinationSpec, record: &CareRecord) -> DestinationContents {
+    let address = destination.address();
+    let seen = record.contents.as_ref().filter(|contents| contents.address == address);
+
+    seen.cloned().unwrap_or(DestinationContents { address, ..DestinationContents::default() })
 }
 
 /// Records in a password Secret's metadata that a user has the password of `namespace`. Forgets deleted namespaces.
-pub fn record_password_export(view: &dyn ClusterView, secret: &mut ObjectMeta, namespace: &str, now: Time) {
-    // Somebody may have saved the other passwords before the record began.
-    let mut exports = password_exports(secret).unwrap_or_else(|| BTreeMap::from([(OLDER_PASSWORD.to_owned(), now)]));
+///
+/// # Errors
+/// If the record is unreadable. It then stays as it is.
+pub fn record_password_export(
+    view: &dyn ClusterView,
+    secret: &mut ObjectMeta,
+    namespace: &str,
+    now: Time,
+) -> Result<(), RecordError> {
+    let mut exports = match PasswordExports::read(secret)? {
+        Some(PasswordExports(exports)) => exports,
+        // Somebody may have saved the other passwords before the record began.
+        None => BTreeMap::from([(OLDER_PASSWORD.to_owned(), now)]),
+    };
     exports.retain(|key, _| key.is_empty() || key == OLDER_PASSWORD || view.get(Kind::Namespace, key).is_some());
     exports.insert(namespace.to_owned(), now);
 
-    secret.annotations.insert(PASSWORD_EXPORTS.to_owned(), serde_json::json!(exports).to_string());
+    PasswordExports(exports).write(secret);
+    Ok(())
 }
 
 /// The plans of a namespace and of the cluster that have a schedule, or all such plans if `namespace` is empty.
@@ -102,11 +121,20 @@ impl Destination {
 
     fn new(view: &dyn ClusterView, stored: BackupDestination) -> Destination {
         let secret = view.get(Kind::Secret, &format!("{SECRETS_NAMESPACE}/{}", password_secret(&stored.metadata.name)));
+        let exports = match secret.map(|secret| PasswordExports::read(secret.meta())) {
+            Some(Ok(Some(PasswordExports(exports)))) => Some(exports),
+            None | Some(Ok(None) | Err(_)) => None,
+        };
+        let (record, unreadable) = match stored.care() {
+            Ok(record) => (record, None),
+            Err(error) => (CareRecord::default(), Some(error)),
+        };
 
         Destination {
-            contents: contents_of(&stored),
-            damage: stored.care().damage,
-            exports: secret.and_then(|secret| password_exports(secret.meta())),
+            contents: contents_of(&stored.spec, &record),
+            damage: record.damage,
+            unreadable,
+            exports,
             name: stored.metadata.name,
             spec: stored.spec,
         }
@@ -127,8 +155,8 @@ impl Destination {
         node.is_some() && self.node() == node
     }
 
-    /// Whether enough is known to blame this destination for a gap in a namespace. After an upgrade, that takes a
-    /// backup or a daily check, and a current agent on the destination's node.
+    /// Whether enough is known to blame this destination for a gap in a namespace. That takes a backup or a
+    /// daily check.
     pub fn is_observed(&self, namespace: &str) -> bool {
         let knows_machine = self.spec.directory.is_none() || self.contents.file_system.is_some();
 

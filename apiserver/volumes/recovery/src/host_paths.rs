@@ -36,7 +36,13 @@ pub struct HostPathUse<'a> {
 #[must_use]
 pub fn uncovered<'a>(pod: &'a Pod, all_claims: &[Claim]) -> Vec<HostPathUse<'a>> {
     let own = all_claims.iter().filter(|claim| claims::of_pod(pod).contains(claim.name()));
-    let covering: Vec<HostPaths> = own.filter_map(Claim::host_paths).collect();
+    let mut covering = Vec::new();
+    for claim in own {
+        // A PVC with an unreadable record is not backed up, so it covers nothing.
+        if let Ok(Some(paths)) = claim.host_paths() {
+            covering.push(paths);
+        }
+    }
 
     let mut uses = Vec::new();
     for volume in &pod.spec().volumes {
@@ -120,7 +126,7 @@ fn coverage(app: &App, path: &str, node: Option<&str>, claim_name: &str) -> (Str
     let manifest = claim_manifest(claim_name, Path::new(path), node.unwrap_or("NODE"));
     let create = format!("echo {} | minictl apply -n {namespace} -f -", shell_quote(&manifest));
     if ![Kind::Deployment.name(), Kind::StatefulSet.name()].contains(&kind) {
-        return (format!("; create the claim {claim_name}, and add it to the pod's volumes"), vec![create]);
+        return (format!("; create the PVC {claim_name}, and add it to the pod's volumes"), vec![create]);
     }
 
     let volume = json!({"name": claim_name.replace('.', "-"), "persistentVolumeClaim": {"claimName": claim_name}});

@@ -33,14 +33,18 @@ mod report;
 mod tests;
 
 use minipod_api_types::ClusterView;
+use minipod_proto::{Kind, annotation_record::RecordType};
 
 use self::{apps::App, context::Context, images::ImageSources};
 pub use self::{
     apps::PROJECT_KIND,
-    destinations::{contents_of, record_password_export},
+    destinations::{PasswordExports, contents_of, record_password_export},
     facts::{Audience, Datastore, RecoveryFacts, node_of_machine},
     report::{AppAssessment, Gap, GapReason, Part},
 };
+
+/// The records that this crate stores in annotations.
+pub const RECORDS: &[RecordType] = &[RecordType::on::<PasswordExports>(Kind::Secret)];
 
 /// Assesses the apps of a namespace, or of all if it is empty. They are sorted by namespace and name.
 #[must_use]

@@ -22,7 +22,7 @@ pub(crate) enum Content<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct Need<'a> {
     pub content: Content<'a>,
-    /// The part in a sentence, such as `claim data`.
+    /// The part in a sentence, such as `PVC data`.
     pub label: &'a str,
     pub namespace: &'a str,
     /// When the part's app or PVC was created.

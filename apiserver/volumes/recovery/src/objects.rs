@@ -63,7 +63,7 @@ fn missing_cluster_backup(context: &Context<'_>, objects: &Need<'_>, others: &[P
     let part = dependent.find(|part| part.kind == recovery_part::Kind::Image || !has_cluster_backup)?;
     let replica = match part.kind {
         recovery_part::Kind::Image => format!("the replicas of image {}", part.name),
-        _ => format!("the standby copy of claim {}", part.name),
+        _ => format!("the standby copy of PVC {}", part.name),
     };
 
     let cause = format!("only the datastore knows of {replica}, and no cluster backup on another machine does");

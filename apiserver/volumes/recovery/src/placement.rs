@@ -45,11 +45,11 @@ pub fn shared_node_warning(view: &dyn ClusterView, claim: &Claim) -> Option<Stri
     let name = claim.name();
     let namespace = claim.namespace();
     let remedy = match claim.host_paths() {
-        Some(_) => "Use a destination on another machine".to_owned(),
-        None => format!("When another node fits: minictl volume move {name} -n {namespace}"),
+        Ok(Some(_)) | Err(_) => "Use a destination on another machine".to_owned(),
+        Ok(None) => format!("When another node fits: minictl volume move {name} -n {namespace}"),
     };
     Some(format!(
-        "claim {name} and its backups in destination {destination} are both on node {node}, so one failure can destroy \
+        "PVC {name} and its backups in destination {destination} are both on node {node}, so one failure can destroy \
          both. {remedy}"
     ))
 }
@@ -67,8 +67,14 @@ fn destinations_of<'a>(view: &dyn ClusterView, all: &'a [Destination], claims: &
     }
     let namespace = claims[0].namespace();
 
-    let last_backups = claims.iter().filter_map(|claim| claim.data().backup);
-    let mut names: BTreeSet<String> = last_backups.map(|backup| backup.destination).collect();
+    let mut names = BTreeSet::new();
+    for claim in claims {
+        match claim.data() {
+            Ok(data) => names.extend(data.backup.map(|backup| backup.destination)),
+            // Its last backup may be in any of them.
+            Err(_) => return all.iter().collect(),
+        }
+    }
 
     let uids: BTreeSet<&str> = claims.iter().map(Resource::uid).collect();
     for destination in all {

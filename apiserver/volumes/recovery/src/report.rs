@@ -77,6 +77,8 @@ pub enum GapReason {
     ExternalVolume,
     /// A PVC has no data until somebody restores it.
     AwaitsRestore,
+    /// The record of a PVC's copies is unreadable.
+    RecordUnreadable,
 }
 
 impl GapReason {

@@ -6,12 +6,12 @@ use minipod_api_types::{ClusterView, SharedObject};
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::{
     Kind, Resource,
-    volume_data::{DataRecord, Policy, Standby, StandbyPolicy},
     data_kinds::{CARE, CareRecord, DestinationContents, IntactBackup, PASSWORD_EXPORTS, RepositoryContents},
     host_paths::{ANNOTATION, HostPaths},
     manifest,
     selector::LabelSelector,
     v1::{ContainerImage, Node, NodeAddress, NodeSystemInfo, Object, PersistentVolumeClaim as Claim, Time},
+    volume_data::{self, DataRecord, Policy, Standby, StandbyPolicy},
 };
 
 use super::*;
@@ -39,10 +39,6 @@ impl ClusterView for World {
 
     fn dependents(&self, _: &str) -> Vec<SharedObject> {
         Vec::new()
-    }
-
-    fn obeys_owners(&self, _: &str) -> bool {
-        true
     }
 }
 
@@ -142,7 +138,7 @@ impl World {
 
         claim.bind(node);
         claim.mark_found("/claims/shop_data_data");
-        claim.change_data(change);
+        claim.change_data(change).expect("a readable record");
         self.put(claim)
     }
 
@@ -374,7 +370,7 @@ fn the_copies_of_what_is_lost_already_must_be_on_two_machines() {
 
     let damage = |object: &mut Object| {
         let mut claim = object.as_claim().expect("a claim").clone();
-        claim.change_data(|data| data.volume_damage = "a checksum is wrong".into());
+        claim.change_data(|data| data.volume_damage = "a checksum is wrong".into()).expect("a readable record");
         *object = claim.into();
     };
     let mut world = World::new();
@@ -398,7 +394,7 @@ fn printing_one_password_of_an_earlier_release_says_nothing_about_the_others() {
         for namespace in printed {
             world.edit(Kind::Secret, "kube-system/backup-password-nas", |secret| {
                 let meta = secret.meta_mut().expect("metadata");
-                record_password_export(&World::default(), meta, namespace, at(BACKED_UP));
+                record_password_export(&World::default(), meta, namespace, at(BACKED_UP)).expect("a readable record");
             });
         }
 
@@ -517,4 +513,26 @@ fn a_machine_is_known_by_its_boot_id_and_a_container_by_its_address() {
         let found = node_of_machine(&world.list(Kind::Node, ""), boot_id, &[address.parse().expect("an address")]);
         assert_eq!(found.unwrap_or_default(), want, "{boot_id} {address}");
     }
+}
+
+#[test]
+fn an_unreadable_record_is_a_gap_and_is_never_overwritten() {
+    let damage = |key: &'static str| {
+        move |object: &mut Object| {
+            object.meta_mut().expect("metadata").annotations.insert(key.into(), "{".into());
+        }
+    };
+
+    let mut world = World::new();
+    world.edit(Kind::PersistentVolumeClaim, "shop/data", damage(volume_data::ANNOTATION));
+    world.has_gaps(&["Claim Unknown RecordUnreadable"]);
+
+    let mut world = World::new();
+    world.edit(Kind::BackupDestination, "nas", damage(CARE));
+    world.has_gaps(&["Claim Loss CopyUnavailable", "Image Loss CopyUnavailable", "Objects Loss CopyUnavailable"]);
+
+    let mut secret = minipod_proto::v1::ObjectMeta::default();
+    secret.annotations.insert(PASSWORD_EXPORTS.into(), "{".into());
+    assert!(record_password_export(&world, &mut secret, "shop", at(BACKED_UP)).is_err());
+    assert_eq!(secret.annotations[PASSWORD_EXPORTS], "{");
 }

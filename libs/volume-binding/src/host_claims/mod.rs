@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::ClusterView;
 use minipod_proto::{
-    Kind, Resource, claims,
+    Kind, Resource,
+    annotation_record::{AnnotationRecord, RecordError},
+    claims,
     host_paths::{HostPaths, is_within},
     selector::LabelSelector,
     v1::{PersistentVolumeClaim as Claim, PersistentVolumeClaimVolumeSource, Pod, Time, Volume},
@@ -23,13 +25,20 @@ pub use self::workload::{
 };
 use crate::{anchor::AUTOMATIC, writers::overlap};
 
-/// Annotation of a host claim: its [`PathUsers`] as JSON.
-pub const USERS: &str = "minipod.dev/host-path-users";
 /// The name of the volume by which a pod refers to its host claim. No container mounts it.
 pub const VOLUME: &str = "minipod-host-paths";
 
 /// The users of a host claim by `KIND/NAME`: workloads, pods without one, and the PVCs of `local` volumes.
 pub type PathUsers = BTreeMap<String, PathUser>;
+
+/// The [`PathUsers`] as a host claim stores them.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PathUsersRecord(pub PathUsers);
+
+impl AnnotationRecord for PathUsersRecord {
+    const KEY: &'static str = "minipod.dev/host-path-users";
+}
 
 /// One of the [`PathUsers`]. This is a stored format.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -48,7 +57,8 @@ pub struct PathUser {
 /// Whether a PVC is a host claim that only remembers deleted workloads. Backups leave it out.
 #[must_use]
 pub fn is_unused(claim: &Claim) -> bool {
-    HostClaim::of(claim).is_some_and(|found| found.users.values().all(|user| user.deleted_at.is_some()))
+    HostClaim::of(claim)
+        .is_some_and(|found| found.unreadable.is_none() && found.users.values().all(|user| user.deleted_at.is_some()))
 }
 
 /// A host claim with its parsed annotations.
@@ -60,6 +70,9 @@ pub struct HostClaim {
     pub paths: HostPaths,
     /// Who writes to them.
     pub users: PathUsers,
+    /// Set if the record of `paths` or of `users` is unreadable. That field then lacks its entries, and the claim
+    /// [is locked](HostClaim::is_locked).
+    pub unreadable: Option<RecordError>,
 }
 
 impl HostClaim {
@@ -67,10 +80,24 @@ impl HostClaim {
     #[must_use]
     pub fn of(claim: &Claim) -> Option<HostClaim> {
         claim.meta().labels.get(AUTOMATIC)?;
-        let paths = claim.host_paths()?;
-        let users = claim.meta().annotations.get(USERS).and_then(|json| serde_json::from_str(json).ok());
 
-        Some(HostClaim { claim: claim.clone(), paths, users: users.unwrap_or_default() })
+        let mut unreadable = None;
+        let paths = match claim.data() {
+            Ok(data) => data.host_paths?,
+            Err(error) => {
+                unreadable = Some(error);
+                HostPaths { root: "/".to_owned(), entries: Vec::new() }
+            }
+        };
+        let users = match PathUsersRecord::read(claim.meta()) {
+            Ok(record) => record.map(|PathUsersRecord(users)| users).unwrap_or_default(),
+            Err(error) => {
+                unreadable.get_or_insert(error);
+                PathUsers::new()
+            }
+        };
+
+        Some(HostClaim { claim: claim.clone(), paths, users, unreadable })
     }
 
     /// The host claims of a namespace, or of all if it is empty.
@@ -99,14 +126,13 @@ impl HostClaim {
     /// its lock keeps them from starting, and their node completes the restore first.
     #[must_use]
     pub fn is_being_restored(&self) -> bool {
-        self.is_locked() || !self.claim.data().spares.is_empty()
+        self.is_locked() || self.claim.data().is_ok_and(|data| !data.spares.is_empty())
     }
 
-    /// Whether no pod may start on the paths now.
+    /// Whether no pod may start on the paths without this claim, which nothing may change or delete meanwhile.
     #[must_use]
     pub fn is_locked(&self) -> bool {
-        let data = self.claim.data();
-        data.awaits_restore || data.hold.is_some()
+        self.unreadable.is_some() || self.claim.data().is_ok_and(|data| data.awaits_restore || data.hold.is_some())
     }
 
     /// Whether a pod uses these paths, or will if it runs on the claim's node.

@@ -7,9 +7,9 @@ use std::{
 
 use minipod_api_types::{ClusterView, SharedObject, top_workload};
 use minipod_proto::{
-    Kind, Resource, claims, injected_sidecars,
+    Kind, Resource, claims,
     host_paths::{HostPaths, is_within},
-    node_loss,
+    injected_sidecars, node_loss,
     v1::{HostPathVolumeSource, NodeSelectorTerm, ObjectMeta, PersistentVolumeClaim as Claim, Pod},
 };
 
@@ -33,7 +33,7 @@ pub fn user_key(kind: &str, name: &str) -> String {
 /// Whether a PVC is a host claim.
 #[must_use]
 pub fn is_host_claim(claim: &Claim) -> bool {
-    claim.meta().labels.contains_key(AUTOMATIC) && claim.host_paths().is_some()
+    claim.meta().labels.contains_key(AUTOMATIC) && claim.data().is_ok_and(|data| data.host_paths.is_some())
 }
 
 /// The top-level workload of a pod, or the pod itself if it has none.
@@ -108,7 +108,8 @@ impl PathWorkload {
         for name in claims::of_pod(pod) {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
             let claim = stored.as_ref().and_then(|object| object.as_claim()).filter(|claim| !is_host_claim(claim));
-            if let Some(covered) = claim.and_then(Claim::host_paths) {
+            // A PVC with an unreadable record is not backed up, so it covers nothing.
+            if let Some(Ok(Some(covered))) = claim.map(Claim::host_paths) {
                 selected.retain(|path| !covered.covers(path));
             }
         }
@@ -156,7 +157,7 @@ pub(super) fn shared_paths(meta: &ObjectMeta, pod: &Pod) -> Vec<String> {
 /// An injected sidecar's files do not belong to the app.
 fn without_injected_sidecars(pod: &Pod) -> Pod {
     let mut own = pod.clone();
-    injected_sidecars::hide(&mut own);
+    injected_sidecars::edit(&mut own, Vec::clear);
     own
 }
 
