@@ -1,9 +1,8 @@
 //! The output of `minictl why` and of the dashboard as strings, so that tests can compare them in process.
 
 use futures_util::future::{FutureExt, LocalBoxFuture};
-
-use crate::commands;
-use crate::connection::{self, Connection, ConnectionArgs};
+use minictl_core::connection::{self, Connection, ConnectionArgs};
+use minictl_core::why;
 
 /// Reads reports from one API server. Each error is the message that minictl would print.
 #[derive(Debug)]
@@ -23,13 +22,15 @@ impl Reports {
     pub fn why<'a>(&self, namespace: &str, object: &'a str) -> LocalBoxFuture<'a, Result<String, String>> {
         let connection = self.0.in_namespace(namespace);
         Box::pin(async move {
-            let found = commands::why::report(&connection, object, None).await;
+            let found = why::report(&connection, object, None).await;
             found.map(|(report, _)| report.text()).map_err(|error| error.message_with_causes())
         })
     }
 
     /// The HTML of the dashboard's cluster view.
     pub fn dashboard(&self) -> LocalBoxFuture<'_, Result<String, String>> {
-        Box::pin(commands::ui::render_overview(&self.0).map(|html| html.map_err(|error| error.message_with_causes())))
+        Box::pin(
+            minictl_dashboard::render_overview(&self.0).map(|html| html.map_err(|error| error.message_with_causes())),
+        )
     }
 }

@@ -13,7 +13,7 @@ use minipod_proto::{Kind, Resource, templates};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::objects;
-use crate::view::sidecar::in_namespace;
+use crate::view::text::in_namespace;
 
 /// The API server marks a wake-up as failed within this time after the wake timeout.
 const WAKE_FAILURE_DELAY: Duration = Duration::from_secs(3);

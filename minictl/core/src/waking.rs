@@ -15,7 +15,7 @@ use crate::console::print_stderr;
 use crate::container_states::is_running;
 use crate::error::CliError;
 use crate::sleep_workloads::{self, SleepWorkload};
-use crate::view::{text, why};
+use crate::view::{pod_problem, text};
 use crate::{pod_choice, targets, waiting};
 
 /// Covers the time between the pod becoming ready and the command opening its stream, which then counts as activity.
@@ -213,8 +213,8 @@ impl WakeState<'_> {
             _ if !is_late => WaitDecision::Wait,
             Some(it) => WaitDecision::Fail(format!("cannot wake: {}", it.message)),
             None => {
-                let trouble =
-                    why::first_problem(&self.pods).unwrap_or_else(|| format!("{ready} of {wanted} pods are ready"));
+                let trouble = pod_problem::first_problem(&self.pods)
+                    .unwrap_or_else(|| format!("{ready} of {wanted} pods are ready"));
                 WaitDecision::Fail(format!("is not awake after {} s: {trouble}", timeout.as_secs()))
             }
         }

@@ -4,6 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use minictl_core::connection::Connection;
+use minictl_core::error::CliError;
+use minictl_core::gateway::sites;
+use minictl_core::local_clusters::SitePorts;
+use minictl_core::network::view::access_points;
+use minictl_core::resources::HttpResource;
+use minictl_core::targets::SelectArgs;
 use minipod_api_types::{Ingress, IntOrString, Protocol, Service, ServiceType};
 use minipod_client::ClientError;
 use minipod_dashboard_html::{AppAddress, Health, StateText};
@@ -14,13 +21,6 @@ use serde::Deserialize;
 use super::cache::ObjectSummary;
 use super::links::ObjectName;
 use super::workloads::AppSummary;
-use crate::connection::Connection;
-use crate::error::CliError;
-use crate::local_clusters::SitePorts;
-use crate::resources::HttpResource;
-use crate::sites;
-use crate::targets::SelectArgs;
-use crate::view::access_points;
 
 /// A Service.
 pub struct ServiceSummary {
@@ -337,7 +337,7 @@ mod tests {
             "metadata": {"name": "shop", "namespace": "shop"},
             "spec": {"hostnames": ["c.localhost"], "rules": [{"backendRefs": [{"name": "web"}]}]},
         });
-        let route = read_http_route(&crate::resources::object(&route).expect("an object"));
+        let route = read_http_route(&minictl_core::resources::object(&route).expect("an object"));
         let sources = [HostRoutes::of(ingress).expect("an Ingress"), route];
         let index = AddressIndex::new(&services, &sources, Some(SitePorts { http: 1, https: 2 }));
         let app = workload.app.as_ref().expect("an app");

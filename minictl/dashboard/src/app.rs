@@ -1,4 +1,4 @@
-//! Collects the data for the `minictl ui` dashboard view of one app (a top-level workload): its pods, deleted ("gone")
+//! Collects the data for the `minictl dashboard` dashboard view of one app (a top-level workload): its pods, deleted ("gone")
 //! pods, addresses, rollout (`release`), injected sidecars (`helpers`), PVCs and sleep setting (pausing or scaling to
 //! zero when idle).
 
@@ -6,11 +6,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use futures_util::future::join_all;
+use minictl_core::connection::Connection;
+use minictl_core::error::CliError;
+use minictl_core::view::age;
+use minictl_core::volumes::view::volume_data;
+use minictl_core::why::{self, volumes};
 use minipod_dashboard_html::{
     AppAddress, AppClaim, AppName, AppView, DeletedPod, Health, LabeledValue, PageNotice, PageRoute, StateText,
     ViewPart,
 };
-use minipod_proto::v1::{FindRetainedPodsRequest, RetainedPodList, PersistentVolumeClaim, Time};
+use minipod_proto::v1::{FindRetainedPodsRequest, PersistentVolumeClaim, RetainedPodList, Time};
 use minipod_proto::{Kind, Resource, retained_logs};
 
 use super::addresses::{self, AddressIndex, HostRoutes};
@@ -21,10 +26,6 @@ use super::problems::ProblemIndex;
 use super::sources::{ViewContext, items_of, map_part, merged, required};
 use super::workloads::{AppIndex, AppSummary};
 use super::{recovery, rollout, sites};
-use crate::commands::{why, why_claims};
-use crate::connection::Connection;
-use crate::error::CliError;
-use crate::view::{age, volume_data, why_sleep};
 
 /// The dashboard fetches certificates for at most this many URLs, and sizes for this many PVCs.
 const MAX_DETAILS: usize = 10;
@@ -95,7 +96,7 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
         addresses: map_part(&services, |_| addresses),
         release: ViewPart::Shown(rollout::facts(&app.object, apps.revisions_of(name))),
         helpers: map_part(&pods, |pods| helpers(pods)),
-        sleep: ViewPart::Shown(why_sleep::of_workload(&app.object.to_json()["status"], context.now)),
+        sleep: ViewPart::Shown(why::view::sleep::of_workload(&app.object.to_json()["status"], context.now)),
         claims: map_part(&claims, |claims| with_problems(claims, &name.namespace, &problem_index)),
         recovery: map_part(&recovery, |report| recovery::items(report, name, context.now)),
         pods: map_part(&pods, |pods| {
@@ -209,7 +210,7 @@ async fn claim_details(
     if is_measured {
         let connection = connection.clone();
         let own = Rc::clone(claim);
-        let call = async move { Ok(why_claims::measure(&connection, &own).await) };
+        let call = async move { Ok(volumes::measure(&connection, &own).await) };
         let response = context.caches.claim_sizes.fetch(claim.uid().to_owned(), RefreshPolicy::RARE, call).await;
         measured = response.value.and_then(|size| Option::clone(&size));
     }

@@ -7,15 +7,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use minictl_core::connection::WITHOUT_WARNINGS;
+use minictl_core::error::CliError;
 use minipod_client::{ChangeKind, Client, ClientError, Query};
 use minipod_component_base::clock::boot_ms;
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-
-use crate::connection::WITHOUT_WARNINGS;
-use crate::error::CliError;
 
 /// How long a view waits for a call that it has started. Most calls are faster, so the view gets fresh responses.
 const FRESH_RESPONSE_WAIT: Duration = Duration::from_millis(250);

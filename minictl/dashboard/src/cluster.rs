@@ -1,10 +1,11 @@
-//! Collects the data for the cluster overview of the `minictl ui` dashboard: nodes, pods, problems (diagnosed failures,
+//! Collects the data for the cluster overview of the `minictl dashboard` dashboard: nodes, pods, problems (diagnosed failures,
 //! which can trigger alerts or "alarms"), and apps (top-level workloads, which may *sleep*, that is, pause or scale to
 //! zero when idle).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use minictl_core::error::CliError;
 use minipod_dashboard_html::{
     AppRow, ClusterView, Health, NodeBox, NodeGauge, PageNotice, PageRoute, PodTile, ProblemReport, StateText, ViewPart,
 };
@@ -19,7 +20,6 @@ use super::problems::ProblemIndex;
 use super::sources::{ViewContext, items_of, map_part, merged};
 use super::workloads::AppIndex;
 use super::{ports, recovery, sites, volumes};
-use crate::error::CliError;
 
 /// Above these counts the dashboard does not fetch usage, because it only shows a summary anyway.
 const MAX_MEASURED: [(Kind, usize); 2] = [(Kind::Node, 100), (Kind::Pod, 500)];

@@ -3,10 +3,9 @@
 
 use std::cell::RefCell;
 
+use minictl_core::error::CliError;
 use ring::rand::{SecureRandom, SystemRandom};
 use subtle::ConstantTimeEq;
-
-use crate::error::CliError;
 
 /// How long a key is valid: long enough to set up an SSH tunnel.
 pub const LIFETIME_MS: u64 = 15 * 60_000;

@@ -1,4 +1,4 @@
-//! `minictl ui`: serves a read-only dashboard on loopback. See `docs/design/dashboard.md` for the design.
+//! `minictl dashboard`: serves a read-only dashboard on loopback. See `docs/design/dashboard.md` for the design.
 //!
 //! ```text
 //! server     accepts connections and responds to requests
@@ -42,6 +42,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
+use minictl_core::connection::{Connection, ConnectionArgs};
+use minictl_core::console::{print, print_stderr, print_warning};
+use minictl_core::error::CliError;
 use minipod_client::KUBECONFIG_VARIABLE;
 use minipod_component_base::clock::boot_ms;
 use minipod_dashboard_html::{PageRoute, ViewPart};
@@ -49,9 +52,6 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
-use crate::connection::{Connection, ConnectionArgs};
-use crate::console::{print, print_stderr, print_warning};
-use crate::error::CliError;
 use access::LocalUsers;
 use keys::AccessKeys;
 use server::DashboardServer;
@@ -63,14 +63,14 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
-pub struct UiArgs {
+pub struct DashboardArgs {
     /// Port to listen on at 127.0.0.1 [default: any free port].
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     pub port: u16,
 }
 
 /// Prints the dashboard URL, and serves it until Ctrl-C.
-pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &UiArgs) -> Result<(), CliError> {
+pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &DashboardArgs) -> Result<(), CliError> {
     let sources = DashboardSources::connect(connection, flags_note(args)).await?;
     let (listener, address) = listen(options.port).await.map_err(|error| {
         let message = format!("listen at 127.0.0.1:{}: {error}", options.port);

@@ -1,15 +1,21 @@
-//! Collects the data for the `minictl ui` dashboard view of one pod, including its injected sidecars (`helpers` in the
+//! Collects the data for the `minictl dashboard` dashboard view of one pod, including its injected sidecars (`helpers` in the
 //! API). The pod may be a deleted one whose logs its node retains (`RetainedPod`).
 
 use std::rc::Rc;
 
+use minictl_core::commands::timeline::recorded;
+use minictl_core::connection::Connection;
+use minictl_core::container_states::status_of;
+use minictl_core::error::CliError;
+use minictl_core::view::{age, injected_sidecars, timeline};
+use minictl_core::why;
 use minipod_client::{ClientError, Logs};
 use minipod_component_base::clock::boot_ms;
 use minipod_dashboard_html::{
     ContainerCard, Health, LabeledValue, LogExcerpt, PageNotice, PageRoute, PodTile, PodView, StartTimeline, StateText,
     UsageSample, ViewPart,
 };
-use minipod_proto::v1::{Container, FindRetainedPodsRequest, RetainedPod, LogsRequest, Pod, UsageRequest};
+use minipod_proto::v1::{Container, FindRetainedPodsRequest, LogsRequest, Pod, RetainedPod, UsageRequest};
 use minipod_proto::{Kind, Resource, node_loss, resources};
 
 use super::addresses::AddressIndex;
@@ -18,11 +24,6 @@ use super::links::AppLinks;
 use super::pods::{self, NodeAmounts, PodSummary, UsageHistories};
 use super::sources::{ViewContext, items_of, map_part, required};
 use super::workloads::{AppIndex, WorkloadName};
-use crate::commands::{timeline::recorded, why};
-use crate::connection::Connection;
-use crate::container_states::status_of;
-use crate::error::CliError;
-use crate::view::{age, injected_sidecars, timeline};
 
 /// The dashboard shows the tail of a log, limited to this many lines and bytes.
 const LOG_LINES: i64 = 200;
@@ -210,8 +211,11 @@ async fn deleted_pod(
     apps: &AppIndex<'_>,
     mut request: LogsRequest,
 ) -> Result<PodView, PageNotice> {
-    let find =
-        FindRetainedPodsRequest { namespace: request.namespace.clone(), pod: request.pod.clone(), ..Default::default() };
+    let find = FindRetainedPodsRequest {
+        namespace: request.namespace.clone(),
+        pod: request.pod.clone(),
+        ..Default::default()
+    };
     let found = match context.deleted_pods(find, uid).await {
         ViewPart::Failed(reason) => {
             Err(PageNotice::Failed(format!("{subject} is gone, and its log is unknown: {reason}")))

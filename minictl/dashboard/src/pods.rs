@@ -1,22 +1,22 @@
-//! The compact pod and node summaries that the `minictl ui` dashboard caches. A pod's *app* is its top-level workload,
+//! The compact pod and node summaries that the `minictl dashboard` dashboard caches. A pod's *app* is its top-level workload,
 //! and a *sleeping* pod is one that is paused while idle.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-use minipod_diagnosis::{Cause, Context, Diagnosis, State, diagnose, diagnose_container, diagnose_containers};
+use minictl_core::container_states::{terminated_state, waiting_state};
+use minictl_core::view::{age, injected_sidecars, pod_status};
 use minipod_dashboard_html::{AppName, Health, PodTile, StateText, UsageSample};
+use minipod_diagnosis::{Cause, Context, Diagnosis, State, diagnose, diagnose_container, diagnose_containers};
 use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::resources::{self, Resources};
-use minipod_proto::v1::{ContainerStatus, RetainedPod, Object, Pod, Time};
+use minipod_proto::v1::{ContainerStatus, Object, Pod, RetainedPod, Time};
 use minipod_proto::{Phase, Resource};
 
 use super::cache::ObjectSummary;
 use super::links::ObjectName;
 use super::problems::ProblemIndex;
 use super::workloads::WorkloadName;
-use crate::container_states::{terminated_state, waiting_state};
-use crate::view::{age, injected_sidecars, pod_status};
 
 /// The dashboard keeps usage history for this many containers.
 const MAX_HISTORIES: usize = 64;

@@ -1,5 +1,7 @@
 //! Collects the dashboard's list of open ports.
 
+use minictl_core::error::CliError;
+use minictl_core::network::view::ports;
 use minipod_client::ClientError;
 use minipod_dashboard_html::{PageRoute, PortList, PortRow, ViewPart};
 use minipod_proto::v1::open_port::Scope;
@@ -7,8 +9,6 @@ use minipod_proto::v1::{ListOpenPortsRequest, OpenPort, OpenPortList};
 
 use super::cache::RefreshPolicy;
 use super::sources::{ViewContext, map_part};
-use crate::error::CliError;
-use crate::view::network::ports;
 
 /// The ports of the node that `route` selects, or else of all machines.
 pub async fn list(context: &ViewContext<'_>, route: &PageRoute) -> ViewPart<PortList> {

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minictl_core::view::age;
 use minipod_dashboard_html::{AppName, Health, PageRoute, ProblemCount, ProblemRow, StateText};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Problem, ProblemList, ProblemSilence, Time};
 
 use super::links::{AppLinks, ObjectName};
-use crate::view::age;
 
 /// The lasting and the pending problems.
 #[derive(Default)]

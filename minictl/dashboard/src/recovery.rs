@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
+use minictl_core::error::CliError;
+use minictl_core::volumes::view::recovery::{self, Recoverable};
 use minipod_dashboard_html::{AppName, Health, LabeledValue, RecoveryItem, StateText, ViewPart};
 use minipod_proto::v1::{AppRecovery, ProblemSubject, RecoveryGap, RecoveryPart, RecoveryReport, Time};
 
 use super::cache::RefreshPolicy;
 use super::sources::ViewContext;
-use crate::error::CliError;
-use crate::view::recovery::{self, Recoverable};
 
 /// The report on the apps of a namespace, or of all if it is empty.
 pub async fn report(context: &ViewContext<'_>, namespace: &str) -> ViewPart<Rc<RecoveryReport>> {

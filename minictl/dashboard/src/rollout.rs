@@ -1,7 +1,10 @@
-//! Rollout details for the `minictl ui` dashboard: the revisions that the pods of an app (a top-level workload) run,
+//! Rollout details for the `minictl dashboard` dashboard: the revisions that the pods of an app (a top-level workload) run,
 //! and the desired revision. A *guarded* rollout (a "release" in the API) rolls back automatically if its new pods
 //! fail.
 
+use minictl_core::rollouts::view::guarded_rollout;
+use minictl_core::rollouts::view::progress::{self, UpdateProgress};
+use minictl_core::view::text::counted;
 use minipod_api_types::ReplicaSet;
 use minipod_api_types::image_pins::ImagePins;
 use minipod_api_types::revision_record::{NUMBER as REVISION, pins_of};
@@ -11,9 +14,6 @@ use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
 
 use super::workloads::ROLLING_KINDS;
-use crate::view::backups::counted;
-use crate::view::guarded_rollout;
-use crate::view::progress::{self, UpdateProgress};
 
 /// One revision of a workload's pod template.
 pub struct RevisionSummary {

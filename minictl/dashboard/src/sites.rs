@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use minictl_core::error::CliError;
 use minipod_client::ClientError;
 use minipod_dashboard_html::{Health, SiteList, SiteMinute, SiteRow, StateText, ViewPart};
 use minipod_proto::Kind;
@@ -13,7 +14,6 @@ use super::cache::RefreshPolicy;
 use super::links::{AppLinks, ObjectName};
 use super::problems::{self, ProblemIndex};
 use super::sources::{ViewContext, items_of, map_part};
-use crate::error::CliError;
 
 /// The API server asks every gateway, so each node lengthens the refresh interval by this much.
 const INTERVAL_PER_NODE_MS: u64 = 50;

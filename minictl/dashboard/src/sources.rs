@@ -5,13 +5,18 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use futures_util::future::join_all;
+use minictl_core::connection::Connection;
+use minictl_core::console::collect_stderr;
+use minictl_core::error::CliError;
+use minictl_core::local_clusters::SitePorts;
+use minictl_core::view::age;
 use minipod_client::{Client, ClientError};
 use minipod_component_base::clock::boot_ms;
 use minipod_dashboard_html::{DataOutage, PageFrame, PageNotice, PageRoute, ProblemCount, StateText, ViewPart};
 use minipod_proto::v1::measured_claims::Claim as MeasuredClaim;
 use minipod_proto::v1::{
-    FindRetainedPodsRequest, RetainedPodList, Object, OpenPortList, PersistentVolumeClaim, Pod, ProblemList, RecoveryReport,
-    Time, Timeline, TrafficReport, UsageReport,
+    FindRetainedPodsRequest, Object, OpenPortList, PersistentVolumeClaim, Pod, ProblemList, RecoveryReport,
+    RetainedPodList, Time, Timeline, TrafficReport, UsageReport,
 };
 use minipod_proto::{Kind, templates};
 
@@ -21,11 +26,6 @@ use super::links::AppLinks;
 use super::pods::{NodeSummary, PodSummary, UsageHistories};
 use super::problems::{self, ProblemIndex};
 use super::workloads::WorkloadSummary;
-use crate::connection::Connection;
-use crate::console::collect_stderr;
-use crate::error::CliError;
-use crate::local_clusters::SitePorts;
-use crate::view::age;
 
 /// The maximum number of namespaces that are read individually for a user without cluster-wide access. Each needs
 /// eleven watches.
@@ -179,7 +179,10 @@ impl DashboardSources {
             age: age::human(silence_s),
             reason: match failure.is_denied {
                 true => {
-                    format!("the credentials are no longer valid; start minictl ui with new ones ({})", failure.reason)
+                    format!(
+                        "the credentials are no longer valid; start minictl dashboard with new ones ({})",
+                        failure.reason
+                    )
                 }
                 false => failure.reason,
             },

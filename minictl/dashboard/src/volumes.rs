@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use minictl_core::error::CliError;
 use minipod_dashboard_html::{StateText, VolumeRow};
 use minipod_proto::Resource;
 use minipod_proto::v1::PersistentVolumeClaim;
@@ -13,7 +14,6 @@ use super::cache::RefreshPolicy;
 use super::links::{AppLinks, ObjectName};
 use super::problems::ProblemIndex;
 use super::sources::ViewContext;
-use crate::error::CliError;
 
 /// A node may have to visit every file of a PVC, so measurements are rare and limited in number.
 const MEASUREMENT: RefreshPolicy = RefreshPolicy { interval_ms: 300_000, limit: Duration::from_secs(120) };

@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use minictl_core::fields;
+use minictl_core::rollouts::view::progress::{self, UpdateProgress};
+use minictl_core::view::age;
 use minipod_api_types::{CronJob, DaemonSet, Deployment, ReplicaSet, ReplicationController, StatefulSet};
 use minipod_dashboard_html::{AppName, Health, StateText};
 use minipod_proto::sleep::{CannotWake, Settings, Sleeping, State};
@@ -11,9 +14,6 @@ use minipod_proto::{Kind, Resource, claims, templates};
 
 use super::cache::ObjectSummary;
 use super::rollout::RevisionSummary;
-use crate::fields;
-use crate::view::age;
-use crate::view::progress::{self, UpdateProgress};
 
 /// The kinds that replace their pods when their template changes.
 pub const ROLLING_KINDS: [Kind; 3] = [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet];

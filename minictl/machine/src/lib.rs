@@ -22,14 +22,11 @@ use std::process::ExitCode;
 
 use futures_util::future::LocalBoxFuture;
 pub use minictl::cli::command;
-use minictl::machine::{Machine, MachineCommand, RecoverArgs, StoreRestoreArgs};
-use minictl::shared::{
-    acceptance, connection, container_states, files, manifests, members, objects, operations, resources, sites, view,
-    waiting,
-};
-use minictl::{console, error};
+use minictl::machine::Machine;
+use minictl_backup::RecoverArgs;
+use minictl_core::commands::machine::{MachineCommand, StoreRestoreArgs};
+use minictl_core::error::CliError;
 
-use crate::error::CliError;
 use crate::services::Service;
 
 /// Runs minictl with all commands. `words` is the command line.

@@ -7,17 +7,16 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Command, FromArgMatches};
 use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate};
+use minictl_core::connection::config_file::ConfigFile;
+use minictl_core::connection::{self, Connection, ConnectionArgs};
+use minictl_core::targets::{self, SelectArgs};
+use minictl_core::{pod_choice, rollouts};
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::PLAN_KINDS;
 use minipod_proto::v1::Pod;
 
-use crate::commands::completion::COMPLETE_ENV_VAR;
-use crate::commands::machine::Machine;
-use crate::commands::{compose, rollout};
-use crate::connection::config_file::ConfigFile;
-use crate::connection::{self, Connection, ConnectionArgs};
-use crate::targets::SelectArgs;
-use crate::{pod_choice, targets};
+use crate::cli::completion::COMPLETE_ENV_VAR;
+use crate::machine::Machine;
 
 /// How long a completion waits for the cluster before it gives up. It is short because the user is waiting.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -165,7 +164,7 @@ impl PartialCommandLine {
         match values {
             CompletionSource::Kinds => Some(Kind::ALL.iter().map(|kind| kind.plural().to_owned()).collect()),
             CompletionSource::Rollouts if self.targets.is_empty() && !start.contains('/') => {
-                Some(rollout::KINDS.iter().map(|kind| kind.name().to_ascii_lowercase()).collect())
+                Some(rollouts::KINDS.iter().map(|kind| kind.name().to_ascii_lowercase()).collect())
             }
             CompletionSource::Rollouts => self.values(CompletionSource::Targets, start),
             CompletionSource::Targets => {
@@ -199,7 +198,9 @@ impl PartialCommandLine {
                 let added = pod.spec().ephemeral_containers.iter().map(|container| container.name.clone());
                 Some(pod.spec().all_containers().map(|container| container.name.clone()).chain(added).collect())
             }
-            CompletionSource::ComposeServices => compose::service_names(&self.connection, self.compose.as_ref()?),
+            CompletionSource::ComposeServices => {
+                minictl_compose::service_names(&self.connection, self.compose.as_ref()?)
+            }
             CompletionSource::Contexts => {
                 let file = ConfigFile::load(self.connection.config.as_deref()).ok()?;
                 Some(file.contexts.into_iter().map(|context| context.name).collect())

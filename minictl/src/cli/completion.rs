@@ -6,9 +6,8 @@ use std::path::Path;
 
 use clap::Args;
 use clap_complete::env::Shells;
-
-use crate::console::print_bytes;
-use crate::error::CliError;
+use minictl_core::console::print_bytes;
+use minictl_core::error::CliError;
 
 /// The script sets this environment variable to the shell's name when it requests completions.
 pub const COMPLETE_ENV_VAR: &str = "MINICTL_COMPLETE";

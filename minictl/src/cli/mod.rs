@@ -1,11 +1,12 @@
 //! The minictl command line. [`main`] parses it and dispatches to the command.
 //!
-//! A new command needs a variant of [`Command`], whose doc comment is its help text, a line in [`run`], and a file in
-//! `commands`. It also needs a group in `help.rs` and an example in `examples.txt`. A command that administers a Linux
+//! A new command needs a variant of [`Command`], whose doc comment is its help text, a line in [`run`], and its code in
+//! `minictl/core`. It also needs a group in `help.rs` and an example in `examples.txt`. A command that administers a Linux
 //! machine is a variant of `MachineCommand` instead.
 
 mod bool_flags;
 mod complete;
+mod completion;
 mod help;
 #[cfg(test)]
 mod tests;
@@ -15,21 +16,23 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use minictl_core::args::DryRun;
+use minictl_core::commands::machine::MachineCommand;
+use minictl_core::commands::{
+    api_resources, apply, attach, auth, autoscale, check, config, cordon, cp, create, debug, delete, describe, drain,
+    edit, events, evict, exec, explain, expose, fit, get, kubeconfig, label, logs, node, patch, port_forward, replace,
+    resize, restart, run as run_pod, scale, scrub, secrets, ssh, store, taint, timeline, token, top, upgrade, version,
+    wait, wake,
+};
+use minictl_core::connection::known_servers::KnownServers;
+use minictl_core::connection::{self, Connection, ConnectionArgs};
+use minictl_core::error::CliError;
+use minictl_core::network::{self, address};
+use minictl_core::problems::{self, alerts, silence};
+use minictl_core::{console, gateway, images, rollouts, volumes, why};
 use minipod_client::ClientError;
 
-use crate::args::DryRun;
-use crate::commands::machine::{Machine, MachineCommand};
-use crate::commands::{
-    address, alerts, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon,
-    cp, create, debug, delete, describe, drain, edit, events, evict, exec, explain, expose, fit, gateway, get, image,
-    kubeconfig, label, logs, network, node, patch, port_forward, problems, replace, resize, restart, rollout,
-    run as run_pod, scale, scrub, secrets, silence, ssh, store, taint, timeline, token, top, ui, upgrade, version,
-    volume, wait, wake, why,
-};
-use crate::connection::known_servers::KnownServers;
-use crate::connection::{self, ConnectionArgs};
-use crate::console;
-use crate::error::CliError;
+use crate::machine::Machine;
 
 /// minictl controls minipod, a Kubernetes-compatible pod orchestrator for Linux machines.
 #[derive(Debug, Parser)]
@@ -74,10 +77,10 @@ enum Command {
     /// Export your credentials as a kubeconfig for kubectl, Helm and other tools.
     Kubeconfig(kubeconfig::KubeconfigArgs),
     /// Run an application from a Compose file.
-    Compose(compose::ComposeArgs),
+    Compose(minictl_compose::ComposeArgs),
     /// Manage the rollout of a Deployment, StatefulSet, DaemonSet or Sidecar.
     #[command(subcommand)]
-    Rollout(rollout::RolloutCommand),
+    Rollout(rollouts::RolloutCommand),
     /// Set the replica count of a Deployment, StatefulSet or ReplicaSet.
     Scale(scale::ScaleArgs),
     /// Autoscale a workload based on CPU usage.
@@ -92,16 +95,16 @@ enum Command {
     /// List current cluster problems, with their age, cause and suggested fix.
     Problems(problems::ProblemsArgs),
     /// Send alerts about problems by e-mail, chat, push or webhook, or ping a heartbeat URL.
-    #[command(subcommand, visible_alias = "alerts")]
-    Alarms(alerts::AlertsCommand),
+    #[command(subcommand, alias = "alarms")]
+    Alerts(alerts::AlertsCommand),
     /// Stop alerts for a known problem, or during planned work.
     #[command(subcommand)]
     Silence(silence::SilenceCommand),
     /// Show the problems of an object or URL, and explain its state.
     Why(why::WhyArgs),
     /// Serve a read-only web dashboard of the cluster, its workloads and its problems.
-    #[command(visible_alias = "dashboard")]
-    Ui(ui::UiArgs),
+    #[command(alias = "ui")]
+    Dashboard(minictl_dashboard::DashboardArgs),
     /// Show how long each stage of a pod's startup took, in milliseconds.
     Timeline(timeline::TimelineArgs),
     /// Display the CPU and memory usage of pods or nodes.
@@ -130,7 +133,7 @@ enum Command {
     PortForward(port_forward::ForwardArgs),
     /// Manage container images.
     #[command(subcommand)]
-    Image(image::ImageCommand),
+    Image(images::ImageCommand),
     /// List, cordon or remove nodes, or accept a node from another cluster.
     #[command(subcommand)]
     Node(node::NodeCommand),
@@ -157,10 +160,10 @@ enum Command {
     Address(address::AddressCommand),
     /// Manage the data of PersistentVolumeClaims (PVCs): list it, move it, or fail over to a standby copy.
     #[command(subcommand)]
-    Volume(volume::VolumeCommand),
+    Volume(volumes::VolumeCommand),
     /// Back up volumes and resources to a directory or S3, and verify and restore backups.
     #[command(subcommand)]
-    Backup(backup::BackupCommand),
+    Backup(minictl_backup::BackupCommand),
     /// Inspect your identity and permissions, and reconcile RBAC resources.
     #[command(subcommand)]
     Auth(auth::AuthCommand),
@@ -293,7 +296,7 @@ async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Resu
         Command::ApiResources(options) => api_resources::run(&connect()?, options).await,
         Command::Explain(options) => explain::run(&connect()?, options).await,
         Command::Kubeconfig(options) => kubeconfig::run(&connect()?, options).await,
-        Command::Rollout(command) => rollout::run(&connect()?, command).await,
+        Command::Rollout(command) => rollouts::run(&connect()?, command).await,
         Command::Scale(options) => scale::run(&connect()?, options).await,
         Command::Autoscale(options) => autoscale::run(&connect()?, options).await,
         Command::Expose(options) => expose::run(&connect()?, options).await,
@@ -305,9 +308,9 @@ async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Resu
         Command::Gateway(command) => gateway::run(&connect()?, command).await,
         Command::Problems(options) => problems::run(&connect()?, options).await,
         Command::Silence(command) => silence::run(&connect()?, command).await,
-        Command::Alarms(command) => alerts::run(&connect()?, command).await,
+        Command::Alerts(command) => alerts::run(&connect()?, command).await,
         Command::Why(options) => why::run(&connect()?, options).await,
-        Command::Ui(options) => ui::run(&connect()?, args, options).await,
+        Command::Dashboard(options) => minictl_dashboard::run(&connect()?, args, options).await,
         Command::Timeline(options) => timeline::run(&connect()?, options).await,
         Command::Top(command) => top::run(&connect()?, command).await,
         Command::Fit(options) => fit::run(&connect()?, options).await,
@@ -320,7 +323,7 @@ async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Resu
         Command::Cp(options) => cp::run(&connect()?, options).await,
         Command::Debug(options) => debug::run(&connect()?, options).await,
         Command::PortForward(options) => port_forward::run(&connect()?, options).await,
-        Command::Image(command) => image::run(&connect()?, command).await,
+        Command::Image(command) => images::run(&connect()?, command).await,
         Command::Node(command) => node::run(&connect()?, command).await,
         Command::Cordon(options) => cordon::run(&connect()?, options, true).await,
         Command::Uncordon(options) => cordon::run(&connect()?, options, false).await,
@@ -329,7 +332,7 @@ async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Resu
         Command::Drain(options) => drain::run(&connect()?, options).await,
         Command::Network(command) => network::run(&connect()?, command).await,
         Command::Address(command) => address::run(&connect()?, command).await,
-        Command::Volume(command) => volume::run(&connect()?, command).await,
+        Command::Volume(command) => run_volume(&connect()?, command).await,
         Command::Auth(command) => auth::run(&connect()?, command).await,
         Command::Token(command) => token::run(&connect()?, command).await,
         Command::Secrets(command) => secrets::run(&connect()?, command).await,
@@ -337,14 +340,24 @@ async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Resu
         Command::Check(options) => check::run(&connect()?, options).await,
         Command::Scrub(options) => scrub::run(&connect()?, options).await,
         // These commands work without an API server, or at least some of their subcommands do.
-        Command::Compose(options) => compose::run(args, options).await,
+        Command::Compose(options) => minictl_compose::run(args, options).await,
         Command::Config(command) => config::run(args, command),
-        Command::Backup(command) => backup::run(args, command, machine).await,
-        Command::Store(command) => store::run(args, command, machine).await,
+        Command::Backup(command) => {
+            minictl_backup::run(args, command, async |options| machine.recover(options).await).await
+        }
+        Command::Store(command) => store::run(args, command, |options| machine.restore_store(options)).await,
         Command::Version(options) => version::run(args, options).await,
         Command::Machine(command) => run_on_machine(args, command, machine).await,
         Command::Completion(options) => completion::run(options, called),
     }
+}
+
+/// Runs `volume`, with Compose's check of an export to Docker.
+async fn run_volume(connection: &Connection, command: &volumes::VolumeCommand) -> Result<(), CliError> {
+    volumes::run(connection, command, async |engine, users| {
+        minictl_compose::check_export(connection, engine, users).await
+    })
+    .await
 }
 
 /// Runs a command on the machine that `--ssh` names, or else on this one.

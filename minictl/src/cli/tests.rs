@@ -2,8 +2,9 @@
 
 use std::ffi::OsString;
 
+use minictl_core::upgrade_notes::page;
+
 use super::*;
-use crate::upgrade_notes::page;
 
 #[test]
 fn the_definitions_are_sound() {

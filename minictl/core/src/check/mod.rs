@@ -30,7 +30,7 @@ use self::cluster_state::ClusterState;
 pub use self::report::Report;
 pub(crate) use self::rules::inactive_objects::inactive_feature;
 use self::suspects::FindingTracker;
-use crate::public_ports;
+use crate::network::public_ports;
 
 /// Checks the cluster. A healthy, idle cluster needs one pass. With suspects the check takes about 15 s more, and at
 /// most about 45 s more.

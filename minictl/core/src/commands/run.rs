@@ -14,7 +14,8 @@ use crate::console::{print, print_bytes, print_object, print_stderr};
 use crate::containers::streams::{self, AttachOptions};
 use crate::containers::terminal::TerminationSignals;
 use crate::error::CliError;
-use crate::{objects, operations, waiting};
+use crate::volumes::operations;
+use crate::{objects, waiting};
 
 #[derive(Debug, Args)]
 pub struct RunArgs {

@@ -18,8 +18,6 @@ use crate::view::usage::{self, Layout, Order};
 
 /// The delay between measurements with `--watch`. A measurement itself takes half a second.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(1_500);
-/// Moves a terminal's cursor to the top left corner, and erases the screen from there.
-const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 #[derive(Debug, Subcommand)]
 pub enum TopCommand {
@@ -65,13 +63,6 @@ pub struct TopArgs {
     no_headers: bool,
     #[command(flatten)]
     output: JsonArgs,
-}
-
-/// Output that replaces the content of the terminal. It is truncated to the terminal's height, because more lines would
-/// push the first ones, which matter most, off the screen.
-pub(super) fn fit_to_screen(text: &str) -> String {
-    let height = usize::try_from(terminal::size().rows).ok().filter(|rows| *rows > 2).unwrap_or(usize::MAX);
-    std::iter::once(CLEAR_SCREEN).chain(text.split_inclusive('\n').take(height - 2)).collect()
 }
 
 /// Prints the table once, or repeatedly with `--watch`.

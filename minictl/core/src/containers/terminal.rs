@@ -103,3 +103,13 @@ impl TerminationSignals {
         .await
     }
 }
+
+/// Moves a terminal's cursor to the top left corner, and erases the screen from there.
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+
+/// Output that replaces the content of the terminal. It is truncated to the terminal's height, because more lines would
+/// push the first ones, which matter most, off the screen.
+pub fn fit_to_screen(text: &str) -> String {
+    let height = usize::try_from(size().rows).ok().filter(|rows| *rows > 2).unwrap_or(usize::MAX);
+    std::iter::once(CLEAR_SCREEN).chain(text.split_inclusive('\n').take(height - 2)).collect()
+}

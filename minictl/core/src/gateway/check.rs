@@ -12,7 +12,8 @@ use minipod_client::{Client, ClientError, Query};
 use minipod_clock::Timers;
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
-use minipod_routing::{CLASS, CONTROLLER, class::ADDRESSES};
+use minipod_routing::class::ADDRESSES;
+use minipod_routing::{CLASS, CONTROLLER};
 use serde::Serialize;
 
 use crate::args::JsonArgs;
@@ -266,7 +267,7 @@ mod tests {
     #[test]
     fn a_user_who_may_not_read_the_grants_gets_only_certain_errors() {
         let ingress = Ingress::read(
-            &crate::operations::named("a", "shop"),
+            &crate::volumes::operations::named("a", "shop"),
             &minipod_api_types::ParsedContent::of_json(serde_json::json!({"spec": {"rules": [{"host": "no host"}]}})),
         );
 

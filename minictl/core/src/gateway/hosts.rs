@@ -9,7 +9,7 @@ use minipod_proto::names;
 use minipod_proto::v1::Time;
 use serde::Serialize;
 
-use crate::sites;
+use crate::gateway::sites;
 use crate::view::table::Table;
 
 /// Parses the host of a record.

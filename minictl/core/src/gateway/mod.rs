@@ -5,11 +5,14 @@ mod check;
 mod hosts;
 mod renew;
 mod settings;
+pub mod sites;
+pub mod view;
 
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
 use minipod_proto::v1::ConfigMap;
+use minipod_routing::certificate_names::{CA_CONFIG_MAP, CA_KEY};
 use minipod_routing::{HOSTS, NAMESPACE, SETTINGS};
 use serde_json::json;
 
@@ -17,8 +20,7 @@ use crate::args::JsonArgs;
 use crate::connection::Connection;
 use crate::console::{print, print_escaped, print_json_items, print_note, print_table_or};
 use crate::error::{CliError, if_found};
-use crate::operations;
-use minipod_routing::certificate_names::{CA_CONFIG_MAP, CA_KEY};
+use crate::volumes::operations;
 use settings::Change;
 
 #[derive(Debug, Subcommand)]

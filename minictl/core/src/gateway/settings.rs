@@ -12,7 +12,7 @@ use serde::Serialize;
 use tonic::codegen::http::Uri;
 
 use crate::error::CliError;
-use crate::sites;
+use crate::gateway::sites;
 use crate::view::table::Table;
 
 /// Maximum size of a value from a file, in bytes. A ConfigMap holds 1 MiB.

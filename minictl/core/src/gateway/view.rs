@@ -1,9 +1,10 @@
 //! Formats a request's path through the ingress gateway, and access log entries.
 
-use minipod_proto::v1::{MicroTime, route_explanation::Step};
+use minipod_proto::v1::MicroTime;
+use minipod_proto::v1::route_explanation::Step;
 use minipod_routing::control::AccessLogEntry;
 
-use super::text;
+use crate::view::text;
 
 /// One line for each step, and a last line that identifies the first failing step.
 pub fn steps(steps: &[Step]) -> String {

@@ -10,9 +10,8 @@ use crate::args::JsonArgs;
 use crate::connection::Connection;
 use crate::console::{print, print_json, print_json_items, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::loaded_images;
-use crate::view::images;
-use crate::view::json;
+use crate::images::loaded;
+use crate::images::view::{self, list_json};
 
 const NO_IMAGES: &str = "there are no images; load one: minictl image load FILE";
 
@@ -32,29 +31,28 @@ pub struct ListArgs {
 pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliError> {
     let client = &connection.client;
     let nodes = &options.nodes;
-    let unready_nodes = loaded_images::unready_nodes(client).await;
+    let unready_nodes = loaded::unready_nodes(client).await;
     if options.copies {
         let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await?.items;
         let kept = Vec::from_iter(listed.iter().filter_map(ClusterImage::read));
-        let users = loaded_images::users(client, Vec::new()).await;
+        let users = loaded::users(client, Vec::new()).await;
         if options.output.is_json() {
-            print_json_items(json::images::versions(&kept, nodes, &unready_nodes, users.as_ref()))?;
+            print_json_items(list_json::versions(&kept, nodes, &unready_nodes, users.as_ref()))?;
         } else {
-            print(&images::copies(&kept, nodes, &unready_nodes, users.as_ref()).render(true))?;
+            print(&view::copies(&kept, nodes, &unready_nodes, users.as_ref()).render(true))?;
         }
         warn_of_unavailable(&kept);
         return Ok(());
     }
 
-    let (unpacked, kept) = tokio::join!(client.list_images(nodes.clone()), loaded_images::visible(client));
+    let (unpacked, kept) = tokio::join!(client.list_images(nodes.clone()), loaded::visible(client));
     let unpacked = unpacked?;
-    let users =
-        loaded_images::users(client, unpacked.nodes.iter().flat_map(|node| node.images.clone()).collect()).await;
+    let users = loaded::users(client, unpacked.nodes.iter().flat_map(|node| node.images.clone()).collect()).await;
     if options.output.is_json() {
-        let report = json::images::report(
+        let report = list_json::report(
             &unpacked,
             users.as_ref(),
-            json::images::versions(&kept, nodes, &unready_nodes, users.as_ref()),
+            list_json::versions(&kept, nodes, &unready_nodes, users.as_ref()),
         );
         print_json(&report)?;
         warn_of_unavailable(&kept);
@@ -64,7 +62,7 @@ pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliE
         };
     }
 
-    let copies = images::copies(&kept, nodes, &unready_nodes, users.as_ref());
+    let copies = view::copies(&kept, nodes, &unready_nodes, users.as_ref());
     let printed = print_images(
         &unpacked,
         users.as_ref(),
@@ -79,7 +77,7 @@ pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliE
 }
 
 fn warn_of_unavailable(kept: &[ClusterImage]) {
-    for sentence in kept.iter().filter_map(images::unavailable) {
+    for sentence in kept.iter().filter_map(view::unavailable) {
         print_warning!("{sentence}");
     }
 }

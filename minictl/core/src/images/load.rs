@@ -20,7 +20,7 @@ use super::table::ImageTable;
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_note, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::loaded_images;
+use crate::images::loaded;
 use crate::view::text::{self, size};
 
 #[derive(Debug, Args)]
@@ -107,7 +107,7 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
         let results = load(&connection.client, file, start, true).await?.nodes;
         let tags =
             results.iter().flat_map(|node| &node.images).flat_map(|image| &image.names).map(String::as_str).collect();
-        for (tag, users) in loaded_images::used_tags(&connection.client, tags).await {
+        for (tag, users) in loaded::used_tags(&connection.client, tags).await {
             print_note!("{tag} is the image of {users}");
         }
         results

@@ -10,7 +10,7 @@ use minipod_proto::v1::{ImageInfo, ImageUsers, ImageUsersResponse, Node, Pod};
 use minipod_proto::{Kind, Resource};
 
 use crate::console::print_warning;
-use crate::view::images;
+use crate::images::view;
 
 /// Lists the cluster images. Empty if the user may not list them, or the API server is too old.
 pub async fn visible(client: &Client) -> Vec<ClusterImage> {
@@ -23,7 +23,7 @@ pub async fn visible(client: &Client) -> Vec<ClusterImage> {
 pub async fn cluster_id_of(client: &Client, name: &str, digest: &str) -> Option<String> {
     let image = ClusterImage::read(&client.get_object(Kind::ClusterImage, "", &object_name(name)).await.ok()?)?;
     let version = image.named_by(name).into_iter().find(|version| version.digests().any(|own| own == digest))?;
-    images::has_copy(&image, version).then(|| version.id.clone())
+    view::has_copy(&image, version).then(|| version.id.clone())
 }
 
 /// Whether the cluster has the loaded image `name`, but no longer the pinned version.
@@ -66,12 +66,12 @@ pub async fn unready_nodes(client: &Client) -> Vec<String> {
 
 /// The `minictl why` lines about the cluster images that these pods are waiting for.
 pub async fn explain_waits(client: &Client, pods: &[Pod]) -> Vec<String> {
-    if pods.iter().all(|pod| images::failed_pulls(pod).is_empty()) {
+    if pods.iter().all(|pod| view::failed_pulls(pod).is_empty()) {
         return Vec::new();
     }
     let (kept, nodes) = tokio::join!(visible(client), nodes(client));
     let node_of = |pod: &Pod| nodes.iter().find(|node| Some(node.name()) == pod.node_name());
-    let lines = BTreeSet::from_iter(pods.iter().flat_map(|pod| images::waits(pod, node_of(pod), &kept)));
+    let lines = BTreeSet::from_iter(pods.iter().flat_map(|pod| view::waits(pod, node_of(pod), &kept)));
     Vec::from_iter(lines)
 }
 
@@ -79,7 +79,7 @@ pub async fn explain_waits(client: &Client, pods: &[Pod]) -> Vec<String> {
 pub async fn warn_of_last_copies(client: &Client, leaving: &[String]) {
     let kept = visible(client).await;
     if !kept.is_empty()
-        && let Some(sentence) = images::last_copies(&kept, leaving, &nodes(client).await)
+        && let Some(sentence) = view::last_copies(&kept, leaving, &nodes(client).await)
     {
         print_warning!("{sentence}");
     }

@@ -3,16 +3,18 @@
 mod archive;
 mod list;
 mod load;
+pub mod loaded;
 mod pull;
 mod references;
 mod remove;
 mod save;
 mod table;
+pub mod view;
 
 pub use archive::ArchiveSource;
 pub use load::{LoadedImages, load, load_on_demand};
 
-pub use crate::loaded_images::cluster_id_of;
+pub use loaded::cluster_id_of;
 
 use clap::Subcommand;
 

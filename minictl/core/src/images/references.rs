@@ -9,7 +9,7 @@ use minipod_proto::v1::Pod;
 
 use crate::connection::Connection;
 use crate::error::CliError;
-use crate::loaded_images;
+use crate::images::loaded;
 use crate::view::text;
 
 /// The hex digits of an abbreviated digest, as shown in tables.
@@ -29,7 +29,7 @@ pub async fn with_whole_digests(
     }
 
     let listed = connection.client.list_images(nodes.to_vec()).await?;
-    let kept = loaded_images::visible(&connection.client).await;
+    let kept = loaded::visible(&connection.client).await;
     let unpacked = || listed.nodes.iter().flat_map(|node| &node.images);
     let ids = kept.iter().flat_map(|image| &image.status.versions).map(|version| version.id.as_str());
     let digests = BTreeSet::from_iter(unpacked().map(|image| image.digest.as_str()).chain(ids));
@@ -63,7 +63,7 @@ pub async fn with_pinned_digests(
     let Ok(listed) = connection.client.list_images(nodes.to_vec()).await else { return Ok(references.to_vec()) };
     let Ok(pods) = connection.client.list::<Pod>(&Query::all()).await else { return Ok(references.to_vec()) };
 
-    let kept = loaded_images::visible(&connection.client).await;
+    let kept = loaded::visible(&connection.client).await;
     let unpacked = listed.nodes.iter().flat_map(|node| &node.images).flat_map(|image| &image.names);
     let names = unpacked.chain(kept.iter().map(|image| &image.spec.image)).map(|name| images::key(name)).collect();
     let used: Vec<&str> =

@@ -13,9 +13,8 @@ use crate::compat;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::view::backups::counted;
-use crate::view::images::short_digest;
-use crate::view::text::{self, size};
+use crate::images::view::short_digest;
+use crate::view::text::{self, counted, size};
 
 #[derive(Debug, Args)]
 pub struct RemoveArgs {

@@ -6,10 +6,9 @@ use minipod_proto::v1::{ImageInfo, ImageListSummary, ImageUsers, ImageUsersRespo
 
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
-use crate::view::images::{USED_BY, short_digest, used_by};
+use crate::images::view::{USED_BY, short_digest, used_by};
 use crate::view::table::Table;
-use crate::view::text;
-use crate::view::text::size;
+use crate::view::text::{self, size};
 
 /// The widest IMAGE cell that other rows line up with: enough for one name with a digest. Scripts read the names, so
 /// longer cells are not shortened.

@@ -17,11 +17,12 @@ use crate::args::JsonArgs;
 use crate::connection::Connection;
 use crate::console::{print, print_json, print_note, print_stderr, print_warning};
 use crate::error::{CliError, if_found};
-use crate::view::json;
-use crate::view::publication::short_list;
+use crate::network::view::address_json;
+use crate::network::view::publication::short_list;
 use crate::view::table::Table;
 use crate::view::text;
-use crate::{operations, waiting};
+use crate::volumes::operations;
+use crate::waiting;
 
 /// The value that removes a setting.
 const NONE: &str = "none";
@@ -101,7 +102,7 @@ fn list(stored: &ConfigMap, nodes: &[Node], output: JsonArgs) -> Result<(), CliE
     }
 
     if output.is_json() {
-        return print_json(&json::addresses::report(pool, site, nodes));
+        return print_json(&address_json::report(pool, site, nodes));
     }
 
     let mut table = Table::new(&["ADDRESS", "FOR", "HOLDER"]);
@@ -342,7 +343,7 @@ mod tests {
     #[test]
     fn a_site_needs_a_node_and_all_sites_must_be_known() {
         let with_agent = |name: &str, address: &str, labels: &str| {
-            let mut node = crate::view::publication::tests::node(name, address, labels);
+            let mut node = crate::network::view::publication::tests::node(name, address, labels);
             node.status_mut().node_info = Some(Default::default());
             node
         };

@@ -8,10 +8,13 @@
 //! ports       lists the open ports
 //! ```
 
+pub mod address;
 mod own_node;
 mod ports;
+pub mod public_ports;
 mod steps;
 mod transition;
+pub mod view;
 
 use std::time::Duration;
 
@@ -31,8 +34,7 @@ use crate::args::{JsonArgs, duration_or_unlimited};
 use crate::connection::Connection;
 use crate::console::{print, print_json, print_note, print_warning};
 use crate::error::CliError;
-use crate::public_ports;
-use crate::view::network::{self, NetworkFinding, Severity};
+use view::{NetworkFinding, Severity, allowed_sources, ipv6, status, status_json};
 
 /// How long a new cluster may take to create its namespaces, and how often to check.
 const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -112,18 +114,18 @@ async fn status(client: &Client, output: JsonArgs) -> Result<(), CliError> {
     let ipv6_setting = settings.as_ref().map(|namespace| Ipv6Egress::of(namespace.meta()));
     let ports_note = public_ports::note(client).await;
     if output.is_json() {
-        let mut report = network::status_json::report(stage, &nodes, allowed.as_ref(), ipv6_setting.as_ref());
+        let mut report = status_json::report(stage, &nodes, allowed.as_ref(), ipv6_setting.as_ref());
         if let Some(note) = ports_note {
             report.add_note(note);
         }
         return print_json(&report);
     }
 
-    print(&network::status::page(stage, &nodes))?;
+    print(&status::page(stage, &nodes))?;
     print(&ports_note.map(|note| format!("note: {note}\n")).unwrap_or_default())?;
-    print(&network::ipv6::lines(ipv6_setting.as_ref(), &nodes))?;
+    print(&ipv6::lines(ipv6_setting.as_ref(), &nodes))?;
     let Some(allowed) = allowed else { return Ok(()) };
-    print(&network::allowed_sources::lines(stage, &allowed, &nodes))
+    print(&allowed_sources::lines(stage, &allowed, &nodes))
 }
 
 /// The namespace whose annotations are the network's settings. `None` if the user may not read it.
@@ -157,7 +159,7 @@ pub async fn warn_if_unencrypted(client: &Client) {
 /// All nodes in the cluster, if the network findings for any of `nodes` depend on other nodes. Empty otherwise, or if
 /// the user may not list nodes.
 pub async fn list_nodes_for_findings(client: &Client, nodes: &[&Node]) -> Vec<Node> {
-    if nodes.iter().all(|node| network::NetworkReports::default().findings_for(node).is_empty()) {
+    if nodes.iter().all(|node| view::NetworkReports::default().findings_for(node).is_empty()) {
         return Vec::new();
     }
     client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default()
@@ -165,7 +167,7 @@ pub async fn list_nodes_for_findings(client: &Client, nodes: &[&Node]) -> Vec<No
 
 /// Prints the findings to stderr.
 fn print_findings(findings: Vec<NetworkFinding>) {
-    for NetworkFinding { severity, text, .. } in network::shortened(findings) {
+    for NetworkFinding { severity, text, .. } in view::shortened(findings) {
         if severity == Severity::Note {
             print_note!("{text}");
         } else {

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::console::ProgressLine;
 use crate::error::CliError;
-use crate::view::network::{NetworkReports, needs_encryption};
+use crate::network::view::{NetworkReports, needs_encryption};
 
 /// How long a new node may take to probe its peers, including the search for a relay (a node that forwards traffic when
 /// there is no direct connection).
@@ -49,7 +49,7 @@ fn is_probing(node: &Node) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::network::fixture::nodes;
+    use crate::network::view::fixture::nodes;
 
     #[test]
     fn join_waits_only_for_a_path_that_is_missing() {

@@ -7,7 +7,7 @@ use minipod_proto::v1::ListOpenPortsRequest;
 use crate::args::JsonArgs;
 use crate::console::{print_json, print_stderr, print_table_or, print_warning};
 use crate::error::CliError;
-use crate::view::network::ports;
+use crate::network::view::ports;
 use crate::view::text;
 
 #[derive(Debug, Args)]

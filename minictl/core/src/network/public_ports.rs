@@ -3,7 +3,7 @@
 use minipod_client::Client;
 use minipod_proto::v1::ListOpenPortsRequest;
 
-use crate::view::network::ports;
+use crate::network::view::ports;
 
 /// Says how many ports of Services are open at public addresses. `None` if there are none. The note is only an
 /// addition, so it is also `None` if the API server is too old or the user lacks the permission.

@@ -7,7 +7,7 @@ use minipod_proto::v1::EncryptionStage::{Off, On, Prepared, Unspecified};
 use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node};
 
-use crate::view::network::{self, NetworkFinding, NetworkReports, listed};
+use crate::network::view::{self, NetworkFinding, NetworkReports, listed};
 
 /// What the user has requested.
 #[derive(Debug, Clone, Copy)]
@@ -89,7 +89,7 @@ fn of_kind(kind: BlockerKind, lines: Vec<String>) -> Option<TransitionBlocker> {
 }
 
 fn texts(findings: Vec<NetworkFinding>) -> Vec<String> {
-    network::shortened(findings).into_iter().map(|finding| finding.text).collect()
+    view::shortened(findings).into_iter().map(|finding| finding.text).collect()
 }
 
 /// The reasons not to take the next step that waiting cannot resolve.
@@ -115,7 +115,7 @@ fn permanent_blockers(
 
     let old = network_reports.names(|node| !node.can_encrypt());
     if request.goal == On && !old.is_empty() {
-        lines.push(network::old_agents(&old));
+        lines.push(view::old_agents(&old));
     }
     if request.goal == Off && stage.sends_encrypted() && !request.is_forced {
         lines.extend(connectivity_losses(nodes, network_reports));
@@ -132,8 +132,8 @@ fn names(nodes: &[Node], test: fn(&Node) -> bool) -> Vec<&str> {
 /// address.
 fn connectivity_losses(nodes: &[Node], network_reports: &NetworkReports<'_>) -> Vec<String> {
     let mut lines = Vec::new();
-    let behind_nat = names(nodes, network::is_behind_nat);
-    let ipv6 = names(nodes, network::has_ipv6_address);
+    let behind_nat = names(nodes, view::is_behind_nat);
+    let ipv6 = names(nodes, view::has_ipv6_address);
     for (lost, reason) in [(behind_nat, "behind NAT"), (ipv6, "at an IPv6 address")] {
         if !lost.is_empty() && nodes.len() > 1 {
             lines.push(format!("an unencrypted network cannot reach {} {reason}", listed(&lost)));
@@ -204,7 +204,7 @@ mod tests {
     use minipod_proto::v1::EncryptionStage::Sending;
 
     use super::*;
-    use crate::view::network::fixture::nodes;
+    use crate::network::view::fixture::nodes;
 
     fn shown(step: TransitionStep) -> String {
         let (word, blocker) = match step {

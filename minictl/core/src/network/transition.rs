@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::steps::{self, BlockerKind, EncryptionRequest, TransitionBlocker, TransitionStep};
 use crate::console::{ProgressLine, print, print_warning};
 use crate::error::CliError;
-use crate::view::network::{NetworkReports, listed};
+use crate::network::view::{NetworkReports, listed};
 use crate::view::text;
 
 /// The default timeout per stage. Nodes without a direct connection find a relay node within 30 s. The `--timeout` help

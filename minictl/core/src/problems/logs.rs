@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use minipod_proto::v1::{LogsRequest, Problem, ProblemList};
 
 use crate::connection::Connection;
-use crate::view::problems::LogLines;
+use crate::problems::view::LogLines;
 
 const MAX_LOGS: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(2);

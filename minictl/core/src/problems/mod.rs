@@ -1,5 +1,10 @@
 //! `minictl problems`: lists the cluster's problems, lasting and pending, each with a cause and a suggested fix.
 
+pub mod alerts;
+pub mod logs;
+pub mod silence;
+pub mod view;
+
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -8,11 +13,11 @@ use minipod_client::ClientError;
 use minipod_proto::manifest;
 use minipod_proto::v1::ProblemList;
 
-use super::top::fit_to_screen;
+use super::containers::terminal::fit_to_screen;
 use crate::connection::Connection;
 use crate::console::{print, print_escaped, print_note, print_warning};
 use crate::error::CliError;
-use crate::view::problems::{LogLines, PrintedList, is_all_clear, render};
+use view::{LogLines, PrintedList, is_all_clear, render};
 
 /// The polling interval with `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -52,7 +57,7 @@ pub async fn run(connection: &Connection, options: &ProblemsArgs) -> Result<(), 
         return watch(connection, namespace, options.output, list).await;
     }
     if options.output.is_none() && !options.check {
-        let log_lines = super::problem_logs::last_lines(connection, &list).await;
+        let log_lines = logs::last_lines(connection, &list).await;
         print(&render(&list, namespace, &log_lines))?;
     } else if options.output.is_some() || !is_all_clear(&list) {
         print_list(&list, namespace, options.output)?;

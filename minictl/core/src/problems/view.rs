@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use minipod_proto::v1::{Problem, ProblemList, ProblemSilence, ProblemSubject, Time};
 use serde::Serialize;
 
-use super::{age, text};
+use crate::view::{age, text};
 
 const WIDTH: usize = 80;
 const INDENT: &str = "  ";

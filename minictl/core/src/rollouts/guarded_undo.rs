@@ -10,9 +10,10 @@ use super::{CAUSE, check_not_paused};
 use crate::connection::Connection;
 use crate::console::{print, print_note, print_warning};
 use crate::error::CliError;
-use crate::view::guarded_rollout;
-use crate::view::sidecar::in_namespace;
-use crate::{loaded_images, targets, waiting};
+use crate::images::loaded;
+use crate::rollouts::view::guarded_rollout;
+use crate::view::text::in_namespace;
+use crate::{targets, waiting};
 
 /// How a revision relates to the cluster's present objects. It omits what the user may not read.
 #[derive(Default)]
@@ -97,7 +98,7 @@ async fn content_of(connection: &Connection, revision: &RevisionRecord) -> Resul
     }
 
     for (image, pin) in &revision.pins.0 {
-        if loaded_images::is_replaced(&connection.client, image, pin).await {
+        if loaded::is_replaced(&connection.client, image, pin).await {
             content.lost.push(format!("version {} of {image}", guarded_rollout::version(pin)));
         }
     }

@@ -4,6 +4,8 @@
 mod guarded_undo;
 mod revisions;
 mod status;
+pub mod tracking;
+pub mod view;
 
 use std::time::Duration;
 

@@ -18,9 +18,10 @@ use crate::args::JsonArgs;
 use crate::connection::Connection;
 use crate::console::{print, print_json_items, print_note};
 use crate::error::CliError;
+use crate::rollouts::view::{guarded_rollout, sidecar};
 use crate::targets::{self, OneObjectArgs};
-use crate::view::{self, guarded_rollout, table::Table};
-use crate::{objects, waiting};
+use crate::view::table::Table;
+use crate::{objects, view, waiting};
 
 const NONE: &str = "<none>";
 
@@ -76,7 +77,7 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs, output: 
         if output.is_json() {
             return print_json_items(sidecar_history(&sidecar));
         }
-        return print(&view::sidecar::history(&sidecar.status, minipod_clock::now().into()).render(true));
+        return print(&sidecar::history(&sidecar.status, minipod_clock::now().into()).render(true));
     }
 
     let verdict = ReleaseVerdict::of(object.meta());
@@ -110,7 +111,7 @@ fn sidecar_history(Sidecar { status, .. }: &Sidecar) -> impl Iterator<Item = His
         images: vec![revision.template.container.image.clone()],
         change_cause: view::json::non_empty(&revision.change_cause).map(str::to_owned),
         created_at: revision.created_at,
-        status: Some(view::sidecar::outcome(status, revision).to_owned()),
+        status: Some(sidecar::outcome(status, revision).to_owned()),
         changed_sources: Vec::new(),
         pins: ImagePins(revision.image.iter().map(|pinned| (pinned.name.clone(), pinned.into())).collect()),
     })
@@ -206,7 +207,7 @@ async fn workload_target(
 /// The revision of a Sidecar to which `undo` rolls back. The Sidecar may be paused: a `resume` before the `undo` would
 /// roll the unwanted revision out to more pods.
 fn sidecar_target(Sidecar { status, .. }: &Sidecar, wanted: Option<i64>) -> Option<Revision> {
-    let found = wanted.map_or_else(|| view::sidecar::undo_target(status), |number| status.find(number))?;
+    let found = wanted.map_or_else(|| sidecar::undo_target(status), |number| status.find(number))?;
     let cause = Some(found.change_cause.clone()).filter(|cause| !cause.is_empty());
     Some(Revision { number: found.number, template: json!(found.template), cause, holder: ObjectMeta::default() })
 }
@@ -227,7 +228,7 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
     let found = found.ok_or_else(|| {
         let earlier = if sidecar.is_some() { "earlier revision that pods have proved" } else { "earlier revision" };
         let what = wanted.map_or(earlier.to_owned(), |number| format!("revision {number}"));
-        let argument = view::sidecar::in_namespace(&name, &object.meta().namespace);
+        let argument = view::text::in_namespace(&name, &object.meta().namespace);
         CliError::usage(format!("{name} has no {what}"), format!("see: minictl rollout history {argument}"))
     })?;
 
@@ -251,7 +252,7 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
         print_note!("no pod has proved revision {}", found.number);
     }
     if let Some(paused) = sidecar.filter(|sidecar| sidecar.spec.paused) {
-        print_note!("{name} stays paused until: minictl rollout resume {}", view::sidecar::argument(&paused));
+        print_note!("{name} stays paused until: minictl rollout resume {}", sidecar::argument(&paused));
     }
 
     print(&format!("{name} rolled back to revision {}\n", found.number))

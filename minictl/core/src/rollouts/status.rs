@@ -15,11 +15,11 @@ use crate::args::JsonArgs;
 use crate::connection::Connection;
 use crate::console::{ERASE_LINE, print, print_json, print_note, print_progress, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::rollouts::{self, OutdatedStatus};
+use crate::rollouts::tracking::{self, OutdatedStatus};
+use crate::rollouts::view::progress::UpdateProgress;
+use crate::rollouts::view::{guarded_rollout, sidecar};
 use crate::targets::OneObjectArgs;
-use crate::view::json;
-use crate::view::progress::UpdateProgress;
-use crate::view::{guarded_rollout, sidecar, text, why};
+use crate::view::{json, pod_problem, text};
 use crate::{objects, pod_choice, waiting};
 
 /// The assumed width, in characters, of a terminal that does not report one.
@@ -65,7 +65,7 @@ pub async fn run(
     let (kind, object) = workload.get(connection, &KINDS).await?;
     let name = objects::name(&object);
     let meta = object.meta();
-    let hint = format!("see: minictl why {}", sidecar::in_namespace(&name, &meta.namespace));
+    let hint = format!("see: minictl why {}", text::in_namespace(&name, &meta.namespace));
     let is_sidecar = sidecars::KINDS.contains(&kind);
     let error = |why: &str, hint: &str| match is_sidecar || is_guarded(meta) {
         true => CliError::failed(format!("{name} {}", text::line(why)), hint),
@@ -114,7 +114,7 @@ pub async fn run(
     let printed = if output.is_json() { print_json(&report) } else { Ok(()) };
     let has_failed = stuck.is_some() || ended.is_err();
     if let Some(stuck) = stuck {
-        for line in rollouts::last_lines(connection, &stuck).await {
+        for line in tracking::last_lines(connection, &stuck).await {
             print_stderr!("{line}");
         }
     }
@@ -139,7 +139,7 @@ pub async fn run(
 /// Names the pod that blocks a rollout. The status of a guarded rollout or a Sidecar already has the cause.
 async fn print_pod_problem(connection: &Connection, workload: &Object) {
     if let Ok(Ok(pods)) = tokio::time::timeout(PODS_TIMEOUT, pod_choice::pods_of(connection, workload)).await
-        && let Some(line) = why::first_problem(pods.iter().filter(|pod| !pod.is_terminal()))
+        && let Some(line) = pod_problem::first_problem(pods.iter().filter(|pod| !pod.is_terminal()))
     {
         print_stderr!("{}", text::line(&line));
     }

@@ -8,8 +8,9 @@ use minipod_proto::guarded_rollouts::ReleaseVerdict;
 use minipod_proto::v1::{LogsRequest, Object};
 
 use crate::connection::Connection;
-use crate::view::progress::{self, UpdateProgress};
-use crate::view::{guarded_rollout, text};
+use crate::rollouts::view::guarded_rollout;
+use crate::rollouts::view::progress::{self, UpdateProgress};
+use crate::view::text;
 
 /// Detects a status that predates a ConfigMap or Secret change, which does not increment the workload's generation.
 pub struct OutdatedStatus(Option<SourceTable>);

@@ -6,7 +6,7 @@ use minipod_proto::container_id::run_of;
 use minipod_proto::injected_sidecars::Role;
 use minipod_proto::v1::{ContainerStatus, Pod, PodSidecar};
 
-use super::sidecar::in_namespace;
+use super::text::in_namespace;
 
 /// The version that a container's status describes. `None` if the container is not an injected sidecar.
 pub fn shown_version<'a>(pod: &'a Pod, status: &ContainerStatus) -> Option<&'a PodSidecar> {
@@ -73,7 +73,9 @@ pub(crate) mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::view::{describe, why};
+    use crate::commands::describe;
+    use crate::view::pod_problem;
+    use crate::why;
 
     /// A running pod whose injected sidecar `proxy` has revision 1. The node cannot pull the image of revision 2.
     pub fn pod_with_overlapping_sidecars() -> Pod {
@@ -117,7 +119,7 @@ pub(crate) mod tests {
     #[test]
     fn why_lists_each_failing_version_once() {
         let mut pod = pod_with_overlapping_sidecars();
-        let text = |pod: &Pod| why::why(pod, None, &[], Time::from_unix(60, 0));
+        let text = |pod: &Pod| why::view::pod::why(pod, None, &[], Time::from_unix(60, 0));
         let expected = r"pod shop/web: Running, on a
 sidecar proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
   more: minictl why sidecar/mesh -n shop
@@ -137,7 +139,7 @@ sidecar proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
         pod.status_mut().init_container_statuses[0].ready = false;
         for (is_app_ready, culprit) in [(false, "container app"), (true, "container proxy")] {
             pod.status_mut().container_statuses[0].ready = is_app_ready;
-            let line = why::first_problem([&pod]).expect("the pod is not ready");
+            let line = pod_problem::first_problem([&pod]).expect("the pod is not ready");
             assert!(line.contains(culprit), "{line}");
             assert_eq!(line.ends_with("(injected by sidecar/mesh)"), is_app_ready, "{line}");
         }
@@ -155,10 +157,10 @@ Init containers:
     From:          sidecar/mesh, revision 1 (not required)
 ";
 
-        let page = describe::pod(&pod, &[], Time::from_unix(60, 0));
+        let page = describe::view::pod(&pod, &[], Time::from_unix(60, 0));
         assert!(page.contains(expected), "{page}");
         pod.spec_mut().helpers.remove(0);
-        let page = describe::pod(&pod, &[], Time::from_unix(60, 0));
+        let page = describe::view::pod(&pod, &[], Time::from_unix(60, 0));
         assert!(!page.contains("Hand-over") && page.contains("sidecar/mesh, revision 2"), "{page}");
     }
 }

@@ -143,6 +143,19 @@ fn colour(text: &[u8]) -> Colour {
     Colour::Incomplete
 }
 
+/// Adds the flag `-n` to a name, except for the default namespace.
+pub fn in_namespace(name: &str, namespace: &str) -> String {
+    match namespace {
+        "" | "default" => name.to_owned(),
+        _ => format!("{name} -n {namespace}"),
+    }
+}
+
+/// Such as `1 file` or `2 files`.
+pub fn counted(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

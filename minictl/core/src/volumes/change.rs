@@ -4,18 +4,18 @@
 use std::time::Duration;
 
 use clap::Args;
-use minipod_proto::volume_data::Role;
 use minipod_proto::data_kinds::{MoveSpec, Phase, Progress, VolumeMove, new_object};
 use minipod_proto::v1::{ObjectMeta, Time};
+use minipod_proto::volume_data::Role;
 use minipod_proto::{Kind, Resource, claims};
 
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{print, print_escaped, print_warning};
 use crate::error::CliError;
-use crate::operations::{self, TimeLimit};
 use crate::targets;
-use crate::view::volume_data::{standby_age, volume_damage};
+use crate::volumes::operations::{self, TimeLimit};
+use crate::volumes::view::volume_data::{standby_age, volume_damage};
 
 #[derive(Debug, Args)]
 pub struct MoveArgs {

@@ -6,12 +6,12 @@ use minipod_proto::deleted_volumes::DeletedVolume;
 use minipod_proto::v1::{Object, ObjectMeta, PersistentVolumeClaim, VolumeDirectory};
 use minipod_proto::{Kind, Resource};
 
-use crate::commands::backup::restore::sanitize;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_warning};
 use crate::error::CliError;
-use crate::view::orphans::{deleted_name, describe_deleted};
-use crate::{operations, targets};
+use crate::targets;
+use crate::volumes::view::orphans::{deleted_name, describe_deleted};
+use crate::volumes::{operations, recreation};
 
 /// An argument `CLAIM` or `CLAIM@ID`.
 pub struct VolumeName<'a> {
@@ -102,7 +102,7 @@ pub async fn recreate_claim(connection: &Connection, volume: &VolumeDirectory) -
         )
     })?;
 
-    let mut claim = sanitize::claim(&saved, &name, true);
+    let mut claim = recreation::claim(&saved, &name, true);
     // Whoever would remove these may be gone.
     claim.meta_mut().finalizers.clear();
 

@@ -8,8 +8,8 @@ use super::deleted::{self, VolumeName};
 use crate::connection::Connection;
 use crate::console::print_escaped;
 use crate::error::CliError;
-use crate::operations;
-use crate::view::orphans::deleted_argument;
+use crate::volumes::operations;
+use crate::volumes::view::orphans::deleted_argument;
 
 #[derive(Debug, Args)]
 pub struct DiscardArgs {

@@ -12,11 +12,11 @@ use minipod_proto::{Kind, Resource, unwritable};
 
 use super::engine::{EngineContainer, EngineVolume, VolumeEngine, on_this_node};
 use super::transfer::{self, DEFAULT_SIZE, Location, TransferOptions};
-use crate::commands::compose;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_note, print_warning};
 use crate::error::CliError;
-use crate::{operations, targets};
+use crate::targets;
+use crate::volumes::operations;
 
 /// In `--from` and `--to`, this name before the colon means the container engine.
 const ENGINE_PREFIX: &str = "docker";
@@ -200,7 +200,11 @@ fn check_no_writer(users: &[EngineContainer], volume: &str) -> Result<(), CliErr
     }
 }
 
-pub async fn export(connection: &Connection, options: &ExportArgs) -> Result<(), CliError> {
+pub async fn export(
+    connection: &Connection,
+    options: &ExportArgs,
+    check_export: impl AsyncFnOnce(Option<&Path>, &[EngineContainer]) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let claim = operations::directory_claim(connection, &options.claim).await?;
     let target = match &options.to {
         Place::Directory(location) => location.clone(),
@@ -211,7 +215,7 @@ pub async fn export(connection: &Connection, options: &ExportArgs) -> Result<(),
                 let message = format!("the container {} still runs with the volume {name}", user.name());
                 return Err(CliError::failed(message, format!("run `docker stop {}` first", user.name())));
             }
-            compose::check_export(connection, options.engine.engine.as_deref(), &users).await?;
+            check_export(options.engine.engine.as_deref(), &users).await?;
 
             if engine.volumes()?.iter().all(|volume| volume.name != *name) {
                 if options.replace {

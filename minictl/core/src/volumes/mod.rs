@@ -6,9 +6,14 @@ mod deleted;
 mod discard;
 pub mod engine;
 mod import_export;
+pub mod operations;
 mod orphans;
+pub mod recreation;
 pub mod transfer;
 mod undo;
+pub mod view;
+
+use std::path::Path;
 
 use clap::{Args, Subcommand};
 use minipod_client::Query;
@@ -18,13 +23,14 @@ use crate::args::WideFormat;
 use crate::connection::Connection;
 use crate::console::{print, print_json_items, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::view::volume_data::{self, Layout};
-use crate::view::json;
 use change::{MoveArgs, PromoteArgs};
 use discard::DiscardArgs;
+use engine::EngineContainer;
 use import_export::{ExportArgs, ImportArgs};
 use orphans::{OrphansArgs, RemoveOrphanArgs};
 use undo::UndoArgs;
+use view::list_json;
+use view::volume_data::{self, Layout};
 
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
@@ -59,13 +65,18 @@ pub struct ListArgs {
     output: Option<WideFormat>,
 }
 
-/// Runs a subcommand.
-pub async fn run(connection: &Connection, command: &VolumeCommand) -> Result<(), CliError> {
+/// Runs a subcommand. Before an export to a Docker volume, `check_export` gets the value of `--engine` and the
+/// containers that use the volume, and may refuse. Compose checks the versions of their images there.
+pub async fn run(
+    connection: &Connection,
+    command: &VolumeCommand,
+    check_export: impl AsyncFnOnce(Option<&Path>, &[EngineContainer]) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     match command {
         VolumeCommand::List(options) => list(connection, options).await,
         VolumeCommand::Move(options) => change::move_claim(connection, options).await,
         VolumeCommand::Import(options) => import_export::import(connection, options).await,
-        VolumeCommand::Export(options) => import_export::export(connection, options).await,
+        VolumeCommand::Export(options) => import_export::export(connection, options, check_export).await,
         VolumeCommand::Promote(options) => change::promote(connection, options).await,
         VolumeCommand::Undo(options) => undo::run(connection, options).await,
         VolumeCommand::Discard(options) => discard::run(connection, options).await,
@@ -90,7 +101,7 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
         Vec::new()
     });
     if is_json {
-        return print_json_items(json::volumes::items(&claims, &measured));
+        return print_json_items(list_json::items(&claims, &measured));
     }
 
     let layout = Layout { has_namespaces: options.all_namespaces, is_wide: options.output.is_some() };

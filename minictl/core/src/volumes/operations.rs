@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_stderr, print_warning};
 use crate::error::{CliError, if_found};
-use crate::view::copying::{self, Speed};
 use crate::view::text;
+use crate::volumes::view::copying::{self, Speed};
 use crate::{objects, targets, waiting};
 
 /// How long the API servers may be unavailable before minictl gives up. A machine reboots within this time.

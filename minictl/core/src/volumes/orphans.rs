@@ -11,8 +11,8 @@ use crate::args::JsonArgs;
 use crate::connection::Connection;
 use crate::console::{confirm, print, print_escaped, print_json, print_note, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::operations;
-use crate::view::orphans;
+use crate::volumes::operations;
+use crate::volumes::view::orphans;
 
 #[derive(Debug, Args)]
 pub struct OrphansArgs {

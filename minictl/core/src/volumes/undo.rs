@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use minipod_client::Query;
-use minipod_proto::volume_data::{Role, Spare};
 use minipod_proto::data_kinds::{Progress, RestoreSet, RestoreSpec, RestoredClaim, VolumeRestore, new_object};
 use minipod_proto::v1::{ObjectMeta, PersistentVolumeClaim, VolumeDirectory};
+use minipod_proto::volume_data::{Role, Spare};
 use minipod_proto::{Kind, Resource};
 
 use super::deleted::{self, VolumeName};
@@ -16,8 +16,8 @@ use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_warning};
 use crate::error::CliError;
-use crate::operations::{self, TimeLimit};
-use crate::view::orphans::{deleted_argument, deleted_name, went_together};
+use crate::volumes::operations::{self, TimeLimit};
+use crate::volumes::view::orphans::{deleted_argument, deleted_name, went_together};
 
 #[derive(Debug, Args)]
 pub struct UndoArgs {

@@ -2,6 +2,17 @@
 //! Sidecar (which injects a container into pods) is not ready, where a PersistentVolumeClaim's (PVC's) data is, or
 //! where a request fails. Also covers workloads that *sleep*, that is, pause or scale to zero while idle.
 
+pub mod nodes;
+pub mod placement;
+pub mod pods;
+pub mod problems;
+pub mod publishing;
+pub mod rollout;
+pub mod route;
+pub mod sleep;
+pub mod view;
+pub mod volumes;
+
 use std::collections::BTreeSet;
 
 use clap::Args;
@@ -9,21 +20,22 @@ use minipod_client::{ClientError, Query};
 use minipod_proto::v1::{Event, Explanation, Node, Object, PersistentVolumeClaim, Pod, Time};
 use minipod_proto::{Kind, Resource, node_loss, templates};
 
-use super::{events, why_pods, why_problems, why_route};
 use crate::args::ExplanationFormat;
 use crate::connection::Connection;
 use crate::console::{print, print_json, print_note, print_stderr};
 use crate::error::CliError;
+use crate::gateway::sites;
+use crate::images::loaded;
+use crate::network::view::{NetworkReports, Severity, publication};
+use crate::rollouts::view::sidecar;
 use crate::sleep_workloads::{self, SleepWorkload};
-use crate::view::network::{self, NetworkReports, Severity};
-use crate::view::why_cron_job::CronJobRuns;
-use crate::view::why_problems::subject_of;
-use crate::view::why_report::{WhyReport, joined};
-use crate::view::{
-    admission_denials, volume_data, eviction_forecast, explanation, image_updates, publication, sidecar, text, why,
-    why_blocked, why_other, why_workload,
-};
-use crate::{fields, loaded_images, objects, resources, sites, targets};
+use crate::view::{admission_denials, explanation, text};
+use crate::volumes::view::volume_data;
+use crate::{fields, network, objects, resources, targets};
+use view::cron_job::CronJobRuns;
+use view::problems::subject_of;
+use view::report::{WhyReport, joined};
+use view::{eviction_forecast, image_updates};
 
 /// Maximum number of nodes that are read for a workload or a Service.
 const NODES: usize = 20;
@@ -49,7 +61,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         return print_json(&report.json());
     }
 
-    report.log_lines = super::problem_logs::last_lines(connection, &report.problems).await;
+    report.log_lines = crate::problems::logs::last_lines(connection, &report.problems).await;
     print(&report.text())?;
     // The user can read the first part while a slow node delays the second.
     if let Some(pod) = &pod {
@@ -74,8 +86,8 @@ pub async fn report(
             Err(error) if error.is_not_found() => missing_pod_report(connection, name, error).await?,
             Err(error) => return Err(error.into()),
         },
-        (_, Some(served)) => why_route::object(connection, served).await?,
-        _ if word.contains("://") => why_route::url(connection, word).await?,
+        (_, Some(served)) => route::object(connection, served).await?,
+        _ if word.contains("://") => route::url(connection, word).await?,
         _ => object_report(connection, &read_object(connection, word).await?).await?,
     };
     Ok((report, None))
@@ -124,23 +136,22 @@ async fn pod_report(
     };
 
     let object = Object::from(pod.clone());
-    let events = events::readable(connection, &object).await?;
+    let events = crate::events::readable(connection, &object).await?;
     let is_wide = output == Some(ExplanationFormat::Wide);
     let reasons = match pod.node_name() {
         None => {
-            let lacks = super::why_nodes::not_ready_reasons(connection, response.as_ref()).await;
+            let lacks = nodes::not_ready_reasons(connection, response.as_ref()).await;
             response.as_ref().map(|response| explanation::text(response, is_wide) + &lacks)
         }
         // The pod has terminated, so the state of its node does not matter.
         Some(_) if pod.is_terminal() => None,
         Some(node) => Some(node_problems(connection, pod, node).await?),
     };
-    let reasons = super::why_placement::with_lost_claims(connection, pod, reasons).await;
+    let reasons = placement::with_lost_claims(connection, pod, reasons).await;
 
     let own = std::slice::from_ref(pod);
-    let (problems, pods) =
-        tokio::join!(why_problems::of_object(connection, &object, own), why_pods::diagnose(connection, own));
-    let details = why::with_diagnosis(pod, &pods[0], reasons.as_deref(), &events, minipod_clock::now().into());
+    let (problems, pods) = tokio::join!(problems::of_object(connection, &object, own), pods::diagnose(connection, own));
+    let details = view::pod::with_diagnosis(pod, &pods[0], reasons.as_deref(), &events, minipod_clock::now().into());
     Ok(WhyReport {
         object: Some(subject_of(&object)),
         problems,
@@ -164,9 +175,9 @@ fn last_explanation(pod: &Pod) -> Explanation {
 /// The rest of a pod's explanation: the clients that keep it awake, the images that it waits for, and its PVCs.
 pub async fn pod_context(connection: &Connection, pod: &Pod) -> String {
     let (clients, images, claims) = tokio::join!(
-        super::why_sleep::clients(connection, std::slice::from_ref(pod)),
-        loaded_images::explain_waits(&connection.client, std::slice::from_ref(pod)),
-        super::why_claims::of_pod(connection, pod),
+        sleep::clients(connection, std::slice::from_ref(pod)),
+        loaded::explain_waits(&connection.client, std::slice::from_ref(pod)),
+        volumes::of_pod(connection, pod),
     );
     joined(&[clients, images, claims].concat())
 }
@@ -197,7 +208,7 @@ async fn object_report(connection: &Connection, object: &Object) -> Result<WhyRe
         return workload_report(connection, kind, object).await;
     }
 
-    let problems = why_problems::of_object(connection, object, &[]).await;
+    let problems = problems::of_object(connection, object, &[]).await;
     let details = if let Some(node) = object.as_node() {
         node_details(connection, node).await
     } else if let Some(claim) = object.as_claim() {
@@ -206,20 +217,20 @@ async fn object_report(connection: &Connection, object: &Object) -> Result<WhyRe
         let updates = image_updates::section(object.meta(), minipod_clock::now().into());
         joined(&[sidecar::why::lines(&found), updates].concat())
     } else if kind == Kind::APIService {
-        joined(&[why_workload::api_service(object)])
-    } else if why_blocked::PARENT_KINDS.contains(&kind) {
-        joined(&why_blocked::deletion(kind, object, waits_for_pods(connection, object).await))
+        joined(&[view::workload::api_service(object)])
+    } else if view::blocked::PARENT_KINDS.contains(&kind) {
+        joined(&view::blocked::deletion(kind, object, waits_for_pods(connection, object).await))
     } else {
-        joined(&why_other::lines(object, &problems, &events::readable(connection, object).await?))
+        joined(&view::other::lines(object, &problems, &crate::events::readable(connection, object).await?))
     };
     Ok(WhyReport { object: Some(subject_of(object)), problems, details, ..WhyReport::default() })
 }
 
 async fn node_details(connection: &Connection, node: &Node) -> String {
     let name = node.name();
-    let ready = if node.is_ready() { joined(&super::why_nodes::state_of_ready_node(node)) } else { String::new() };
-    let problems = why::node_problems(name, Some(node), minipod_clock::now().into());
-    let affected = if node.is_ready() { Vec::new() } else { super::why_nodes::affected(connection, node).await };
+    let ready = if node.is_ready() { joined(&nodes::state_of_ready_node(node)) } else { String::new() };
+    let problems = view::pod::node_problems(name, Some(node), minipod_clock::now().into());
+    let affected = if node.is_ready() { Vec::new() } else { nodes::affected(connection, node).await };
     let mut cordon = Vec::new();
     if node.spec().unschedulable {
         cordon.push(format!("node {name} is cordoned, and gets no new pods until you run: minictl uncordon {name}"));
@@ -240,13 +251,13 @@ async fn waits_for_pods(connection: &Connection, object: &Object) -> bool {
 }
 
 async fn claim_details(connection: &Connection, claim: &PersistentVolumeClaim) -> String {
-    let mut lines = super::why_claims::of_claim(connection, claim).await;
+    let mut lines = volumes::of_claim(connection, claim).await;
     let stopped = sleep_workloads::placeholder_pods(connection, &connection.namespace, &[]).await;
     lines.extend(volume_data::users(claim, &stopped).iter().map(|user| format!("  used by {user}")));
     if claim.meta().deletion_timestamp.is_some() {
         // A user who may not list the pods still gets the rest of the output.
         let pods = connection.client.list::<Pod>(&Query::namespace(&connection.namespace)).await;
-        lines.extend(why_blocked::claim_deletion(claim, &pods.map(|list| list.items).unwrap_or_default()));
+        lines.extend(view::blocked::claim_deletion(claim, &pods.map(|list| list.items).unwrap_or_default()));
     }
 
     joined(&lines)
@@ -266,10 +277,10 @@ async fn workload_report(connection: &Connection, kind: Kind, object: &Object) -
         runs = Some(found);
     }
 
-    let events = events::readable(connection, object).await?;
+    let events = crate::events::readable(connection, object).await?;
     let (problems, diagnoses) =
-        tokio::join!(why_problems::of_object(connection, object, &pods), why_pods::diagnose(connection, &pods));
-    let mut lines = why_workload::lines(kind, object, &pods, &diagnoses, &events);
+        tokio::join!(problems::of_object(connection, object, &pods), pods::diagnose(connection, &pods));
+    let mut lines = view::workload::lines(kind, object, &pods, &diagnoses, &events);
     if let Some(runs) = &runs {
         lines.splice(1..1, runs.lines(object, minipod_clock::now().into()));
     }
@@ -280,15 +291,15 @@ async fn workload_report(connection: &Connection, kind: Kind, object: &Object) -
         lines.splice(1..1, refused.iter().map(|line| format!("  {line}")));
     }
 
-    lines.splice(1..1, super::why_publishing::lines(connection, kind, object).await);
-    why_blocked::add_to(&mut lines, object, &pods, &events);
-    super::why_rollout::add_to(&mut lines, connection, object, &pods).await;
-    lines.extend(why_workload::hint(kind, object, &pods, &diagnoses));
-    super::why_sleep::add_to(&mut lines, connection, object, &pods).await;
+    lines.splice(1..1, publishing::lines(connection, kind, object).await);
+    view::blocked::add_to(&mut lines, object, &pods, &events);
+    rollout::add_to(&mut lines, connection, object, &pods).await;
+    lines.extend(view::workload::hint(kind, object, &pods, &diagnoses));
+    sleep::add_to(&mut lines, connection, object, &pods).await;
     lines.extend(image_updates::section(object.meta(), minipod_clock::now().into()));
-    lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
+    lines.extend(placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
-    lines.extend(loaded_images::explain_waits(&connection.client, &pods).await.iter().map(|line| format!("  {line}")));
+    lines.extend(loaded::explain_waits(&connection.client, &pods).await.iter().map(|line| format!("  {line}")));
 
     let details = joined(&lines);
     Ok(WhyReport { object: Some(subject_of(object)), problems, pods: diagnoses, runs, details, ..WhyReport::default() })
@@ -316,7 +327,7 @@ async fn cut_off_nodes(connection: &Connection, pods: &[Pod]) -> Vec<String> {
     let mut lines = Vec::new();
     for name in names.into_iter().take(NODES) {
         if let Ok(node) = connection.client.get::<Node>("", name).await {
-            let problems = why::network_problems(name, &node, minipod_clock::now().into());
+            let problems = view::pod::network_problems(name, &node, minipod_clock::now().into());
             lines.extend(problems.iter().map(|problem| format!("  {problem}")));
         }
     }
@@ -325,10 +336,10 @@ async fn cut_off_nodes(connection: &Connection, pods: &[Pod]) -> Vec<String> {
 
 /// A line for each finding about a node's network paths with at least the severity `least`.
 async fn unusual_paths(connection: &Connection, node: &Node, least: Severity) -> String {
-    let all = super::network::list_nodes_for_findings(&connection.client, &[node]).await;
+    let all = crate::network::list_nodes_for_findings(&connection.client, &[node]).await;
     let mut findings = NetworkReports::new(&all).findings_for(node);
     findings.retain(|finding| finding.severity <= least);
-    network::shortened(findings).iter().map(|finding| format!("{}\n", text::line(&finding.text))).collect()
+    network::view::shortened(findings).iter().map(|finding| format!("{}\n", text::line(&finding.text))).collect()
 }
 
 /// Describes the problems of a pod's node, and their consequences for the pod.
@@ -344,7 +355,7 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
     };
 
     let now = minipod_clock::now().into();
-    let problems = why::node_problems(name, node.as_ref(), now);
+    let problems = view::pod::node_problems(name, node.as_ref(), now);
     let is_movable = node_loss::is_movable(pod);
     let Some(node) = node else {
         let moves = is_movable && !pod.is_terminating() && !eviction_forecast::waits_for_promotion(pod);

@@ -9,7 +9,8 @@ use minipod_proto::v1::{Explanation, Node, Pod};
 
 use crate::acceptance;
 use crate::connection::Connection;
-use crate::view::{why, why_placement};
+use crate::view::placement;
+use crate::why::view;
 
 /// The maximum number of nodes that are read and described.
 const MAX_NODES: usize = 5;
@@ -47,7 +48,7 @@ pub async fn not_ready_reasons(connection: &Connection, answer: Option<&Explanat
         if let Ok(node) = connection.client.get::<Node>("", &verdict.node).await
             && node.condition("Ready").is_some_and(|ready| ready.status != "True")
         {
-            lines += &why::node_problems(&verdict.node, Some(&node), minipod_clock::now().into());
+            lines += &view::pod::node_problems(&verdict.node, Some(&node), minipod_clock::now().into());
         }
     }
 
@@ -61,7 +62,7 @@ pub async fn affected(connection: &Connection, node: &Node) -> Vec<String> {
     let Ok(pods) = connection.client.list::<Pod>(&Query::all().with_fields(selector)).await else { return vec![more] };
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for pod in pods.items.iter().filter(|pod| !pod.is_terminal()) {
-        *counts.entry(why_placement::workload_of(pod)).or_default() += 1;
+        *counts.entry(placement::workload_of(pod)).or_default() += 1;
     }
     if counts.is_empty() {
         // Such a node runs pods that the datastore does not know.

@@ -6,7 +6,7 @@ use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource, claims};
 
 use crate::connection::Connection;
-use crate::view::why_placement;
+use crate::view::placement;
 
 /// Adds a pod's lost PVCs to the `reasons` why it is not running. For an unscheduled pod they replace the reasons,
 /// because no node would help.
@@ -15,7 +15,7 @@ pub async fn with_lost_claims(connection: &Connection, pod: &Pod, reasons: Optio
     for name in &claims::all_of_pod(pod) {
         own.extend(connection.client.get::<PersistentVolumeClaim>(pod.namespace(), name).await.ok());
     }
-    let lost = why_placement::lost_claims(pod, &own);
+    let lost = placement::lost_claims(pod, &own);
     if lost.is_empty() || pod.is_terminal() {
         return reasons;
     }
@@ -27,9 +27,9 @@ pub async fn one_node(connection: &Connection, kind: Kind, pods: &[Pod]) -> Opti
     let pods: Vec<&Pod> = pods.iter().collect();
     // The warning suggests deleting a pod, which must not be the only one that serves.
     let ready = pods.iter().filter(|pod| pod.condition_true("Ready") && !pod.is_terminating()).count();
-    if matches!(kind, Kind::Job | Kind::CronJob) || ready < 2 || why_placement::only_node(&pods).is_none() {
+    if matches!(kind, Kind::Job | Kind::CronJob) || ready < 2 || placement::only_node(&pods).is_none() {
         return None;
     }
     let nodes = connection.client.list::<Node>(&Query::all()).await.ok()?;
-    why_placement::one_node(&pods, &nodes.items).map(|text| format!("  warning: {text}"))
+    placement::one_node(&pods, &nodes.items).map(|text| format!("  warning: {text}"))
 }

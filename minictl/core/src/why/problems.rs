@@ -9,7 +9,7 @@ use minipod_proto::v1::{Object, Pod, ProblemList, ProblemSubject};
 use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
-use crate::view::why_problems::{ProblemScope, controller_of};
+use crate::why::view::problems::{ProblemScope, controller_of};
 
 /// The problems are only one part of the output.
 const TIMEOUT: Duration = Duration::from_secs(10);

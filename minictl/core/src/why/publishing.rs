@@ -5,9 +5,9 @@ use minipod_client::Query;
 use minipod_proto::Kind;
 use minipod_proto::v1::{Node, Object};
 
-use super::address::read_pool;
 use crate::connection::Connection;
-use crate::view::publication;
+use crate::network::address::read_pool;
+use crate::network::view::publication;
 
 /// Empty for other kinds. A user who may not read nodes or the address pool gets what the Service's status says.
 pub async fn lines(connection: &Connection, kind: Kind, object: &Object) -> Vec<String> {

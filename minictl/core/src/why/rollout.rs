@@ -7,14 +7,17 @@ use minipod_api_types::image_pins::is_pinnable;
 use minipod_api_types::revision_choice::has_same_content;
 use minipod_api_types::revision_record::RevisionRecord;
 use minipod_api_types::rollout_sources::{ABSENT, SourceName, SourceTable};
-use minipod_proto::references::{Reference, references};
 use minipod_proto::guarded_rollouts::{FailureKind, ReleasePhase, ReleaseVerdict, is_guarded};
+use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::{Object, Pod, Secret};
 use minipod_proto::{Kind, Resource, images, templates};
 
 use crate::connection::Connection;
-use crate::view::{guarded_rollout, sidecar::in_namespace, text};
-use crate::{loaded_images, objects, rollouts, targets};
+use crate::images::loaded;
+use crate::rollouts::tracking;
+use crate::rollouts::view::guarded_rollout;
+use crate::view::text::{self, in_namespace};
+use crate::{objects, targets};
 
 /// Adds lines to the explanation of a workload. `pods` are those that it selects.
 pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment: &Object, pods: &[Pod]) {
@@ -22,7 +25,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
         return;
     }
 
-    let mut more = rollouts::last_lines(connection, deployment).await;
+    let mut more = tracking::last_lines(connection, deployment).await;
     let sets = targets::owned(connection, deployment, Kind::ReplicaSet).await.unwrap_or_default();
     let verdict = ReleaseVerdict::of(deployment.meta()).unwrap_or_default();
     let is_gone = |name: &str| verdict.phase.has_failed() && pods.iter().all(|pod| pod.name() != name);
@@ -116,7 +119,7 @@ async fn newer_loads(connection: &Connection, deployment: &Object, revision: &Re
         return Vec::new();
     }
 
-    let loaded = loaded_images::visible(&connection.client).await;
+    let loaded = loaded::visible(&connection.client).await;
     let mut lines = Vec::new();
     for (image, pin) in pins {
         let newest = loaded.iter().find_map(|candidate| candidate.pin_of(image));
@@ -132,7 +135,7 @@ async fn newer_loads(connection: &Connection, deployment: &Object, revision: &Re
 /// A line for each image that was first loaded after the revision had failed without it.
 async fn late_loads(connection: &Connection, deployment: &Object, revision: &RevisionRecord) -> Vec<String> {
     let Some(pod) = templates::pod_of(deployment) else { return Vec::new() };
-    let loaded = loaded_images::visible(&connection.client).await;
+    let loaded = loaded::visible(&connection.client).await;
 
     let references: BTreeSet<&str> = images::of_spec(pod.spec()).map(|(image, _)| image).collect();
     references

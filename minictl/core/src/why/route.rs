@@ -8,18 +8,20 @@ use std::time::Duration;
 
 use minipod_client::Query;
 use minipod_proto::Kind;
-use minipod_proto::v1::{ExplainRouteRequest, Node, RouteExplanation, route_explanation::Step};
+use minipod_proto::v1::route_explanation::Step;
+use minipod_proto::v1::{ExplainRouteRequest, Node, RouteExplanation};
 use minipod_routing::{HTTP_PORT, HTTPS_PORT, matching};
 use tonic::codegen::http::Uri;
 
-use super::why_problems;
+use super::problems;
 use crate::connection::Connection;
 use crate::error::CliError;
+use crate::gateway::sites;
 use crate::local_clusters::SitePorts;
-use crate::sites;
-use crate::view::network::{self, NetworkReports, Severity};
-use crate::view::why_problems::subject;
-use crate::view::why_report::WhyReport;
+use crate::network;
+use crate::network::view::{NetworkReports, Severity, fixture};
+use crate::why::view::problems::subject;
+use crate::why::view::report::WhyReport;
 
 /// Timeout for the local DNS lookup.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,7 +58,7 @@ pub async fn object(connection: &Connection, served: sites::RouteObject<'_>) -> 
 
     let kind = if served.kind.is_empty() { Kind::Ingress.name() } else { served.kind };
     let object = subject(kind, &connection.namespace, served.name);
-    let problems = why_problems::of_subjects(connection, vec![object.clone()]).await;
+    let problems = problems::of_subjects(connection, vec![object.clone()]).await;
     Ok(WhyReport { object: Some(object), problems, steps, ..WhyReport::default() })
 }
 
@@ -92,7 +94,7 @@ pub async fn url(connection: &Connection, url: &str) -> Result<WhyReport, CliErr
     steps.insert(0, first);
     steps.extend(network_steps(&nodes.unwrap_or_default()));
 
-    let problems = why_problems::of_subjects(connection, objects).await;
+    let problems = problems::of_subjects(connection, objects).await;
     Ok(WhyReport { url: Some(url), problems, steps, ..WhyReport::default() })
 }
 
@@ -116,7 +118,7 @@ async fn resolve(host: &str) -> BTreeSet<IpAddr> {
 /// The addresses of all nodes, and the gateway's virtual IPs; `None` if the user may not list the nodes.
 async fn node_addresses(connection: &Connection, nodes: Option<&[Node]>) -> Option<BTreeSet<IpAddr>> {
     let own = nodes?.iter().flat_map(|node| &node.status().addresses).filter_map(|it| it.address.parse().ok());
-    let pool = super::address::read_pool(&connection.client).await.unwrap_or_default();
+    let pool = crate::network::address::read_pool(&connection.client).await.unwrap_or_default();
     let moving = pool.classes.into_iter().chain(pool.gateway);
     Some(own.chain(moving.map(IpAddr::V4)).collect())
 }
@@ -126,7 +128,7 @@ async fn node_addresses(connection: &Connection, nodes: Option<&[Node]>) -> Opti
 fn network_steps(nodes: &[Node]) -> Vec<Step> {
     let mut faults = NetworkReports::new(nodes).findings();
     faults.retain(|finding| finding.severity == Severity::Fault);
-    let faults = network::shortened(faults).into_iter();
+    let faults = network::view::shortened(faults).into_iter();
     faults.map(|fault| Step { name: "network".to_owned(), ..warning(fault.text) }).collect()
 }
 
@@ -208,7 +210,7 @@ mod tests {
 
     #[test]
     fn only_a_broken_path_is_a_step() {
-        let steps = network_steps(&network::fixture::nodes("a On !b c@hub; b On; c On; hub On"));
+        let steps = network_steps(&fixture::nodes("a On !b c@hub; b On; c On; hub On"));
         let steps: Vec<String> = steps.iter().map(shown).collect();
         assert!(steps.len() == 1 && steps[0].starts_with("note: node a has no working path to node b"), "{steps:?}");
     }

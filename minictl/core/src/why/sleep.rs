@@ -9,7 +9,7 @@ use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
 use crate::sleep_workloads;
-use crate::view::why_sleep;
+use crate::why::view;
 
 /// The maximum number of pods for which `why` looks up the clients that keep them awake.
 const PODS: usize = 5;
@@ -25,20 +25,20 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, object: &O
     for sleep_workload in sleep_workloads::behind(connection, object).await {
         let is_itself = object.kind_of() == Some(sleep_workload.kind);
         let workload = if is_itself { String::new() } else { format!("{}: ", sleep_workload.name()) };
-        let facts = why_sleep::of_workload(&sleep_workload.object.to_json()["status"], now);
+        let facts = view::sleep::of_workload(&sleep_workload.object.to_json()["status"], now);
         let mut facts = facts.into_iter().map(|fact| format!("{workload}{fact}"));
         if may_replace
             && (sleep_workload.sleeping.state.is_asleep() || sleep_workload.cannot_wake.is_some())
             && let Some(kind) = object.kind_of()
             && let Some(first) = lines.first_mut()
         {
-            *first = crate::view::why_workload::headline(kind, object, &facts.next().unwrap_or_default());
+            *first = crate::why::view::workload::headline(kind, object, &facts.next().unwrap_or_default());
             may_replace = false;
         }
         added.extend(facts);
     }
 
-    added.extend(pods.iter().find_map(why_sleep::failure));
+    added.extend(pods.iter().find_map(view::sleep::failure));
     added.extend(clients(connection, pods).await);
     let second = lines.len().min(1);
     lines.splice(second..second, added.iter().map(|line| format!("  {line}")));
@@ -58,5 +58,5 @@ pub async fn clients(connection: &Connection, pods: &[Pod]) -> Vec<String> {
     }
 
     let responses: Vec<_> = futures_util::future::join_all(requests).await.into_iter().flatten().collect();
-    why_sleep::describe_active_clients(&responses, pods.first().map_or("", |pod| pod.namespace()))
+    view::sleep::describe_active_clients(&responses, pods.first().map_or("", |pod| pod.namespace()))
 }

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use minipod_client::Query;
-use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod, measured_claims::Claim as Measured};
+use minipod_proto::v1::measured_claims::Claim as Measured;
+use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod};
 use minipod_proto::{Resource, claims, node_loss, unwritable};
 
 use crate::connection::Connection;
-use crate::view::volume_data::{self, NodeState};
-use crate::view::why_operations;
+use crate::volumes::view::volume_data::{self, NodeState};
+use crate::why::view;
 
 /// How long to wait for the size, which is only one detail of the output.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,11 +44,11 @@ pub async fn of_claim(connection: &Connection, claim: &PersistentVolumeClaim) ->
 
 async fn operations(connection: &Connection, claim: &PersistentVolumeClaim) -> Vec<String> {
     let mut all = Vec::new();
-    for kind in why_operations::KINDS.into_iter().filter(|_| claim.is_directory()) {
+    for kind in view::operations::KINDS.into_iter().filter(|_| claim.is_directory()) {
         let listed = connection.client.list_objects(kind, &Query::namespace(claim.namespace())).await;
         all.extend(listed.map(|list| list.items).unwrap_or_default());
     }
-    why_operations::lines(claim.name(), &all)
+    view::operations::lines(claim.name(), &all)
 }
 
 /// The output lines for a pod's persistent volumes.

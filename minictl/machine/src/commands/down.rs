@@ -2,10 +2,10 @@
 
 use std::io::IsTerminal;
 
-use minictl::machine::DownArgs;
+use minictl_core::commands::machine::DownArgs;
+use minictl_core::console::{self, print, print_stderr};
+use minictl_core::error::CliError;
 
-use crate::console::{self, print, print_stderr};
-use crate::error::CliError;
 use crate::local::{self, KnownCluster};
 
 /// Stops the named clusters. Without a name it stops every cluster that no running process owns, and cleans up after

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use minictl::machine::{Address, InitArgs, MachineArgs};
+use minictl_core::commands::machine::{Address, InitArgs, MachineArgs};
+use minictl_core::console::{print, print_stderr, print_warning};
+use minictl_core::error::CliError;
 use minipod_client::daemon::JoinError;
 use minipod_client::{Client, Query};
 use minipod_identity::join::{JoinToken, TokenError};
@@ -12,12 +14,9 @@ use minipod_proto::encryption::EncryptionChoice;
 use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
 use super::join::{agent_options, join_as_node, node_name};
-use super::join_publishing;
 use super::membership::{self, TargetCluster};
 use super::network::{self, EncryptOutcome};
-use super::{store, store_restore, upgrade};
-use crate::console::{print, print_stderr, print_warning};
-use crate::error::CliError;
+use super::{join_publishing, store, store_restore, upgrade};
 use crate::preflight::{self, Plan, Purpose};
 use crate::services::clients::own_server;
 use crate::services::options::OptionsFile;

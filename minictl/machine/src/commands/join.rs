@@ -3,19 +3,18 @@
 
 use std::path::{Path, PathBuf};
 
-use minictl::machine::{Address, JoinArgs, MachineArgs, PublishPolicy, machine_name};
+use minictl_core::commands::machine::{Address, JoinArgs, MachineArgs, PublishPolicy, machine_name};
+use minictl_core::console::{print, print_warning};
+use minictl_core::error::CliError;
 use minipod_client::daemon::{self, DaemonLogin};
 use minipod_identity::join::JoinToken;
 use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::{JoinResponse, JoiningMachine};
 use minipod_store::members::host_and_port;
 
-use super::join_publishing;
 use super::join_server::{join_as_machine, join_as_server, refuse_other_cluster};
 use super::membership::{self, TargetCluster};
-use super::{join_renamed, network};
-use crate::console::{print, print_warning};
-use crate::error::CliError;
+use super::{join_publishing, join_renamed, network};
 use crate::preflight::{self, JoinPlan, Plan, Purpose};
 use crate::services::clients::{client_at, node_kubeconfig};
 use crate::services::options::OptionsFile;

@@ -4,7 +4,10 @@
 use std::io::{BufRead, IsTerminal, stderr, stdin};
 use std::net::Ipv4Addr;
 
-use minictl::machine::{MachineArgs, PublishPolicy};
+use minictl_core::commands::machine::{MachineArgs, PublishPolicy};
+use minictl_core::console::{print_stderr, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::network::view::ports;
 use minipod_client::{Client, daemon};
 use minipod_identity::join::JoinToken;
 use minipod_proto::Resource;
@@ -13,11 +16,8 @@ use minipod_proto::publishing::{self, POLICY_ALL, POLICY_LABEL, POLICY_REQUESTED
 use minipod_proto::v1::{JoinPreview, JoiningMachine, Node, OpenPort};
 
 use super::join::{describe_machine, node_name};
-use crate::console::{print_stderr, print_warning};
-use crate::error::CliError;
 use crate::services::Service;
 use crate::services::options::OptionsFile;
-use crate::view::network::ports;
 
 /// The environment variable of the agent's `--publish`.
 const POLICY_VARIABLE: &str = "MINIPOD_PUBLISH";

@@ -4,6 +4,8 @@
 use std::fs;
 use std::path::Path;
 
+use minictl_core::console::{print_note, print_warning};
+use minictl_core::error::CliError;
 use minipod_client::daemon::DaemonLogin;
 use minipod_component_base::ip;
 use minipod_fs::ignore_absence;
@@ -14,9 +16,6 @@ use minipod_identity::kubeconfig::{Kubeconfig, Login};
 use minipod_proto::v1::JoiningMachine;
 use minipod_scrub::Area;
 use minipod_scrub::protected::ProtectedFile;
-
-use crate::console::{print_note, print_warning};
-use crate::error::CliError;
 
 /// The node agent's WireGuard key, in its data directory. The agent creates a missing one.
 const WIREGUARD_KEY: &str = "wireguard.key";

@@ -3,7 +3,10 @@
 
 use std::net::{IpAddr, ToSocketAddrs};
 
-use minictl::machine::{Address, MachineArgs};
+use minictl_core::commands::machine::{Address, MachineArgs};
+use minictl_core::console::{print, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::members;
 use minipod_client::Client;
 use minipod_client::daemon::{self, DaemonLogin};
 use minipod_component_base::ip;
@@ -15,9 +18,6 @@ use minipod_store::members::host_and_port;
 
 use super::init::join_own_node;
 use super::join::{agent_options, describe_machine, name_or_host, node_name};
-use crate::console::{print, print_warning};
-use crate::error::CliError;
-use crate::members;
 use crate::preflight::{self, JoinPlan, Plan, Purpose};
 use crate::services::address::{self, ADVERTISE};
 use crate::services::clients::{client_at, node_kubeconfig, own_server};

@@ -3,13 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
-use minictl::machine::MachineArgs;
+use minictl_core::commands::machine::MachineArgs;
+use minictl_core::error::CliError;
 use minipod_identity::join::JoinToken;
 use minipod_identity::tls::{Trust, fingerprint};
 
 use super::join_renamed::saved_login;
 use super::store;
-use crate::error::CliError;
 use crate::services::Service;
 use crate::services::clients::node_kubeconfig;
 use crate::services::options::OptionsFile;

@@ -1,5 +1,5 @@
 //! The commands that administer this machine. Each has a file or directory with its `run` function. Their arguments are
-//! in [`minictl::machine`].
+//! in [`minictl_core::commands::machine`].
 
 pub mod demo;
 pub mod down;
@@ -16,4 +16,6 @@ pub mod store_restore;
 pub mod uninstall;
 pub mod up;
 
-use minictl::shared::commands::{alarms, backup, expose, image, network, store, upgrade};
+use minictl_backup as backup;
+use minictl_core::commands::{alarms, expose, store, upgrade};
+use minictl_core::{images as image, network};

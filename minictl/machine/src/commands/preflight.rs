@@ -2,11 +2,11 @@
 //!
 //! An upgrade runs this command of the new release beside the old services. It must not need the cluster.
 
-use minictl::machine::PreflightArgs;
+use minictl_core::commands::machine::PreflightArgs;
+use minictl_core::console::{print, print_json};
+use minictl_core::error::CliError;
 
 use super::join::valid_name_or_host;
-use crate::console::{print, print_json};
-use crate::error::CliError;
 use crate::preflight::{self, Plan, Purpose};
 use crate::services::Service;
 use crate::services::options::OptionsFile;

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use minictl::machine::{DEFAULT_REVISION_BUMP, StoreRestoreArgs};
+use minictl_core::commands::machine::{DEFAULT_REVISION_BUMP, StoreRestoreArgs};
+use minictl_core::console::{print, print_stderr};
+use minictl_core::error::CliError;
 use minipod_store::admin;
 use minipod_store::service::Cluster;
 
 use super::store;
-use crate::console::{print, print_stderr};
-use crate::error::CliError;
 use crate::services::Service;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;

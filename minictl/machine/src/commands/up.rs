@@ -2,7 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use minictl::machine::UpArgs;
+use minictl_core::acceptance;
+use minictl_core::commands::machine::UpArgs;
+use minictl_core::console::{print, print_note, print_stderr, print_warning};
+use minictl_core::error::{CliError, KUBECTL_VARIABLE};
 use minipod_client::{Client, KUBECONFIG_VARIABLE, SERVER_VARIABLE};
 use minipod_identity::rbac::shell_quote;
 use minipod_installation::{Installation, Link};
@@ -12,10 +15,8 @@ use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::ImageLoadStart;
 
 use super::image;
-use crate::console::{print, print_note, print_stderr, print_warning};
-use crate::error::{CliError, KUBECTL_VARIABLE};
+use crate::built_in;
 use crate::local::{self, LocalCluster, NodeOptions, Options, SitePorts, Store};
-use crate::{acceptance, built_in};
 
 /// The default resources of a node.
 const RESOURCES: &str = "cpu=4,memory=2Gi";

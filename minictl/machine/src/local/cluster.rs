@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use minictl::local_clusters::SitePorts;
+use minictl_core::local_clusters::SitePorts;
 use minipod_client::{Client, ClientError, Credentials, Options as ClientOptions, Query};
 use minipod_identity::user::{MASTERS, NODES, SCHEDULER, User};
 use minipod_proto::conditions::KERNEL_UNUSABLE;
@@ -15,19 +15,16 @@ use minipod_proto::v1::Node;
 use minipod_proto::{Kind, Resource, unwritable};
 
 use super::allocation::allocate;
-use super::directories;
 use super::error::LocalError;
-use super::isolation;
-use super::network;
 use super::options::{Options, Store};
 use super::pki::{self, LocalPki};
 use super::process::{self, Daemon, DaemonCommand};
 use super::remove::{power_off, remove};
 use super::saved::SavedCluster;
 use super::servers::{self, ServerAddresses};
-use super::site_ports;
 use super::slot::ClusterSlot;
 use super::uplink::{self, Nameservers};
+use super::{directories, isolation, network, site_ports};
 
 /// How long the nodes may take to become ready. An emulated machine can need most of a minute.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
@@ -366,7 +363,7 @@ impl LocalCluster {
         for name in self.options.nodes.iter().map(|node| &node.name) {
             let node = listed.iter().find(|node| node.name() == name && !silent.contains(name));
             // A node that waits for `minictl node accept` needs the cluster to stay up.
-            if node.is_some_and(|node| node.is_ready() || crate::acceptance::is_waiting(node)) {
+            if node.is_some_and(|node| node.is_ready() || minictl_core::acceptance::is_waiting(node)) {
                 continue;
             }
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-pub(super) use minictl::local_clusters::{BaseDir, is_root};
-use minictl::local_clusters::{is_private, private_dir};
+pub(super) use minictl_core::local_clusters::{BaseDir, is_root};
+use minictl_core::local_clusters::{is_private, private_dir};
 
 use super::error::LocalError;
 

@@ -3,9 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use minictl_core::error::CliError;
 use minipod_fs::FileError;
-
-use crate::error::CliError;
 
 /// Why a cluster on this machine cannot be started or removed.
 #[derive(Debug, thiserror::Error)]

@@ -35,7 +35,7 @@ mod uplink;
 
 pub use cluster::LocalCluster;
 pub use error::LocalError;
-pub use minictl::local_clusters::{SitePorts, has_clusters_of_root};
+pub use minictl_core::local_clusters::{SitePorts, has_clusters_of_root};
 pub use options::{NodeOptions, Options, Store};
 pub use pki::LocalPki;
 pub use process::{Daemon, DaemonCommand};

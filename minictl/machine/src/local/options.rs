@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-pub use minictl::machine::Store;
+pub use minictl_core::commands::machine::Store;
 
 /// Options of a node.
 #[derive(Debug, Clone, Default)]

@@ -4,12 +4,12 @@
 
 use std::fs;
 
+use minictl_core::files::write_private;
 use serde::{Deserialize, Serialize};
 
 use super::error::LocalError;
 use super::servers::ServerAddresses;
 use super::slot::saved_file;
-use crate::files::write_private;
 
 /// The settings that `minictl up` saves for the next start of the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -7,8 +7,6 @@
 //! other process can take a port in between. The forwarder needs no firewall changes.
 
 use std::ffi::OsString;
-use std::fs;
-use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
@@ -16,8 +14,9 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
-use minictl::local_clusters::{SITE_PORTS_FILE, SitePorts, SitePortsRecord};
+use minictl_core::local_clusters::{SITE_PORTS_FILE, SitePorts, SitePortsRecord};
 use minipod_routing::{HTTP_PORT, HTTPS_PORT};
 use tokio::net::TcpStream;
 

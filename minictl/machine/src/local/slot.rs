@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use minictl::local_clusters::KEPT_FILE;
+use minictl_core::local_clusters::KEPT_FILE;
 
 use super::directories::{self, BaseDir};
 use super::error::LocalError;

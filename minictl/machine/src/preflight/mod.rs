@@ -5,11 +5,11 @@ mod cluster;
 mod daemons;
 
 use futures_util::future::join_all;
+use minictl_core::console::{escape_line, print_warning};
+use minictl_core::error::CliError;
 use minipod_preflight::{Check, DaemonReport, Finding, Severity, disk, ports};
 use serde::Serialize;
 
-use crate::console::{escape_line, print_warning};
-use crate::error::CliError;
 use crate::services::options::OptionsFile;
 use crate::services::{Service, clock};
 pub use cluster::JoinPlan;

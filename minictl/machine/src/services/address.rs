@@ -5,7 +5,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use minictl::machine::Address;
+use minictl_core::commands::machine::Address;
+use minictl_core::console::print_note;
+use minictl_core::error::CliError;
+use minictl_core::members::SECURE_PORT;
 use minipod_component_base::ip;
 use minipod_fs::replace::ReadableBy;
 use minipod_identity::connect::{OWN_ADDRESS_FILE, own_address};
@@ -13,9 +16,6 @@ use minipod_identity::connect::{OWN_ADDRESS_FILE, own_address};
 use super::dns_name;
 use super::options::{DIR, OptionsFile};
 use super::store_dir::StoreDir;
-use crate::console::print_note;
-use crate::error::CliError;
-use crate::members::SECURE_PORT;
 
 /// The environment variable with the API server's advertised `HOST:PORT`.
 pub const ADVERTISE: &str = "MINIPOD_ADVERTISE";
@@ -43,7 +43,7 @@ pub fn save(given: Option<&Address>) -> Result<(), CliError> {
 /// Replaces a file in [`DIR`] that every user may read.
 pub(super) fn write_line(file: &str, line: &str) -> Result<(), CliError> {
     std::fs::create_dir_all(DIR).map_err(CliError::file("make directory", DIR))?;
-    Ok(crate::files::write(Path::new(file), format!("{line}\n").as_bytes(), ReadableBy::Umask)?)
+    Ok(minictl_core::files::write(Path::new(file), format!("{line}\n").as_bytes(), ReadableBy::Umask)?)
 }
 
 /// Makes a new API server listen on IPv6 too, unless its options say otherwise. An existing one is left unchanged,

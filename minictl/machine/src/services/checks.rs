@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use minictl_core::error::CliError;
 use minipod_client::{Client, ClientError, Query};
 use minipod_installation::notify::HEALTHY;
 use minipod_proto::encryption::NETWORK_UNAVAILABLE;
@@ -14,7 +15,6 @@ use super::clients::{client_at, node_kubeconfig, own_server};
 use super::health::{self, HealthLimits, Unhealthy};
 use super::options::OptionsFile;
 use super::store_dir::StoreDir;
-use crate::error::CliError;
 
 /// A call that hangs must not delay the detection of a crash.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);

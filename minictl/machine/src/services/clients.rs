@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use minictl_core::connection::{self, ConnectionArgs};
+use minictl_core::error::CliError;
 use minipod_client::Client;
 
 use super::options::OptionsFile;
-use crate::connection::{self, ConnectionArgs};
-use crate::error::CliError;
 
 /// The path of the node agent's kubeconfig on this machine.
 pub fn node_kubeconfig(options: &OptionsFile) -> PathBuf {

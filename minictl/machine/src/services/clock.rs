@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::error::CliError;
+use minictl_core::error::CliError;
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// The clock skew that certificates tolerate.

@@ -2,6 +2,9 @@
 
 use std::net::{IpAddr, ToSocketAddrs};
 
+use minictl_core::console::{print_note, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::members::SECURE_PORT;
 use minipod_component_base::ip;
 use minipod_fs::ignore_absence;
 use minipod_identity::connect::{OWN_ADDRESS_FILE, OWN_NAME_FILE, is_own_name, own_address};
@@ -9,9 +12,6 @@ use minipod_identity::connect::{OWN_ADDRESS_FILE, OWN_NAME_FILE, is_own_name, ow
 use super::Service;
 use super::address::{ADVERTISE, write_line};
 use super::options::OptionsFile;
-use crate::console::{print_note, print_warning};
-use crate::error::CliError;
-use crate::members::SECURE_PORT;
 
 /// The API server's environment variable with additional hosts for its certificate.
 const CERTIFIED_HOSTS: &str = "MINIPOD_TLS_SAN";

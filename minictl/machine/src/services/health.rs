@@ -3,9 +3,10 @@
 
 use std::time::{Duration, Instant};
 
+use minictl_core::error::CliError;
+use minictl_core::view::text;
+
 use super::Service;
-use crate::error::CliError;
-use crate::view::text;
 
 /// How long a service may take to become healthy, unless the user chooses otherwise.
 pub const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -16,16 +16,16 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-pub use minictl::machine::DATA_DIR;
+pub use minictl_core::commands::machine::DATA_DIR;
 use minipod_component_base::data_marker::DataMarker;
 use minipod_installation::{Installation, Link};
 use rustix::process::{Pid, Signal, kill_process};
 
 use self::health::{HealthLimits, Unhealthy};
 use self::unit_state::UnitState;
-use crate::console::print_warning;
-use crate::error::CliError;
 use crate::local;
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
 
 /// This directory exists while systemd is the machine's init process (sd_booted(3)).
 const SYSTEMD: &str = "/run/systemd/system";

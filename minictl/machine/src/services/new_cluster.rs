@@ -5,10 +5,10 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use minictl_core::error::CliError;
 use minipod_fs::replace::ReadableBy;
 
 use super::options::DIR;
-use crate::error::CliError;
 
 fn path() -> PathBuf {
     Path::new(DIR).join("new-cluster")
@@ -17,7 +17,7 @@ fn path() -> PathBuf {
 /// Call this before the API server initializes its datastore.
 pub fn mark_encryption_pending() -> Result<(), CliError> {
     fs::create_dir_all(DIR).map_err(CliError::file("make directory", DIR))?;
-    Ok(crate::files::write(&path(), b"`minictl init` has not finished.\n", ReadableBy::Umask)?)
+    Ok(minictl_core::files::write(&path(), b"`minictl init` has not finished.\n", ReadableBy::Umask)?)
 }
 
 /// Whether network encryption is still pending for this machine's cluster.

@@ -4,9 +4,10 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use minictl_core::error::CliError;
+use minictl_core::files::write_private;
+
 use super::{DATA_DIR, Service};
-use crate::error::CliError;
-use crate::files::write_private;
 
 /// The directory that contains the option files.
 pub const DIR: &str = "/etc/minipod";

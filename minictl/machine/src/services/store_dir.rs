@@ -5,6 +5,9 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use minictl_core::console::print_stderr;
+use minictl_core::error::CliError;
+use minictl_core::files::write_private;
 use minipod_client::daemon::saved_machine_id;
 use minipod_scrub::protected::ProtectedFile;
 use serde::Deserialize;
@@ -12,9 +15,6 @@ use serde::de::DeserializeOwned;
 
 use super::DATA_DIR;
 use super::options::OptionsFile;
-use crate::console::print_stderr;
-use crate::error::CliError;
-use crate::files::write_private;
 
 /// The directory with the cluster's keys and kubeconfigs.
 const KEYS: &str = "pki";

@@ -4,7 +4,7 @@ use crate::check::cluster_state::StoreSnapshot;
 use crate::check::finding::Confirmation::Probed;
 use crate::check::finding::Invariant::Network;
 use crate::check::finding::{Evaluation, Finding};
-use crate::view::network::{NetworkFinding, NetworkReports, Severity};
+use crate::network::view::{NetworkFinding, NetworkReports, Severity};
 
 pub(super) fn evaluate(store: &StoreSnapshot, out: &mut Evaluation) {
     for NetworkFinding { severity, id, text } in NetworkReports::new(store.nodes.values()).findings() {
@@ -21,7 +21,7 @@ mod tests {
     use minipod_proto::Resource;
 
     use super::*;
-    use crate::view::network::fixture::nodes;
+    use crate::network::view::fixture::nodes;
 
     fn evaluated(cluster: &str) -> Evaluation {
         let nodes = nodes(cluster).into_iter().map(|node| (node.name().to_owned(), node)).collect();

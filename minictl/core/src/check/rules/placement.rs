@@ -7,7 +7,7 @@ use minipod_proto::{Kind, Resource, claims, scheduling};
 
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::{Confirmation, Evaluation, Finding, Invariant};
-use crate::view::why_placement;
+use crate::view::placement;
 
 pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
     for claim in cluster_state.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
@@ -25,7 +25,7 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
     }
 
     for (workload, pods) in workloads {
-        if let Some(text) = why_placement::one_node(&pods, cluster_state.store.nodes.values()) {
+        if let Some(text) = placement::one_node(&pods, cluster_state.store.nodes.values()) {
             out.warnings.push(format!("{workload}: {text}"));
         }
     }
@@ -33,7 +33,7 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
 
 /// The kind and the key of the pod's workload, if the scheduler spreads its pods.
 fn workload_of(pod: &Pod) -> Option<String> {
-    scheduling::replicating_owner(pod).map(|_| why_placement::workload_of(pod))
+    scheduling::replicating_owner(pod).map(|_| placement::workload_of(pod))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use minipod_proto::v1::{Problem, ProblemList};
 
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::{CoverageGap, Evaluation, Source};
-use crate::view::problems::subject;
+use crate::problems::view::subject;
 
 pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
     match &cluster_state.problems {

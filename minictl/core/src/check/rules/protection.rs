@@ -7,8 +7,7 @@ use minipod_proto::{Kind, Resource};
 
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::Evaluation;
-use crate::view::backups::resume_command;
-use crate::view::recovery;
+use crate::volumes::view::recovery::{self, resume_command};
 
 /// The maximum clock skew expected between healthy machines.
 const CLOCK_TOLERANCE_SECONDS: i64 = 600;

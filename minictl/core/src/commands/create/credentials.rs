@@ -10,10 +10,10 @@ use minipod_proto::{Kind, manifest};
 use serde_json::json;
 
 use crate::args::{SimpleFormat, duration, seconds};
-use crate::commands::address;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
+use crate::network::address;
 
 /// The `create` subcommands that print credentials.
 #[derive(Debug, Subcommand)]

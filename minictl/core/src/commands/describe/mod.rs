@@ -1,23 +1,24 @@
 //! `minictl describe`: shows objects in detail, with their events. A PVC's users include placeholder pods, which
 //! represent sleeping (scaled-to-zero) workloads.
 
+pub mod json;
+pub mod view;
+
 use clap::Args;
 use minipod_client::Query;
 use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::{Node, Object, Pod, object};
 use minipod_proto::{Resource, claims};
 
-use super::events;
 use crate::args::JsonArgs;
 use crate::connection::Connection;
 use crate::console::{print, print_json_items, print_stderr};
 use crate::error::CliError;
+use crate::network::view::NetworkReports;
 use crate::targets::{self, TargetArgs};
-use crate::view::describe;
-use crate::view::json::describe::Description;
-use crate::view::network::NetworkReports;
-use crate::view::why_problems::subject_of;
+use crate::why::view::problems::subject_of;
 use crate::{resources, sleep_workloads};
+use json::Description;
 
 #[derive(Debug, Args)]
 pub struct DescribeArgs {
@@ -57,32 +58,32 @@ pub async fn run(connection: &Connection, args: &DescribeArgs) -> Result<(), Cli
     }
 
     let nodes: Vec<&Node> = objects.iter().filter_map(Object::as_node).collect();
-    let all_nodes = super::network::list_nodes_for_findings(&connection.client, &nodes).await;
+    let all_nodes = crate::network::list_nodes_for_findings(&connection.client, &nodes).await;
     let network_reports = NetworkReports::new(&all_nodes);
     let claims = objects.iter().filter(|object| object.as_claim().is_some());
-    let problems = super::why_problems::of_subjects(connection, claims.map(subject_of).collect()).await;
+    let problems = crate::why::problems::of_subjects(connection, claims.map(subject_of).collect()).await;
     let now = minipod_clock::now().into();
     for (index, object) in objects.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n\n" };
-        let events = events::readable(connection, object).await?;
+        let events = crate::events::readable(connection, object).await?;
         let text = match &object.kind {
-            Some(object::Kind::Pod(pod)) => describe::pod(pod, &events, now),
+            Some(object::Kind::Pod(pod)) => view::pod(pod, &events, now),
             Some(object::Kind::Node(node)) => {
                 let query = Query::all().with_fields(format!("spec.nodeName={}", node.name()));
-                describe::node(node, &network_reports, &readable_pods(connection, &query).await?, &events, now)
+                view::node(node, &network_reports, &readable_pods(connection, &query).await?, &events, now)
             }
-            Some(object::Kind::PodDisruptionBudget(budget)) => describe::budget(budget, &events, now),
+            Some(object::Kind::PodDisruptionBudget(budget)) => view::budget(budget, &events, now),
             Some(object::Kind::PersistentVolumeClaim(claim)) => {
                 let query = Query::namespace(claim.namespace());
-                let measured = super::why_claims::measure(connection, claim).await;
+                let measured = crate::why::volumes::measure(connection, claim).await;
                 let mut pods = readable_pods(connection, &query).await?;
                 let placeholder_pods = sleep_workloads::placeholder_pods(connection, claim.namespace(), &pods).await;
                 pods.extend(placeholder_pods);
-                describe::claim(claim, measured.as_ref(), &problems, &pods, &events, now)
+                view::claim(claim, measured.as_ref(), &problems, &pods, &events, now)
             }
             _ => match object.as_document().and_then(Sidecar::read) {
-                Some(sidecar) => describe::sidecar(&sidecar, &events, now),
-                None => describe::other(object, &events, now),
+                Some(sidecar) => view::sidecar(&sidecar, &events, now),
+                None => view::other(object, &events, now),
             },
         };
         print(&format!("{gap}{text}"))?;
@@ -92,11 +93,11 @@ pub async fn run(connection: &Connection, args: &DescribeArgs) -> Result<(), Cli
 }
 
 async fn json_description(connection: &Connection, object: &Object) -> Result<Description, CliError> {
-    let mut description = Description::new(object.clone(), events::readable(connection, object).await?);
+    let mut description = Description::new(object.clone(), crate::events::readable(connection, object).await?);
     let pods = if let Some(node) = object.as_node() {
         readable_pods(connection, &Query::all().with_fields(format!("spec.nodeName={}", node.name()))).await?
     } else if let Some(claim) = object.as_claim() {
-        description.used_bytes = super::why_claims::measure(connection, claim).await.map(|measured| measured.bytes);
+        description.used_bytes = crate::why::volumes::measure(connection, claim).await.map(|measured| measured.bytes);
         let mut pods = readable_pods(connection, &Query::namespace(claim.namespace())).await?;
         pods.retain(|pod| claims::all_of_pod(pod).contains(claim.name()));
         pods

@@ -2,6 +2,9 @@
 //! lists the remaining pods and tries to evict them. A pod with a PVC is evicted by the
 //! VolumeMove that migrates its data.
 
+pub mod sleep;
+pub mod volumes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,14 +17,15 @@ use minipod_volume_binding::LEAVE_CLAIMS;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::cordon::{NodesArgs, chosen_nodes, set_cordoned};
-use super::drain_claims::VolumeMoves;
-use super::drain_sleep::wake_owners_of_claims;
+use super::drain::sleep::wake_owners_of_claims;
+use super::drain::volumes::VolumeMoves;
 use crate::args::{dry_run, duration_or_unlimited};
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
+use crate::images::loaded;
 use crate::view::text;
-use crate::{loaded_images, waiting};
+use crate::waiting;
 
 /// Delay before `drain` lists the pods again and retries the evictions that a PodDisruptionBudget blocked.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,7 +82,7 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
     drain.before_cordon = pods.iter().map(|pod| pod.uid().to_owned()).collect();
     check_losses(&pods, options, "no node was cordoned")?;
     drain.moves.announce(&drain.nodes, &pods, &options.pod_selector, options.dry_run).await?;
-    loaded_images::warn_of_last_copies(&connection.client, &drain.nodes).await;
+    loaded::warn_of_last_copies(&connection.client, &drain.nodes).await;
 
     if options.dry_run {
         for pod in &pods {

@@ -14,7 +14,7 @@ use minipod_volume_binding::host_claims::HostClaim;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_note, print_warning};
 use crate::error::{CliError, if_found};
-use crate::operations::{self, ProgressMeter};
+use crate::volumes::operations::{self, ProgressMeter};
 use crate::waiting;
 
 /// PVCs that move together, because pods share them.

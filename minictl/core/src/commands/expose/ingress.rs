@@ -7,7 +7,8 @@ use minipod_routing::CLASS;
 use serde_json::json;
 
 use crate::error::CliError;
-use crate::{objects, sites};
+use crate::gateway::sites;
+use crate::objects;
 
 /// Parses a rule's path. The built-in ingress proxy matches it against the normalized request path.
 pub fn path(text: &str) -> Result<String, String> {

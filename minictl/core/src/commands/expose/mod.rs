@@ -13,9 +13,10 @@ use crate::args::{DryRun, Format, SimpleFormat, dry_run_note};
 use crate::connection::Connection;
 use crate::console::{print, print_objects, print_stderr};
 use crate::error::{CliError, if_found};
+use crate::gateway::sites;
 use crate::local_clusters::SitePorts;
+use crate::objects;
 use crate::targets::OneObjectArgs;
-use crate::{objects, sites};
 use ingress::Routes;
 
 #[derive(Debug, Args)]

@@ -11,9 +11,9 @@ use super::LogsArgs;
 use crate::connection::Connection;
 use crate::console::{print, print_json_items, print_json_line, print_warning};
 use crate::error::CliError;
-use crate::view::gateway;
+use crate::gateway::{self, sites};
+use crate::objects;
 use crate::view::json;
-use crate::{objects, sites};
 
 /// The polling interval with `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Rou
         let skipped = tail.take().map_or(0, |lines| entries.len().saturating_sub(lines));
         let shown = entries[skipped..].iter();
         match options.output {
-            None => print(&shown.map(gateway::access).collect::<String>())?,
+            None => print(&shown.map(gateway::view::access).collect::<String>())?,
             Some(_) if options.follow => {
                 shown.map(json::logs::request).try_for_each(|entry| print_json_line(&entry))?
             }

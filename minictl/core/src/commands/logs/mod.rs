@@ -28,7 +28,7 @@ const QUEUED_CHUNKS: usize = 16;
 /// Prints logs. On a terminal, control characters other than colour codes are escaped. With `--raw` or without a
 /// terminal, the output is unmodified.
 pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliError> {
-    if let Some(served) = options.pod.as_deref().and_then(crate::sites::RouteObject::parse) {
+    if let Some(served) = options.pod.as_deref().and_then(crate::gateway::sites::RouteObject::parse) {
         return ingress::run(connection, options, served).await;
     }
 

@@ -6,20 +6,18 @@
 mod address;
 mod local;
 mod preflight;
-mod recovery;
 mod setup;
+mod store_restore;
 mod switch_release;
 mod uninstall;
 
 use clap::Subcommand;
-use futures_util::future::LocalBoxFuture;
 
-use crate::error::CliError;
 pub use address::Address;
 pub use local::{DemoArgs, DownArgs, Store, UpArgs};
 pub use preflight::PreflightArgs;
-pub use recovery::{DEFAULT_REVISION_BUMP, RecoverArgs, StoreRestoreArgs};
 pub use setup::{InitArgs, JoinArgs, MachineArgs, PublishPolicy, machine_name};
+pub use store_restore::{DEFAULT_REVISION_BUMP, StoreRestoreArgs};
 pub use switch_release::SwitchReleaseCommand;
 pub use uninstall::UninstallArgs;
 
@@ -47,54 +45,4 @@ pub enum MachineCommand {
     /// Change the release of only this machine, as `upgrade` and install.sh do (requires root).
     #[command(subcommand)]
     SwitchRelease(SwitchReleaseCommand),
-}
-
-/// What the client needs from the machine on which it runs.
-pub trait Machine {
-    /// Runs a top-level command.
-    fn run<'a>(&self, command: &'a MachineCommand) -> LocalBoxFuture<'a, Result<(), CliError>>;
-
-    /// Runs `backup recover`.
-    fn recover<'a>(&self, options: &'a RecoverArgs) -> LocalBoxFuture<'a, Result<(), CliError>>;
-
-    /// Runs `store restore`.
-    fn restore_store(&self, options: &StoreRestoreArgs) -> Result<(), CliError>;
-
-    /// Fails if the data of this machine's API server is missing, which explains why the server does not respond.
-    fn require_server_data(&self) -> Result<(), CliError>;
-
-    /// The name, or else the number, of each local cluster.
-    fn local_cluster_names(&self) -> Vec<String>;
-}
-
-/// The machine of the portable client, which runs no part of a cluster.
-pub struct ClientOnly;
-
-impl Machine for ClientOnly {
-    fn run<'a>(&self, _: &'a MachineCommand) -> LocalBoxFuture<'a, Result<(), CliError>> {
-        Box::pin(async { Err(needs_linux()) })
-    }
-
-    fn recover<'a>(&self, _: &'a RecoverArgs) -> LocalBoxFuture<'a, Result<(), CliError>> {
-        Box::pin(async { Err(needs_linux()) })
-    }
-
-    fn restore_store(&self, _: &StoreRestoreArgs) -> Result<(), CliError> {
-        Err(needs_linux())
-    }
-
-    fn require_server_data(&self) -> Result<(), CliError> {
-        Ok(())
-    }
-
-    fn local_cluster_names(&self) -> Vec<String> {
-        Vec::new()
-    }
-}
-
-fn needs_linux() -> CliError {
-    CliError::failed(
-        "this command needs Linux and a full installation of minipod, but this minictl is only the client",
-        "run it on a Linux machine with minipod (docs/guides/install.md); init and join reach one with --ssh USER@HOST",
-    )
 }

@@ -9,14 +9,15 @@ use minipod_proto::{Kind, Resource};
 
 use super::member::{Machine, find_member};
 use crate::commands::cordon::NodesArgs;
+use crate::commands::drain::volumes::AnchoredClaims;
 use crate::commands::drain::{self, DrainArgs};
-use crate::commands::drain_claims::AnchoredClaims;
 use crate::connection::Connection;
 use crate::console::{print, print_note, print_stderr, print_warning};
 use crate::error::CliError;
+use crate::images::loaded;
 use crate::members::{self, MemberDeparture};
+use crate::targets;
 use crate::view::text;
-use crate::{loaded_images, targets};
 
 /// Interval at which minictl checks, during the drain, whether the node is still ready.
 const READY_CHECK: Duration = Duration::from_secs(1);
@@ -111,7 +112,7 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
         }
     } else {
         // A drain gives this warning too.
-        loaded_images::warn_of_last_copies(client, &[name.to_owned()]).await;
+        loaded::warn_of_last_copies(client, &[name.to_owned()]).await;
     }
 
     let only_this = DeleteOptions { uid: node.uid().to_owned(), ..DeleteOptions::default() };

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use minipod_store::admin;
 
-use super::machine::{Machine, StoreRestoreArgs};
+use super::machine::StoreRestoreArgs;
 use crate::connection::ConnectionArgs;
 use crate::console::print;
 use crate::error::CliError;
@@ -59,14 +59,18 @@ pub enum StoreCommand {
     },
 }
 
-/// Runs a subcommand of `store`.
-pub async fn run(connection: &ConnectionArgs, command: &StoreCommand, machine: &dyn Machine) -> Result<(), CliError> {
+/// Runs a subcommand of `store`. `restore` implements `store restore`, which needs a Linux machine.
+pub async fn run(
+    connection: &ConnectionArgs,
+    command: &StoreCommand,
+    restore: impl FnOnce(&StoreRestoreArgs) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     match command {
         StoreCommand::Status(options) => status::run(connection, options).await,
         StoreCommand::Member(command) => member::run(connection, command).await,
         StoreCommand::Snapshot(options) => snapshot::run(connection, options).await,
         StoreCommand::Verify(options) => verify::run(options).await,
-        StoreCommand::Restore(options) => machine.restore_store(options),
+        StoreCommand::Restore(options) => restore(options),
         StoreCommand::Reopen => reopen::run(connection).await,
         StoreCommand::Dump { data_dir } => {
             // The reader may close the output (`| head`). Then the rest is not printed, and the error is returned at

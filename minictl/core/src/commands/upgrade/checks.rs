@@ -7,14 +7,14 @@ use minipod_proto::v1::machine_request::Action;
 use minipod_proto::{Kind, Resource, node_loss};
 use minipod_release::{Version, space_to_unpack};
 
-use super::plan::Wave;
+use super::plan::{self, Wave};
 use super::source::Release;
 use super::survey::{MAX_CALLS, Machine, Survey};
-use super::{ScopeArgs, plan, transfer};
+use super::{ScopeArgs, transfer};
 use crate::console::{print_note, print_warning};
 use crate::error::CliError;
-use crate::operations;
 use crate::view::text;
+use crate::volumes::operations;
 
 /// The most reasons that an error lists.
 const MAX_BLOCKERS: usize = 20;

@@ -12,9 +12,9 @@ use minipod_proto::v1::{EncryptionStage, PruneReleases, RaiseClusterLevelRequest
 
 use super::survey::{MAX_CALLS, Machine, Survey};
 use super::{ScopeArgs, checks, plan};
-use crate::commands::network::{self, EncryptOutcome};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
+use crate::network::{self, EncryptOutcome};
 
 pub(super) async fn run(client: &Client, scope: &ScopeArgs, acknowledged: u32) -> Result<(), CliError> {
     let survey = Survey::take_when_settled(client, scope).await?;

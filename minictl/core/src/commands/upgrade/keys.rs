@@ -17,8 +17,8 @@ use super::survey::{MAX_CALLS, Survey};
 use crate::args::JsonArgs;
 use crate::console::{print, print_json_items, print_note, print_warning};
 use crate::error::{CliError, if_found};
-use crate::operations::named;
 use crate::view::text;
+use crate::volumes::operations::named;
 use crate::waiting::retry_on_conflict;
 
 #[derive(Debug, Subcommand)]

@@ -15,7 +15,7 @@ use super::ScopeArgs;
 use super::survey::{explain_old_server, is_outage};
 use crate::console::print_progress;
 use crate::error::{CliError, if_found};
-use crate::operations::named;
+use crate::volumes::operations::named;
 
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "minipod-upgrade";

@@ -6,8 +6,8 @@ use minipod_cluster_images::ClusterImage;
 use minipod_proto::v1::{ImageListSummary, ImageUsers, ImageUsersResponse};
 use serde::Serialize;
 
-use super::non_empty;
-use crate::view::images::version_users;
+use crate::images::view::version_users;
+use crate::view::json::non_empty;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

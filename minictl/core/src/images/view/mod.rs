@@ -1,6 +1,8 @@
 //! Describes the replicas of cluster images (uploaded with `minictl image load`), and how missing ones affect pods and
 //! nodes.
 
+pub mod list_json;
+
 use std::collections::BTreeSet;
 
 use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, can_hold_replicas};
@@ -9,8 +11,8 @@ use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::images::key;
 use minipod_proto::v1::{ImageUser, ImageUsers, ImageUsersResponse, Node, Pod};
 
-use super::table::Table;
-use super::text::size;
+use crate::view::table::Table;
+use crate::view::text::size;
 
 /// The title of the last column of `image ls`.
 pub const USED_BY: &str = "USED-BY";

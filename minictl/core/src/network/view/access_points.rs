@@ -124,7 +124,7 @@ mod tests {
     use minipod_proto::manifest;
 
     use super::*;
-    use crate::view::publication::tests::node;
+    use crate::network::view::publication::tests::node;
 
     fn service(annotations: &str, listed: &str) -> Object {
         let text = format!(

@@ -61,7 +61,7 @@ pub(super) fn has_boundary(node: &Node) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::network::fixture::nodes;
+    use crate::network::view::fixture::nodes;
 
     #[test]
     fn the_status_names_a_routing_fault_that_no_other_line_explains() {

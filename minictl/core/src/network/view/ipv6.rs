@@ -71,7 +71,7 @@ pub(super) fn problem(node: &Node) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::network::fixture::nodes;
+    use crate::network::view::fixture::nodes;
 
     #[test]
     fn the_status_names_the_nodes_with_and_without_ipv6() {

@@ -11,6 +11,8 @@
 //! status           the output of `network status`, and the line in `describe node`
 //! ```
 
+pub mod access_points;
+pub mod address_json;
 pub mod allowed_sources;
 #[cfg(test)]
 pub mod fixture;
@@ -18,6 +20,7 @@ pub mod ipv6;
 mod paths;
 mod pod_traffic;
 pub mod ports;
+pub mod publication;
 mod shared_addresses;
 pub mod status;
 pub mod status_json;

@@ -42,7 +42,7 @@ mod tests {
     use minipod_proto::v1::{PodPathFailure, Time};
 
     use super::*;
-    use crate::view::network::fixture::nodes;
+    use crate::network::view::fixture::nodes;
 
     fn texts(findings: Vec<NetworkFinding>) -> Vec<String> {
         findings.into_iter().map(|finding| finding.text).collect()

@@ -215,7 +215,7 @@ pub mod tests {
     use minipod_proto::v1::{NodeAddress, NodeNetwork};
     use minipod_proto::{Kind, manifest};
 
-    use super::*;
+    use crate::view::*;
 
     /// An upgraded node. `addresses` begins with the InternalIP, and `labels` are `KEY=VALUE` words.
     pub fn node(name: &str, addresses: &str, labels: &str) -> Node {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use minipod_client::Query;
-use minipod_proto::alerts::{AlertFormat, AlarmTarget, AlarmTargetSpec, CA_KEY, MinSeverity, TOKEN_KEY, URL_KEY};
+use minipod_proto::alerts::{AlarmTarget, AlarmTargetSpec, AlertFormat, CA_KEY, MinSeverity, TOKEN_KEY, URL_KEY};
 use minipod_proto::data_kinds::{SECRETS_NAMESPACE, new_object};
 use minipod_proto::v1::{AlertTestRequest, Node, Object, Secret};
 use minipod_proto::{Kind, Resource, names};
@@ -16,7 +16,7 @@ use crate::args;
 use crate::connection::Connection;
 use crate::console::{print, print_note};
 use crate::error::CliError;
-use crate::operations::{find_system_secret, named};
+use crate::volumes::operations::{find_system_secret, named};
 
 /// Size limit for a URL, token or certificate file.
 const MAX_FILE_BYTES: u64 = 512 << 10;

@@ -7,7 +7,7 @@ mod json;
 use clap::Subcommand;
 use minipod_client::{ClientError, Query};
 use minipod_proto::alerts::{
-    AlertFormat, AlarmTarget, CA_KEY, DEFAULT_HEARTBEAT_SECONDS, MinSeverity, TOKEN_KEY, URL_KEY,
+    AlarmTarget, AlertFormat, CA_KEY, DEFAULT_HEARTBEAT_SECONDS, MinSeverity, TOKEN_KEY, URL_KEY,
 };
 use minipod_proto::data_kinds::SECRETS_NAMESPACE;
 use minipod_proto::v1::{AlertTestRequest, AlertTestResult, Secret, Time};
@@ -17,8 +17,9 @@ use crate::args::JsonArgs;
 use crate::connection::Connection;
 use crate::console::{print, print_json, print_json_items, print_table_or, print_warning};
 use crate::error::CliError;
-use crate::operations::{self, find_system_secret};
-use crate::view::{age, table::Table, text};
+use crate::view::table::Table;
+use crate::view::{age, text};
+use crate::volumes::operations::{self, find_system_secret};
 
 const HOW_TO_ADD: &str = "minictl alerts add NAME URL";
 /// Annotation with the time of a failing target's last successful test. Changing it resets the API server's back-off.

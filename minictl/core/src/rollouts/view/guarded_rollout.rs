@@ -8,7 +8,7 @@ use minipod_api_types::{Deployment, DeploymentCondition};
 use minipod_proto::guarded_rollouts::{self, FailureKind, MAX_RETRIES, ReleasePhase, ReleaseVerdict, RolloutWait};
 use minipod_proto::v1::{Object, ObjectMeta, Time};
 
-use super::images::short_digest;
+use crate::images::view::short_digest;
 
 fn condition(deployment: &Object, kind: &str) -> Option<DeploymentCondition> {
     Deployment::of(deployment).status.conditions.into_iter().find(|condition| condition.r#type == kind)

@@ -3,15 +3,9 @@
 //! Scripts depend on the fields, so add new ones, but never rename or remove one. `docs/reference/minictl.md` has the
 //! conventions.
 
-pub mod addresses;
-pub mod backups;
-pub mod describe;
-pub mod images;
 pub mod logs;
-pub mod recovery;
 pub mod scrub;
 pub mod usage;
-pub mod volumes;
 
 /// A text that is `null` in JSON if it is empty.
 pub fn non_empty(text: &str) -> Option<&str> {

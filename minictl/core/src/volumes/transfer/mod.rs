@@ -13,8 +13,8 @@ mod session;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use minipod_proto::volume_data::AWAIT_RESTORE;
 use minipod_proto::v1::{PersistentVolumeClaim, VolumeTransferOwner, VolumeTransferResult, VolumeTransferStart};
+use minipod_proto::volume_data::AWAIT_RESTORE;
 use minipod_proto::{Resource, claims};
 
 use self::end::LocalEnd;
@@ -22,8 +22,8 @@ use self::local::{LocalSource, LocalTarget};
 use crate::connection::Connection;
 use crate::console::{print_note, print_warning};
 use crate::error::{CliError, if_found};
-use crate::operations;
 use crate::view::text;
+use crate::volumes::operations;
 
 /// The size of a PVC that an import creates. The built-in StorageClass does not enforce it.
 pub const DEFAULT_SIZE: &str = "1Gi";

@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use minipod_client::{ClientError, VolumeTransfer};
 use minipod_component_base::blocking_pipe::{Reader, Writer};
-use minipod_proto::volume_work::FRAME_BYTES;
 use minipod_proto::v1::volume_transfer_frame::Frame;
 use minipod_proto::v1::{VolumeTransferFrame, VolumeTransferReady, VolumeTransferResult, VolumeTransferStart};
+use minipod_proto::volume_work::FRAME_BYTES;
 use tokio::sync::{mpsc, oneshot};
 
 use super::end::{ByteCounts, LocalEnd, LocalOutcome};
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_stderr};
 use crate::error::CliError;
-use crate::view::copying::{self, Speed};
 use crate::view::text;
+use crate::volumes::view::copying::{self, Speed};
 
 /// How many frames are queued for this machine's end: 2 MiB.
 const QUEUED_FRAMES: usize = 8;

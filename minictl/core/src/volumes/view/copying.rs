@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{age, text};
+use crate::view::{age, text};
 
 /// With a shorter sample, the estimated time remaining would be erratic.
 const MIN_MEASUREMENT: Duration = Duration::from_secs(1);

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use minipod_proto::Resource;
+use minipod_proto::v1::measured_claims::Claim as Measured;
+use minipod_proto::v1::{PersistentVolumeClaim, Time};
 use minipod_proto::volume_data::{LastBackup, Role};
-use minipod_proto::v1::{PersistentVolumeClaim, Time, measured_claims::Claim as Measured};
 use serde::Serialize;
 
-use super::non_empty;
 use crate::view::columns;
+use crate::view::json::non_empty;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

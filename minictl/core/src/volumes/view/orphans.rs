@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use minipod_identity::rbac::shell_quote;
 use minipod_proto::Resource;
-use minipod_proto::v1::{PersistentVolumeClaim, Time, VolumeDirectory, VolumeDirectoryList, volume_directory::Form};
+use minipod_proto::v1::volume_directory::Form;
+use minipod_proto::v1::{PersistentVolumeClaim, Time, VolumeDirectory, VolumeDirectoryList};
 use serde::Serialize;
 
-use super::table::Table;
-use super::{age, text};
+use crate::view::table::Table;
+use crate::view::{age, text};
 
 const UNKNOWN: &str = "<unknown>";
 const GIB: u64 = 1 << 30;

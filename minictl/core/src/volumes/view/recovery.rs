@@ -8,8 +8,8 @@ use minipod_proto::v1::recovery_gap::Effect;
 use minipod_proto::v1::recovery_part::Kind as PartKind;
 use minipod_proto::v1::{AppRecovery, RecoveryCopy, RecoveryGap, RecoveryPart, RecoveryPassword, Time};
 
-use super::table::Table;
-use super::{age, text};
+use crate::view::table::Table;
+use crate::view::{age, text};
 
 /// The maximum number of causes that a summary lists for the same commands.
 const MAX_CAUSES: usize = 5;
@@ -342,6 +342,11 @@ impl<'a> GapGroup<'a> {
 
 fn escaped(lines: &[String]) -> String {
     lines.iter().map(|line| format!("{}\n", text::line(line))).collect()
+}
+
+/// The command that resumes a suspended BackupPlan.
+pub fn resume_command(plan: &ObjectMeta) -> String {
+    format!("minictl backup resume {} {}", plan.name, scope_option(&plan.namespace))
 }
 
 #[cfg(test)]

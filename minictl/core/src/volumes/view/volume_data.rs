@@ -1,13 +1,14 @@
 //! Describes a PVC's data: its location, size and copies, and how to recover it when its node is lost. A *standby copy*
 //! is a replica on a second node, and a *spare* is any other retained copy.
 
+use minipod_proto::v1::measured_claims::Claim as Measured;
+use minipod_proto::v1::{PersistentVolumeClaim, Pod, Time};
 use minipod_proto::volume_data::{Role, Spare, Standby};
-use minipod_proto::v1::{PersistentVolumeClaim, Pod, Time, measured_claims::Claim as Measured};
 use minipod_proto::{Resource, claims, templates};
 
-use super::backups::counted;
-use super::table::Table;
-use super::{age, columns, text, why_placement};
+use crate::view::table::Table;
+use crate::view::text::{self, counted};
+use crate::view::{age, columns, placement};
 
 const NONE: &str = "<none>";
 /// A timestamp further in the future than this indicates a wrong clock.
@@ -208,7 +209,7 @@ pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: 
         (Some(node), NodeState::Unreachable) => format!("its data is on node {node}, which does not respond"),
         (Some(node), NodeState::Unwritable) => format!("its data is on node {node}, which cannot write to its disk"),
         (Some(node), NodeState::Reachable) => {
-            format!("its data is on node {node}, in {}", why_placement::directory(claim))
+            format!("its data is on node {node}, in {}", placement::directory(claim))
         }
         (None, _) if claim.is_lost() && !claim.volume_name().is_empty() => {
             format!("it has lost its volume {}", claim.volume_name())
@@ -265,10 +266,8 @@ fn recovery_commands(claim: &PersistentVolumeClaim, state: NodeState, now: Time)
     }
 
     if lines.is_empty() && data.spares.iter().any(|spare| newer_data(claim, spare).is_some()) {
-        lines.push(format!(
-            "  to go on with the newer data, copy it to {} on node {node}",
-            why_placement::directory(claim)
-        ));
+        lines
+            .push(format!("  to go on with the newer data, copy it to {} on node {node}", placement::directory(claim)));
     } else if lines.is_empty() {
         lines.push(format!("  the cluster knows no copy of this data outside of node {node}"));
     } else if state == NodeState::Unreachable && !is_automatic {
@@ -296,8 +295,8 @@ pub fn users(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::volume_data::{LastBackup, Policy, StandbyPolicy};
     use minipod_proto::v1::MicroTime;
+    use minipod_proto::volume_data::{LastBackup, Policy, StandbyPolicy};
 
     use super::*;
 

@@ -6,8 +6,8 @@ use minipod_proto::v1::{Event, Object, PersistentVolumeClaim, Pod, object};
 use minipod_proto::{Kind, Resource, claims};
 use minipod_volume_binding::removal;
 
-use super::columns;
 use crate::fields;
+use crate::view::columns;
 
 /// The kinds whose deletion waits for other objects.
 pub const PARENT_KINDS: [Kind; 2] = [Kind::Namespace, Kind::CustomResourceDefinition];

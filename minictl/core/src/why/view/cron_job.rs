@@ -4,7 +4,7 @@ use minipod_api_types::{ConcurrencyPolicy, CronJob, Job};
 use minipod_proto::v1::{Object, Time};
 use serde::Serialize;
 
-use super::age;
+use crate::view::age;
 
 /// The maximum number of unfinished Jobs that are shown.
 const MAX_ACTIVE: usize = 5;

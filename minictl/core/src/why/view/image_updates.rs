@@ -3,7 +3,7 @@
 use minipod_api_types::image_updates::{UpdateOutcome, UpdateRecord, UpdateResult, UpdateStep, short_digest};
 use minipod_proto::v1::{ObjectMeta, Time};
 
-use super::text;
+use crate::view::text;
 
 /// An indented section. It is empty for an object that has never had automatic updates.
 pub fn section(meta: &ObjectMeta, now: Time) -> Vec<String> {

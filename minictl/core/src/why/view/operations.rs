@@ -4,7 +4,7 @@ use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupPlan, Phase, VolumeMove, VolumeRestore};
 use minipod_proto::v1::Object;
 
-use super::text;
+use crate::view::text;
 
 /// The kinds that [`lines`] reads.
 pub const KINDS: [Kind; 3] = [Kind::VolumeMove, Kind::VolumeRestore, Kind::BackupPlan];

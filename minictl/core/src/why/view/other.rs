@@ -2,13 +2,14 @@
 
 use minipod_proto::v1::{Event, Object, ProblemList};
 
-use super::{columns, why_problems};
+use super::problems;
 use crate::fields;
+use crate::view::columns;
 
 /// The object's state, its conditions and its last warning. `problems` and `events` are those of the object.
 pub fn lines(object: &Object, problems: &ProblemList, events: &[Event]) -> Vec<String> {
     let meta = object.meta();
-    let kind = why_problems::subject_of(object).kind.to_ascii_lowercase();
+    let kind = problems::subject_of(object).kind.to_ascii_lowercase();
     let state = match meta.deletion_timestamp {
         Some(since) => format!("is being deleted since {since}"),
         None if problems.problems.is_empty() && problems.pending.is_empty() => "no problem is known".to_owned(),

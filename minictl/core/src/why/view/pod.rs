@@ -9,9 +9,10 @@ use minipod_proto::sleep::POD_CONDITION;
 use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodSidecar, Time};
 use minipod_proto::{Resource, resize, unwritable};
 
-use super::pod_status::summary;
-use super::{age, columns, injected_sidecars, text, why_sleep};
+use super::sleep;
 use crate::container_states::{status_of, statuses};
+use crate::view::pod_status::summary;
+use crate::view::{age, columns, injected_sidecars, text};
 
 /// Maximum number of events that are shown, the newest first.
 const EVENTS: usize = 10;
@@ -37,7 +38,7 @@ pub fn with_diagnosis(pod: &Pod, diagnosis: &Diagnosis, reasons: Option<&str>, e
     containers(&mut out, pod);
     conditions(&mut out, pod, now);
     unfinished_resize(&mut out, pod, now);
-    if let Some(sleep) = why_sleep::of_pod(pod, now) {
+    if let Some(sleep) = sleep::of_pod(pod, now) {
         line(&mut out, 0, &sleep);
     }
     if !pod.status().message.is_empty() {
@@ -56,33 +57,6 @@ pub fn with_diagnosis(pod: &Pod, diagnosis: &Diagnosis, reasons: Option<&str>, e
         line(&mut out, 1, &format!("{seen} ago{times}: {}: {}", event.reason, event.message.trim_end()));
     }
     out
-}
-
-/// The [`pod_line`] of the first of these pods that has one.
-pub fn first_problem<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> Option<String> {
-    pods.into_iter().find_map(|pod| pod_line(pod, &diagnose(pod, &Context::default())))
-}
-
-/// Why a pod does not serve, as `pod NAME: CAUSE`. `None` if it is ready, asleep or has succeeded.
-pub fn pod_line(pod: &Pod, diagnosis: &Diagnosis) -> Option<String> {
-    if !matches!(diagnosis.state(), State::Progress | State::Fault) {
-        return None;
-    }
-
-    let output = termination_message(pod, diagnosis).map(|message| format!(": {message}")).unwrap_or_default();
-    let source = diagnosis.sidecar.as_ref().map(|source| format!(" (injected by {})", source.to_ascii_lowercase()));
-    Some(format!("pod {}: {diagnosis}{output}{}", pod.name(), source.unwrap_or_default()))
-}
-
-/// What a crashed container has reported. A diagnosis omits it, because it may be sent to alert receivers.
-fn termination_message<'a>(pod: &'a Pod, diagnosis: &Diagnosis) -> Option<&'a str> {
-    if !matches!(&diagnosis.cause, Cause::Crashed(crash) if matches!(crash.exit, Exit::Code { .. })) {
-        return None;
-    }
-
-    let status = status_of(pod, diagnosis.container.as_deref()?)?;
-    let end = [&status.state, &status.last_state].into_iter().find_map(|state| state.as_ref()?.terminated.as_ref())?;
-    Some(end.message.trim_end()).filter(|message| !message.is_empty())
 }
 
 /// Adds the pod's diagnosis, and the crashes that it does not cover. [`scheduling`] describes a lack of nodes.
@@ -296,9 +270,11 @@ mod tests {
     #[test]
     fn a_pod_terminated_by_deletion_is_not_shown_as_failed() {
         let mut pod: Pod = serde_json::from_str(r#"{"status": {"phase": "Failed"}}"#).expect("a pod");
-        assert!(super::first_problem([&pod]).is_some_and(|text| text.contains("has failed")));
+        assert!(crate::view::pod_problem::first_problem([&pod]).is_some_and(|text| text.contains("has failed")));
         pod.meta_mut().deletion_timestamp = Some(Time::default());
-        assert!(super::first_problem([&pod]).is_some_and(|text| text.contains("the deleted pod waits")));
+        assert!(
+            crate::view::pod_problem::first_problem([&pod]).is_some_and(|text| text.contains("the deleted pod waits"))
+        );
     }
 
     const CASES: &str = include_str!("../../testdata/why.txt");

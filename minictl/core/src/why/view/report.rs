@@ -1,12 +1,14 @@
 //! The result of `minictl why`, as text and as JSON.
 
 use minipod_diagnosis::Diagnosis;
-use minipod_proto::v1::{Explanation, ProblemList, ProblemSubject, route_explanation::Step};
+use minipod_proto::v1::route_explanation::Step;
+use minipod_proto::v1::{Explanation, ProblemList, ProblemSubject};
 use serde::Serialize;
 
-use super::problems::{self, LogLines, PrintedProblem, PrintedSubject};
-use super::why_cron_job::CronJobRuns;
-use super::{explanation, gateway, text};
+use super::cron_job::CronJobRuns;
+use crate::problems::view::{LogLines, PrintedProblem, PrintedSubject};
+use crate::view::{explanation, text};
+use crate::{gateway, problems};
 
 /// The maximum number of problems in the text. JSON has all.
 const MAX_PROBLEMS: usize = 10;
@@ -84,9 +86,9 @@ impl WhyReport {
             (Some((first, rest)), Some(reminder)) => format!("{first}; {reminder}\n{rest}"),
             (Some(_), None) => self.details.clone(),
             (None, Some(reminder)) if self.steps.iter().all(|step| !step.is_wrong) => {
-                format!("{}The request passes each step, but {reminder}.\n", gateway::step_lines(&self.steps))
+                format!("{}The request passes each step, but {reminder}.\n", gateway::view::step_lines(&self.steps))
             }
-            (None, _) => gateway::steps(&self.steps),
+            (None, _) => gateway::view::steps(&self.steps),
         }
     }
 
@@ -94,9 +96,9 @@ impl WhyReport {
     pub fn text(&self) -> String {
         let count = self.problems.problems.len() + self.problems.pending.len();
         let now = self.problems.now.unwrap_or_default();
-        let lasting = self.problems.problems.iter().map(|problem| problems::block(problem, &self.log_lines, now));
+        let lasting = self.problems.problems.iter().map(|problem| problems::view::block(problem, &self.log_lines, now));
         let pending =
-            self.problems.pending.iter().map(|problem| problems::pending_block(problem, &self.log_lines, now));
+            self.problems.pending.iter().map(|problem| problems::view::pending_block(problem, &self.log_lines, now));
         let mut blocks: Vec<String> = lasting.chain(pending).take(MAX_PROBLEMS).collect();
         if count > MAX_PROBLEMS {
             blocks.push(format!("and {} more; -o json lists all\n", count - MAX_PROBLEMS));

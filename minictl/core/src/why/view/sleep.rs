@@ -6,7 +6,7 @@ use minipod_proto::sleep_ignore::{CLIENTS, PATHS, PORTS};
 use minipod_proto::v1::{Pod, PodClient, PodUse, Time};
 use serde_json::Value as Json;
 
-use super::age;
+use crate::view::age;
 
 /// The sleep details from a workload's status. The first entry is its state, phrased to follow the workload's name.
 pub fn of_workload(status: &Json, now: Time) -> Vec<String> {
@@ -61,7 +61,7 @@ pub fn describe_active_clients(responses: &[(&str, PodUse)], namespace: &str) ->
 
     let clients = || responses.iter().flat_map(|(_, response)| &response.clients);
     if clients().any(|client| client.is_gateway) {
-        let ingress = super::sidecar::in_namespace("ingress/NAME", namespace);
+        let ingress = crate::view::text::in_namespace("ingress/NAME", namespace);
         lines.push(format!("minictl logs {ingress} has the gateway's visitors; {PATHS} leaves a path out"));
     }
     if clients().any(|client| !client.is_gateway) {

@@ -12,9 +12,9 @@ use minipod_proto::sleep::{Sleeping, State};
 use minipod_proto::v1::{Event, Object, Pod};
 use minipod_proto::{Kind, Resource};
 
-use super::progress::{self, UpdateProgress};
-use super::{columns, why};
 use crate::fields;
+use crate::rollouts::view::progress::{self, UpdateProgress};
+use crate::view::{columns, pod_problem};
 
 /// Maximum number of pods whose problem is shown.
 const PODS: usize = 5;
@@ -83,7 +83,7 @@ fn troubled<'a>(pods: &'a [Pod], diagnoses: &[Diagnosis]) -> Vec<(&'a Pod, Strin
     let mut diagnosed: Vec<(&Pod, &Diagnosis)> = pods.iter().zip(diagnoses).collect();
     diagnosed.sort_by_key(|(_, diagnosis)| !diagnosis.is_fault());
 
-    diagnosed.into_iter().filter_map(|(pod, diagnosis)| Some((pod, why::pod_line(pod, diagnosis)?))).collect()
+    diagnosed.into_iter().filter_map(|(pod, diagnosis)| Some((pod, pod_problem::pod_line(pod, diagnosis)?))).collect()
 }
 
 /// Says whether an APIService's backend responds, and if not, why.

@@ -1,14 +1,14 @@
 //! The chapters of `minictl demo`, a guided tour. Each runs an example and verifies the behaviour that it demonstrates.
 
+use minictl_core::container_states::{status_of, terminated_state};
+use minictl_core::error::CliError;
+use minictl_core::why::view::pod::why;
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::processes;
 use super::runner::DemoRunner;
-use crate::container_states::{status_of, terminated_state};
-use crate::error::CliError;
-use crate::view::why::why;
 
 /// Four containers form one application. When one of them is killed, only that one restarts.
 pub async fn helloworld(runner: &DemoRunner) -> Result<(), CliError> {

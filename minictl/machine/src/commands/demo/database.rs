@@ -1,11 +1,11 @@
 //! A chapter of the `minictl demo` tour: the example shop's database moves to the other node, with its data.
 
+use minictl_core::error::CliError;
+use minictl_core::volumes::operations;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{MoveSpec, Phase, new_object};
 
 use super::runner::{DemoRunner, NAMESPACE};
-use crate::error::CliError;
-use crate::operations;
 
 const POD: &str = "db-0";
 const CLAIM: &str = "data-db-0";

@@ -4,6 +4,9 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use minictl_core::error::CliError;
+use minictl_core::gateway::{self, sites};
+use minictl_core::objects;
 use minipod_client::DeleteOptions;
 use minipod_proto::Kind;
 use minipod_proto::v1::{AccessLogRequest, ExplainRouteRequest};
@@ -13,10 +16,7 @@ use tokio::net::TcpStream;
 
 use super::runner::{DemoRunner, NAMESPACE};
 use crate::commands::expose::Routes;
-use crate::error::CliError;
 use crate::local::SitePorts;
-use crate::view::gateway;
-use crate::{objects, sites};
 
 const HOST: &str = "shop.localhost";
 /// Time limit for one request.
@@ -39,9 +39,9 @@ pub async fn run(runner: &DemoRunner, ports: SitePorts) -> Result<(), CliError> 
     let request = ExplainRouteRequest { namespace: NAMESPACE.to_owned(), url, ..ExplainRouteRequest::default() };
     let explain = async || {
         let steps = runner.client.explain_route(request.clone()).await?.steps;
-        Ok(if steps.iter().any(|step| step.is_wrong) { Err(gateway::steps(&steps)) } else { Ok(steps) })
+        Ok(if steps.iter().any(|step| step.is_wrong) { Err(gateway::view::steps(&steps)) } else { Ok(steps) })
     };
-    runner.quote(&gateway::steps(&runner.until_some("no step of the request is wrong", explain).await?));
+    runner.quote(&gateway::view::steps(&runner.until_some("no step of the request is wrong", explain).await?));
 
     runner.show_command("logs ingress/shop --tail=1");
     let request = AccessLogRequest { namespace: NAMESPACE.to_owned(), name: "shop".to_owned(), ..Default::default() };
@@ -50,7 +50,8 @@ pub async fn run(runner: &DemoRunner, ports: SitePorts) -> Result<(), CliError> 
         Ok(log.entries.last().cloned().ok_or_else(|| format!("an empty log, with the problems {:?}", log.problems)))
     };
     let last = runner.until_some("the log has the request", read_log).await?;
-    runner.quote(&gateway::access(&serde_json::from_slice::<AccessLogEntry>(&last).map_err(objects::unreadable)?));
+    runner
+        .quote(&gateway::view::access(&serde_json::from_slice::<AccessLogEntry>(&last).map_err(objects::unreadable)?));
     runner.show_command("delete ingress shop");
     runner.client.delete_object(Kind::Ingress, NAMESPACE, "shop", &DeleteOptions::default()).await?;
     Ok(())

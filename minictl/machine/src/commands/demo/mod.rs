@@ -11,12 +11,12 @@ mod runner;
 mod shop;
 mod sidecar_rollout;
 
-use minictl::machine::DemoArgs;
+use minictl_core::commands::machine::DemoArgs;
+use minictl_core::console::{self, print, print_progress, print_stderr};
+use minictl_core::error::CliError;
 
 use super::up::{archives_in, bin_dir, load_images, until_interrupted, usage};
 use crate::built_in;
-use crate::console::{self, print, print_progress, print_stderr};
-use crate::error::CliError;
 use crate::local::{LocalCluster, NodeOptions, Options, SitePorts};
 use runner::DemoRunner;
 

@@ -3,18 +3,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use minictl_core::console::print_progress;
+use minictl_core::error::CliError;
+use minictl_core::manifests;
+use minictl_core::view::columns::{self, Columns};
+use minictl_core::view::pod_status::summary;
+use minictl_core::view::text;
+use minictl_core::why::view::pod::why;
 use minipod_client::{Client, DeleteOptions, ExecOutput, Query};
 use minipod_proto::v1::{Event, ExecStart, LogsRequest, Node, Object, Pod};
 use minipod_proto::{Kind, Resource, manifest};
 use tokio::time::{Instant, sleep};
-
-use crate::console::print_progress;
-use crate::error::CliError;
-use crate::manifests;
-use crate::view::columns::{self, Columns};
-use crate::view::pod_status::summary;
-use crate::view::text;
-use crate::view::why::why;
 
 /// Timeout for one step. This is generous, because the machine may be small and may have just compiled everything.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);

@@ -1,13 +1,13 @@
 //! A chapter of the `minictl demo` tour: the example shop's Deployment is updated while a customer pod sends requests
 //! to its Service. `SitePorts` are the local ports that forward Ingress traffic.
 
+use minictl_core::error::CliError;
+use minictl_core::rollouts::view::progress::{self, UpdateProgress};
 use minipod_client::DeleteOptions;
 use minipod_proto::Kind;
 
 use super::runner::{DemoRunner, NAMESPACE};
-use crate::error::CliError;
 use crate::local::SitePorts;
-use crate::view::progress::{self, UpdateProgress};
 
 /// A pod that sends requests to the shop in a loop, and prints each response.
 const CUSTOMER: &str = "

@@ -3,6 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use minictl_core::container_states::status_of;
+use minictl_core::error::CliError;
+use minictl_core::volumes::operations;
 use minipod_client::{DeleteOptions, Query};
 use minipod_proto::sidecars::{Phase, Sidecar};
 use minipod_proto::v1::{Namespace, Pod};
@@ -10,9 +13,6 @@ use minipod_proto::{Kind, Resource};
 
 use super::processes::{self, Process};
 use super::runner::DemoRunner;
-use crate::container_states::status_of;
-use crate::error::CliError;
-use crate::operations;
 
 const NAMESPACE: &str = "blog";
 /// The two pods of the blog, and the visitor.

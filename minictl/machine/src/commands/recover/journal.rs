@@ -6,11 +6,11 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
+use minictl_core::error::CliError;
+use minictl_core::files::write_private;
 use minipod_proto::v1::{Node, Time};
 use serde::{Deserialize, Serialize};
 
-use crate::error::CliError;
-use crate::files::write_private;
 use crate::services::store_dir::StoreDir;
 
 /// The last completed step.

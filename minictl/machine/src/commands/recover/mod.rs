@@ -7,7 +7,12 @@ mod nodes;
 use std::fs;
 use std::io::IsTerminal as _;
 
-use minictl::machine::RecoverArgs;
+use minictl_backup::RecoverArgs;
+use minictl_core::connection::{self, Connection, ConnectionArgs};
+use minictl_core::console::{confirm, print_escaped, print_progress, print_stderr};
+use minictl_core::error::CliError;
+use minictl_core::view::{age, text};
+use minictl_core::waiting;
 use minipod_client::Query;
 use minipod_proto::data_kinds::{BackupDestination, DestinationSpec, DirectorySpec};
 use minipod_proto::v1::{BackupName, Time};
@@ -16,15 +21,10 @@ use minipod_proto::{Kind, Resource};
 use super::backup::{self, BackupSelector, FailureCounter, LATEST, RestoreRun, workloads};
 use super::membership::{self, TargetCluster};
 use super::{alerts, init, join, network, store};
-use crate::connection::{self, Connection, ConnectionArgs};
-use crate::console::{confirm, print_escaped, print_progress, print_stderr};
-use crate::error::CliError;
 use crate::services::clients::own_server;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
 use crate::services::{Service, address, clock};
-use crate::view::{age, text};
-use crate::waiting;
 use journal::{RecoveryJournal, RecoveryStage};
 
 const HOW_TO_JOIN: &str = "\

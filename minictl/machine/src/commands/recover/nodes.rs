@@ -3,6 +3,12 @@
 
 use std::time::Duration;
 
+use minictl_core::connection::Connection;
+use minictl_core::console::print_progress;
+use minictl_core::error::CliError;
+use minictl_core::resources::ResourceCatalog;
+use minictl_core::volumes::operations;
+use minictl_core::waiting;
 use minipod_client::{ClientError, DeleteOptions, Query};
 use minipod_proto::publishing::{POLICY_LABEL, POLICY_REQUESTED, PUBLIC_LABEL};
 use minipod_proto::v1::{Node, Object, PersistentVolumeClaim, Pod};
@@ -10,11 +16,6 @@ use minipod_proto::{Kind, Resource};
 
 use super::journal::{RecoveryJournal, RecoveryStage};
 use crate::commands::backup::{FailureCounter, objects, workloads};
-use crate::connection::Connection;
-use crate::console::print_progress;
-use crate::error::CliError;
-use crate::resources::ResourceCatalog;
-use crate::{operations, waiting};
 
 /// How long the API server may take to mark the PVCs of the deleted nodes as Lost.
 const LOST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,7 +35,7 @@ pub async fn remove_old(connection: &Connection, journal: &mut RecoveryJournal) 
         journal.absent_nodes = client.list::<Node>(&Query::all()).await?.items;
         journal.were_ready = pods.iter().filter(|pod| pod.condition_true("Ready")).map(workloads::owner_key).collect();
         let bare = pods.iter().filter(|pod| pod.meta().controller().is_none() && !pod.is_terminating());
-        journal.lost_pods = bare.map(|pod| crate::objects::json(&pod.clone().into()).to_string()).collect();
+        journal.lost_pods = bare.map(|pod| minictl_core::objects::json(&pod.clone().into()).to_string()).collect();
         journal.save_stage(RecoveryStage::NodesNoted)?;
     }
 

@@ -7,6 +7,9 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
 
+use minictl_core::console::{print, print_progress, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::view::text;
 use minipod_installation::{Installation, Link, ROOT, is_switch_running, read_info};
 use minipod_proto::v1::SwitchRelease;
 use minipod_proto::v1::switch_report::Phase;
@@ -14,12 +17,9 @@ use minipod_release::{Version, VersionError, sha256};
 
 use super::trial::{self, TrialOptions};
 use super::{failed, system_files};
-use crate::console::{print, print_progress, print_warning};
-use crate::error::CliError;
 use crate::services::Service;
 use crate::services::checks::{self, HealthCheck};
 use crate::services::health::HealthLimits;
-use crate::view::text;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const UPGRADED: &str = "its services are restarted and healthy; next: `minictl check`";

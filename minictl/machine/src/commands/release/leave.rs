@@ -3,7 +3,8 @@
 
 use std::fs;
 
-use crate::error::CliError;
+use minictl_core::error::CliError;
+
 use crate::services::Service;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;

@@ -19,14 +19,15 @@ mod trial;
 
 use std::time::Duration;
 
-use minictl::machine::SwitchReleaseCommand;
+use minictl_core::commands::machine::SwitchReleaseCommand;
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
 use minipod_component_base::report;
 use minipod_installation::{Installation, InstallationError};
 
 use self::trial::TrialOptions;
-use crate::console::print_warning;
-use crate::error::CliError;
-use crate::services::{self, health::START_TIMEOUT};
+use crate::services;
+use crate::services::health::START_TIMEOUT;
 
 /// Runs one step.
 pub async fn run(command: &SwitchReleaseCommand) -> Result<(), CliError> {

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use minictl_core::error::CliError;
 use minipod_client::Client;
 use minipod_fs::ignore_absence;
 use minipod_fs::replace::sync_parent;
@@ -16,7 +17,6 @@ use tokio::process::Command;
 
 use super::failed;
 use super::trial::TrialFailure;
-use crate::error::CliError;
 use crate::services::Service;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;

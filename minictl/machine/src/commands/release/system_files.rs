@@ -6,12 +6,12 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
+use minictl_core::error::CliError;
 use minipod_fs::ignore_absence;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_installation::{INFO_FILE, Installation, Link};
 use minipod_release::Version;
 
-use crate::error::CliError;
 use crate::services;
 
 /// The release's list of its files and directories, each directory after its content.

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
 use minipod_installation::{Installation, InstallationError, Link, is_final};
 use minipod_proto::v1::SwitchReport;
 use minipod_proto::v1::switch_report::Phase;
@@ -11,8 +13,6 @@ use minipod_release::Version;
 
 use super::baseline::Baseline;
 use super::{failed, preparation, system_files};
-use crate::console::print_warning;
-use crate::error::CliError;
 use crate::services::Service;
 use crate::services::health::{HealthLimits, Unhealthy};
 

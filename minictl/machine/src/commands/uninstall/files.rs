@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use minictl_core::console::print_note;
+use minictl_core::error::CliError;
 use minipod_fs::ignore_absence;
 
-use crate::console::print_note;
-use crate::error::CliError;
 use crate::local;
 
 /// Removes a directory if it exists. If it is a mount point itself, it is only emptied.

@@ -2,12 +2,12 @@
 //! cluster would lose quorum without it.
 
 use futures_util::future::join_all;
+use minictl_core::error::CliError;
+use minictl_core::members::{self, MemberDeparture};
 use minipod_client::Client;
 use minipod_proto::v1::StoreMember;
 use minipod_store::members::parse_members;
 
-use crate::error::CliError;
-use crate::members::{self, MemberDeparture};
 use crate::services::Service;
 use crate::services::clients::{self, client_at};
 use crate::services::options::OptionsFile;

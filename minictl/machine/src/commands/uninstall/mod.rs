@@ -9,7 +9,11 @@ use std::io::IsTerminal;
 use std::path::Path;
 use std::process::Command;
 
-use minictl::machine::UninstallArgs;
+use minictl_core::commands::machine::UninstallArgs;
+use minictl_core::console::{confirm, print, print_note, print_stderr, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::members::MemberDeparture;
+use minictl_core::view::text;
 use minipod_installation::{Installation, ROOT};
 use minipod_release::KEYS_DIR;
 
@@ -17,15 +21,11 @@ use self::files::{remove_dir, remove_dir_except};
 use self::member::MemberRemoval;
 use super::release::system_files::{self, FILE_LIST, LOCAL_PREFIX, PACKAGE_TREE};
 use super::up::bin_dir;
-use crate::console::{confirm, print, print_note, print_stderr, print_warning};
-use crate::error::CliError;
 use crate::local;
-use crate::members::MemberDeparture;
 use crate::services::clients::node_kubeconfig;
 use crate::services::options::{self, OptionsFile};
 use crate::services::store_dir::StoreDir;
 use crate::services::{self, DATA_DIR, Service};
-use crate::view::text;
 
 /// The API server's unit makes systemd keep this directory when the service stops.
 const SERVER_RUNTIME_DIR: &str = "/run/minipod-apiserver";

@@ -19,10 +19,12 @@ use minipod_proto::v1::{
     measured_claims, object,
 };
 
-use super::network::{self, NetworkReports};
-use super::pod_status::summary;
-use super::table::Table;
-use super::{age, columns, guarded_rollout, injected_sidecars, text};
+use crate::network;
+use crate::network::view::{NetworkReports, status};
+use crate::rollouts::view::guarded_rollout;
+use crate::view::pod_status::summary;
+use crate::view::table::Table;
+use crate::view::{age, columns, injected_sidecars, text};
 use parts::{environment, environment_from, port, probe, toleration, volume};
 
 /// The width to which a field's label is padded, in characters, so that the values line up.
@@ -43,7 +45,7 @@ impl Page {
         page.map("Labels", &meta.labels);
         page.map("Annotations", &meta.annotations);
         page.time("Created", meta.creation_timestamp, now);
-        page.list("Image updates", &super::image_updates::lines(meta, now), |page, line| page.line(line));
+        page.list("Image updates", &crate::why::view::image_updates::lines(meta, now), |page, line| page.line(line));
         page
     }
 
@@ -335,8 +337,8 @@ pub fn node(node: &Node, reports: &NetworkReports<'_>, pods: &[Pod], events: &[E
         page.field("Agent", &info.kubelet_version);
     }
 
-    page.field_if_set("Network", &network::status::summary(node).unwrap_or_default());
-    page.list("Paths", &network::shortened(reports.findings_for(node)), |page, finding| page.line(&finding.text));
+    page.field_if_set("Network", &status::summary(node).unwrap_or_default());
+    page.list("Paths", &network::view::shortened(reports.findings_for(node)), |page, finding| page.line(&finding.text));
     page.conditions(&node.status().conditions, node_condition, now);
     node_resources(&mut page, node, pods);
     node_pods(&mut page, pods, now);
@@ -424,19 +426,21 @@ pub fn claim(
 
     page.field_if_set("Volume", claim.volume_name());
     if claim.node().is_some() {
-        page.field("Directory", &super::why_placement::directory(claim));
+        page.field("Directory", &crate::view::placement::directory(claim));
     }
 
     page.field("Size", &claim.capacity().unwrap_or_default());
-    super::volume_data::facts(claim, measured, now).iter().for_each(|(title, fact)| page.field(title, fact));
+    crate::volumes::view::volume_data::facts(claim, measured, now)
+        .iter()
+        .for_each(|(title, fact)| page.field(title, fact));
 
-    let subject = super::why_problems::subject_of(&claim.clone().into());
+    let subject = crate::why::view::problems::subject_of(&claim.clone().into());
     for problem in problems.problems.iter().chain(&problems.pending).filter(|problem| problem.concerns(&subject)) {
         page.field("Problem", &problem.cause);
     }
 
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
-    let users = super::volume_data::users(claim, pods);
+    let users = crate::volumes::view::volume_data::users(claim, pods);
     page.field("Used by", &if users.is_empty() { "<none>".to_owned() } else { users.join(", ") });
     page.end(events, now)
 }

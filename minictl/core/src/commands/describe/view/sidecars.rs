@@ -5,7 +5,7 @@ use minipod_proto::sidecars::{Rollout, Sidecar, Status, Template};
 use minipod_proto::v1::{Event, Time};
 
 use super::{Page, object_condition, one_container, volume};
-use crate::view::sidecar::{counts, history, labels};
+use crate::rollouts::view::sidecar::{counts, history, labels};
 use crate::view::table::Table;
 
 /// Describes a Sidecar or a ClusterSidecar with its events. For its files, only the sizes are shown.

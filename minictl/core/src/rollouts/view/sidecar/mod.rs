@@ -11,21 +11,13 @@ use minipod_proto::sidecars::{Phase, Revision, Sidecar, Status};
 use minipod_proto::v1::{self, Time};
 
 use self::reasons::Effect;
-use super::age;
 use super::progress::UpdateProgress;
-use super::table::Table;
+use crate::view::age;
+use crate::view::table::Table;
 
 /// The arguments that identify the object in a command, such as `sidecar/logs -n shop`.
 pub fn argument(sidecar: &Sidecar) -> String {
     in_namespace(&sidecar.source().to_ascii_lowercase(), &sidecar.metadata.namespace)
-}
-
-/// Adds the flag `-n` to a name, except for the default namespace.
-pub fn in_namespace(name: &str, namespace: &str) -> String {
-    match namespace {
-        "" | "default" => name.to_owned(),
-        _ => format!("{name} -n {namespace}"),
-    }
 }
 
 /// A selector such as `app=shop`. `None` if it is absent or selects everything.

@@ -5,7 +5,7 @@ use minipod_proto::sidecars::{Attach, PodProblem};
 use serde_json::json;
 
 use super::*;
-use crate::view::describe;
+use crate::commands::describe;
 
 type Change = fn(&mut Sidecar);
 
@@ -200,5 +200,5 @@ Revisions:
   revision 2 has failed: no image
 Events:            <none>
 ";
-    assert_eq!(describe::sidecar(&sidecar(|_| {}), &[], Time::from_unix(60, 0)), expected);
+    assert_eq!(describe::view::sidecar(&sidecar(|_| {}), &[], Time::from_unix(60, 0)), expected);
 }

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use minipod_proto::sidecars::{Phase, PodProblem, Sidecar, Status};
 
 use super::reasons::{self, Effect};
-use super::{argument, in_namespace, is_observed, labels, undo_target};
+use super::{argument, is_observed, labels, undo_target};
+use crate::view::text::in_namespace;
 
 /// Maximum number of pods that are shown for one reason.
 const PODS: usize = 3;

@@ -1,0 +1,5 @@
+//! Formats the state of rollouts, without I/O.
+
+pub mod guarded_rollout;
+pub mod progress;
+pub mod sidecar;
