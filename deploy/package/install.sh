@@ -1,8 +1,8 @@
 #!/bin/sh
 # Downloads and verifies a minipod release, installs, upgrades or downgrades to it, and optionally starts it.
 #
-# A "legacy" release is one before 0.1.3. It has no header in SHA256SUMS, and its binaries are installed directly in
-# /usr or /usr/local. Later releases run from /opt/minipod, and `minictl switch-release` activates them.
+# Releases run from /opt/minipod, and `minictl switch-release` activates them. A "legacy" machine still has the layout
+# from before 0.1.3, with the binaries directly in /usr or /usr/local.
 set -eu
 
 # `cargo xtask dist --url URL --sign KEY` fills in these two lines.
@@ -271,20 +271,15 @@ choose_file() {
     [ -n "$file" ] || fail "$from has no .${kind:-tar.gz} for $architecture"
 }
 
-# Sets `kind`, `version` and `is_legacy_release`.
+# Sets `kind` and `version`.
 examine_release() {
     case $file in
     *.deb) kind=deb ;;
     *) kind=tar.gz ;;
     esac
 
-    is_legacy_release=''
     version=$(sed -n 's/^# version \([0-9][0-9A-Za-z.+~]*\)$/\1/p' "$work/SHA256SUMS" | head -n 1)
-    if [ -z "$version" ]; then
-        is_legacy_release=yes
-        version=${file#minipod_}
-        version=${version%_*}
-    fi
+    [ -n "$version" ] || fail "$from/SHA256SUMS has no version: want a release from 0.1.3 on; nothing was installed"
 }
 
 fetch_file() {
@@ -308,8 +303,6 @@ examine_machine() {
 
     if [ -e /usr/share/minipod ]; then
         installed_kind=deb
-        [ -z "$is_legacy_machine" ] ||
-            installed_version=$(dpkg-query --show --showformat='${Version}' minipod 2>/dev/null || true)
     elif [ -n "$installed_version" ] || [ -e /usr/local/share/minipod/files ]; then
         installed_kind=tar.gz
     fi
@@ -327,7 +320,6 @@ running_services() {
 
 is_older_release() {
     [ -n "$installed_version" ] || return 1
-    [ -z "$is_legacy_release" ] || [ -n "$is_legacy_machine" ] || return 0
     [ "$version" != "$installed_version" ] &&
         [ "$(printf '%s\n' "$version" "$installed_version" | sort -V | head -n 1)" = "$version" ]
 }
@@ -336,8 +328,6 @@ is_older_release() {
 check_downgrade() {
     [ -n "$downgrade" ] ||
         fail "$version is older than the installed $installed_version; to install it anyway, add --downgrade"
-    # A legacy minictl has no such check.
-    [ -z "$is_legacy_machine" ] || return 0
 
     status=0
     "$releases_root/current/bin/minictl" upgrade notes --downgrade "$version" || status=$?
@@ -420,7 +410,7 @@ remove_staging() {
     staging=''
 }
 
-# The binaries of a legacy release get replaced, so there is no automatic rollback. Find the faults beforehand.
+# The binaries of a legacy machine get replaced, so there is no automatic rollback. Find the faults beforehand.
 check_legacy_machine() {
     [ -n "$(running_services)" ] || return 0
     [ -n "$skip_preflight" ] || "$tree/bin/minictl" preflight ||
@@ -445,54 +435,6 @@ install_release() {
     "$tree/bin/minictl" switch-release install "$tree" ${is_downgrade:+--downgrade} ${observe:+"--observe=$observe"} \
         ${skip_preflight:+"$skip_preflight"}
     remove_staging
-}
-
-# Fails unless the units are active, and none of them restarts for a while. Legacy daemons do not report their health.
-observe_services() {
-    [ $# -gt 0 ] || return 0
-    case $observe in
-    *s) wanted_seconds=${observe%s} ;;
-    *m) wanted_seconds=$((${observe%m} * 60)) ;;
-    *) wanted_seconds=20 ;;
-    esac
-
-    stable_seconds=0 previous=''
-    for _ in $(seq $((wanted_seconds + 60))); do
-        state=$(systemctl show --property=ActiveState,InvocationID "$@")
-        if [ "$state" = "$previous" ] && [ "$(echo "$state" | grep -cx ActiveState=active)" = $# ]; then
-            stable_seconds=$((stable_seconds + 1))
-            [ $stable_seconds -lt "$wanted_seconds" ] || return 0
-        else
-            stable_seconds=0
-        fi
-        previous=$state
-        sleep 1
-    done
-
-    systemctl status --no-pager --lines=10 "$@" >&2 || true
-    fail "$version is installed, but its services do not stay up; fix the cause, or install the newer release again"
-}
-
-install_legacy_release() {
-    services=$(running_services)
-    [ ! -e "$releases_root/current" ] || "$releases_root/current/bin/minictl" switch-release leave
-
-    if [ "$kind" = deb ]; then
-        install_package
-    else
-        extract_archive /usr/local
-        sh /usr/local/share/minipod/restart-services configure
-        if [ -d "$releases_root" ]; then
-            # The package's postrm does the same.
-            find /usr/local/bin /usr/local/lib/systemd /usr/local/share -lname "$releases_root/*" -delete
-            rm -rf --one-file-system "$releases_root"
-            [ ! -d /run/systemd/system ] || systemctl daemon-reload
-        fi
-    fi
-
-    # shellcheck disable=SC2086 # One argument for each unit.
-    observe_services $services
-    echo "minipod $version is installed${services:+, and its services are running; next: \`minictl check\`}"
 }
 
 start() {
@@ -537,7 +479,7 @@ main() {
     fi
     fetch_file
 
-    if [ -n "$is_legacy_release" ]; then install_legacy_release; else install_release; fi
+    install_release
     save_keys
     [ "$kind" != deb ] || install_recommended
     start

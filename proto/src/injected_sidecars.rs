@@ -15,7 +15,7 @@ use crate::{
     annotation_record::{AnnotationRecord, RecordError},
     container_reasons::WaitingReason,
     resources::{ResourceError, Resources, container_requests},
-    v1::{Container, ContainerPort, ObjectMeta, PinnedImage, Pod, PodSidecar, PodSidecarStatus, PodSpec, PodStatus},
+    v1::{Container, ContainerPort, PinnedImage, Pod, PodSidecar, PodSidecarStatus, PodSpec, PodStatus},
 };
 
 /// The pod annotation that lists its injected sidecars, as JSON.

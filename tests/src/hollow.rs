@@ -100,12 +100,7 @@ impl HollowNode {
             .into_inner();
 
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let hello = AgentHello {
-            node: shape.name.to_owned(),
-            boot_id: "hollow".to_owned(),
-            knows_additions: true,
-            ..AgentHello::default()
-        };
+        let hello = AgentHello { node: shape.name.to_owned(), boot_id: "hollow".to_owned(), ..AgentHello::default() };
 
         // The channel is new and empty, so this send does not wait.
         let _ = sender.send(AgentMessage { message: Some(Message::Hello(hello)) }).await;

@@ -50,7 +50,7 @@ usage: cargo xtask COMMAND
   check-macos             check that minictl's client compiles for aarch64-apple-darwin, which must be installed
   chaos [NAME] [--seed S] [--minutes N]   inject the faults matching NAME, or a random mix, into clusters under load
   chaos --all             run every fault with all its seeds; resumes an interrupted run
-  upgrade-test [VERSION|COMMIT]   build all or the given earlier releases, and upgrade their clusters while pods run
+  upgrade-test                    build the previous release, and upgrade its clusters while pods run
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
                           (--arch arm64: for ARM machines; --programs DIR: package these binaries instead, for tests;
                           --sign KEY.pem: sign the checksums; --url URL: where install.sh downloads the release)
@@ -92,8 +92,7 @@ fn main() -> ExitCode {
         ["arm-test", arguments @ ..] => vm::arm::test(arguments),
         ["check-macos"] => macos::check(),
         ["chaos", arguments @ ..] => chaos::run(arguments),
-        ["upgrade-test"] => upgrade::test(None),
-        ["upgrade-test", version] => upgrade::test(Some(version)),
+        ["upgrade-test"] => upgrade::test(),
         ["dist", arguments @ ..] => dist::run(arguments),
         ["release", arguments @ ..] => release::run(arguments),
         ["install-test"] => install_test::run(),

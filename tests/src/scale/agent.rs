@@ -188,13 +188,12 @@ impl Agent {
         let hello = AgentHello {
             wants_network_rules: true,
             selects_pods: true,
-            knows_additions: true,
             runs_gateway: true,
             node: node_name(self.index),
             boot_id: format!("{:032x}", self.index),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             routes_version: Some(self.routes_version.clone()),
-            history: None,
+            ..AgentHello::default()
         };
         send(&sender, Message::Hello(hello));
 

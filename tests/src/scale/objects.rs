@@ -53,13 +53,12 @@ pub fn node(index: usize) -> Node {
             boot_id: id,
             kernel_version: "6.1.0-28-amd64".to_owned(),
             os_image: "Debian GNU/Linux 12 (bookworm)".to_owned(),
-            container_runtime_version: "minipod://0.1.0".to_owned(),
+            container_runtime_version: concat!("minipod://", env!("CARGO_PKG_VERSION")).to_owned(),
             operating_system: "linux".to_owned(),
             architecture: "amd64".to_owned(),
             ..NodeSystemInfo::default()
         }),
         images: (0..IMAGES).map(image).collect(),
-        declared_features: vec![minipod_proto::node_loss::DEADLINES.to_owned()],
         ..NodeStatus::default()
     };
 

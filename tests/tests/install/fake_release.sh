@@ -1,9 +1,8 @@
 #!/bin/bash
 # usage: fake_release.sh VERSION [KEY]
 #
-# Writes a tiny release to /www/VERSION in the sandbox, signed with KEY.key. Version 0.1.2 has the layout of that
-# release. Its minictl appends its version and arguments to the file `calls`, and exits with the code in the file
-# `exit-SUBCOMMAND`, if there is one.
+# Writes a tiny release to /www/VERSION in the sandbox, signed with KEY.key. Its minictl appends its version and
+# arguments to the file `calls`, and exits with the code in the file `exit-SUBCOMMAND`, if there is one.
 set -euo pipefail
 version=$1 key=${2:-}
 name=minipod_${version}_$(dpkg --print-architecture)
@@ -21,13 +20,12 @@ if [ "$1 $2" = "switch-release install" ]; then
 fi
 END
 chmod +x "$tree/bin/minictl"
-echo 'echo restart-services >>/run/test/calls' >"$tree/share/minipod/restart-services"
 touch "$tree/share/minipod/files"
 
 cd "/www/$version"
 tar -czf "$name.tar.gz" -C "$tree/.." "$name"
 {
-    [ "$version" = 0.1.2 ] || printf '# version %s\n# levels 1 1\n' "$version"
+    printf '# version %s\n# levels 1 1\n' "$version"
     sha256sum "$name.tar.gz"
 } >SHA256SUMS
 

@@ -7,7 +7,6 @@ mod anywhere;
 mod changes;
 mod cluster;
 mod debian_13;
-mod earlier_release;
 mod laptop;
 mod load;
 mod machine;

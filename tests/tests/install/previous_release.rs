@@ -1,4 +1,4 @@
-//! Upgrades the previous release to this build. That release has packed itself, and its minictl drives every step.
+//! Upgrades version 0.1.3 to this build. That release has packed itself, and its minictl drives every step.
 
 use std::path::PathBuf;
 
@@ -24,5 +24,5 @@ fn its_minictl_upgrades_a_cluster_to_this_build_and_back() {
 
 fn path_from(variable: &str) -> PathBuf {
     let path = std::env::var_os(variable);
-    path.unwrap_or_else(|| panic!("{variable} is not set: run `cargo xtask upgrade-test {PREVIOUS_VERSION}`")).into()
+    path.unwrap_or_else(|| panic!("{variable} is not set: run `cargo xtask upgrade-test`")).into()
 }

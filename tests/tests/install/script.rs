@@ -19,10 +19,9 @@ const FAKE_SYSTEMD: &str = r"mkdir -p /run/systemd/system; cat >/usr/local/sbin/
 #!/bin/sh
 case $* in
 *--value*apiserver*) echo active ;;
-*InvocationID*) echo ActiveState=active; [ ! -e /run/test/crashes ] || echo InvocationID=$$ ;;
 esac
 END
-    ln -s /bin/true /usr/local/sbin/sleep; chmod +x /usr/local/sbin/systemctl";
+    chmod +x /usr/local/sbin/systemctl";
 
 struct Sandbox {
     server: Child,
@@ -191,24 +190,21 @@ fn a_downgrade_needs_the_flag_and_no_features_in_use() {
 }
 
 #[test]
-fn a_machine_leaves_and_returns_to_the_layout_of_0_1_2() {
+fn a_machine_with_binaries_in_usr_local_is_checked_before_it_changes_its_layout() {
     let sandbox = Sandbox::new();
-    sandbox.run(&format!("release 0.1.2; release 1.0; install --from /www/0.1.2; rm calls; {FAKE_SYSTEMD}"));
+    sandbox.run("release 0.9; tar -xzf /www/0.9/*.tar.gz --strip-components=1 --no-overwrite-dir -C /usr/local");
+    sandbox.run(&format!("release 1.0; {FAKE_SYSTEMD}"));
 
     sandbox.run("echo 1 >exit-preflight");
     sandbox.assert_refuses("install --from /www/1.0", "does not pass the checks");
     sandbox.run("rm calls; mv exit-preflight exit-upgrade; install --from /www/1.0; rm exit-upgrade");
     assert_eq!(sandbox.take_calls(), "1.0: preflight\n1.0: upgrade notes\n1.0: switch-release install TREE\n");
+}
 
-    sandbox.assert_refuses("install --from /www/0.1.2", "add --downgrade");
-    assert!(sandbox.run("install --from /www/0.1.2 --downgrade").contains("its services are running"));
-    assert_eq!(
-        sandbox.take_calls(),
-        "1.0: upgrade notes --downgrade 0.1.2\n1.0: switch-release leave\nrestart-services\n"
-    );
-    assert_eq!(sandbox.run("ls /opt; sed -n 2p /usr/local/bin/minictl"), "version=0.1.2\n");
+#[test]
+fn a_release_without_a_version_is_refused() {
+    let sandbox = Sandbox::new();
+    sandbox.run("release 1.0; sed -i '/^#/d' /www/1.0/SHA256SUMS");
 
-    sandbox.run("install --from /www/1.0; touch crashes");
-    let failure = sandbox.try_run("install --from /www/0.1.2 --downgrade").expect_err("a crash loop");
-    assert!(failure.contains("its services do not stay up"), "{failure}");
+    sandbox.assert_refuses("install --from /www/1.0", "want a release from 0.1.3 on");
 }

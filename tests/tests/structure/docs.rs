@@ -52,27 +52,6 @@ fn broken_links_and_forgotten_pages_are_found() {
     assert_eq!(faults(&files), expected.map(|fault| fault.replace('@', DOCS)));
 }
 
-/// Messages, help texts and systemd units of released binaries point to these pages and headings.
-#[test]
-fn the_links_in_released_binaries_resolve() {
-    let files = files_of_checkout();
-    for target in [
-        "guides/compose.md",
-        "guides/install.md",
-        "guides/restore.md",
-        "guides/restore.md#from-a-remaining-member",
-        "guides/restore.md#restore-the-store",
-        "guides/service-accounts.md",
-        "reference/compose.md",
-        "reference/kubernetes-differences.md",
-        "reference/problems.md",
-        "reference/scheduling-strategies.md",
-        "reference/sidecars.md",
-    ] {
-        assert_eq!(Link::new(INDEX, target).fault(&files), None);
-    }
-}
-
 #[test]
 fn the_guides_use_only_files_that_an_installation_has() {
     let files = files_of_checkout();

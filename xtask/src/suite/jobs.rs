@@ -97,7 +97,6 @@ const RUN_BY_COMMANDS: &[(&str, &str, &str)] = &[
     ("tests chaos", "faults::f20", "vm-test --clock"),
     ("tests chaos", "faults::outage", "chaos outage"),
     ("tests install", "binaries_from_cargo_install", "install-test"),
-    ("tests install", "earlier_release::", "upgrade-test"),
     ("tests install", "previous_release::", "upgrade-test"),
     ("tests kubectl", "", "judge"),
     ("tests upgrade", "", "upgrade-test"),

@@ -79,7 +79,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     }
     if jobs.iter().any(|job| job.step == Step::Long && job.work == jobs::Work::Command) {
         // Within the queue, this build would take all cores from the other jobs.
-        upgrade::earlier_release_binaries()?;
+        upgrade::previous_release_binaries()?;
     }
 
     let build = so_far();

@@ -19,7 +19,7 @@ pub enum Prerequisite {
     Pods,
     Docker,
     Micromamba,
-    /// The commits of the earlier releases.
+    /// The commit of the previous release.
     History,
     Qemu,
     Browser,

@@ -74,7 +74,6 @@ faults! {
     f33_delete_in_the_middle: images::delete_pods_mid_operation, USUAL;
     f34_bad_registry: images::bad_registry, USUAL;
     f35_expired_certificate: certificates::expired_certificate, USUAL;
-    f36_old_supervisor: processes::old_supervisor, USUAL;
     f37_kill_during_mounts: volumes::kill_between_steps, Setup { slowness: 4, ..USUAL };
     f38_faults_during_moves: claims::moves::disrupt_each_step, THREE_NODES;
     f39_faults_during_backups: claims::backups::disrupt_each_step, TWO_NODES;

@@ -8,7 +8,6 @@ use minipod_tests::{cluster, kernel, wait};
 
 use crate::disruptions::{self, Disruption, PodProcess};
 use crate::pods::{self, Template};
-use crate::programs;
 use crate::run::Run;
 
 /// Waits until a pod is ready with these start markers (each container records its name when it starts), and with these
@@ -118,30 +117,4 @@ pub async fn out_of_memory(run: &mut Run) {
     run.cluster.minictl(&["image", "load", &cluster::image("toolbox").to_string_lossy()]);
     let (how, _) = run.until_ended(&node).await;
     assert!(how.contains("SIGKILL"), "{how}");
-}
-
-/// A pod runs under the supervisor of version 0.1.0. A new agent adopts it, and can restart its containers and
-/// terminate it.
-pub async fn old_supervisor(run: &mut Run) {
-    let node = run.any_node();
-    let program = programs::first_supervisor();
-    run.daemon(&node).launch().set_flag("podshim", program.to_str());
-    run.restart(&node);
-    let pod = run.launch(&Template { has_sidecar: true, ..Template::new("old") }.on(&node)).await;
-    let supervisor = disruptions::pid_of(pod.uid(), PodProcess::Supervisor).expect("a supervisor");
-    let executable = std::fs::read(format!("/proc/{supervisor}/exe")).expect("its program");
-    assert!(executable == std::fs::read(&program).expect("readable"), "the pod has the old supervisor");
-    run.settle().await;
-
-    run.journal.note(format_args!("STRIKE an upgrade of {node}"));
-    run.daemon(&node).launch().set_flag("podshim", None);
-    run.restart(&node);
-    run.until_served(&node).await;
-    run.settle().await;
-
-    run.baseline.disturbed.insert("old".to_owned());
-    kernel::kill(disruptions::pid_of(pod.uid(), PodProcess::Sidecar).expect("a sidecar"));
-    until_restarted(run, "old", "first second app", [1, 0]).await;
-    run.cluster.exec("old", "app", &["true"]).await.expect("a program runs in the pod");
-    assert_eq!(disruptions::pid_of(pod.uid(), PodProcess::Supervisor), Some(supervisor), "A: the pod's supervisor");
 }

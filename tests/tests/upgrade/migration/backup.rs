@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::daemons::run;
+use crate::commands::run;
 use crate::support::{Server, temporary};
 
 /// The parts of an object that no controller changes while the nodes are down.

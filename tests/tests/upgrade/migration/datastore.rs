@@ -10,7 +10,7 @@ use std::process::Command;
 use minipod_tests::cluster::bin_dir;
 use serde_json::Value;
 
-use crate::daemons::{minictl, run};
+use crate::commands::{minictl, run};
 use crate::support::{Server, planted, temporary, until};
 
 const ROTATE: [&str; 2] = ["secrets", "rotate-key"];

@@ -4,7 +4,7 @@
 use minipod_tests::alert_receiver::AlertReceiver;
 use tokio::runtime::Runtime;
 
-use crate::old_user::OldUser;
+use super::user::User;
 
 const FAILING_JOB: &str = "{apiVersion: batch/v1, kind: Job, metadata: {name: report}, spec: {backoffLimit: 0, \
     template: {spec: {restartPolicy: Never, containers: [{name: main, image: minipod.local/busybox, \
@@ -13,19 +13,19 @@ const FIRING: bool = false;
 const RESOLVED: bool = true;
 
 pub struct Alerts<'a> {
-    user: &'a OldUser,
+    user: &'a User,
     webhook: AlertReceiver,
     heartbeat: AlertReceiver,
     runtime: Runtime,
 }
 
 impl Alerts<'_> {
-    pub fn start(user: &OldUser) -> Alerts<'_> {
+    pub fn start(user: &User) -> Alerts<'_> {
         let runtime = Runtime::new().expect("a runtime");
         let webhook = runtime.block_on(AlertReceiver::start());
         let heartbeat = runtime.block_on(AlertReceiver::start());
-        user.old(&format!("alarms add webhook {} --format=alertmanager --group-wait=1s", webhook.url()));
-        user.old(&format!("alarms add heartbeat {} --format=heartbeat --every=1s", heartbeat.url()));
+        user.minictl(&format!("alerts add webhook {} --format=alertmanager --group-wait=1s", webhook.url()));
+        user.minictl(&format!("alerts add heartbeat {} --format=heartbeat --every=1s", heartbeat.url()));
 
         user.apply("default", FAILING_JOB);
         runtime.block_on(webhook.until_transition("JobFailed", FIRING));
@@ -43,7 +43,7 @@ impl Alerts<'_> {
     pub fn assert_delivery_continues(&self) {
         self.runtime.block_on(self.webhook.until_transition("ReleaseFailed", FIRING));
 
-        self.user.old("delete job report");
+        self.user.minictl("delete job report");
         let news = self.runtime.block_on(self.webhook.until_transition("JobFailed", RESOLVED));
 
         let received: Vec<_> = news.iter().map(|alert| (alert.kind.as_str(), alert.is_end)).collect();

@@ -7,9 +7,9 @@ use minipod_tests::cluster::example;
 use minipod_tests::web;
 use tempfile::TempDir;
 
-use crate::daemons::NODES;
-use crate::evidence::{POD_FIELDS, await_more_lines};
-use crate::old_user::OldUser;
+use super::daemons::NODES;
+use super::evidence::{POD_FIELDS, await_more_lines};
+use super::user::User;
 
 /// The apps of the example, each with the state in which it sleeps.
 const SLEEPERS: [(&str, &str); 2] = [("notes", "Frozen"), ("wiki", "Stopped")];
@@ -29,12 +29,12 @@ const UNCHANGED: [(&str, &str); 6] = [
 ];
 
 pub struct Apps<'a> {
-    user: &'a OldUser,
+    user: &'a User,
     evidence: TempDir,
 }
 
 impl Apps<'_> {
-    pub fn start(user: &OldUser) -> Apps<'_> {
+    pub fn start(user: &User) -> Apps<'_> {
         // Below /run, a host path does not belong in backups.
         let apps = Apps { user, evidence: tempfile::tempdir_in("/run").expect("a directory") };
         let site = include_str!("apps.yaml").replace("EVIDENCE", &apps.evidence.path().to_string_lossy());
@@ -42,13 +42,13 @@ impl Apps<'_> {
             user.apply("default", &manifest);
         }
         for workload in ["deployment/site", "daemonset/visitor", "sidecar/helper"] {
-            user.old(&format!("rollout status {workload}"));
+            user.minictl(&format!("rollout status {workload}"));
         }
 
         apps.await_sleep();
         user.await_output("get pods -l app=wiki -o name", str::is_empty);
         user.apply("default", include_str!("late.yaml"));
-        user.old("rollout status sidecar/late");
+        user.minictl("rollout status sidecar/late");
         user.await_output("get sidecar halfway -o jsonpath={.status.readyPods}", |ready| ready == "1");
         fs::write(apps.evidence.path().join("go"), "").expect("written");
         apps.assert_served("the start");
@@ -76,34 +76,29 @@ impl Apps<'_> {
         }
     }
 
-    /// The stored rollout resumes, a request wakes each sleeping app, and a pod under an old supervisor (shim) gets a
+    /// The stored rollout resumes, a request wakes each sleeping app, and a pod under the previous release's supervisor gets a
     /// new sidecar without a restart.
-    pub fn wake_and_release(self) {
+    pub fn wake_and_roll_out(self) {
         let user = self.user;
-        user.old(r#"patch sidecar halfway -p {"spec":{"rollout":{"pauseSeconds":1}}}"#);
-        user.old("rollout status sidecar/halfway");
+        user.minictl(r#"patch sidecar halfway -p {"spec":{"rollout":{"pauseSeconds":1}}}"#);
+        user.minictl("rollout status sidecar/halfway");
         let sidecars =
-            |app| user.old(&format!("get pods -l app={app} -o jsonpath={{.items[*].spec.initContainers[*].name}}"));
+            |app| user.minictl(&format!("get pods -l app={app} -o jsonpath={{.items[*].spec.initContainers[*].name}}"));
         assert_eq!(sidecars("visitor"), "halfway halfway");
 
-        user.old("delete daemonset visitor");
+        user.minictl("delete daemonset visitor");
         let fetch = |address: &str| format!("exec deployment/site -c main -- wget -qO- http://{address}/");
         self.await_sleep();
         for (app, _) in SLEEPERS {
-            assert_eq!(user.old(&fetch(app)), app);
+            assert_eq!(user.minictl(&fetch(app)), app);
         }
 
         assert_eq!(["wiki", "site"].map(sidecars), ["late", "helper"]);
         let container = "get pods -l app=site -o jsonpath={.items[*].status.containerStatuses[0].state}";
-        let before = user.old(container);
-        user.old(r#"patch sidecar helper -p {"spec":{"files":{"/www/index.html":"released"}}}"#);
+        let before = user.minictl(container);
+        user.minictl(r#"patch sidecar helper -p {"spec":{"files":{"/www/index.html":"released"}}}"#);
         user.await_output(&fetch("main-minipod"), |answer| answer == "released");
-        user.old("rollout status sidecar/helper");
-        assert_eq!(user.old(container), before);
-
-        let id =
-            |list| user.old(&format!("get pods -l app=site -o jsonpath={{.items[0].status.{list}[0].containerID}}"));
-        let [app, helper] = ["containerStatuses", "initContainerStatuses"].map(id);
-        assert!(app.ends_with("/main/0") && helper.len() == "minipod://".len() + 64, "{app} {helper}");
+        user.minictl("rollout status sidecar/helper");
+        assert_eq!(user.minictl(container), before);
     }
 }

@@ -5,8 +5,8 @@ use minipod_proto::volume_data::{ANNOTATION, DataRecord};
 use minipod_tests::databases::now_ms;
 use serde_json::Value;
 
-use crate::evidence::POD_FIELDS;
-use crate::old_user::OldUser;
+use super::evidence::POD_FIELDS;
+use super::user::User;
 use crate::support::until;
 
 /// The PVCs in the namespace `data`.
@@ -27,10 +27,10 @@ const UNCHANGED: [(&str, &str); 6] = [
     ("backupdestinations", "{.metadata.generation} {.spec}"),
 ];
 
-pub fn create(user: &OldUser) {
+pub fn create(user: &User) {
     user.apply("default", STANDBY_CLASS);
-    user.old("create namespace data");
-    user.old("create namespace moves");
+    user.minictl("create namespace data");
+    user.minictl("create namespace moves");
     let all = [("data", "plain", "local-path"), ("data", "mirrored", "standby"), ("moves", "moving", "local-path")];
     for (namespace, claim, class) in all {
         user.apply(namespace, &include_str!("claim.yaml").replace("NAME", claim).replace("CLASS", class));
@@ -40,41 +40,39 @@ pub fn create(user: &OldUser) {
 }
 
 /// Runs a script in a volume's directory, as soon as its pod runs.
-pub fn shell(user: &OldUser, namespace: &str, claim: &str, script: &str) -> String {
+pub fn shell(user: &User, namespace: &str, claim: &str, script: &str) -> String {
     user.run(&["-n", namespace, "exec", &format!("{claim}-0"), "--", "sh", "-ec", script])
 }
 
 /// The files of each of [`CLAIMS`].
-pub fn contents(user: &OldUser) -> [String; 2] {
+pub fn contents(user: &User) -> [String; 2] {
     CLAIMS.map(|claim| shell(user, "data", claim, DESCRIBE))
 }
 
 /// Replaces one file in each of [`CLAIMS`].
-pub fn change(user: &OldUser) {
+pub fn change(user: &User) {
     for claim in CLAIMS {
         shell(user, "data", claim, "head -c 200000 /dev/urandom >changing");
     }
 }
 
-pub fn record(user: &OldUser, claim: &str) -> DataRecord {
-    let claim: Value = serde_json::from_str(&user.old(&format!("-n data get pvc {claim} -o json"))).expect("JSON");
+pub fn record(user: &User, claim: &str) -> DataRecord {
+    let claim: Value = serde_json::from_str(&user.minictl(&format!("-n data get pvc {claim} -o json"))).expect("JSON");
     serde_json::from_str(claim["metadata"]["annotations"][ANNOTATION].as_str().expect("a record")).expect("JSON")
 }
 
 /// Everything that the upgrade must leave unchanged.
-pub fn state(user: &OldUser) -> Vec<String> {
+pub fn state(user: &User) -> Vec<String> {
     let mut lines = user.state("data", &UNCHANGED);
-    for mut spare in record(user, "plain").spares {
-        // The new release adds this count, and keeps the copy's expiry.
-        spare.remaining_seconds = None;
+    for spare in record(user, "plain").spares {
         let exists = std::path::Path::new(&spare.path).exists();
-        lines.push(format!("{spare:?} exists: {exists}"));
+        lines.push(format!("{} of epoch {} exists: {exists}", spare.path, spare.epoch));
     }
     lines
 }
 
 /// Waits until the standby copy has all writes so far, and returns its node.
-pub fn await_standby_round(user: &OldUser) -> String {
+pub fn await_standby_round(user: &User) -> String {
     let since_ms = now_ms() as i64;
     // An idle volume is not synced. `DESCRIBE` ignores this directory's timestamp.
     shell(user, "data", "mirrored", "touch .");
@@ -89,7 +87,7 @@ pub fn await_standby_round(user: &OldUser) -> String {
 }
 
 /// Has each agent both send and receive a volume.
-pub fn move_there_and_back(user: &OldUser) {
+pub fn move_there_and_back(user: &User) {
     for _ in 0..2 {
         shell(user, "moves", "moving", "echo further >>journey");
         move_away(user, "moves", "moving");
@@ -97,18 +95,18 @@ pub fn move_there_and_back(user: &OldUser) {
 }
 
 /// The standby copy, which old and new agents have written in turn, becomes the primary copy.
-pub fn change_to_standby(user: &OldUser) {
+pub fn change_to_standby(user: &User) {
     let node = await_standby_round(user);
     assert_eq!(move_away(user, "data", "mirrored"), node);
     assert_ne!(await_standby_round(user), node);
 }
 
 /// Moves a volume, compares its files, and returns its new node.
-fn move_away(user: &OldUser, namespace: &str, claim: &str) -> String {
-    let node = || user.old(&format!("-n {namespace} get pod {claim}-0 -o jsonpath={{.spec.nodeName}}"));
+fn move_away(user: &User, namespace: &str, claim: &str) -> String {
+    let node = || user.minictl(&format!("-n {namespace} get pod {claim}-0 -o jsonpath={{.spec.nodeName}}"));
     let files = shell(user, namespace, claim, DESCRIBE);
     let from = node();
-    user.old(&format!("-n {namespace} volume move {claim}"));
+    user.minictl(&format!("-n {namespace} volume move {claim}"));
     assert_eq!(shell(user, namespace, claim, DESCRIBE), files);
     let to = node();
     assert_ne!(to, from);

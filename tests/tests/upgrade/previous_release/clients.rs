@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::daemons::NODES;
-use crate::evidence::await_more_lines;
-use crate::old_user::OldUser;
+use super::daemons::NODES;
+use super::evidence::await_more_lines;
+use super::user::User;
 use crate::support::{Process, temporary};
 
 /// The name of each DaemonSet, and its `hostNetwork`.
@@ -23,7 +23,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn start(user: &OldUser) -> Clients {
+    pub fn start(user: &User) -> Clients {
         let mut clients = Clients { external: Vec::new(), evidence: temporary() };
 
         for (name, host_network) in INTERNAL {
@@ -32,11 +32,11 @@ impl Clients {
                 .replace("HOST_NETWORK", host_network)
                 .replace("EVIDENCE", &clients.evidence.path().to_string_lossy());
             user.apply("default", &manifest);
-            user.old(&format!("rollout status daemonset/{name}"));
+            user.minictl(&format!("rollout status daemonset/{name}"));
         }
 
         for node in NODES {
-            let address = user.old(&format!("get node {node} -o jsonpath={{.status.addresses[0].address}}"));
+            let address = user.minictl(&format!("get node {node} -o jsonpath={{.status.addresses[0].address}}"));
             let arguments = ["-c".to_owned(), EXTERNAL_SCRIPT.to_owned(), address];
             let process = Process::start(Path::new("sh"), &arguments, clients.log("external", node));
             clients.external.push(process);

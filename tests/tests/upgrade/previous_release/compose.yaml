@@ -1,4 +1,4 @@
-# A project with a named volume, a mounted directory, a mounted file, a secret value and a published port.
+# A project with a named volume, a mounted file, a secret value and a published port.
 name: shop
 x-common: &common
   image: minipod.local/busybox
@@ -7,9 +7,9 @@ x-common: &common
 services:
   db:
     <<: *common
-    command: [sh, -c, "trap exit TERM; httpd -f -p 5000 -h /uploads & wait"]
+    command: [sh, -c, "trap exit TERM; httpd -f -p 5000 -h /data & wait"]
     environment: {PASSWORD: "${SHOP_PASSWORD}"}
-    volumes: ["data:/data", "./uploads:/uploads"]
+    volumes: ["data:/data"]
   migrate:
     image: minipod.local/busybox
     command: ["true"]

@@ -1,39 +1,18 @@
-//! Upgrades the daemons of a local cluster that an earlier release's `minictl up` started.
+//! Upgrades the daemons of a local cluster that the previous release's `minictl up` started.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use minipod_tests::cluster::{bin_dir, text};
+use minipod_tests::cluster::bin_dir;
 use minipod_tests::netns::Netns;
-use minipod_tests::wait::WAIT_TIMEOUT;
-use tempfile::TempDir;
 
+use crate::commands::run;
 use crate::support::{Process, until};
 
 pub const NODES: [&str; 2] = ["node-a", "node-b"];
 pub const SERVERS: [&str; 3] = ["apiserver-0", "apiserver-1", "apiserver-2"];
-
-/// The standard output of a command that succeeds, or else its standard error.
-pub fn run(command: &mut Command) -> Result<String, String> {
-    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{command:?}: {error}"))?;
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
-}
-
-/// Runs the minictl in the directory `bin`, with the configuration `config.yaml` in `home`.
-pub fn minictl(bin: &Path, home: &TempDir, arguments: &[&str]) -> Result<String, String> {
-    let mut command = Command::new("timeout");
-    command.args(["--foreground", "--verbose", &WAIT_TIMEOUT.as_secs().to_string()]).arg(bin.join("minictl"));
-    // `compose up` must not ask this machine's Docker for images.
-    command.env("MINIPOD_ENGINE", "none");
-    run(command.env_remove("MINIPOD_SERVER").env("MINIPOD_CONFIG", home.path().join("config.yaml")).args(arguments))
-}
-
-/// The directory of an earlier release's binaries, from this environment variable.
-pub fn old_programs(variable: &str) -> PathBuf {
-    std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set; run: cargo xtask upgrade-test")).into()
-}
 
 /// A daemon that the old `minictl up` has started.
 struct OldDaemon {

@@ -1,54 +1,56 @@
-//! Tests the upgrade from version 0.1.2 at commit 05f262cb.
+//! Tests the rolling upgrade from version 0.1.3, with every mix of daemons that the documented order passes through.
 
 mod alerts;
+mod apps;
+mod backups;
+mod claims;
 mod clients;
 mod compose;
+mod daemons;
 mod encryption;
+mod evidence;
 mod pins;
-mod publishing;
 mod rollouts;
-mod snapshots;
+mod user;
 
-use crate::daemons::{Daemons, NODES, SERVERS};
-use crate::evidence::assert_same;
-use crate::old_user::OldUser;
 use alerts::Alerts;
+use apps::Apps;
+use backups::Backups;
 use clients::Clients;
 use compose::Project;
+use daemons::{Daemons, NODES, SERVERS};
+use evidence::assert_same;
 use pins::PulledProject;
+use user::User;
 
 #[test]
-#[ignore = "needs the programs of commit 05f262cb: cargo xtask upgrade-test"]
+#[ignore = "needs the binaries that `cargo xtask upgrade-test` builds"]
 fn a_rolling_upgrade_keeps_projects_rollouts_alerts_and_encryption() {
-    let user = OldUser::of("MINIPOD_FOURTH_RELEASE_BIN");
-    let mut daemons = user.start_cluster("embedded");
-    user.old("network encrypt");
+    let user = User::of_previous_release();
+    let mut daemons = user.start_cluster();
+    user.minictl("network encrypt");
+    encryption::assert_on(&user);
 
     let alerts = Alerts::start(&user);
     let project = Project::start(&user);
     let pulled = PulledProject::start(&user, &daemons);
     rollouts::begin(&user);
     let clients = Clients::start(&user);
-    snapshots::assert_none(&daemons);
     let before = state(&user, &daemons, &project, &pulled);
 
     let scheduler = daemons.scheduler();
     for name in SERVERS.into_iter().chain([scheduler.as_str()]).chain(NODES) {
-        if NODES.contains(&name) {
-            publishing::assert_refused(&user, name);
-        }
         user.upgrade(&mut daemons, name);
         alerts.await_heartbeat();
         clients.assert_served(name);
         assert_same(&before, &state(&user, &daemons, &project, &pulled), name);
     }
-    user.current("check");
-    publishing::await_accepted(&user);
-    snapshots::await_first(&user, &daemons);
+    user.minictl("check");
+    encryption::assert_on(&user);
 
     pulled.await_pins();
-    pulled.up_with_current_minictl();
-    project.up_with_current_minictl();
+    pulled.up_again();
+    project.up_again();
     user.await_a_round_of_work("compose-up");
     assert_same(&before, &state(&user, &daemons, &project, &pulled), "compose up");
 
@@ -57,14 +59,47 @@ fn a_rolling_upgrade_keeps_projects_rollouts_alerts_and_encryption() {
     drop(clients);
 
     rollouts::fail_and_roll_back(&user);
-    rollouts::undo_with_old_minictl(&user);
+    rollouts::undo(&user);
     alerts.assert_delivery_continues();
     pulled.assert_only_up_follows_the_tag();
-    project.assert_new_pods_keep_the_claims();
-    project.assert_down_keeps_only_the_directory();
+    project.assert_data_lasts_until_down();
 }
 
 /// Everything that the upgrade must leave unchanged.
-fn state(user: &OldUser, daemons: &Daemons, project: &Project, pulled: &PulledProject) -> Vec<String> {
-    [project.state(), pulled.state(), rollouts::state(user), encryption::state(user, daemons)].concat()
+fn state(user: &User, daemons: &Daemons, project: &Project, pulled: &PulledProject) -> Vec<String> {
+    [project.state(), pulled.state(), rollouts::state(user), encryption::state(daemons)].concat()
+}
+
+#[test]
+#[ignore = "needs the binaries that `cargo xtask upgrade-test` builds"]
+fn a_rolling_upgrade_keeps_apps_volumes_and_backups() {
+    let user = User::of_previous_release();
+    let mut daemons = user.start_cluster();
+    claims::create(&user);
+    let mut backups = Backups::create(&user);
+    let apps = Apps::start(&user);
+    let state = || [apps.state(), claims::state(&user)].concat();
+    let before = state();
+
+    let scheduler = daemons.scheduler();
+    for name in SERVERS.into_iter().chain([scheduler.as_str()]).chain(NODES) {
+        user.upgrade(&mut daemons, name);
+        claims::await_standby_round(&user);
+
+        // With no agent upgraded, with one, and with both.
+        if !SERVERS.contains(&name) {
+            backups.add(name);
+            claims::move_there_and_back(&user);
+        }
+
+        apps.assert_served(name);
+        assert_same(&before, &state(), name);
+    }
+    user.minictl("check");
+
+    apps.wake_and_roll_out();
+    backups.verify_and_prune();
+    claims::change_to_standby(&user);
+    backups.restore_each();
+    backups.restore_deleted_namespace();
 }

@@ -1,5 +1,4 @@
-//! A Compose project with registry images, which the old release has not pinned. The upgrade must pin what its pods
-//! run.
+//! A Compose project with registry images. Its pods must keep their pinned images, although a tag moves.
 
 use std::net::Ipv4Addr;
 
@@ -8,9 +7,9 @@ use minipod_tests::netns::Netns;
 use minipod_tests::registry::Registry;
 use tempfile::TempDir;
 
-use crate::daemons::Daemons;
-use crate::evidence::POD_FIELDS;
-use crate::old_user::OldUser;
+use super::daemons::Daemons;
+use super::evidence::POD_FIELDS;
+use super::user::User;
 use crate::support::{temporary, until};
 
 const SERVICES: [&str; 2] = ["moved", "unmoved"];
@@ -27,7 +26,7 @@ services:
 const UNCHANGED: [(&str, &str); 3] = [("pods", POD_FIELDS), ("deployments", "{.spec}"), ("replicasets", "{.spec}")];
 
 pub struct PulledProject<'a> {
-    user: &'a OldUser,
+    user: &'a User,
     directory: TempDir,
     /// A registry on each node's loopback, which an agent may use without TLS.
     registries: [(Netns, Registry); 2],
@@ -36,7 +35,7 @@ pub struct PulledProject<'a> {
 }
 
 impl<'a> PulledProject<'a> {
-    pub fn start(user: &'a OldUser, daemons: &Daemons) -> Self {
+    pub fn start(user: &'a User, daemons: &Daemons) -> Self {
         let registries = [0, 1].map(|index| {
             let node = daemons.netns(index);
             let registry = node.within(|| Registry::at((Ipv4Addr::LOCALHOST, PORT).into()));
@@ -48,7 +47,7 @@ impl<'a> PulledProject<'a> {
         for service in SERVICES {
             project.digest = project.push(service, "16");
         }
-        user.old(&project.command("up"));
+        user.minictl(&project.command("up"));
         project.push("moved", "17");
         project
     }
@@ -60,21 +59,21 @@ impl<'a> PulledProject<'a> {
     pub fn await_pins(&self) {
         for service in SERVICES {
             until(&format!("the pin of {service}"), || {
-                let history = self.user.current(&format!("rollout history deployment/{service} -n pulled -o json"));
+                let history = self.user.minictl(&format!("rollout history deployment/{service} -n pulled -o json"));
                 if history.contains(&self.digest) { Ok(()) } else { Err(history) }
             });
         }
     }
 
-    pub fn up_with_current_minictl(&self) {
-        self.user.current(&self.command("up unmoved"));
+    pub fn up_again(&self) {
+        self.user.minictl(&self.command("up unmoved"));
     }
 
     pub fn assert_only_up_follows_the_tag(&self) {
-        self.user.old("delete pods --all -n pulled");
+        self.user.minictl("delete pods --all -n pulled");
         assert_eq!(self.moved_version(), "16\n");
 
-        self.user.current(&self.command("up"));
+        self.user.minictl(&self.command("up"));
         assert_eq!(self.moved_version(), "17\n");
     }
 

@@ -1,46 +1,41 @@
-//! Starts a cluster of an earlier release, and uses it with that release's minictl.
+//! Starts a cluster of the previous release, and uses it with the minictl that matches its API servers.
 
-use std::path::{Path, PathBuf};
+use std::cell::RefCell;
+use std::path::PathBuf;
 
 use minipod_tests::cluster::{bin_dir, image};
 use tempfile::TempDir;
 
-use crate::daemons::{Daemons, NODES, minictl, old_programs};
+use super::daemons::{Daemons, NODES, SERVERS};
+use crate::commands::minictl;
 use crate::support::{planted, temporary, until};
 
-/// A user who keeps the minictl of an earlier release.
-pub struct OldUser {
-    bin: PathBuf,
+/// The environment variable with the directory of the previous release's binaries.
+const BINARIES: &str = "MINIPOD_PREVIOUS_RELEASE_BIN";
+
+/// A user who upgrades minictl together with the last API server.
+pub struct User {
+    bin: RefCell<PathBuf>,
     pub home: TempDir,
 }
 
-impl OldUser {
-    /// `variable` is the environment variable that points to the release's binaries.
-    pub fn of(variable: &str) -> OldUser {
-        OldUser { bin: old_programs(variable), home: temporary() }
+impl User {
+    pub fn of_previous_release() -> User {
+        let bin = std::env::var_os(BINARIES);
+        let bin = bin.unwrap_or_else(|| panic!("{BINARIES} is not set; run: cargo xtask upgrade-test"));
+        User { bin: RefCell::new(bin.into()), home: temporary() }
     }
 
-    /// Runs the old minictl once. Spaces separate the arguments.
+    /// Runs minictl once. Spaces separate the arguments.
     #[track_caller]
-    pub fn old(&self, line: &str) -> String {
-        self.once(&self.bin, line)
-    }
-
-    /// Like [`OldUser::old`], with the minictl built from this tree.
-    #[track_caller]
-    pub fn current(&self, line: &str) -> String {
-        self.once(&bin_dir(), line)
-    }
-
-    #[track_caller]
-    fn once(&self, bin: &Path, line: &str) -> String {
-        match minictl(bin, &self.home, &Vec::from_iter(line.split(' '))) {
+    pub fn minictl(&self, line: &str) -> String {
+        match self.try_once(&Vec::from_iter(line.split(' '))) {
             Ok(output) => output.trim().to_owned(),
-            Err(error) => panic!("{}/minictl {line}: {error}", bin.display()),
+            Err(error) => panic!("{}/minictl {line}: {error}", self.bin.borrow().display()),
         }
     }
 
-    /// Reruns an old minictl command until its output satisfies `is_wanted`, and returns the output.
+    /// Reruns a minictl command until its output satisfies `is_wanted`, and returns the output.
     pub fn await_output(&self, line: &str, is_wanted: impl Fn(&str) -> bool) -> String {
         until(&format!("another output of minictl {line}"), || {
             let output = self.try_once(&Vec::from_iter(line.split(' ')))?.trim().to_owned();
@@ -53,7 +48,7 @@ impl OldUser {
     }
 
     pub fn try_once(&self, arguments: &[&str]) -> Result<String, String> {
-        minictl(&self.bin, &self.home, arguments)
+        minictl(&self.bin.borrow(), &self.home, arguments)
     }
 
     /// Runs minictl until it succeeds.
@@ -62,8 +57,8 @@ impl OldUser {
     }
 
     /// Starts a cluster, and makes it the current context.
-    pub fn start_cluster(&self, store: &str) -> Daemons {
-        let message = self.try_once(&["up", "--isolated", "--apiservers=3", "--store", store]).expect("a cluster");
+    pub fn start_cluster(&self) -> Daemons {
+        let message = self.try_once(&["up", "--isolated", "--apiservers=3", "--store=embedded"]).expect("a cluster");
         let servers = message.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER=")).expect("addresses");
         self.run(&["config", "set-context", "old", "--server", servers]);
         self.run(&["config", "use-context", "old"]);
@@ -78,6 +73,10 @@ impl OldUser {
     pub fn upgrade(&self, daemons: &mut Daemons, name: &str) {
         let line = daemons.command_line(name);
         daemons.replace(name, line.clone());
+        if SERVERS.last() == Some(&name) {
+            self.bin.replace(bin_dir());
+        }
+
         if let Some(port) = line.iter().find_map(|word| word.strip_prefix("--local-port=")) {
             self.run(&["--server", &format!("http://127.0.0.1:{port}"), "get", "secrets"]);
         }
