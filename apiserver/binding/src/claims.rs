@@ -76,7 +76,7 @@ impl Claims {
             if let Some(data_node) = claim.node().filter(|_| claim.is_lost()) {
                 return Err(claims::lost(name, data_node));
             }
-            if let Some(why) = claim.data().why_held(name) {
+            if let Some(why) = claim.data().map_err(|error| error.to_string())?.why_held(name) {
                 return Err(why);
             }
 
@@ -108,7 +108,7 @@ impl Claims {
         let keys = self.pod_claims.get(position).map_or(&[][..], |(_, keys)| keys);
         let claims = keys.iter().filter_map(|key| self.known.get(key)).map(|known| &known.claim);
         let mut own = claims.filter(|claim| !claim.is_for_many_nodes()).peekable();
-        own.peek().is_some() && own.all(|claim| claim.data().fails_over())
+        own.peek().is_some() && own.all(|claim| claim.data().is_ok_and(|data| data.fails_over()))
     }
 
     /// The placed pods whose `WaitForFirstConsumer` PVCs need volumes before the pod can be bound.

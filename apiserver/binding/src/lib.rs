@@ -52,7 +52,7 @@ use minipod_apiserver_write::{
 use minipod_component_base::metrics::{Counter, Registry as Metrics};
 use minipod_proto::problem::Problem;
 use minipod_proto::v1::{
-    BindBatchRequest, BindResult, Object,
+    BindBatchRequest, BindResult, Object, Time,
     bind_batch_request::{Item, Mode},
     bind_result::Code,
 };
@@ -60,6 +60,18 @@ use minipod_proto::v1::{
 /// Maximum number of items in one call. This many items fill a few transactions, and the response stays well below the
 /// message size limit.
 const ITEMS_LIMIT: usize = 4_096;
+
+/// The connection between this server and the default schedulers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum SchedulerLink {
+    /// None has connected yet. One may be running, but using another API server or the Kubernetes HTTP API.
+    #[default]
+    Unknown,
+    /// At least one has an open stream.
+    Connected,
+    /// The last one disconnected at this time.
+    LeftAt(Time),
+}
 
 /// Binds pods to nodes.
 pub struct Binder {

@@ -168,8 +168,8 @@ impl Binder {
         BatchRules::new(&batch_pods, &nodes, cluster_view, &mut counter_cache)
     }
 
-    /// Registers the rules of pods that servers of an older version bound without registering them. Runs once, before
-    /// this server's first binding.
+    /// Adds what the list lacks of the bound pods' rules. The list is derived from the pods, so it needs no migration.
+    /// Runs once, before this server's first binding.
     async fn register_existing_rules(&self) -> Result<(), StoreError> {
         self.wait_for_revision(self.registry.storage.revision().await?).await?;
         let registered_rules = self.registry.cache.rule_keys().registered_rules;

@@ -10,7 +10,7 @@ use minipod_apiserver_kinds::{Subresource, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::{
     decodable,
-    go_compat::{AddedMembers, add_empty_members},
+    go_empty_members::{AddedMembers, add_empty_members},
     managed_fields::{ApplyError, FieldManager, ManagedFields},
     strategic,
 };

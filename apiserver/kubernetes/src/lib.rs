@@ -20,6 +20,7 @@
 //! | `proxy/` | proxies requests to pods, nodes and aggregated API servers |
 //! | `metrics.rs` | resource metrics for `kubectl top` |
 //! | `streams/` | exec, attach and port-forward, and logs and watches over WebSocket |
+//! | `spdy/` | the SPDY protocol of such streams |
 #![forbid(unsafe_code)]
 
 mod actions;
@@ -39,6 +40,7 @@ mod read;
 mod resources;
 mod scale;
 mod scope;
+pub mod spdy;
 mod streams;
 mod watch;
 mod write;

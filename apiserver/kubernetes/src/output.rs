@@ -146,7 +146,7 @@ impl OutputFormat {
             }
             OutputFormat::Whole => {
                 if object.as_document().is_some() {
-                    minipod_kube_schema::go_compat::add_null_lists(object.to_mut());
+                    minipod_kube_schema::go_empty_members::add_null_lists(object.to_mut());
                 }
                 write(out, &*object);
             }

@@ -244,9 +244,8 @@ impl Watch {
                 self.format.write_one(out, &self.scope, object, self.api.chain.registry.now());
                 out.extend(b"}\n");
 
-                // A client of an ordinary watch may rely on column definitions in every event, as version 0.1.1 sent
-                // them.
-                if let (OutputFormat::Table { has_columns, .. }, true) = (&mut self.format, self.marks_initial_events) {
+                // As in Kubernetes, only the first event has the column definitions.
+                if let OutputFormat::Table { has_columns, .. } = &mut self.format {
                     *has_columns = false;
                 }
             }

@@ -138,7 +138,7 @@ fn others_file(dir: &Path) -> ProtectedFile {
     json_file::<Vec<String>>(dir.join(OTHERS_FILE))
 }
 
-/// The file is editable, because earlier releases rewrite it without its copy.
+/// The file is editable, because an administrator may correct the name or the address in it.
 fn json_file<T: DeserializeOwned>(path: PathBuf) -> ProtectedFile {
     ProtectedFile::new(path).validated_by(|bytes| serde_json::from_slice::<T>(bytes).is_ok()).editable()
 }

@@ -14,7 +14,6 @@
 mod addresses;
 mod change;
 pub mod cluster_keys;
-pub mod compat;
 pub mod joining;
 pub mod peers;
 mod quota;

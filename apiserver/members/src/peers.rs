@@ -14,7 +14,7 @@ use minipod_store::{
     remote::{MemberClient, MemberInfo, MemberStatus},
     replica::run::{Replica, with_causes},
 };
-use tonic::{Code, Request, Response, Status, transport::Channel};
+use tonic::{Request, Response, Status, transport::Channel};
 
 /// Timeout for a member's response. Members respond from memory.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,7 +54,6 @@ pub async fn fetch_status(dialer: &Dialer, member: &MemberInfo) -> Result<StoreM
         match client.status(StorePeerStatusRequest {}).await.map(Response::into_inner) {
             Ok(StoreMember { id, .. }) if id != member.id => Err(format!("at {url} answers another member, {id:x}")),
             Ok(found) => found.status.ok_or_else(|| format!("{url} has answered without a status")),
-            Err(status) if status.code() == Code::Unimplemented => Err(crate::compat::OLD_VERSION_PROBLEM.to_owned()),
             Err(status) => Err(format!("{url}: {}", status.message())),
         }
     };
@@ -73,10 +72,7 @@ pub async fn fetch_hash(dialer: &Dialer, member: &StoreMember, revision: i64) ->
 
     let call = |mut client: StorePeersClient<Channel>, url: String| async move {
         let response = client.hash(InspectMembersRequest { revision }).await;
-        response.map(Response::into_inner).map_err(|status| match status.code() {
-            Code::Unimplemented => "its API server is too old to send a hash".to_owned(),
-            _ => format!("{url}: {}", status.message()),
-        })
+        response.map(Response::into_inner).map_err(|status| format!("{url}: {}", status.message()))
     };
     call_member(dialer, &member.peer_urls, HASH_TIMEOUT, call).await
 }

@@ -1,26 +1,25 @@
-//! Finds and reads the logs that nodes retain for deleted pods (*kept logs* and *gone pods* in the API). The datastore
-//! has no record of these pods, so a search queries every node.
+//! Finds and reads the logs that nodes retain for deleted pods. The datastore has no record of these pods, so
+//! a search queries every node.
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_tunnels::{Tenant, Tunnel, Tunnels, streams::Output};
+use minipod_apiserver_tunnels::{CallTarget, FindRetainedPods, Tenant, Tunnels, streams::Output};
 use minipod_apiserver_write::registry::Registry;
 use minipod_identity::User;
 use minipod_proto::{
     Kind,
     retained_logs::MAX_RECORD_BYTES,
     v1::{
-        FindRetainedPodsRequest, RetainedPodList, RetainedPodLogsRequest, RetainedLogsQuery, LogChunk, retained_logs_query::Question,
-        open_stream, tunnel_frame::Frame,
+        FindRetainedPodsRequest, LogChunk, RetainedLogsQuery, RetainedPodList, RetainedPodLogsRequest, open_stream,
+        retained_logs_query::Question,
     },
 };
 use prost::Message;
-use tokio::time::{Instant, timeout_at};
-use tonic::Status;
+use tokio::time::Instant;
 
-use crate::{origins::keeps_logs, pod_streams::log_chunks};
+use crate::{origins::retains_logs, pod_streams::log_chunks};
 
 /// Timeout for one node's response.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,16 +45,23 @@ impl DeletedPodLogs {
     ///
     /// # Errors
     /// When the request is invalid, its namespace does not exist, or the datastore cannot be read.
-    pub fn find(&self, user: &User, request: FindRetainedPodsRequest) -> BoxFuture<'_, Result<RetainedPodList, ApiError>> {
+    pub fn find(
+        &self,
+        user: &User,
+        request: FindRetainedPodsRequest,
+    ) -> BoxFuture<'_, Result<RetainedPodList, ApiError>> {
         let tenant = Tenant::user(user);
         Box::pin(async move {
-            let query = self.question(&request.namespace, Question::Find(request.clone())).await?;
+            check_size(&Question::Find(request.clone()))?;
+            let namespace_uid = self.namespace_uid(&request.namespace).await?;
+            let query = FindRetainedPods { namespace_uid, request: request.clone() };
+
             let nodes = self.registry.cache.all(Kind::Node);
-            let keeping: Vec<String> =
-                nodes.iter().filter(|node| keeps_logs(node)).map(|node| node.key.clone()).collect();
-            let nodes_without_keeping = u32::try_from(nodes.len() - keeping.len()).unwrap_or(u32::MAX);
+            let retaining: Vec<String> =
+                nodes.iter().filter(|node| retains_logs(node)).map(|node| node.key.clone()).collect();
+            let nodes_without_keeping = u32::try_from(nodes.len() - retaining.len()).unwrap_or(u32::MAX);
             let deadline = Instant::now() + TIMEOUT;
-            let queries = keeping.into_iter().map(|node| self.ask(tenant.clone(), node, query.clone(), deadline));
+            let queries = retaining.into_iter().map(|node| self.ask(tenant.clone(), node, query.clone(), deadline));
             let mut responses = stream::iter(queries.collect::<Vec<_>>()).buffer_unordered(NODES_AT_ONCE);
             let mut all = RetainedPodList { nodes_without_keeping, ..RetainedPodList::default() };
 
@@ -77,27 +83,22 @@ impl DeletedPodLogs {
         let logs = request.logs.clone().unwrap_or_default();
         keys::object_key(Kind::Pod, &logs.namespace, &logs.pod)?;
         let node = keys::object_key(Kind::Node, "", &request.node)?;
-        let query = self.question(&logs.namespace, Question::Logs(request)).await?;
-        Ok(log_chunks(self.open(Tenant::user(user), &node, query).await?))
+        let question = Question::Logs(request);
+        check_size(&question)?;
+
+        let namespace_uid = self.namespace_uid(&logs.namespace).await?;
+        let query = open_stream::Request::RetainedLogs(RetainedLogsQuery { namespace_uid, question: Some(question) });
+        Ok(log_chunks(self.tunnels.open_for(Tenant::user(user), &node, query, "").await?))
     }
 
-    /// Adds the namespace's current uid to a query, so that a recreated namespace cannot read its predecessor's logs.
-    async fn question(&self, namespace: &str, query: Question) -> Result<RetainedLogsQuery, ApiError> {
+    /// Each query has the namespace's current uid, so that a recreated namespace cannot read its predecessor's logs.
+    async fn namespace_uid(&self, namespace: &str) -> Result<String, ApiError> {
         let key = keys::object_key(Kind::Namespace, "", namespace)?;
-        let bytes = query.encoded_len();
-        if bytes > MAX_REQUEST_BYTES {
-            let problem = format!("the names in the request have {bytes} bytes, want at most {MAX_REQUEST_BYTES}");
-            return Err(ApiError::invalid_request(problem));
-        }
-
         self.registry.catch_up().await?;
+
         let found = self.registry.cache.get(Kind::Namespace, &key);
         let found = found.ok_or(ApiError::NotFound { kind: Kind::Namespace, key })?;
-        Ok(RetainedLogsQuery { namespace_uid: found.summary.uid.to_string(), question: Some(query) })
-    }
-
-    async fn open(&self, tenant: Tenant, node: &str, query: RetainedLogsQuery) -> Result<Tunnel, ApiError> {
-        self.tunnels.open_for(tenant, node, open_stream::Request::RetainedLogs(query), "").await
+        Ok(found.summary.uid.to_string())
     }
 
     /// Returns the node's name with its response, or with the reason why there is none.
@@ -105,24 +106,27 @@ impl DeletedPodLogs {
         &self,
         tenant: Tenant,
         node: String,
-        query: RetainedLogsQuery,
+        query: FindRetainedPods,
         deadline: Instant,
     ) -> (String, Result<RetainedPodList, String>) {
-        if Instant::now() >= deadline {
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        if time_left.is_zero() {
             return (node, Err("other nodes have used up the time of the search".to_owned()));
         }
 
-        let response = async {
-            let list_in = |frame| if let Frame::RetainedPods(list) = frame { Some(list) } else { None };
-            let list = self.open(tenant, &node, query).await?.last_response(list_in).await?;
-            list.ok_or_else(|| Status::unavailable("its stream has ended without a response"))
-        };
-        let response = match timeout_at(deadline.min(Instant::now() + NODE_TIMEOUT), Box::pin(response)).await {
-            Ok(response) => response.map_err(|status| status.message().to_owned()),
-            Err(_) => Err("it did not respond in time".to_owned()),
-        };
-        (node, response)
+        let target = CallTarget::node(&node).tenant(tenant);
+        let response = self.tunnels.call(target, query, time_left.min(NODE_TIMEOUT)).await;
+        (node, response.map_err(|status| status.message().to_owned()))
     }
+}
+
+fn check_size(question: &Question) -> Result<(), ApiError> {
+    let bytes = question.encoded_len();
+    if bytes > MAX_REQUEST_BYTES {
+        let problem = format!("the names in the request have {bytes} bytes, want at most {MAX_REQUEST_BYTES}");
+        return Err(ApiError::invalid_request(problem));
+    }
+    Ok(())
 }
 
 /// Merges a node's response without trusting it: it must not impersonate another node, list unrequested pods, or be too

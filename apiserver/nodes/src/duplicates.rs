@@ -89,11 +89,11 @@ fn have_different_ids(stored: &Node, submitted: &Node) -> bool {
     machine(stored).zip(machine(submitted)).is_some_and(|(stored, submitted)| stored != submitted)
 }
 
-/// Whether the request comes from neither the node's registered agent nor a restart of that agent. False if either
-/// agent has no id, as in version 0.1.0.
+/// Whether the request comes from neither the node's registered agent nor a restart of that agent. False if no agent
+/// has registered the node.
 fn is_other_agent(stored: &Node, request: &RegisterRequest, contact: AgentContact) -> bool {
     let Some(holder) = stored.meta().annotations.get(AGENT) else { return false };
-    if request.agent_id.is_empty() || *holder == request.agent_id {
+    if *holder == request.agent_id {
         return false;
     }
     // A restarted agent lists its earlier ids in `former_agents`. That list alone is not proof, because a clone of the
@@ -142,10 +142,8 @@ mod tests {
             ("a1", "b1", &["a1"], "m", there, unresponsive, None),
             ("a1", "a2", &["a1"], "m", here, connected, Some("some seconds")),
             ("a1", "b1", &[], "other", there, is_recent, Some("has the same name: start")),
-            // One of the agents runs version 0.1.0.
+            // A client has created the Node.
             ("", "b1", &[], "m", there, connected, None),
-            ("a1", "", &[], "m", there, connected, None),
-            ("a1", "", &[], "other", there, is_recent, Some("has the same name: start")),
         ] {
             let request = RegisterRequest {
                 node: Some(node(machine, address, "")),

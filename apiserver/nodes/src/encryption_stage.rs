@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use minipod_apiserver_cache::StoredStage;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Storage, error::ApiError, keys};
-use minipod_apiserver_tunnels::servers::without_encryption;
 use minipod_apiserver_write::registry::Registry;
 use minipod_proto::{
     Kind, Resource,
@@ -50,7 +49,7 @@ pub async fn set(registry: &Registry, request: SetEncryptionStageRequest) -> Res
         let entries = registry.cache.all(Kind::Node);
         let nodes: Vec<&Node> = entries.iter().filter_map(|entry| entry.object.as_node()).collect();
         let step = StageStep { present, wanted, ignores_absent_nodes: request.ignores_absent_nodes };
-        if let Some(refusal) = step.refusal(&nodes, &without_encryption(&registry.cache)) {
+        if let Some(refusal) = step.refusal(&nodes) {
             return Err(ApiError::Precondition(refusal));
         }
 
@@ -65,15 +64,20 @@ pub async fn set(registry: &Registry, request: SetEncryptionStageRequest) -> Res
 
 /// Raises a stage that has gone back in time to that of a node which encrypts. The nodes have passed the stages in
 /// between already. A stage that was written at or after `seen_revision` is newer than the node's, and stays.
+/// Returns the cluster's stage afterwards.
 ///
 /// # Errors
 /// When the datastore cannot be read or written.
-pub(crate) async fn keep_stage_of(registry: &Registry, node: &Node, seen_revision: i64) -> Result<(), ApiError> {
+pub(crate) async fn keep_stage_of(
+    registry: &Registry,
+    node: &Node,
+    seen_revision: i64,
+) -> Result<EncryptionStage, ApiError> {
     let reached = node.encryption_stage();
     loop {
         let stored = read(&registry.storage).await?;
         if !reached.sends_encrypted() || reached <= stored.stage || stored.revision >= seen_revision {
-            return Ok(());
+            return Ok(stored.stage);
         }
 
         let unchanged = Guard::new(keys::ENCRYPTION_STAGE, stored.revision);
@@ -81,7 +85,8 @@ pub(crate) async fn keep_stage_of(registry: &Registry, node: &Node, seen_revisio
         if let CommitOutcome::Done { revision } = registry.storage.txn(vec![unchanged], vec![write]).await? {
             tracing::warn!(node = node.name(), stage = reached.name(), "the restored cluster keeps its encryption");
             // The node's session takes the stage from the cache.
-            return registry.cache.wait_for_revision(revision).await;
+            registry.cache.wait_for_revision(revision).await?;
+            return Ok(reached);
         }
     }
 }
@@ -96,7 +101,7 @@ struct StageStep {
 
 impl StageStep {
     /// Everything that blocks the step, with remedies; `None` if it is allowed.
-    fn refusal(self, nodes: &[&Node], old_servers: &[String]) -> Option<String> {
+    fn refusal(self, nodes: &[&Node]) -> Option<String> {
         let next = self.present.next_towards(self.wanted);
         if let Some(next) = next.filter(|next| *next != self.wanted && !nodes.is_empty()) {
             let [present, wanted, next] = [self.present, self.wanted, next].map(EncryptionStage::name);
@@ -106,12 +111,6 @@ impl StageStep {
         let mut reasons = Vec::new();
         let is_upwards = self.wanted > self.present.max(EncryptionStage::Off);
         if is_upwards {
-            reasons.extend(old_servers.iter().map(|server| {
-                format!(
-                    "the API server at {server} is too old to encrypt: upgrade it, or remove it: minictl node remove \
-                     NAME"
-                )
-            }));
             reasons.extend(shared_key(nodes));
         }
 
@@ -131,20 +130,16 @@ impl StageStep {
     fn blocker(self, node: &Node, is_upwards: bool) -> Option<String> {
         let name = node.name();
         let reached = node.encryption_stage();
-        let is_too_old = is_upwards && !node.can_encrypt();
 
         // When turning encryption off, a node that has never reached the current stage is ahead of the others.
         let lags = if is_upwards { reached < self.present } else { reached > self.present };
         let present = self.present.name();
-        if !is_too_old && !lags {
+        if !lags {
             None
         } else if is_absent(node) {
-            let state = if is_too_old { "has an agent that is too old to encrypt" } else { "has not followed" };
             Some(format!(
-                "node {name} is out of contact and {state}: start it, delete it, or use --ignore-absent-nodes"
+                "node {name} is out of contact and has not followed: start it, delete it, or use --ignore-absent-nodes"
             ))
-        } else if is_too_old {
-            Some(format!("the agent of node {name} is too old to encrypt: upgrade it, or delete the node"))
         } else if let Some(problem) = node.network_problem() {
             Some(format!("node {name} cannot reach the stage {present}: {problem}"))
         } else {
@@ -167,25 +162,19 @@ fn shared_key(nodes: &[&Node]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::{
-        features,
-        v1::{
-            EncryptionStage::{Off, On, Prepared, Sending, Unspecified},
-            NodeNetwork, Time,
-        },
+    use minipod_proto::v1::{
+        EncryptionStage::{Off, On, Prepared, Sending, Unspecified},
+        NodeNetwork, Time,
     };
 
     use super::*;
 
-    /// Builds a node from a shorthand such as `Prepared`, `old` or `absent-Off`.
+    /// Builds a node from a shorthand such as `Prepared`, `absent-Off` or `bare`, which has no agent.
     fn node((index, word): (usize, &str)) -> Node {
         let mut node = Node::default();
         node.meta_mut().name = format!("n{index}");
         if word.starts_with("absent-") {
             node.status_mut().set_condition("Ready", "Unknown", "", "", Time::default());
-        }
-        if word == "dropped" {
-            node.status_mut().declared_features.push(features::ENCRYPTION.into());
         }
 
         let stage = EncryptionStage::ALL.into_iter().find(|stage| word.ends_with(stage.name()));
@@ -197,9 +186,9 @@ mod tests {
         node
     }
 
-    fn refusal(step: StageStep, words: &str, old_servers: &[String]) -> String {
+    fn refusal(step: StageStep, words: &str) -> String {
         let nodes: Vec<Node> = words.split_whitespace().enumerate().map(node).collect();
-        step.refusal(&Vec::from_iter(&nodes), old_servers).unwrap_or_default()
+        step.refusal(&Vec::from_iter(&nodes)).unwrap_or_default()
     }
 
     #[test]
@@ -208,33 +197,22 @@ mod tests {
             (Off, On, "", false, ""),
             (Off, On, "Off", false, "reaches On only through Prepared"),
             (On, Off, "On", true, "reaches Off only through Sending"),
-            (Off, Prepared, "Off absent-Off dropped", false, ""),
-            (Off, Prepared, "Off old", true, "the agent of node n1 is too old"),
-            (Off, Prepared, "Off absent-old", false, "n1 is out of contact and has an agent that is too old"),
-            (Off, Prepared, "Off absent-old", true, ""),
+            (Off, Prepared, "Off absent-Off bare", false, ""),
             (Off, Prepared, "Off Off copy-Off", false, "nodes n0 and n2 have the same key"),
             (Prepared, Sending, "Prepared Off", true, "n1 is in the stage Off, and has not reached Prepared"),
-            (Prepared, Sending, "dropped", false, "n0 is in the stage Off"),
+            (Prepared, Sending, "bare", false, "n0 is in the stage Off"),
             (Prepared, Sending, "stuck-Off", false, "n0 cannot reach the stage Prepared: install wireguard-go"),
             (Prepared, Sending, "Prepared absent-Off", false, "--ignore-absent-nodes"),
             (Prepared, Sending, "Prepared absent-Off", true, ""),
             (Prepared, Sending, "Off Off Off Off Off Off Off", false, "not ready for this step: 2"),
             (Sending, On, "Sending On", false, ""),
-            (On, Sending, "On stuck-Off old copy-On", false, ""),
+            (On, Sending, "On stuck-Off bare copy-On", false, ""),
             (Sending, Prepared, "Sending On", false, "n1 is in the stage On"),
-            (Prepared, Off, "On old absent-Sending", false, ""),
+            (Prepared, Off, "On bare absent-Sending", false, ""),
             (Unspecified, On, "On", false, ""),
         ] {
-            let got = refusal(StageStep { present, wanted, ignores_absent_nodes }, nodes, &[]);
+            let got = refusal(StageStep { present, wanted, ignores_absent_nodes }, nodes);
             assert!(got.contains(want) && got.is_empty() == want.is_empty(), "{present:?} {wanted:?} {nodes}: {got}");
         }
-    }
-
-    #[test]
-    fn an_old_server_blocks_only_raising_the_encryption_stage() {
-        let old = ["192.0.2.1:6443".to_owned()];
-        let step = |present, wanted| StageStep { present, wanted, ignores_absent_nodes: true };
-        assert!(refusal(step(Off, On), "", &old).contains("the API server at 192.0.2.1:6443 is too old"));
-        assert_eq!(refusal(step(On, Sending), "On", &old), "");
     }
 }

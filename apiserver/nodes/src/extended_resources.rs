@@ -18,8 +18,8 @@ pub(crate) fn mark(submitted: &mut Node) {
 }
 
 /// A registering node's status, plus the extended resources that users have added. Those from the previous registration
-/// are dropped, because the agent may have started with fewer of them. In a node from an older version, all count as
-/// the agent's.
+/// are dropped, because the agent may have started with fewer of them. Without a record of that registration, all count
+/// as the agent's.
 pub(crate) fn with_added(submitted: NodeStatus, stored: &Node) -> NodeStatus {
     let Some(of_agent) = stored.meta().annotations.get(OF_AGENT) else { return submitted };
     let mut added = stored.status().clone();

@@ -10,30 +10,38 @@ use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::lock;
 use minipod_proto::{
     Kind, Resource,
+    annotation_record::AnnotationRecord,
     conditions::DATASTORE_WENT_BACK,
     v1::{HistoryPosition, Node, ServerMessage, server_message::Message},
 };
+use serde::{Deserialize, Serialize};
 
 use crate::encryption_stage;
 
-/// The annotation of a node that waits because the datastore went back: when it last saw the newer one, in milliseconds
-/// since the Unix epoch.
-pub(crate) const LAST_SEEN: &str = "minipod.dev/datastore-last-seen";
+/// The record of a node that waits because the datastore went back.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct LastSeen {
+    /// When the node last saw the newer datastore, in milliseconds since the Unix epoch.
+    pub time_ms: i64,
+}
+
+impl AnnotationRecord for LastSeen {
+    const KEY: &'static str = "minipod.dev/datastore-last-seen";
+}
 
 /// Treats the loss like a restore, before an administrator lets this node follow a datastore that has gone back. A
 /// node's report alone closes nothing, or one node could take all sites down.
 ///
 /// # Errors
-/// When the datastore cannot be read or written.
+/// When the datastore cannot be read or written, or the node's record is unreadable.
 pub async fn accept_loss(registry: &Registry, node: &str) -> Result<(), ApiError> {
     registry.catch_up().await?;
     let stored = registry.cache.get(Kind::Node, node);
     let Some(node) = stored.as_ref().and_then(|entry| entry.object.as_node()) else { return Ok(()) };
-    let Some(seen_ms) = node.meta().annotations.get(LAST_SEEN).and_then(|time| time.parse().ok()) else {
-        return Ok(());
-    };
+    let Some(last_seen) = LastSeen::read(node.meta())? else { return Ok(()) };
 
-    registry.storage.close_after_rollback(seen_ms).await?;
+    registry.storage.close_after_rollback(last_seen.time_ms).await?;
     registry.catch_up().await?;
     if registry.cache.is_closed_after_restore() {
         encryption_stage::keep_stage_of(registry, node, i64::MAX).await?;
@@ -51,7 +59,7 @@ pub(crate) struct HistoryCheck {
 }
 
 impl HistoryCheck {
-    /// Reads the datastore itself, so that a cache that lags behind raises no alarm.
+    /// Reads the datastore itself, so that a cache that lags behind is not mistaken for a loss.
     pub async fn run(registry: &Registry, cluster: &str, seen: Option<&HistoryPosition>) -> Result<Self, ApiError> {
         let storage = &registry.storage;
         let seen = seen.filter(|seen| seen.cluster_id == cluster);

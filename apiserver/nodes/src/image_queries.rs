@@ -15,7 +15,7 @@ use minipod_decisions::{
     node_queries::{NodeQueryError, NodeQueryErrorKind, NodeQueryResult, NodeResponse, WantedImage},
     pull_secrets::credentials,
 };
-use minipod_proto::{Kind, volume_work, features, image_declarations::InspectedImage};
+use minipod_proto::{Kind, image_declarations::InspectedImage, v1::Node, volume_work};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -57,7 +57,7 @@ pub async fn inspect(
     image: &WantedImage,
     pin: Option<&ImagePin>,
 ) -> Result<InspectedImage, NodeQueryError> {
-    check_support(&*registry.cache, node, features::IMAGE_CONFIGS)?;
+    check_agent(&*registry.cache, node)?;
 
     let work = ImageWork::Inspect(with_credentials(&*registry.cache, image), pin.cloned());
     match send(tunnels, node, &work).await? {
@@ -76,7 +76,7 @@ fn with_credentials(view: &dyn ClusterView, image: &WantedImage) -> volume_work:
 }
 
 async fn ask(registry: &Registry, tunnels: &Tunnels, node: &str, query: ImageQuery) -> NodeQueryResult {
-    check_support(&*registry.cache, node, features::IMAGE_PINS)?;
+    check_agent(&*registry.cache, node)?;
 
     match send(tunnels, node, &ImageWork::Query(query)).await? {
         ImageWorkResponse::Queried(result) => result.map(NodeResponse::Image).map_err(query_error),
@@ -102,14 +102,14 @@ async fn send(tunnels: &Tunnels, node: &str, work: &ImageWork) -> Result<ImageWo
     }
 }
 
-fn check_support(view: &dyn ClusterView, node: &str, feature: &str) -> Result<(), NodeQueryError> {
+/// Fails at once if no agent can respond, because a tunnel would wait for one to connect.
+fn check_agent(view: &dyn ClusterView, node: &str) -> Result<(), NodeQueryError> {
     let stored = view.get(Kind::Node, node).ok_or_else(|| unreachable(format!("node {node} does not exist")))?;
-    if stored.as_node().is_some_and(|node| node.declares(feature)) {
-        return Ok(());
+    if stored.as_node().is_some_and(Node::has_agent) {
+        Ok(())
+    } else {
+        Err(unreachable(format!("node {node} has no agent")))
     }
-
-    let message = format!("the agent of node {node} is too old to resolve images: upgrade it");
-    Err(NodeQueryError { kind: NodeQueryErrorKind::Unsupported, message })
 }
 
 fn unreachable(message: String) -> NodeQueryError {
@@ -118,7 +118,6 @@ fn unreachable(message: String) -> NodeQueryError {
 
 fn tunnel_error(status: &Status) -> NodeQueryError {
     let kind = match status.code() {
-        Code::Unimplemented => NodeQueryErrorKind::Unsupported,
         Code::ResourceExhausted | Code::Internal => NodeQueryErrorKind::Unavailable,
         _ => NodeQueryErrorKind::NodeUnreachable,
     };

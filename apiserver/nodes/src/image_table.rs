@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use minipod_apiserver_cache::{Cache, Filter, Subscription, WatchTermination, wire::EncodedMessage};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_cluster_images::{ClusterImage, ImageRow};
-use minipod_decisions::cluster_images::{can_hold_replicas, versions_for_node};
+use minipod_decisions::cluster_images::versions_for_node;
 use minipod_proto::{
     Kind,
     v1::{ClusterImageChanges, ServerMessage, server_message},
@@ -25,14 +25,10 @@ pub(super) struct AgentImages {
 }
 
 impl AgentImages {
-    /// `None` if the node's agent is from an older version.
-    pub(super) fn new(cache: &Arc<Cache>, node: &str) -> Result<Option<AgentImages>, ApiError> {
-        if !cache.get(Kind::Node, node).is_some_and(|entry| entry.object.as_node().is_some_and(can_hold_replicas)) {
-            return Ok(None);
-        }
+    pub(super) fn new(cache: &Arc<Cache>, node: &str) -> Result<AgentImages, ApiError> {
         let filter = Filter::parse(Kind::ClusterImage, "", "", "")?;
         let watch = cache.subscribe(Kind::ClusterImage, filter, cache.revision())?.without_bookmarks();
-        Ok(Some(AgentImages { cache: Arc::clone(cache), node: node.to_owned(), watch, sent: None, sent_until: None }))
+        Ok(AgentImages { cache: Arc::clone(cache), node: node.to_owned(), watch, sent: None, sent_until: None })
     }
 
     /// Waits for a change, and returns the messages for it. Cancel safe.

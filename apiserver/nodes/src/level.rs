@@ -3,12 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_apiserver_storage::{
-    CommitOutcome, Guard,
-    error::ApiError,
-    keys,
-    level::{self, FIRST_LEVEL},
-};
+use minipod_apiserver_storage::{CommitOutcome, Guard, error::ApiError, keys, level};
 use minipod_apiserver_tunnels::{
     servers::{ServerRelease, releases},
     sessions::Identity,
@@ -95,8 +90,7 @@ fn server_blockers(wanted: i32, servers: &BTreeMap<String, ServerRelease>) -> Ve
         .iter()
         .filter(|(_, server)| !server.levels.supports(wanted))
         .map(|(address, ServerRelease { version, levels, .. })| {
-            let release = if version.is_empty() { "an early release" } else { version };
-            format!("the API server at {address} runs {release}, which supports only {levels}: upgrade it")
+            format!("the API server at {address} runs {version}, which supports only {levels}: upgrade it")
         })
         .collect()
 }
@@ -128,22 +122,22 @@ fn node_blocker(wanted: i32, node: &Node) -> Option<String> {
     // The last report of an absent node does not count, because it may have switched back since.
     if is_absent(node) {
         Some(format!("node {name} is unreachable: start it, delete it, or use --ignore-absent-nodes"))
-    } else if levels.supports(wanted) {
+    } else if !node.has_agent() || levels.supports(wanted) {
         None
     } else {
         Some(format!("the agent of node {name} supports only {levels}: upgrade it"))
     }
 }
 
-/// Refuses an agent that predates levels above the first level, because it would not hold back by itself.
-pub(crate) fn check_agent(node: &Node, cluster_level: i32) -> Result<(), ApiError> {
-    if cluster_level == FIRST_LEVEL || node.status().levels.is_some() {
+/// Refuses an agent that reports no levels. It would misread what this server sends, and not hold back by itself.
+pub(crate) fn check_agent(node: &Node) -> Result<(), ApiError> {
+    if node.has_agent() {
         return Ok(());
     }
 
     Err(ApiError::Precondition(format!(
-        "the cluster is at level {cluster_level}, and the agent of node {} supports only level {FIRST_LEVEL}: install \
-         the cluster's release on that machine with install.sh",
+        "the agent of node {} reports no levels, so this cluster does not support its release: install the cluster's \
+         release on that machine with install.sh",
         node.name()
     )))
 }
@@ -163,7 +157,7 @@ mod tests {
 
     use super::*;
 
-    /// The levels in a shorthand such as `12`, `away-11` or `early`.
+    /// The levels in a shorthand such as `12` or `away-11`. A Node without an agent has `none`.
     fn levels(word: &str) -> Option<Levels> {
         let number: i32 = word.trim_start_matches("away-").parse().ok()?;
         Some(Levels { lowest: number / 10, highest: number % 10 })
@@ -171,8 +165,8 @@ mod tests {
 
     fn server((index, word): (usize, &str)) -> (String, ServerRelease) {
         let server = ServerRelease {
-            version: if levels(word).is_some() { "1.0.0".to_owned() } else { String::new() },
-            levels: levels(word).unwrap_or(Levels::OF_EARLY_RELEASES),
+            version: "1.0.0".to_owned(),
+            levels: levels(word).expect("levels"),
             is_running: !word.starts_with("away"),
         };
         (format!("s{index}"), server)
@@ -197,17 +191,16 @@ mod tests {
     fn a_level_needs_every_server_member_and_node() {
         for (present, level, servers, members, nodes, ignores_absent_nodes, expected) in [
             (1, 2, "12 12 12", "up up up", "12 23", false, ""),
-            (1, 1, "11 early", "up away", "early away-11", false, ""),
+            (1, 1, "11 11", "up away", "11 away-11", false, ""),
             (2, 1, "12", "", "", true, "is at level 2, and cannot return to level 1"),
             (1, 3, "12", "", "", false, "s0 runs 1.0.0, which supports only levels 1 to 2"),
-            (1, 2, "12 early", "", "", false, "s1 runs an early release, which supports only level 1"),
             (1, 2, "12 away-11", "", "", true, "s1 runs 1.0.0, which supports only level 1"),
             (1, 2, "12 away-12", "", "", false, ""),
             (1, 2, "12 12", "up up away", "", true, "member m2 does not respond"),
             (1, 2, "12 12 12", "up up away", "", true, "member m2 does not respond"),
             (1, 2, "12 12 away-12", "up up up", "", true, "has 3 members, but only 2 of their API servers"),
             (1, 2, "12", "up", "12 11", true, "the agent of node n1 supports only level 1"),
-            (1, 2, "12", "up", "early", true, "the agent of node n0 supports only level 1"),
+            (1, 2, "12", "up", "none", true, ""),
             (1, 2, "12", "up", "34", true, "the agent of node n0 supports only levels 3 to 4"),
             (
                 1,
@@ -218,7 +211,7 @@ mod tests {
                 false,
                 "n0 is unreachable: start it, delete it, or use --ignore-absent-nodes",
             ),
-            (1, 2, "12", "up", "12 away-11 away-early", true, ""),
+            (1, 2, "12", "up", "12 away-11 away-none", true, ""),
             (1, 2, "12", "up", "11 11 11 11 11 11 11", false, "further nodes that block it: 2"),
         ] {
             let case = format!("{present} to {level}: {servers}; {members}; {nodes}");

@@ -1,5 +1,5 @@
 //! The API server's side of the node protocol: registers nodes and communicates with their agents.
-//! `minipod_apiserver::tasks::contact` detects unreachable nodes.
+//! `minipod_apiserver::tasks::node_monitor` detects unreachable nodes.
 //!
 //! An agent first registers its node. It then opens a *session*: a bidirectional gRPC stream on which the API server
 //! sends the node's pods, and the agent reports their status. One API server holds the session. The next session may go
@@ -24,7 +24,7 @@
 //! | [`virtual_ips`], [`vip_owners`], [`vip_site`] | virtual IPs, their owners and their site |
 //! | `image_table`, `origins` | images from `minictl image load`, and metadata for log retention |
 //! | [`image_queries`] | requests to resolve and pull images before a rollout |
-//! | `pod_compat` | converts pods for older agents |
+//! | [`pod_tokens`] | ServiceAccount tokens that are bound to a pod |
 //! | `lease` | leases: promises not to reschedule a node's pods for some time |
 //! | [`volumes`] | mount instructions for PersistentVolumes; also records CSI drivers |
 //!
@@ -61,8 +61,8 @@ mod origins;
 pub mod other_cluster;
 pub mod outage;
 pub mod peers;
-mod pod_compat;
 pub mod pod_streams;
+pub mod pod_tokens;
 pub mod policies;
 pub mod pressure;
 mod ranges;
@@ -78,4 +78,9 @@ pub mod virtual_ips;
 pub mod volumes;
 mod wakes;
 
+use minipod_proto::{Kind, annotation_record::RecordType};
+
 pub use self::routes::{RouteTable, RouteTables};
+
+/// The records that this crate stores in annotations.
+pub const RECORDS: &[RecordType] = &[RecordType::on::<history::LastSeen>(Kind::Node)];

@@ -20,15 +20,15 @@ pub(super) struct AgentOrigins {
 }
 
 /// Whether this Node's agent retains logs.
-pub(crate) fn keeps_logs(node: &CachedObject) -> bool {
+pub(crate) fn retains_logs(node: &CachedObject) -> bool {
     let object = node.object.peek();
-    object.as_node().is_some_and(|node| node.declares(features::KEPT_LOGS))
+    object.as_node().is_some_and(|node| node.declares(features::RETAINED_LOGS))
 }
 
 impl AgentOrigins {
     /// `None` if the node does not retain logs.
     pub(super) fn new(cache: &Arc<Cache>, node: &str) -> Result<Option<AgentOrigins>, ApiError> {
-        if !cache.get(Kind::Node, node).is_some_and(|entry| keeps_logs(&entry)) {
+        if !cache.get(Kind::Node, node).is_some_and(|entry| retains_logs(&entry)) {
             return Ok(None);
         }
         let filter = Filter::parse(Kind::Namespace, "", "", "")?;

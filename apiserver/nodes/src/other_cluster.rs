@@ -11,7 +11,7 @@ use minipod_proto::{
 pub fn is_of_other_cluster(cluster: Option<&str>, stored: Option<&Node>, request: &RegisterRequest) -> bool {
     let Some(cluster) = cluster else { return false };
     // A node whose uid is in this datastore belongs here, even if the cluster ids differ. A datastore that is restored
-    // from a snapshot of version 0.1.0 gets a new cluster id, but keeps the uids of its Node objects.
+    // from a snapshot without a cluster id gets a new one, but keeps the uids of its Node objects.
     let is_known_here =
         stored.is_some_and(|stored| !request.node_uid.is_empty() && stored.meta().uid == request.node_uid);
     !request.cluster_id.is_empty() && request.cluster_id != cluster && !is_known_here

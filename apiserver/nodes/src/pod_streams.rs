@@ -19,10 +19,10 @@ use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
     error_reason::ErrorReason,
-    features, guarded_rollouts,
+    guarded_rollouts,
     v1::{
-        AttachStart, CopyFrame, CopyStart, CustomCommand, ExecFrame, ExecStart, LogChunk, LogsRequest, Object, Pod,
-        PortFrame, PortStart, exec_frame, open_stream::Request as RequestKind, tunnel_frame::Frame,
+        AttachStart, CopyFrame, CopyStart, CustomCommand, ExecFrame, ExecStart, LogChunk, LogsRequest, Pod, PortFrame,
+        PortStart, exec_frame, open_stream::Request as RequestKind, tunnel_frame::Frame,
     },
 };
 use serde_json::json;
@@ -80,14 +80,8 @@ impl PodStreams {
         validate_exec(&start)?;
 
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
-        if let Some(custom) = &start.custom {
-            if !custom.user.is_empty() {
-                self.permit_other_user(user, &pod, &container)?;
-            }
-            if !self.node_declares(&node, features::COMMAND_OPTIONS).await? {
-                let message = format!("node {node} cannot run a command with options: upgrade its agent");
-                return Err(ApiError::Precondition(message));
-            }
+        if start.custom.as_ref().is_some_and(|custom| !custom.user.is_empty()) {
+            self.permit_other_user(user, &pod, &container)?;
         }
 
         start.container = container;
@@ -104,12 +98,6 @@ impl PodStreams {
         let permission = Permission { namespace: pod.namespace().to_owned(), ..Permission::new("create", "", "pods") };
         let allowed = self.chain.access.check(user, &[permission]);
         allowed.map_err(|denial| ApiError::Forbidden(format!("choose the user of a command: {}", denial.message())))
-    }
-
-    async fn node_declares(&self, node: &str, feature: &str) -> Result<bool, ApiError> {
-        let stored = self.chain.registry.read(Kind::Node, node).await?;
-        let stored_node = stored.as_ref().and_then(|entry| Object::as_node(&entry.object));
-        Ok(stored_node.is_some_and(|node| node.declares(feature)))
     }
 
     /// Connects to the input and output of a container's main process.
@@ -180,11 +168,6 @@ impl PodStreams {
                 format!("no container of pod {key} mounts {volume:?}"),
             ));
         };
-
-        // An older agent would ignore the field, and copy into the container.
-        if !self.node_declares(&node, features::FILL_VOLUMES).await? {
-            return Err(ApiError::Precondition(format!("node {node} cannot fill volumes: upgrade its agent")));
-        }
 
         Ok((pod, node, container))
     }
@@ -277,7 +260,6 @@ fn validate_exec(start: &ExecStart) -> Result<(), ApiError> {
     }
     let Some(CustomCommand { env, working_dir, .. }) = &start.custom else { return Ok(()) };
 
-    // A node that runs an earlier release would run a command that the webhooks have not seen.
     if !start.command.is_empty() {
         return Err(ApiError::invalid_field("start.command", "want it empty, because start.custom has the command"));
     }

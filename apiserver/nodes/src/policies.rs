@@ -2,28 +2,22 @@
 //! session (control stream) starts, and then only changes. Each message is an encoded [`NetworkRules`].
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
 use bytes::Bytes;
-use minipod_apiserver_cache::{Cache, ChangeListener};
-use minipod_decisions::policies::resolved;
+use minipod_apiserver_cache::ChangeListener;
 use minipod_proto::{
     policies::PolicySet,
-    v1::{NetworkRules, Pod, PolicyChanges},
+    v1::{NetworkRules, PolicyChanges},
 };
 use prost::Message;
-use sha2::{Digest, Sha256};
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
 /// Limits on the table's change history. A session that is further behind sends the whole table again.
 const MAX_RECENT: usize = 1024;
 const MAX_RECENT_BYTES: usize = 8 << 20;
-/// Minimum interval between updates for a version 0.1.1 agent. Its session has to resolve all of the node's policies
-/// each time.
-const OLD_AGENT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The policy table, and the cache listener that feeds it.
 #[derive(Clone)]
@@ -93,46 +87,11 @@ pub(super) struct AgentPolicies {
     sent: Option<u64>,
     /// Whether the agent is waiting for `hasSentPods`, which confirms that it has received all earlier pod changes.
     must_confirm_pods: bool,
-    old_agent: Option<OldAgent>,
-}
-
-/// A version 0.1.1 agent, which cannot evaluate pod selectors itself.
-pub(super) struct OldAgent {
-    cache: Arc<Cache>,
-    node: String,
-    /// The digest of each policy that the agent has, by key.
-    sent: BTreeMap<String, [u8; 32]>,
-    resolved_at: Instant,
-}
-
-impl OldAgent {
-    pub(super) fn new(cache: Arc<Cache>, node: String) -> OldAgent {
-        OldAgent { cache, node, sent: BTreeMap::new(), resolved_at: Instant::now() }
-    }
-
-    fn message(&mut self, set: &PolicySet) -> Option<Bytes> {
-        self.resolved_at = Instant::now();
-        let entries = if set.is_empty() { Vec::new() } else { self.cache.pods_of(&self.node) };
-        let pods: Vec<&Pod> = entries.iter().filter_map(|entry| entry.object.as_pod()).collect();
-        let mut before = std::mem::take(&mut self.sent);
-        let mut message = NetworkRules::default();
-
-        for policy in resolved(set, &pods) {
-            let digest: [u8; 32] = Sha256::digest(policy.encode_to_vec()).into();
-            self.sent.insert(policy.key.clone(), digest);
-            if before.remove(&policy.key) != Some(digest) {
-                message.policies.push(policy);
-            }
-        }
-
-        message.removed_policies = before.into_keys().collect();
-        Some(Bytes::from(message.encode_to_vec())).filter(|message| !message.is_empty())
-    }
 }
 
 impl AgentPolicies {
-    pub(super) fn new(tables: PolicyTables, old_agent: Option<OldAgent>) -> AgentPolicies {
-        AgentPolicies { tables, sent: None, must_confirm_pods: false, old_agent }
+    pub(super) fn new(tables: PolicyTables) -> AgentPolicies {
+        AgentPolicies { tables, sent: None, must_confirm_pods: false }
     }
 
     /// The messages that must precede the pods that the session has received from the cache. They contain all policies
@@ -156,9 +115,6 @@ impl AgentPolicies {
             return vec![encode(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() })];
         }
 
-        if let Some(old) = &self.old_agent {
-            tokio::time::sleep_until(old.resolved_at + OLD_AGENT_INTERVAL).await;
-        }
         if self.tables.table.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -168,9 +124,6 @@ impl AgentPolicies {
 
     fn messages(&mut self) -> Vec<Bytes> {
         let table = self.tables.table.borrow_and_update();
-        if let Some(old) = &mut self.old_agent {
-            return old.message(&table.set).into_iter().collect();
-        }
 
         let Some(changes) = self.sent.replace(table.number).and_then(|sent| table.since(sent)) else {
             self.must_confirm_pods = true;

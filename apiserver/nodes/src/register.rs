@@ -19,6 +19,7 @@ use minipod_apiserver_write::{
 };
 use minipod_proto::{
     Kind, Resource,
+    annotation_record::AnnotationRecord,
     conditions::{DATASTORE_WENT_BACK, OTHER_CLUSTER, OUTSIDE_OF_RANGE, of_other_cluster, went_back},
     error_reason::ErrorReason,
     v1::{EncryptionStage, HistoryPosition, Node, NodeStatus, Object, RegisterRequest, RegisterResponse, Time},
@@ -31,7 +32,7 @@ use crate::{
     copies::{Applicant, CopyTracker, Evidence},
     duplicates::{self, AgentContact},
     encryption_stage,
-    history::{HistoryCheck, LAST_SEEN},
+    history::{HistoryCheck, LastSeen},
     level,
     other_cluster::is_of_other_cluster,
     outage, peers,
@@ -89,8 +90,8 @@ impl Registrar {
     /// Creates the Node object of an agent, or refreshes it. `source` is the address that the agent connects from.
     ///
     /// # Errors
-    /// When the node is invalid, another machine has its name, the agent cannot encrypt although the cluster does, no
-    /// range is left, or the datastore cannot be written.
+    /// When the node is invalid, another machine has its name, the agent reports no levels, no range is left, or
+    /// the datastore cannot be written.
     pub async fn register(
         &self,
         request: RegisterRequest,
@@ -99,18 +100,11 @@ impl Registrar {
         let submitted = request.node.as_ref().ok_or_else(|| ApiError::invalid_field("node", "missing"))?;
         let name = submitted.meta().name.clone();
         keys::object_key(Kind::Node, "", &name)?;
+        level::check_agent(submitted)?;
+
         let cluster = self.registry.storage.cluster().await?;
         let cidr = self.registry.settings.known().await?.pods;
-        let mut stage = encryption_stage::read(&self.registry.storage).await?.stage;
         let cluster_level = self.registry.storage.level().await?.level;
-
-        level::check_agent(submitted, cluster_level)?;
-        if stage.sends_encrypted() && submitted.network().is_none() {
-            return Err(ApiError::Precondition(format!(
-                "this cluster encrypts the network between its nodes, and the agent of node {name} is too old for \
-                 that: upgrade minipod on that machine, or run `minictl network decrypt`"
-            )));
-        }
 
         let cluster_id = cluster.clone().unwrap_or_default();
         let history = HistoryCheck::run(&self.registry, &cluster_id, request.history.as_ref()).await?;
@@ -123,12 +117,12 @@ impl Registrar {
 
         // A restored datastore may predate network encryption. In no other case does a node's report advance the
         // cluster's encryption stage (the phase of its WireGuard rollout).
-        if let Some(seen_revision) = history.revision_before_restore()
-            && mismatch.is_none()
-        {
-            encryption_stage::keep_stage_of(&self.registry, submitted, seen_revision).await?;
-            stage = encryption_stage::read(&self.registry.storage).await?.stage;
-        }
+        let stage = match history.revision_before_restore() {
+            Some(seen_revision) if mismatch.is_none() => {
+                encryption_stage::keep_stage_of(&self.registry, submitted, seen_revision).await?
+            }
+            _ => encryption_stage::read(&self.registry.storage).await?.stage,
+        };
         if stage == EncryptionStage::Off && submitted.encryption_stage().sends_encrypted() && mismatch.is_none() {
             let message = "the node has encrypted its packets, and now follows the cluster's stage Off; to encrypt \
                            again: minictl network encrypt";
@@ -295,7 +289,7 @@ impl Registrar {
             // Keep the labels and annotations that users have added.
             let meta = node.metadata.get_or_insert_default();
             meta.labels.extend(submitted.meta().labels.clone());
-            meta.annotations.remove(LAST_SEEN);
+            meta.annotations.remove(LastSeen::KEY);
             meta.annotations.extend(submitted.meta().annotations.clone());
             if node.spec().pod_cidr.is_empty() {
                 node.spec_mut().pod_cidr = range.to_owned();
@@ -433,7 +427,7 @@ fn node_from_request(request: &RegisterRequest, mismatch: Option<Mismatch<'_>>, 
     }
 
     if let Some(Mismatch::WentBack(seen)) = mismatch {
-        node.meta_mut().annotations.insert(LAST_SEEN.to_owned(), seen.time_ms.to_string());
+        LastSeen { time_ms: seen.time_ms }.write(node.meta_mut());
     }
     if let Some(mismatch) = mismatch {
         let (reason, message) = match mismatch {

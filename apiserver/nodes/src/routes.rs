@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use minipod_apiserver_cache::{StoredStage, wire::EncodedMessage};
-use minipod_proto::v1::{EncryptionStage, Routes, routes::Route};
+use minipod_proto::v1::{Routes, routes::Route};
 use prost::Message;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
@@ -80,11 +80,6 @@ impl RouteTable {
         self.routes.iter().filter(has_key).map(|route| route.node.as_str()).find(|owner| *owner != node)
     }
 
-    /// Whether the table uses WireGuard peers, but its route to this node has none.
-    pub(crate) fn lacks_peer(&self, node: &str) -> bool {
-        self.stage.stage != EncryptionStage::Off && self.position(node).is_some_and(|at| self.routes[at].peer.is_none())
-    }
-
     fn position(&self, node: &str) -> Option<usize> {
         self.routes.binary_search_by(|route| route.node.as_str().cmp(node)).ok()
     }
@@ -126,24 +121,16 @@ fn common_part(stage: StoredStage, level: i32, moving: &BTreeMap<String, String>
 
 /// The session's record of the routes that its agent has.
 pub(super) enum AgentRoutes {
-    /// The agent cannot apply changes, and always needs the whole table. This applies to version 0.1.0.
-    NeedsAll,
-    /// The table version that the agent reported in its `Hello`, the session's first message.
+    /// The table version that the agent reported in its `Hello`, the session's first message; empty if it has none.
     Version(String),
     /// The table that this session has sent last.
     Table(Arc<RouteTable>),
 }
 
 impl AgentRoutes {
-    /// The state after a `Hello` with this version.
-    pub(super) fn new(version: Option<String>) -> AgentRoutes {
-        version.map_or(AgentRoutes::NeedsAll, AgentRoutes::Version)
-    }
-
     /// Returns the message that brings the agent of `node` up to `table`, and records that the agent has this table.
     pub(super) fn update(&mut self, table: Arc<RouteTable>, node: &str) -> EncodedMessage {
         let pieces = match self {
-            AgentRoutes::NeedsAll => return EncodedMessage::Routes(table.all_but(node)),
             AgentRoutes::Version(version) if *version == table.version => {
                 let common = common_part(table.stage, table.level, &table.moving);
                 let same = Routes { version: version.clone(), since: version.clone(), ..common };
@@ -195,12 +182,11 @@ mod tests {
         let first = "a1 b2 c3";
         let second = "b2 c4 d5";
         for (hello, want) in [
-            (None, ["all a1 c3", "all c4 d5"]),
-            (Some(String::new()), ["all a1 c3", "changes c4 d5 -a"]),
-            (Some(table("a1 b2 c9").version.clone()), ["all a1 c3", "changes c4 d5 -a"]),
-            (Some(table(first).version.clone()), ["changes", "changes c4 d5 -a"]),
+            (String::new(), ["all a1 c3", "changes c4 d5 -a"]),
+            (table("a1 b2 c9").version.clone(), ["all a1 c3", "changes c4 d5 -a"]),
+            (table(first).version.clone(), ["changes", "changes c4 d5 -a"]),
         ] {
-            let mut agent = AgentRoutes::new(hello.clone());
+            let mut agent = AgentRoutes::Version(hello.clone());
             let got = [sent(&mut agent, first, &table(first)), sent(&mut agent, first, &table(second))];
             assert_eq!(got, want, "{hello:?}");
         }
@@ -215,7 +201,7 @@ mod tests {
             (StoredStage::default(), 1, held),
         ] {
             let new = Arc::new(RouteTable::new(table("a1").routes.clone(), stage, level, moving));
-            assert_eq!(sent(&mut AgentRoutes::new(Some(table("a1").version.clone())), "a1", &new), "all a1");
+            assert_eq!(sent(&mut AgentRoutes::Version(table("a1").version.clone()), "a1", &new), "all a1");
             assert_eq!(sent(&mut AgentRoutes::Table(table("a1")), "a1", &new), "changes");
         }
     }

@@ -44,7 +44,6 @@ use minipod_proto::{
     Kind,
     deleted_volumes::ERASED_EARLY,
     event_sources::DAEMON_REPLACED,
-    features::CONFIRMATIONS,
     images,
     node_loss::{is_marked_silent, is_stopped_by_shutdown},
     v1::{
@@ -65,8 +64,8 @@ use crate::{
     network::{AgentRules, RuleTables},
     origins::AgentOrigins,
     outage::{self, CONNECTED_MESSAGE, CONNECTED_REASON},
-    peers, pod_compat,
-    policies::{AgentPolicies, OldAgent, PolicyTables},
+    peers,
+    policies::{AgentPolicies, PolicyTables},
     pressure::sync_pressure_taints,
     register::connected_status,
     reports::{Inbound, InboundStream, Report, Reports, decode_status},
@@ -164,7 +163,7 @@ pub async fn open(
     Ok(ReceiverStream::new(receiver))
 }
 
-/// Reads the first message of a session, in which the agent identifies its node and its capabilities.
+/// Reads the first message of a session, in which the agent identifies its node.
 async fn read_hello(inbound: &mut InboundStream) -> Result<AgentHello, ApiError> {
     let message = match tokio::time::timeout(HELLO_TIMEOUT, inbound.next()).await {
         Ok(Some(Ok(Inbound::Decoded(first)))) => first.message,
@@ -217,12 +216,11 @@ async fn run(
     let superseded = Notify::new();
     let (wakes, wake_requests) = mpsc::channel(wakes::MAX_WAITING);
 
-    let old_agent = (!hello.selects_pods).then(|| OldAgent::new(Arc::clone(&shared.registry.cache), node.clone()));
     let tables = AgentTables {
-        routes: AgentRoutes::new(hello.routes_version),
-        rules: hello.wants_network_rules.then(|| AgentRules::new(shared.rules.clone(), &node)),
-        policies: hello.wants_network_rules.then(|| AgentPolicies::new(shared.policies.clone(), old_agent)),
-        gateway: hello.runs_gateway.then(|| AgentGateway::new(shared.gateway.clone(), &node)),
+        routes: AgentRoutes::Version(hello.routes_version.unwrap_or_default()),
+        rules: AgentRules::new(shared.rules.clone(), &node),
+        policies: AgentPolicies::new(shared.policies.clone()),
+        gateway: AgentGateway::new(shared.gateway.clone(), &node),
     };
 
     let session = Session {
@@ -238,7 +236,6 @@ async fn run(
         sent_revision: watch::Sender::new(0),
         out: &out,
         has_sent_snapshot: AtomicBool::new(false),
-        knows_additions: hello.knows_additions,
         position: position.as_ref(),
     };
 
@@ -301,12 +298,12 @@ fn close_status(node: &str, reason: CloseReason) -> Status {
     }
 }
 
-/// The state of each table that the session sends. An agent of version 0.1.0 gets only routes.
+/// The state of each table that the session sends.
 struct AgentTables {
     routes: AgentRoutes,
-    rules: Option<AgentRules>,
-    policies: Option<AgentPolicies>,
-    gateway: Option<AgentGateway>,
+    rules: AgentRules,
+    policies: AgentPolicies,
+    gateway: AgentGateway,
 }
 
 struct Session<'a> {
@@ -328,8 +325,6 @@ struct Session<'a> {
     out: &'a MessageSender,
     /// Until this is set, only `send` may write to `out`.
     has_sent_snapshot: AtomicBool,
-    /// Whether the agent supports the pod field `spec.additions`.
-    knows_additions: bool,
     /// `None` if the agent does not follow the datastore's history.
     position: Option<&'a AgentPosition>,
 }
@@ -451,31 +446,26 @@ impl Session<'_> {
             .await
             .ok()
             .and_then(|table| table.clone())?;
-        if let Some(status) = self.lost_key_status(&table) {
-            return Some(status);
-        }
 
         self.send_all([routes.update(table, self.node)]).await?;
 
         // Service names and NetworkPolicies must be in place before the first pods start.
-        if let (Some(rules), Some(policies)) = (&mut rules, &mut policies) {
-            let mut first = rules.next().await;
-            // This message replaces the agent's entire state, so it must contain both tables. Protobuf merges
-            // concatenated messages.
-            if let EncodedMessage::NetworkRules(message) = &mut first {
-                let mut parts = policies.before_pods().await;
-                parts.push(message.clone());
-                *message = parts.concat().into();
-            }
-            self.send_all([first]).await?;
+        let mut first = rules.next().await;
+        // This message replaces the agent's entire state, so it must contain both tables. Protobuf merges
+        // concatenated messages.
+        if let EncodedMessage::NetworkRules(message) = &mut first {
+            let mut parts = policies.before_pods().await;
+            parts.push(message.clone());
+            *message = parts.concat().into();
         }
+        self.send_all([first]).await?;
 
         // Cluster images go before the pods, so that the agent does not try to pull them from a registry.
         let mut images = match AgentImages::new(cache, self.node) {
             Ok(images) => images,
             Err(error) => return Some(error.into()),
         };
-        self.send_all(images.as_mut().map(AgentImages::unsent).unwrap_or_default()).await?;
+        self.send_all(images.unsent()).await?;
 
         let origins = match AgentOrigins::new(cache, self.node) {
             Ok(origins) => origins,
@@ -504,8 +494,8 @@ impl Session<'_> {
         slot: &mut SessionSlot,
         mut pods: Subscription,
         mut sources: Sources,
-        mut policies: Option<AgentPolicies>,
-        mut images: Option<AgentImages>,
+        mut policies: AgentPolicies,
+        mut images: AgentImages,
         mut origins: Option<AgentOrigins>,
     ) -> Option<Status> {
         loop {
@@ -513,21 +503,15 @@ impl Session<'_> {
             let messages = tokio::select! {
                 biased;
                 next = pods.next() => {
-                    if let Some(policies) = &mut policies {
-                        let first = policies.before_pods().await;
-                        self.send_all(first.into_iter().map(EncodedMessage::NetworkRules)).await?;
-                    }
-                    self.send_all(images.as_mut().map(AgentImages::unsent).unwrap_or_default()).await?;
+                    let first = policies.before_pods().await;
+                    self.send_all(first.into_iter().map(EncodedMessage::NetworkRules)).await?;
+                    self.send_all(images.unsent()).await?;
                     self.messages_of(next, &mut sources, origins.as_ref(), false)
                 }
-                Some(changed) = OptionFuture::from(images.as_mut().map(AgentImages::next)) => {
-                    changed.map_err(ApiError::from)
-                }
+                changed = images.next() => changed.map_err(ApiError::from),
                 changed = sources.changed() => changed.map_err(ApiError::from),
                 Some(message) = slot.control.recv() => Ok(vec![EncodedMessage::Plain(message)]),
-                Some(messages) = OptionFuture::from(policies.as_mut().map(AgentPolicies::next)) => {
-                    Ok(messages.into_iter().map(EncodedMessage::NetworkRules).collect())
-                }
+                messages = policies.next() => Ok(messages.into_iter().map(EncodedMessage::NetworkRules).collect()),
                 Some(changed) = OptionFuture::from(origins.as_mut().map(AgentOrigins::next)) => {
                     changed.map(Vec::from_iter).map_err(ApiError::from)
                 }
@@ -544,10 +528,10 @@ impl Session<'_> {
         &self,
         mut routes: RouteTables,
         mut agent_routes: AgentRoutes,
-        mut rules: Option<AgentRules>,
-        mut gateway: Option<AgentGateway>,
+        mut rules: AgentRules,
+        mut gateway: AgentGateway,
     ) -> Option<Status> {
-        let mut addresses = gateway.is_some().then(|| AgentVirtualIps::new(self.node, self.shared.addresses.clone()));
+        let mut addresses = AgentVirtualIps::new(self.node, self.shared.addresses.clone());
 
         let mut servers = self.shared.sessions.servers.subscribe();
         // The agent got the list of API servers when it registered. More servers may have started since then, so the
@@ -556,7 +540,6 @@ impl Session<'_> {
             servers.mark_changed();
         }
 
-        let confirms_routing = rules.is_some() && self.node_declares(CONFIRMATIONS);
         let mut announcements = self.shared.sessions.table_revisions.announcements();
         let mut unsent_revision = None;
 
@@ -566,17 +549,14 @@ impl Session<'_> {
                 biased;
                 Ok(()) = routes.changed() => {
                     let table = routes.borrow_and_update().clone()?;
-                    if let Some(status) = self.lost_key_status(&table) {
-                        return Some(status);
-                    }
                     agent_routes.update(table, self.node)
                 }
-                Some(message) = OptionFuture::from(rules.as_mut().map(AgentRules::next)) => message,
-                Some(messages) = OptionFuture::from(gateway.as_mut().map(AgentGateway::next)) => {
+                message = rules.next() => message,
+                messages = gateway.next() => {
                     self.send_all(messages).await?;
                     continue;
                 }
-                Some(message) = OptionFuture::from(addresses.as_mut().map(AgentVirtualIps::next)) => message,
+                message = addresses.next() => message,
                 Ok(()) = servers.changed() => {
                     let message = server_message::Message::ApiServers(self.shared.api_servers());
                     EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))
@@ -587,7 +567,7 @@ impl Session<'_> {
                     let message = server_message::Message::RoutingRevision(revision);
                     EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))
                 }
-                Ok(()) = announcements.changed(), if confirms_routing => {
+                Ok(()) = announcements.changed() => {
                     unsent_revision = Some(*announcements.borrow_and_update());
                     continue;
                 }
@@ -595,23 +575,6 @@ impl Session<'_> {
             };
             self.send_all([message]).await?;
         }
-    }
-
-    fn node_declares(&self, feature: &str) -> bool {
-        let entry = self.shared.registry.cache.get(Kind::Node, self.node);
-        entry.is_some_and(|entry| entry.object.peek().as_node().is_some_and(|node| node.declares(feature)))
-    }
-
-    /// The error that closes the session if an older API server has rewritten the Node and dropped `status.network`,
-    /// which has its WireGuard key. Only a new registration restores that field.
-    fn lost_key_status(&self, table: &RouteTable) -> Option<Status> {
-        if !table.lacks_peer(self.node) {
-            return None;
-        }
-
-        let entry = self.shared.registry.cache.get(Kind::Node, self.node)?;
-        let has_lost_key = entry.object.as_node().is_some_and(|node| node.network().is_none() && node.can_encrypt());
-        has_lost_key.then(|| Status::unavailable("the node's key was lost in the datastore: register again"))
     }
 
     /// Returns `None` if the stream is closed.
@@ -641,7 +604,7 @@ impl Session<'_> {
         let mut messages = pod_messages(sources, deliveries, is_snapshot)?;
         messages.splice(..0, position_message.into_iter().chain(origins_message));
 
-        Ok(if self.knows_additions { messages } else { messages.into_iter().map(pod_compat::convert).collect() })
+        Ok(messages)
     }
 
     /// Writes the newest report of each pod. Runs until it is dropped.

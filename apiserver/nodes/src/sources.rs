@@ -172,7 +172,7 @@ impl Sources {
             Some(object::Kind::Secret(secret)) => server_message::Message::Secret(secret.clone()),
             Some(object::Kind::PersistentVolumeClaim(claim)) => {
                 let mut claim = claim.clone();
-                // Agents before 0.1.2 would create an empty directory for a lost PVC. Without the uid they cannot.
+                // An agent does not read the phase. Without the uid, it neither mounts nor creates a directory.
                 if claim.is_lost() {
                     claim.metadata.get_or_insert_default().uid.clear();
                 }
@@ -184,7 +184,7 @@ impl Sources {
     }
 }
 
-/// The objects that a pod refers to, including the image pull Secrets of its injected sidecars (`helpers`).
+/// The objects that a pod refers to, including the image pull Secrets of its injected sidecars.
 fn referenced_sources(pod: &CachedObject) -> BTreeSet<Source> {
     let namespace = pod.namespace();
     let mut sources: BTreeSet<Source> =

@@ -165,7 +165,7 @@ fn resource_name(extensions: &Extensions, object: &Reference) -> Result<String, 
     }
 }
 
-/// Encodes a name as one path segment. Older versions stored names such as `..`, which would escape the namespace.
+/// Encodes a name as one path segment. A stored name such as `..` would otherwise escape the namespace.
 fn segment(name: &str) -> Result<String, String> {
     names::path_segment(name).map_err(|wanted| format!("found the name {name:?}: {wanted}"))?;
     Ok(utf8_percent_encode(name, ESCAPED).to_string())

@@ -390,8 +390,8 @@ mod tests {
         }
     }
 
-    /// A directory as an earlier release leaves it: without second copies.
-    fn of_earlier_release(dir: &Path) -> (PkiDirectory, SharedFiles) {
+    /// A directory as an administrator may copy it: without second copies.
+    fn without_copies(dir: &Path) -> (PkiDirectory, SharedFiles) {
         let files = create(SystemTime::now()).expect("new files");
         for (name, text) in cluster_keys::files(&files) {
             fs::write(dir.join(name), text).expect("written");
@@ -411,9 +411,9 @@ mod tests {
     }
 
     #[test]
-    fn the_files_of_an_earlier_release_are_repaired_once_they_have_been_read() {
+    fn files_without_copies_are_repaired_once_they_have_been_read() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (directory, files) = of_earlier_release(dir.path());
+        let (directory, files) = without_copies(dir.path());
         assert!(directory.read().expect("files").as_ref() == Some(&files));
 
         let damages: [fn(&Path); 3] = [
@@ -433,7 +433,7 @@ mod tests {
     #[test]
     fn damage_that_looks_like_another_secrets_key_loses_none() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (directory, _) = of_earlier_release(dir.path());
+        let (directory, _) = without_copies(dir.path());
         let ids = directory.keys().expect("keys").ids();
 
         garble(&dir.path().join(SECRETS_KEYS), 8);
@@ -445,7 +445,7 @@ mod tests {
     #[test]
     fn a_damaged_file_without_a_copy_counts_as_missing_and_is_never_overwritten() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (directory, files) = of_earlier_release(dir.path());
+        let (directory, files) = without_copies(dir.path());
         garble(&dir.path().join(CA_KEY), 1);
         let damaged_keys = format!("{}2 half a k", files.secrets_keys);
         fs::write(dir.path().join(SECRETS_KEYS), &damaged_keys).expect("written");
@@ -462,7 +462,7 @@ mod tests {
     #[test]
     fn a_damaged_backup_displaces_no_file() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (directory, files) = of_earlier_release(dir.path());
+        let (directory, files) = without_copies(dir.path());
         let damaged = SharedFiles { authority_key: files.token_key.clone(), ..files.clone() };
         fs::write(dir.path().join(BACKUP), cluster_keys::backup(&damaged)).expect("written");
 

@@ -14,7 +14,7 @@ use minipod_proto::{
     node_pages::{KUBELET_PORT, Page},
     v1::{Node, NodePageRequest, open_stream, tunnel_frame::Frame},
 };
-use tonic::{Code, Status, codegen::http::Method};
+use tonic::{Status, codegen::http::Method};
 
 use crate::{KubernetesApi, Request, user};
 
@@ -43,7 +43,7 @@ impl KubernetesApi {
         let mut tunnel = self.tunnels.open_for(tenant, node.name(), opening, "").await?;
 
         // The HTTP status depends on the first frame, which may be an error from the agent.
-        let first = next_chunk(&mut tunnel).await.map_err(|status| failure_of(node.name(), status))?;
+        let first = next_chunk(&mut tunnel).await.map_err(|status| failure_of(node.name(), &status))?;
         let Some(first) = first.filter(|_| request.method() == Method::GET) else {
             return Ok(response::buffered(200, page.media_type(), ""));
         };
@@ -83,27 +83,6 @@ async fn next_chunk(tunnel: &mut Tunnel) -> Result<Option<Bytes>, Status> {
     }
 }
 
-fn failure_of(node: &str, status: Status) -> HttpError {
-    if status.code() != Code::Unimplemented {
-        return Status::new(status.code(), format!("node {node}: {}", status.message())).into();
-    }
-    // An older API server that relays the request drops the fields that it does not know.
-    let message = format!(
-        "node {node} cannot serve this page: its agent, or the API server that it is connected to, is too old; upgrade \
-         minipod there"
-    );
-    HttpError::new(503, "ServiceUnavailable", message)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_old_agent_is_named_as_the_cause() {
-        let old = failure_of("a", Status::unimplemented("this agent does not know the request"));
-        assert!(old.code == 503 && old.message.contains("is too old; upgrade"), "{}", old.message);
-        let busy = failure_of("a", Status::resource_exhausted("busy"));
-        assert!(busy.code == 429 && busy.message.contains("node a: busy"), "{}", busy.message);
-    }
+fn failure_of(node: &str, status: &Status) -> HttpError {
+    Status::new(status.code(), format!("node {node}: {}", status.message())).into()
 }

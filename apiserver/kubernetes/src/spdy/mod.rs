@@ -1,9 +1,8 @@
 //! The server side of SPDY/3.1, without I/O. `kubectl port-forward` speaks this protocol, and so does `kubectl exec`
 //! before version 1.30. No existing crate implements the server side.
 //!
-//! A connection has many streams, which the client opens. Kubernetes' clients use no flow control, so this crate has
+//! A connection has many streams, which the client opens. Kubernetes' clients use no flow control, so this module has
 //! none. The frame format and `dictionary.bin` come from "SPDY Protocol - Draft 3.1" (chromium.org/spdy).
-#![forbid(unsafe_code)]
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::{Decompress, FlushDecompress};

@@ -10,7 +10,6 @@ use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, response}
 use minipod_apiserver_nodes::pod_streams::{Detach, Outputs};
 use minipod_apiserver_tunnels::streams::Output;
 use minipod_proto::v1::{AttachStart, ExecFrame, ExecStart, TerminalSize, exec_frame::Frame};
-use minipod_spdy as spdy;
 use serde::Deserialize;
 use serde_json::Value as Json;
 use tokio_stream::StreamExt;
@@ -21,6 +20,7 @@ use super::{
     link::{Link, SpdyReader, Upgrade},
     to_node,
 };
+use crate::spdy;
 use crate::{KubernetesApi, Request};
 
 const V4: &str = "v4.channel.k8s.io";

@@ -9,7 +9,6 @@ use hyper_util::rt::TokioIo;
 use minipod_apiserver_http::{HttpError, HttpResponse};
 use minipod_apiserver_tunnels::streams::OUTPUT_QUEUE_CAPACITY;
 use minipod_proto::base64;
-use minipod_spdy::{self as spdy, Frame};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -27,6 +26,7 @@ use tonic::{
 };
 
 use super::framing::{Framing, UNNAMED};
+use crate::spdy::{self, Frame};
 use crate::{Request, until_refused};
 
 const SPDY: &str = "SPDY/3.1";

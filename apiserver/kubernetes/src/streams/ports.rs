@@ -11,7 +11,6 @@ use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest};
 use minipod_apiserver_tunnels::streams::Input;
 use minipod_identity::User;
 use minipod_proto::v1::{PortFrame, PortStart, port_frame::Frame};
-use minipod_spdy as spdy;
 use tokio::{sync::mpsc, task::JoinSet};
 use tokio_stream::StreamExt;
 
@@ -21,6 +20,7 @@ use super::{
     link::{Link, SpdyReader, Upgrade},
     to_node,
 };
+use crate::spdy;
 use crate::{KubernetesApi, Request, user};
 
 const IN_SPDY: &str = "portforward.k8s.io";

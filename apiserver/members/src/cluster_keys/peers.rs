@@ -1,24 +1,20 @@
 //! Finds the other API servers (*peers*), and requests their keys.
 //!
 //! Each server regularly writes a *summary*, a heartbeat record with its addresses, to the datastore. The datastore is
-//! either etcd or *embedded*, in which case each API server runs one member of it. Servers of version 0.1.0 cannot read
-//! encrypted Secrets, so this module also detects them.
+//! either etcd or *embedded*, in which case each API server runs one member of it.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use minipod_apiserver_cache::ObservedReplica;
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
-use minipod_proto::Kind;
 use minipod_proto::v1::{
-    KeyStateResponse, SharedFilesRequest, SharedFilesResponse as SharedFiles, WhoAmIRequest,
-    identities_client::IdentitiesClient, key_peers_client::KeyPeersClient,
+    KeyStateResponse, SharedFilesRequest, SharedFilesResponse as SharedFiles, key_peers_client::KeyPeersClient,
 };
 use prost::Message as _;
-use tonic::{Code, Response, Status, transport::Channel};
+use tonic::{Response, Status, transport::Channel};
 
 use super::KeyManager;
-use crate::compat::is_old_version;
 
 /// Timeout for a call. The other server responds from memory.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,16 +31,6 @@ impl Peer {
     fn request(&self) -> SharedFilesRequest {
         SharedFilesRequest { replica: self.id.clone(), key: self.seen.key.clone() }
     }
-
-    fn is_v0_1_0(&self) -> bool {
-        self.seen.relay.is_empty()
-    }
-}
-
-fn too_old(server: &str) -> ApiError {
-    ApiError::Precondition(format!(
-        "the API server {server} is of version 0.1.0, which cannot read encrypted Secrets: upgrade or stop it first"
-    ))
 }
 
 impl KeyManager {
@@ -90,24 +76,12 @@ impl KeyManager {
             .await
     }
 
-    /// The other API servers that are running. Fails if one of them is unreachable or runs version 0.1.0, because such
-    /// a server could not use a new key for Secrets.
+    /// The other API servers that are running. Fails if one of them is unreachable, because it could not use a
+    /// new key for Secrets.
     pub(super) async fn running_peers(&self) -> Result<Vec<Peer>, ApiError> {
         self.cache.wait_for_revision(self.storage.revision().await?).await?;
-        self.check_sessions().await?;
         let mut running = Vec::new();
         for peer in self.peers() {
-            if peer.is_v0_1_0() {
-                let url = format!("http://{}", peer.seen.address);
-                // With an embedded datastore, `absent_members` detects servers of version 0.1.0 instead.
-                if !self.members.is_embedded()
-                    && (self.responds_as_v0_1_0(&url).await || self.writes_summaries(&peer).await)
-                {
-                    return Err(too_old(&peer.seen.address));
-                }
-                continue;
-            }
-
             let Err(status) = self.state_of(&peer).await else {
                 running.push(peer);
                 continue;
@@ -125,33 +99,6 @@ impl KeyManager {
         Ok(running)
     }
 
-    /// Fails if a node is connected to a server of version 0.1.0 that has no summary yet. Such a server writes its
-    /// first summary some seconds after the first node connects. Until then, it appears only in the record of that
-    /// node's session (control stream).
-    async fn check_sessions(&self) -> Result<(), ApiError> {
-        let replicas = self.cache.replicas();
-        let sessions = self.cache.all(Kind::Node).into_iter().filter_map(|node| self.cache.session_of(&node.key));
-        let unknown: BTreeSet<String> = sessions
-            .filter(|seen| !replicas.contains_key(&seen.record.replica))
-            .map(|seen| seen.record.relay.clone())
-            .collect();
-
-        // With an embedded datastore, `absent_members` checks these servers instead.
-        for relay in unknown.iter().filter(|_| !self.members.is_embedded()) {
-            if self.responds_as_v0_1_0(relay).await {
-                return Err(too_old(relay));
-            }
-        }
-
-        Ok(())
-    }
-
-    async fn responds_as_v0_1_0(&self, url: &str) -> bool {
-        let ask = |channel| async { IdentitiesClient::new(channel).who_am_i(WhoAmIRequest {}).await };
-        let response = self.call(url, ask).await;
-        response.is_err_and(|status| status.code() == Code::Unimplemented)
-    }
-
     /// Determines whether a peer is still running. Waits until the peer writes its next summary (returns true) or that
     /// summary is overdue (returns false). An existing summary is not proof, because the summary of a killed server
     /// stays for a while.
@@ -166,12 +113,9 @@ impl KeyManager {
         }
     }
 
-    /// The names of the embedded datastore's members that do not respond. Fails if a member runs version 0.1.0.
+    /// The names of the embedded datastore's members that do not respond.
     pub(super) async fn absent_members(&self) -> Result<Vec<String>, ApiError> {
         let members = if self.members.is_embedded() { self.members.report().await? } else { Vec::new() };
-        if let Some(old) = members.iter().find(|member| is_old_version(member)) {
-            return Err(too_old(&old.name));
-        }
         Ok(members.into_iter().filter(|member| member.status.is_none()).map(|member| member.name).collect())
     }
 }

@@ -38,7 +38,7 @@ impl KeyManager {
     pub async fn rotate(&self, discard_lost: bool) -> Result<RotateKeyResponse, ApiError> {
         let (before, guard) = self.storage.encryption().await?;
         let absent = self.absent_members().await?;
-        check_absent(&absent, before.key.is_some(), discard_lost)?;
+        check_absent(&absent, discard_lost)?;
         let peers = self.running_peers().await?;
         self.fetch_keys().await?;
         let lost: Vec<Item> =
@@ -192,16 +192,14 @@ fn name(item: &Item) -> String {
 }
 
 /// Decides whether a rotation may proceed although the datastore members in `absent` do not respond.
-fn check_absent(absent: &[String], is_encrypted: bool, discard_lost: bool) -> Result<(), ApiError> {
-    let (member, doubt) = match absent.first() {
-        Some(member) if !is_encrypted => (member, "be of version 0.1.0, which cannot read encrypted Secrets"),
-        Some(member) if discard_lost => (member, "have the keys that seem lost"),
-        _ => return Ok(()),
-    };
-    Err(ApiError::Precondition(format!(
-        "member {member} does not respond, and may {doubt}: start it, or remove it with: minictl store member remove \
-         {member}"
-    )))
+fn check_absent(absent: &[String], discard_lost: bool) -> Result<(), ApiError> {
+    match absent.first() {
+        Some(member) if discard_lost => Err(ApiError::Precondition(format!(
+            "member {member} does not respond, and may have the keys that seem lost: start it, or remove it with: \
+             minictl store member remove {member}"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]
@@ -209,10 +207,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_later_lossless_rotation_proceeds_while_a_member_is_unavailable() {
-        for (is_encrypted, discard_lost, goes_on) in [(true, false, true), (false, false, false), (true, true, false)] {
-            assert!(check_absent(&[], is_encrypted, discard_lost).is_ok());
-            assert_eq!(check_absent(&["c".into()], is_encrypted, discard_lost).is_ok(), goes_on);
-        }
+    fn only_a_lossless_rotation_proceeds_while_a_member_is_unavailable() {
+        assert!(check_absent(&[], true).is_ok());
+        assert!(check_absent(&["c".into()], false).is_ok());
+        assert!(check_absent(&["c".into()], true).is_err());
     }
 }

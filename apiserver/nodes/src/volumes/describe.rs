@@ -104,8 +104,7 @@ fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<DescribedVo
 fn bound_volume(view: &dyn ClusterView, pod: &Pod, claim: &PersistentVolumeClaim) -> Result<PersistentVolume, String> {
     let object = view.get(Kind::PersistentVolume, claim.volume_name());
     let volume = object.as_ref().and_then(|object| PersistentVolume::read(object.as_document()?));
-    let Some(volume) = volume.filter(|volume| claim.is_bound() && volume.is_bound_to(claim) && !volume.is_inactive())
-    else {
+    let Some(volume) = volume.filter(|volume| claim.is_bound() && volume.is_bound_to(claim)) else {
         return Err(format!("persistentvolumeclaim {:?} is not bound to a PersistentVolume", claim.name()));
     };
 

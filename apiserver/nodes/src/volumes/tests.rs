@@ -14,7 +14,7 @@ const OBJECTS: &str = "\
   {name: inline, csi: {driver: d, volumeAttributes: {own: kept, csi.storage.k8s.io/pod.name: other}}}]}}
 {kind: PersistentVolumeClaim, metadata: {name: c, namespace: team, uid: u}, spec: {volumeName: pv}, \
   status: {phase: Bound, allocatedResourceStatuses: {storage: NodeResizePending}}}
-{kind: PersistentVolume, metadata: {name: pv, annotations: {minipod.dev/enforced: 'true'}}, spec: {\
+{kind: PersistentVolume, metadata: {name: pv}, spec: {\
   claimRef: {uid: u}, capacity: {storage: 1Ki}, accessModes: [ReadWriteOnce], \
   nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: rack, operator: Exists}]}]}}, \
   csi: {driver: d, volumeHandle: h, fsType: ext4, nodeStageSecretRef: {namespace: admin, name: s}}}}
@@ -65,7 +65,6 @@ fn a_node_gets_only_a_volume_that_its_pod_may_use() {
     assert!(csi.stage_secrets["key"] == "a" && csi.needs_attachment && csi.pod_attributes.is_empty(), "{csi:?}");
     for (volume, from, to, reason) in [
         ("v", "claimRef: {uid: u}", "claimRef: {uid: other}", "is not bound"),
-        ("v", "minipod.dev/enforced", "of-an-earlier-release", "is not bound"),
         ("v", "rack: one", "row: one", "NodeAffinity check failed"),
         ("v", "admin, name: s", "admin, name: t", "secret \"t\" not found"),
         ("v", "YQ==", "/w==", "binary data"),

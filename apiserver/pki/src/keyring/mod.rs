@@ -6,8 +6,7 @@
 //! ```
 //!
 //! An unencrypted value is a protobuf message, which never begins with a zero byte. So the first byte shows whether a
-//! value is encrypted. The zero byte also makes minipod 0.1.0, which has no encryption, fail on the value instead of
-//! reading an empty Secret.
+//! value is encrypted.
 
 use std::{fmt, str::FromStr};
 
