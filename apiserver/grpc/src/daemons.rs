@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::keys;
-use minipod_apiserver_tunnels::{Tunnel, Tunnels, relay::Dialer, servers};
-use minipod_proto::{Kind, v1::open_stream::Request};
+use minipod_apiserver_tunnels::{NodeCall, Tunnels, relay::Dialer, servers};
+use minipod_proto::Kind;
 use tonic::{Code, Status, transport::Channel};
 
 /// The ways to the cluster's agents and API servers.
@@ -41,18 +41,27 @@ impl Daemons {
         self.dialer.connect(relay).await.map_err(Status::unavailable)
     }
 
-    pub(crate) async fn open_tunnel(&self, node: &str, request: Request) -> Result<Tunnel, Status> {
+    /// Calls a node's agent. If it is unreachable or too slow, the error is `FAILED_PRECONDITION`.
+    pub(crate) async fn call_agent<C: NodeCall>(
+        &self,
+        node: &str,
+        request: C,
+        timeout: Duration,
+    ) -> Result<C::Response, Status> {
         let node = keys::object_key(Kind::Node, "", node)?;
-        Ok(self.tunnels.open(&node, request, "").await?)
+        self.tunnels.call(&node, request, timeout).await.map_err(of_other_daemon)
     }
 }
 
-/// Waits for another daemon's response. If that daemon is unreachable or too slow, the error is `FAILED_PRECONDITION`.
+/// Waits for an API server's response. If it is unreachable or too slow, the error is `FAILED_PRECONDITION`.
 pub(crate) async fn within<T>(timeout: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     match tokio::time::timeout(timeout, call).await {
-        // A client treats UNAVAILABLE as a failure of this server, and would switch to another one.
-        Ok(Err(error)) if error.code() == Code::Unavailable => Err(Status::failed_precondition(error.message())),
-        Ok(response) => response,
+        Ok(response) => response.map_err(of_other_daemon),
         Err(_) => Err(Status::failed_precondition(format!("no response within {} s", timeout.as_secs()))),
     }
+}
+
+/// A client treats UNAVAILABLE as a failure of this server, and would switch to another one.
+fn of_other_daemon(status: Status) -> Status {
+    if status.code() == Code::Unavailable { Status::failed_precondition(status.message()) } else { status }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_tunnels::streams::FIRST_MESSAGE_TIMEOUT;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
 use minipod_component_base::trace;
 use minipod_identity::{FIELD_MANAGER, User};
@@ -14,16 +13,7 @@ use minipod_proto::{
     v1::{Object, ResizeRequest},
     validate,
 };
-use tonic::{Request, Streaming};
-
-/// The first message of a stream. It is empty if the client sends none in time.
-pub async fn first_message<T: Default>(stream: &mut Streaming<T>) -> T {
-    if let Ok(Ok(Some(first))) = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, stream.message()).await {
-        first
-    } else {
-        T::default()
-    }
-}
+use tonic::Request;
 
 /// The write parameters that come from the request headers.
 pub struct WriteParams {

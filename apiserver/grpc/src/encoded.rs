@@ -14,6 +14,7 @@ use std::{
 use bytes::Buf;
 use minipod_apiserver_cache::wire::{Encoded, EncodedEvent, EncodedList, EncodedObject};
 use minipod_apiserver_nodes::reports::{Inbound, InboundStream};
+use minipod_apiserver_runtime::grpc::REQUEST_LIMIT_BYTES;
 use minipod_proto::v1::{
     CreateRequest, ListRequest, WatchRequest, nodes_server::NodesServer, objects_server::ObjectsServer,
 };
@@ -28,7 +29,7 @@ use tonic::{
 use tower::service_fn;
 
 use crate::decode::WriteParams;
-use crate::{REQUEST_LIMIT_BYTES, frames, nodes::NodesApi, objects::ObjectsApi};
+use crate::{frames, nodes::NodesApi, objects::ObjectsApi};
 
 /// A codec that writes [`Encoded`] messages and reads prost messages.
 struct PreEncodedCodec<E, D>(PhantomData<fn() -> (E, D)>);

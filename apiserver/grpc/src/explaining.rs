@@ -13,13 +13,15 @@ use std::{
     time::Duration,
 };
 
+use minipod_apiserver_binding::SchedulerLink;
+use minipod_apiserver_runtime::grpc::first_message;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::{grpc_service, lock};
 use minipod_proto::{
     Kind, Resource, defaults,
     v1::{
-        ExplainRequest, Explanation, FitRequest, FitResponse, Pod, SchedulerMessage, SchedulerQuestion, Time,
+        ExplainRequest, Explanation, FitRequest, FitResponse, Pod, SchedulerMessage, SchedulerQuestion,
         explaining_server::Explaining,
         scheduler_message::{Failure, Message},
         scheduler_question::{Explain, Question},
@@ -28,8 +30,6 @@ use minipod_proto::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
-
-use crate::decode::first_message;
 
 /// Timeout for a scheduler's response. A scheduler that does not respond may be stopped, so the query then goes to
 /// another scheduler of the same name.
@@ -48,18 +48,6 @@ const COPIES_LIMIT: i32 = 10_000;
 pub struct ExplainingApi {
     chain: Arc<WriteChain>,
     schedulers: Arc<Schedulers>,
-}
-
-/// The connection between this server and the default schedulers.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum SchedulerLink {
-    /// None has connected yet. One may be running, but using another API server or the Kubernetes HTTP API.
-    #[default]
-    Unknown,
-    /// At least one has an open stream.
-    Connected,
-    /// The last one disconnected at this time.
-    LeftAt(Time),
 }
 
 /// The schedulers that have an open stream to this server.

@@ -1,24 +1,24 @@
 //! The `Identities` gRPC service: reports who a caller is and what they may do, issues and reviews tokens, and signs
 //! certificates for machines that join.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc};
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_auth::{
     Caller, Peer,
     join_tokens::{Daemon, TokenRecord, USED},
     reviews::Review,
-    tokens::TokenParams,
 };
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_members::Members;
-use minipod_apiserver_nodes::encryption_stage;
+use minipod_apiserver_nodes::pod_tokens::token_of_pod;
 use minipod_apiserver_pki::{Pki, SharedPki};
 use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::{
-    servers::{second_addresses, secure_addresses, without_encryption},
+    servers::{second_addresses, secure_addresses},
     sessions::Identity,
 };
-use minipod_apiserver_write::chain::WriteChain;
+use minipod_apiserver_write::{chain::WriteChain, registry::Registry};
 use minipod_component_base::grpc_service;
 use minipod_identity::{
     User,
@@ -33,18 +33,15 @@ use minipod_proto::{
     accounts::{self, DEFAULT_LIFE_S, TokenSpec},
     v1::{
         CanIRequest, CanIResponse, CreateJoinTokenRequest, CreateJoinTokenResponse, CreateTokenRequest,
-        DeleteJoinTokenRequest, DeleteJoinTokenResponse, EncryptionStage, JoinRequest, JoinResponse, JoinTokenInfo,
-        ListJoinTokensRequest, ListJoinTokensResponse, Pod, PodTokenRequest, RenewRequest, ReviewTokenRequest,
-        ReviewTokenResponse, Time, TokenResponse, WhoAmIRequest, WhoAmIResponse, identities_server,
+        DeleteJoinTokenRequest, DeleteJoinTokenResponse, JoinPreview, JoinRequest, JoinResponse, JoinTokenInfo,
+        JoiningMachine, ListJoinTokensRequest, ListJoinTokensResponse, PodTokenRequest, RenewRequest,
+        ReviewTokenRequest, ReviewTokenResponse, Time, TokenResponse, WhoAmIRequest, WhoAmIResponse, identities_server,
     },
 };
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use crate::{
-    daemon_certificates::SigningRequest, machine_names::NameCheck, open_ports::join_preview, port_probes,
-    unencrypted_joins,
-};
+use crate::{daemon_certificates::SigningRequest, machine_names::NameCheck, port_probes, unencrypted_joins};
 
 /// Default lifetime of a join token, in seconds.
 const DAY_S: i64 = 86_400;
@@ -55,15 +52,14 @@ const MAX_TOKEN_USES: i32 = 10_000;
 /// Maximum number of attempts to record a token's use. An attempt fails if another machine uses the token at the same
 /// time.
 const ATTEMPTS: usize = 20;
-/// How long a request for a pod's token waits for the signing key. A server that has just started may lack the key.
-const KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
-const MACHINE_NEEDS_UPGRADE: &str = "it is for a machine that is API server and node, which this minictl does not \
-    know; install the cluster's version of minipod, or join twice, with tokens --for=apiserver and --for=node";
-const SERVER_NEEDS_UPGRADE: &str = "it is for an API server of a cluster that encrypts its network, and this minipod \
-    is too old for that; install the cluster's version of minipod";
+const SERVER_WITHOUT_LEVELS: &str = "the joining API server reports no levels, so this cluster does not support its \
+    release: install the cluster's release on that machine with install.sh, and join again";
 const MACHINE_NEEDS_MINICTL: &str = "it is for a machine that is API server and node; use it with `minictl join`, or \
     make one for a node: minictl token create";
+
+/// Describes what a joining machine would open to the network. The last argument says whether it runs an API server.
+pub type PreviewJoin = fn(&Registry, JoiningMachine, bool) -> BoxFuture<'_, Result<JoinPreview, Status>>;
 
 /// The `Identities` gRPC service.
 pub struct IdentitiesApi {
@@ -75,6 +71,8 @@ pub struct IdentitiesApi {
     pub own: Identity,
     /// The datastore's members.
     pub members: Members,
+    /// For the dry run of a join.
+    pub preview_join: PreviewJoin,
 }
 
 impl IdentitiesApi {
@@ -105,18 +103,6 @@ impl IdentitiesApi {
     /// Handles a `dryRun` request. `seen` is its source address.
     async fn dry_run(&self, request: &JoinRequest, seen: Option<SocketAddr>) -> Result<JoinResponse, Status> {
         let daemon = self.examine_token(&request.token).await?;
-        if daemon == Daemon::Machine && !request.knows_machine_tokens {
-            return Err(refused(&MACHINE_NEEDS_UPGRADE));
-        }
-
-        // An old API server would drop the WireGuard keys of the Nodes that it writes, and send new nodes no encryption
-        // stage (the WireGuard rollout phase).
-        if daemon == Daemon::ApiServer
-            && !request.knows_machine_tokens
-            && encryption_stage::read(&self.chain.registry.storage).await?.stage != EncryptionStage::Off
-        {
-            return Err(refused(&SERVER_NEEDS_UPGRADE));
-        }
 
         let mut unreachable_ports = Vec::new();
         let mut store_peers = Vec::new();
@@ -139,7 +125,7 @@ impl IdentitiesApi {
             }
 
             let joining = request.joining.clone().unwrap_or_default();
-            preview = Some(join_preview(&self.chain.registry, joining, daemon.is_api_server()).await?);
+            preview = Some((self.preview_join)(&self.chain.registry, joining, daemon.is_api_server()).await?);
         }
 
         Ok(JoinResponse {
@@ -211,22 +197,6 @@ impl IdentitiesApi {
 
     fn name_check<'a>(&'a self, request: &'a JoinRequest, seen: Option<SocketAddr>) -> NameCheck<'a> {
         NameCheck::new(&self.chain.registry, &self.members, request, seen.map(|address| address.ip()))
-    }
-
-    /// Issues a ServiceAccount token bound to the pod. An empty audience means the API server, and 0 seconds the
-    /// default lifetime.
-    pub(crate) async fn token_of_pod(
-        &self,
-        pod: &Pod,
-        audience: String,
-        seconds: i64,
-    ) -> Result<TokenResponse, Status> {
-        // The code is not UNAVAILABLE, so that the agent can distinguish a missing key from an unreachable server.
-        let no_key = |_| Status::failed_precondition("this API server has no key for tokens yet");
-        tokio::time::timeout(KEY_TIMEOUT, self.pki.wait()).await.map_err(no_key)?;
-        let objects = self.chain.token_objects_of(pod).await?;
-        let audiences = Some(audience).filter(|audience| !audience.is_empty()).into_iter().collect();
-        self.chain.access.make_token(TokenParams { objects, audiences, seconds })
     }
 }
 
@@ -321,7 +291,7 @@ impl IdentitiesApi {
                 "audience, expirationSeconds: found {audience:?}, {life_s}: want those of a token that pod {key} mounts"
             ))
         })?;
-        Ok(Response::new(self.token_of_pod(pod, audience, expiration_seconds).await?))
+        Ok(Response::new(token_of_pod(&self.chain, &self.pki, pod, audience, expiration_seconds).await?))
     }
 
     async fn review_token(
@@ -351,15 +321,6 @@ impl IdentitiesApi {
         }
 
         self.chain.registry.cache.wait_until_loaded().await?;
-        if daemon == Daemon::Machine
-            && let Some(old) = without_encryption(&self.chain.registry.cache).first()
-        {
-            return Err(Status::failed_precondition(format!(
-                "the API server at {old} is too old for a token for a machine; upgrade it, or let the machine join \
-                 twice, with tokens --for=apiserver and --for=node"
-            )));
-        }
-
         let pki = self.pki()?;
         let servers = self.servers()?;
         let authority =
@@ -427,6 +388,11 @@ impl IdentitiesApi {
             && self.examine_token(&request.token).await? == Daemon::Node
         {
             return Err(refusal);
+        }
+
+        // Every release that has levels describes its machine. Any other would misread the datastore.
+        if request.joining.is_none() && self.examine_token(&request.token).await?.is_api_server() {
+            return Err(Status::failed_precondition(SERVER_WITHOUT_LEVELS));
         }
 
         let mut member_admission = None;

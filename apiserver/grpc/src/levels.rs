@@ -18,8 +18,6 @@ use minipod_proto::v1::{
 };
 use tonic::{Request, Response, Status};
 
-use crate::open_ports::changes_of_finish;
-
 /// The most changes in an error message, which travels in a header. `minictl problems` has all.
 const MAX_LISTED: usize = 12;
 
@@ -31,6 +29,8 @@ pub struct ClusterLevelsApi {
     pub own: Identity,
     /// The datastore's members.
     pub members: Members,
+    /// Finds how the level that closes the cluster by default changes who reaches it.
+    pub changes_of_finish: fn(&Registry) -> BTreeSet<AccessChange>,
 }
 
 grpc_service! {
@@ -57,6 +57,7 @@ impl ClusterLevelsApi {
         self.registry.catch_up().await?;
         if request.level >= CLOSED_LEVEL {
             let registry = Arc::clone(&self.registry);
+            let changes_of_finish = self.changes_of_finish;
             let changes = tokio::task::spawn_blocking(move || changes_of_finish(&registry)).await;
             require_acknowledgement(
                 &changes.map_err(|error| Status::internal(error.to_string()))?,

@@ -65,7 +65,7 @@ impl<'a> NameCheck<'a> {
     /// `source` is the request's source address.
     pub fn new(registry: &'a Registry, members: &'a Members, request: &'a JoinRequest, source: Option<IpAddr>) -> Self {
         let mut joining = request.joining.clone().unwrap_or_default();
-        // A daemon behind NAT does not know this address, and version 0.1.2 sends none at all.
+        // A daemon behind NAT does not know this address.
         joining.hosts.extend(source.map(|source| source.to_string()));
 
         NameCheck { registry, members, request, joining, is_local: source.is_some_and(ip::routes_to_this_host) }

@@ -1,67 +1,30 @@
-//! The `Nodes` gRPC service, with which agents register, open sessions and open tunnels, and the `NodeAccess` gRPC
-//! service, with which operators send requests to nodes.
+//! The `Nodes` gRPC service, with which agents register, open sessions and open tunnels.
 //!
 //! A *session* is an agent's long-lived control stream. A *tunnel* is a stream that the agent opens to serve a single
 //! request, such as exec or logs.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{pin::Pin, sync::Arc};
 
 use minipod_apiserver_auth::{AccessControl, Caller, Peer};
 use minipod_apiserver_cache::wire;
 use minipod_apiserver_nodes::{
-    history, labels,
+    labels,
     register::Registrar,
     reports::{Inbound, InboundStream},
     session::{self, SessionContext},
 };
-use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
-use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
-    v1::{
-        AcceptNodeRequest, AcceptNodeResponse, AgentMessage, RegisterRequest, RegisterResponse, ServerMessage,
-        TunnelFrame, node_access_server, nodes_server, open_stream::Request as RequestKind,
-    },
+    v1::{AgentMessage, RegisterRequest, RegisterResponse, ServerMessage, TunnelFrame, nodes_server},
 };
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::daemon_certificates;
 use crate::withheld::{self, MessageStream};
-
-/// Timeout for the agent's response to `Accept`, which admits a node that has pods from another cluster. The agent only
-/// has to write a small file.
-const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The `NodeAccess` gRPC service.
-pub struct NodeAccessApi {
-    /// The datastore and its cache.
-    pub registry: Arc<Registry>,
-    /// The tunnels to the node agents.
-    pub tunnels: Arc<Tunnels>,
-}
-
-grpc_service! {
-    impl node_access_server::NodeAccess for NodeAccessApi {
-        fn accept(AcceptNodeRequest) -> AcceptNodeResponse;
-    }
-}
-
-impl NodeAccessApi {
-    async fn accept(&self, request: Request<AcceptNodeRequest>) -> Result<Response<AcceptNodeResponse>, Status> {
-        let request = request.into_inner();
-        let node = keys::object_key(Kind::Node, "", &request.node)?;
-        history::accept_loss(&self.registry, &node).await?;
-
-        let tunnel = self.tunnels.open(&node, RequestKind::Accept(request), "").await?;
-        let late =
-            |_| Status::deadline_exceeded(format!("node {node} did not respond within {} s", ACCEPT_TIMEOUT.as_secs()));
-        tokio::time::timeout(ACCEPT_TIMEOUT, tunnel.last_response(|_| Some(()))).await.map_err(late)??;
-        Ok(Response::new(AcceptNodeResponse {}))
-    }
-}
 
 /// The `Nodes` gRPC service.
 pub struct NodesApi {

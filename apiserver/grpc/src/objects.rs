@@ -71,7 +71,7 @@ impl ObjectsApi {
         let request = params.request(Operation::Update, kind).with_subresource(subresource).with_dry_run(dry_run);
         let edit = |old: &Object| Ok(replacement(old, &sent, subresource));
         match self.chain.update(&request, &key, &edit).await {
-            // Older clients rely on NOT_FOUND to learn that the object they read has been deleted.
+            // With a uid, NOT_FOUND tells the client that the object which it read has been deleted.
             Err(error) if request.falls_back_to_create(&error) && sent.meta().uid.is_empty() => {}
             updated => return Ok(Response::new(updated?)),
         }

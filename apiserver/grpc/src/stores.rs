@@ -1,20 +1,32 @@
-//! The `Stores` and `StoreAdmin` gRPC services: datastore status, snapshots and membership changes.
+//! The `Stores` and `StoreAdmin` gRPC services: datastore status, snapshots, membership changes, and what
+//! follows a restore or a migration.
 
-use std::{pin::Pin, sync::Arc};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
-use minipod_apiserver_members::{Members, compat::is_old_version, joining::MemberAdmission};
-use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_members::{Members, joining::MemberAdmission};
+use minipod_apiserver_migrate::set_aside;
+use minipod_apiserver_nodes::history;
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
-use minipod_proto::v1::{
-    StoreAddMemberRequest, StoreMembers, StoreRemoveMemberRequest, StoreSnapshotPiece, StoreSnapshotRequest,
-    StoreStatus, StoreStatusRequest, store_admin_server::StoreAdmin, stores_server::Stores,
+use minipod_proto::{
+    Kind,
+    v1::{
+        AcceptNodeRequest, AcceptNodeResponse, DiscardSetAsideRequest, DiscardSetAsideResponse, ListSetAsideRequest,
+        ReopenClusterRequest, ReopenClusterResponse, SetAsideList, StoreAddMemberRequest, StoreMembers,
+        StoreRemoveMemberRequest, StoreSnapshotPiece, StoreSnapshotRequest, StoreStatus, StoreStatusRequest,
+        store_admin_server::StoreAdmin, stores_server::Stores,
+    },
 };
 use minipod_store::replica::run::with_causes;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 
 use crate::machine_names;
+
+/// Timeout for the agent's response to `AcceptNode`. The agent only has to write a small file.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The gRPC services Stores and StoreAdmin.
 #[derive(Clone)]
@@ -23,6 +35,8 @@ pub struct StoresApi {
     pub registry: Arc<Registry>,
     /// The datastore's members.
     pub members: Members,
+    /// The tunnels to the node agents.
+    pub tunnels: Arc<Tunnels>,
 }
 
 grpc_service! {
@@ -34,14 +48,7 @@ grpc_service! {
 impl StoresApi {
     async fn status(&self, _: Request<StoreStatusRequest>) -> Result<Response<StoreStatus>, Status> {
         let kind = if self.members.is_embedded() { "embedded" } else { "etcd" }.to_owned();
-        let mut store_status = StoreStatus { kind, members: self.members.report().await?, servers: Vec::new() };
-        if store_status.members.iter().any(is_old_version) {
-            store_status.servers =
-                self.registry.cache.replicas().into_values().map(|replica| replica.address).collect();
-            store_status.servers.sort_unstable();
-            store_status.servers.dedup();
-        }
-        Ok(Response::new(store_status))
+        Ok(Response::new(StoreStatus { kind, members: self.members.report().await? }))
     }
 }
 
@@ -53,6 +60,10 @@ grpc_service! {
         fn snapshot(StoreSnapshotRequest) -> SnapshotStream;
         fn add_member(StoreAddMemberRequest) -> StoreMembers;
         fn remove_member(StoreRemoveMemberRequest) -> StoreMembers;
+        fn reopen(ReopenClusterRequest) -> ReopenClusterResponse;
+        fn accept_node(AcceptNodeRequest) -> AcceptNodeResponse;
+        fn list_set_aside(ListSetAsideRequest) -> SetAsideList;
+        fn discard_set_aside(DiscardSetAsideRequest) -> DiscardSetAsideResponse;
     }
 }
 
@@ -102,5 +113,33 @@ impl StoresApi {
         }
 
         Ok(Response::new(StoreMembers { members }))
+    }
+
+    async fn reopen(&self, _: Request<ReopenClusterRequest>) -> Result<Response<ReopenClusterResponse>, Status> {
+        let was_closed = self.registry.storage.reopen_cluster().await.map_err(ApiError::from)?;
+        self.registry.catch_up().await?;
+
+        Ok(Response::new(ReopenClusterResponse { was_closed }))
+    }
+
+    async fn accept_node(&self, request: Request<AcceptNodeRequest>) -> Result<Response<AcceptNodeResponse>, Status> {
+        let request = request.into_inner();
+        let node = keys::object_key(Kind::Node, "", &request.node)?;
+        history::accept_loss(&self.registry, &node).await?;
+
+        self.tunnels.call(&node, request, ACCEPT_TIMEOUT).await?;
+        Ok(Response::new(AcceptNodeResponse {}))
+    }
+
+    async fn list_set_aside(&self, _: Request<ListSetAsideRequest>) -> Result<Response<SetAsideList>, Status> {
+        Ok(Response::new(SetAsideList { entries: set_aside::list(&self.registry.storage).await? }))
+    }
+
+    async fn discard_set_aside(
+        &self,
+        request: Request<DiscardSetAsideRequest>,
+    ) -> Result<Response<DiscardSetAsideResponse>, Status> {
+        set_aside::discard(&self.registry.storage, &request.get_ref().id).await?;
+        Ok(Response::new(DiscardSetAsideResponse {}))
     }
 }

@@ -3,13 +3,10 @@
 
 use std::time::Duration;
 
-use minipod_apiserver_tunnels::frame;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
-    ListUpgradeServersRequest, MachineRequest, MachineStatus, MachineStatusRequest, UpgradeServerList,
+    ListUpgradeServersRequest, MachineRequest, MachineStatus, UpgradeServerList,
     machine_request::{Action, Daemon},
-    open_stream::Request as RequestKind,
-    tunnel_frame::Frame,
     upgrade_peers_client::UpgradePeersClient,
     upgrade_peers_server::UpgradePeers,
     upgrades_server::Upgrades,
@@ -48,29 +45,22 @@ impl UpgradesApi {
     /// When that daemon cannot be reached, or its machine refuses.
     pub async fn perform(&self, request: MachineRequest) -> Result<MachineStatus, Status> {
         let is_quick = matches!(request.action, Some(Action::Status(_) | Action::Keys(_)));
-        within(if is_quick { STATUS_TIMEOUT } else { ACTION_TIMEOUT }, self.forward(request)).await
-    }
+        let timeout = if is_quick { STATUS_TIMEOUT } else { ACTION_TIMEOUT };
 
-    async fn forward(&self, request: MachineRequest) -> Result<MachineStatus, Status> {
         match request.daemon.clone() {
-            Some(Daemon::Node(node)) => self.call_agent(&node, request).await,
-            Some(Daemon::Server(name)) if name == self.0.own_name() => minipod_installation::serve(request).await,
-            Some(Daemon::Server(name)) => {
-                let channel = self.0.connect_to_server(&name).await?;
-                Ok(UpgradePeersClient::new(channel).call(request).await?.into_inner())
-            }
+            Some(Daemon::Node(node)) => self.0.call_agent(&node, request, timeout).await,
+            Some(Daemon::Server(name)) => within(timeout, self.call_server(&name, request)).await,
             None => Err(Status::invalid_argument("daemon: missing; set node or server")),
         }
     }
 
-    async fn call_agent(&self, node: &str, request: MachineRequest) -> Result<MachineStatus, Status> {
-        let tunnel = self.0.open_tunnel(node, RequestKind::Machine(MachineStatusRequest {})).await?;
-        // An agent that has closed the tunnel has sent the reason.
-        let _ = tunnel.outbound.send(frame(Frame::MachineRequest(request))).await;
+    async fn call_server(&self, name: &str, request: MachineRequest) -> Result<MachineStatus, Status> {
+        if name == self.0.own_name() {
+            return minipod_installation::serve(request).await;
+        }
 
-        let status_in = |frame| if let Frame::MachineStatus(status) = frame { Some(status) } else { None };
-        let status = tunnel.last_response(status_in).await?;
-        status.ok_or_else(|| Status::unavailable("the stream has ended without a response"))
+        let channel = self.0.connect_to_server(name).await?;
+        Ok(UpgradePeersClient::new(channel).call(request).await?.into_inner())
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! A session (the stream to a node's agent) normally begins with a snapshot of all pods of the node. The agent then
 //! stops the pods and forgets the Secrets that it did not receive. So if a pod must be withheld, the server sends no
-//! snapshot, and sends the other pods one by one. Without a snapshot, the agent keeps its pods and Secrets, even in
-//! version 0.1.0. The session closes when the missing key arrives, and the next session begins with a snapshot.
+//! snapshot, and sends the other pods one by one. Without a snapshot, the agent keeps its pods and Secrets.
+//! The session closes when the missing key arrives, and the next session begins with a snapshot.
 
 use std::sync::Arc;
 

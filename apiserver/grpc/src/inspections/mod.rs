@@ -1,5 +1,14 @@
-//! The `Inspections` gRPC service: the actual state of the datastore and the nodes, for `minictl check`. The API server
-//! only collects the data, and the client evaluates it.
+//! The `Inspections` gRPC service: what the datastore, the nodes and their pods do now, and no stored object shows. The
+//! API server only collects the data, and the client evaluates it.
+//!
+//! | module | serves |
+//! |---|---|
+//! | this one | `minictl check` and `minictl top` |
+//! | `timelines` | the stages of a pod's start, and the clients of a pod that can sleep |
+//! | [`scrubbing`] | `minictl scrub` |
+
+pub mod scrubbing;
+mod timelines;
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,21 +19,25 @@ use minipod_apiserver_storage::{
     keys::{self, ParsedKey},
     ledger::Ledger,
 };
-use minipod_apiserver_tunnels::{Tunnels, servers};
+use minipod_apiserver_tunnels::servers;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
     v1::{
-        InspectMembersRequest, InspectNodeRequest, InspectStoreRequest, MembersInspection, NodeInspection, StorePiece,
-        StoredLedger, StoredObject, inspections_server::Inspections, open_stream::Request as RequestKind,
-        stored_ledger, tunnel_frame::Frame,
+        InspectMembersRequest, InspectNodeRequest, InspectStoreRequest, ListScrubServersRequest, MembersInspection,
+        NodeInspection, PodUse, PodUseRequest, ScrubRequest, ScrubServerList, ScrubStatus, StorePiece, StoredLedger,
+        StoredObject, Timeline, TimelineRequest, UsageReport, UsageRequest, inspections_server::Inspections,
+        stored_ledger,
     },
 };
+use minipod_scrub::Scrubber;
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
+
+use crate::daemons::Daemons;
 
 /// Timeout for a node's response. The agent reads a few small files for each pod.
 const NODE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -41,8 +54,10 @@ pub struct InspectionsApi {
     pub registry: Arc<Registry>,
     /// The datastore's members.
     pub members: Members,
-    /// The tunnels to the node agents.
-    pub tunnels: Arc<Tunnels>,
+    /// Reaches the agents and the other API servers.
+    pub daemons: Daemons,
+    /// This server's scrubber.
+    pub scrubber: Arc<Scrubber>,
 }
 
 type StoreStream = ReceiverStream<Result<StorePiece, Status>>;
@@ -53,6 +68,12 @@ grpc_service! {
         fn store(InspectStoreRequest) -> StoreStream;
         fn members(InspectMembersRequest) -> MembersInspection;
         fn node(InspectNodeRequest) -> NodeInspection;
+        fn node_usage(UsageRequest) -> UsageReport;
+        fn pod_usage(UsageRequest) -> UsageReport;
+        fn pod_timeline(TimelineRequest) -> Timeline;
+        fn get_pod_use(PodUseRequest) -> PodUse;
+        fn list_scrub_servers(ListScrubServersRequest) -> ScrubServerList;
+        fn scrub(ScrubRequest) -> ScrubStatus;
     }
 }
 
@@ -64,7 +85,7 @@ impl InspectionsApi {
             revision,
             now_ms: self.registry.now().unix_ms(),
             settings: self.registry.settings.known().await?.flags(),
-            servers: servers::flags_of_running(self.tunnels.identity(), &self.registry.cache),
+            servers: servers::flags_of_running(self.daemons.tunnels.identity(), &self.registry.cache),
             ..StorePiece::default()
         };
 
@@ -94,23 +115,16 @@ impl InspectionsApi {
 
     async fn node(&self, request: Request<InspectNodeRequest>) -> Result<Response<NodeInspection>, Status> {
         let request = request.into_inner();
-        let node = keys::object_key(Kind::Node, "", &request.node)?;
+        let node = request.node.clone();
+        self.daemons.call_agent(&node, request, NODE_TIMEOUT).await.map(Response::new)
+    }
 
-        // A client treats UNAVAILABLE as a failure of the API server, and would switch to another server.
-        let unreachable = |status: Status| match status.code() {
-            tonic::Code::Unavailable => Status::failed_precondition(status.message()),
-            _ => status,
-        };
+    async fn node_usage(&self, request: Request<UsageRequest>) -> Result<Response<UsageReport>, Status> {
+        Ok(Response::new(self.daemons.tunnels.usage_of_nodes(&self.registry.storage, request.get_ref()).await?))
+    }
 
-        let response = async {
-            let tunnel = self.tunnels.open(&node, RequestKind::Inspect(request), "").await?;
-            let inspection_in = |frame| if let Frame::Inspection(found) = frame { Some(found) } else { None };
-            let found = tunnel.last_response(inspection_in).await?;
-            found.ok_or_else(|| Status::unavailable("the stream has ended without a response"))
-        };
-        let late =
-            |_| Status::failed_precondition(format!("node {node} did not respond within {} s", NODE_TIMEOUT.as_secs()));
-        tokio::time::timeout(NODE_TIMEOUT, response).await.map_err(late)?.map(Response::new).map_err(unreachable)
+    async fn pod_usage(&self, request: Request<UsageRequest>) -> Result<Response<UsageReport>, Status> {
+        Ok(Response::new(self.daemons.tunnels.usage_of_pods(&self.registry.storage, request.get_ref()).await?))
     }
 }
 

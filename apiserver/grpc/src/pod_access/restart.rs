@@ -1,42 +1,23 @@
-//! The `Containers` gRPC service, which restarts one container of a pod. The request goes straight to the pod's node,
-//! and changes no object.
+//! Restarts one container of a pod. The request goes straight to the pod's node, and changes no object.
 
-use std::{sync::Arc, time::Duration};
+use std::time::{Duration, Instant};
 
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_tunnels::Tunnels;
-use minipod_apiserver_write::registry::Registry;
-use minipod_component_base::grpc_service;
-use minipod_decisions::container_restart;
+use minipod_apiserver_tunnels::CallTarget;
 use minipod_proto::{
-    Kind, Resource, features,
-    v1::{
-        ContainerRestartStart, Pod, RestartContainerRequest, RestartContainerResponse, containers_server::Containers,
-        open_stream,
-    },
+    Kind, Resource,
+    v1::{ContainerRestartStart, RestartContainerRequest, RestartContainerResponse},
 };
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
+
+use super::{PodAccessApi, restart_refusal::refusal};
 
 /// Timeout for the agent's response. It is shorter than the client timeout.
 const NODE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The `Containers` gRPC service.
-pub struct ContainersApi {
-    /// The cluster's objects.
-    pub registry: Arc<Registry>,
-    /// The tunnels to the node agents.
-    pub tunnels: Arc<Tunnels>,
-}
-
-grpc_service! {
-    impl Containers for ContainersApi {
-        fn restart(RestartContainerRequest) -> RestartContainerResponse;
-    }
-}
-
-impl ContainersApi {
-    async fn restart(
+impl PodAccessApi {
+    pub(super) async fn restart_container(
         &self,
         request: Request<RestartContainerRequest>,
     ) -> Result<Response<RestartContainerResponse>, Status> {
@@ -54,35 +35,19 @@ impl ContainersApi {
         let node_name = &pod.spec().node_name;
         let node = self.registry.cache.get(Kind::Node, node_name);
         let node = node.as_ref().and_then(|node| node.object.as_node());
-        if let Some(reason) = container_restart::refusal(pod, &container, node) {
+        if let Some(reason) = refusal(pod, &container, node) {
             return Err(Status::failed_precondition(reason));
         }
-        if grace_period_seconds.is_some() && !node.is_some_and(|node| node.declares(features::COMMAND_OPTIONS)) {
-            let message = format!("the agent of node {node_name} is too old for a restart with a timeout: upgrade it");
-            return Err(Status::failed_precondition(message));
-        }
 
+        let target = CallTarget::node(node_name).pod(pod.uid());
         let start = ContainerRestartStart { container, container_id, user, grace_period_seconds };
-        let message = match tokio::time::timeout(NODE_TIMEOUT, self.forward(pod, start)).await {
-            Ok(Ok(())) => return Ok(Response::new(RestartContainerResponse {})),
-            Ok(Err(status)) if matches!(status.code(), Code::Unimplemented | Code::InvalidArgument) => {
-                format!("node {node_name} or its API server is too old to restart a container: upgrade it")
-            }
-            Ok(Err(status)) => status.message().to_owned(),
-            Err(_) => format!(
-                "node {node_name} did not respond within {} s, and may still restart the container",
-                NODE_TIMEOUT.as_secs()
-            ),
+        let sent = Instant::now();
+        let Err(status) = self.tunnels.call(target, start, NODE_TIMEOUT).await else {
+            return Ok(Response::new(RestartContainerResponse {}));
         };
 
         // A client would take UNAVAILABLE for a failure of this API server.
-        Err(Status::failed_precondition(message))
-    }
-
-    async fn forward(&self, pod: &Pod, start: ContainerRestartStart) -> Result<(), Status> {
-        let request = open_stream::Request::RestartContainer(start);
-        let mut tunnel = self.tunnels.open(&pod.spec().node_name, request, pod.uid()).await?;
-        while tunnel.next().await?.is_some() {}
-        Ok(())
+        let outlook = if sent.elapsed() >= NODE_TIMEOUT { ", and may still restart the container" } else { "" };
+        Err(Status::failed_precondition(format!("{}{outlook}", status.message())))
     }
 }

@@ -2,15 +2,12 @@
 
 use minipod_diagnosis::status::is_init;
 use minipod_proto::{
-    Kind, Resource, RestartPolicy,
-    features::CONTAINER_RESTART,
-    sleep,
+    Kind, Resource, RestartPolicy, sleep,
     v1::{Node, Pod},
 };
 
 /// Why the container `name` cannot be restarted, and what to do instead. `node` is the pod's node.
-#[must_use]
-pub fn refusal(pod: &Pod, name: &str, node: Option<&Node>) -> Option<String> {
+pub(super) fn refusal(pod: &Pod, name: &str, node: Option<&Node>) -> Option<String> {
     container_refusal(pod, name).or_else(|| pod_refusal(pod, node))
 }
 
@@ -54,8 +51,8 @@ fn pod_refusal(pod: &Pod, node: Option<&Node>) -> Option<String> {
 
     match node {
         None => Some("the pod is not on a node".to_owned()),
-        Some(node) if node.declares(CONTAINER_RESTART) => None,
-        Some(node) => Some(format!("the agent of node {} is too old to restart a container: upgrade it", node.name())),
+        Some(node) if node.has_agent() => None,
+        Some(node) => Some(format!("node {} has no agent", node.name())),
     }
 }
 
@@ -90,7 +87,7 @@ mod tests {
     #[test]
     fn only_containers_that_may_run_again_are_restarted() {
         let mut node = Node::default();
-        node.status_mut().declared_features.push(CONTAINER_RESTART.to_owned());
+        node.status_mut().levels = Some(minipod_proto::v1::LevelRange { lowest: 1, highest: 2 });
 
         let none = json!({});
         let of_job = json!({"ownerReferences": [{"kind": "Job", "name": "report", "controller": true}]});
@@ -117,7 +114,7 @@ mod tests {
         }
 
         let running = pod("Always", &none, &none);
-        assert!(refusal(&running, "app", Some(&Node::default())).unwrap().contains("too old"));
+        assert!(refusal(&running, "app", Some(&Node::default())).unwrap().contains("has no agent"));
         assert!(refusal(&running, "app", None).unwrap().contains("not on a node"));
     }
 }

@@ -1,34 +1,23 @@
-//! The `Workloads` gRPC service, which wakes a sleeping (scaled-to-zero) workload on a user's request, and keeps it
-//! awake for `hold_seconds`.
-
-use std::sync::Arc;
+//! Wakes a sleeping (scaled-to-zero) workload on a user's request, and keeps it awake for `hold_seconds`.
 
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_write::registry::{Registry, UpdateDecision};
-use minipod_component_base::grpc_service;
+use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_decisions::sleep::kept_awake;
 use minipod_proto::{
     Kind,
     sleep::MAX_HOLD_S,
     templates::SLEEPING_KINDS,
-    v1::{Object, WakeWorkloadRequest, workloads_server::Workloads},
+    v1::{Object, WakeWorkloadRequest},
 };
 use tonic::{Request, Response, Status};
 
+use super::PodAccessApi;
+
 const MAX_PURPOSE_CHARS: usize = 64;
 
-/// The `Workloads` gRPC service.
-pub struct WorkloadsApi(pub Arc<Registry>);
-
-grpc_service! {
-    impl Workloads for WorkloadsApi {
-        fn wake(WakeWorkloadRequest) -> Object;
-    }
-}
-
-impl WorkloadsApi {
-    async fn wake(&self, request: Request<WakeWorkloadRequest>) -> Result<Response<Object>, Status> {
+impl PodAccessApi {
+    pub(super) async fn wake(&self, request: Request<WakeWorkloadRequest>) -> Result<Response<Object>, Status> {
         let user = Caller::of(&request).user;
         let request = request.into_inner();
         let kind = checked_kind(&request).map_err(ApiError::invalid_request)?;
@@ -37,8 +26,8 @@ impl WorkloadsApi {
             "" => user.name.clone(),
             purpose => format!("{} for {purpose}", user.name),
         };
-        let written = self.0.modify_without_admission(kind, &key, |workload| {
-            Ok(kept_awake(workload, &by, request.hold_seconds, self.0.now())
+        let written = self.registry.modify_without_admission(kind, &key, |workload| {
+            Ok(kept_awake(workload, &by, request.hold_seconds, self.registry.now())
                 .map_or(UpdateDecision::Keep, UpdateDecision::put))
         });
         Ok(Response::new(written.await?.object))
