@@ -8,7 +8,7 @@ use minipod_api_types::{
     image_updates::{BACKUP_TO, MIN_AGE, SCHEDULE, UpdateSettings},
     revision_record::{REQUEST, RevisionRequest},
 };
-use minipod_proto::v1::ObjectMeta;
+use minipod_proto::{annotation_record::AnnotationRecord, v1::ObjectMeta};
 
 fn annotated(names: &[&str], text: &str) -> ObjectMeta {
     let annotations = names.iter().map(|name| ((*name).to_owned(), text.to_owned())).collect();
@@ -16,16 +16,17 @@ fn annotated(names: &[&str], text: &str) -> ObjectMeta {
 }
 
 fuzz_target!(|text: &str| {
-    if let Some(request) = RevisionRequest::of(&annotated(&[REQUEST], text)) {
+    if let Ok(Some(request)) = RevisionRequest::read(&annotated(&[REQUEST], text)) {
         let mut written = ObjectMeta::default();
-        request.write_to(&mut written);
-        assert_eq!(RevisionRequest::of(&written), Some(request));
+        request.write(&mut written);
+        assert_eq!(RevisionRequest::read(&written), Ok(Some(request)));
     }
 
-    let pins = ImagePins::of_pod(&annotated(&[POD_ANNOTATION], text));
     let mut written = ObjectMeta::default();
-    if pins.annotate(&mut written) {
-        assert_eq!(ImagePins::of_pod(&written), pins);
+    if let Ok(pins) = ImagePins::of_pod(&annotated(&[POD_ANNOTATION], text))
+        && pins.annotate(&mut written)
+    {
+        assert_eq!(ImagePins::of_pod(&written), Ok(pins));
     }
 
     for setting in [MIN_AGE, BACKUP_TO] {

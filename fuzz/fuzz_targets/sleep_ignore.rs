@@ -5,11 +5,11 @@
 use std::net::IpAddr;
 
 use libfuzzer_sys::fuzz_target;
-use minipod_proto::sleep_ignore::{CLIENTS, Client, ENFORCED, Ignored, PATHS, PORTS};
+use minipod_proto::sleep_ignore::{CLIENTS, Client, Ignored, PATHS, PORTS};
 use minipod_proto::v1::ObjectMeta;
 
 fuzz_target!(|text: &str| {
-    let annotations = [PORTS, PATHS, CLIENTS, ENFORCED].map(|name| (name.to_owned(), text.to_owned())).into();
+    let annotations = [PORTS, PATHS, CLIENTS].map(|name| (name.to_owned(), text.to_owned())).into();
     for entry in Ignored::of(&ObjectMeta { annotations, ..ObjectMeta::default() }).clients {
         let client = Client::parse(&entry).expect("an accepted entry");
         if let Client::Range(IpAddr::V4(address), _) = &client {

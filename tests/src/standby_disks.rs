@@ -28,7 +28,7 @@ pub struct DeviceWrites {
 
 /// A node's disk image for a PVC's current epoch, the generation number of its data directory.
 pub fn disk_file(node_data_dir: &Path, claim: &PersistentVolumeClaim) -> PathBuf {
-    node_data_dir.join(format!("claims/.disks/{}.img", claim.copy_id()))
+    node_data_dir.join(format!("claims/.disks/{}.img", claim.copy_id().expect("a readable record")))
 }
 
 /// The disk image with a PVC's live data. After a promotion, its name has an earlier epoch.

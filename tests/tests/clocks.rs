@@ -149,7 +149,7 @@ impl Site {
         self.hurry().await;
         self.root.until_says(&format!("get job tick-{}", due_s / 60), &["1/1"]).await;
         self.until_time("backupplan often", "lastBackupAt", |last_s| (due_s..=self.now_s()).contains(&last_s)).await;
-        let spares = claims::claim(&self.cluster, "data").await.data().spares;
+        let spares = claims::claim(&self.cluster, "data").await.data().expect("a readable record").spares;
         assert!(matches!(&spares[..], [former] if Path::new(&former.path).is_dir()), "{spares:?}");
     }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::manual::shell::Shell;
 
 /// The commands that only act. A parent command stands for all its subcommands.
-const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, annotate, apply, auth reconcile, \
+const ACTIONS: &str = "address set, alerts add, alerts remove, alerts test, annotate, apply, auth reconcile, \
     autoscale, backup create, backup delete, backup destination, backup fetch, backup prune, backup recover, backup \
     restore, backup resume, backup suspend, compose build, compose pull, compose restart, compose start, \
     compose stop, compose data refresh, compose data relocate, compose data upload, compose data use-local, \
@@ -25,12 +25,12 @@ const ACTIONS: &str = "address set, alarms add, alarms remove, alarms test, anno
     upgrade key add, upgrade key remove";
 /// The commands that stream, or whose output is the content of a file with its own format.
 const STREAMS: &str = "attach, backup password, completion, compose exec, compose logs, compose run, debug, exec, \
-    gateway ca, kubeconfig, port-forward, store dump, ui";
+    gateway ca, kubeconfig, port-forward, store dump, dashboard";
 
 /// Each line has a command, its exit code, a JSON pointer into its output, and the value or its type.
 const OF_NEW_CLUSTER: &str = r#"
 address list | 0 | /items | []
-alarms list | 0 | /items | []
+alerts list | 0 | /items | []
 api-resources --api-group apps | 0 | /items/0/apiVersion | "apps/v1"
 auth can-i get pods | 0 | /allowed | true
 auth whoami | 0 | /user | string

@@ -4,9 +4,11 @@
 //! Each crate belongs to a layer and may depend only on crates of lower layers. This includes dev- and
 //! build-dependencies.
 
+mod annotation_records;
 mod data_deletion;
 mod docs;
 mod message_parsing;
+mod previous_release;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +30,14 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("apiserver/gateway/rules", &["apiserver", "fuzz", "minictl", "tests"]),
     ("apiserver/pki", &["apiserver", "fuzz", "minictl", "tests"]),
 ];
+
+/// The crate of the write chain, through which the API server stores every object.
+const WRITE_CHAIN: &str = "apiserver/write";
+
+/// The crates with a feature's controllers and services. They use the write chain, so the logic that admission needs
+/// belongs in a crate below it, such as the feature's `rules`.
+const FEATURES: &[&str] =
+    &["apiserver/gateway", "apiserver/images", "apiserver/network", "apiserver/problems", "apiserver/volumes"];
 
 /// More top-level directories would hide the important ones.
 const MAX_TOP_FOLDERS: usize = 14;
@@ -61,6 +71,7 @@ const WITHOUT_CYCLES: &[(&str, &str)] = &[
     ("apiserver/volumes/src", "crate"),
     ("client/src", "crate"),
     ("libs/component-base/src", "crate"),
+    ("minictl/core/src", "crate"),
     ("minictl/machine/src", "crate"),
     ("minictl/src", "crate"),
     ("nodeagent/image/src", "crate"),
@@ -92,6 +103,27 @@ fn every_crate_depends_only_on_lower_layers() {
     }
 
     assert!(wrong.is_empty(), "dependencies against the layers:\n  {}", wrong.join("\n  "));
+}
+
+#[test]
+fn the_write_chain_depends_on_no_feature() {
+    let crates = workspace();
+    let mut below = BTreeSet::new();
+    let mut pending = vec![WRITE_CHAIN.to_owned()];
+    while let Some(name) = pending.pop() {
+        let Some(package) = crates.get(&name) else { continue };
+        for dependency in dependencies(package) {
+            assert!(!FEATURES.contains(&dependency.as_str()), "{name} -> {dependency}: move the logic to its rules");
+            if below.insert(dependency.clone()) {
+                pending.push(dependency);
+            }
+        }
+    }
+
+    assert!(below.contains("apiserver/storage"), "the scan misses the crates below the write chain: {below:?}");
+    for feature in FEATURES {
+        assert!(crates.contains_key(*feature), "{feature} is not a crate");
+    }
 }
 
 #[test]
@@ -420,6 +452,11 @@ fn dependencies(package: &Value) -> Vec<String> {
 /// A directory's path relative to the root.
 fn folder(path: &str) -> String {
     Path::new(path).strip_prefix(root()).expect("below the root").to_string_lossy().into_owned()
+}
+
+/// Whether a source file belongs to a crate or a module with this name.
+fn is_in_module(path: &str, module: &str) -> bool {
+    path.trim_end_matches(".rs").split('/').any(|part| part == module)
 }
 
 fn names_in(dir: &Path) -> Vec<String> {

@@ -138,7 +138,7 @@ async fn start_workload(cluster: &Cluster, failover: &str, alert_url: &str) {
 
     wait::until("the standby copy", || async {
         let claim = cluster.client().get::<PersistentVolumeClaim>("default", "data").await?;
-        claim.data().standby.map(drop).ok_or_else(|| Failure::from("there is none yet"))
+        claim.data().expect("a readable record").standby.map(drop).ok_or_else(|| Failure::from("there is none yet"))
     })
     .await;
 }

@@ -86,7 +86,7 @@ pub async fn pgbench() -> Result<(), Failure> {
 /// Samples the copy's age. Returns only if the PVC loses its copy.
 async fn record_ages(site: &VolumeCluster, claim: &str, ages_s: &mut Vec<f64>) -> Failure {
     loop {
-        let data = site.claim(claim).await.data();
+        let data = site.claim(claim).await.data().expect("a readable record");
         let Some(copy) = &data.standby else { return format!("the claim {claim} has no copy: {data:?}").into() };
         if !data.standby_idle {
             ages_s.push((now_ms() as i64 - copy.time_ms()) as f64 / 1000.0);
@@ -98,7 +98,7 @@ async fn record_ages(site: &VolumeCluster, claim: &str, ages_s: &mut Vec<f64>) -
 async fn until_new_copy(site: &VolumeCluster, claim: &str) {
     let began_ms = now_ms() as i64;
     wait::until("a new standby copy", || async {
-        let data = site.claim(claim).await.data();
+        let data = site.claim(claim).await.data().expect("a readable record");
         if data.standby_idle || data.standby.as_ref().is_some_and(|copy| copy.time_ms() > began_ms) {
             Ok(())
         } else {

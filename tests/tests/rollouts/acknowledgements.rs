@@ -145,7 +145,7 @@ async fn a_crash_on_a_stalled_node_fails_the_rollout(cluster: &mut Cluster) {
     set_stalled(cluster, NODES[1], false);
     wait::until("the rollback", async || {
         let deployment = cluster.client().get_object(Kind::Deployment, "default", "guarded").await.expect("it exists");
-        match ReleaseVerdict::of(deployment.meta()).map(|verdict| verdict.phase) {
+        match ReleaseVerdict::of(deployment.meta()).expect("a readable record").map(|verdict| verdict.phase) {
             Some(ReleasePhase::RolledBack) => Ok(()),
             phase => Err(format!("{phase:?}")),
         }

@@ -86,7 +86,9 @@ volumes: [{{name: secret, secret: {{secretName: {name}}}}}]"
     pub async fn until_phase(&self, phase: ReleasePhase) -> ReleaseVerdict {
         wait::until(&format!("{} to be {phase:?}", self.name), async || {
             let deployment = self.deployment().await;
-            let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase == phase);
+            let verdict = ReleaseVerdict::of(deployment.meta())
+                .expect("a readable record")
+                .filter(|verdict| verdict.phase == phase);
             verdict.ok_or_else(|| deployment.to_json().to_string())
         })
         .await

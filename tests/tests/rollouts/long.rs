@@ -52,7 +52,7 @@ async fn kill_at_each_step(cluster: &mut Cluster, app: &App, has_ended: impl Fn(
     loop {
         let step = wait::until(&format!("the next step of {}", app.name), async || {
             let deployment = app.deployment().await;
-            let mut verdict = ReleaseVerdict::of(deployment.meta()).expect("a verdict");
+            let mut verdict = ReleaseVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict");
             // A restart of the server changes what the rollout waits for. As a step, it would cause endless kills.
             verdict.waits_for = None;
             let json = deployment.to_json();

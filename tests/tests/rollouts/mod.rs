@@ -112,7 +112,7 @@ async fn old_pods_keep_the_old_content(cluster: &Cluster, app: &App) {
     // A new password reaches the pods, although the ConfigMap is still wrong.
     app.patch(Kind::Secret, &json!({"stringData": {"word": "second"}})).await;
     wait::until("a good revision with the new Secret", async || {
-        let verdict = ReleaseVerdict::of(app.deployment().await.meta()).expect("a verdict");
+        let verdict = ReleaseVerdict::of(app.deployment().await.meta()).expect("a readable record").expect("a verdict");
         let has_passed = verdict.stable != first && verdict.phase == ReleasePhase::RolledBack;
         if has_passed { Ok(()) } else { Err(format!("{verdict:?}")) }
     })

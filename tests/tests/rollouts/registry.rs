@@ -57,7 +57,7 @@ spec:
     async fn until_verdict(&self, phase: ReleasePhase, cause: Option<FailureKind>) -> ReleaseVerdict {
         wait::until(&format!("{} to be {phase:?} with {cause:?}", self.name), async || {
             let stored = self.cluster.client().get_object(Kind::Deployment, "default", self.name).await;
-            match ReleaseVerdict::of(stored.map_err(|error| error.to_string())?.meta()) {
+            match ReleaseVerdict::of(stored.map_err(|error| error.to_string())?.meta()).expect("a readable record") {
                 Some(verdict) if verdict.phase == phase && verdict.cause_kind == cause => Ok(verdict),
                 other => Err(format!("{other:?}")),
             }

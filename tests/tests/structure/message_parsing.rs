@@ -1,15 +1,13 @@
-//! Checks that only `compat` modules search or split minipod's own messages, and that the fragments which released
-//! programs parse still exist. The scan is lexical: it knows no types, so it goes by the patterns and variable names.
+//! Checks that only migrations search or split minipod's own messages. The scan is lexical: it knows no types, so it
+//! goes by the patterns and variable names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use super::{folder, literal_length, root, rust_files};
+use super::{folder, is_in_module, literal_length, root, rust_files};
 
 /// The files that may search a text, each with its number of searches and a justification.
 const EXCEPTIONS: &str = include_str!("message_parsing/exceptions.txt");
-/// The fragments that released programs parse, each with the path of its writer.
-const RELEASED_FRAGMENTS: &str = include_str!("message_parsing/released_fragments.txt");
 
 const SEARCH_METHODS: &[&str] = &[
     "contains",
@@ -35,7 +33,7 @@ const CONVERSIONS: &[&str] = &["as_str", "message_with_causes", "to_lowercase", 
 const NOT_PRODUCT: &[&str] = &["tests/", "tests.rs", "benches/", "build/", "build.rs", "fake", "fuzz/", "xtask/"];
 
 #[test]
-fn only_compat_modules_parse_messages() {
+fn only_migrations_parse_messages() {
     let sources = product_sources();
     let files: Vec<(&str, Vec<&str>)> = sources.iter().map(|(path, text)| (path.as_str(), tokens(text))).collect();
     let exported: BTreeSet<&str> = files.iter().flat_map(|(_, tokens)| exported_phrases(tokens)).collect();
@@ -82,19 +80,6 @@ fn the_scan_finds_each_way_to_parse_a_message() {
     }
 }
 
-#[test]
-fn the_fragments_that_released_programs_parse_stay() {
-    let sources = product_sources();
-
-    for (writer, quoted) in rows(RELEASED_FRAGMENTS) {
-        let fragment = quoted.trim_matches('`');
-        let mut texts = sources.iter().filter(|(path, _)| path.starts_with(writer)).flat_map(|(_, text)| tokens(text));
-
-        let is_written = texts.any(|token| is_string(token) && joined_lines(token).contains(fragment));
-        assert!(is_written, "{writer} no longer writes {quoted}, which a released program parses");
-    }
-}
-
 /// The first two columns of each line that is not a comment.
 fn rows(table: &str) -> impl Iterator<Item = (&str, &str)> {
     table.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(|line| {
@@ -103,15 +88,15 @@ fn rows(table: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// The path and text of each shipped source file, except `compat` modules.
-fn product_sources() -> Vec<(String, String)> {
+/// The path and text of each shipped source file, except those of migrations.
+pub(super) fn product_sources() -> Vec<(String, String)> {
     let mut files = Vec::new();
     rust_files(&root(), &mut files);
 
     let mut sources = Vec::new();
     for file in files {
         let path = folder(&file.to_string_lossy());
-        if !path.ends_with("/compat.rs") && !NOT_PRODUCT.iter().any(|part| path.contains(part)) {
+        if !is_in_module(&path, "migrate") && !NOT_PRODUCT.iter().any(|part| path.contains(part)) {
             sources.push((path, fs::read_to_string(&file).expect("sources are readable")));
         }
     }
@@ -120,7 +105,7 @@ fn product_sources() -> Vec<(String, String)> {
 }
 
 /// The words, literals and punctuation marks before a file's test module.
-fn tokens(source: &str) -> Vec<&str> {
+pub(super) fn tokens(source: &str) -> Vec<&str> {
     let mut rest = source.split("mod tests {").next().unwrap_or_default().trim_start();
     let mut tokens = Vec::new();
     while let Some(first) = rest.chars().next() {
@@ -143,11 +128,6 @@ fn is_string(token: &str) -> bool {
 fn is_phrase(token: &str) -> bool {
     let has_word = token.as_bytes().windows(2).any(|pair| pair.iter().all(u8::is_ascii_lowercase));
     is_string(token) && token.contains(' ') && has_word
-}
-
-/// A string literal without its line continuations.
-fn joined_lines(literal: &str) -> String {
-    literal.split("\\\n").map(str::trim_start).collect()
 }
 
 /// The literal of each string constant, by name.

@@ -148,7 +148,7 @@ pub async fn node_of(cluster: &Cluster, name: &str) -> String {
 /// Waits until the PVC's standby copy has every write before `time_ms`.
 pub async fn until_standby_has(cluster: &Cluster, name: &str, time_ms: u64) {
     until_claim(cluster, name, "a new standby copy", |claim| {
-        let data = claim.data();
+        let data = claim.data().expect("a readable record");
         let copy = data.standby.filter(|copy| copy.time_ms() >= time_ms as i64);
 
         // An idle volume's replication state does not record when it was last checked.

@@ -89,8 +89,12 @@ mod long {
 
         for is_running in [true, false] {
             for remaining_bytes in [Some(0), Some(1 << 20), None] {
-                until_claim(&cluster, "files", "the idle mark", |claim| claim.data().standby_idle.then_some(())).await;
-                let destroyed = claim(&cluster, "files").await.data().standby.expect("a copy").snapshot;
+                until_claim(&cluster, "files", "the idle mark", |claim| {
+                    claim.data().expect("a readable record").standby_idle.then_some(())
+                })
+                .await;
+                let destroyed =
+                    claim(&cluster, "files").await.data().expect("a readable record").standby.expect("a copy").snapshot;
 
                 if !is_running {
                     cluster.local.power_off(standby).expect("switched off");
@@ -105,7 +109,7 @@ mod long {
 
                 let what = format!("a new copy after {remaining_bytes:?} bytes were left (running: {is_running})");
                 until_claim(&cluster, "files", &what, |claim| {
-                    let data = claim.data();
+                    let data = claim.data().expect("a readable record");
                     let is_new = data.standby.as_ref().is_some_and(|copy| copy.snapshot > destroyed);
                     (is_new && data.standby_idle && !data.is_standby_damaged()).then_some(())
                 })
@@ -141,7 +145,10 @@ mod long {
             app.assert_intact(&cluster).await;
 
             app.admin.ok("volume discard files");
-            until_claim(&cluster, "files", "no old copy", |claim| claim.data().spares.is_empty().then_some(())).await;
+            until_claim(&cluster, "files", "no old copy", |claim| {
+                claim.data().expect("a readable record").spares.is_empty().then_some(())
+            })
+            .await;
             until_standby_has(&cluster, "files", now_ms()).await;
             app.admin.ok("scrub");
             assert!(!original.with_extension("").exists(), "the damaged disk is still mounted");

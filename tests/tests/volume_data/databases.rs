@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use minipod_proto::Resource;
-use minipod_proto::volume_data::Role;
-use minipod_proto::v1::volume_data_client::ClaimDataClient;
+use minipod_proto::v1::volumes_client::VolumesClient;
 use minipod_proto::v1::{BackupName, PersistentVolumeClaim};
+use minipod_proto::volume_data::Role;
 use minipod_tests::cluster::Cluster;
 use minipod_tests::databases::{Databases, Engine, Options, Transaction, now_ms};
 use minipod_tests::target::Target;
@@ -62,8 +62,9 @@ async fn databases_with_a_standby_copy_survive_a_move_and_a_promotion() {
     admin.refused("volume promote db-postgres", "delete the node");
     assert_eq!(node_of(&cluster, "db-postgres").await, lost);
 
-    let postgres = claim(&cluster, "db-postgres").await.data().standby.expect("a standby copy");
-    let sqlite = claim(&cluster, "db-sqlite").await.data().standby.expect("a standby copy");
+    let postgres =
+        claim(&cluster, "db-postgres").await.data().expect("a readable record").standby.expect("a standby copy");
+    let sqlite = claim(&cluster, "db-sqlite").await.data().expect("a readable record").standby.expect("a standby copy");
     assert_eq!(postgres, sqlite, "the copies of one pod are from one instant");
     let acknowledged = databases.acknowledged();
     admin.ok(&format!("delete node {lost}"));
@@ -100,7 +101,12 @@ async fn move_loses_nothing(cluster: &Cluster, databases: &Databases) {
         assert!(!volume.contains(&from), "{volume}");
 
         let replaced = |claim: &PersistentVolumeClaim| {
-            claim.data().spares.into_iter().find(|spare| spare.role == Role::Replaced && !spare.path.is_empty())
+            claim
+                .data()
+                .expect("a readable record")
+                .spares
+                .into_iter()
+                .find(|spare| spare.role == Role::Replaced && !spare.path.is_empty())
         };
         let spare = until_claim(cluster, old.name(), "the replaced copy", replaced).await;
         assert_eq!(spare.node, from);
@@ -131,7 +137,7 @@ async fn time_of_backup(cluster: &Cluster, name: &str) -> u64 {
     let channel = Target::plain(cluster.local.server().to_owned()).channel(|endpoint| endpoint).expect("a channel");
     let repository =
         BackupName { destination: "default".to_owned(), namespace: "default".to_owned(), name: String::new() };
-    let listed = ClaimDataClient::new(channel).list_backups(repository).await.expect("the backups").into_inner();
+    let listed = VolumesClient::new(channel).list_backups(repository).await.expect("the backups").into_inner();
     let backup = listed.backups.into_iter().find(|backup| backup.name == name).expect("the backup is listed");
     let [first, second] = &backup.claims[..] else { panic!("{backup:?}") };
     assert_eq!((first.time_ms, first.group), (second.time_ms, second.group), "one pod's claims are from one instant");

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use minipod_proto::volume_data::Role;
 use minipod_proto::v1::Pod;
+use minipod_proto::volume_data::Role;
 use minipod_proto::{Resource, node_loss};
 use minipod_tests::cluster::Cluster;
 use minipod_tests::databases::now_ms;
@@ -116,7 +116,12 @@ async fn long_pods_with_a_lease_leave_a_read_only_disk_and_the_node_recovers() {
     cluster.local.restart("node-b").expect("started again");
     admin.until_says("why node/node-b", &["node node-b is ready"]).await;
     until_claim(cluster, "files", "the retirement of the old copy", |claim| {
-        claim.data().spares.into_iter().find(|spare| spare.role == Role::SetAside && !spare.path.is_empty())
+        claim
+            .data()
+            .expect("a readable record")
+            .spares
+            .into_iter()
+            .find(|spare| spare.role == Role::SetAside && !spare.path.is_empty())
     })
     .await;
     assert_eq!(claim(cluster, "files").await.node(), Some("node-a"));

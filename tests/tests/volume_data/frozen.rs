@@ -28,7 +28,11 @@ async fn a_backup_leaves_a_sleeping_pod_frozen_and_a_waking_pod_running() {
     cluster.create_all(&web.manifest().replace("minipod.local/nginx", "minipod.local/busybox")).await;
     let _destination = Destination::create(&user, "a");
     web.until_asleep(&cluster).await;
-    let name = minipod_proto::claims::directory_name("default", "web", &claim(&cluster, "web").await.copy_id());
+    let name = minipod_proto::claims::directory_name(
+        "default",
+        "web",
+        &claim(&cluster, "web").await.copy_id().expect("a readable record"),
+    );
     let dir = cluster.local.names().node_data_dir(0).join("claims").join(name);
     let ticks = || dir.join("ticks").metadata().expect("the pod has written").len();
 

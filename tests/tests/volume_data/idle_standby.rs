@@ -65,10 +65,12 @@ async fn an_idle_volume_writes_nothing_and_its_lost_or_damaged_copy_is_sent_agai
     assert_eq!((device_writes(&original), device_writes(&copy)), writes);
 
     // The copy vanishes.
-    let vanished = claim(&cluster, "files").await.data().standby.expect("a copy").snapshot;
+    let vanished = claim(&cluster, "files").await.data().expect("a readable record").standby.expect("a copy").snapshot;
     fs::remove_file(&copy).expect("deleted");
-    until_claim(&cluster, "files", "a new copy", |claim| claim.data().standby.filter(|new| new.snapshot > vanished))
-        .await;
+    until_claim(&cluster, "files", "a new copy", |claim| {
+        claim.data().expect("a readable record").standby.filter(|new| new.snapshot > vanished)
+    })
+    .await;
 
     damage(&copy, "PRECIOUS");
     admin.ok("volume move files");
@@ -106,7 +108,7 @@ async fn a_damaged_copy_stays_if_the_original_is_damaged_too() {
     admin.refused("volume move files", "the damaged standby copy of claim files is kept");
     assert_eq!(app.running(&cluster).await.uid(), pod.uid());
 
-    let snapshot = claim(&cluster, "files").await.data().standby.expect("a copy").snapshot;
+    let snapshot = claim(&cluster, "files").await.data().expect("a readable record").standby.expect("a copy").snapshot;
     let saved = fs::read(copy.with_extension("").join(format!("snap-{snapshot}/FIRST"))).expect("the good file");
     assert_eq!(saved.len(), 200_000);
 
@@ -153,7 +155,10 @@ async fn a_long_idle_volume_fails_over_although_a_daemon_forgets_the_last_check(
 /// Waits until the copy has all writes so far, and the volume counts as idle.
 async fn until_idle(cluster: &Cluster, name: &str) {
     until_standby_has(cluster, name, now_ms()).await;
-    until_claim(cluster, name, "the idle mark", |claim| claim.data().standby_idle.then_some(())).await;
+    until_claim(cluster, name, "the idle mark", |claim| {
+        claim.data().expect("a readable record").standby_idle.then_some(())
+    })
+    .await;
 }
 
 /// A node's disk image for the PVC `files`.

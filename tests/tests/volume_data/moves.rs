@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use minipod_client::Query;
-use minipod_proto::volume_data::{ANNOTATION, DataRecord};
 use minipod_proto::data_kinds::{CAUSE, DRAIN, Phase, VolumeMove};
+use minipod_proto::volume_data::{ANNOTATION, DataRecord};
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, image};
 use minipod_tests::databases::now_ms;
@@ -130,20 +130,20 @@ async fn a_template_stands_for_the_pods_that_admission_allows(cluster: &Cluster,
 async fn clients_cannot_write_the_record(cluster: &Cluster) {
     let client = cluster.client();
     let mut changed = claim(cluster, "bare").await;
-    let epoch = changed.data().epoch;
+    let epoch = changed.data().expect("a readable record").epoch;
     changed.change_data(|record| record.epoch += 7);
     changed.meta_mut().resource_version.clear();
     let stored = client.update(changed.clone()).await.expect("the update is accepted");
-    assert_eq!(stored.data().epoch, epoch);
+    assert_eq!(stored.data().expect("a readable record").epoch, epoch);
 
     let admin = User::admin(cluster);
     admin.ok(&format!("annotate pvc bare {ANNOTATION}-"));
-    assert_eq!(claim(cluster, "bare").await.data().epoch, epoch);
+    assert_eq!(claim(cluster, "bare").await.data().expect("a readable record").epoch, epoch);
 
     let forged = &changed.meta().annotations[ANNOTATION];
     let metadata = format!("{{name: forged, annotations: {{{ANNOTATION}: '{forged}'}}}}");
     admin.apply(&claim_manifest("forged", "local-path").replace("{name: forged}", &metadata));
-    let DataRecord { epoch, spares, .. } = claim(cluster, "forged").await.data();
+    let DataRecord { epoch, spares, .. } = claim(cluster, "forged").await.data().expect("a readable record");
     assert_eq!((epoch, spares), (0, Vec::new()));
 }
 
@@ -204,8 +204,7 @@ async fn a_cancelled_move_stops_no_pod(cluster: &Cluster, web: &VolumePod) {
     assert_eq!(node_of(cluster, "web").await, "node-b");
 }
 
-/// Starts with `node-b` cordoned. The objects from `compose config` have no record of their origin, like those of
-/// 0.1.2.
+/// Starts with `node-b` cordoned. The objects from `compose config` have no record of their origin.
 async fn host_paths_keep_a_compose_service_on_its_node(cluster: &Cluster, host_path: &Path) {
     let admin = User::admin(cluster);
     let keys = "image: minipod.local/busybox, command: sleep 600, init: true, stop_grace_period: 1s";

@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use minipod_proto::Resource;
-use minipod_proto::volume_data::Role;
 use minipod_proto::v1::PersistentVolumeClaim;
+use minipod_proto::volume_data::Role;
 use minipod_tests::databases::{Databases, Engine, Options, now_ms};
 use minipod_tests::faults::StalledDisk;
 use minipod_tests::rest::RestClient;
@@ -131,7 +131,11 @@ async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
 
     let promotion = admin.begin("volume promote files");
     admin.until_says("get volumemoves -o wide", &["has no session"]).await;
-    assert_eq!(claim(&cluster, "files").await.data().last_epoch, 0, "an attempt is used up");
+    assert_eq!(
+        claim(&cluster, "files").await.data().expect("a readable record").last_epoch,
+        0,
+        "an attempt is used up"
+    );
     // Simulate a datastore restore: the node already has the epoch (directory generation number) that the promotion
     // would use.
     let newer = standby_dir.join(format!("claims/default_files_1.{}", claim(&cluster, "files").await.uid()));
@@ -153,7 +157,8 @@ async fn a_database_fails_over_when_its_node_is_cut_off() {
     let old = cluster.until_phase("db", "Running").await;
     let lost = node_of(&cluster, "db-sqlite").await;
     until_standby_has(&cluster, "db-sqlite", now_ms()).await;
-    let stated_ms = claim(&cluster, "db-sqlite").await.data().standby.expect("a copy").time_ms() as u64;
+    let stated_ms =
+        claim(&cluster, "db-sqlite").await.data().expect("a readable record").standby.expect("a copy").time_ms() as u64;
 
     cluster.cut_link(&lost, true);
     cluster.until_moved(&old).await;
@@ -168,7 +173,12 @@ async fn a_database_fails_over_when_its_node_is_cut_off() {
     cluster.cut_link(&lost, false);
     cluster.until_reachable(&lost).await;
     let set_aside = |claim: &PersistentVolumeClaim| {
-        claim.data().spares.into_iter().find(|spare| spare.role == Role::SetAside && !spare.path.is_empty())
+        claim
+            .data()
+            .expect("a readable record")
+            .spares
+            .into_iter()
+            .find(|spare| spare.role == Role::SetAside && !spare.path.is_empty())
     };
     let spare = until_claim(&cluster, "db-sqlite", "the old data", set_aside).await;
     assert_eq!((&spare.node, spare.until), (&lost, None));

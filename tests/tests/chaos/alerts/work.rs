@@ -81,7 +81,11 @@ async fn protect_data(run: &Run) -> PersistentVolumeClaim {
     let claim = wait::until("a standby copy", || async {
         let claim = run.client().get::<PersistentVolumeClaim>("default", "files").await;
         let claim = claim.map_err(|error| error.to_string())?;
-        if claim.data().standby.is_some() { Ok(claim) } else { Err(format!("{:?}", claim.data())) }
+        if claim.data().expect("a readable record").standby.is_some() {
+            Ok(claim)
+        } else {
+            Err(format!("{:?}", claim.data().expect("a readable record")))
+        }
     })
     .await;
     run.minictl(&["backup", "password", "--cluster"]).await;
@@ -96,7 +100,7 @@ pub async fn break_protection(run: &mut Run) {
     let backups = run.slot().data().join("backups");
     let unmounted = run.slot().data().join("unmounted");
     std::fs::rename(&backups, &unmounted).expect("renamed");
-    let standby = run.machine(&claim.data().standby.expect("a copy").node);
+    let standby = run.machine(&claim.data().expect("a readable record").standby.expect("a copy").node);
     let stalled = StalledDisk::at(run.slot().node_data_dir(standby).join("claims/.disks").join(claim.uid()));
     standby_disks::trigger_replication_round(&claim);
     run.inject(&Disruption::Stop(run.schedulers[0].clone()));

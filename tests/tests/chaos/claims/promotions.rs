@@ -87,7 +87,7 @@ pub(super) async fn until_new_copies(run: &Run, claims: &[Claim], node: &str) {
     let began_ms = now_ms();
     for claim in claims {
         wait::until(&format!("a new standby copy of {}", claim.name), || async {
-            let data = claim.read(run).await.data();
+            let data = claim.read(run).await.data().expect("a readable record");
             let is_new = data.standby.as_ref().is_some_and(|copy| copy.node == node && copy.time_ms() > began_ms);
             if is_new { Ok(()) } else { Err(format!("{data:?}")) }
         })
@@ -98,7 +98,8 @@ pub(super) async fn until_new_copies(run: &Run, claims: &[Claim], node: &str) {
 /// Allows each PVC to lose the writes after the recorded time of its standby copy, once.
 pub(super) async fn announce_standby_times(run: &Run, writers: &Writers, claims: &[Claim]) {
     for claim in claims {
-        let time_ms = claim.read(run).await.data().standby.expect("a standby copy").time_ms();
+        let time_ms =
+            claim.read(run).await.data().expect("a readable record").standby.expect("a standby copy").time_ms();
         writers.history(claim, |history| history.announced_ms = Some(time_ms));
     }
 }
