@@ -502,11 +502,9 @@ impl Client {
     ///
     /// # Errors
     /// `NotFound` when no node has all of the images, and the errors common to all calls.
-    pub async fn save_images(&self, nodes: Vec<String>, mut images: Vec<String>) -> Result<ImageArchive, ClientError> {
+    pub async fn save_images(&self, nodes: Vec<String>, images: Vec<String>) -> Result<ImageArchive, ClientError> {
         let operation = Operation::new("save", format!("image {}", images.join(", ")));
-        // Older servers know only the field for a single image.
-        let image = if images.len() == 1 { images.remove(0) } else { String::new() };
-        let request = ImageSaveRequest { nodes, image, images };
+        let request = ImageSaveRequest { nodes, images, image: String::new() };
         let call = |channel| async { images_client(channel).save(request.clone()).await };
         let stream = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         Ok(ImageArchive { stream: ResponseStream { stream, operation } })

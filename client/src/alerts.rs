@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minipod_proto::v1::alarms_client::AlarmsClient;
+use minipod_proto::v1::problems_client::ProblemsClient;
 use minipod_proto::v1::{AlertTestRequest, AlertTestResult};
 
 use crate::client::Client;
@@ -17,10 +17,10 @@ impl Client {
     /// so.
     ///
     /// # Errors
-    /// `NotFound` for an unknown target, `Unsupported` from an older API server, and the errors common to all calls.
+    /// `NotFound` for an unknown target, and the errors common to all calls.
     pub async fn test_alarm_target(&self, request: &AlertTestRequest) -> Result<AlertTestResult, ClientError> {
-        let call = |channel| async move { AlarmsClient::new(channel).test(request.clone()).await };
+        let call = |channel| async move { ProblemsClient::new(channel).test_alert_target(request.clone()).await };
         let operation = Operation::new("test", format!("AlarmTarget {}", request.name));
-        self.call_for(TEST_TIMEOUT, operation, Retry::NeverSent, call).await.map_err(ClientError::or_unknown_call)
+        self.call_for(TEST_TIMEOUT, operation, Retry::NeverSent, call).await
     }
 }

@@ -10,11 +10,10 @@
 use futures_util::future::BoxFuture;
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::explaining_client::ExplainingClient;
-use minipod_proto::v1::node_access_client::NodeAccessClient;
+use minipod_proto::v1::inspections_client::InspectionsClient;
 use minipod_proto::v1::objects_client::ObjectsClient;
 use minipod_proto::v1::scheduling_client::SchedulingClient;
-use minipod_proto::v1::timelines_client::TimelinesClient;
-use minipod_proto::v1::usage_client::UsageClient;
+use minipod_proto::v1::store_admin_client::StoreAdminClient;
 use minipod_proto::v1::versions_client::VersionsClient;
 use minipod_proto::v1::{
     AcceptNodeRequest, BindBatchRequest, BindBatchResponse, CreateManyRequest, CreateRequest, CreateResult,
@@ -274,34 +273,33 @@ impl Client {
     /// Fetches the timestamps of a pod's startup stages. The pod's status lacks these times.
     ///
     /// # Errors
-    /// `NotFound`, `Refused` if the uid does not match, `Unsupported` from a 0.1.0 API server, and the errors common to
-    /// all calls.
+    /// `NotFound`, `Refused` if the uid does not match, and the errors common to all calls.
     pub async fn timeline(&self, request: TimelineRequest) -> Result<Timeline, ClientError> {
         let operation = Operation::new("get the timeline of", subject(Kind::Pod, &request.namespace, &request.pod));
-        let call = |channel| async { TimelinesClient::new(channel).get(request.clone()).await };
+        let call = |channel| async { InspectionsClient::new(channel).pod_timeline(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }
 
     /// Queries a pod's node for the clients whose traffic keeps the pod from being paused or scaled to zero as idle.
     ///
     /// # Errors
-    /// `NotFound`, `Unsupported` from an older API server, and the errors common to all calls.
+    /// `NotFound`, and the errors common to all calls.
     pub async fn pod_use(&self, request: PodUseRequest) -> Result<PodUse, ClientError> {
         let operation = Operation::new("get the clients of", subject(Kind::Pod, &request.namespace, &request.pod));
-        let call = |channel| async { TimelinesClient::new(channel).get_use(request.clone()).await };
+        let call = |channel| async { InspectionsClient::new(channel).get_pod_use(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }
 
     /// Measures CPU and memory usage: of nodes if `kind` is [`Kind::Node`], else of pods. This takes half a second.
     ///
     /// # Errors
-    /// `NotFound`, `Unsupported` from a 0.1.0 API server, and the errors common to all calls.
+    /// `NotFound`, and the errors common to all calls.
     pub async fn usage(&self, kind: Kind, request: UsageRequest) -> Result<UsageReport, ClientError> {
         let operation = Operation::new("measure", subject(kind, &request.namespace, &request.name));
         let call = |channel| {
             let request = request.clone();
-            let mut api = UsageClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-            async move { if kind == Kind::Node { api.nodes(request).await } else { api.pods(request).await } }
+            let mut api = InspectionsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            async move { if kind == Kind::Node { api.node_usage(request).await } else { api.pod_usage(request).await } }
         };
         self.call(operation, Retry::Always, call).await
     }
@@ -309,7 +307,7 @@ impl Client {
     /// The version of the API server, with the git commit if the server knows it.
     ///
     /// # Errors
-    /// `Unsupported` from a 0.1.0 API server, and the errors common to all calls.
+    /// The errors common to all calls.
     pub async fn server_version(&self) -> Result<String, ClientError> {
         let call = |channel| async move { VersionsClient::new(channel).get(VersionRequest {}).await };
         Ok(self.call(Operation::new("get the version of", "the API server"), Retry::Always, call).await?.version)
@@ -322,7 +320,7 @@ impl Client {
     /// `Refused` when the node belongs to this cluster already, and the errors common to all calls.
     pub async fn accept_node(&self, name: &str) -> Result<(), ClientError> {
         let request = AcceptNodeRequest { node: name.to_owned() };
-        let call = |channel| async { NodeAccessClient::new(channel).accept(request.clone()).await };
+        let call = |channel| async { StoreAdminClient::new(channel).accept_node(request.clone()).await };
         self.call(Operation::new("accept", subject(Kind::Node, "", name)), Retry::NeverSent, call).await.map(drop)
     }
 
@@ -427,7 +425,7 @@ impl Client {
             let call = |mut api: ObjectsClient<Transport>, request| async move { api.create_many(request).await };
             let all = Operation::new("create", format!("{} objects", operations.len()));
 
-            match self.objects(all, Retry::NeverSent, request.clone(), call).await {
+            match self.objects(all, Retry::NeverSent, request, call).await {
                 Ok(response) => {
                     let mut results = response.results.into_iter();
                     let creation_outcome = |operation| match results.next() {
@@ -438,17 +436,6 @@ impl Client {
                         }
                     };
                     operations.into_iter().map(creation_outcome).collect()
-                }
-                // An older server may not have this call. Then each object is created by its own call.
-                Err(ClientError::Unsupported { .. }) => {
-                    let mut results = Vec::with_capacity(operations.len());
-                    for object in request.objects {
-                        results.push(self.create_object(object, dry_run).await.map(|object| {
-                            let ObjectMeta { namespace, name, uid, resource_version, .. } = object.meta().clone();
-                            Created { namespace, name, uid, resource_version }
-                        }));
-                    }
-                    results
                 }
                 Err(error) => operations.iter().map(|_| Err(error.clone())).collect(),
             }

@@ -1,5 +1,5 @@
 //! Client calls for cluster images: images from `minictl image load` that the cluster replicates across its nodes. The
-//! server's responses during a load are called *news*. Each can fail with `Unsupported` if the API server is too old.
+//! server's responses during a load are called *news*.
 
 use std::io;
 use std::sync::Arc;
@@ -10,12 +10,10 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use minipod_proto::image_declarations::InspectedImage;
 use minipod_proto::image_pins::ImagePin;
+use minipod_proto::v1::backups_client::BackupsClient;
 use minipod_proto::v1::cluster_image_load_news::News;
 use minipod_proto::v1::cluster_image_load_request::Message;
-use minipod_proto::v1::cluster_images_client::ClusterImagesClient;
-use minipod_proto::v1::image_configs_client::ImageConfigsClient;
-use minipod_proto::v1::image_recovery_client::ImageRecoveryClient;
-use minipod_proto::v1::image_tags_client::ImageTagsClient;
+use minipod_proto::v1::images_client::ImagesClient;
 use minipod_proto::v1::{
     BackupName, ClusterImageLoadNews, ClusterImageLoadRequest, ClusterImageLoadStart, ClusterImageLoadSummary,
     ImageConfigRequest, ResolveTagRequest, RestoredImage,
@@ -45,7 +43,7 @@ impl Client {
     /// Starts loading an image archive into the cluster.
     ///
     /// # Errors
-    /// `Unsupported` if the caller must fall back to [`Client::load_image`], and the errors common to all calls.
+    /// The errors common to all calls.
     pub async fn begin_image_load(&self, start: ClusterImageLoadStart) -> Result<ClusterImageLoad, ClientError> {
         let operation = Operation::new("load", "image");
         let first = ClusterImageLoadRequest { message: Some(Message::Start(start)) };
@@ -53,11 +51,11 @@ impl Client {
             let (requests, queued) = mpsc::channel(SEND_QUEUE_FRAMES);
             // The channel is new and empty, so it has room for the first message.
             let _ = requests.try_send(first.clone());
-            let mut api = ClusterImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-            async move { Ok(api.load(ReceiverStream::new(queued)).await?.map(|news| (news, requests))) }
+            let mut api = ImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            async move { Ok(api.load_into_cluster(ReceiverStream::new(queued)).await?.map(|news| (news, requests))) }
         };
         let begun = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::NeverSent, call).await;
-        let (stream, requests) = begun.map_err(ClientError::or_unknown_call)?;
+        let (stream, requests) = begun?;
         let mut news = ResponseStream { stream, operation };
         match news.next().await?.and_then(|message| message.news) {
             Some(News::Wanted(wanted)) => Ok(ClusterImageLoad { wanted: wanted.digests, news, requests }),
@@ -70,11 +68,11 @@ impl Client {
     /// # Errors
     /// `Refused` when no node can resolve the tag, and the errors common to all calls.
     pub async fn resolve_image_tag(&self, request: &ResolveTagRequest) -> Result<ImagePin, ClientError> {
-        let call = |channel| async move { ImageTagsClient::new(channel).resolve(request.clone()).await };
+        let call = |channel| async move { ImagesClient::new(channel).resolve_tag(request.clone()).await };
         let operation = Operation::new("resolve", format!("image {}", request.image));
         let response = self.call_for(IMAGES_TIMEOUT, operation, Retry::Always, call).await;
 
-        let resolved = response.map_err(ClientError::or_unknown_call)?;
+        let resolved = response?;
         Ok(ImagePin { digest: resolved.digest, ids: resolved.ids })
     }
 
@@ -83,18 +81,11 @@ impl Client {
     /// # Errors
     /// `Refused` when no node can read the image's config, and the errors common to all calls.
     pub async fn inspect_image(&self, request: &ImageConfigRequest) -> Result<InspectedImage, ClientError> {
-        let call = |channel| async move { ImageConfigsClient::new(channel).get(request.clone()).await };
+        let call = |channel| async move { ImagesClient::new(channel).get_config(request.clone()).await };
         let operation = Operation::new("inspect", format!("image {}", request.image));
         let response = self.call_for(IMAGES_TIMEOUT, operation, Retry::Always, call).await;
 
-        Ok(response.map_err(ClientError::or_unknown_call)?.into())
-    }
-
-    /// Whether the API server is new enough to pin registry images, and to take requests for a Deployment's revision.
-    pub async fn has_image_pins(&self, namespace: &str) -> bool {
-        // A server that knows the call rejects the empty image name without asking a node.
-        let request = ResolveTagRequest { namespace: namespace.to_owned(), ..ResolveTagRequest::default() };
-        !matches!(self.resolve_image_tag(&request).await, Err(ClientError::Unsupported { .. }))
+        Ok(response?.into())
     }
 
     /// Restores images that have lost all replicas, from the cluster backups in the given BackupDestination. Passes
@@ -104,7 +95,7 @@ impl Client {
     /// When the destination cannot be read, and the errors common to all calls.
     pub async fn restore_images(&self, destination: &str, take: impl FnMut(RestoredImage)) -> Result<(), ClientError> {
         let request = &BackupName { destination: destination.to_owned(), ..BackupName::default() };
-        let call = |channel| async move { ImageRecoveryClient::new(channel).restore_images(request.clone()).await };
+        let call = |channel| async move { BackupsClient::new(channel).restore_images(request.clone()).await };
         let operation = Operation::new("restore", format!("the loaded images from destination {destination}"));
         let stream = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         ResponseStream { stream, operation }.read_all(RESTORE_TIMEOUT, take).await

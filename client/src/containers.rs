@@ -2,7 +2,7 @@
 
 use minipod_proto::Kind;
 use minipod_proto::v1::RestartContainerRequest;
-use minipod_proto::v1::containers_client::ContainersClient;
+use minipod_proto::v1::pod_access_client::PodAccessClient;
 
 use crate::calls::subject;
 use crate::client::Client;
@@ -14,10 +14,10 @@ impl Client {
     /// without it, a call that is repeated after a lost response may restart the container twice.
     ///
     /// # Errors
-    /// `NotFound`, `Refused`, `Unsupported` from an older API server, and the errors common to all calls.
+    /// `NotFound`, `Refused`, and the errors common to all calls.
     pub async fn restart_container(&self, request: RestartContainerRequest) -> Result<(), ClientError> {
         let operation = Operation::new("restart a container of", subject(Kind::Pod, &request.namespace, &request.pod));
-        let call = |channel| async { ContainersClient::new(channel).restart(request.clone()).await };
+        let call = |channel| async { PodAccessClient::new(channel).restart_container(request.clone()).await };
         self.call(operation, Retry::Always, call).await.map(drop)
     }
 }

@@ -281,8 +281,7 @@ pub async fn examine(token: &JoinToken) -> Result<JoinResponse, JoinError> {
 }
 
 /// Checks that no other machine has the names that a new API server or node wants. Changes nothing, and does not
-/// consume the token. `login` is the file beside which the server keeps its machine id. API servers of version 0.1.2
-/// accept all names.
+/// consume the token. `login` is the file beside which the server keeps its machine id.
 ///
 /// # Errors
 /// When a name is taken, and as [`examine`].
@@ -294,8 +293,7 @@ pub async fn check_names(login: &Path, token: &JoinToken, joining: JoiningMachin
 }
 
 /// Asks the cluster to connect to these TCP ports of this machine, at most four. The token must be for an API server,
-/// and is not consumed. The response has `unreachable_ports`, `seen_address` and `store_peers`. API servers before
-/// version 0.1.3 test nothing, and leave both lists empty.
+/// and is not consumed. The response has `unreachable_ports`, `seen_address` and `store_peers`.
 ///
 /// # Errors
 /// As [`examine`].
@@ -306,7 +304,7 @@ pub async fn probe_ports(token: &JoinToken, ports: &[u16]) -> Result<JoinRespons
 }
 
 /// The ports that this machine would open as a node. Changes nothing, and does not consume the token. `None` if the token
-/// is not for a node, or if the API server is older than version 0.1.3.
+/// is not for a node.
 ///
 /// # Errors
 /// As [`examine`].

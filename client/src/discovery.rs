@@ -12,7 +12,7 @@ impl Client {
         Ok(response["gitVersion"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// The `https://` addresses of all API servers of the cluster. A 0.1.1 server returns none.
+    /// The `https://` addresses of all API servers of the cluster.
     ///
     /// # Errors
     /// The errors common to all calls.

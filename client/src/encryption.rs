@@ -1,10 +1,9 @@
 //! Client calls for node-to-node encryption, which is turned on in stages (Off, Prepared, Sending, On). Every call can
-//! fail with `Unsupported` if the API server is too old, and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`,
-//! among others; see [`ClientError`].
+//! fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
 use minipod_proto::Resource;
 use minipod_proto::encryption::{CHOICE_ANNOTATION, CHOICE_NAMESPACE, EncryptionChoice};
-use minipod_proto::v1::encryption_client::EncryptionClient;
+use minipod_proto::v1::network_client::NetworkClient;
 use minipod_proto::v1::{EncryptionStage, GetEncryptionStageRequest, Namespace, SetEncryptionStageRequest};
 
 use crate::client::Client;
@@ -38,8 +37,9 @@ impl Client {
     /// # Errors
     /// The errors common to all calls.
     pub async fn encryption_stage(&self) -> Result<EncryptionStage, ClientError> {
-        let call =
-            |channel| async move { EncryptionClient::new(channel).get_stage(GetEncryptionStageRequest {}).await };
+        let call = |channel| async move {
+            NetworkClient::new(channel).get_encryption_stage(GetEncryptionStageRequest {}).await
+        };
         Ok(self.call(Operation::new("read", "the stage of encryption"), Retry::Always, call).await?.stage())
     }
 
@@ -48,8 +48,8 @@ impl Client {
     /// reached the current stage.
     ///
     /// # Errors
-    /// `Refused`, with the remedy, when the cluster has left `present`, the stage is not adjacent, a component of the
-    /// cluster is too old, or a node has not reached the current stage; and the errors common to all calls.
+    /// `Refused`, with the remedy, when the cluster has left `present`, the stage is not adjacent, or a node
+    /// has not reached the current stage; and the errors common to all calls.
     pub async fn set_encryption_stage(
         &self,
         present: EncryptionStage,
@@ -57,7 +57,7 @@ impl Client {
         ignores_absent_nodes: bool,
     ) -> Result<(), ClientError> {
         let request = SetEncryptionStageRequest { stage: stage.into(), ignores_absent_nodes, present: present.into() };
-        let call = |channel| async move { EncryptionClient::new(channel).set_stage(request).await };
+        let call = |channel| async move { NetworkClient::new(channel).set_encryption_stage(request).await };
         self.call(Operation::new("set", "the stage of encryption"), Retry::Always, call).await.map(drop)
     }
 }

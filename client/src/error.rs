@@ -7,14 +7,12 @@ use std::sync::Arc;
 use minipod_proto::error_reason::ErrorReason;
 use tonic::{Code, ConnectError, Status};
 
-use crate::compat;
-
 /// A call's verb and object, for messages: `get Pod default/web`.
 #[derive(Debug, Clone, Eq)]
 pub struct Operation {
     verb: &'static str,
     object: String,
-    /// Why the call failed. It is kept here because a new field in a variant of [`ClientError`] would break callers.
+    /// Why the call failed. It is kept here, because every variant of [`ClientError`] would need the field.
     failure: Option<Box<ErrorReason>>,
 }
 
@@ -150,14 +148,6 @@ pub enum ClientError {
         /// The timeout.
         seconds: u64,
     },
-    /// The server does not implement the call.
-    #[error("{operation}: {}", self.description())]
-    Unsupported {
-        /// The call.
-        operation: Operation,
-        /// The server's message.
-        message: String,
-    },
     /// Any other server or transport error.
     #[error("{operation}: {message}")]
     Server {
@@ -237,7 +227,6 @@ impl ClientError {
             Code::ResourceExhausted => ClientError::TooLarge { operation, message },
             Code::PermissionDenied | Code::Unauthenticated => ClientError::Denied { operation, message },
             Code::Unavailable => ClientError::Unavailable { operation, message },
-            Code::Unimplemented => ClientError::Unsupported { operation, message },
             code => ClientError::Server { operation, code, message },
         }
     }
@@ -250,17 +239,6 @@ impl ClientError {
         }
         let message = "the connection broke: the API server has stopped, or the network has failed".to_owned();
         ClientError::Unavailable { operation, message }
-    }
-
-    /// Converts a denial of an unimplemented call into `Unsupported`. Older API servers deny such calls to everyone
-    /// outside system:masters.
-    pub(crate) fn or_unknown_call(self) -> ClientError {
-        match self {
-            ClientError::Denied { operation, message } if compat::is_unknown_call(&message) => {
-                ClientError::Unsupported { operation, message }
-            }
-            other => other,
-        }
     }
 
     /// The call that failed. `None` for an invalid server address.
@@ -279,7 +257,6 @@ impl ClientError {
             | ClientError::Unreachable { operation, .. }
             | ClientError::Unavailable { operation, .. }
             | ClientError::Timeout { operation, .. }
-            | ClientError::Unsupported { operation, .. }
             | ClientError::Server { operation, .. }
             | ClientError::Answer { operation, .. }
             | ClientError::Input { operation, .. } => Some(operation),
@@ -306,17 +283,16 @@ impl ClientError {
                 format!("no API server responds at {servers}: {reason}")
             }
             ClientError::Timeout { seconds, .. } => format!("no response within {seconds} s"),
-            ClientError::Unsupported { message, .. } => format!("the server does not support this: {message}"),
             ClientError::Answer { message, .. } => format!("the server's response makes no sense: {message}"),
             ClientError::Input { .. } => "read the data to send".to_owned(),
             ClientError::Address { .. } => self.to_string(),
         }
     }
 
-    /// The machine-readable reason, if the error has one. Also works with API servers and agents that send no details.
+    /// The machine-readable reason, if the error has one.
     #[must_use]
     pub fn reason(&self) -> Option<ErrorReason> {
-        self.operation()?.failure.as_deref().cloned().or_else(|| compat::reason(self))
+        self.operation()?.failure.as_deref().cloned()
     }
 
     /// Whether the object does not exist.
@@ -369,7 +345,9 @@ impl ClientError {
             ),
             ClientError::Conflict { .. } => Some("somebody else changed it meanwhile: read it again and retry"),
             ClientError::Expired { .. } => Some("start again with a fresh list"),
-            ClientError::Unsupported { .. } => Some("compare the versions: `minictl version`"),
+            ClientError::Server { code: Code::Unimplemented, .. } => {
+                Some("use the minictl of the cluster's release: `minictl version` shows both")
+            }
             _ => None,
         }
     }

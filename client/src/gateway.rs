@@ -4,7 +4,6 @@
 
 use minipod_proto::Kind;
 use minipod_proto::v1::gateway_client::GatewayClient;
-use minipod_proto::v1::traffic_client::TrafficClient;
 use minipod_proto::v1::{
     AccessLogRequest, AccessLogResponse, ExplainRouteRequest, RouteExplanation, TrafficReport, TrafficRequest,
 };
@@ -26,7 +25,7 @@ impl Client {
     /// Traces a request from the nodes to the pods, or checks each rule of an Ingress or of a route.
     ///
     /// # Errors
-    /// `NotFound`, `Invalid`, `Unsupported` from an API server without a gateway, and the errors common to all calls.
+    /// `NotFound`, `Invalid`, and the errors common to all calls.
     pub async fn explain_route(&self, request: ExplainRouteRequest) -> Result<RouteExplanation, ClientError> {
         let ExplainRouteRequest { namespace, name, url, kind } = &request;
         let object = if url.is_empty() { route_subject(kind, namespace, name) } else { "the URL".to_owned() };
@@ -37,17 +36,16 @@ impl Client {
     /// Reads the last hour's request counts of the Ingresses and routes that the caller may read.
     ///
     /// # Errors
-    /// `Invalid`, `Unsupported` from an older API server, and the errors common to all calls.
+    /// `Invalid`, and the errors common to all calls.
     pub async fn traffic(&self, request: TrafficRequest) -> Result<TrafficReport, ClientError> {
-        let call = |channel| async { TrafficClient::new(channel).history(request.clone()).await };
+        let call = |channel| async { GatewayClient::new(channel).traffic(request.clone()).await };
         self.call(Operation::new("read", "the traffic history".to_owned()), Retry::Always, call).await
     }
 
     /// Reads the newest requests that the nodes' gateways have served for an Ingress or a route.
     ///
     /// # Errors
-    /// `NotFound`, `Refused` for an Ingress owned by another controller, `Unsupported` from an API server without a
-    /// gateway, and the errors common to all calls.
+    /// `NotFound`, `Refused` for an Ingress owned by another controller, and the errors common to all calls.
     pub async fn access_log(&self, request: AccessLogRequest) -> Result<AccessLogResponse, ClientError> {
         let operation =
             Operation::new("read the log of", route_subject(&request.kind, &request.namespace, &request.name));

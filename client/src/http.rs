@@ -3,6 +3,7 @@
 
 use http_body_util::{BodyExt, Limited};
 use minipod_identity::WARNING;
+use minipod_proto::Kind;
 use minipod_proto::error_reason::{self, ErrorReason};
 use serde_json::Value as Json;
 use tonic::{
@@ -56,8 +57,7 @@ async fn send(mut channel: Transport, request: &HttpRequest) -> Result<Response<
 
     let (head, body) = channel.call(request).await.map_err(|error| Status::from_error(error.into()))?.into_parts();
     let body = Limited::new(body, MAX_MESSAGE_BYTES).collect().await.map_err(Status::from_error)?.to_bytes();
-    let json: Json =
-        serde_json::from_slice(&body).map_err(|_| Status::unimplemented("the server lacks Kubernetes' API"))?;
+    let json: Json = serde_json::from_slice(&body).map_err(|_| Status::internal("the response is not JSON"))?;
     if !head.status.is_success() {
         return Err(status(head.status.as_u16(), &json));
     }
@@ -95,5 +95,12 @@ fn status(code: u16, json: &Json) -> Status {
         "ServiceAccountMissing" => Some(ErrorReason::ServiceAccountMissing),
         _ => None,
     });
-    error_reason::with_reason(status, reason)
+    let missing = if code == Code::NotFound { missing_object(&json["details"]) } else { None };
+    error_reason::with_reason(status, reason.or(missing))
+}
+
+/// The object that the `details` of a 404 name, if its kind is built in.
+fn missing_object(details: &Json) -> Option<ErrorReason> {
+    let kind = Kind::from_name(details["kind"].as_str()?)?;
+    Some(ErrorReason::ObjectNotFound { kind, key: details["name"].as_str()?.to_owned() })
 }

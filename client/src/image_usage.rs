@@ -1,6 +1,6 @@
 //! Client calls that depend on what uses an image.
 
-use minipod_proto::v1::image_usage_client::ImageUsageClient;
+use minipod_proto::v1::images_client::ImagesClient;
 use minipod_proto::v1::{
     ImageInfo, ImageUsersRequest, ImageUsersResponse, RemoveUnusedTagsRequest, RemoveUnusedTagsResponse,
 };
@@ -14,27 +14,24 @@ impl Client {
     /// Finds what uses these images from [`Client::list_images`], and each cluster image.
     ///
     /// # Errors
-    /// `Unsupported` if the API server is too old, and the errors common to all calls.
+    /// The errors common to all calls.
     pub async fn image_users(&self, images: Vec<ImageInfo>) -> Result<ImageUsersResponse, ClientError> {
         let request = &ImageUsersRequest { images };
         let call = |channel| async move {
-            ImageUsageClient::new(channel)
-                .max_decoding_message_size(MAX_MESSAGE_BYTES)
-                .list_users(request.clone())
-                .await
+            ImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).list_users(request.clone()).await
         };
         let operation = Operation::new("list", "the users of images");
-        self.call_for(IMAGES_TIMEOUT, operation, Retry::Always, call).await.map_err(ClientError::or_unknown_call)
+        self.call_for(IMAGES_TIMEOUT, operation, Retry::Always, call).await
     }
 
     /// Removes the cluster images that nothing uses, or with `dry_run` only lists them.
     ///
     /// # Errors
-    /// `Unsupported` if the API server is too old, and the errors common to all calls.
+    /// The errors common to all calls.
     pub async fn remove_unused_tags(&self, dry_run: bool) -> Result<RemoveUnusedTagsResponse, ClientError> {
         let request = RemoveUnusedTagsRequest { dry_run };
-        let call = |channel| async move { ImageUsageClient::new(channel).remove_unused_tags(request).await };
+        let call = |channel| async move { ImagesClient::new(channel).remove_unused_tags(request).await };
         let operation = Operation::new("remove", "unused tags");
-        self.call_for(IMAGES_TIMEOUT, operation, Retry::NeverSent, call).await.map_err(ClientError::or_unknown_call)
+        self.call_for(IMAGES_TIMEOUT, operation, Retry::NeverSent, call).await
     }
 }

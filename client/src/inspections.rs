@@ -1,6 +1,5 @@
 //! Calls that read the actual state of the datastore and of the nodes, for `minictl check`. Every call can fail with
-//! `Unsupported` if the API server is too old, and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among
-//! others; see [`ClientError`].
+//! `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
 use std::time::Duration;
 
@@ -48,8 +47,7 @@ impl Client {
     /// Lists the pod resources in a node's kernel and on its disk, such as processes, cgroups and directories.
     ///
     /// # Errors
-    /// `Refused` when the node does not respond, `Unsupported` when its agent is too old, and the errors common to all
-    /// calls.
+    /// `Refused` when the node does not respond, and the errors common to all calls.
     pub async fn inspect_node(&self, node: &str) -> Result<NodeInspection, ClientError> {
         let request = InspectNodeRequest { node: node.to_owned() };
         let call = |channel| async { api(channel).node(request.clone()).await };

@@ -1,6 +1,6 @@
 //! The client calls for volume data on the nodes that is not the current directory of a PersistentVolumeClaim.
 
-use minipod_proto::v1::volume_directories_client::VolumeDirectoriesClient;
+use minipod_proto::v1::volumes_client::VolumesClient;
 use minipod_proto::v1::{
     ListVolumeDirectoriesRequest, RecoverVolumeRequest, RemoveVolumeDirectoryRequest, VolumeDirectory,
     VolumeDirectoryList,
@@ -15,14 +15,14 @@ impl Client {
     /// With a `namespace`, lists only its deleted volumes.
     ///
     /// # Errors
-    /// `Unsupported` from an older API server, and the errors common to all calls. An unreachable node is no error.
+    /// The errors common to all calls. An unreachable node is no error.
     pub async fn list_volume_directories(
         &self,
         node: &str,
         namespace: &str,
     ) -> Result<VolumeDirectoryList, ClientError> {
         let request = ListVolumeDirectoriesRequest { node: node.to_owned(), namespace: namespace.to_owned() };
-        let call = |channel| async { VolumeDirectoriesClient::new(channel).list(request.clone()).await };
+        let call = |channel| async { VolumesClient::new(channel).list_directories(request.clone()).await };
         self.call(Operation::new("list", "the volume directories"), Retry::Always, call).await
     }
 
@@ -41,7 +41,7 @@ impl Client {
             path: path.to_owned(),
             namespace: namespace.to_owned(),
         };
-        let call = |channel| async { VolumeDirectoriesClient::new(channel).remove(request.clone()).await };
+        let call = |channel| async { VolumesClient::new(channel).remove_directory(request.clone()).await };
         self.call(Operation::new("delete", format!("{node}:{path}")), Retry::NeverSent, call).await
     }
 
@@ -56,7 +56,7 @@ impl Client {
             namespace: volume.namespace.clone(),
             claim: claim.to_owned(),
         };
-        let call = |channel| async { VolumeDirectoriesClient::new(channel).recover(request.clone()).await };
+        let call = |channel| async { VolumesClient::new(channel).recover(request.clone()).await };
         self.call(Operation::new("recover", format!("the data of {claim}")), Retry::NeverSent, call).await.map(drop)
     }
 }

@@ -11,26 +11,18 @@ impl Client {
     /// The problems that this user may see: those of one namespace, or all of them if `namespace` is empty.
     ///
     /// # Errors
-    /// `Denied` if the user may see no problem at all, `Unsupported` from an older API server, and the errors common to
-    /// all calls.
+    /// `Denied` if the user may see no problem at all, and the errors common to all calls.
     pub async fn problems(&self, namespace: &str) -> Result<ProblemList, ClientError> {
         self.list_problems(&ListProblemsRequest { namespace: namespace.to_owned(), subject: None }).await
     }
 
-    /// The problems of one object, and those that name it as related. An older API server returns no pending ones.
+    /// The problems of one object, and those that name it as related.
     ///
     /// # Errors
     /// As for [`Client::problems`], and `NotFound` if the object's namespace does not exist.
     pub async fn problems_of(&self, subject: &ProblemSubject) -> Result<ProblemList, ClientError> {
         let request = ListProblemsRequest { namespace: subject.namespace.clone(), subject: Some(subject.clone()) };
-        let mut list = self.list_problems(&request).await?;
-
-        // An older API server ignores the subject.
-        for problems in [&mut list.problems, &mut list.young, &mut list.pending] {
-            problems.retain(|problem| problem.concerns(subject));
-        }
-
-        Ok(list)
+        self.list_problems(&request).await
     }
 
     async fn list_problems(&self, request: &ListProblemsRequest) -> Result<ProblemList, ClientError> {
@@ -38,6 +30,6 @@ impl Client {
             let mut api = ProblemsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
             api.list(request.clone()).await
         };
-        self.call(Operation::new("list", "problems"), Retry::Always, call).await.map_err(ClientError::or_unknown_call)
+        self.call(Operation::new("list", "problems"), Retry::Always, call).await
     }
 }

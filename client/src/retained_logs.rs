@@ -2,8 +2,8 @@
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
-use minipod_proto::v1::kept_logs_client::KeptLogsClient;
-use minipod_proto::v1::{FindRetainedPodsRequest, RetainedPod, RetainedPodList, RetainedPodLogsRequest, LogsRequest};
+use minipod_proto::v1::pod_access_client::PodAccessClient;
+use minipod_proto::v1::{FindRetainedPodsRequest, LogsRequest, RetainedPod, RetainedPodList, RetainedPodLogsRequest};
 
 use crate::access::Logs;
 use crate::client::Client;
@@ -16,11 +16,10 @@ impl Client {
     /// seconds.
     ///
     /// # Errors
-    /// `NotFound` for the namespace, `Invalid`, `Unsupported` from an older API server, and the errors common to all
-    /// calls.
+    /// `NotFound` for the namespace, `Invalid`, and the errors common to all calls.
     pub async fn find_gone_pods(&self, request: FindRetainedPodsRequest) -> Result<RetainedPodList, ClientError> {
         let operation = Operation::new("find", format!("the deleted pods of namespace {}", request.namespace));
-        let call = |channel| async { KeptLogsClient::new(channel).find(request.clone()).await };
+        let call = |channel| async { PodAccessClient::new(channel).find_deleted_pods(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }
 
@@ -33,7 +32,7 @@ impl Client {
         let operation = Operation::new("read the kept logs of", format!("Pod {}/{}", pod.namespace, pod.name));
         let logs = LogsRequest { namespace: pod.namespace.clone(), pod: pod.name.clone(), ..options };
         let request = RetainedPodLogsRequest { logs: Some(logs), uid: pod.uid.clone(), node: pod.node.clone() };
-        let call = |channel| async { KeptLogsClient::new(channel).logs(request.clone()).await };
+        let call = |channel| async { PodAccessClient::new(channel).deleted_pod_logs(request.clone()).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
         Ok(Logs::new(ResponseStream { stream, operation }))
     }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use minipod_proto::v1::store_admin_client::StoreAdminClient;
 use minipod_proto::v1::stores_client::StoresClient;
 use minipod_proto::v1::{
-    StoreAddMemberRequest, StoreMember, StoreRemoveMemberRequest, StoreSnapshotPiece, StoreSnapshotRequest,
-    StoreStatus, StoreStatusRequest,
+    DiscardSetAsideRequest, ListSetAsideRequest, SetAsideEntry, StoreAddMemberRequest, StoreMember,
+    StoreRemoveMemberRequest, StoreSnapshotPiece, StoreSnapshotRequest, StoreStatus, StoreStatusRequest,
 };
 
-use crate::client::Client;
+use crate::client::{Client, MAX_MESSAGE_BYTES};
 use crate::error::{ClientError, Operation};
 use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
@@ -53,12 +53,34 @@ impl Client {
     /// Starts a snapshot of the current server's datastore: its whole content at one revision.
     ///
     /// # Errors
-    /// `Unsupported` from a 0.1.0 server, and the errors common to all calls.
+    /// The errors common to all calls.
     pub async fn store_snapshot(&self) -> Result<StoreSnapshot, ClientError> {
         let operation = Operation::new("save a snapshot of", "the datastore");
         let call = |channel| async { StoreAdminClient::new(channel).snapshot(StoreSnapshotRequest {}).await };
         let stream = self.call_for(SNAPSHOT_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         Ok(StoreSnapshot { stream: ResponseStream { stream, operation } })
+    }
+
+    /// Lists what a migration of the datastore has set aside.
+    ///
+    /// # Errors
+    /// The errors common to all calls.
+    pub async fn list_set_aside(&self) -> Result<Vec<SetAsideEntry>, ClientError> {
+        let call = |channel| async {
+            let mut api = StoreAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            api.list_set_aside(ListSetAsideRequest {}).await
+        };
+        Ok(self.call(Operation::new("list", "the objects that were set aside"), Retry::Always, call).await?.entries)
+    }
+
+    /// Deletes an entry of [`Client::list_set_aside`].
+    ///
+    /// # Errors
+    /// `NotFound`, and the errors common to all calls.
+    pub async fn discard_set_aside(&self, id: &str) -> Result<(), ClientError> {
+        let request = DiscardSetAsideRequest { id: id.to_owned() };
+        let call = |channel| async { StoreAdminClient::new(channel).discard_set_aside(request.clone()).await };
+        self.call(Operation::new("discard", id), Retry::NeverSent, call).await.map(drop)
     }
 
     /// Adds a member to the datastore and returns all members. For an embedded datastore, `member` is the member's name

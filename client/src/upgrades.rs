@@ -1,5 +1,5 @@
-//! Calls for `minictl upgrade`: the releases on each machine, and the cluster's level. Every call can fail with
-//! `Unsupported` if the API server is too old; see [`ClientError`] for the other errors.
+//! Calls for `minictl upgrade`: the releases on each machine, and the cluster's level. Every call can fail with a
+//! [`ClientError`].
 
 use std::time::Duration;
 
@@ -29,14 +29,13 @@ impl Client {
         let call =
             |channel| async move { UpgradesClient::new(channel).list_servers(ListUpgradeServersRequest {}).await };
         let response = self.call(Operation::new("list", "the API servers"), Retry::Always, call).await;
-        Ok(response.map_err(ClientError::or_unknown_call)?.addresses)
+        Ok(response?.addresses)
     }
 
     /// Performs an action on a daemon's machine, and returns the machine's status afterwards.
     ///
     /// # Errors
-    /// `Refused` when the daemon does not respond or its machine refuses, `Unsupported` when the daemon is too old, and
-    /// the errors common to all calls.
+    /// `Refused` when the daemon does not respond or its machine refuses, and the errors common to all calls.
     pub async fn call_machine(&self, daemon: &Daemon, action: Action) -> Result<MachineStatus, ClientError> {
         let object = match daemon {
             Daemon::Node(node) => format!("node {node}"),
@@ -63,7 +62,7 @@ impl Client {
     pub async fn cluster_level(&self) -> Result<ClusterLevel, ClientError> {
         let call = |channel| async move { ClusterLevelsClient::new(channel).get(GetClusterLevelRequest {}).await };
         let response = self.call(Operation::new("read", "the cluster's level"), Retry::Always, call).await;
-        response.map_err(ClientError::or_unknown_call)
+        response
     }
 
     /// Raises the cluster's level. Releases below that level no longer work afterwards.
@@ -73,6 +72,6 @@ impl Client {
     pub async fn raise_cluster_level(&self, request: RaiseClusterLevelRequest) -> Result<ClusterLevel, ClientError> {
         let call = |channel| async move { ClusterLevelsClient::new(channel).raise(request).await };
         let response = self.call(Operation::new("raise", "the cluster's level"), Retry::Always, call).await;
-        response.map_err(ClientError::or_unknown_call)
+        response
     }
 }

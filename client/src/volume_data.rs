@@ -1,14 +1,12 @@
 //! Client calls for PVC data and backups. A *destination* is a node directory or S3 bucket with one backup repository
-//! per namespace and one for the cluster. `BackupCare` is the service that verifies and prunes them. Every call can
-//! fail with `Unsupported` if the API server is too old, and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`,
+//! per namespace and one for the cluster. Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`,
 //! among others; see [`ClientError`].
 
 use std::time::Duration;
 
 use minipod_proto::Kind;
-use minipod_proto::v1::backup_care_client::BackupCareClient;
-use minipod_proto::v1::volume_data_client::ClaimDataClient;
-use minipod_proto::v1::recoverability_client::RecoverabilityClient;
+use minipod_proto::v1::backups_client::BackupsClient;
+use minipod_proto::v1::volumes_client::VolumesClient;
 use minipod_proto::v1::{
     BackupName, BackupObject, BackupSummary, DiscardCopiesRequest, MeasureClaimsRequest, PrunedRepository,
     RecoveryReport, RecoveryRequest, VerifiedBackups, VerifyBackupsRequest, destination_usage, measured_claims,
@@ -32,12 +30,12 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Timeout for verifying or pruning. Either may read terabytes at a limited rate.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 
-fn api(channel: Transport) -> ClaimDataClient<Transport> {
-    ClaimDataClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+fn volumes_api(channel: Transport) -> VolumesClient<Transport> {
+    VolumesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-fn maintenance_api(channel: Transport) -> BackupCareClient<Transport> {
-    BackupCareClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+fn backups_api(channel: Transport) -> BackupsClient<Transport> {
+    BackupsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 fn backup_subject(backup: &BackupName) -> String {
@@ -58,8 +56,8 @@ impl Client {
         claim: &str,
     ) -> Result<Vec<measured_claims::Claim>, ClientError> {
         let request = MeasureClaimsRequest { namespace: namespace.to_owned(), claim: claim.to_owned() };
-        let call = |channel| async { api(channel).measure(request.clone()).await };
-        let operation = Operation::new("measure", "the data of claims");
+        let call = |channel| async { volumes_api(channel).measure(request.clone()).await };
+        let operation = Operation::new("measure", "the data of PVCs");
         Ok(self.call_for(MEASURE_TIMEOUT, operation, Retry::Always, call).await?.claims)
     }
 
@@ -70,7 +68,7 @@ impl Client {
     /// `NotFound`, and the errors common to all calls.
     pub async fn discard_copies(&self, namespace: &str, claim: &str) -> Result<Vec<String>, ClientError> {
         let request = DiscardCopiesRequest { namespace: namespace.to_owned(), claim: claim.to_owned() };
-        let call = |channel| async { api(channel).discard(request.clone()).await };
+        let call = |channel| async { volumes_api(channel).discard(request.clone()).await };
         let claim = subject(Kind::PersistentVolumeClaim, namespace, claim);
         Ok(self.call(Operation::new("discard the spare copies of", claim), Retry::NeverSent, call).await?.nodes)
     }
@@ -80,7 +78,7 @@ impl Client {
     /// # Errors
     /// When the destination does not exist or cannot be read, and the errors common to all calls.
     pub async fn list_backups(&self, repository: &BackupName) -> Result<Vec<BackupSummary>, ClientError> {
-        let call = |channel| async move { api(channel).list_backups(repository.clone()).await };
+        let call = |channel| async move { backups_api(channel).list_backups(repository.clone()).await };
         let operation = Operation::new("list", backup_subject(repository));
         Ok(self.call_for(READ_TIMEOUT, operation, Retry::Always, call).await?.backups)
     }
@@ -90,7 +88,7 @@ impl Client {
     /// # Errors
     /// `NotFound`, and those of [`Client::list_backups`].
     pub async fn read_backup(&self, backup: &BackupName) -> Result<Vec<BackupObject>, ClientError> {
-        let call = |channel| async move { api(channel).read_backup(backup.clone()).await };
+        let call = |channel| async move { backups_api(channel).read_backup(backup.clone()).await };
         let operation = Operation::new("read", backup_subject(backup));
         let stream = self.call_for(READ_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         let mut objects = Vec::new();
@@ -103,7 +101,7 @@ impl Client {
     /// # Errors
     /// As [`Client::read_backup`].
     pub async fn delete_backup(&self, backup: &BackupName) -> Result<(), ClientError> {
-        let call = |channel| async move { api(channel).delete_backup(backup.clone()).await };
+        let call = |channel| async move { backups_api(channel).delete_backup(backup.clone()).await };
         let operation = Operation::new("delete", backup_subject(backup));
         self.call_for(DELETE_TIMEOUT, operation, Retry::NeverSent, call).await.map(drop)
     }
@@ -113,7 +111,7 @@ impl Client {
     /// # Errors
     /// `NotFound`, and the errors common to all calls.
     pub async fn backup_password(&self, repository: &BackupName) -> Result<String, ClientError> {
-        let call = |channel| async move { api(channel).password(repository.clone()).await };
+        let call = |channel| async move { backups_api(channel).password(repository.clone()).await };
         let operation = Operation::new("get the password for", backup_subject(repository));
         Ok(self.call(operation, Retry::Always, call).await?.password)
     }
@@ -124,7 +122,7 @@ impl Client {
     /// The errors common to all calls.
     pub async fn backup_destinations(&self, namespace: &str) -> Result<Vec<String>, ClientError> {
         let request = &BackupName { namespace: namespace.to_owned(), ..BackupName::default() };
-        let call = |channel| async move { maintenance_api(channel).destinations(request.clone()).await };
+        let call = |channel| async move { backups_api(channel).destinations(request.clone()).await };
         Ok(self.call(Operation::new("list", "the destinations of backups"), Retry::Always, call).await?.names)
     }
 
@@ -136,7 +134,7 @@ impl Client {
         &self,
         repository: &BackupName,
     ) -> Result<Vec<destination_usage::Repository>, ClientError> {
-        let call = |channel| async move { maintenance_api(channel).usage(repository.clone()).await };
+        let call = |channel| async move { backups_api(channel).usage(repository.clone()).await };
         let operation = Operation::new("measure", backup_subject(repository));
         Ok(self.call_for(READ_TIMEOUT, operation, Retry::Always, call).await?.repositories)
     }
@@ -152,14 +150,9 @@ impl Client {
         reads_destinations: bool,
     ) -> Result<RecoveryReport, ClientError> {
         let request = &RecoveryRequest { namespace: namespace.to_owned(), reads_destinations };
-        let call = |channel| async move {
-            RecoverabilityClient::new(channel)
-                .max_decoding_message_size(MAX_MESSAGE_BYTES)
-                .report(request.clone())
-                .await
-        };
+        let call = |channel| async move { backups_api(channel).report_recovery(request.clone()).await };
         let operation = Operation::new("get", "the backup status");
-        self.call_for(STATUS_TIMEOUT, operation, Retry::Always, call).await.map_err(ClientError::or_unknown_call)
+        self.call_for(STATUS_TIMEOUT, operation, Retry::Always, call).await
     }
 
     /// Verifies all backups in one repository, reading `percent` of its stored bytes.
@@ -168,7 +161,7 @@ impl Client {
     /// As [`Client::list_backups`]. Corruption is reported in the result, not as an error.
     pub async fn verify_backups(&self, repository: &BackupName, percent: u32) -> Result<VerifiedBackups, ClientError> {
         let request = &VerifyBackupsRequest { repository: Some(repository.clone()), percent };
-        let call = |channel| async move { maintenance_api(channel).verify(request.clone()).await };
+        let call = |channel| async move { backups_api(channel).verify(request.clone()).await };
         self.call_for(MAINTENANCE_TIMEOUT, Operation::new("verify", backup_subject(repository)), Retry::NeverSent, call)
             .await
     }
@@ -178,7 +171,7 @@ impl Client {
     /// # Errors
     /// As [`Client::list_backups`].
     pub async fn prune_backups(&self, repository: &BackupName) -> Result<PrunedRepository, ClientError> {
-        let call = |channel| async move { maintenance_api(channel).prune(repository.clone()).await };
+        let call = |channel| async move { backups_api(channel).prune(repository.clone()).await };
         self.call_for(MAINTENANCE_TIMEOUT, Operation::new("prune", backup_subject(repository)), Retry::NeverSent, call)
             .await
     }

@@ -1,7 +1,7 @@
 //! The client call that imports a directory tree into a PersistentVolumeClaim, or exports one from it.
 
 use minipod_proto::v1::volume_transfer_frame::Frame;
-use minipod_proto::v1::volume_transfers_client::VolumeTransfersClient;
+use minipod_proto::v1::volumes_client::VolumesClient;
 use minipod_proto::v1::{VolumeTransferFrame, VolumeTransferStart};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -48,7 +48,7 @@ impl Client {
     /// Starts an import or an export.
     ///
     /// # Errors
-    /// `Unsupported` if the API server is too old, and the errors common to all calls.
+    /// The errors common to all calls.
     pub async fn transfer_volume(&self, start: VolumeTransferStart) -> Result<VolumeTransfer, ClientError> {
         let what = format!("PersistentVolumeClaim {}/{}", start.namespace, start.claim);
         let operation = Operation::new(if start.is_export { "export" } else { "import into" }, what);
@@ -59,7 +59,7 @@ impl Client {
             // The channel is new and empty, so it has room for the first frame.
             let _ = sender.try_send(first.clone());
             async move {
-                let response = VolumeTransfersClient::new(channel).transfer(ReceiverStream::new(receiver)).await?;
+                let response = VolumesClient::new(channel).transfer(ReceiverStream::new(receiver)).await?;
                 Ok(response.map(|frames| (frames, sender)))
             }
         };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use minipod_proto::Kind;
-use minipod_proto::v1::workloads_client::WorkloadsClient;
+use minipod_proto::v1::pod_access_client::PodAccessClient;
 use minipod_proto::v1::{Object, WakeWorkloadRequest};
 
 use crate::calls::subject;
@@ -16,7 +16,7 @@ impl Client {
     /// workload without waiting for that pod. The workload's conditions record the user and the `purpose`, if any.
     ///
     /// # Errors
-    /// `NotFound`, `Invalid`, `Unsupported` from an older API server, and the errors common to all calls.
+    /// `NotFound`, `Invalid`, and the errors common to all calls.
     pub async fn wake(
         &self,
         kind: Kind,
@@ -32,7 +32,7 @@ impl Client {
             hold_seconds: u32::try_from(hold.as_millis().div_ceil(1000)).unwrap_or(u32::MAX),
             purpose: purpose.to_owned(),
         };
-        let call = |channel| async { WorkloadsClient::new(channel).wake(request.clone()).await };
+        let call = |channel| async { PodAccessClient::new(channel).wake(request.clone()).await };
         self.call(Operation::new("wake", subject(kind, namespace, name)), Retry::Always, call).await
     }
 }

@@ -7,15 +7,20 @@ use minipod_proto::Kind;
 use minipod_proto::v1::images_server::Images;
 use minipod_proto::v1::pod_access_server::PodAccess;
 use minipod_proto::v1::{
-    CopyFrame, ExecFrame, ImageChunk, ImageInfo, ImageListRequest, ImageListSummary, ImageLoadRequest,
-    ImageLoadSummary, ImagePruneRequest, ImagePullNews, ImagePullRequest, ImageRemoveRequest, ImageSaveRequest,
-    LogChunk, LogsRequest, PortFrame, copy_frame, exec_frame::Frame, image_list_summary, image_load_request,
+    ClusterImageLoadRequest, CopyFrame, ExecFrame, FindRetainedPodsRequest, ImageChunk, ImageConfigRequest,
+    ImageConfigResponse, ImageInfo, ImageListRequest, ImageListSummary, ImageLoadRequest, ImageLoadSummary,
+    ImagePruneRequest, ImagePullNews, ImagePullRequest, ImageRemoveRequest, ImageSaveRequest, ImageUsersRequest,
+    ImageUsersResponse, LogChunk, LogsRequest, Object, PortFrame, RemoveUnusedTagsRequest, RemoveUnusedTagsResponse,
+    ResolveTagRequest, ResolvedTag, RestartContainerRequest, RestartContainerResponse, RetainedPodList,
+    RetainedPodLogsRequest, WakeWorkloadRequest, copy_frame, exec_frame::Frame, image_list_summary, image_load_request,
     image_load_summary, port_frame,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::cluster_images::LoadIntoClusterStream;
+use super::retained_logs::DeletedPodLogsStream;
 use super::{RpcResult, Shared, State};
 
 /// Maximum number of frames that wait to be sent to the client.
@@ -34,15 +39,28 @@ grpc_service! {
         type AttachStream;
         type CopyStream;
         type PortForwardStream;
+        type DeletedPodLogsStream;
         fn logs(LogsRequest) -> LogsStream;
         fn port_forward(Streaming<PortFrame>) -> PortForwardStream;
         fn copy(Streaming<CopyFrame>) -> CopyStream;
         fn attach(Streaming<ExecFrame>) -> AttachStream;
         fn exec(Streaming<ExecFrame>) -> ExecStream;
+        fn find_deleted_pods(FindRetainedPodsRequest) -> RetainedPodList;
+        fn deleted_pod_logs(RetainedPodLogsRequest) -> DeletedPodLogsStream;
+        fn restart_container(RestartContainerRequest) -> RestartContainerResponse;
+        fn wake(WakeWorkloadRequest) -> Object;
     }
 }
 
 impl Shared {
+    async fn restart_container(&self, _: Request<RestartContainerRequest>) -> RpcResult<RestartContainerResponse> {
+        Err(Status::unimplemented("the fake restarts no containers"))
+    }
+
+    async fn wake(&self, _: Request<WakeWorkloadRequest>) -> RpcResult<Object> {
+        Err(Status::unimplemented("the fake wakes no workloads"))
+    }
+
     /// Sends the log that the test has set, in chunks of seven bytes.
     async fn logs(&self, request: Request<LogsRequest>) -> RpcResult<LogsStream> {
         let request = request.into_inner();
@@ -153,7 +171,7 @@ impl Shared {
 
         let key = format!("{}/{}", start.namespace, start.pod);
         if !self.lock().objects.contains_key(&(Kind::Pod, key.clone())) {
-            return Err(Status::not_found(format!("Pod {key:?} not found")));
+            return Err(super::objects::not_found(minipod_proto::Kind::Pod, &key));
         }
 
         let (sender, receiver) = mpsc::channel(EXEC_QUEUE);
@@ -214,12 +232,18 @@ grpc_service! {
     impl Images for Shared {
         type SaveStream;
         type PullStream;
+        type LoadIntoClusterStream;
         fn load(Streaming<ImageLoadRequest>) -> ImageLoadSummary;
         fn remove(ImageRemoveRequest) -> ImageListSummary;
         fn save(ImageSaveRequest) -> SaveStream;
         fn pull(ImagePullRequest) -> PullStream;
         fn prune(ImagePruneRequest) -> ImageListSummary;
         fn list(ImageListRequest) -> ImageListSummary = list_images;
+        fn load_into_cluster(Streaming<ClusterImageLoadRequest>) -> LoadIntoClusterStream;
+        fn list_users(ImageUsersRequest) -> ImageUsersResponse;
+        fn remove_unused_tags(RemoveUnusedTagsRequest) -> RemoveUnusedTagsResponse;
+        fn resolve_tag(ResolveTagRequest) -> ResolvedTag;
+        fn get_config(ImageConfigRequest) -> ImageConfigResponse;
     }
 }
 

@@ -1,17 +1,15 @@
-//! The fake API server's services `ClaimData` (volume data and backups) and `BackupCare` (backup maintenance). Every
-//! destination (backup storage location) holds the same backups, and no node has data.
+//! The fake API server's `Backups` service. Every destination holds the same backups.
 
 use std::collections::BTreeSet;
 
 use minipod_component_base::grpc_service;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::BackupDestination;
-use minipod_proto::v1::backup_care_server::BackupCare;
-use minipod_proto::v1::volume_data_server::ClaimData;
+use minipod_proto::v1::backups_server::Backups as BackupsService;
 use minipod_proto::v1::{
     BackupList, BackupName, BackupObject, BackupPassword, BackupSummary, DestinationNames, DestinationUsage,
-    DiscardCopiesRequest, DiscardedCopies, MeasureClaimsRequest, MeasuredClaims, PrunedRepository, VerifiedBackups,
-    VerifyBackupsRequest, destination_usage,
+    PrunedRepository, RecoveryReport, RecoveryRequest, RestoredImage, VerifiedBackups, VerifyBackupsRequest,
+    destination_usage,
 };
 use tonic::{Request, Response, Status};
 
@@ -67,24 +65,26 @@ impl Fake {
 }
 
 type ReadBackupStream = tokio_stream::Iter<std::vec::IntoIter<Result<BackupObject, Status>>>;
+type RestoreImagesStream = tokio_stream::Iter<std::vec::IntoIter<Result<RestoredImage, Status>>>;
 
 grpc_service! {
-    impl ClaimData for Shared {
+    impl BackupsService for Shared {
         type ReadBackupStream;
-        fn measure(MeasureClaimsRequest) -> MeasuredClaims;
+        type RestoreImagesStream;
         fn list_backups(BackupName) -> BackupList;
         fn read_backup(BackupName) -> ReadBackupStream;
         fn delete_backup(BackupName) -> BackupList;
         fn password(BackupName) -> BackupPassword;
-        fn discard(DiscardCopiesRequest) -> DiscardedCopies;
+        fn destinations(BackupName) -> DestinationNames;
+        fn usage(BackupName) -> DestinationUsage;
+        fn verify(VerifyBackupsRequest) -> VerifiedBackups;
+        fn prune(BackupName) -> PrunedRepository = prune_backups;
+        fn report_recovery(RecoveryRequest) -> RecoveryReport;
+        fn restore_images(BackupName) -> RestoreImagesStream;
     }
 }
 
 impl Shared {
-    async fn measure(&self, _: Request<MeasureClaimsRequest>) -> RpcResult<MeasuredClaims> {
-        Ok(Response::new(MeasuredClaims::default()))
-    }
-
     async fn list_backups(&self, request: Request<BackupName>) -> RpcResult<BackupList> {
         Ok(Response::new(BackupList { backups: self.lock().backups.list(&request.get_ref().namespace)? }))
     }
@@ -106,26 +106,8 @@ impl Shared {
         Err(Status::permission_denied("the fake tells no passwords"))
     }
 
-    async fn discard(&self, _: Request<DiscardCopiesRequest>) -> RpcResult<DiscardedCopies> {
-        Ok(Response::new(DiscardedCopies::default()))
-    }
-}
-
-/// A separate type, because the `Images` service also has a `prune` method.
-pub(super) struct FakeBackupMaintenance(pub(super) Shared);
-
-grpc_service! {
-    impl BackupCare for FakeBackupMaintenance {
-        fn destinations(BackupName) -> DestinationNames;
-        fn usage(BackupName) -> DestinationUsage;
-        fn verify(VerifyBackupsRequest) -> VerifiedBackups;
-        fn prune(BackupName) -> PrunedRepository;
-    }
-}
-
-impl FakeBackupMaintenance {
     async fn destinations(&self, request: Request<BackupName>) -> RpcResult<DestinationNames> {
-        let state = self.0.call("destinations")?;
+        let state = self.call("destinations")?;
         let stored = state.objects.values().filter(|object| object.kind_of() == Some(Kind::BackupDestination));
         let usable =
             stored.filter_map(BackupDestination::read).filter(|place| place.spec.admits(&request.get_ref().namespace));
@@ -134,7 +116,7 @@ impl FakeBackupMaintenance {
     }
 
     async fn usage(&self, request: Request<BackupName>) -> RpcResult<DestinationUsage> {
-        let state = self.0.call("usage")?;
+        let state = self.call("usage")?;
         let mut namespaces = BTreeSet::from([request.into_inner().namespace]);
         if namespaces.contains("") {
             namespaces.extend(state.backups.all.iter().filter_map(|backup| backup.namespace.clone()));
@@ -151,18 +133,27 @@ impl FakeBackupMaintenance {
     async fn verify(&self, request: Request<VerifyBackupsRequest>) -> RpcResult<VerifiedBackups> {
         let VerifyBackupsRequest { repository, percent } = request.into_inner();
         let namespace = repository.unwrap_or_default().namespace;
-        let state = self.0.call("verify")?;
+        let state = self.call("verify")?;
         let backups = state.backups.list(&namespace)?;
         let stored_bytes = state.backups.used_bytes(&namespace);
         let read_bytes = stored_bytes * u64::from(percent) / 100;
         Ok(Response::new(VerifiedBackups { read_bytes, stored_bytes, damaged_files: 0, backups }))
     }
 
-    async fn prune(&self, request: Request<BackupName>) -> RpcResult<PrunedRepository> {
+    async fn prune_backups(&self, request: Request<BackupName>) -> RpcResult<PrunedRepository> {
         let namespace = request.into_inner().namespace;
-        let state = self.0.call("prune_backups")?;
+        let state = self.call("prune_backups")?;
         state.backups.list(&namespace)?;
         let used_bytes = state.backups.used_bytes(&namespace);
         Ok(Response::new(PrunedRepository { used_bytes, ..PrunedRepository::default() }))
+    }
+
+    async fn report_recovery(&self, _: Request<RecoveryRequest>) -> RpcResult<RecoveryReport> {
+        Ok(Response::new(RecoveryReport::default()))
+    }
+
+    async fn restore_images(&self, _: Request<BackupName>) -> RpcResult<RestoreImagesStream> {
+        let restored = self.lock().kept_images.restored.clone();
+        Ok(Response::new(tokio_stream::iter(restored.into_iter().map(Ok).collect::<Vec<_>>())))
     }
 }

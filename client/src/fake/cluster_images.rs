@@ -1,20 +1,15 @@
-//! The fake API server's services `ClusterImages`, `ImageRecovery` and `ImageTags`, which load, restore and resolve
-//! images. They behave like an older server without them until a test enables them. `ImageConfigs` answers that an
-//! image declares nothing.
+//! The methods of the fake API server's `Images` service that load cluster images and resolve tags. An image declares
+//! nothing, and has no users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream, stream::BoxStream};
-use minipod_component_base::grpc_service;
 use minipod_proto::v1::cluster_image_load_news::{News, Wanted};
 use minipod_proto::v1::cluster_image_load_request::Message;
-use minipod_proto::v1::cluster_images_server::ClusterImages;
-use minipod_proto::v1::image_configs_server::ImageConfigs;
-use minipod_proto::v1::image_recovery_server::ImageRecovery;
-use minipod_proto::v1::image_tags_server::ImageTags;
 use minipod_proto::v1::{
-    BackupName, ClusterImageLoadNews, ClusterImageLoadRequest, ClusterImageLoadStart, ClusterImageLoadSummary,
-    ImageConfigRequest, ImageConfigResponse, ResolveTagRequest, ResolvedTag, RestoredImage,
+    ClusterImageLoadNews, ClusterImageLoadRequest, ClusterImageLoadStart, ClusterImageLoadSummary, ImageConfigRequest,
+    ImageConfigResponse, ImageUsersRequest, ImageUsersResponse, RemoveUnusedTagsRequest, RemoveUnusedTagsResponse,
+    ResolveTagRequest, ResolvedTag, RestoredImage,
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -23,23 +18,20 @@ use super::{Fake, RpcResult, Shared};
 #[derive(Debug, Default)]
 pub(super) struct ClusterImageState {
     /// The response to each load.
-    summary: Option<ClusterImageLoadSummary>,
+    summary: ClusterImageLoadSummary,
     digests: BTreeSet<String>,
     loads: Vec<(ClusterImageLoadStart, Vec<u8>)>,
-    restored: Option<Vec<RestoredImage>>,
+    pub(super) restored: Vec<RestoredImage>,
     /// The digest of each registry tag.
     tags: BTreeMap<String, String>,
     /// The error of every inspection.
     inspection_error: Option<Status>,
 }
 
-/// A separate type, because the `Images` service also has a `load` method.
-pub(super) struct FakeClusterImages(pub Shared);
-
 impl Fake {
     /// Makes cluster image loads succeed with this summary. They request only the blobs that no earlier load has sent.
     pub fn keep_images(&self, summary: ClusterImageLoadSummary) {
-        self.shared.lock().kept_images.summary = Some(summary);
+        self.shared.lock().kept_images.summary = summary;
     }
 
     /// The completed cluster image loads, each with its request and uploaded bytes.
@@ -60,51 +52,23 @@ impl Fake {
 
     /// Sets the response to every image restore.
     pub fn put_restored_images(&self, restored: Vec<RestoredImage>) {
-        self.shared.lock().kept_images.restored = Some(restored);
+        self.shared.lock().kept_images.restored = restored;
     }
 }
 
-type LoadStream = BoxStream<'static, Result<ClusterImageLoadNews, Status>>;
-type RestoreImagesStream = BoxStream<'static, Result<RestoredImage, Status>>;
+pub(super) type LoadIntoClusterStream = BoxStream<'static, Result<ClusterImageLoadNews, Status>>;
 
-grpc_service! {
-    impl ClusterImages for FakeClusterImages {
-        type LoadStream;
-        fn load(Streaming<ClusterImageLoadRequest>) -> LoadStream;
-    }
-}
-
-grpc_service! {
-    impl ImageRecovery for FakeClusterImages {
-        type RestoreImagesStream;
-        fn restore_images(BackupName) -> RestoreImagesStream;
-    }
-}
-
-grpc_service! {
-    impl ImageTags for FakeClusterImages {
-        fn resolve(ResolveTagRequest) -> ResolvedTag;
-    }
-}
-
-grpc_service! {
-    impl ImageConfigs for FakeClusterImages {
-        fn get(ImageConfigRequest) -> ImageConfigResponse;
-    }
-}
-
-impl FakeClusterImages {
-    async fn get(&self, request: Request<ImageConfigRequest>) -> RpcResult<ImageConfigResponse> {
-        let error = self.0.lock().kept_images.inspection_error.clone();
+impl Shared {
+    pub(super) async fn get_config(&self, request: Request<ImageConfigRequest>) -> RpcResult<ImageConfigResponse> {
+        let error = self.lock().kept_images.inspection_error.clone();
         let response = ImageConfigResponse { version: request.into_inner().pin, ..ImageConfigResponse::default() };
         error.map_or(Ok(Response::new(response)), Err)
     }
 
-    async fn resolve(&self, request: Request<ResolveTagRequest>) -> RpcResult<ResolvedTag> {
-        let tags = self.0.lock().kept_images.tags.clone();
+    pub(super) async fn resolve_tag(&self, request: Request<ResolveTagRequest>) -> RpcResult<ResolvedTag> {
+        let tags = self.lock().kept_images.tags.clone();
         let request = request.into_inner();
         match tags.get(&request.image) {
-            _ if tags.is_empty() => Err(Status::unimplemented("")),
             Some(digest) if request.pull_policy != "Never" => {
                 Ok(Response::new(ResolvedTag { digest: digest.clone(), ..ResolvedTag::default() }))
             }
@@ -112,10 +76,12 @@ impl FakeClusterImages {
         }
     }
 
-    async fn load(&self, request: Request<Streaming<ClusterImageLoadRequest>>) -> RpcResult<LoadStream> {
-        let shared = self.0.clone();
-        let unknown = || Status::permission_denied("user \"dev\" cannot call /minipod.v1.ClusterImages/Load");
-        let summary = shared.lock().kept_images.summary.clone().ok_or_else(unknown)?;
+    pub(super) async fn load_into_cluster(
+        &self,
+        request: Request<Streaming<ClusterImageLoadRequest>>,
+    ) -> RpcResult<LoadIntoClusterStream> {
+        let shared = self.clone();
+        let summary = shared.lock().kept_images.summary.clone();
         let mut input = request.into_inner();
         let Some(Message::Start(start)) = input.message().await?.and_then(|request| request.message) else {
             return Err(Status::invalid_argument("the first message must be start"));
@@ -142,8 +108,14 @@ impl FakeClusterImages {
         Ok(Response::new(all.map(|news| Ok(ClusterImageLoadNews { news: Some(news?) })).boxed()))
     }
 
-    async fn restore_images(&self, _: Request<BackupName>) -> RpcResult<RestoreImagesStream> {
-        let restored = self.0.lock().kept_images.restored.clone().ok_or_else(|| Status::unimplemented(""))?;
-        Ok(Response::new(stream::iter(restored).map(Ok).boxed()))
+    pub(super) async fn list_users(&self, _: Request<ImageUsersRequest>) -> RpcResult<ImageUsersResponse> {
+        Ok(Response::new(ImageUsersResponse::default()))
+    }
+
+    pub(super) async fn remove_unused_tags(
+        &self,
+        _: Request<RemoveUnusedTagsRequest>,
+    ) -> RpcResult<RemoveUnusedTagsResponse> {
+        Ok(Response::new(RemoveUnusedTagsResponse::default()))
     }
 }

@@ -5,13 +5,13 @@
 //! It is meant for testing connection handling, so it barely validates objects.
 
 mod access;
-mod alerts;
 mod backups;
 mod cluster_images;
+mod network;
 mod objects;
-mod open_ports;
 mod problems;
 mod retained_logs;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -21,22 +21,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_proto::Kind;
-use minipod_proto::v1::alarms_server::AlarmsServer;
-use minipod_proto::v1::backup_care_server::BackupCareServer;
-use minipod_proto::v1::volume_data_server::ClaimDataServer;
-use minipod_proto::v1::cluster_images_server::ClusterImagesServer;
-use minipod_proto::v1::image_configs_server::ImageConfigsServer;
-use minipod_proto::v1::image_recovery_server::ImageRecoveryServer;
-use minipod_proto::v1::image_tags_server::ImageTagsServer;
+use minipod_proto::v1::backups_server::BackupsServer;
 use minipod_proto::v1::images_server::ImagesServer;
-use minipod_proto::v1::kept_logs_server::KeptLogsServer;
+use minipod_proto::v1::network_server::NetworkServer;
 use minipod_proto::v1::objects_server::ObjectsServer;
-use minipod_proto::v1::open_ports_server::OpenPortsServer;
 use minipod_proto::v1::pod_access_server::PodAccessServer;
 use minipod_proto::v1::problems_server::ProblemsServer;
 use minipod_proto::v1::scheduling_server::SchedulingServer;
+use minipod_proto::v1::volumes_server::VolumesServer;
 use minipod_proto::v1::{
-    RetainedPodList, ImageLoadStart, LogsRequest, Object, OpenPortList, ProblemList, Time, copy_frame, watch_event,
+    ImageLoadStart, LogsRequest, Object, OpenPortList, ProblemList, RetainedPodList, Time, copy_frame, watch_event,
 };
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -102,9 +96,10 @@ struct State {
     images: Vec<(ImageLoadStart, Vec<u8>)>,
     kept_images: cluster_images::ClusterImageState,
     backups: backups::Repositories,
-    problems: Option<ProblemList>,
-    open_ports: Option<OpenPortList>,
-    alarm_tests: alerts::AlertTests,
+    problems: ProblemList,
+    open_ports: OpenPortList,
+    host_path_location: minipod_proto::v1::HostPathLocation,
+    alert_tests: problems::AlertTests,
     copy_out: Vec<copy_frame::Frame>,
     copied_in: Vec<Vec<copy_frame::Frame>>,
 }
@@ -138,16 +133,10 @@ impl Fake {
             .add_service(ObjectsServer::new(shared.clone()))
             .add_service(SchedulingServer::new(shared.clone()))
             .add_service(PodAccessServer::new(shared.clone()))
-            .add_service(KeptLogsServer::new(retained_logs::FakeRetainedLogs(shared.clone())))
-            .add_service(ClaimDataServer::new(shared.clone()))
-            .add_service(BackupCareServer::new(backups::FakeBackupMaintenance(shared.clone())))
-            .add_service(ClusterImagesServer::new(cluster_images::FakeClusterImages(shared.clone())))
-            .add_service(ImageConfigsServer::new(cluster_images::FakeClusterImages(shared.clone())))
-            .add_service(ImageTagsServer::new(cluster_images::FakeClusterImages(shared.clone())))
-            .add_service(ImageRecoveryServer::new(cluster_images::FakeClusterImages(shared.clone())))
-            .add_service(AlarmsServer::new(shared.clone()))
-            .add_service(ProblemsServer::new(problems::FakeProblems(shared.clone())))
-            .add_service(OpenPortsServer::new(open_ports::FakeOpenPorts(shared.clone())))
+            .add_service(VolumesServer::new(shared.clone()))
+            .add_service(BackupsServer::new(shared.clone()))
+            .add_service(ProblemsServer::new(shared.clone()))
+            .add_service(NetworkServer::new(shared.clone()))
             .add_service(ImagesServer::new(shared.clone()));
 
         // If the server fails, the test's next call shows it.

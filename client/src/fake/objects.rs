@@ -2,6 +2,7 @@
 //! state's `epoch`.
 
 use minipod_component_base::grpc_service;
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::selector::{FieldSelector, LabelSelector};
 use minipod_proto::v1::objects_server::Objects;
 use minipod_proto::v1::scheduling_server::Scheduling;
@@ -84,7 +85,12 @@ fn key_of(namespace: &str, name: &str) -> String {
 
 fn find(state: &State, kind: Kind, key: &str) -> Result<Object, Status> {
     let found = state.objects.get(&(kind, key.to_owned())).cloned();
-    found.ok_or_else(|| Status::not_found(format!("{} {key:?} not found", kind.name())))
+    found.ok_or_else(|| not_found(kind, key))
+}
+
+pub(super) fn not_found(kind: Kind, key: &str) -> Status {
+    let status = Status::not_found(format!("{} {key:?} not found", kind.name()));
+    ErrorReason::ObjectNotFound { kind, key: key.to_owned() }.attach(status)
 }
 
 /// Applies the defaults to an object that a client wants to write, and returns the object with its kind and key.
