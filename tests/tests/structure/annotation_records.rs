@@ -11,10 +11,17 @@ const EXCEPTIONS: &[&str] = &[
     "proto/src/annotation_record.rs",
     // Kubernetes defines these, and what an invalid value means.
     "libs/kube-schema/src/managed_fields/mod.rs",
+    "minictl/core/src/commands/apply/prepared.rs",
     "proto/src/autoscaler_v1.rs",
     // Users write these, and admission validates them.
+    "apiserver/controllers/src/deployment/guarded/unhealthy.rs",
+    "apiserver/kinds/src/shared/container_exits.rs",
+    "nodeagent/src/devices/annotations.rs",
     "proto/src/container_exits.rs",
     "proto/src/fill.rs",
+    // These parse an object's content, in a function that also uses its annotations.
+    "proto/src/templates.rs",
+    "proto/src/validate/simple_kinds.rs",
     // This one exists only in the scheduler's memory.
     "scheduler/src/plan/requirements.rs",
 ];

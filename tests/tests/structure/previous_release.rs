@@ -16,7 +16,7 @@ fn each_module_names_the_release_that_it_serves() {
     let mut files = Vec::new();
     rust_files(&root(), &mut files);
     let mut roots: Vec<String> = files.iter().map(|file| folder(&file.to_string_lossy())).collect();
-    roots.retain(|path| is_module_root(path) && !path.ends_with(file!()));
+    roots.retain(|path| is_module_root(path) && !path.starts_with("tests/tests/structure/"));
     assert!(roots.iter().any(|path| path.starts_with("nodeagent/")), "the scan misses the agent's module: {roots:?}");
 
     roots.retain(|path| !header_names(&fs::read_to_string(root().join(path)).expect("a source file"), version));

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use minipod_proto::Resource;
-use minipod_proto::v1::volumes_client::VolumesClient;
+use minipod_proto::v1::backups_client::BackupsClient;
 use minipod_proto::v1::{BackupName, PersistentVolumeClaim};
 use minipod_proto::volume_data::Role;
 use minipod_tests::cluster::Cluster;
@@ -137,7 +137,7 @@ async fn time_of_backup(cluster: &Cluster, name: &str) -> u64 {
     let channel = Target::plain(cluster.local.server().to_owned()).channel(|endpoint| endpoint).expect("a channel");
     let repository =
         BackupName { destination: "default".to_owned(), namespace: "default".to_owned(), name: String::new() };
-    let listed = VolumesClient::new(channel).list_backups(repository).await.expect("the backups").into_inner();
+    let listed = BackupsClient::new(channel).list_backups(repository).await.expect("the backups").into_inner();
     let backup = listed.backups.into_iter().find(|backup| backup.name == name).expect("the backup is listed");
     let [first, second] = &backup.claims[..] else { panic!("{backup:?}") };
     assert_eq!((first.time_ms, first.group), (second.time_ms, second.group), "one pod's claims are from one instant");
