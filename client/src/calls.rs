@@ -18,7 +18,7 @@ use minipod_proto::v1::versions_client::VersionsClient;
 use minipod_proto::v1::{
     AcceptNodeRequest, BindBatchRequest, BindBatchResponse, CreateManyRequest, CreateRequest, CreateResult,
     DeleteRequest, EvictRequest, ExplainRequest, Explanation, FitRequest, FitResponse, GetRequest, ListRequest, Object,
-    ObjectMeta, PatchRequest, Pod, PodUse, PodUseRequest, PreemptRequest, PreemptResponse, ReportUnschedulableRequest,
+    PatchRequest, Pod, PodUse, PodUseRequest, PreemptRequest, PreemptResponse, ReportUnschedulableRequest,
     ResizeRequest, SchedulerMessage, SchedulerQuestion, Timeline, TimelineRequest, UpdateRequest, UsageReport,
     UsageRequest, VersionRequest,
 };

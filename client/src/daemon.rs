@@ -27,6 +27,7 @@ use minipod_scrub::protected::ProtectedFile;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
+use crate::previous_release::with_machine_tokens;
 use crate::servers::Servers;
 
 /// Timeout for a connection, and for a response.
@@ -329,8 +330,7 @@ pub fn saved_machine_id(login: &Path) -> Option<String> {
 }
 
 async fn dry_run(token: &JoinToken, request: JoinRequest) -> Result<JoinResponse, JoinError> {
-    let request =
-        JoinRequest { token: token.bootstrap.to_string(), dry_run: true, knows_machine_tokens: true, ..request };
+    let request = JoinRequest { token: token.bootstrap.to_string(), dry_run: true, ..with_machine_tokens(request) };
     let reply =
         try_each_server(token, &request).await?.map_err(|problems| JoinError::Unreachable(problems.join("; ")))?;
     Ok(reply.response)

@@ -43,6 +43,7 @@ mod inspections;
 mod open_ports;
 mod options;
 mod orphans;
+mod previous_release;
 mod problems;
 pub mod queue;
 pub mod reflector;
