@@ -14,8 +14,8 @@ use tonic::Status;
 /// The credentials of the connection itself. Each request can also carry a bearer token.
 #[derive(Debug, Clone)]
 pub enum PeerCredentials {
-    /// The plaintext port admitted the client, which therefore has all permissions. That port admits root on this
-    /// machine, or everybody if the operator set its address explicitly.
+    /// The plaintext port admitted the client, which therefore has all permissions. That port admits only root on this
+    /// machine.
     Root,
     /// The client presented a valid certificate.
     Certificate(Arc<Certificate>),

@@ -67,6 +67,7 @@ impl AuthCheck {
 
         match needed {
             None if !is_grpc(&head.headers) => self.check_http(access, &caller, head)?,
+            None if head.uri.path().starts_with("/minipod.v1.") => return Err(unknown_call(head.uri.path())),
             Some(AccessRequirement::Certificate)
                 if self.impersonated.is_some() || peer.credentials.certificate().is_none() =>
             {
@@ -225,6 +226,15 @@ impl AuthCheck {
         (self.message, *body) = first_message(std::mem::take(body)).await?;
         read(&self.message).map_err(|error| Status::invalid_argument(format!("the message cannot be decoded: {error}")))
     }
+}
+
+/// The error for a call of another release. It is not UNIMPLEMENTED, which a client may take as a reason to go on without
+/// the response.
+fn unknown_call(path: &str) -> Status {
+    let version = minipod_component_base::version::full();
+    Status::failed_precondition(format!(
+        "the API server runs minipod {version}, which has no call {path}: use the minictl of that release"
+    ))
 }
 
 /// For a list that selects one custom resource by name, checks that the user may also read that object some other way.

@@ -115,7 +115,7 @@ impl Action {
                 "/minipod.v1.Identities/WhoAmI" => of_review(Review::SelfSubject),
                 "/minipod.v1.Identities/CanI" => of_review(Review::SelfSubjectAccess),
                 // The response covers objects of many kinds.
-                "/minipod.v1.Problems/List" | "/minipod.v1.Traffic/History" => {
+                "/minipod.v1.Problems/List" | "/minipod.v1.Gateway/Traffic" => {
                     Action::Objects(vec![Permission::new("list", "*", "*")])
                 }
                 _ => Action::Objects(Vec::new()),

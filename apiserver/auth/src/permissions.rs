@@ -15,14 +15,14 @@ use minipod_proto::{
         BindBatchRequest, BlobLossReport, ClusterImageLoadRequest, CopyFrame, CreateJoinTokenRequest,
         CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest, DescribeVolumeRequest,
         DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest, ExplainRouteRequest,
-        FindRetainedPodsRequest, FitRequest, GetRequest, RetainedPodLogsRequest, ImageConfigRequest, ListRequest,
-        ListVolumeDirectoriesRequest, LogsRequest, MachineRequest, MeasureClaimsRequest, NamedImagesRequest,
-        NodeVolumesReport, Object, PatchRequest, PodTokenRequest, PodUseRequest, PortFrame, PreemptRequest,
-        ReadBlobRequest, RecoverVolumeRequest, RegisterRequest, RemoveVolumeDirectoryRequest,
-        ReportUnschedulableRequest, ResizeRequest, ResolveTagRequest, RestartContainerRequest, ReviewPageRequest,
-        ScrubRequest, TimelineRequest, UpdateRequest, UsageRequest, VerifyBackupsRequest, VolumeTransferFrame,
-        VolumeTransferStart, WakeWorkloadRequest, WatchRequest, agent_message, cluster_image_load_request, copy_frame,
-        exec_frame, machine_request, port_frame, scrub_request, volume_transfer_frame,
+        FindRetainedPodsRequest, FitRequest, GetRequest, ImageConfigRequest, ListRequest, ListVolumeDirectoriesRequest,
+        LogsRequest, MachineRequest, MeasureClaimsRequest, NamedImagesRequest, NodeVolumesReport, Object, PatchRequest,
+        PodTokenRequest, PodUseRequest, PortFrame, PreemptRequest, ReadBlobRequest, RecoverVolumeRequest,
+        RegisterRequest, RemoveVolumeDirectoryRequest, ReportUnschedulableRequest, ResizeRequest, ResolveTagRequest,
+        RestartContainerRequest, RetainedPodLogsRequest, ReviewPageRequest, ScrubRequest, TimelineRequest,
+        UpdateRequest, UsageRequest, VerifyBackupsRequest, VolumeTransferFrame, VolumeTransferStart,
+        WakeWorkloadRequest, WatchRequest, agent_message, cluster_image_load_request, copy_frame, exec_frame,
+        machine_request, port_frame, scrub_request, volume_transfer_frame,
     },
 };
 use minipod_routing::gateway_api;
@@ -91,13 +91,14 @@ pub const METRICS: &str = "metrics.k8s.io";
 /// Whether the call at this path can last as long as its caller likes.
 #[must_use]
 pub fn is_long_running(path: &str) -> bool {
-    const CALLS: [&str; 17] = [
+    const CALLS: [&str; 19] = [
         "Transfer",
         "RestoreImages",
         "Read",
         "ReadBackup",
         "Watch",
         "Logs",
+        "DeletedPodLogs",
         "Exec",
         "Attach",
         "PortForward",
@@ -107,6 +108,7 @@ pub fn is_long_running(path: &str) -> bool {
         "Snapshot",
         "Store",
         "Load",
+        "LoadIntoCluster",
         "Save",
         "Pull",
     ];
@@ -161,11 +163,11 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 Ok(vec![of_pod("create", "eviction", request.namespace, request.pod)])
             }),
             // A restart disrupts less than a deletion, and grants nothing else.
-            "Containers/Restart" => Permissions(|bytes| {
+            "PodAccess/RestartContainer" => Permissions(|bytes| {
                 let request = RestartContainerRequest::decode(bytes)?;
                 Ok(vec![of_pod("delete", "", request.namespace, request.pod)])
             }),
-            "Workloads/Wake" => Permissions(|bytes| {
+            "PodAccess/Wake" => Permissions(|bytes| {
                 let request = WakeWorkloadRequest::decode(bytes)?;
                 Ok(vec![of_kind("patch", &request.kind, "", request.namespace, request.name)])
             }),
@@ -174,11 +176,11 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 let request = LogsRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
             }),
-            "KeptLogs/Find" => Permissions(|bytes| {
+            "PodAccess/FindDeletedPods" => Permissions(|bytes| {
                 let request = FindRetainedPodsRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
             }),
-            "KeptLogs/Logs" => Permissions(|bytes| {
+            "PodAccess/DeletedPodLogs" => Permissions(|bytes| {
                 let request = RetainedPodLogsRequest::decode(bytes)?.logs.unwrap_or_default();
                 Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
             }),
@@ -240,11 +242,11 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             }),
             "Explaining/Answer" => Permissions(|_| Ok(vec![of_minipod_group("update", "schedulings")])),
 
-            "Timelines/GetUse" => Permissions(|bytes| {
+            "Inspections/GetPodUse" => Permissions(|bytes| {
                 let request = PodUseRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "", request.namespace, request.pod)])
             }),
-            "Timelines/Get" => Permissions(|bytes| {
+            "Inspections/PodTimeline" => Permissions(|bytes| {
                 let request = TimelineRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "", request.namespace, request.pod)])
             }),
@@ -261,21 +263,21 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 Ok(vec![of_route(&kind, namespace, name), logs])
             }),
             // The service leaves out each route that the caller may not read.
-            "Traffic/History" => Authentication,
+            "Gateway/Traffic" => Authentication,
 
-            "Usage/Nodes" => Permissions(|_| Ok(vec![Permission::new("list", "", "nodes")])),
-            "Usage/Pods" => {
+            "Inspections/NodeUsage" => Permissions(|_| Ok(vec![Permission::new("list", "", "nodes")])),
+            "Inspections/PodUsage" => {
                 Permissions(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
             }
-            "Versions/Get" | "ClusterFeatures/List" => Authentication,
+            "Versions/Get" => Authentication,
             // The service checks the permission for each problem (a failure that the cluster has diagnosed), and
             // rejects a caller who may see none.
             "Problems/List" => Authentication,
             // The service checks the permissions for each namespace, and rejects a caller who may see none.
-            "Recoverability/Report" => Authentication,
+            "Backups/ReportRecovery" => Authentication,
             // This tests an alert receiver (`AlarmTarget`). One that is passed inline can have any URL, so it is
             // equivalent to creating one with its Secret.
-            "Alarms/Test" => Permissions(|bytes| {
+            "Problems/TestAlertTarget" => Permissions(|bytes| {
                 let AlertTestRequest { name, target, .. } = AlertTestRequest::decode(bytes)?;
                 let test = of_kind("create", Kind::AlarmTarget.name(), "test", String::new(), name);
                 let secret = of_kind("create", Kind::Secret.name(), "", SECRETS_NAMESPACE.into(), String::new());
@@ -284,18 +286,18 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             }),
 
             // The service checks the permission to mount the path, and otherwise says only why it is missing.
-            "HostPathLocator/Locate" => Authentication,
-            "ClaimData/Measure" => Permissions(|bytes| {
+            "Volumes/LocateHostPath" => Authentication,
+            "Volumes/Measure" => Permissions(|bytes| {
                 let MeasureClaimsRequest { namespace, claim } = MeasureClaimsRequest::decode(bytes)?;
                 let verb = if claim.is_empty() { "list" } else { "get" };
                 Ok(vec![of_kind(verb, Kind::PersistentVolumeClaim.name(), "", namespace, claim)])
             }),
-            "ClaimData/Discard" => Permissions(|bytes| {
+            "Volumes/Discard" => Permissions(|bytes| {
                 let DiscardCopiesRequest { namespace, claim } = DiscardCopiesRequest::decode(bytes)?;
                 Ok(vec![of_kind("delete", Kind::PersistentVolumeClaim.name(), "", namespace, claim)])
             }),
             // A pod could read and write the same data. The service checks the permission for a host path.
-            "VolumeTransfers/Transfer" => Permissions(|bytes| {
+            "Volumes/Transfer" => Permissions(|bytes| {
                 let start = match VolumeTransferFrame::decode(bytes)?.frame {
                     Some(volume_transfer_frame::Frame::Start(start)) => start,
                     _ => VolumeTransferStart::default(),
@@ -304,19 +306,19 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 let pods = of_pod("create", "", start.namespace.clone(), String::new());
                 Ok(vec![of_kind(verb, Kind::PersistentVolumeClaim.name(), "", start.namespace, start.claim), pods])
             }),
-            "ClaimData/ListBackups" => Permissions(|bytes| of_backup(bytes, "list", "backups")),
-            "ClaimData/ReadBackup" => Permissions(|bytes| of_backup(bytes, "get", "backups")),
-            "ClaimData/DeleteBackup" => Permissions(|bytes| of_backup(bytes, "delete", "backups")),
+            "Backups/ListBackups" => Permissions(|bytes| of_backup(bytes, "list", "backups")),
+            "Backups/ReadBackup" => Permissions(|bytes| of_backup(bytes, "get", "backups")),
+            "Backups/DeleteBackup" => Permissions(|bytes| of_backup(bytes, "delete", "backups")),
             // The verb is not `get`, so that a role that may read everything does not allow this call.
-            "ClaimData/Password" => Permissions(|bytes| of_backup(bytes, "export", "backuppasswords")),
-            "BackupCare/Destinations" | "BackupCare/Usage" => {
+            "Backups/Password" => Permissions(|bytes| of_backup(bytes, "export", "backuppasswords")),
+            "Backups/Destinations" | "Backups/Usage" => {
                 Permissions(|bytes| Ok(of_repository("list", BackupName::decode(bytes)?)))
             }
-            // `BackupCare` is backup maintenance. Verification removes damaged blocks from the repository.
-            "BackupCare/Verify" => Permissions(|bytes| {
+            // Verification removes damaged blocks from the repository.
+            "Backups/Verify" => Permissions(|bytes| {
                 Ok(of_repository("delete", VerifyBackupsRequest::decode(bytes)?.repository.unwrap_or_default()))
             }),
-            "BackupCare/Prune" => Permissions(|bytes| Ok(of_repository("delete", BackupName::decode(bytes)?))),
+            "Backups/Prune" => Permissions(|bytes| Ok(of_repository("delete", BackupName::decode(bytes)?))),
 
             "Routing/AwaitLoaded" => Node(|bytes| Ok(AwaitRoutingRequest::decode(bytes)?.node)),
             "NodeImages/Named" => Node(|bytes| Ok(NamedImagesRequest::decode(bytes)?.node)),
@@ -326,38 +328,38 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "NodeVolumes/Report" => Node(|bytes| Ok(NodeVolumesReport::decode(bytes)?.node)),
             "NodeVolumes/ReportExpansion" => Node(|bytes| Ok(ExpansionReport::decode(bytes)?.node)),
 
-            "VolumeDirectories/List" => Permissions(|bytes| {
+            "Volumes/ListDirectories" => Permissions(|bytes| {
                 Ok(vec![of_volume_data("list", ListVolumeDirectoriesRequest::decode(bytes)?.namespace)])
             }),
-            "VolumeDirectories/Remove" => Permissions(|bytes| {
+            "Volumes/RemoveDirectory" => Permissions(|bytes| {
                 Ok(vec![of_volume_data("delete", RemoveVolumeDirectoryRequest::decode(bytes)?.namespace)])
             }),
             // A pod could have read the data before its deletion.
-            "VolumeDirectories/Recover" => Permissions(|bytes| {
+            "Volumes/Recover" => Permissions(|bytes| {
                 let RecoverVolumeRequest { namespace, .. } = RecoverVolumeRequest::decode(bytes)?;
                 let pods = of_pod("create", "", namespace.clone(), String::new());
                 Ok(vec![of_volume_data("update", namespace), pods])
             }),
-            "NodeAccess/Accept" => Permissions(|bytes| {
+            "StoreAdmin/AcceptNode" => Permissions(|bytes| {
                 let AcceptNodeRequest { node } = AcceptNodeRequest::decode(bytes)?;
                 Ok(vec![Permission { subresource: "accept", name: node, ..of_minipod_group("update", "nodes") }])
             }),
-            "ClusterImages/Load" => Permissions(of_image_load),
+            "Images/LoadIntoCluster" => Permissions(of_image_load),
             "Images/Load" | "Images/Pull" => Permissions(|_| Ok(vec![of_minipod_group("create", "images")])),
-            "ImageRecovery/RestoreImages" => Permissions(|_| {
+            "Backups/RestoreImages" => Permissions(|_| {
                 Ok(vec![of_minipod_group("get", "clusterbackups"), of_minipod_group("create", "images")])
             }),
             // A new pod makes its node send the same request to the registry, with the same credentials.
-            "ImageTags/Resolve" => Permissions(|bytes| {
+            "Images/ResolveTag" => Permissions(|bytes| {
                 Ok(vec![of_pod("create", "", ResolveTagRequest::decode(bytes)?.namespace, String::new())])
             }),
-            "ImageConfigs/Get" => Permissions(|bytes| {
+            "Images/GetConfig" => Permissions(|bytes| {
                 let request = ImageConfigRequest::decode(bytes)?;
                 Ok(vec![of_pod("create", "", request.namespace, String::new())])
             }),
-            "Images/List" | "ImageUsage/ListUsers" => Permissions(|_| Ok(vec![of_minipod_group("list", "images")])),
+            "Images/List" | "Images/ListUsers" => Permissions(|_| Ok(vec![of_minipod_group("list", "images")])),
             "Images/Save" => Permissions(|_| Ok(vec![of_minipod_group("get", "images")])),
-            "Images/Prune" | "Images/Remove" | "ImageUsage/RemoveUnusedTags" => {
+            "Images/Prune" | "Images/Remove" | "Images/RemoveUnusedTags" => {
                 Permissions(|_| Ok(vec![of_minipod_group("delete", "images")]))
             }
             // The response contains whole pods and nodes, so the caller also needs the permission to list them.
@@ -371,8 +373,8 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "Inspections/Members" | "Inspections/Node" => {
                 Permissions(|_| Ok(vec![of_minipod_group("get", "inspections")]))
             }
-            "Scrubbing/ListServers" => Permissions(|_| Ok(vec![of_minipod_group("get", "scrubs")])),
-            "Scrubbing/Scrub" => Permissions(|bytes| {
+            "Inspections/ListScrubServers" => Permissions(|_| Ok(vec![of_minipod_group("get", "scrubs")])),
+            "Inspections/Scrub" => Permissions(|bytes| {
                 let is_read = ScrubRequest::decode(bytes)?.action() == scrub_request::Action::Status;
                 Ok(vec![of_minipod_group(if is_read { "get" } else { "update" }, "scrubs")])
             }),
@@ -385,16 +387,18 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             }),
             "ClusterLevels/Raise" => Permissions(|_| Ok(vec![of_minipod_group("update", "upgrades")])),
             // The service omits the names of pods unless the caller may list them.
-            "OpenPorts/List" => {
+            "Network/ListOpenPorts" => {
                 Permissions(|_| Ok(vec![Permission::new("list", "", "nodes"), Permission::new("list", "", "services")]))
             }
-            "Encryption/GetStage" => Permissions(|_| Ok(vec![of_minipod_group("get", "networks")])),
-            "Encryption/SetStage" => Permissions(|_| Ok(vec![of_minipod_group("update", "networks")])),
-            "Restores/Reopen" => Permissions(|_| Ok(vec![of_minipod_group("update", "stores")])),
+            "Network/GetEncryptionStage" => Permissions(|_| Ok(vec![of_minipod_group("get", "networks")])),
+            "Network/SetEncryptionStage" => Permissions(|_| Ok(vec![of_minipod_group("update", "networks")])),
+            "StoreAdmin/Reopen" => Permissions(|_| Ok(vec![of_minipod_group("update", "stores")])),
             "Stores/Status" => Permissions(|_| Ok(vec![of_minipod_group("get", "stores")])),
-            // The verb is not `get`, because a snapshot contains all data, including Secrets.
-            "StoreAdmin/Snapshot" => Permissions(|_| Ok(vec![of_minipod_group("create", "stores")])),
-            "StoreAdmin/AddMember" | "StoreAdmin/RemoveMember" => {
+            // The verb is not `get`, because these responses include Secrets.
+            "StoreAdmin/Snapshot" | "StoreAdmin/ListSetAside" => {
+                Permissions(|_| Ok(vec![of_minipod_group("create", "stores")]))
+            }
+            "StoreAdmin/AddMember" | "StoreAdmin/RemoveMember" | "StoreAdmin/DiscardSetAside" => {
                 Permissions(|_| Ok(vec![of_minipod_group("update", "stores")]))
             }
 
@@ -678,8 +682,8 @@ mod tests {
         let logs = LogsRequest { namespace: "a".into(), pod: "p".into(), ..LogsRequest::default() };
         assert_eq!(read("/minipod.v1.PodAccess/Logs", logs.encode_to_vec()), ["get pods/log in a p"]);
         let backup = BackupName { namespace: "a".into(), name: "one".into(), ..BackupName::default() };
-        assert_eq!(read("/minipod.v1.BackupCare/Prune", backup.encode_to_vec()), ["delete minipod.dev/backups in a"]);
-        assert_eq!(read("/minipod.v1.BackupCare/Verify", Vec::new()), ["delete minipod.dev/clusterbackups in "]);
+        assert_eq!(read("/minipod.v1.Backups/Prune", backup.encode_to_vec()), ["delete minipod.dev/backups in a"]);
+        assert_eq!(read("/minipod.v1.Backups/Verify", Vec::new()), ["delete minipod.dev/clusterbackups in "]);
     }
 
     #[test]

@@ -18,11 +18,10 @@ use minipod_apiserver_cache::{Cache, SessionRecord};
 use minipod_component_base::lock;
 use minipod_proto::{
     Kind,
-    features::CONFIRMATIONS,
     v1::{AwaitRoutingResponse, Node, PollRoutingRequest, routing_peers_client::RoutingPeersClient},
 };
 use tokio::sync::watch;
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Status, transport::Channel};
 
 use crate::{Tunnels, sessions::SessionLocation};
 
@@ -79,32 +78,13 @@ impl TableRevisions {
     }
 }
 
-/// What the ready nodes have confirmed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Progress {
-    /// The lowest revision among the nodes that can confirm one.
-    revision: i64,
-    /// Whether some nodes cannot.
-    is_partial: bool,
-}
-
-impl Progress {
-    /// Accounts for a node. `loaded` is `None` if its API server is too old to report it.
-    fn include(&mut self, node: &Node, loaded: Option<i64>) {
-        match loaded {
-            _ if !node.is_ready() => {}
-            Some(revision) if node.declares(CONFIRMATIONS) => self.revision = self.revision.min(revision),
-            _ => self.is_partial = true,
-        }
-    }
-}
-
 /// Lets any number of callers wait for the nodes, with one poll at a time.
 pub struct RoutingBarrier {
     tunnels: Arc<Tunnels>,
     /// The highest revision that a caller has waited for.
     wanted: AtomicI64,
-    progress: Mutex<Progress>,
+    /// The lowest revision that the ready nodes had loaded at the last poll.
+    loaded: AtomicI64,
     /// The earliest time of the next poll. The caller that polls holds the lock.
     next_poll: tokio::sync::Mutex<Instant>,
     /// The connections to other API servers, by server id, while a caller waits.
@@ -117,7 +97,7 @@ impl RoutingBarrier {
         RoutingBarrier {
             tunnels,
             wanted: AtomicI64::new(0),
-            progress: Mutex::default(),
+            loaded: AtomicI64::new(0),
             next_poll: tokio::sync::Mutex::new(Instant::now()),
             peers: Mutex::default(),
         }
@@ -131,9 +111,8 @@ impl RoutingBarrier {
         loop {
             self.poll_if_due().await;
 
-            let progress = *lock(&self.progress);
-            if progress.revision >= revision {
-                return AwaitRoutingResponse { is_partial: progress.is_partial };
+            if self.loaded.load(SeqCst) >= revision {
+                return AwaitRoutingResponse {};
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -142,20 +121,21 @@ impl RoutingBarrier {
     async fn poll_if_due(&self) {
         let Ok(mut next_poll) = self.next_poll.try_lock() else { return };
         let wanted = self.wanted.load(SeqCst);
-        if Instant::now() < *next_poll || lock(&self.progress).revision >= wanted {
+        if Instant::now() < *next_poll || self.loaded.load(SeqCst) >= wanted {
             return;
         }
 
-        let progress = self.poll(wanted).await;
-        if progress.revision >= wanted {
+        let loaded = self.poll(wanted).await;
+        if loaded >= wanted {
             lock(&self.peers).clear();
         }
 
-        *lock(&self.progress) = progress;
+        self.loaded.store(loaded, SeqCst);
         *next_poll = Instant::now() + POLL_INTERVAL;
     }
 
-    async fn poll(&self, wanted: i64) -> Progress {
+    /// The lowest revision that a ready node has loaded, up to `wanted`.
+    async fn poll(&self, wanted: i64) -> i64 {
         let Tunnels { sessions, cache, .. } = &*self.tunnels;
         let here = sessions.poll_routing(wanted);
 
@@ -172,32 +152,27 @@ impl RoutingBarrier {
         let responses = join_all(polls).await;
         let elsewhere: BTreeMap<_, _> = servers.keys().zip(&responses).collect();
 
-        let mut progress = Progress { revision: wanted, is_partial: false };
+        let mut lowest = wanted;
         for (entry, location) in nodes.iter().zip(&locations) {
-            // A ready node without a session still routes by its old rules, so it counts with revision 0.
             let revisions = match location {
-                SessionLocation::There(record) => elsewhere.get(&record.replica).and_then(|found| found.as_ref()),
-                SessionLocation::Here | SessionLocation::Nowhere => Some(&here),
+                SessionLocation::There(record) => elsewhere[&record.replica],
+                SessionLocation::Here | SessionLocation::Nowhere => &here,
             };
-            let loaded = revisions.map(|revisions| revisions.get(&entry.key).copied().unwrap_or(0));
+            // A ready node without a session still routes by its old rules, so it counts with revision 0.
+            let loaded = revisions.get(&entry.key).copied().unwrap_or(0);
 
-            if loaded < Some(wanted)
-                && let Some(node) = entry.object.as_node()
-            {
-                progress.include(node, loaded);
+            if loaded < lowest && entry.object.as_node().is_some_and(delays_pods) {
+                lowest = loaded;
             }
         }
 
-        progress
+        lowest
     }
 
-    /// The revisions of another server's nodes: empty if it does not respond, and `None` if it is too old.
-    async fn poll_peer(&self, server: &SessionRecord, revision: i64) -> Option<BTreeMap<String, i64>> {
-        match tokio::time::timeout(PEER_TIMEOUT, self.call_peer(server, revision)).await {
-            Ok(Ok(revisions)) => Some(revisions),
-            Ok(Err(status)) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => None,
-            _ => Some(BTreeMap::new()),
-        }
+    /// The revisions of another server's nodes: empty if it does not respond.
+    async fn poll_peer(&self, server: &SessionRecord, revision: i64) -> BTreeMap<String, i64> {
+        let response = tokio::time::timeout(PEER_TIMEOUT, self.call_peer(server, revision)).await;
+        response.ok().and_then(Result::ok).unwrap_or_default()
     }
 
     async fn call_peer(&self, server: &SessionRecord, revision: i64) -> Result<BTreeMap<String, i64>, Status> {
@@ -213,6 +188,11 @@ impl RoutingBarrier {
         lock(&self.peers).insert(server.replica.clone(), channel);
         Ok(response.into_inner().loaded_revisions)
     }
+}
+
+/// Whether a deleted pod waits for this node.
+fn delays_pods(node: &Node) -> bool {
+    node.is_ready() && node.has_agent()
 }
 
 #[cfg(test)]
@@ -247,20 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn only_ready_nodes_that_can_confirm_delay_a_pod() {
-        for (ready, feature, loaded, revision, is_partial) in [
-            ("True", CONFIRMATIONS, Some(3), 3, false),
-            ("Unknown", CONFIRMATIONS, Some(3), 9, false),
-            ("True", CONFIRMATIONS, None, 9, true),
-            ("True", "Other", Some(0), 9, true),
-        ] {
+    fn only_ready_nodes_with_an_agent_delay_a_pod() {
+        for (ready, has_agent, delays) in [("True", true, true), ("Unknown", true, false), ("True", false, false)] {
             let mut node = Node::default();
             node.status_mut().set_condition("Ready", ready, "", "", Time::default());
-            node.status_mut().declared_features.push(feature.to_owned());
+            node.status_mut().levels = has_agent.then(Default::default);
 
-            let mut progress = Progress { revision: 9, is_partial: false };
-            progress.include(&node, loaded);
-            assert_eq!(progress, Progress { revision, is_partial }, "{ready} {feature} {loaded:?}");
+            assert_eq!(delays_pods(&node), delays, "{ready} {has_agent}");
         }
     }
 }

@@ -53,7 +53,7 @@ pub fn relays_by_name(own: &Identity, cache: &Cache) -> BTreeMap<String, String>
 /// The release of an API server.
 #[derive(Debug, Clone)]
 pub struct ServerRelease {
-    /// Empty if the release predates levels.
+    /// Its version, with the commit.
     pub version: String,
     /// The cluster levels that it supports.
     pub levels: Levels,
@@ -98,23 +98,6 @@ pub fn secure_addresses(own: &Identity, cache: &Cache) -> Vec<String> {
 pub fn second_addresses(own: &Identity, cache: &Cache) -> BTreeMap<String, String> {
     let others = cache.replicas().into_values().map(|seen| (seen.secure, seen.second));
     others.chain([(own.secure.clone(), own.second.clone())]).filter(|(_, second)| !second.is_empty()).collect()
-}
-
-/// The addresses of running API servers that are too old for encryption between nodes and for machine join tokens
-/// (which add a host as both API server and node).
-pub fn without_encryption(cache: &Cache) -> Vec<String> {
-    running_where(cache, |seen| !seen.knows_encryption)
-}
-
-/// The addresses of running API servers that would publish a restricted Service on all nodes and addresses.
-pub fn without_publishing(cache: &Cache) -> Vec<String> {
-    running_where(cache, |seen| !seen.knows_publishing)
-}
-
-fn running_where(cache: &Cache, is_old: impl Fn(&ObservedReplica) -> bool) -> Vec<String> {
-    let old = cache.replicas().into_values().filter(|seen| is_old(seen) && seen.at.elapsed() < SUMMARY_TIMEOUT);
-    let addresses: BTreeSet<String> = old.map(|seen| shown(seen.secure, seen.address)).collect();
-    addresses.into_iter().collect()
 }
 
 /// The address that identifies a server in messages.

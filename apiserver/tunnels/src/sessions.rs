@@ -51,8 +51,6 @@ impl Identity {
     #[must_use]
     pub fn summary(&self, nodes: Vec<String>) -> ReplicaSummary {
         let Identity { address, relay, key, secure, second, flags, .. } = self.clone();
-        let knows_additions = true;
-        let knows_encryption = true;
         ReplicaSummary {
             address,
             nodes,
@@ -61,10 +59,6 @@ impl Identity {
             secure,
             second,
             flags,
-            knows_additions,
-            knows_encryption,
-            knows_idle_standby: true,
-            knows_publishing: true,
             version: minipod_component_base::version::full().to_owned(),
             levels: Some(level::to_api(self.levels)),
             ..ReplicaSummary::default()

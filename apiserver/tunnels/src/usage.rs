@@ -7,10 +7,10 @@ use minipod_apiserver_cache::{Filter, entry::CachedObject};
 use minipod_apiserver_storage::{Storage, error::ApiError, keys};
 use minipod_proto::{
     Kind,
-    v1::{MeasureRequest, NodeUsage, UsageReport, UsageRequest, open_stream, tunnel_frame::Frame},
+    v1::{MeasureRequest, NodeUsage, UsageReport, UsageRequest},
 };
-use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Status};
+use tokio::time::Instant;
+use tonic::Status;
 
 use crate::Tunnels;
 
