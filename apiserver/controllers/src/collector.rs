@@ -97,7 +97,7 @@ pub fn needs_definition(view: &dyn ClusterView, object: &Object, name: &str) -> 
             && locate(view, owner, &meta.namespace)
                 .is_some_and(|(_, key)| key.starts_with(&format!("{group}/{plural}/")))
     };
-    meta.deletion_timestamp.is_none() && meta.owner_references.iter().any(is_defined) && view.obeys_owners(&meta.uid)
+    meta.deletion_timestamp.is_none() && meta.owner_references.iter().any(is_defined)
 }
 
 pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPlan {
@@ -105,9 +105,7 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     let mut plan = ControllerPlan::default();
     let Some(object) = view.get(kind, key) else { return plan };
     let meta = object.meta();
-    let dependents = || -> Vec<SharedObject> {
-        view.dependents(&meta.uid).into_iter().filter(|dependent| view.obeys_owners(&dependent.meta().uid)).collect()
-    };
+    let dependents = || view.dependents(&meta.uid);
 
     if has_finalizer(&object, FINAL_STATUS) {
         release_final_status(&object, context, &mut plan);
@@ -118,9 +116,7 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
 
     // If a pod's Job is gone, no Job will count the pod any more, so the finalizer `TRACKING` must be removed.
     let job = || meta.controller().filter(|job| job.kind == Kind::Job.name());
-    if has_finalizer(&object, TRACKING)
-        && view.obeys_owners(&meta.uid)
-        && job().is_none_or(|job| state(view, job, &meta.namespace) == OwnerState::Gone)
+    if has_finalizer(&object, TRACKING) && job().is_none_or(|job| state(view, job, &meta.namespace) == OwnerState::Gone)
     {
         plan.change(&object, MetadataChange::RemoveFinalizer(TRACKING));
     } else if waits(&object, ORPHAN) {
@@ -135,7 +131,7 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
         }
     } else if meta.deletion_timestamp.is_none() && sources::has_lost_its_secret(&object, view) {
         plan.delete(&object);
-    } else if meta.deletion_timestamp.is_none() && view.obeys_owners(&meta.uid) {
+    } else if meta.deletion_timestamp.is_none() {
         follow_owners(&object, view, dependents, &mut plan);
     }
 
@@ -190,7 +186,6 @@ mod tests {
             ("a", "apiVersion: example.com/v1, kind: Pod, name: p, uid: u", true),
             ("a", "apiVersion: v1, kind: ConfigMap, name: a, uid: of-another", false),
             ("a", "apiVersion: v1, kind: ConfigMap, name: a, uid: ConfigMap-a", true),
-            ("of-version-0.1.0", "apiVersion: v1, kind: Pod, name: p, uid: u", true),
         ] {
             assert_eq!(Cluster::with(&map(name, owner)).names("ConfigMap") == name, stays, "{name} {owner}");
         }

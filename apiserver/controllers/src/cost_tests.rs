@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 
+use minipod_apiserver_network_rules::{address_pool, services};
 use minipod_proto::{
     Kind,
     selector::{LabelSelector, Operator},
@@ -11,9 +12,8 @@ use minipod_proto::{
 use serde_json::json;
 
 use crate::{
-    ClusterView, PlanContext, SharedObject, Triggers, address_pool, exposure,
+    ClusterView, PlanContext, SharedObject, Triggers, exposure,
     fake::{Cluster, Objects, TEMPLATE},
-    network,
     owner::document,
 };
 
@@ -64,10 +64,6 @@ impl ClusterView for CountingView<'_> {
     fn with_sleep_enabled(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
         self.counted(self.objects.with_sleep_enabled(kind, namespace))
     }
-
-    fn obeys_owners(&self, uid: &str) -> bool {
-        self.objects.obeys_owners(uid)
-    }
 }
 
 /// Services of these types, with the names `s1`, `s2` and so on.
@@ -90,7 +86,7 @@ fn work_for_a_new_service(kind: &str, count: usize) -> (usize, usize) {
     let objects = services(std::iter::repeat_n(kind, count));
     let view = CountingView { objects: &objects, reads: Cell::new(0) };
     let writes = view.follow(&mut Triggers::default(), None, objects.get(Kind::Service, "a/s1").as_deref());
-    network::route("a/s1", &network::slices_of("a/s1", &view), &view).expect("a route");
+    services::route("a/s1", &services::slices_of("a/s1", &view), &view).expect("a route");
     (view.reads.get(), writes)
 }
 

@@ -139,7 +139,7 @@ fn start(cron: &StoredCronJob, due: Time, active: &[&StoredJob], context: &PlanC
         ConcurrencyPolicy::Replace => {
             for job in active.iter().filter(|job| !job.is_terminating()) {
                 plan.delete(&job.object);
-                let message = format!("Deleted job {0} - deleted job {0}: the next one replaces it", job.name());
+                let message = format!("Deleted job {}: the next one replaces it", job.name());
                 plan.events.push(("SuccessfulDelete", message));
             }
         }
@@ -155,7 +155,7 @@ fn start(cron: &StoredCronJob, due: Time, active: &[&StoredJob], context: &PlanC
         ..cron.child_metadata()
     };
     meta.annotations.insert(SCHEDULED.to_owned(), due.to_string());
-    plan.events.push(("SuccessfulCreate", format!("Created job {0} - created job {0} for {due}", meta.name)));
+    plan.events.push(("SuccessfulCreate", format!("Created job {} for {due}", meta.name)));
     plan.writes.push(PlannedWrite::Create(document(Kind::Job, meta, json!({"spec": template["spec"]}))));
 }
 

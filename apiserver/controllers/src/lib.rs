@@ -19,19 +19,15 @@
 //! | `sources` | versions ConfigMaps, Secrets and images for guarded rollouts, which roll back on failure |
 //! | `image_updates` | automatic image updates of guarded Deployments and Sidecars |
 //! | `endpoints` | the EndpointSlices, Endpoints and status of a Service |
-//! | [`address_pool`] | allocates virtual IPs to LoadBalancer Services |
 //! | [`autoscaler`] | the HorizontalPodAutoscaler |
 //! | [`sidecar`] | rollouts of the sidecars that Sidecar objects inject |
 //! | `sleep` | when an idle workload is paused or scaled to zero |
 //! | [`wake_check`] | whether a workload that is scaled to zero could start again |
-//! | [`volumes`] | binds PersistentVolumes to PVCs, and attaches them to nodes |
 //! | [`throttle`] | delays repeated writes that have no effect |
 //! | [`collector`] | garbage collection of objects whose owners are gone |
 //! | `quota` | ResourceQuota usage |
-//! | [`network`] | converts Services into the form that nodes need |
 #![forbid(unsafe_code)]
 
-pub mod address_pool;
 pub mod autoscaler;
 pub mod collector;
 #[cfg(test)]
@@ -42,15 +38,16 @@ mod daemon_set;
 mod deletion_tests;
 mod deployment;
 mod endpoints;
-#[cfg(test)]
-mod fake;
+#[cfg(any(test, feature = "fake"))]
+#[doc(hidden)]
+pub mod fake;
 mod image_updates;
 mod job;
 mod kept_files;
-pub mod network;
 mod one_writer;
 #[cfg(test)]
 mod pods_tests;
+mod previous_release;
 mod quota;
 #[cfg(test)]
 mod quota_tests;
@@ -59,7 +56,6 @@ mod revisions;
 #[cfg(test)]
 mod rollout_model;
 mod selector_index;
-pub mod short_names;
 pub mod sidecar;
 mod sleep;
 mod sources;
@@ -68,11 +64,10 @@ pub mod throttle;
 mod triggers;
 #[cfg(test)]
 mod users_tests;
-pub mod volumes;
 pub mod wake_check;
 mod workload;
 
-pub use deployment::NextPod;
+pub use deployment::{NextPod, RECORDS};
 pub use job::{TRACKING as JOB_TRACKING, indexes as job_indexes};
 use minipod_api_types::{ClusterView, ReplicaSet, ReplicationController, SharedObject, SpecAndStatus};
 use minipod_decisions::{

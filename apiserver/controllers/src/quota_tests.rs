@@ -1,6 +1,6 @@
 //! Tests how objects are charged against a ResourceQuota.
 
-use minipod_api_types::{DecodedObject, ResourceQuota, inactive::quota_markers};
+use minipod_api_types::{DecodedObject, ResourceQuota};
 use minipod_decisions::quota::QuotaError;
 use minipod_decisions::quota::charge;
 use minipod_proto::{
@@ -117,10 +117,8 @@ fn a_service_uses_the_node_ports_that_it_gets() {
 }
 
 #[test]
-fn affinity_to_other_namespaces_counts_once_the_quota_is_written() {
-    let stored = object(Kind::ResourceQuota, "{hard: {pods: '0'}, scopes: [CrossNamespacePodAffinity]}");
-    let mut written = stored.clone();
-    enforce(&mut written);
+fn affinity_to_other_namespaces_counts() {
+    let quota = object(Kind::ResourceQuota, "{hard: {pods: '0'}, scopes: [CrossNamespacePodAffinity]}");
     let required = |term: &str| format!("requiredDuringSchedulingIgnoredDuringExecution: [{{{term}}}]");
     let preferred =
         |term: &str| format!("preferredDuringSchedulingIgnoredDuringExecution: [{{podAffinityTerm: {{{term}}}}}]");
@@ -133,7 +131,7 @@ fn affinity_to_other_namespaces_counts_once_the_quota_is_written() {
             (preferred("namespaces: [b]"), "exceeded quota: a: pods"),
         ] {
             let pod = object(Kind::Pod, &format!("{{affinity: {{{part}: {{{rule}}}}}}}"));
-            assert_eq!([used(&written, &pod), used(&stored, &pod)], [want, "nothing"], "{part} {rule}");
+            assert_eq!(used(&quota, &pod), want, "{part} {rule}");
         }
     }
 }
@@ -152,14 +150,11 @@ fn an_update_is_charged_when_it_moves_a_pod_into_the_scope() {
 }
 
 #[test]
-fn custom_resources_count_once_the_quota_is_written() {
-    let stored = object(Kind::ResourceQuota, "{hard: {count/backups.example.com: '1'}}");
-    let mut written = stored.clone();
-    enforce(&mut written);
+fn custom_resources_count() {
+    let quota = object(Kind::ResourceQuota, "{hard: {count/backups.example.com: '1'}}");
     let custom = |collection: &str| Object::from(Document { collection: collection.to_owned(), ..Document::default() });
-    assert_eq!(used(&written, &custom("example.com/backups/")), "{count/backups.example.com:1}");
-    assert_eq!(used(&written, &custom("example.org/backups/")), "nothing");
-    assert_eq!(used(&stored, &custom("example.com/backups/")), "nothing");
+    assert_eq!(used(&quota, &custom("example.com/backups/")), "{count/backups.example.com:1}");
+    assert_eq!(used(&quota, &custom("example.org/backups/")), "nothing");
 }
 
 #[test]
@@ -173,10 +168,4 @@ fn finished_moves_and_restores_do_not_count() {
             assert!(used(&quota, &request).ends_with(":1}"), "{kind} {phase}");
         }
     }
-}
-
-/// Marks a quota as the API server does when a client writes it.
-fn enforce(quota: &mut Object) {
-    let marks = quota_markers(&ResourceQuota::of(quota).spec);
-    quota.meta_mut().expect("metadata").annotations.extend(marks);
 }

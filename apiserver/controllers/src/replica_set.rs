@@ -67,7 +67,9 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     let pins = reconcile_pins(set, context.view, plan);
     let may_create = present < wanted && !copies.has_pending_copy() && !sleep::awaits_predecessor(&owned);
     if may_create && !pods::waits_after_failures(&owned, context, plan) {
-        if let Some(mut pod) = copies.new_pod(&pins, context.view, plan) {
+        if let Some(pins) = &pins
+            && let Some(mut pod) = copies.new_pod(pins, context.view, plan)
+        {
             kept_files::keep_on_recorded_nodes(&mut pod, set, context.view);
             let missing = count_to_usize(wanted - present).min(BURST);
             let allowed = one_writer::limit_creation(&mut pod, missing, set, context, plan);
@@ -84,7 +86,9 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     copies.provide(&owned, plan);
     forget_old_failures(&owned, context, plan);
     kept_files::note_nodes(set, &owned, wanted, plan);
-    pin_existing_pods(set, &owned, &pins, plan);
+    if let Some(pins) = &pins {
+        pin_existing_pods(set, &owned, pins, plan);
+    }
     // Admission may refuse every update of a pod, and a refused update cancels the plan's deletions.
     if present <= wanted {
         one_writer::release_volumes(set, &owned, context.view, plan);

@@ -11,9 +11,9 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-use minipod_api_types::{Service, ServicePort, ServiceSpec, ServiceType, inactive, service_traffic};
+use minipod_api_types::{Service, ServicePort, ServiceSpec, ServiceType};
 use minipod_proto::{
-    Kind, features,
+    Kind,
     publishing::Publication,
     v1::{ConfigMap, Node, Object, ObjectMeta},
 };
@@ -175,8 +175,7 @@ impl Exposure {
 
         let node_ports =
             spec.ports.iter().filter(|port| port.node_port != 0).filter_map(|port| numbered(port, port.node_port));
-        let health_port = Some(spec.health_check_node_port)
-            .filter(|number| *number != 0 && service_traffic::has_traffic_marker(service.meta()));
+        let health_port = Some(spec.health_check_node_port).filter(|number| *number != 0);
         let health_port = health_port.and_then(|number| numbered(&ServicePort::default(), number));
         Exposure {
             key,
@@ -186,7 +185,7 @@ impl Exposure {
             virtual_ip: None,
             denied: Vec::new(),
             named_address: named_address(service, spec),
-            sharing_key: sharing_key(service.meta()).filter(|_| inactive::is_enforced(service.meta())).cloned(),
+            sharing_key: sharing_key(service.meta()).cloned(),
             publication: Publication::of(service.meta()).ok(),
             created_ms: created_ms(service),
             added_ms: entries.filter_map(entry).collect(),
@@ -233,13 +232,9 @@ impl Exposure {
         self.publication.as_ref()?.address
     }
 
-    /// Whether this node opens the Service's node ports, and its ports at [`ExposedAt::Nodes`]. An older agent opens
-    /// none of a restricted Service, and all of the others.
+    /// Whether this node opens the Service's node ports, and its ports at [`ExposedAt::Nodes`].
     #[must_use]
     pub fn is_on(&self, node: &Node) -> bool {
-        if !node.declares(features::RESTRICTED_PUBLISHING) {
-            return !self.is_restricted();
-        }
         self.publication.as_ref().is_some_and(|publication| publication.is_on(node))
     }
 

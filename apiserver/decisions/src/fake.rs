@@ -28,8 +28,4 @@ impl ClusterView for Objects {
             .cloned()
             .collect()
     }
-
-    fn obeys_owners(&self, uid: &str) -> bool {
-        !uid.ends_with("of-version-0.1.0")
-    }
 }

@@ -20,8 +20,7 @@
 //! | [`shared_networks`] | which pods are on a network that Compose projects share |
 //! | [`timetable`] | the run times of a cron schedule |
 //! | [`autoscaler`] | the scale of a workload, and the queries to metrics adapters |
-//! | [`pod_stage`], [`needed_config`], [`jobs`] | the progress of a pod or a Job, and why a pod does not start |
-//! | [`container_restart`] | whether a user may restart a container |
+//! | [`needed_config`], [`jobs`] | the progress of a Job, and why a pod does not start |
 //! | [`node_queries`], [`pull_secrets`] | what a controller asks of a node, and with which registry credentials |
 //! | [`owner`], [`pods`] | the objects that a workload owns |
 #![forbid(unsafe_code)]
@@ -30,7 +29,6 @@ pub mod autoscaler;
 pub mod cluster_images;
 mod conditions;
 pub mod consumers;
-pub mod container_restart;
 mod context;
 pub mod exposure;
 pub mod fake;
@@ -40,7 +38,6 @@ pub mod needed_config;
 pub mod node_queries;
 pub mod owner;
 mod plan;
-pub mod pod_stage;
 pub mod pods;
 pub mod policies;
 pub mod pull_secrets;

@@ -96,8 +96,6 @@ pub struct NodeQueryError {
 pub enum NodeQueryErrorKind {
     /// The node has no session, or has not responded in time.
     NodeUnreachable,
-    /// The node's agent is too old for the request.
-    Unsupported,
     /// The image does not exist, or not for the node's architecture.
     ImageNotFound,
     /// The registry has refused the credentials, or admission the pod.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use minipod_proto::{
     Kind,
+    annotation_record::RecordError,
     v1::{Object, ObjectMeta, OwnerReference, Time},
 };
 
@@ -132,6 +133,12 @@ impl ControllerPlan {
     /// Requests another reconcile pass no later than `time`.
     pub fn wake_at(&mut self, time: Time) {
         self.again_at = Some(self.again_at.filter(|known| known.unix_ms() < time.unix_ms()).unwrap_or(time));
+    }
+
+    /// The value of a record, or `None` and a warning if it is unreadable. The caller then plans nothing that depends on
+    /// the record.
+    pub fn require<T>(&mut self, record: Result<T, RecordError>) -> Option<T> {
+        record.map_err(|error| self.warning = Some(("RecordUnreadable", error.to_string()))).ok()
     }
 
     /// Changes an object's metadata.

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 
 use minipod_api_types::{
     DecodedObject, ParsedContent, QuotaScope, ResourceQuota, ResourceQuotaSpec, ScopeOperator,
-    ScopedResourceSelectorRequirement, Service, ServiceType,
-    inactive::{counts_custom, custom_count, limits_nothing},
+    ScopedResourceSelectorRequirement, Service, ServiceType, quota::custom_count,
 };
 use minipod_kube_schema::text;
 use minipod_proto::{
@@ -103,8 +102,10 @@ fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
         }
     } else if let Some(claim) = object.as_claim() {
         let size = claims::size(claim).and_then(|size| size.parse().ok()).unwrap_or(Quantity::ZERO);
-        // A user can lower the request again just after the PVC's disk has grown.
-        let size = claim.data().disk_bytes.map_or(size, |bytes| Quantity::from_size(bytes).max(size));
+        // A user can lower the request again just after the PVC's disk has grown. Without a readable record,
+        // the request is all that is known.
+        let disk_bytes = claim.data().ok().and_then(|record| record.disk_bytes);
+        let size = disk_bytes.map_or(size, |bytes| Quantity::from_size(bytes).max(size));
         let of_class = |name: &str| format!("{}.storageclass.storage.k8s.io/{name}", claim.class());
         usage.extend([
             ("requests.storage".to_owned(), size),
@@ -212,7 +213,7 @@ pub fn counted(spec: &ResourceQuotaSpec, hard: &Json, meta: &ObjectMeta, view: &
         }
     }
 
-    for name in spec.hard.keys().filter(|_| counts_custom(meta)) {
+    for name in spec.hard.keys() {
         if let Some((plural, group)) = custom_count(name) {
             let objects = view.custom_resources(&format!("{group}/{plural}/"), namespace);
             used.insert(name.clone(), Quantity::from_units(count(objects.iter().filter(|it| is_in_scope(it, spec)))));
@@ -254,10 +255,6 @@ pub fn charge(
     let name = &quota.meta().name;
     let mut status = json["status"].take();
     let parsed = ParsedContent::<ResourceQuota>::of_json(json.clone());
-    let is_custom = new.object().kind_of() == Some(Kind::Custom);
-    if (is_custom && !counts_custom(quota.meta())) || limits_nothing(quota.meta(), &parsed.value.spec) {
-        return Ok(None);
-    }
 
     let spec = &parsed
         .checked(quota.meta())
@@ -313,7 +310,7 @@ fn exceeded(quota: &str, excesses: &[Excess]) -> String {
         format!("{resource}: {used} of {hard} are used, and this needs {requested} more")
     };
     format!(
-        "{EXCEEDED}: {quota}, requested: {}, used: {}, limited: {} - {EXCEEDED}: {quota}: {}",
+        "{EXCEEDED}: {quota}, requested: {}, used: {}, limited: {} - {}",
         list(|one| one.requested),
         list(|one| one.used),
         list(|one| one.hard),
@@ -383,5 +380,5 @@ fn missing_resources(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &Resou
     }
 
     let advice = advice?;
-    Some(format!("failed quota: {name}: must specify {} - failed quota: {name}: {advice}", missing.join("; ")))
+    Some(format!("failed quota: {name}: must specify {} - {advice}", missing.join("; ")))
 }

@@ -20,7 +20,7 @@ use crate::{ClusterView, Conditions, owner::StoredDocument};
 /// Keeps a deleted ServiceCIDR while a Service needs it.
 const PROTECTION: &str = "networking.k8s.io/service-cidr-finalizer";
 
-/// The IPv4 range of an active ServiceCIDR.
+/// The IPv4 range of a ServiceCIDR.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdditionalRange {
     /// The name of the ServiceCIDR.
@@ -124,7 +124,6 @@ mod tests {
     use super::*;
     use crate::fake::Objects;
 
-    const MARK: &str = "annotations: {minipod.dev/enforced: 'true'}";
     const DELETED: &str = "deletionTimestamp: '2026-01-01T00:00:00Z'";
 
     fn put(view: &mut Objects, kind: Kind, meta: &str, spec: &str) {
@@ -154,21 +153,20 @@ mod tests {
     }
 
     #[test]
-    fn only_a_usable_range_that_a_client_has_written_gives_addresses() {
-        for (name, mark, cidrs, want) in [
-            ("a", MARK, "192.0.2.0/24", "1 True"),
-            ("a", MARK, "'2001:db8::/64', 10.43.0.0/24", "1 True"),
-            ("a", "", "192.0.2.0/24", "untouched"),
-            ("kubernetes", MARK, "192.0.2.0/24", "untouched"),
-            ("a", MARK, "'2001:db8::/64'", "1 False spec.cidrs: want a range of IPv4"),
-            ("a", MARK, "192.0.2.0/31", "want a prefix of 8 to 30 bits"),
-            ("a", MARK, "10.42.7.0/24", "the range of pods"),
-            ("a", MARK, "10.0.0.0/8", "the range of pods"),
-            ("a", MARK, "169.0.0.0/8", "outside of 169.254.0.0/16"),
-            ("a", MARK, "239.1.0.0/16", "outside of 224.0.0.0/4"),
+    fn only_a_usable_range_gives_addresses() {
+        for (name, cidrs, want) in [
+            ("a", "192.0.2.0/24", "1 True"),
+            ("a", "'2001:db8::/64', 10.43.0.0/24", "1 True"),
+            ("kubernetes", "192.0.2.0/24", "untouched"),
+            ("a", "'2001:db8::/64'", "1 False spec.cidrs: want a range of IPv4"),
+            ("a", "192.0.2.0/31", "want a prefix of 8 to 30 bits"),
+            ("a", "10.42.7.0/24", "the range of pods"),
+            ("a", "10.0.0.0/8", "the range of pods"),
+            ("a", "169.0.0.0/8", "outside of 169.254.0.0/16"),
+            ("a", "239.1.0.0/16", "outside of 224.0.0.0/4"),
         ] {
             let mut view = Objects::default();
-            put(&mut view, Kind::ServiceCIDR, &format!("name: {name}, {mark}"), &format!("cidrs: [{cidrs}]"));
+            put(&mut view, Kind::ServiceCIDR, &format!("name: {name}"), &format!("cidrs: [{cidrs}]"));
             let found = settle(&mut view, name);
             assert!(found.contains(want), "{cidrs}: {found}");
             assert_eq!(additional_ranges(&view, pods()).len(), usize::from(want == "1 True"), "{cidrs}");
@@ -178,7 +176,7 @@ mod tests {
     #[test]
     fn only_the_used_addresses_of_an_additional_range_are_taken() {
         let mut view = Objects::default();
-        put(&mut view, Kind::ServiceCIDR, &format!("name: a, {MARK}"), "cidrs: [192.0.2.0/24]");
+        put(&mut view, Kind::ServiceCIDR, &format!("name: a"), "cidrs: [192.0.2.0/24]");
         for (name, address) in [("a", "192.0.2.7"), ("b", "10.43.0.7"), ("c", "None")] {
             put(&mut view, Kind::Service, &format!("namespace: n, name: {name}"), &format!("clusterIP: {address}"));
         }
@@ -187,12 +185,12 @@ mod tests {
 
     #[test]
     fn a_deleted_range_stays_while_a_service_has_no_other_one() {
-        let own = format!("name: a, {MARK}, {DELETED}, finalizers: [{PROTECTION}");
+        let own = format!("name: a, {DELETED}, finalizers: [{PROTECTION}");
         // Columns: the deleted range, its additional finalizers, the Service's address, and the metadata of
         // 192.0.2.0/25.
         for (range, finalizers, address, other, want) in [
-            ("192.0.2.0/24", "", "192.0.2.200", MARK, "1 False service n/s has an address"),
-            ("192.0.2.0/24", "", "192.0.2.7", MARK, "removed"),
+            ("192.0.2.0/24", "", "192.0.2.200", "1 False service n/s has an address"),
+            ("192.0.2.0/24", "", "192.0.2.7", "removed"),
             ("192.0.2.0/24", "", "192.0.2.7", "", "1 False service n/s"),
             ("192.0.2.0/24", "", "192.0.2.7", &format!("{MARK}, {DELETED}"), "1 False service n/s"),
             ("192.0.2.0/24", "", "None", "", "removed"),

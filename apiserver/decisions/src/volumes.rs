@@ -24,8 +24,7 @@ pub fn reserved_for(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &
     reserved_volumes(claim, index, view).into_iter().next().map(|volume| volume.meta.name)
 }
 
-/// The volumes whose `claimRef` refers to the PVC, without inactive legacy objects, which an earlier release stored
-/// without effect.
+/// The volumes whose `claimRef` refers to the PVC.
 pub fn reserved_volumes(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn ClusterView) -> Vec<Volume> {
     let key = claim.key();
     let named = index.keys(StorageQuery::VolumesOfClaim, &key).filter_map(|name| volume_by_name(view, name));
@@ -92,15 +91,9 @@ pub fn read(object: &Object) -> Option<Volume> {
     Volume::read(object.as_document()?)
 }
 
-/// The current state of a volume.
-pub fn get_stored_volume(view: &dyn ClusterView, name: &str) -> Option<Volume> {
-    read(&*view.get(Kind::PersistentVolume, name)?)
-}
-
-/// The current state of a volume that is not an inactive legacy object. It is at least as new as each PVC that was read
-/// before.
+/// The current state of a volume. It is at least as new as each PVC that was read before.
 pub fn volume_by_name(view: &dyn ClusterView, name: &str) -> Option<Volume> {
-    get_stored_volume(view, name).filter(|volume| !volume.is_inactive())
+    read(&*view.get(Kind::PersistentVolume, name)?)
 }
 
 /// Whether an administrator has declared that the node's machine is off. A node that is ready disproves that.

@@ -11,9 +11,6 @@ use minipod_proto::v1::{ContainerUsage, CpuCounter, Time};
 const SHORTEST_WINDOW_US: u64 = 10_000_000;
 /// Older readings are dropped: another API server has made the decisions in between.
 const RETENTION_S: i64 = 120;
-/// A node agent that sends no counters samples only half a second. The mean of this many of its samples serves as the
-/// average.
-const SAMPLES: usize = 4;
 
 /// The resource usage of one container.
 pub(super) struct AveragedUsage<'a> {
@@ -30,8 +27,6 @@ struct Reading {
     /// The counter value at the end of the last averaging window.
     counter: Option<CpuCounter>,
     average_milli: Option<f64>,
-    /// The last samples, if the agent sends no counter.
-    samples_milli: Vec<f64>,
 }
 
 impl Reading {
@@ -45,15 +40,6 @@ impl Reading {
             None => None,
         };
         self.counter = Some(new.clone());
-    }
-
-    fn add_sample(&mut self, cpu_milli: f64) {
-        if self.samples_milli.len() == SAMPLES {
-            self.samples_milli.remove(0);
-        }
-        self.samples_milli.push(cpu_milli);
-        let mean_milli = self.samples_milli.iter().sum::<f64>() / SAMPLES as f64;
-        self.average_milli = (self.samples_milli.len() == SAMPLES).then_some(mean_milli);
     }
 }
 
@@ -70,9 +56,8 @@ impl UsageMeter {
             let Some(used) = one.used else { continue };
             let (time, reading) = self.0.entry((one.pod.clone(), one.container.clone())).or_default();
             *time = now;
-            match &one.cpu_counter {
-                Some(counter) => reading.add_counter(counter),
-                None => reading.add_sample(used.cpu_micros as f64 / 1e3),
+            if let Some(counter) = &one.cpu_counter {
+                reading.add_counter(counter);
             }
 
             measurements.push(AveragedUsage {
@@ -93,8 +78,7 @@ mod tests {
 
     use super::*;
 
-    /// Each reading is `SECOND:RUN:VALUE`. The value is the counter in milliseconds, or a sample in millicores if there
-    /// is no run.
+    /// Each reading is `SECOND:RUN:VALUE`. The value is the counter in milliseconds.
     #[test]
     fn the_average_covers_the_time_between_two_decisions() {
         for (case, readings, want) in [
@@ -104,7 +88,6 @@ mod tests {
             ("a counter goes back", "0:a:900 15:a:0 30:a:150", "- - 10"),
             ("a node misses a decision", "0:a:0 30:a:600", "- 20"),
             ("another server has led", "0:a:0 15:a:300 600:a:90000 615:a:90150", "- 20 - 10"),
-            ("an old agent, then a new one", "0::0 15::80 30::0 45::0 60::40 75:a:0 90:a:150", "- - - 20 30 - 10"),
         ] {
             let mut meter = UsageMeter::default();
             let read = |reading: &str| {
@@ -117,7 +100,7 @@ mod tests {
                 };
                 let usage = ContainerUsage {
                     used: Some(Amounts { cpu_micros: counter.used_micros, memory_bytes: 0 }),
-                    cpu_counter: Some(counter).filter(|counter| !counter.run.is_empty()),
+                    cpu_counter: Some(counter),
                     ..ContainerUsage::default()
                 };
                 let measurements = meter.read([&usage].into_iter(), Time::from_unix(second.into(), 0));

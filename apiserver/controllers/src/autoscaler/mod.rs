@@ -17,7 +17,7 @@ pub use adapter::AdapterResponses;
 pub use history::ScalingHistory;
 use history::Smoothed;
 use metric::MetricSource;
-use minipod_api_types::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus, MetricSpec, inactive::is_enforced};
+use minipod_api_types::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus, MetricSpec};
 use minipod_decisions::autoscaler::{MetricQuery, Reference, Scale};
 use minipod_proto::{Kind, v1::ContainerUsage};
 use proposal::{MetricError, Proposal, WorkloadState, tolerated_ratios};
@@ -33,10 +33,6 @@ type Autoscaler = ReconciledObject<HorizontalPodAutoscaler>;
 
 /// The interval between decisions.
 const PERIOD_S: i64 = 15;
-/// The message for an autoscaler that an earlier version stored without effect. Until a client writes it again, it does
-/// only what it did before the upgrade.
-const INACTIVE: &str = "an earlier version has stored this autoscaler, when that had no effect; to turn it on, write \
-    the autoscaler again, for example with minictl annotate";
 
 /// The inputs to a decision that a [`ClusterView`] does not provide.
 #[derive(Default)]
@@ -65,7 +61,7 @@ fn read(key: &str, view: &dyn ClusterView, plan: &mut ControllerPlan) -> Option<
 /// The autoscaler's scale target, if it is a custom resource.
 #[must_use]
 pub fn custom_workload(key: &str, view: &dyn ClusterView) -> Option<Reference> {
-    let scaler = read(key, view, &mut ControllerPlan::default()).filter(|scaler| is_enforced(scaler.meta()))?;
+    let scaler = read(key, view, &mut ControllerPlan::default())?;
     Some(Reference::from(&scaler.spec().scale_target_ref)).filter(|target| Kind::is_custom_group(target.group()))
 }
 
@@ -78,11 +74,9 @@ fn scale_of(scaler: &Autoscaler, inputs: &AutoscalerInputs, view: &dyn ClusterVi
     let kind = Kind::from_name(&target.kind).filter(|kind| kind.has_scale());
     let Some(owner) = kind.and_then(|kind| view.get(kind, &scaler.key_of(&target.name))).and_then(StoredDocument::of)
     else {
-        return Err(match Kind::is_custom_group(target.group()) {
-            true => format!("scaleTargetRef names a custom resource: {INACTIVE}"),
-            false => "scaleTargetRef names no Deployment, StatefulSet, ReplicaSet or ReplicationController that exists"
-                .to_owned(),
-        });
+        let message =
+            "scaleTargetRef names no Deployment, StatefulSet, ReplicaSet or ReplicationController that exists";
+        return Err(message.to_owned());
     };
     Scale::of_built_in(&owner)
 }
@@ -100,7 +94,6 @@ pub fn needs(key: &str, inputs: &AutoscalerInputs, view: &dyn ClusterView) -> Au
     for metric in &scaler.spec().metrics {
         match metric::source(metric) {
             MetricSource::Resource(_) => needs.measured_pods = Some(selector.to_string()),
-            MetricSource::Adapter(_) if !is_enforced(scaler.meta()) => {}
             MetricSource::Adapter(source) => needs.queries.extend(adapter::query(&source, &selector)),
         }
     }
@@ -254,7 +247,7 @@ impl<'a> Decision<'a> {
             scale,
             selector,
             pods: pods::pods(&complete).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)).collect(),
-            tolerated: tolerated_ratios(scaler.spec().behavior.as_ref().filter(|_| is_enforced(scaler.meta()))),
+            tolerated: tolerated_ratios(scaler.spec().behavior.as_ref()),
         };
 
         // Startup work must not count as load, so readings begin when the pod is ready.
@@ -267,7 +260,6 @@ impl<'a> Decision<'a> {
             history.meter.read(inputs.usage.iter().filter(|usage| is_ready(&usage.pod)), self.context.now);
         self.highest(scale.replicas, |metric| match metric::source(metric) {
             MetricSource::Resource(source) => resource::propose(&source, &measurements, &situation),
-            MetricSource::Adapter(_) if !is_enforced(scaler.meta()) => Err(MetricError::Failed(INACTIVE.to_owned())),
             MetricSource::Adapter(source) => {
                 adapter::propose(&source, &inputs.answers, &situation).map_err(MetricError::Failed)
             }

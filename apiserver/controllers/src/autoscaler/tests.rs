@@ -76,7 +76,7 @@ const AT_ONCE: &str = "scaleDown: {stabilizationWindowSeconds: 0}";
 fn with_adapter(metrics: &str, behavior: &str, ready: usize) -> Cluster {
     let mut cluster = Cluster::with(&format!(
         "kind: ReplicaSet\nmetadata: {{name: a}}\nspec: {{replicas: 4, {TEMPLATE}}}\n---\n\
-         kind: HorizontalPodAutoscaler\nmetadata: {{name: h, annotations: {{minipod.dev/enforced: 'true'}}}}\n\
+         kind: HorizontalPodAutoscaler\nmetadata: {{name: h}}\n\
          spec: {{scaleTargetRef: {{kind: ReplicaSet, name: a}}, maxReplicas: 9, metrics: [{metrics}], \
          behavior: {{{behavior}}}}}"
     ));
@@ -145,14 +145,4 @@ fn the_behavior_applies_to_the_metrics_of_adapters() {
         let found = decide(&mut with_adapter(QUEUE, behavior, 4), &[value]);
         assert!(found.starts_with(want), "{behavior}: {found}");
     }
-}
-
-#[test]
-fn a_legacy_autoscaler_terminates_no_pod() {
-    let mut cluster = with_adapter(QUEUE, AT_ONCE, 4);
-    cluster.patch("HorizontalPodAutoscaler h", "metadata: {annotations: null}");
-    assert_eq!(decide(&mut cluster, &[0]), "4 SucceededGetScale FailedGetExternalMetric DesiredWithinRange");
-    cluster.patch("HorizontalPodAutoscaler h", "spec: {scaleTargetRef: {apiVersion: example.com/v1, kind: Farm}}");
-    assert_eq!(custom_workload("default/h", cluster.context().view), None);
-    assert!(decide(&mut cluster, &[0]).starts_with("4 FailedGetScale"));
 }

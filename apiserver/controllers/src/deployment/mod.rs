@@ -11,12 +11,16 @@ mod guarded;
 mod handover;
 mod history;
 mod preflight;
+mod records;
 mod scaling;
 mod status;
 #[cfg(test)]
 mod tests;
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::{Ordering, Reverse},
+    collections::BTreeMap,
+};
 
 use desired::{DesiredRevision, RevisionChooser};
 use guarded::GuardedRollout;
@@ -30,30 +34,32 @@ use minipod_api_types::{
     image_pins::ImagePins,
     image_updates,
     revision_record::{self, HASH_LABEL, RevisionRequest, is_superseded, plain_template, set_superseded},
-    rollout_sources::{COPIES, PINNED_IMAGES, SourceTable},
+    rollout_sources::{COPIES, SourceTable},
     template,
 };
 use minipod_proto::{
     Kind,
-    guarded_rollouts::{self, ReleasePhase, ReleaseVerdict},
+    annotation_record::AnnotationRecord,
+    guarded_rollouts::{self, ReleasePhase},
     silences,
     v1::ObjectMeta,
 };
 use minipod_volume_binding::writers::ALLOW_OVERLAP;
 pub use preflight::NextPod;
+pub use records::RECORDS;
+use records::{DeploymentRecords, StoredReplicaSet};
 use scaling::{Limits, PodCounts, Size};
 use serde_json::json;
 
 use crate::{
     ClusterView, ControllerPlan, PlanContext, PlannedWrite,
     owner::{StoredDocument, created_ms, document, hash_for_name, name_with_suffix},
-    pods, sleep,
-    sources::{TemplateImages, WantedSources, add_pins, remove_pins},
+    pods, previous_release, sleep,
+    sources::{TemplateImages, WantedSources, write_pins},
     workload::ReconciledObject,
 };
 
 type StoredDeployment = ReconciledObject<Deployment>;
-type StoredReplicaSet = ReconciledObject<ReplicaSet>;
 
 /// The prefix of the annotations that this controller writes.
 const ANNOTATION_PREFIX: &str = "deployment.kubernetes.io/";
@@ -69,7 +75,7 @@ const HISTORY_LENGTH: usize = 100;
 const NOT_PASSED_ON: &[&str] = &[
     "kubectl.kubernetes.io/last-applied-configuration",
     guarded_rollouts::RECORD,
-    guarded_rollouts::ENFORCED,
+    previous_release::GUARD_MARKER,
     image_updates::AUTHOR,
     image_updates::RECORD,
     revision_record::FAILED_AS,
@@ -78,7 +84,6 @@ const NOT_PASSED_ON: &[&str] = &[
     revision_record::REQUEST,
     revision_record::SERVED,
     COPIES,
-    PINNED_IMAGES,
 ];
 
 /// The ReplicaSet for the Deployment's current template.
@@ -131,26 +136,25 @@ impl RolloutState<'_> {
 pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &mut ControllerPlan) {
     let Some(owned) = deployment.adopt_children((context.view, Kind::ReplicaSet), |_| true, plan) else { return };
     let Some(mut sets) = StoredReplicaSet::read_all(owned, plan) else { return };
+    let Some(records) = plan.require(DeploymentRecords::read(deployment.meta())) else { return };
+    let DeploymentRecords { verdict, rollout: record, desired: stored, request } = records;
     let spec = deployment.spec();
     let view = context.view;
 
     // The pods of the last good revision are deleted last.
-    let verdict = ReleaseVerdict::of(deployment.meta()).unwrap_or_default();
     sets.sort_by_key(|set| (set.name() == verdict.stable, created_ms(&set.object)));
     let mut newest_first: Vec<&StoredReplicaSet> = sets.iter().collect();
     newest_first.sort_by_key(|set| Reverse(number(set, REVISION)));
 
-    let stored = DesiredRevision::stored(deployment.meta());
     let mut known_copies = Vec::from_iter(stored.as_ref().map(|stored| stored.sources.clone()));
     known_copies.extend(newest_first.iter().map(|set| SourceTable::copies_of(set.meta())));
     let sources = WantedSources::of(deployment, &known_copies, view);
 
-    let request = RevisionRequest::of(deployment.meta());
     let chooser = RevisionChooser { deployment, sets: &newest_first, sources: &sources, verdict: &verdict, view };
     let by_template = || find_new(deployment, &sets, &sources, context);
     let mut desired = guarded_rollouts::is_guarded(deployment.meta()).then(|| match &stored {
         Some(stored) => chooser.next(stored, request.as_ref()),
-        None => chooser.adopt(&by_template().name(deployment, &sets)),
+        None => chooser.adopt(&by_template().name(deployment, &sets), request.as_ref()),
     });
     let found = desired.as_ref().map_or_else(by_template, |desired| desired.locate(deployment, &sets));
     let new = found.index();
@@ -166,7 +170,8 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     let next_revision = old.map(|(_, set)| number(set, REVISION)).max().unwrap_or(0).saturating_add(1);
     let revision = new.map(|new| number(&sets[new], REVISION).max(next_revision));
     let release = desired.as_mut().and_then(|desired| {
-        let mut release = GuardedRollout::of(deployment, &sets, || desired.target().set.clone(), context, plan)?;
+        let mut release =
+            GuardedRollout::of(deployment, &sets, record, || desired.target().set.clone(), context, plan)?;
         desired.conclude_fallback(&mut release);
         Some(release)
     });
@@ -217,8 +222,8 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
 pub(crate) fn unstarted_pins(document: &StoredDocument, view: &dyn ClusterView) -> Option<ImagePins> {
     let meta = document.meta();
     let deployment = document.object.content::<Deployment>()?;
-    let verdict = ReleaseVerdict::of(meta)?;
-    let is_observed = deployment.status.observed_generation >= meta.generation && RevisionRequest::of(meta).is_none();
+    let DeploymentRecords { verdict, desired, request, .. } = DeploymentRecords::read(meta).ok()?;
+    let is_observed = deployment.status.observed_generation >= meta.generation && request.is_none();
     if !is_observed || verdict.set == verdict.stable || !guarded::can_withdraw(meta) {
         return None;
     }
@@ -231,7 +236,7 @@ pub(crate) fn unstarted_pins(document: &StoredDocument, view: &dyn ClusterView) 
         }
     }
 
-    Some(DesiredRevision::stored(meta)?.revision.pins)
+    Some(desired?.revision.pins)
 }
 
 fn describe_alteration(found: &NewSet, sets: &[StoredReplicaSet]) -> Option<String> {
@@ -314,8 +319,9 @@ fn find_new(
 
     // Revisions that differ only in sources share a template. Keep the running one, even if guarded rollouts are turned
     // off.
-    let has_sources =
-        |set: &StoredReplicaSet| [COPIES, PINNED_IMAGES].iter().any(|name| set.meta().annotations.contains_key(*name));
+    let has_sources = |set: &StoredReplicaSet| {
+        [COPIES, revision_record::PINS].iter().any(|name| set.meta().annotations.contains_key(*name))
+    };
     let rank = |index: &usize| (sets[*index].spec().replicas > 0, number(&sets[*index], REVISION));
     if let Some(index) = if sets.iter().any(has_sources) { equal.max_by_key(rank) } else { equal.next() } {
         return NewSet::Equal(index);
@@ -389,47 +395,39 @@ fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &Stored
             || silences::parse_key(name).is_some()
     };
 
-    // During an upgrade, a leader of an earlier version passes on the desired revision like a user's annotation.
-    annotations.retain(|name, _| !is_setting(name) && name != revision_record::DESIRED);
+    annotations.retain(|name, _| !is_setting(name));
     let present = deployment.meta().annotations.iter().filter(|(name, _)| is_setting(name));
     annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));
 }
 
-/// Records the content of a guarded Deployment's revision. `pins` has newly resolved images.
-fn note_content(rollout: &RolloutState, set: &mut ObjectMeta, pins: &ImagePins) {
+/// Records the content of a guarded Deployment's revision. `stored` has its pins so far, and `resolved` new ones.
+fn note_content(rollout: &RolloutState, set: &mut ObjectMeta, stored: &ImagePins, resolved: &ImagePins) {
     let Some(desired) = &rollout.desired else {
         set.annotations.remove(revision_record::REQUEST);
         set.annotations.remove(revision_record::SERVED);
-        return remove_pins(set);
+        set.annotations.remove(revision_record::PINS);
+        return;
     };
 
     if desired.target().set == set.name {
         set.annotations.entry(COPIES.to_owned()).or_insert_with(|| desired.target().copies.to_string());
-        add_pins(set, pins, rollout.view);
+        write_pins(set, stored, resolved, rollout.view);
     } else {
-        add_pins(set, &ImagePins::default(), rollout.view);
+        write_pins(set, stored, &ImagePins::default(), rollout.view);
     }
 
-    RevisionRequest::Revision(set.name.clone()).write_to(set);
+    RevisionRequest::Revision(set.name.clone()).write(set);
 }
 
 /// Whether a ReplicaSet's template must differ from the Deployment's. Helm 3 waits for the oldest ReplicaSet with an
-/// equal template, and `kubectl rollout undo` refuses to return to one. An older minictl sends only the template, so
-/// the mark also names each earlier revision that has pins.
+/// equal template, and `kubectl rollout undo` refuses to return to one.
 fn needs_superseded_mark(rollout: &RolloutState, set: &StoredReplicaSet, is_new: bool) -> bool {
     let is_marked = is_superseded(set.template());
     match &rollout.desired {
         None => is_marked && !is_new,
         Some(desired) if desired.revision.set == set.name() => false,
-        Some(_) if is_pinned_history(rollout, set) => true,
         Some(_) => is_marked || plain_template(set.template()) == plain_template(rollout.deployment.template()),
     }
-}
-
-fn is_pinned_history(rollout: &RolloutState, set: &StoredReplicaSet) -> bool {
-    revision_record::has_served(set.meta()) == Some(true)
-        && !rollout.release.as_ref().is_some_and(|release| release.is_stable(set))
-        && revision_record::pins_of(set.meta()).keys().next().is_some()
 }
 
 /// The object that has the template for the new ReplicaSet.
@@ -476,22 +474,24 @@ fn create(
     guarded::note_ready_limit(release.as_ref(), &meta.name, limits, &mut meta.annotations);
     if let Some(desired) = desired {
         let pins = TemplateImages::of(&origin.object).with_newest_loads(&desired.target().pins, *view);
-        note_content(rollout, &mut meta, &pins);
+        note_content(rollout, &mut meta, &ImagePins::default(), &pins);
         meta.annotations.insert(revision_record::SERVED.to_owned(), false.to_string());
     }
 
-    let message = format!("created replica set {} with {replicas} replicas", meta.name);
-    plan.events.push(scaling_event(&meta.name, 0, replicas, message));
+    plan.events.push(scaling_event(&meta.name, 0, replicas));
     let min_ready_seconds = deployment.spec().min_ready_seconds;
     let spec = ReplicaSetSpec { replicas, min_ready_seconds, selector: Some(selector), template, ..Default::default() };
     plan.writes.push(PlannedWrite::Create(document(Kind::ReplicaSet, meta, json!({"spec": spec}))));
 }
 
-/// The scaling event for a ReplicaSet. If the size changes, Kubernetes' wording precedes `message`.
-fn scaling_event(set: &str, before: i64, after: i64, message: String) -> (&'static str, String) {
-    let direction = if after > before { "up" } else { "down" };
-    let scaled = format!("Scaled {direction} replica set {set} from {before} to {after} - {message}");
-    ("ScalingReplicaSet", if after == before { message } else { scaled })
+/// The event for a new size of a ReplicaSet, in Kubernetes' wording.
+fn scaling_event(set: &str, before: i64, after: i64) -> (&'static str, String) {
+    let message = match after.cmp(&before) {
+        Ordering::Greater => format!("Scaled up replica set {set} from {before} to {after}"),
+        Ordering::Less => format!("Scaled down replica set {set} from {before} to {after}"),
+        Ordering::Equal => format!("Created replica set {set} with {after} replicas"),
+    };
+    ("ScalingReplicaSet", message)
 }
 
 /// Plans to write the replicas, annotations and `minReadySeconds` of a ReplicaSet, if they have changed. `revision` is
@@ -525,7 +525,7 @@ fn update(
     guarded::note_failure(release.as_ref(), set.name(), &mut meta.annotations);
 
     let resolved = release.as_ref().map(|release| release.resolved_pins.clone()).unwrap_or_default();
-    note_content(rollout, &mut meta, &resolved);
+    note_content(rollout, &mut meta, &set.pins, &resolved);
     if release.as_ref().is_some_and(|release| release.is_stable(set)) {
         meta.annotations.insert(revision_record::SERVED.to_owned(), true.to_string());
     }
@@ -540,8 +540,7 @@ fn update(
         return;
     }
     if replicas != before {
-        let message = format!("scaled replica set {} from {before} to {replicas}", set.name());
-        plan.events.push(scaling_event(set.name(), before, replicas, message));
+        plan.events.push(scaling_event(set.name(), before, replicas));
     }
 
     let mut next = ReplicaSet::clone(&set.typed);

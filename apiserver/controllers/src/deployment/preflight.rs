@@ -9,7 +9,7 @@ use minipod_decisions::{
     cluster_images::is_fetchable,
     node_queries::{AdmittedPod, NodeQueryErrorKind, NodeRequest, NodeResponse, WantedImage},
 };
-use minipod_proto::{Kind, injected_sidecars, images, guarded_rollouts::FailureKind, sleep::Obstacle, v1::Pod};
+use minipod_proto::{Kind, guarded_rollouts::FailureKind, images, injected_sidecars, sleep::Obstacle, v1::Pod};
 
 use super::{
     StoredDeployment, StoredReplicaSet,
@@ -133,7 +133,9 @@ impl Preflight<'_> {
 
         // Injected sidecars have their own rollout, and their own pull Secrets.
         let mut own = pod.clone();
-        injected_sidecars::hide(&mut own);
+        if let Err(error) = injected_sidecars::hide(&mut own) {
+            return blocked(FailureKind::Misconfigured, error.to_string());
+        }
 
         // Every image is requested in every plan, because a query that a plan omits is cancelled.
         let mut state = PreflightState::Passed { pulled_on: (targets.eligible > 1).then(|| target.node.clone()) };
@@ -161,11 +163,10 @@ impl Preflight<'_> {
 
         match outcome {
             None => Some(PreflightState::Running(format!("node {node} pulls the image {reference}"))),
-            Some(Err(error)) if error.kind != NodeQueryErrorKind::Unsupported => {
+            Some(Err(error)) => {
                 let message = format!("node {node} cannot get the image {reference}: {}", error.message);
                 Some(blocked(FailureKind::ImageUnavailable, message))
             }
-            // An old agent pulls when it gets the pod.
             Some(_) => None,
         }
     }
@@ -186,7 +187,6 @@ fn needs_registry(node: &str, image: &WantedImage, view: &dyn ClusterView) -> bo
 fn pull_delay_s(error: NodeQueryErrorKind, failures: u32, needs_registry: bool) -> Option<u32> {
     let back_off_s = MIN_PULL_DELAY_S.saturating_mul(2_u32.saturating_pow(failures - 1)).min(MAX_PULL_DELAY_S);
     match error {
-        NodeQueryErrorKind::Unsupported => None,
         NodeQueryErrorKind::NodeUnreachable => Some(RECHECK_INTERVAL_S),
         _ if !needs_registry => Some(RECHECK_INTERVAL_S),
         NodeQueryErrorKind::RateLimited { retry_after_s } => Some(back_off_s.max(retry_after_s)),

@@ -13,9 +13,7 @@ pub(super) fn add(mut endpoint: Endpoint, service: &StoredService, view: &dyn Cl
     let node = endpoint.node_name.as_ref().and_then(|name| view.get(Kind::Node, name));
     endpoint.zone = node.and_then(|node| node.meta().labels.get(ZONE).filter(|zone| !zone.is_empty()).cloned());
     let distribution = &service.spec().traffic_distribution;
-    if matches!(distribution, TrafficDistribution::Unset | TrafficDistribution::Unknown(_))
-        || !service_traffic::has_traffic_marker(service.meta())
-    {
+    if matches!(distribution, TrafficDistribution::Unset | TrafficDistribution::Unknown(_)) {
         return endpoint;
     }
 
@@ -44,14 +42,12 @@ mod tests {
 
         // Each change, and then the endpoint's zone and the hints for a zone and for a node.
         for (object, patch, want) in [
-            ("Service s", "{}", ["", "", ""]),
-            ("Service s", "{metadata: {annotations: {minipod.dev/enforced-traffic: 'true'}}}", ["", "", "n"]),
+            ("Service s", "{}", ["", "", "n"]),
             ("Node n", "{metadata: {labels: {topology.kubernetes.io/zone: east}}}", ["east", "east", "n"]),
             ("Service s", "{spec: {trafficDistribution: PreferClose}}", ["east", "east", ""]),
             ("Node n", "{metadata: {labels: {topology.kubernetes.io/zone: west}}}", ["west", "west", ""]),
             ("Service s", "{spec: {trafficDistribution: PreferSameZone}}", ["west", "west", ""]),
             ("Service s", "{spec: {trafficDistribution: null}}", ["west", "", ""]),
-            ("Service s", "{metadata: {annotations: null}}", ["west", "", ""]),
             ("Node n", "{metadata: {labels: {topology.kubernetes.io/zone: east}}}", ["east", "", ""]),
         ] {
             cluster.patch(object, patch);

@@ -5,9 +5,9 @@
 //! A Service without a selector takes its addresses from an Endpoints object that the user writes.
 
 mod hints;
-mod legacy;
 mod slices;
 mod status;
+mod subsets;
 #[cfg(test)]
 mod tests;
 pub(crate) mod triggers;
@@ -55,7 +55,7 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
     let Some(service) = context.view.get(Kind::Service, key) else {
         if let Some(stored) = &stored {
             slices::delete(stored, context, &mut plan);
-            if legacy::is_ours(stored) {
+            if subsets::is_ours(stored) {
                 plan.delete(&stored.object);
             }
         }
@@ -87,7 +87,7 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
                 group_for(&mut groups, ports).endpoints.push(endpoint);
             }
 
-            legacy::write(&service, stored.as_ref(), &groups, &mut plan);
+            subsets::write(&service, stored.as_ref(), &groups, &mut plan);
             let wake_timeout_s = stopping.iter().map(|workload| workload.settings.wake_timeout_s).max();
             let is_asleep =
                 || ignored::is_asleep(&stopping, &selected) && !sleep::denies_gateways(&service.typed, context.view);
@@ -100,7 +100,7 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
         None => {
             slices::delete(&service, context, &mut plan);
             let Some(stored) = stored.filter(|stored| !stored.is_terminating()) else { return plan };
-            match legacy::read(&stored).filter(|_| has_endpoints) {
+            match subsets::read(&stored).filter(|_| has_endpoints) {
                 Some(groups) => slices::write(&service, &stored, groups, None, None, context, &mut plan),
                 None => slices::delete(&stored, context, &mut plan),
             }

@@ -80,7 +80,7 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
     let mut listed = service.meta().annotations.get(LISTED).cloned();
     let stored = &service.status().load_balancer.ingress;
     let may_list = match is_classless_balancer {
-        true => stored.is_empty() || listed == Some(hash(stored)) || (is_on && are_of_nodes(stored, &nodes)),
+        true => stored.is_empty() || listed == Some(hash(stored)),
         // The Service is either not a LoadBalancer (no class), or belongs to another controller (it has a class).
         false => service.spec().load_balancer_class.is_none(),
     };
@@ -129,12 +129,6 @@ fn is_outside(address: &str, nodes: &[&Node]) -> bool {
 fn hash(ingress: &[LoadBalancerIngress]) -> String {
     let names: Vec<&str> = ingress.iter().flat_map(|it| [it.ip.as_str(), it.hostname.as_str()]).collect();
     hash_for_name(&names.join(","), 10)
-}
-
-/// Whether a list looks as if it was written by version 0.1.1, which stored no hash.
-fn are_of_nodes(ingress: &[LoadBalancerIngress], nodes: &[&Node]) -> bool {
-    let mut addresses = nodes.iter().flat_map(|node| &node.status().addresses);
-    addresses.any(|address| ingress.iter().any(|it| it.ip == address.address && it.ip_mode == IpMode::VIP))
 }
 
 /// The time until which nodes may still report a conflict for a LoadBalancer's newest port; `None` if that time has

@@ -1,12 +1,13 @@
 //! Tests the status of LoadBalancer Services: the listed node addresses, and port conflicts.
 
+use minipod_apiserver_network_rules::services;
 use minipod_proto::{
     Kind, Resource, refused_ports,
     v1::{Node, Object, RefusedPort},
 };
 use serde_json::Value as Json;
 
-use crate::{ControllerPlan, ControllerTask, PlannedWrite, fake::Cluster, network};
+use crate::{ControllerPlan, ControllerTask, PlannedWrite, fake::Cluster};
 
 const BALANCER: &str = "type: LoadBalancer, clusterIP: 10.43.0.9, ports: [{port: 80}]";
 
@@ -217,7 +218,7 @@ fn the_status_of_another_controller_stays() {
     add(&mut cluster, "own", &BALANCER.replace("80", "81"));
     assert_eq!(status(cluster.patch("Service web", foreign), "web"), "203.0.113.7");
     let route = |cluster: &Cluster| {
-        let route = network::route("default/web", &[], cluster.context().view).expect("a route");
+        let route = services::route("default/web", &[], cluster.context().view).expect("a route");
         (route.is_load_balancer, route.external_ips.join(" "))
     };
     assert_eq!(route(&cluster), (true, String::new()));
@@ -233,10 +234,7 @@ fn the_managed_address_list_tracks_the_nodes() {
     let mut cluster = cluster();
     add(&mut cluster, "web", BALANCER);
 
-    // The state that version 0.1.1 left behind if a node was removed during the upgrade.
-    let old = "{metadata: {annotations: {minipod.dev/listed-nodes: null}}, \
-        status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ipMode: VIP}, {ip: 192.0.2.3, ipMode: VIP}]}}}";
-    assert_eq!(status(cluster.patch("Service web", old), "web"), "192.0.2.1 192.0.2.2");
+    assert_eq!(status(&cluster, "web"), "192.0.2.1 192.0.2.2");
 
     let moved = cluster.context().view.list(Kind::Node, "").into_iter().map(|node| {
         let mut node = node.as_node().expect("a node").clone();

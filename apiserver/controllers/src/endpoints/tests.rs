@@ -2,6 +2,7 @@
 //! `run_name` is the container name of one sidecar version.
 
 use minipod_api_types::{IntOrString, ServicePort};
+use minipod_apiserver_network_rules::services;
 use minipod_proto::{
     Kind, injected_sidecars,
     policies::NamedPort,
@@ -12,7 +13,6 @@ use serde_json::json;
 use crate::{
     PlanContext, SharedObject,
     fake::{Cluster, Objects},
-    network,
     owner::document,
 };
 
@@ -27,7 +27,7 @@ fn a_service_with_a_wrong_field_keeps_its_route_and_gets_a_warning() {
         let meta = ObjectMeta { namespace: "a".into(), name: "s".into(), ..ObjectMeta::default() };
         let service = document(Kind::Service, meta, json!({"spec": spec, "status": odd}));
         let view = Objects([((Kind::Service, service.key()), SharedObject::from(service))].into());
-        let route = network::route("a/s", &[], &view).expect("a route");
+        let route = services::route("a/s", &[], &view).expect("a route");
         assert_eq!((route.cluster_ip.as_str(), route.ports[0].port), ("10.43.0.9", 80));
         assert_eq!(route.external_ips, ["192.0.2.1"]);
 
@@ -64,7 +64,8 @@ fn a_named_port_of_an_injected_sidecar_leads_to_the_version_that_serves() {
 
     let port = ServicePort { port: 80, target_port: Some(IntOrString::String("proxy".into())), ..Default::default() };
     for (ready, wanted) in [("Predecessor", 8000), ("Predecessor Current", 8001), ("Current", 8001), ("", 8001)] {
-        let report = |name: &str| PodSidecarStatus { run_name: name.into(), ready: true, ..PodSidecarStatus::default() };
+        let report =
+            |name: &str| PodSidecarStatus { run_name: name.into(), ready: true, ..PodSidecarStatus::default() };
         pod.status_mut().helpers = ready.split(' ').map(report).collect();
         assert_eq!(crate::pods::resolve_target_port(&port, &pod).map(|found| found.port()), Some(wanted), "{ready}");
     }
@@ -100,7 +101,7 @@ fn a_replaced_compose_pod_leaves_dns_although_unready_addresses_are_published() 
         let content = json!({"addressType": "IPv4", "endpoints": endpoints});
         let slice = document(Kind::EndpointSlice, ObjectMeta::default(), content);
 
-        let route = network::route("default/s", &[slice.into()], cluster.context().view).expect("a route");
+        let route = services::route("default/s", &[slice.into()], cluster.context().view).expect("a route");
         assert_eq!(
             [route.withdraws_deleted_pods, route.endpoints[0].is_ending],
             [is_withdrawn; 2],

@@ -65,7 +65,7 @@ pub(crate) fn after(
                 // hints.
                 let is_relabeled = before.is_some() && after.is_some();
                 let mut services = view.list(Kind::Service, "");
-                services.retain(|service| is_relabeled || service_traffic::has_traffic_marker(service.meta()));
+                services.retain(|service| is_relabeled || uses_hints(service));
                 keys.extend(services.iter().map(|service| service.key()));
             }
         }
@@ -80,9 +80,13 @@ fn has_new_publication(old: &Object, new: &Object) -> bool {
     keys.into_iter().any(|key| old.meta().annotations.get(key) != new.meta().annotations.get(key))
 }
 
+fn uses_hints(service: &SharedObject) -> bool {
+    service.content::<Service>().is_some_and(|service| service.spec.traffic_distribution != TrafficDistribution::Unset)
+}
+
 /// All that decides which Services a node publishes.
 fn publishing_inputs(node: &Node) -> impl PartialEq {
-    (publishing::labels(node), publishing::ipv4_addresses(node), &node.status().declared_features, node.is_ready())
+    (publishing::labels(node), publishing::ipv4_addresses(node), node.is_ready())
 }
 
 fn exposed_service_keys(view: &dyn ClusterView) -> Vec<String> {

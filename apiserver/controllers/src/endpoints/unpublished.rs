@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use minipod_api_types::{EndpointSlice, TrafficPolicy};
+use minipod_apiserver_network_rules::services;
 use minipod_decisions::restrictions::mistakes_in;
 use minipod_proto::{
     Resource,
@@ -18,7 +19,6 @@ use super::StoredService;
 use crate::{
     ClusterView, Conditions, ControllerPlan, SharedObject,
     exposure::{ExposedAt, Exposure},
-    network,
 };
 
 /// Sets or removes the condition. Plans an event, whose reason is the condition's type, when its message changes.
@@ -65,7 +65,7 @@ pub(super) fn cause(
 
 /// Whether the Service has ready endpoints, and none on these nodes.
 fn has_endpoints_only_outside(key: &str, nodes: &BTreeSet<&str>, view: &dyn ClusterView) -> bool {
-    let slices = network::slices_of(key, view);
+    let slices = services::slices_of(key, view);
     let endpoints = slices.iter().filter_map(SharedObject::content::<EndpointSlice>).flat_map(|slice| &slice.endpoints);
     let mut ready = endpoints.filter(|endpoint| endpoint.is_ready()).peekable();
     ready.peek().is_some() && ready.all(|endpoint| !nodes.contains(endpoint.node_name()))
@@ -81,9 +81,6 @@ fn explain(service: &ObjectMeta, exposure: &Exposure, nodes: &[&Node]) -> (&'sta
         };
         return ("InvalidAnnotation", cause);
     };
-    if nodes.iter().any(|node| publication.is_on(node)) {
-        return ("AgentTooOld", "the agents of its nodes are too old to restrict it; upgrade them".to_owned());
-    }
 
     let is_selected = nodes.iter().any(|node| publication.selects(&publishing::labels(node)));
     match (&publication.nodes, publication.address) {

@@ -21,8 +21,6 @@ const ALWAYS: &str = "Always";
 #[derive(Default)]
 pub struct Agent {
     pub images: Vec<LocalImage>,
-    /// Whether it predates node queries.
-    pub is_old: bool,
     /// How long it takes to provide an image.
     pub pull_s: i64,
     /// Whether it has no room for a new pod, even without the pod's predecessor.
@@ -80,9 +78,6 @@ impl Nodes {
         if !is_ready(node, view) || self.agent(node).is_stalled {
             return Err(query_error(NodeQueryErrorKind::NodeUnreachable, "the node does not respond"));
         }
-        if self.agent(node).is_old {
-            return Err(query_error(NodeQueryErrorKind::Unsupported, "the node's agent is too old"));
-        }
 
         match query.request.split_delay().1 {
             NodeRequest::AdmitPod(_) | NodeRequest::Delayed(..) => panic!("a node got {query:?}"),
@@ -116,7 +111,7 @@ impl Nodes {
             pull_secrets: secrets.map(|secret| format!("{}/{}", pod.namespace(), secret.name)).collect(),
         };
 
-        let pins = if self.agent(node).is_old { ImagePins::default() } else { ImagePins::of_pod(pod.meta()) };
+        let pins = ImagePins::of_pod(pod.meta()).expect("readable pins");
         self.provide(node, &wanted, pins.get(&container.image), view)
     }
 

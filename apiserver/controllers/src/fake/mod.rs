@@ -15,7 +15,7 @@ use minipod_decisions::node_queries::{NO_RESPONSES, NodeQuery};
 use minipod_kube_schema::{defaults, text};
 use minipod_proto::{
     Kind, manifest,
-    v1::{Object, Time},
+    v1::{Object, Time, object},
 };
 pub use nodes::node;
 pub use queries::QUERY_TIMEOUT_S;
@@ -137,6 +137,13 @@ impl Cluster {
     /// Stores an object, or removes it if it is deleted and has no finalizers.
     fn put(&mut self, mut object: Object) {
         object.as_document_mut().into_iter().for_each(defaults::apply);
+        // The levels that an agent reports have no JSON form.
+        if let Some(object::Kind::Node(node)) = &mut object.kind
+            && node.status().node_info.is_some()
+        {
+            node.status_mut().levels.get_or_insert_default();
+        }
+
         let key = (object.kind_of().expect("a kind"), object.key());
         let before = self.objects.0.remove(&key);
         let has_new_spec = before.as_ref().is_none_or(|before| !has_same_spec(before, &object));

@@ -3,7 +3,7 @@
 use minipod_cluster_images::{ClusterImage, ImageVersion, object_name};
 use minipod_decisions::{cluster_images::add_load, node_queries::NodeQueryError};
 use minipod_proto::{
-    Kind, Resource, features, images,
+    Kind, Resource, images,
     node_loss::NODE_NOT_READY,
     v1::{Container, Pod},
 };
@@ -12,13 +12,12 @@ use serde_json::json;
 use super::{Cluster, LocalImage, agents::is_ready, image_id};
 use crate::ClusterView;
 
-/// A ready node with a current agent, as a YAML document.
+/// A ready node with an agent, as a YAML document.
 pub fn node(name: &str, architecture: &str) -> String {
-    let declared = [features::CLUSTER_IMAGES, features::CONFIRMATIONS, features::IMAGE_PINS].join(", ");
     format!(
         "kind: Node\nmetadata: {{name: {name}, labels: {{kubernetes.io/hostname: {name}, \
          kubernetes.io/arch: {architecture}}}}}\nstatus: {{conditions: [{{type: Ready, status: 'True'}}], \
-         nodeInfo: {{architecture: {architecture}}}, declaredFeatures: [{declared}]}}"
+         nodeInfo: {{architecture: {architecture}}}}}"
     )
 }
 

@@ -4,6 +4,7 @@
 use minipod_api_types::image_updates::{self, BACKUP_PURPOSE, BACKUP_TO, BackupPurpose, UpdateBackup, UpdateRecord};
 use minipod_proto::{
     Kind,
+    annotation_record::AnnotationRecord,
     data_kinds::{self, BackupDestination, BackupPlan, Phase, PlanSpec},
     v1::ObjectMeta,
 };
@@ -97,14 +98,14 @@ pub(super) fn make(
             continue;
         };
 
-        let purpose = BackupPurpose::of(object.meta());
+        let purpose = BackupPurpose::read(object.meta()).ok().flatten();
         if purpose.is_none() {
             return Err(UpdateError::Blocked(format!("backupplan {key} has the name that updates need: delete it")));
         }
 
         // An edited plan may exclude data.
         let BackupPlan { spec, status, .. } = BackupPlan::read(&object).unwrap_or_default();
-        if purpose != BackupPurpose::of(&wanted.metadata) || object.meta().generation > 1 {
+        if Ok(&purpose) != BackupPurpose::read(&wanted.metadata).as_ref() || object.meta().generation > 1 {
             plan.delete(&object);
         } else if status.phase == Phase::Failed {
             return Err(UpdateError::Blocked(format!("backupplan {key} has failed: {}", status.message)));

@@ -31,6 +31,7 @@ mod volumes;
 use minipod_api_types::image_updates::{AUTHOR, KINDS, RECORD, UpdateRecord, UpdateSettings, UpdateStep};
 use minipod_proto::{
     Kind,
+    annotation_record::{AnnotationRecord, RecordError},
     v1::{Object, ObjectMeta},
 };
 
@@ -58,7 +59,7 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     let document = context.view.get(kind, key).and_then(StoredDocument::of);
     let Some(subject) = document.and_then(|document| UpdateSubject::of(document, context.view)) else { return plan };
 
-    let stored = stored_record(subject.meta());
+    let Some(stored) = plan.require(stored_record(subject.meta())) else { return plan };
     let mut record = stored.clone();
     if let Some(message) = outcome::withdraw(&subject, &mut record, context) {
         plan.events.push(("ImageUpdateCancelled", message));
@@ -97,13 +98,13 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
 fn with_record(subject: &UpdateSubject, record: &UpdateRecord) -> Object {
     let mut object = Object::clone(&subject.document.object);
     if let Some(meta) = object.meta_mut() {
-        record.store(meta);
+        record.write(meta);
     }
     object
 }
 
-fn stored_record(meta: &ObjectMeta) -> UpdateRecord {
-    UpdateRecord::of(meta).unwrap_or_else(|| UpdateRecord { uid: meta.uid.clone(), ..UpdateRecord::default() })
+fn stored_record(meta: &ObjectMeta) -> Result<UpdateRecord, RecordError> {
+    Ok(UpdateRecord::of(meta)?.unwrap_or_else(|| UpdateRecord { uid: meta.uid.clone(), ..UpdateRecord::default() }))
 }
 
 fn is_rolling_out(record: &UpdateRecord) -> bool {

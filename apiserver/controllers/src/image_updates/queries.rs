@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use minipod_api_types::{image_pins::ImagePin, image_updates::ImageChange};
 use minipod_decisions::node_queries::{NodeQuery, NodeQueryErrorKind, NodeRequest, NodeResponse, WantedImage};
-use minipod_proto::{Kind, Resource, features};
+use minipod_proto::{Kind, Resource};
 
 use super::{UpdateError, schedule, subject::UpdateSubject};
 use crate::{ControllerPlan, PlanContext};
@@ -35,7 +35,7 @@ impl<'a> ImageQueries<'a> {
         let mut names: Vec<&str> = all
             .iter()
             .filter_map(|object| object.as_node())
-            .filter(|node| node.is_ready() && node.declares(features::IMAGE_PINS))
+            .filter(|node| node.is_ready() && node.has_agent())
             .map(Resource::name)
             .collect();
         let first = (schedule::seed(subject.meta()) as usize).checked_rem(names.len()).unwrap_or(0);
@@ -135,9 +135,7 @@ impl<'a> ImageQueries<'a> {
 
             message = format!("node {node} cannot {action}: {}", error.message);
             match error.kind {
-                NodeQueryErrorKind::NodeUnreachable
-                | NodeQueryErrorKind::Unsupported
-                | NodeQueryErrorKind::Unavailable => {}
+                NodeQueryErrorKind::NodeUnreachable | NodeQueryErrorKind::Unavailable => {}
                 NodeQueryErrorKind::RateLimited { retry_after_s } => {
                     let retry_after_s = i64::from(retry_after_s).clamp(MIN_BACKOFF_S, MAX_BACKOFF_S);
                     return Err(UpdateError::Transient { message, retry_after_s });

@@ -6,7 +6,7 @@ use minipod_api_types::{
     Deployment,
     image_pins::{ImagePin, ImagePins, is_pinnable},
     image_updates::{ImageUpdate, SIDECAR_UNDO},
-    revision_record::{RevisionHistory, RevisionRequest, accepts_requests},
+    revision_record::{DESIRED, RevisionHistory, RevisionRequest},
 };
 use minipod_cluster_images::object_name;
 use minipod_decisions::{
@@ -15,6 +15,7 @@ use minipod_decisions::{
 };
 use minipod_proto::{
     Kind, Resource,
+    annotation_record::AnnotationRecord,
     guarded_rollouts::{ReleasePhase, ReleaseVerdict},
     sidecars::{Phase, Revision, Sidecar},
     templates,
@@ -72,15 +73,15 @@ impl UpdateSubject {
     fn of_deployment(document: StoredDocument, view: &dyn ClusterView) -> Option<UpdateSubject> {
         let meta = document.meta();
         let deployment = document.object.content::<Deployment>()?;
-        let verdict = ReleaseVerdict::of(meta).unwrap_or_default();
+        let verdict = ReleaseVerdict::of(meta).ok()?.unwrap_or_default();
         let sets = document.children(view, Kind::ReplicaSet);
-        let history = RevisionHistory::of(meta, sets.iter().map(|set| &**set));
+        let history = RevisionHistory::of(meta, sets.iter().map(|set| &**set)).ok()?;
         let good = history.last_good().cloned().unwrap_or_default();
         let current = history.current().cloned().unwrap_or_default();
 
-        let is_verdict_final = accepts_requests(meta)
+        let is_verdict_final = meta.annotations.contains_key(DESIRED)
             && deployment.status.observed_generation >= meta.generation
-            && RevisionRequest::of(meta).is_none()
+            && RevisionRequest::read(meta).ok()?.is_none()
             && verdict.retry_at_ms.is_none();
         let state = match verdict.phase {
             _ if !is_verdict_final => RolloutState::InProgress,
@@ -203,7 +204,7 @@ impl UpdateSubject {
 
         let Some(mut sidecar) = self.sidecar.clone() else {
             if let Some(meta) = object.meta_mut() {
-                RevisionRequest::for_pins(pins).write_to(meta);
+                RevisionRequest::for_pins(pins).write(meta);
             }
             return PlannedWrite::Update(object);
         };
@@ -225,7 +226,7 @@ impl UpdateSubject {
     pub fn request_serving_images(&self, mut object: Object, now: Time) -> PlannedWrite {
         let Some(mut sidecar) = self.sidecar.clone() else {
             if let Some(meta) = object.meta_mut() {
-                RevisionRequest::for_pins(self.serving.clone()).write_to(meta);
+                RevisionRequest::for_pins(self.serving.clone()).write(meta);
             }
             return PlannedWrite::Update(object);
         };

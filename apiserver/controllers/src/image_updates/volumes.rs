@@ -34,10 +34,12 @@ pub(super) fn claims_of_app(subject: &UpdateSubject, view: &dyn ClusterView) -> 
     Ok(claims)
 }
 
-/// Another workload's volume that is lost or gone does not block the update.
+/// Another workload's volume that is lost or gone does not block the update. One with an unreadable
+/// record does, because its backup fails.
 fn has_data_to_save(claim: &PersistentVolumeClaim) -> bool {
     let is_ephemeral = minipod_volume_binding::removal::is_scratch(claim);
-    let is_unavailable = claim.is_lost() || claim.data().awaits_restore || claim.meta().deletion_timestamp.is_some();
+    let awaits_restore = claim.data().is_ok_and(|record| record.awaits_restore);
+    let is_unavailable = claim.is_lost() || awaits_restore || claim.meta().deletion_timestamp.is_some();
 
     claim.is_directory() && claim.node().is_some() && !is_ephemeral && !is_unavailable && !is_unused(claim)
 }
@@ -144,7 +146,7 @@ fn claim_for_host_path(pod: &Pod, volume: &Volume, view: &dyn ClusterView) -> Op
     let keys = minipod_proto::claims::of_pod(pod).into_iter().map(|name| format!("{}/{name}", pod.namespace()));
     let mut claims = keys.filter_map(|key| view.get(Kind::PersistentVolumeClaim, &key)?.as_claim().cloned());
 
-    claims.find(|claim| claim.host_paths().is_some_and(|paths| paths.covers(path)))
+    claims.find(|claim| matches!(claim.host_paths(), Ok(Some(paths)) if paths.covers(path)))
 }
 
 fn check_source(volume: &Volume) -> Result<(), UpdateError> {

@@ -89,7 +89,7 @@ fn finish(owned: &[SharedObject], tally: &JobPodCounts, conditions: &mut Conditi
         let message = conditions.message(result.interim).to_owned();
         conditions.set(result.terminal, "True", &reason, &message);
         if result.terminal == SUCCESS.terminal {
-            plan.events.push(("Completed", format!("Job completed - {message}")));
+            plan.events.push(("Completed", format!("Job completed: {message}")));
         } else {
             plan.warning = Some(("Failed", message));
         }

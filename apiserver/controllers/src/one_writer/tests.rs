@@ -14,7 +14,7 @@ use crate::fake::{Cluster, node};
 const CLAIM: &str = "persistentVolumeClaim: {claimName: data}";
 const HOST_PATH: &str = "hostPath: {path: /srv/db}";
 const PLAIN: &str = "";
-const GUARD: &str = "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true'";
+const GUARD: &str = "minipod.dev/release: Guarded";
 const OPT_OUT: &str = "minipod.dev/allow-overlap: 'true'";
 const STRATEGIES: [&str; 4] = [
     "{}",
@@ -129,7 +129,7 @@ impl World {
 
     fn verdict(&self) -> ReleaseVerdict {
         let deployment = self.cluster.context().view.get(Kind::Deployment, "default/a").expect("a Deployment");
-        ReleaseVerdict::of(deployment.meta()).expect("a verdict")
+        ReleaseVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict")
     }
 }
 

@@ -13,8 +13,10 @@ use minipod_decisions::{
     consumers::ImageUsage,
 };
 use minipod_proto::{
-    Kind, images, manifest,
+    Kind,
+    annotation_record::AnnotationRecord,
     guarded_rollouts::{RECORD, ReleaseVerdict},
+    images, manifest,
     v1::{Object, ObjectMeta},
 };
 
@@ -35,7 +37,7 @@ pub fn rollout_status(deployment: &Object) -> Report {
     let is_current = status.observed_generation == deployment.meta().generation
         && settled.is_none_or(|settled| settled.status == "True");
 
-    match ReleaseVerdict::of(deployment.meta()) {
+    match ReleaseVerdict::of(deployment.meta()).expect("a readable record") {
         Some(verdict) if is_current => Report {
             phase: verdict.phase,
             cause: verdict.cause,
@@ -110,7 +112,7 @@ pub fn restore(cluster: &mut Cluster, saved: &[Object]) {
     }
 
     for deployment in deployments {
-        let Some(mut plan) = plan_restore(deployment, saved) else {
+        let Some(mut plan) = plan_restore(deployment, saved).expect("readable records") else {
             create_again(cluster, deployment);
             continue;
         };
@@ -121,7 +123,7 @@ pub fn restore(cluster: &mut Cluster, saved: &[Object]) {
             create_again(cluster, &restored_copy(copy, original.as_deref()));
         }
 
-        plan.request().write_to(plan.deployment.meta_mut().expect("metadata"));
+        plan.request().write(plan.deployment.meta_mut().expect("metadata"));
         create_again(cluster, &plan.deployment);
     }
 }

@@ -142,7 +142,7 @@ impl Content {
 
 /// The annotations of a guarded Deployment, as the API server stores them.
 pub fn guard() -> Json {
-    json!({"minipod.dev/release": "Guarded", "minipod.dev/release-enforced": "true"})
+    json!({"minipod.dev/release": "Guarded"})
 }
 
 /// An app's PVC, which is on the first node.

@@ -5,7 +5,6 @@
 
 use std::collections::{HashMap, HashSet};
 
-use minipod_decisions::sidecar::compat;
 use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::{
     Kind, Phase, Resource,
@@ -40,8 +39,7 @@ enum Stage {
     Up,
 }
 
-/// The controller's own observation of a sidecar version in a pod. It depends neither on a node's clock nor on reports
-/// that older node agents do not send.
+/// The controller's own observation of a sidecar version in a pod. It does not depend on a node's clock.
 #[derive(Debug)]
 pub(super) struct Observation {
     run_name: String,
@@ -129,10 +127,9 @@ fn has_had_its_start(pod: &Pod, seen: &Observation, now: Time) -> bool {
         && now.seconds - seen.since.seconds >= seconds_to_fail(apps).max(LEAST_S)
 }
 
-/// The app's failure as its node reports it. An older agent sends no summary.
+/// The app's failure as its node reports it.
 fn regression(PodSidecarWatch { harm, harm_summary, .. }: &PodSidecarWatch) -> FailureCause {
-    let summary = if harm_summary.is_empty() { compat::without_output(harm) } else { harm_summary.clone() };
-    FailureCause { message: harm.clone(), summary }
+    FailureCause { message: harm.clone(), summary: harm_summary.clone() }
 }
 
 fn breakage(report: &PodSidecarStatus) -> Option<PodFinding> {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use minipod_decisions::sidecar::FailedSidecarChange;
 use minipod_proto::{
-    Kind, Phase, Resource, features,
+    Kind, Phase, Resource,
     injected_sidecars::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
     node_loss,
     sidecars::{Attach, Revision, Sidecar},
@@ -78,9 +78,6 @@ impl<'a> SelectedPod<'a> {
                 known.remove(&pod.meta().uid).filter(|failed_update| failed_update.revision == revision);
             let state = match (state_of(pod, current, wanted.as_ref(), sidecar), of_node, failed_update) {
                 (UpdateState::Outdated, Some(blocker), _) => UpdateState::Blocked(blocker),
-                (UpdateState::Updated, Some(blocker), _) if blocker.reason == BlockerReason::NodeTooOld => {
-                    UpdateState::Blocked(blocker)
-                }
                 (UpdateState::Outdated, None, Some(failed_update)) => {
                     failed_updates.insert(pod.meta().uid.clone(), failed_update.clone());
                     UpdateState::UpdateFailed(failed_update)
@@ -256,9 +253,9 @@ fn is_wanted_version(pod: &Pod, version: &PodSidecar, wanted: &PodSidecar) -> bo
 pub(super) fn node_blocker(pod: &Pod, view: &dyn ClusterView) -> Option<InjectionBlocker> {
     let name = pod.node_name()?;
     let object = view.get(Kind::Node, name);
-    let Some(node) = object.as_ref().and_then(|object| object.as_node()).filter(|node| node.is_ready()) else {
+    if !object.as_ref().and_then(|object| object.as_node()).is_some_and(|node| node.is_ready()) {
         return Some(BlockerReason::NodeNotReady.because(format!("node {name} is not ready")));
-    };
+    }
 
     if node_loss::has_stale_status(pod) {
         return Some(
@@ -266,7 +263,5 @@ pub(super) fn node_blocker(pod: &Pod, view: &dyn ClusterView) -> Option<Injectio
         );
     }
 
-    let supports_sidecars = node.declares(features::HELPERS);
-    (!supports_sidecars)
-        .then(|| BlockerReason::NodeTooOld.because(format!("the agent of node {name} needs an upgrade")))
+    None
 }

@@ -23,8 +23,7 @@ pub(crate) const CLAIMS: &str = "volumeClaimTemplates: [{metadata: {name: data},
 const OF_SLICES: &str = "/metadata/annotations/minipod.dev~1wake-timeout";
 
 pub(crate) fn workload(kind: &str, depth: &str, fields: &str) -> String {
-    let annotations =
-        format!("minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: {depth}, minipod.dev/enforced: 'true'");
+    let annotations = format!("minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: {depth}");
     format!(
         "kind: {kind}\nmetadata: {{name: a, annotations: {{{annotations}}}}}\nspec: {{replicas: 2, {fields} {TEMPLATE}}}"
     )
@@ -127,8 +126,7 @@ fn a_workload_is_frozen_while_all_its_pods_are() {
 }
 
 fn ignore(cluster: &mut Cluster, kind: &str, entries: &str) {
-    let annotations =
-        format!("minipod.dev/sleep-ignore-enforced: 'true', minipod.dev/sleep-ignore-{kind}: '{entries}'");
+    let annotations = format!("minipod.dev/sleep-ignore-{kind}: '{entries}'");
     cluster.patch("Deployment a", &format!("metadata: {{annotations: {{{annotations}}}}}"));
 }
 
@@ -173,14 +171,6 @@ fn the_gateway_may_answer_for_a_workload_only_while_that_sleeps_and_can_wake() {
     cluster.patch("NetworkPolicy p", "spec: {ingress: [{ports: [{port: 8080}]}]}");
     assert!(is_asleep(&cluster) && is_asleep(wake(&mut cluster)));
     assert_eq!((is_asleep(cluster.pass(62)), state(&cluster)), (false, "WakeFailed"));
-}
-
-#[test]
-fn an_annotation_that_an_earlier_version_has_stored_has_no_effect() {
-    let cluster =
-        running(&[&workload("Deployment", "Stop", "").replace(", minipod.dev/enforced: 'true'", ""), SERVICE]);
-    assert_eq!((state(&cluster), cluster.column("Pod", OF_PODS).as_str()), ("none", ""));
-    assert_eq!(cluster.column("EndpointSlice", OF_SLICES), "");
 }
 
 #[test]
@@ -332,7 +322,7 @@ fn a_workload_that_a_client_could_not_wake_stays_awake() {
 
     let mut cluster = stopped("Deployment", "", &[]);
     let of_other_proxy = "metadata: {labels: {service.kubernetes.io/service-proxy-name: other}, \
-        annotations: {minipod.dev/enforced-traffic: 'true'}}";
+        annotations: {}}";
     cluster.patch("Service s", of_other_proxy).pass(2);
     assert_eq!((state(&cluster), pod_names(&cluster).len()), ("Refused", 2));
 }

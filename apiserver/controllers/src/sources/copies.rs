@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 
 use minipod_api_types::{
     image_pins::ImagePins,
-    inactive::TOKEN_SECRET,
-    revision_record::{SUPERSEDED, pins_of},
+    revision_record::SUPERSEDED,
     rollout_sources::{ABSENT, COPY_OF, COPY_OF_VERSION, SourceName, SourceTable},
 };
 use minipod_diagnosis::{Context, missing_config};
+use minipod_proto::accounts::TOKEN_SECRET;
 use minipod_proto::{
     Kind, Phase, Resource, guarded_rollouts, templates,
     v1::{ConfigMap, Object, ObjectMeta, OwnerReference, Pod, Secret, object},
@@ -197,14 +197,13 @@ pub(crate) fn copy_overridden_sources(
 }
 
 /// Why new pods of a ReplicaSet would not get the content that it has recorded. `None` if they would.
-pub(crate) fn lost_content(set: &StoredDocument, view: &dyn ClusterView) -> Option<String> {
+pub(crate) fn lost_content(set: &StoredDocument, pins: &ImagePins, view: &dyn ClusterView) -> Option<String> {
     for (source, suffix) in SourceTable::copies_of(set.meta()).0 {
         if !is_available(&source, &suffix, set, view) {
             return Some(format!("its copy of {source} was deleted"));
         }
     }
 
-    let pins = pins_of(set.meta());
     let (image, _) = pins.0.iter().find(|(image, pin)| !pin.is_empty() && !is_usable(image, pin, view))?;
     Some(format!("the cluster no longer has its version of the image {image}"))
 }

@@ -27,7 +27,7 @@ mod wanted;
 
 pub(crate) use copies::{CopiesOfSet, copy_overridden_sources, has_lost_its_secret, lost_content, stored_copy};
 pub(crate) use index::SourceIndex;
-pub(crate) use pins::{TemplateImages, add_pins, remove_pins};
+pub(crate) use pins::{TemplateImages, write_pins};
 pub use pod_pins::without_pinned_digests;
 pub(crate) use pod_pins::{pin_existing_pods, reconcile_pins, running_pins};
 pub(crate) use wanted::{WantedSources, present_copies, with_stored_copies};

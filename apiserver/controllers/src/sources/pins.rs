@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 use minipod_api_types::{
     image_pins::{ImagePin, ImagePins, is_pinnable},
     image_updates::UpdateSettings,
-    revision_record::{PINS, pins_of},
-    rollout_sources::PINNED_IMAGES,
+    revision_record::RevisionPins,
 };
 use minipod_cluster_images::{ClusterImage, object_name};
 use minipod_proto::{
-    Kind, defaults, images, templates,
+    Kind,
+    annotation_record::AnnotationRecord,
+    defaults, images, templates,
     v1::{Object, ObjectMeta},
 };
 
@@ -111,33 +112,13 @@ pub(super) fn usable(pins: &ImagePins, view: &dyn ClusterView) -> ImagePins {
     pins
 }
 
-/// Adds pins to the metadata of a ReplicaSet. A reference that is already resolved keeps its pin.
-pub(crate) fn add_pins(set: &mut ObjectMeta, resolved: &ImagePins, view: &dyn ClusterView) {
-    let mut pins = pins_of(set);
+/// Writes a ReplicaSet's `stored` pins with the `resolved` ones. A reference that is already resolved keeps its pin.
+pub(crate) fn write_pins(set: &mut ObjectMeta, stored: &ImagePins, resolved: &ImagePins, view: &dyn ClusterView) {
+    let mut pins = stored.clone();
     for (image, pin) in &resolved.0 {
         let pin = if is_usable(image, pin, view) { pin.clone() } else { ImagePin::default() };
         pins.0.entry(image.clone()).or_insert(pin);
     }
 
-    remove_pins(set);
-    set.annotations.insert(PINS.to_owned(), to_annotation(&pins));
-
-    let for_earlier_versions: Vec<String> = pins
-        .0
-        .iter()
-        .filter(|(image, _)| !image.contains([',', '=']))
-        .filter_map(|(image, pin)| Some(format!("{image}={}", cluster_image(image, view)?.common_id(pin)?)))
-        .collect();
-    if !for_earlier_versions.is_empty() {
-        set.annotations.insert(PINNED_IMAGES.to_owned(), for_earlier_versions.join(","));
-    }
-}
-
-pub(crate) fn remove_pins(set: &mut ObjectMeta) {
-    set.annotations.remove(PINS);
-    set.annotations.remove(PINNED_IMAGES);
-}
-
-pub(super) fn to_annotation(pins: &ImagePins) -> String {
-    serde_json::to_string(pins).unwrap_or_default()
+    RevisionPins(pins).write(set);
 }

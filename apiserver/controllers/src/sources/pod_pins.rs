@@ -5,10 +5,10 @@ use minipod_api_types::{
     image_pins::{ImagePin, ImagePins, POD_ANNOTATION},
     revision_record::{PINS, UNKNOWN_ARCHITECTURE, has_served, pins_of},
 };
-use minipod_cluster_images::can_hold_replicas;
+use minipod_proto::annotation_record::AnnotationRecord;
 use minipod_proto::{Kind, Resource, images, node_loss::has_stale_status, v1::Pod};
 
-use super::pins::{TemplateImages, cluster_image, is_usable, to_annotation, usable};
+use super::pins::{TemplateImages, cluster_image, is_usable, usable};
 use crate::{
     ClusterView, ControllerPlan, MetadataChange, PlannedWrite, SharedObject,
     owner::StoredDocument,
@@ -16,19 +16,23 @@ use crate::{
 };
 
 /// Plans the adoption of missing pins. Returns the pins for the pods. These leave out removed versions, because
-/// a pod with a newer image is better than no pod.
-pub(crate) fn reconcile_pins(set: &StoredDocument, view: &dyn ClusterView, plan: &mut ControllerPlan) -> ImagePins {
-    let stored = pins_of(set.meta());
+/// a pod with a newer image is better than no pod. `None` if the record is unreadable.
+pub(crate) fn reconcile_pins(
+    set: &StoredDocument,
+    view: &dyn ClusterView,
+    plan: &mut ControllerPlan,
+) -> Option<ImagePins> {
+    let stored = plan.require(pins_of(set.meta()))?;
     if !set.meta().annotations.contains_key(PINS) || set.is_terminating() {
-        return usable(&stored, view);
+        return Some(usable(&stored, view));
     }
 
-    let adopted = running_pins(set, view);
+    let adopted = running_pins(set, &stored, view);
     if adopted != stored {
-        plan.change(&set.object, MetadataChange::Annotate(PINS, Some(to_annotation(&adopted))));
+        plan.change(&set.object, MetadataChange::Annotate(PINS, Some(adopted.to_annotation())));
     }
 
-    usable(&adopted, view)
+    Some(usable(&adopted, view))
 }
 
 /// Pins the existing pods in `owned`, unless the plan creates or deletes anything. Admission may refuse every update
@@ -45,35 +49,29 @@ pub(crate) fn pin_existing_pods(
         return;
     }
 
-    let annotation = (!pins.is_empty()).then(|| to_annotation(pins));
+    let annotation = (!pins.is_empty()).then(|| pins.to_annotation());
     let outdated = pods::pods(owned).filter(|(_, pod)| pods::is_active(pod) && has_other_pins(pod, pins));
     for (pod, _) in outdated.take(BURST) {
         plan.change(pod, MetadataChange::Annotate(POD_ANNOTATION, annotation.clone()));
     }
 }
 
+/// A pod's pins are a copy of its ReplicaSet's, so unreadable ones are written again.
 fn has_other_pins(pod: &Pod, pins: &ImagePins) -> bool {
-    let own = ImagePins::of_pod(pod.meta());
+    let Ok(own) = ImagePins::of_pod(pod.meta()) else { return true };
     images::of_spec(pod.spec()).any(|(image, _)| own.get(image) != pins.get(image))
 }
 
 /// Applies a ReplicaSet's pins to a pod that is not stored yet.
 pub(super) fn pin_new_pod(pod: &mut Pod, pins: &ImagePins, view: &dyn ClusterView) {
-    pins.apply_to_new_pod(pod, |image, pin| {
-        let id = cluster_image(image, view)?.common_id(pin)?;
-
-        // An older node agent would try to pull the id from a registry.
-        let nodes = view.list(Kind::Node, "");
-        let mut ready = nodes.iter().filter_map(|node| node.as_node()).filter(|node| node.is_ready());
-        ready.all(can_hold_replicas).then_some(id)
-    });
+    pins.apply_to_new_pod(pod, |image, pin| cluster_image(image, view)?.common_id(pin));
 }
 
 /// A new pod with the image names of its template, for admission that accepts only these. Its annotation still pins
 /// it. `None` if no pin has added a digest.
 #[must_use]
 pub fn without_pinned_digests(pinned: &Pod) -> Option<Pod> {
-    let pins = ImagePins::of_pod(pinned.meta());
+    let pins = ImagePins::of_pod(pinned.meta()).ok()?;
     let mut pod = pinned.clone();
     let spec = pod.spec_mut();
     let of_containers =
@@ -92,8 +90,8 @@ pub fn without_pinned_digests(pinned: &Pod) -> Option<Pod> {
 }
 
 /// The pins of a ReplicaSet, including those that it is about to adopt.
-pub(crate) fn running_pins(set: &StoredDocument, view: &dyn ClusterView) -> ImagePins {
-    let mut pins = pins_of(set.meta());
+pub(crate) fn running_pins(set: &StoredDocument, stored: &ImagePins, view: &dyn ClusterView) -> ImagePins {
+    let mut pins = stored.clone();
     let images = TemplateImages::of(&set.object);
     let open: Vec<&String> = images.references().filter(|image| !is_settled(image, &pins, view)).collect();
     if open.is_empty() {
@@ -110,7 +108,7 @@ pub(crate) fn running_pins(set: &StoredDocument, view: &dyn ClusterView) -> Imag
     pins
 }
 
-/// Earlier versions stored the newest load without an architecture, and without asking what the pods ran.
+/// A pin without an architecture may not be what the pods run.
 fn is_settled(image: &str, pins: &ImagePins, view: &dyn ClusterView) -> bool {
     pins.get(image).is_some_and(|pin| !pin.ids.contains_key(UNKNOWN_ARCHITECTURE) && is_usable(image, pin, view))
 }

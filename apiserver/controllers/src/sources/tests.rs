@@ -6,8 +6,9 @@ use minipod_api_types::rollout_sources::{ABSENT, COPY_OF};
 use minipod_cluster_images::object_name;
 use minipod_kube_schema::text;
 use minipod_proto::{
-    Kind, manifest,
+    Kind,
     guarded_rollouts::{ReleasePhase, ReleaseVerdict},
+    manifest,
     v1::Object,
 };
 use serde_json::Value as Json;
@@ -17,7 +18,7 @@ use crate::{
     fake::{Cluster, image_id},
 };
 
-const GUARD: &str = "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true'";
+const GUARD: &str = "minipod.dev/release: Guarded";
 const MAP: &str = "kind: ConfigMap\nmetadata: {name: m, labels: {a: b}, annotations: {c: d}}\ndata: {k: one}";
 /// The value is `one`.
 const SECRET: &str = "kind: Secret\nmetadata: {name: s}\ntype: example.com/password\ndata: {k: b25l}";
@@ -65,7 +66,7 @@ fn fail(cluster: &mut Cluster) -> &mut Cluster {
 
 fn phase(cluster: &Cluster) -> ReleasePhase {
     let deployment = cluster.context().view.get(Kind::Deployment, "default/a").expect("the Deployment");
-    ReleaseVerdict::of(deployment.meta()).expect("a verdict").phase
+    ReleaseVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict").phase
 }
 
 fn create<'a>(cluster: &'a mut Cluster, document: &str) -> &'a mut Cluster {

@@ -108,7 +108,7 @@ impl CheckedWorkload {
 /// The pod that a ReplicaSet would create now.
 pub(crate) fn next_pod_of(set: &StoredDocument, view: &dyn ClusterView) -> Option<Pod> {
     let unused = &mut ControllerPlan::default();
-    let pins = reconcile_pins(set, view, unused);
+    let pins = reconcile_pins(set, view, unused)?;
     let mut pod = CopiesOfSet::of(set, view).new_pod(&pins, view, unused)?;
     // Admission errors contain the pod's name, so a random name would change them each time.
     pod.meta_mut().name = name_with_suffix(set.name(), "xxxxx", 63);
@@ -174,8 +174,6 @@ pub fn refused(why: &str) -> WakeFinding {
 /// The pod without its optional injected sidecars (`helpers`), which it does not need to start.
 fn essential_part(pod: &Pod) -> Pod {
     let mut pod = pod.clone();
-    injected_sidecars::hide(&mut pod);
-    pod.spec_mut().helpers.retain(|helper| helper.required);
-    injected_sidecars::show(&mut pod);
+    injected_sidecars::edit(&mut pod, |sidecars| sidecars.retain(|sidecar| sidecar.required));
     pod
 }

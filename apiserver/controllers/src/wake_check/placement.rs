@@ -65,8 +65,12 @@ impl NodeSearch<'_> {
         let stored: Vec<SharedObject> = claims::of_pod(self.pod).into_iter().filter_map(get).collect();
         let claims: Vec<&Claim> = stored.iter().filter_map(|it| it.as_claim()).collect();
 
+        if let Some(error) = claims.iter().find_map(|claim| claim.data().err()) {
+            return Some((Obstacle::Claim, error.to_string()));
+        }
+
         // The PVC is locked (`hold`) while a volume move or restore relocates its data.
-        if claims.iter().any(|claim| claim.data().hold.is_some()) {
+        if claims.iter().any(|claim| claim.data().is_ok_and(|record| record.hold.is_some())) {
             return None;
         }
         if let Some(message) = claims.iter().copied().find_map(why_unusable) {

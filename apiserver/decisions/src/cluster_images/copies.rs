@@ -24,7 +24,7 @@ pub enum HolderState {
     Leaving,
     /// Recently not ready. Its replicas still count, so that a reboot does not trigger re-replication.
     Unavailable,
-    /// Not ready for a long time, or its agent is from an earlier release.
+    /// Not ready for a long time, or without an agent.
     Lost,
 }
 

@@ -26,6 +26,10 @@ pub fn unpacked_references(image: &ImageInfo) -> impl Iterator<Item = &String> {
 /// The older versions that nothing uses.
 #[must_use]
 pub fn unused_versions<'a>(image: &'a ClusterImage, usage: &ImageUsage) -> Vec<&'a ImageVersion> {
+    if usage.may_need_every_version(&image.spec.image) {
+        return Vec::new();
+    }
+
     let older = image.status.versions.iter().filter(|version| !version.current);
     older.filter(|version| usage.users(version_references(image, version)).is_empty()).collect()
 }

@@ -5,11 +5,13 @@ use std::time::Duration;
 use minipod_api_types::revision_record::{NUMBER, PINS, SERVED};
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::{
-    Kind, manifest, guarded_rollouts,
+    Kind, guarded_rollouts, manifest,
     v1::{ImageInfo, Node, Object, OwnerReference, image_list_summary::PerNode},
 };
 
-use super::{ImageCopies, ImageTimers, add_load, is_mistaken_load, leftover_ids, renew_expiry, unused_tags};
+use super::{
+    ImageCopies, ImageTimers, add_load, is_mistaken_load, leftover_ids, renew_expiry, unused_tags, unused_versions,
+};
 use crate::{consumers::ImageUsage, fake::Objects};
 
 /// `#a` stands for the digest that consists of this letter, and `SPEC` for a pod spec with the image `web:1`.
@@ -135,9 +137,11 @@ fn pods_and_revisions_count_as_their_workload_and_only_for_those_who_may_list_it
 
 #[test]
 fn a_node_keeps_the_images_for_a_rollback_and_an_undo() {
-    for (guard, stable, kept) in [(guarded_rollouts::GUARDED, "b", "#b #d"), (guarded_rollouts::GUARDED, "d", "#b #d"), ("", "b", "")] {
+    for (guard, stable, kept) in
+        [(guarded_rollouts::GUARDED, "b", "#b #d"), (guarded_rollouts::GUARDED, "d", "#b #d"), ("", "b", "")]
+    {
         let record = format!(r#"{{"set": "d", "stable": "{stable}"}}"#);
-        let annotations = [(guarded_rollouts::RELEASE, guard), (guarded_rollouts::ENFORCED, "true"), (guarded_rollouts::RECORD, &record)];
+        let annotations = [(guarded_rollouts::RELEASE, guard), (guarded_rollouts::RECORD, &record)];
         let mut objects = vec![annotated(object(Kind::Deployment, "web", "spec: {template: {SPEC}}"), &annotations)];
         for (letter, number, served) in
             [("a", "1", "true"), ("b", "2", "true"), ("c", "3", "false"), ("d", "4", "false")]
@@ -204,6 +208,16 @@ fn a_load_for_no_node_is_mistaken_if_the_tag_runs() {
         let nodes = [&node("amd64"), &node(second_node)];
         assert_eq!(is_mistaken_load(&image("web:1", earlier), &[version('d')], &nodes), is_mistaken, "{earlier}");
     }
+}
+
+#[test]
+fn unreadable_pins_keep_every_version_of_their_own_images() {
+    let damaged = annotated(revision("a"), &[(PINS, "{")]);
+    let [web, other] = ["web:1", "other:1"].map(|name| image(name, "abc"));
+
+    let usage = ImageUsage::of(&view_of([damaged]));
+    assert!(unused_versions(&web, &usage).is_empty());
+    assert_eq!(unused_versions(&other, &usage).len(), 2);
 }
 
 #[test]

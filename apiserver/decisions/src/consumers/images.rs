@@ -8,9 +8,11 @@ use std::collections::{BTreeSet, HashMap};
 use minipod_api_types::revision_record::{RevisionHistory, RevisionRequest, pins_of};
 use minipod_cluster_images::is_digest;
 use minipod_proto::{
-    Kind, Resource, claims,
+    Kind, Resource,
+    annotation_record::{AnnotationRecord, RecordError},
+    claims, guarded_rollouts,
     image_pins::ImagePins,
-    images, manifest, guarded_rollouts, scheduling,
+    images, manifest, scheduling,
     sidecars::{self, Revision, Sidecar, Template},
     templates,
     v1::{ImageUser, ImageUsers, Object, PinnedImage, Pod, PodSpec},
@@ -120,7 +122,9 @@ impl ImageUsage {
             usage.insert(workload, keys);
         }
 
-        for deployment in view.list(Kind::Deployment, "").iter().filter(|object| guarded_rollouts::is_guarded(object.meta())) {
+        for deployment in
+            view.list(Kind::Deployment, "").iter().filter(|object| guarded_rollouts::is_guarded(object.meta()))
+        {
             usage.insert(deployment, rollout_keys(view, deployment, node));
         }
 
@@ -170,6 +174,12 @@ impl ImageUsage {
         self.by_key.contains_key(&lookup_key(reference))
     }
 
+    /// Whether an object with an unreadable record may need any version of this tag.
+    #[must_use]
+    pub fn may_need_every_version(&self, tag: &str) -> bool {
+        self.by_key.contains_key(&every_version_key(tag))
+    }
+
     /// The objects behind [`Self::mentions`].
     pub fn mentioned_by(&self, references: impl IntoIterator<Item = impl AsRef<str>>) -> ImageConsumers<'_> {
         self.find(references, |_| true)
@@ -213,6 +223,11 @@ impl ImageUsage {
     }
 }
 
+/// The key that stands for all versions of a tag.
+fn every_version_key(tag: &str) -> String {
+    format!("* {}", images::key(tag))
+}
+
 /// The one spelling of a tag, a digest or a `name@digest` reference.
 pub(crate) fn lookup_key(reference: &str) -> String {
     match reference.split_once('@') {
@@ -225,7 +240,10 @@ pub(crate) fn lookup_key(reference: &str) -> String {
 fn rollout_keys(view: &dyn ClusterView, deployment: &Object, node: &str) -> ImageKeys {
     let mut sets = view.dependents(&deployment.meta().uid);
     sets.retain(|set| set.kind_of() == Some(Kind::ReplicaSet));
-    let history = RevisionHistory::of(deployment.meta(), sets.iter().map(|set| &**set));
+    let Ok(history) = RevisionHistory::of(deployment.meta(), sets.iter().map(|set| &**set)) else {
+        // Any revision may be the one to return to.
+        return ImageKeys(sets.iter().flat_map(|set| ImageKeys::of(set).0).collect());
+    };
     let current = history.current().filter(|revision| revision.failed_as.is_none());
 
     let mut keys = ImageKeys::default();
@@ -249,7 +267,11 @@ fn may_run_on(view: &dyn ClusterView, pod: &Pod, node: &str) -> bool {
 fn has_standby_on(view: &dyn ClusterView, pod: &Pod, node: &str) -> bool {
     claims::of_pod(pod).into_iter().any(|name| {
         let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
-        stored.and_then(|object| object.as_claim()?.data().standby).is_some_and(|copy| copy.node == node)
+        match stored.and_then(|object| Some(object.as_claim()?.data())) {
+            Some(Ok(record)) => record.standby.is_some_and(|copy| copy.node == node),
+            Some(Err(_)) => true,
+            None => false,
+        }
     })
 }
 
@@ -263,7 +285,7 @@ impl ImageKeys {
         let mut keys = ImageKeys::default();
 
         if let Some(pod) = object.as_pod() {
-            keys.add_spec(pod.spec(), &ImagePins::of_pod(meta));
+            keys.add_pinned_spec(pod.spec(), ImagePins::of_pod(meta));
             for container in &pod.spec().ephemeral_containers {
                 keys.add_reference(&container.image);
             }
@@ -272,16 +294,17 @@ impl ImageKeys {
             }
         } else if let Some(pod) = templates::pod_of(object).or_else(|| stored_template(object)) {
             let is_set = object.kind_of() == Some(Kind::ReplicaSet);
-            keys.add_spec(pod.spec(), &if is_set { pins_of(meta) } else { ImagePins::default() });
+            keys.add_pinned_spec(pod.spec(), if is_set { pins_of(meta) } else { Ok(ImagePins::default()) });
+            match RevisionRequest::read(meta) {
+                Ok(Some(RevisionRequest::Content { pins, .. })) => keys.add_pins(&pins),
+                Ok(_) => {}
+                Err(_) => keys.add_every_version(pod.spec()),
+            }
         } else if let Some(Sidecar { spec, status, .. }) = object.as_document().and_then(Sidecar::read) {
             keys.add_sidecar_template(&spec.template);
             for revision in &status.revisions {
                 keys.add_sidecar_revision(revision);
             }
-        }
-
-        if let Some(RevisionRequest::Content { pins, .. }) = RevisionRequest::of(meta) {
-            keys.add_pins(&pins);
         }
 
         // Operators and later releases keep digests in places that have no type here.
@@ -294,6 +317,19 @@ impl ImageKeys {
 
     fn add_reference(&mut self, reference: &str) {
         self.0.extend([images::key(reference), lookup_key(reference)]);
+    }
+
+    fn add_pinned_spec(&mut self, spec: &PodSpec, pins: Result<ImagePins, RecordError>) {
+        match pins {
+            Ok(pins) => self.add_spec(spec, &pins),
+            Err(_) => self.add_every_version(spec),
+        }
+    }
+
+    /// An unreadable record may pin any version of these images.
+    fn add_every_version(&mut self, spec: &PodSpec) {
+        self.add_spec(spec, &ImagePins::default());
+        self.0.extend(images::of_spec(spec).map(|(image, _)| every_version_key(image)));
     }
 
     /// A pinned reference needs its pin, wherever the tag points now.

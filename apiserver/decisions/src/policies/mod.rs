@@ -8,13 +8,11 @@
 //! | `groups.rs` | maintains the members of the groups |
 //! | `gateway.rs` | represents a node's gateway (the built-in ingress proxy) as a pod |
 //! | `ignored_clients.rs` | maintains groups of the clients whose traffic does not keep an idle workload awake |
-//! | `resolved.rs` | builds the form that agents of version 0.1.1 need |
 //! | `verdict.rs` | decides whether one connection is allowed, for `minictl why` |
 
 mod gateway;
 mod groups;
 mod ignored_clients;
-mod resolved;
 mod spec;
 #[cfg(test)]
 mod tests;
@@ -29,7 +27,6 @@ use minipod_proto::{
     Kind,
     v1::{Pod, PolicyChanges, SelectingPolicy},
 };
-pub use resolved::resolved;
 pub use verdict::{Connection, ConnectionEnd, NamespacePolicies};
 
 use crate::{ClusterView, shared_networks::NetworkId};

@@ -1,5 +1,4 @@
-//! Tests of NetworkPolicy address groups (the pod addresses that a rule's peers select), and of the legacy form for
-//! agents of version 0.1.1.
+//! Tests of NetworkPolicy address groups (the pod addresses that a rule's peers select).
 
 use minipod_proto::{
     policies::{Member, PolicySet},
@@ -54,11 +53,6 @@ impl Cluster {
     fn egress(&mut self, key: &str, rule: &Json) -> PolicyChanges {
         let spec = json!({"podSelector": {}, "policyTypes": ["Egress"], "egress": [rule]});
         self.put(Kind::NetworkPolicy, key, json!({"spec": spec}))
-    }
-
-    fn for_old_agent(&self, key: &str) -> Vec<minipod_proto::v1::PodPolicy> {
-        let pod = self.objects.get(Kind::Pod, key).expect("the pod");
-        resolved(&self.node, &[pod.as_pod().expect("a pod")])
     }
 }
 
@@ -197,37 +191,6 @@ fn only_an_egress_rule_without_peers_allows_both_ip_versions() {
 }
 
 #[test]
-fn an_old_agent_gets_the_policies_of_its_pods_with_addresses() {
-    let mut cluster = two_teams();
-    let ports = json!([{"port": "http", "protocol": "TCP"}, {"port": 53, "endPort": 54, "protocol": "UDP"}]);
-    let spec = json!({
-        "podSelector": app("web"),
-        "policyTypes": ["Ingress", "Egress"],
-        "ingress": [{"from": [{"podSelector": app("db")}], "ports": ports}],
-        "egress": [rules()[3].0, {"to": [{"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.1.0.0/16"]}}]}],
-    });
-    cluster.put(Kind::NetworkPolicy, "a/p", json!({"spec": spec}));
-    assert!(["a/db", "b/web", "a/done"].iter().all(|key| cluster.for_old_agent(key).is_empty()));
-    let policy = cluster.for_old_agent("a/web").remove(0);
-    assert_eq!(policy.pods, ["10.0.0.1"]);
-    let shown = policy.ingress.iter().chain(&policy.egress).map(|it| {
-        let [peers, except, receivers] = [&it.peers, &it.except, &it.receivers].map(|list| list.join(","));
-        format!("{peers}|{except}|{} {}-{}|{receivers}", it.protocol, it.first_port, it.last_port)
-    });
-    let wanted = [
-        "10.0.0.2||UDP 53-54|",
-        "10.0.0.2||TCP 8001-8001|10.0.0.1",
-        "10.0.0.2||TCP 8002-8002|10.0.0.2",
-        "10.0.0.0/8|10.1.0.0/16| 0-0|",
-    ];
-    assert_eq!(shown.collect::<Vec<_>>(), wanted);
-
-    cluster.egress("a/p", &large_rule(2_000));
-    let policy = cluster.for_old_agent("a/web").remove(0);
-    assert!(policy.isolates_egress && policy.egress.is_empty(), "a rule beyond the limit allows nothing");
-}
-
-#[test]
 fn an_unreadable_part_allows_nothing() {
     let read =
         |spec: Json| Cluster::default().put(Kind::NetworkPolicy, "a/p", json!({"spec": spec})).policies.remove(0);
@@ -291,13 +254,13 @@ fn the_gateway_of_a_node_is_a_pod_of_kube_system() {
 
 #[test]
 fn the_group_of_an_ignored_client_follows_its_pods_while_a_workload_names_it() {
-    use minipod_proto::sleep_ignore::{CLIENTS, ENFORCED};
+    use minipod_proto::sleep_ignore::CLIENTS;
 
     let name = "monitoring/app=prometheus";
     let members = |cluster: &Cluster| -> Vec<u8> {
         cluster.node.named_groups()[name].iter().map(|it| Member::unpack(*it).address.octets()[3]).collect()
     };
-    let workload = json!({"metadata": {"annotations": {CLIENTS: name, ENFORCED: "true"}}});
+    let workload = json!({"metadata": {"annotations": {CLIENTS: name}}});
     let mut cluster = Cluster::default();
     cluster.pod("monitoring/p", "prometheus", 1, "Running");
     cluster.pod("monitoring/g", "grafana", 2, "Running");

@@ -122,9 +122,9 @@ pub fn failure(status: &Status) -> Option<&str> {
 
 /// Like [`failure`], without the output of containers, probes and webhooks.
 pub fn failure_summary(status: &Status) -> Option<String> {
-    let failure = failure(status)?;
+    failure(status)?;
     let stored = status.conditions.iter().find(|condition| condition.r#type == REVISION_FAILED);
-    Some(stored.map_or_else(|| super::compat::without_output(failure), |condition| condition.message.clone()))
+    Some(stored.map_or_else(|| "its rollout has failed".to_owned(), |condition| condition.message.clone()))
 }
 
 /// The newest revision, while it has neither been verified nor failed.

@@ -1,7 +1,6 @@
 //! Decides which containers Sidecar and ClusterSidecar objects inject into a pod. The API types call an injected
 //! sidecar a `helper` (`PodSidecar`, `spec.helpers`). Their rollouts are in the controllers crate.
 
-pub mod compat;
 pub mod first_pod;
 pub mod history;
 pub mod selection;

@@ -30,7 +30,6 @@ pub enum BlockerReason {
     Delayed,
     DisruptionBudget,
     NodeNotReady,
-    NodeTooOld,
     MissingVolume,
     NameConflict,
     Invalid,
@@ -46,7 +45,6 @@ impl BlockerReason {
                 | BlockerReason::Delayed
                 | BlockerReason::DisruptionBudget
                 | BlockerReason::NodeNotReady
-                | BlockerReason::NodeTooOld
         )
     }
 

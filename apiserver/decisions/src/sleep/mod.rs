@@ -18,9 +18,11 @@ mod status;
 mod wake;
 
 pub use client_names::{name_client, name_of};
-use minipod_api_types::{Deployment, DeploymentStrategyType, Service, inactive::is_enforced};
+use minipod_api_types::{Deployment, DeploymentStrategyType, Service};
 use minipod_proto::{
-    Kind, Resource, claims,
+    Kind, Resource,
+    annotation_record::AnnotationRecord,
+    claims,
     sleep::{CannotWake, Depth, Hold, OF_POD, PodSleep, Settings, Sleeping, State, WAKE_TIMEOUT},
     sleep_ignore::Ignored,
     templates::{self, SLEEPING_KINDS as KINDS},
@@ -38,7 +40,7 @@ const SUCCESSOR_WAITS: &str = "minipod.dev/successor-waits";
 
 /// `None` if the workload has not enabled sleep.
 pub fn settings_of(meta: &ObjectMeta) -> Option<Settings> {
-    Settings::read(&meta.annotations).ok()?.filter(|_| is_enforced(meta))
+    Settings::read(&meta.annotations).ok()?
 }
 
 /// Whether an annotation of a workload is about its sleep.

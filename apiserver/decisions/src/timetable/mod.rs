@@ -30,7 +30,7 @@ pub struct Timetable {
 
 enum Rule {
     Standard(Schedule),
-    /// A schedule that Kubernetes refuses and minipod 0.1.1 accepts, such as one with the day `L`.
+    /// A stored schedule that admission now refuses, as Kubernetes does, such as one with the day `L`.
     Extended(Box<Cron>),
 }
 

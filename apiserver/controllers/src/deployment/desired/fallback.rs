@@ -120,7 +120,7 @@ impl RevisionChooser<'_> {
             }
         }
 
-        // A failure without a kind is from an earlier version, and an upgrade starts no rollout.
+        // A failure whose kind is unknown starts no rollout.
         if self.verdict.phase == ReleasePhase::Waiting
             && self.verdict.cause_kind.is_some()
             && self.verdict.set == next.target().set

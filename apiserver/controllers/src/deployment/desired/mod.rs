@@ -12,11 +12,12 @@ use std::collections::BTreeMap;
 use fallback::FallbackState;
 use minipod_api_types::{
     image_pins::ImagePins,
-    revision_record::{DESIRED, REQUEST, RevisionRequest, has_served, pins_of, plain_template},
+    revision_record::{DESIRED, REQUEST, RevisionRequest, has_served, plain_template},
     rollout_sources::{COPIES, SourceTable},
 };
 use minipod_proto::{
     Kind,
+    annotation_record::{AnnotationRecord, RecordError},
     guarded_rollouts::{ReleasePhase, ReleaseVerdict},
     v1::ObjectMeta,
 };
@@ -56,11 +57,14 @@ pub(super) struct DesiredRevision {
     fallback: FallbackState,
 }
 
+impl AnnotationRecord for DesiredRevision {
+    const KEY: &'static str = DESIRED;
+}
+
 impl DesiredRevision {
-    /// The stored choice. It is void if a controller of an earlier version has since begun another rollout.
-    pub fn stored(deployment: &ObjectMeta) -> Option<DesiredRevision> {
-        let stored: DesiredRevision = serde_json::from_str(deployment.annotations.get(DESIRED)?).ok()?;
-        (ReleaseVerdict::of(deployment)?.set == stored.target().set).then_some(stored)
+    /// The stored choice. It is void unless the verdict is about its target.
+    pub fn stored(deployment: &ObjectMeta, verdict: &ReleaseVerdict) -> Result<Option<DesiredRevision>, RecordError> {
+        Ok(DesiredRevision::read(deployment)?.filter(|stored| verdict.set == stored.target().set))
     }
 
     /// Finds the [target](Self::target) among the ReplicaSets.
@@ -78,7 +82,7 @@ impl DesiredRevision {
 pub(super) fn note_desired(desired: Option<&DesiredRevision>, annotations: &mut BTreeMap<String, String>) {
     annotations.remove(REQUEST);
     match desired {
-        Some(desired) => annotations.insert(DESIRED.to_owned(), serde_json::to_string(desired).unwrap_or_default()),
+        Some(desired) => annotations.insert(DESIRED.to_owned(), desired.to_annotation()),
         None => annotations.remove(DESIRED),
     };
 }
@@ -97,7 +101,7 @@ pub(super) struct RevisionChooser<'a> {
 impl<'a> RevisionChooser<'a> {
     /// The choice for a Deployment that has none stored. It continues the latest rollout, so that neither an upgrade nor
     /// adding the guard replaces a pod. `matching` names the ReplicaSet for the present template and sources.
-    pub fn adopt(&self, matching: &str) -> DesiredRevision {
+    pub fn adopt(&self, matching: &str, request: Option<&RevisionRequest>) -> DesiredRevision {
         let mut implied = DesiredRevision::default();
         if let Some(latest) = self.find(&self.verdict.set).or(self.sets.first().copied()) {
             let is_current = matching == latest.name();
@@ -107,16 +111,16 @@ impl<'a> RevisionChooser<'a> {
             implied.revision = existing(latest, copies);
         }
 
-        // A request that an earlier version has stored without effect stays without effect.
+        // Only a new guard begins with a request, as after a restore.
         let is_newly_guarded = self.verdict.set.is_empty();
-        let request = if is_newly_guarded { RevisionRequest::of(self.deployment.meta()) } else { None };
-        let mut adopted = self.next(&implied, request.as_ref());
+        let request = if is_newly_guarded { request } else { None };
+        let mut adopted = self.next(&implied, request);
 
         // Content that no pod has run needs a rollout.
         if let Some(set) =
             self.find(&adopted.revision.set).filter(|set| is_newly_guarded && self.has_older_content(set))
         {
-            let pins = running_pins(set, self.view);
+            let pins = running_pins(set, &set.pins, self.view);
             adopted.revision = self.new_revision(self.deployment.template(), adopted.revision.copies, pins);
         }
 
@@ -149,7 +153,7 @@ impl<'a> RevisionChooser<'a> {
             };
         } else if let Some(current) = current {
             // A deleted ReplicaSet must return with the same images.
-            next.revision.pins = pins_of(current.meta());
+            next.revision.pins = current.pins.clone();
         }
 
         if undone.is_some() {
@@ -201,9 +205,9 @@ impl<'a> RevisionChooser<'a> {
         }
 
         let images = TemplateImages::of(&base.object);
-        let pins = running_pins(base, self.view);
+        let pins = running_pins(base, &base.pins, self.view);
         let mut candidates = self.reusable_sets().filter(|set| has_copies(set, &copies) && has_same_meaning(set, base));
-        match candidates.find(|set| images.have_same_content(&pins, &pins_of(set.meta()))) {
+        match candidates.find(|set| images.have_same_content(&pins, &set.pins)) {
             Some(set) => existing(set, copies.clone()),
             None => self.new_revision(base.template(), copies.clone(), pins),
         }
@@ -250,7 +254,7 @@ impl<'a> RevisionChooser<'a> {
             if has_template
                 && !is_closed
                 && has_copies(set, &copies)
-                && images.have_same_content(&wanted, &running_pins(set, self.view))
+                && images.have_same_content(&wanted, &running_pins(set, &set.pins, self.view))
             {
                 return existing(set, copies);
             }
@@ -260,12 +264,12 @@ impl<'a> RevisionChooser<'a> {
     }
 
     fn stable_pins(&self) -> ImagePins {
-        self.stable().map(|set| running_pins(set, self.view)).unwrap_or_default()
+        self.stable().map(|set| running_pins(set, &set.pins, self.view)).unwrap_or_default()
     }
 
     fn current_pins(&self, previous: &DesiredRevision) -> ImagePins {
         match self.find(&previous.revision.set) {
-            Some(set) => running_pins(set, self.view),
+            Some(set) => running_pins(set, &set.pins, self.view),
             None => previous.revision.pins.clone(),
         }
     }
@@ -298,7 +302,7 @@ impl<'a> RevisionChooser<'a> {
 }
 
 fn existing(set: &StoredReplicaSet, copies: SourceTable) -> ChosenRevision {
-    ChosenRevision { set: set.name().to_owned(), copies, pins: pins_of(set.meta()) }
+    ChosenRevision { set: set.name().to_owned(), copies, pins: set.pins.clone() }
 }
 
 /// A ReplicaSet that predates the guard uses the sources directly, and takes any copies.

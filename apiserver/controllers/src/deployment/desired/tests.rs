@@ -13,6 +13,7 @@ use minipod_cluster_images::object_name;
 use minipod_kube_schema::text;
 use minipod_proto::{
     Kind, Resource,
+    annotation_record::AnnotationRecord,
     guarded_rollouts::{
         RECORD,
         ReleasePhase::{Released, RolledBack, Waiting},
@@ -29,7 +30,7 @@ use crate::{
     without_pinned_digests,
 };
 
-const GUARD: &str = "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true', minipod.dev/release-watch: 1s";
+const GUARD: &str = "minipod.dev/release: Guarded, minipod.dev/release-watch: 1s";
 const MAP: &str = "kind: ConfigMap\nmetadata: {name: m}\ndata: {k: m1}";
 /// The value is `s1`.
 const SECRET: &str = "kind: Secret\nmetadata: {name: s}\ndata: {k: czE=}";
@@ -111,7 +112,7 @@ impl App {
     }
 
     fn request(&mut self, request: &RevisionRequest) -> &mut App {
-        self.cluster.change("Deployment a", |object| request.write_to(object.meta_mut().expect("metadata")));
+        self.cluster.change("Deployment a", |object| request.write(object.meta_mut().expect("metadata")));
         self
     }
 
@@ -131,7 +132,7 @@ impl App {
         template["metadata"]["labels"].as_object_mut().expect("labels").remove(HASH_LABEL);
 
         let mut annotations = set.meta().annotations.clone();
-        annotations.retain(|name, _| ![COPIES, PINS, PINNED_IMAGES, SERVED].contains(&name.as_str()));
+        annotations.retain(|name, _| ![COPIES, PINS, SERVED].contains(&name.as_str()));
         assert!(!annotations.contains_key(RECORD) && !annotations.contains_key(DESIRED));
 
         self.cluster.change("Deployment a", |object| {
@@ -152,12 +153,13 @@ impl App {
     }
 
     fn verdict(&self) -> ReleaseVerdict {
-        ReleaseVerdict::of(self.get(Kind::Deployment, "a").meta()).expect("a verdict")
+        ReleaseVerdict::of(self.get(Kind::Deployment, "a").meta()).expect("a readable record").expect("a verdict")
     }
 
     fn history(&self) -> RevisionHistory {
         let sets = self.cluster.context().view.list(Kind::ReplicaSet, "");
         RevisionHistory::of(self.get(Kind::Deployment, "a").meta(), sets.iter().map(|set| -> &Object { set }))
+            .expect("readable records")
     }
 
     /// Lets the rollouts end. Returns the build, configuration and password with which each pod has started.
@@ -287,7 +289,7 @@ fn an_upgrade_corrects_a_stored_pin_and_rolls_out_nothing() {
     app.cluster.change("Deployment a", |object| {
         let meta = object.meta_mut().expect("metadata");
         meta.annotations.remove(DESIRED);
-        RevisionRequest::for_pins(pins(LOADED, "v2")).write_to(meta);
+        RevisionRequest::for_pins(pins(LOADED, "v2")).write(meta);
     });
 
     app.settle();
@@ -334,7 +336,10 @@ fn a_new_password_reaches_the_pods_while_an_edit_keeps_failing() {
 
         app.cluster.after_writes = Some(Box::new(|cluster| {
             let deployment = cluster.context().view.get(Kind::Deployment, "default/a").expect("the Deployment");
-            assert_ne!(ReleaseVerdict::of(deployment.meta()).expect("a verdict").phase, Released);
+            assert_ne!(
+                ReleaseVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict").phase,
+                Released
+            );
         }));
         assert_eq!(app.set_password("s2").settle(), "v1 m1 s2");
         assert_eq!(app.verdict().phase, RolledBack);
@@ -421,14 +426,23 @@ fn scaling_during_a_pull_keeps_the_old_revision() {
 }
 
 #[test]
-fn old_agents_get_a_pin_once_their_pods_run() {
-    let mut app = App::running(GUARD, LATEST);
-    for node in ["one", "two"] {
-        app.cluster.nodes.agent(node).is_old = true;
-    }
+fn an_unreadable_record_holds_a_rollout_until_it_is_repaired() {
+    for (kind, key) in [(Kind::Deployment, RECORD), (Kind::Deployment, DESIRED), (Kind::ReplicaSet, PINS)] {
+        let mut app = App::running(GUARD, PULLED);
+        let name = if kind == Kind::Deployment { "a".to_owned() } else { app.verdict().set };
+        let intact = app.get(kind, &name).meta().annotations[key].clone();
+        let store = |value: &str| json!({"metadata": {"annotations": {key: value}}}).to_string();
+        let pods = app.cluster.names("Pod");
 
-    assert_eq!(app.publish(LATEST, "v2").set_label("a").settle(), "v2 m1 s1");
-    assert_eq!(app.publish(LATEST, "v3").drain_to("two").settle(), "v2 m1 s1");
+        app.cluster.patch(&format!("{kind} {name}"), &store("{"));
+        app.set_config("m2").set_label("a").cluster.pass(60);
+        assert_eq!(app.cluster.names("Pod"), pods, "{key}");
+        assert_eq!(app.get(kind, &name).meta().annotations[key], "{");
+        assert!(app.cluster.warnings.iter().any(|warning| warning.contains(key)), "{:?}", app.cluster.warnings);
+
+        app.cluster.patch(&format!("{kind} {name}"), &store(&intact));
+        assert_eq!(app.settle(), "v1 m2 s1", "{key}");
+    }
 }
 
 #[test]
@@ -449,41 +463,31 @@ fn restored_content_outlasts_a_new_label_on_the_original() {
 }
 
 #[test]
-fn the_template_of_an_earlier_revision_names_it_for_an_older_minictl() {
-    let mut app = App::running(GUARD, LOADED);
-    let first = app.verdict().set;
-    app.publish(LOADED, "v2").set_label("a").settle();
-
-    let template = ReplicaSet::of(&app.get(Kind::ReplicaSet, &first)).spec.template;
-    assert_eq!(template["metadata"]["annotations"][SUPERSEDED], first);
-}
-
-#[test]
-fn an_upgrade_does_not_repeat_a_failure_whose_replica_set_is_gone() {
+fn a_lost_choice_does_not_repeat_a_failure_whose_replica_set_is_gone() {
     let mut app = App::running(GUARD, PULLED);
     app.set_config("bad").settle();
     let failed = app.history().current().expect("a revision").clone();
     app.cluster.delete(&format!("ReplicaSet {}", failed.set));
 
-    // The earlier version has left the pins out of the name.
+    // A name without the pins.
     let template = Deployment::of(&app.get(Kind::Deployment, "a")).spec.template;
     let set = format!("a-{}", hash_for_name(&format!("{template}{}0", failed.copies), 10));
     let stored = ReleaseVerdict { set, cause_kind: None, ..app.verdict() };
-    assert_upgrade_keeps(&mut app, &stored);
+    assert_adoption_keeps(&mut app, &stored);
 }
 
 #[test]
-fn an_upgrade_does_not_give_a_failed_secret_to_a_waiting_deployment() {
+fn a_lost_choice_does_not_give_a_failed_secret_to_a_waiting_deployment() {
     let mut app = App::running(GUARD, PULLED);
     app.set_password("bad").set_label("a").settle();
     app.cluster.set_phase(&app.cluster.names("Pod"), "Running");
 
     let stored = ReleaseVerdict { phase: Waiting, cause_kind: None, retry_at_ms: None, ..app.verdict() };
-    assert_upgrade_keeps(&mut app, &stored);
+    assert_adoption_keeps(&mut app, &stored);
 }
 
-/// Gives the Deployment only the record that an earlier version would have stored.
-fn assert_upgrade_keeps(app: &mut App, stored: &ReleaseVerdict) {
+/// Gives the Deployment only a verdict, and no desired revision.
+fn assert_adoption_keeps(app: &mut App, stored: &ReleaseVerdict) {
     let pods = app.cluster.names("Pod");
     let patch = json!({"metadata": {"annotations": {DESIRED: null, RECORD: json!(stored).to_string()}}});
     app.patch(&patch.to_string()).settle();

@@ -48,8 +48,6 @@ pub(super) fn request<'p>(
         uids.sort_unstable();
         match schedule.query(node, &NodeRequest::ConfirmPods(uids), context, plan) {
             QueryState::Finished(Ok(_)) => {}
-            // With an old agent, the time alone ends the period.
-            QueryState::Finished(Err(error)) if error.kind == NodeQueryErrorKind::Unsupported => {}
             // Each node gets one whole attempt, even if this API server became the leader after the deadline.
             QueryState::Sent => awaited.push(node),
             _ if context.is_due_or_requeue(deadline, plan) => return Acknowledgement::TimedOut(node.to_owned()),

@@ -21,6 +21,7 @@ mod acknowledgement;
 mod evaluation;
 mod observe;
 mod phases;
+mod pod_stage;
 mod pull_first;
 mod pull_targets;
 mod queries;
@@ -38,13 +39,14 @@ use std::collections::BTreeMap;
 use minipod_api_types::{image_pins::ImagePins, revision_record::FAILED_AS};
 use minipod_proto::{
     Kind,
+    annotation_record::AnnotationRecord,
     guarded_rollouts::{READY_LIMIT, RECORD, ReleasePhase, ReleaseSettings, ReleaseVerdict},
     v1::ObjectMeta,
 };
 pub(crate) use pull_first::wanted_images;
 pub(super) use pull_targets::{MAX_TARGETS, PULLED_ON, PullTargets, may_find_capacity};
 pub(crate) use pull_targets::{MAX_WEIGHT, prefer_nodes, prefer_pulled_nodes};
-use record::RolloutRecord;
+pub(super) use record::RolloutRecord;
 pub(crate) use triggers::WatchedSets;
 pub(crate) use unstarted::{FINAL_STATUS, release_final_status};
 
@@ -76,13 +78,13 @@ impl GuardedRollout {
     pub fn of(
         deployment: &StoredDeployment,
         sets: &[StoredReplicaSet],
+        stored: Option<RolloutRecord>,
         wanted: impl FnOnce() -> String,
         context: &PlanContext,
         plan: &mut ControllerPlan,
     ) -> Option<GuardedRollout> {
         let settings = ReleaseSettings::of(deployment.meta())?;
         let mut counts: Vec<PodCounts> = sets.iter().map(|set| true_counts(set, context, plan)).collect();
-        let stored = RolloutRecord::of(deployment.meta());
         let facts = phases::PhaseInputs { deployment, settings, sets, counts: &counts, context };
         let (next, findings) = facts.next(stored.clone(), wanted(), plan);
         if let Some(index) = sets.iter().position(|set| next.is_unverified(set.name())) {
@@ -155,7 +157,7 @@ impl GuardedRollout {
 
 /// Whether a Deployment's rollout may still create pods, and its volumes allow giving it up.
 pub(super) fn can_withdraw(deployment: &ObjectMeta) -> bool {
-    let Some(record) = RolloutRecord::of(deployment) else { return false };
+    let Ok(Some(record)) = RolloutRecord::read(deployment) else { return false };
     if record.verdict.phase.has_failed() {
         return record.verdict.phase == ReleasePhase::RolledBack && record.progress.is_transient;
     }

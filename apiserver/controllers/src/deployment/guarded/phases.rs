@@ -194,7 +194,7 @@ impl<'a> PhaseInputs<'a> {
         }
 
         let (stable, _) = self.find(&record.verdict.stable)?;
-        lost_content(stable, self.context.view)
+        lost_content(stable, &stable.pins, self.context.view)
     }
 
     /// Whether the rollout has neither created nor stopped a pod, so that a rollback changes nothing.
@@ -470,6 +470,5 @@ fn has_claims(workload: &SharedObject) -> bool {
 }
 
 fn is_pinned(set: &StoredReplicaSet) -> bool {
-    let pins = pins_of(set.meta());
-    !pins.is_empty() && pins.0.values().all(|pin| !pin.is_empty())
+    !set.pins.is_empty() && set.pins.0.values().all(|pin| !pin.is_empty())
 }

@@ -7,15 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_api_types::{
     DeploymentStrategyType, ServiceAccount,
     image_pins::{ImagePin, ImagePins, is_pinnable, without_digest},
-    revision_record::pins_of,
 };
 use minipod_decisions::node_queries::{NodeQueryError, NodeQueryErrorKind, NodeRequest, NodeResponse, WantedImage};
 use minipod_proto::{
     Kind, Resource,
     accounts::DEFAULT_ACCOUNT,
-    defaults, images,
+    defaults,
     guarded_rollouts::FailureKind,
-    templates,
+    images, templates,
     v1::{Pod, Time},
 };
 
@@ -121,7 +120,7 @@ fn pull(
     let pull = Pull {
         inputs,
         images,
-        pins: pins_of(set.meta()),
+        pins: set.pins.clone(),
         targets,
         needed_nodes: old_pods.nodes.len().max(1),
         protects_pods,
@@ -260,12 +259,11 @@ impl Pull<'_> {
         }
     }
 
-    /// Asks one node after the other. The pin is empty if only an agent that is too old could have the image.
+    /// Asks one node after the other.
     fn resolve(&self, image: &WantedImage, plan: &mut ControllerPlan) -> Polled<ImagePin> {
         let request = NodeRequest::ResolveImage(image.clone());
         let mut failed_architectures = BTreeSet::new();
         let mut failure = None;
-        let mut has_old_agent = false;
 
         for target in &self.targets.chosen {
             if failed_architectures.contains(&target.architecture) {
@@ -278,7 +276,6 @@ impl Pull<'_> {
                 _ => return Ok(None),
             };
             match error.kind {
-                NodeQueryErrorKind::Unsupported => has_old_agent = true,
                 NodeQueryErrorKind::NodeUnreachable => failure = failure.or(Some(failure_of(target, image, error))),
                 NodeQueryErrorKind::RateLimited { .. } => return Err(failure_of(target, image, error)),
                 _ if target.has_old_pod => return Err(failure_of(target, image, error)),
@@ -289,10 +286,7 @@ impl Pull<'_> {
             }
         }
 
-        match failure {
-            Some(failure) if !has_old_agent => Err(failure),
-            _ => Ok(Some(ImagePin::default())),
-        }
+        failure.map_or(Ok(Some(ImagePin::default())), Err)
     }
 
     /// Has all targets pull. Returns the nodes that the new pods should prefer.
@@ -333,10 +327,9 @@ impl Pull<'_> {
             let pin = self.pins.get(&image.reference).filter(|pin| !pin.is_empty());
             let request = NodeRequest::ProvideImage(image.clone(), pin.cloned());
             match self.schedule.query(&target.node, &request, self.inputs.context, plan) {
-                QueryState::Finished(Err(error)) if error.kind != NodeQueryErrorKind::Unsupported => {
+                QueryState::Finished(Err(error)) => {
                     failure = Some(failure_of(target, image, error));
                 }
-                // An old agent pulls when it gets the pod.
                 QueryState::Finished(_) => {}
                 QueryState::Sent | QueryState::Retrying => is_pending = true,
             }
@@ -360,9 +353,7 @@ fn failure_of(target: &PullTarget, image: &WantedImage, error: &NodeQueryError) 
             FailureKind::ImageRejected
         }
         NodeQueryErrorKind::NodeUnreachable => FailureKind::NodeUnreachable,
-        NodeQueryErrorKind::Unavailable | NodeQueryErrorKind::RateLimited { .. } | NodeQueryErrorKind::Unsupported => {
-            FailureKind::ImageUnavailable
-        }
+        NodeQueryErrorKind::Unavailable | NodeQueryErrorKind::RateLimited { .. } => FailureKind::ImageUnavailable,
     };
 
     let cause = format!("node {} cannot get the image {}: {}", target.node, image.reference, error.message);

@@ -145,7 +145,7 @@ pub(crate) fn may_find_capacity(pod: &Pod, view: &dyn ClusterView) -> bool {
 fn is_claim_ready(pod: &Pod, name: &str, view: &dyn ClusterView) -> bool {
     let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
     let Some(claim) = stored.as_ref().and_then(|object| object.as_claim()) else { return false };
-    (claim.is_bound() || claim.may_get_directory()) && claim.data().why_held(name).is_none()
+    (claim.is_bound() || claim.may_get_directory()) && claim.data().is_ok_and(|record| record.why_held(name).is_none())
 }
 
 /// The total weight of the pod's preferred node affinities that a node meets.

@@ -3,6 +3,7 @@
 //! Deployment, and the controller keeps no other state.
 
 use minipod_proto::{
+    annotation_record::AnnotationRecord,
     guarded_rollouts::{RECORD, ReleasePhase, ReleaseVerdict},
     v1::{ObjectMeta, Time},
 };
@@ -12,7 +13,7 @@ use super::unstarted::UnstartedPods;
 use crate::PlanContext;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct RolloutRecord {
+pub(crate) struct RolloutRecord {
     /// The part that clients read.
     #[serde(flatten)]
     pub verdict: ReleaseVerdict,
@@ -31,7 +32,7 @@ pub(super) struct RolloutRecord {
 /// The controller's own part of the record. Its size does not grow with the replicas.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct RolloutProgress {
+pub(crate) struct RolloutProgress {
     /// When the attempt or the rollback started.
     pub since_ms: i64,
     /// How many new pods are verified, meaning that they passed their observation period.
@@ -80,11 +81,11 @@ impl RolloutProgress {
     }
 }
 
-impl RolloutRecord {
-    pub fn of(deployment: &ObjectMeta) -> Option<RolloutRecord> {
-        serde_json::from_str(deployment.annotations.get(RECORD)?).ok()
-    }
+impl AnnotationRecord for RolloutRecord {
+    const KEY: &'static str = RECORD;
+}
 
+impl RolloutRecord {
     /// The record of a rollout that begins now.
     pub fn begin(set: String, stable: String, now: Time) -> RolloutRecord {
         let needs_pull = set != stable;
@@ -113,10 +114,6 @@ impl RolloutRecord {
     /// Whether the stable revision is the wanted one, and has replaced all others.
     pub fn is_settled(&self) -> bool {
         self.verdict.phase == ReleasePhase::Released && self.verdict.set == self.verdict.stable
-    }
-
-    pub fn to_annotation(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
     }
 
     /// Whether the ReplicaSet with this name is the new one, and has not passed its observation period.

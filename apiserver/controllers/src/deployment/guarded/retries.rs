@@ -4,7 +4,6 @@
 use minipod_api_types::{
     Deployment,
     image_updates::UpdateRecord,
-    revision_record::pins_of,
     rollout_sources::{SourceName, SourceTable},
 };
 use minipod_proto::{
@@ -23,8 +22,7 @@ use crate::{ControllerPlan, SharedObject, pods, rollout_analysis::ALLOWED_STARTU
 /// The delay before each retry.
 const BACK_OFF_S: [i64; MAX_RETRIES as usize] = [10, 60, 300];
 
-/// Whether a failure may still be retried. One that an earlier version of minipod has recorded has no kind, and stays,
-/// because an upgrade must not replace pods.
+/// Whether a failure may still be retried. One whose kind is unknown stays.
 pub(super) fn has_retries_left(verdict: &ReleaseVerdict) -> bool {
     verdict.cause_kind.is_some() && verdict.retries < MAX_RETRIES
 }
@@ -52,9 +50,14 @@ impl PhaseInputs<'_> {
     /// Whether the failed rollout is an automatic image update that gets no further attempt. It gets one only if its
     /// failure says nothing about the image, and if it needed no backup: the old pods have kept writing since.
     pub(super) fn is_abandoned_update(&self, verdict: &ReleaseVerdict) -> bool {
-        let Some(updates) = UpdateRecord::of(self.deployment.meta()) else { return false };
+        let updates = match UpdateRecord::of(self.deployment.meta()) {
+            Ok(Some(updates)) => updates,
+            Ok(None) => return false,
+            // It may be such an update.
+            Err(_) => return true,
+        };
         let Some((set, _)) = self.find(&verdict.set) else { return false };
-        let Some(update) = updates.unfinished_update_to(&pins_of(set.meta())) else { return false };
+        let Some(update) = updates.unfinished_update_to(&set.pins) else { return false };
 
         !update.backups.is_empty() || !verdict.cause_kind.is_some_and(FailureKind::is_transient)
     }
@@ -133,7 +136,7 @@ impl PhaseInputs<'_> {
 
     /// The ConfigMaps and Secrets of a guarded Deployment whose rollout is running, or has succeeded since this time.
     fn sources_rolled_out_since(&self, deployment: &SharedObject, since_ms: i64) -> Vec<SourceName> {
-        let Some(verdict) = ReleaseVerdict::of(deployment.meta()) else { return Vec::new() };
+        let Ok(Some(verdict)) = ReleaseVerdict::of(deployment.meta()) else { return Vec::new() };
         let finished = deployment.content::<Deployment>().and_then(|content| {
             content.status.conditions.iter().find(|condition| condition.r#type == CONDITION)?.last_transition_time
         });

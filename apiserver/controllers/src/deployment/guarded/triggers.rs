@@ -38,7 +38,8 @@ impl WatchedSets {
 }
 
 fn watched_sets(deployment: &Object) -> impl Iterator<Item = String> {
-    let verdict = ReleaseVerdict::of(deployment.meta());
+    // No rollout runs while its record is unreadable.
+    let verdict = ReleaseVerdict::of(deployment.meta()).ok().flatten();
     let open = verdict.filter(|verdict| match verdict.phase {
         ReleasePhase::Released => false,
         ReleasePhase::RolledBack => has_retries_left(verdict),

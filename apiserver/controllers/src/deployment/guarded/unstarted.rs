@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use minipod_diagnosis::status::has_begun;
 use minipod_proto::{
     Kind,
+    annotation_record::AnnotationRecord,
     disruption::DISRUPTION_TARGET,
     v1::{Object, Pod, Time},
 };
@@ -147,9 +148,14 @@ pub(super) fn await_final_statuses(
 pub(crate) fn release_final_status(pod: &Object, context: &PlanContext, plan: &mut ControllerPlan) {
     let record = controller_of(pod, Kind::ReplicaSet, context.view)
         .and_then(|set| controller_of(&set, Kind::Deployment, context.view))
-        .and_then(|deployment| RolloutRecord::of(deployment.meta()));
+        .map(|deployment| RolloutRecord::read(deployment.meta()));
+    let is_awaited = match record {
+        Some(Ok(Some(record))) => record.progress.awaits_final_statuses,
+        Some(Err(_)) => true,
+        Some(Ok(None)) | None => false,
+    };
 
-    if record.is_some_and(|record| record.progress.awaits_final_statuses) {
+    if is_awaited {
         plan.wake_at(context.now.plus_seconds(1));
     } else {
         plan.change(pod, MetadataChange::RemoveFinalizer(FINAL_STATUS));

@@ -43,7 +43,7 @@ impl World {
 
     fn with_updates(mut world: World) -> World {
         world.run(3);
-        world.node.status_mut().declared_features.push(features::IMAGE_PINS.into());
+        world.node.status_mut().levels = Some(Default::default());
         world.node.status_mut().node_info.get_or_insert_default().architecture = "amd64".into();
         world.sidecar.status.revisions[0].image.as_mut().expect("a pin").digest = digest_of("v1");
         world.sidecar.metadata.annotations = [(SCHEDULE.into(), "@daily".into()), (AUTHOR.into(), "ann".into())].into();
@@ -52,7 +52,7 @@ impl World {
     }
 
     fn update_record(&self) -> UpdateRecord {
-        UpdateRecord::of(&self.sidecar.metadata).expect("a record")
+        UpdateRecord::of(&self.sidecar.metadata).expect("a readable record").expect("a record")
     }
 
     /// Reconciles until nothing changes, while the tag points to this build.

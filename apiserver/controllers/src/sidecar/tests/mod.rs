@@ -9,7 +9,7 @@ mod without_pods;
 use minipod_decisions::sidecar::*;
 use minipod_kube_schema::defaults;
 use minipod_proto::{
-    Resource, features, manifest, node_loss, resize,
+    Resource, manifest, node_loss, resize,
     sidecars::{Handover, Spec},
     v1::{Document, Node, PinnedImage, PodSidecar, PodSidecarStatus, Time},
 };
@@ -49,7 +49,6 @@ impl World {
         let mut node = Node::default();
         node.meta_mut().name = "node".into();
         node.status_mut().set_condition("Ready", "True", "", "", now);
-        node.status_mut().declared_features.push(features::HELPERS.into());
         let mut world = World {
             sidecar,
             pods: Vec::new(),
@@ -378,7 +377,6 @@ fn a_rollout_waits_for_capacity_and_for_nodes() {
     type Hinder = fn(&mut World);
     let cases: [(Hinder, &str, usize); 3] = [
         (|world| world.lacking_capacity.push("p0"), "NoRoom", 2),
-        (|world| world.node.status_mut().declared_features.clear(), "NodeTooOld", 0),
         (|world| world.node.status_mut().conditions.clear(), "NodeNotReady", 0),
     ];
 

@@ -44,17 +44,14 @@ fn a_missing_acknowledgement_fails_the_attempt() {
 
 #[test]
 fn each_node_is_asked_once_at_the_published_end() {
-    for is_old in [false, true] {
-        let mut world = World::released("replicas: 3, strategy: {type: Recreate}");
-        world.cluster.nodes.agent("one").is_old = is_old;
-        let until_ms = world.cluster.context().now.plus_seconds(7).unix_ms();
-        world.release("good-2").cluster.sent_queries.clear();
+    let mut world = World::released("replicas: 3, strategy: {type: Recreate}");
+    let until_ms = world.cluster.context().now.plus_seconds(7).unix_ms();
+    world.release("good-2").cluster.sent_queries.clear();
 
-        assert_eq!(world.run(6).verdict().waits_for, Some(RolloutWait::Observation { until_ms }));
-        assert!(world.cluster.sent_queries.is_empty());
+    assert_eq!(world.run(6).verdict().waits_for, Some(RolloutWait::Observation { until_ms }));
+    assert!(world.cluster.sent_queries.is_empty());
 
-        assert_eq!(world.run(1).verdict().phase, Released);
-        let [query] = &world.cluster.sent_queries[..] else { panic!("{:?}", world.cluster.sent_queries) };
-        assert!(matches!(&query.request, NodeRequest::ConfirmPods(uids) if uids.len() == 3));
-    }
+    assert_eq!(world.run(1).verdict().phase, Released);
+    let [query] = &world.cluster.sent_queries[..] else { panic!("{:?}", world.cluster.sent_queries) };
+    assert!(matches!(&query.request, NodeRequest::ConfirmPods(uids) if uids.len() == 3));
 }

@@ -8,9 +8,10 @@ use minipod_api_types::{
 use minipod_decisions::node_queries::NodeQueryErrorKind;
 use minipod_proto::{
     Kind,
+    annotation_record::AnnotationRecord,
     data_kinds::BackupPlan,
-    host_paths::HostPaths,
     guarded_rollouts::{FailureKind, ReleasePhase},
+    host_paths::HostPaths,
     sleep::Depth,
 };
 
@@ -49,7 +50,7 @@ impl World {
     }
 
     fn update_record(&self) -> UpdateRecord {
-        UpdateRecord::of(self.updated_object().meta()).expect("a record")
+        UpdateRecord::of(self.updated_object().meta()).expect("a readable record").expect("a record")
     }
 
     fn update_result(&self) -> UpdateResult {
@@ -91,7 +92,7 @@ impl World {
 
     fn undo_to_set(&mut self, set: &str) -> &mut World {
         let request = RevisionRequest::Revision(set.to_owned());
-        self.cluster.change("Deployment a", |object| request.write_to(object.meta_mut().expect("metadata")));
+        self.cluster.change("Deployment a", |object| request.write(object.meta_mut().expect("metadata")));
         self.run(30)
     }
 }
@@ -148,7 +149,7 @@ fn a_host_path_is_backed_up_through_the_claim_that_stands_for_it() {
     world.cluster.change("PersistentVolumeClaim data", |object| {
         let mut claim = object.as_claim().expect("a claim").clone();
         let paths = HostPaths { root: "/srv".into(), entries: vec!["data".into()] };
-        claim.change_data(|data| data.host_paths = Some(paths));
+        claim.change_data(|data| data.host_paths = Some(paths)).expect("a readable record");
         *object = claim.into();
     });
 
@@ -261,7 +262,13 @@ fn an_undone_update_stays_undone_and_keeps_its_backup() {
         assert!(!world.update_result().is_unresolved);
 
         world.move_tag("good-3").after_next_run();
-        assert_eq!(BackupPurpose::of(&world.backup_plan().metadata).expect("a purpose").protected, ["needed"]);
+        assert_eq!(
+            BackupPurpose::read(&world.backup_plan().metadata)
+                .expect("a readable record")
+                .expect("a purpose")
+                .protected,
+            ["needed"]
+        );
     }
 }
 
@@ -401,8 +408,7 @@ fn a_missed_run_is_reported_and_a_clock_that_was_ahead_delays_nothing() {
 
 #[test]
 fn an_update_wakes_a_sleeping_app_to_verify_the_image() {
-    let mut world =
-        World::stateless("minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: Stop, minipod.dev/enforced: 'true'");
+    let mut world = World::stateless("minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: Stop");
     report_idle(world.cluster.add(SERVICE), Depth::Stop).pass(3);
     assert_eq!(world.cluster.builds(), "");
 

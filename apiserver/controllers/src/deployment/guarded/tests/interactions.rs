@@ -111,27 +111,6 @@ fn claims_roll_back_only_with_permission() {
 }
 
 #[test]
-fn a_rollout_on_old_agents_goes_on_when_the_registry_is_back() {
-    for (image, end, images) in [("good-2", Released, "good-2"), ("absent", RolledBack, "good")] {
-        let mut world = World::released(RECREATE);
-        world.cluster.nodes.agent("one").is_old = true;
-        world.cluster.nodes.agent("two").is_old = true;
-        world.cluster.nodes.agent("one").images.clear();
-        world.is_registry_down = true;
-        world.release(image).run_until(Waiting);
-        assert_eq!(
-            (world.run(2 * DEADLINE_S).verdict().phase, kubectl_succeeds(&world.cluster)),
-            (Waiting, Some(false))
-        );
-        assert!(world.condition("Released")["message"].to_string().contains("does not start either"));
-
-        world.is_registry_down = false;
-        world.run_until(end);
-        assert_eq!(world.images(), images);
-    }
-}
-
-#[test]
 fn a_lost_or_drained_node_fails_no_rollout() {
     let mut world = World::released("replicas: 3");
     world.node = "two";
@@ -173,9 +152,9 @@ fn pods_that_were_unhealthy_before_block_nothing() {
 
 #[test]
 fn guarded_rollouts_turn_on_and_off_without_a_new_pod() {
-    let mut world = World::new("minipod.dev/release: Guarded", "replicas: 3", &format!("image: good, {READINESS}"));
+    let mut world = World::new("", "replicas: 3", &format!("image: good, {READINESS}"));
     let pods = world.run(1).cluster.names("Pod");
-    assert!(world.condition("Released").is_null(), "an earlier release has stored the annotation");
+    assert!(world.condition("Released").is_null());
     assert_eq!(world.patch(&format!("metadata: {{annotations: {{{GUARD}}}}}")).verdict().phase, Released);
 
     let plain = "metadata: {annotations: {minipod.dev/release: null}}";
@@ -200,8 +179,7 @@ fn a_workload_sleeps_only_while_its_rollout_is_complete() {
     for (depth, asleep, changes_source) in
         [(Depth::Stop, "Stopped", false), (Depth::Stop, "Stopped", true), (Depth::Freeze, "Frozen", false)]
     {
-        let sleep =
-            format!("minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: {depth:?}, minipod.dev/enforced: 'true'");
+        let sleep = format!("minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: {depth:?}");
         let others = format!("{SERVICE}\n---\n{CONFIG_MAP}");
         let container = "image: good, envFrom: [{configMapRef: {name: settings}}]";
         let mut world = World::beside(&others, &format!("{GUARD}, {sleep}"), "replicas: 2", container);

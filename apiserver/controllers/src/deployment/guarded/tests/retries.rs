@@ -105,7 +105,7 @@ fn a_pause_or_recovered_old_pods_cancel_a_retry() {
 }
 
 #[test]
-fn a_failure_that_an_earlier_version_recorded_is_not_retried() {
+fn a_failure_without_a_kind_is_not_retried() {
     let mut world = rolled_back();
     let earlier = ReleaseVerdict { cause_kind: None, ..world.verdict() };
     world.cluster.change("Deployment a", |deployment| {

@@ -2,6 +2,7 @@
 
 use minipod_proto::{
     Resource,
+    annotation_record::AnnotationRecord,
     guarded_rollouts::{
         RECORD,
         ReleasePhase::{Failed, GoingBack, Held, Released, RolledBack, Watching},
@@ -39,11 +40,6 @@ fn volumes_roll_back_if_no_container_has_started() {
         world.release(image).run_until(RolledBack);
         assert_eq!(world.run(2).images(), "good", "{image}");
     }
-
-    world.cluster.nodes.agent("one").is_old = true;
-    world.cluster.nodes.agent("two").is_old = true;
-    assert_eq!(world.release("absent").images(), "absent");
-    world.run_until(RolledBack);
 }
 
 #[test]
@@ -78,7 +74,10 @@ fn any_possible_start_since_the_last_good_revision_holds_the_rollout() {
             "earlier record" => {
                 world.cluster.change("Deployment a", |deployment| {
                     let meta = deployment.meta_mut().expect("metadata");
-                    let record = RolloutRecord { unstarted: None, ..RolloutRecord::of(meta).expect("a record") };
+                    let record = RolloutRecord {
+                        unstarted: None,
+                        ..RolloutRecord::read(meta).expect("a readable record").expect("a record")
+                    };
                     meta.annotations.insert(RECORD.to_owned(), record.to_annotation());
                 });
             }

@@ -15,7 +15,7 @@ use serde_json::{Value as Json, json};
 
 use crate::fake::{Cluster, LocalImage, node};
 
-pub const GUARD: &str = "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true'";
+pub const GUARD: &str = "minipod.dev/release: Guarded";
 /// This probe takes 7 s to fail.
 pub const READINESS: &str = "readinessProbe: {exec: {command: [a]}, periodSeconds: 2}";
 pub const RECREATE: &str = "replicas: 1, strategy: {type: Recreate}";
@@ -271,7 +271,7 @@ fn status_of(behaviour: &str, pod: &Pod, start: Time, now: Time) -> Json {
 }
 
 pub fn verdict_in(cluster: &Cluster) -> Option<ReleaseVerdict> {
-    ReleaseVerdict::of(cluster.context().view.get(Kind::Deployment, "default/a")?.meta())
+    ReleaseVerdict::of(cluster.context().view.get(Kind::Deployment, "default/a")?.meta()).expect("a readable record")
 }
 
 fn condition_of(deployment: &Json, kind: &str) -> Json {
