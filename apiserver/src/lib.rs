@@ -23,23 +23,21 @@
 //! - A *tunnel* is an extra stream that an agent opens to serve one request.
 //!
 //! A request passes through the sibling crates in this order: `auth`, then `grpc` or `kubernetes`, then `write` and
-//! `kinds` for a write or `cache` for a read, and finally `storage`. This crate wires them together:
+//! `kinds` for a write or `cache` for a read, and finally `storage`. Each feature has a crate of
+//! its own, with its controllers and gRPC services: `gateway`, `network`, `images`, `volumes` and `problems`. They run
+//! on `runtime`. This crate wires all of them together:
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `program` | parses the flags and runs the server |
 //! | `serve` | opens the datastore and the ports, and starts everything else |
-//! | `controller_manager` | work queues, leader election and the workload controllers |
-//! | `tasks` | other background work, such as node monitoring and namespace deletion |
-//! | `problems` | maintains the list of persistent failures behind `minictl problems` and alerts |
+//! | `controller_manager` | runs the workload controllers |
+//! | `tasks` | the server's own background work, such as node monitoring and namespace deletion |
 //!
 //! Each watch and each session runs in its own tokio task. Tunnels and relays have one per direction.
 #![forbid(unsafe_code)]
 
 pub mod controller_manager;
-pub mod problems;
 pub mod program;
 pub mod serve;
 pub mod tasks;
-#[cfg(test)]
-mod test_chain;

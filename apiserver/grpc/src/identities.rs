@@ -391,7 +391,7 @@ impl IdentitiesApi {
         }
 
         // Every release that has levels describes its machine. Any other would misread the datastore.
-        if request.joining.is_none() && self.examine_token(&request.token).await?.is_api_server() {
+        if request.joining.is_none() && self.examine_token(&request.token).await.is_ok_and(Daemon::is_api_server) {
             return Err(Status::failed_precondition(SERVER_WITHOUT_LEVELS));
         }
 

@@ -14,9 +14,10 @@ use minipod_apiserver_write::registry::Registry;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
+    annotation_record::RecordError,
     guarded_rollouts::{FailedPod, ReleaseVerdict},
     v1::{
-        FindRetainedPodsRequest, RetainedPodLogsRequest, LogsRequest, ObjectMeta, Pod, open_stream::Request,
+        FindRetainedPodsRequest, LogsRequest, ObjectMeta, Pod, RetainedPodLogsRequest, open_stream::Request,
         tunnel_frame::Frame,
     },
 };
@@ -34,8 +35,11 @@ const READ_BYTES: i64 = 1 << 20;
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pod that a Deployment records as the cause of its failed rollout.
-pub fn failed_pod_of(deployment: &ObjectMeta) -> Option<FailedPod> {
-    ReleaseVerdict::of(deployment)?.failed_pod
+///
+/// # Errors
+/// When the record is unreadable.
+pub fn failed_pod_of(deployment: &ObjectMeta) -> Result<Option<FailedPod>, RecordError> {
+    Ok(ReleaseVerdict::of(deployment)?.and_then(|verdict| verdict.failed_pod))
 }
 
 /// Saves the log lines of a pod that still exists, unless they are already saved. If its node is too slow, the saved
@@ -63,7 +67,8 @@ pub(crate) async fn read(
 ) -> Result<Bytes, ApiError> {
     let key = keys::object_key(Kind::Pod, namespace, pod)?;
     registry.catch_up().await?;
-    let blamed = find_blamed(registry, &key).ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
+    let blamed =
+        find_blamed(registry, &key)?.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
     let mut lines = stored(registry, &key).await?.unwrap_or_default();
     if lines.is_empty() {
         lines = of_node(registry, tunnels, &key, &blamed.container).await;
@@ -85,7 +90,8 @@ pub(crate) async fn read(
 
 /// Reads the last lines from the logs that a node has retained.
 async fn of_deleted_pod(logs: &DeletedPodLogs, user: &User, namespace: &str, pod: &FailedPod) -> Option<Vec<u8>> {
-    let search = FindRetainedPodsRequest { namespace: namespace.to_owned(), pod: pod.name.clone(), ..Default::default() };
+    let search =
+        FindRetainedPodsRequest { namespace: namespace.to_owned(), pod: pod.name.clone(), ..Default::default() };
     let found = logs.find(user, search).await.ok()?.pods.into_iter().next()?;
     let container = found.containers.iter().find(|container| container.name == pod.container)?;
 
@@ -113,7 +119,8 @@ pub async fn delete_unused(registry: &Registry) -> Result<(), ApiError> {
 
     for item in items {
         let key = String::from_utf8_lossy(item.key.get(KEY_PREFIX.len()..).unwrap_or_default()).into_owned();
-        if find_blamed(registry, &key).is_none() {
+        // An unreadable record may refer to the lines.
+        if matches!(find_blamed(registry, &key), Ok(None)) {
             registry.storage.put(vec![KeyWrite::Delete(item.key)]).await?;
         }
     }
@@ -121,11 +128,21 @@ pub async fn delete_unused(registry: &Registry) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Finds the Deployment's record that blames the pod with this key for a failed rollout.
-fn find_blamed(registry: &Registry, key: &str) -> Option<FailedPod> {
-    let (namespace, name) = key.split_once('/')?;
-    let deployments = ClusterView::list(&*registry.cache, Kind::Deployment, namespace);
-    deployments.iter().filter_map(|deployment| failed_pod_of(deployment.meta())).find(|pod| pod.name == name)
+/// Finds the Deployment's record that blames the pod with this key for a failed rollout. Fails if there is none,
+/// but an unreadable one.
+fn find_blamed(registry: &Registry, key: &str) -> Result<Option<FailedPod>, RecordError> {
+    let Some((namespace, name)) = key.split_once('/') else { return Ok(None) };
+
+    let mut otherwise = Ok(None);
+    for deployment in ClusterView::list(&*registry.cache, Kind::Deployment, namespace) {
+        match failed_pod_of(deployment.meta()) {
+            Ok(Some(pod)) if pod.name == name => return Ok(Some(pod)),
+            Ok(_) => {}
+            Err(error) => otherwise = Err(error),
+        }
+    }
+
+    otherwise
 }
 
 async fn stored(registry: &Registry, key: &str) -> Result<Option<Vec<u8>>, ApiError> {

@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use minipod_component_base::lock;
 use minipod_controllers::autoscaler::{self, AutoscalerInputs};
 use minipod_decisions::{ControllerPlan, autoscaler::Scale};
-use minipod_proto::v1::{ContainerUsage, UsageRequest, usage_server::Usage};
+use minipod_proto::v1::{ContainerUsage, UsageRequest};
 
 use super::Controllers;
 
@@ -41,7 +41,7 @@ impl Controllers {
         let Some(label_selector) = selector else { return Vec::new() };
         let _turn = self.measurements.acquire().await;
         let request = UsageRequest { namespace: namespace.to_owned(), label_selector, ..UsageRequest::default() };
-        let report = self.usage.pods(tonic::Request::new(request)).await;
-        report.into_iter().flat_map(|report| report.into_inner().nodes).flat_map(|node| node.containers).collect()
+        let report = self.tunnels.usage_of_pods(&self.chain.registry.storage, &request).await;
+        report.into_iter().flat_map(|report| report.nodes).flat_map(|node| node.containers).collect()
     }
 }

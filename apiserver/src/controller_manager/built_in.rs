@@ -2,7 +2,7 @@
 //! keys and addresses. An API server creates missing ones at startup, and recreates the Services whenever they are
 //! deleted.
 
-use minipod_api_types::inactive::DEFAULT_SERVICE_CIDR;
+use minipod_api_types::service_cidr::DEFAULT_SERVICE_CIDR;
 use minipod_apiserver_kinds::BUILT_IN_CLASSES;
 use minipod_apiserver_write::{registry::addresses::API_SERVICE, settings::ServiceRange};
 use minipod_decisions::Conditions;

@@ -15,8 +15,9 @@ impl Controllers {
     pub(super) async fn keep_last_lines(&self, task: &ControllerTask) {
         let ControllerTask::Control(Kind::Deployment, key) = task else { return };
         let Some(entry) = self.cache().get(Kind::Deployment, key) else { return };
-        let Some(pod) = last_lines::failed_pod_of(entry.object.meta()) else { return };
-        let kept = Box::pin(last_lines::save(&self.chain.registry, &self.usage.tunnels, entry.namespace(), &pod));
+        // The plan reports an unreadable record.
+        let Ok(Some(pod)) = last_lines::failed_pod_of(entry.object.meta()) else { return };
+        let kept = Box::pin(last_lines::save(&self.chain.registry, &self.tunnels, entry.namespace(), &pod));
         if let Err(error) = kept.await {
             tracing::debug!(deployment = key, %error, "cannot keep the last lines of a failed rollout");
         }
@@ -25,8 +26,9 @@ impl Controllers {
     /// Deletes the lines when their Deployment has a new rollout result, or is deleted.
     pub(super) fn forget_last_lines(&self, before: Option<&Object>, after: Option<&Object>) {
         let deployment = before.filter(|object| object.kind_of() == Some(Kind::Deployment));
-        let Some(pod) = deployment.and_then(|object| last_lines::failed_pod_of(object.meta())) else { return };
-        if after.and_then(|object| last_lines::failed_pod_of(object.meta())) != Some(pod) {
+        let failed_pod = |object: &Object| last_lines::failed_pod_of(object.meta());
+        let Some(blamed) = deployment.map(failed_pod).filter(|blamed| *blamed != Ok(None)) else { return };
+        if after.map(failed_pod) != Some(blamed) {
             self.delete_unused_last_lines();
         }
     }

@@ -1,27 +1,22 @@
-//! The controller manager, which runs inside the API server. [`runner`] is the loop that all controllers share,
-//! including those in [`crate::tasks`].
+//! Runs the workload controllers inside the API server, on the loop of `minipod_apiserver_runtime`.
 //!
-//! [`Controllers`] drives the workload controllers of the crate minipod-controllers. For each *task* (work queue item)
+//! `Controllers` drives the workload controllers of the crate minipod-controllers. For each *task* (work queue item)
 //! they compute a *plan*: a list of writes. A throttle holds back writes that repeatedly have no effect.
 //!
 //! ```text
 //!  cache ──changes──▶ Triggers ──tasks──▶ queue ──▶ plan ──▶ throttle ──writes──▶ perform ──▶ store ──▶ cache
 //! ```
 //!
-//! Only the [`leader`] executes plans, through the write chain (defaulting, admission and validation). A task counts as
+//! Only the [`Leader`] executes plans, through the write chain (defaulting, admission and validation). A task counts as
 //! running until the cache reflects its writes, so that its next plan sees them.
 
 mod autoscalers;
 mod built_in;
 mod failed_rollouts;
-mod leader;
 mod node_queries;
 mod orphaning;
 mod pending_queries;
 mod perform;
-mod queue;
-mod queue_metrics;
-pub(crate) mod runner;
 mod setup;
 mod sidecars;
 mod wake_checks;
@@ -36,41 +31,47 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
-pub(crate) use leader::Leader;
 use minipod_api_types::{ClusterView, image_updates};
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_volumes::runner::LeaderElection;
-use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_outbound::Outbound;
+use minipod_apiserver_runtime::{
+    Controller, Leader, LeaderElection, ObjectChange, QueueMetrics, RunsOn, Runtime, TaskOutcome, TaskQueue,
+    runner::{self, STANDBY_POLL_INTERVAL},
+};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_tunnels::sessions::Identity;
+use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::{chain::WriteChain, registry};
 use minipod_clock::Timers;
-use minipod_component_base::{lock, metrics::Registry, shutdown::Shutdown};
+use minipod_component_base::{lock, shutdown::Shutdown};
 use minipod_controllers::{ControllerTask, Triggers, autoscaler, sidecar, throttle::WriteThrottle};
 use minipod_decisions::{ControllerPlan, PlanContext};
 use minipod_proto::{Kind, v1::Time};
-pub(crate) use queue::{TaskOutcome, TaskQueue};
-pub(crate) use queue_metrics::QueueMetrics;
-use runner::STANDBY_POLL_INTERVAL;
-pub(crate) use runner::{Controller, ObjectChange, RunsOn};
-pub(crate) use setup::SetupController;
+use setup::SetupController;
 use tokio::sync::{Semaphore, SetOnce};
 
 /// The default limit on concurrent tasks. About this many writes fit into one datastore transaction.
 pub const TASKS_AT_ONCE: usize = 128;
 
+/// Starts the workload controllers, and the setup that they wait for. At most `tasks_at_once` tasks run concurrently.
+pub fn start(runtime: &Runtime, outbound: Arc<Outbound>, tasks_at_once: usize) {
+    let setup = SetupController { chain: Arc::clone(&runtime.chain), is_done: Arc::default() };
+    let controllers = Controllers::new(runtime, outbound, tasks_at_once);
+
+    // Not `Runtime::spawn`, because the leader resigns after the shutdown has begun.
+    tokio::spawn(controllers.run(Arc::clone(&setup.is_done), runtime.shutdown.clone()));
+    runtime.start_controller(setup);
+}
+
 /// The state that all tasks of the workload controllers share.
-pub struct Controllers {
+struct Controllers {
     chain: Arc<WriteChain>,
-    usage: UsageApi,
+    tunnels: Arc<Tunnels>,
     outbound: Arc<Outbound>,
     /// Maximum number of tasks that run at the same time. Autoscalers do not count.
     tasks_at_once: usize,
     /// Limits how many autoscalers query the nodes concurrently.
     measurements: Semaphore,
-    /// Volume moves, backups and restores use the same leader election.
-    pub(crate) leader: Arc<Leader>,
+    leader: Arc<Leader>,
     queue_metrics: QueueMetrics,
     triggers: Mutex<Triggers>,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
@@ -84,25 +85,15 @@ pub struct Controllers {
 }
 
 impl Controllers {
-    /// Creates the controllers. Another server takes over within `node_grace` after this server has stopped.
-    pub fn new(
-        chain: Arc<WriteChain>,
-        usage: UsageApi,
-        outbound: Arc<Outbound>,
-        server: &Identity,
-        node_grace: Duration,
-        tasks_at_once: usize,
-        metrics: &Registry,
-    ) -> Arc<Controllers> {
-        let leader = Arc::new(Leader::new(Arc::clone(&chain.registry), server, node_grace));
+    fn new(runtime: &Runtime, outbound: Arc<Outbound>, tasks_at_once: usize) -> Arc<Controllers> {
         Arc::new(Controllers {
-            chain,
-            usage,
+            chain: Arc::clone(&runtime.chain),
+            tunnels: Arc::clone(&runtime.tunnels),
             outbound,
             tasks_at_once,
             measurements: Semaphore::new(tasks_at_once),
-            leader,
-            queue_metrics: QueueMetrics::new(metrics, Self::NAME),
+            leader: Arc::clone(&runtime.leader),
+            queue_metrics: QueueMetrics::new(&runtime.metrics, Self::NAME),
             triggers: Mutex::default(),
             histories: Mutex::default(),
             rollouts: sidecars::SidecarRollouts::default(),
@@ -118,7 +109,7 @@ impl Controllers {
     }
 
     /// Runs from the completion of [`setup`] until shutdown, whenever the cluster settings enable the controllers.
-    pub(crate) async fn run(self: Arc<Self>, is_set_up: Arc<SetOnce<()>>, shutdown: Shutdown) {
+    async fn run(self: Arc<Self>, is_set_up: Arc<SetOnce<()>>, shutdown: Shutdown) {
         let registry = &self.chain.registry;
         let follow_settings = async {
             is_set_up.wait().await;

@@ -21,9 +21,8 @@ use super::{
 impl Controllers {
     /// Starts the new queries of a task's plan, and cancels those that it no longer has.
     pub(super) fn query_nodes(&self, task: &ControllerTask, queries: BTreeSet<NodeQuery>) {
-        self.queries.update(task, queries, |query| {
-            send(Arc::clone(&self.chain), Arc::clone(&self.usage.tunnels), query).boxed()
-        });
+        self.queries
+            .update(task, queries, |query| send(Arc::clone(&self.chain), Arc::clone(&self.tunnels), query).boxed());
     }
 }
 
@@ -43,7 +42,7 @@ async fn send(chain: Arc<WriteChain>, tunnels: Arc<Tunnels>, query: NodeQuery) -
                 image_queries::provide(registry, &tunnels, &node, &image, pin.as_ref()).await
             }
             NodeRequest::ConfirmPods(uids) => {
-                let confirmed = confirmation::confirm_pods(registry, &tunnels, &node, &uids).await?;
+                let confirmed = confirmation::confirm_pods(&tunnels, &node, &uids).await?;
                 // The statuses are stored, but plans read the cache.
                 until_cached(registry).await;
                 Ok(confirmed)

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 
 use futures_util::{StreamExt, stream};
 use minipod_apiserver_kinds::{Subresource, kind_of, with_stored_metadata};
+use minipod_apiserver_runtime::TaskOutcome;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     extensions::scale,
@@ -20,7 +21,7 @@ use minipod_controllers::{
 use minipod_decisions::{ControllerPlan, ObjectRef, PlannedWrite};
 use minipod_proto::{Kind, v1::Object};
 
-use super::{Controllers, queue::TaskOutcome};
+use super::Controllers;
 
 /// Maximum number of concurrent writes for one plan.
 pub(super) const WRITES_AT_ONCE: usize = 128;

@@ -7,32 +7,27 @@ use futures_util::{
     future::join_all,
     stream::{self, BoxStream},
 };
-use minipod_api_types::{Service, inactive::DEFAULT_SERVICE_CIDR};
-use minipod_apiserver_cache::{entry::CachedObject, uid_digest};
-use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
+use minipod_api_types::{Service, service_cidr::DEFAULT_SERVICE_CIDR};
+use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue, retry::retry};
+use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{Registry, UpdateDecision, addresses::API_SERVICE},
     request::{Operation, WriteRequest},
     settings::{ServiceRange, Settings},
 };
-use minipod_proto::{
-    Kind,
-    v1::{Object, ObjectMeta, Time},
-};
+use minipod_proto::{Kind, v1::Object};
 use tokio::sync::SetOnce;
 
-use super::{Controller, ObjectChange, TaskOutcome, TaskQueue, built_in};
-use crate::tasks::retry::retry;
+use super::built_in;
 
 /// How long to wait before recreating a deleted Service, so that an administrator has time to replace `kube-dns`.
 const TIME_TO_REPLACE: Duration = Duration::from_secs(10);
 
-/// Records the objects whose owners the garbage collector must ignore, and creates the [`built_in`] objects.
+/// Creates the [`built_in`] objects.
 pub(crate) struct SetupController {
     pub chain: Arc<WriteChain>,
-    /// A time before this server accepted its first request.
-    pub started: Time,
     /// Set when [`SetupTask::Everything`] has first succeeded. The workload controllers wait for that.
     pub is_done: Arc<SetOnce<()>>,
 }
@@ -80,7 +75,7 @@ impl Controller for SetupController {
     async fn reconcile(&self, task: &SetupTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         match task {
             SetupTask::Everything => {
-                set_up(&self.chain, self.started).await;
+                set_up(&self.chain).await;
                 // Only the first call sets the value.
                 let _ = self.is_done.set(());
             }
@@ -97,9 +92,9 @@ impl Controller for SetupController {
 }
 
 /// Retries each step itself. The queue's back-off would be too slow, because all workloads wait for the setup.
-async fn set_up(chain: &WriteChain, started: Time) {
+async fn set_up(chain: &WriteChain) {
     let registry = &chain.registry;
-    retry("the controllers wait for the datastore", || record_legacy_dependents(registry, started)).await;
+    retry("the controllers wait for the datastore", || registry.catch_up()).await;
     retry("the address of the Service kubernetes is not checked yet", || delete_outdated_api_service(chain)).await;
     let services = registry.settings.until(|_| true).await.services;
     let create = |object: Object| async move {
@@ -151,28 +146,6 @@ async fn update_service_cidr(registry: &Registry, services: ServiceRange) -> Res
     written.await.map(drop)
 }
 
-/// Version 0.1.0 stored `ownerReferences` without effect, for example those of a pod that was exported from Kubernetes.
-/// An upgrade must not delete such a pod. So the first server with a garbage collector stores a list of all existing
-/// objects that have owners. Every server loads this list into its cache.
-async fn record_legacy_dependents(registry: &Registry, started: Time) -> Result<(), ApiError> {
-    loop {
-        registry.catch_up().await?;
-        if let (Some(list), _) = registry.storage.get(keys::old_dependents()).await? {
-            registry.cache.set_old_dependents(list.value.as_chunks().0.iter().copied().collect());
-            return Ok(());
-        }
-
-        let all = registry.cache.in_namespace("").into_iter().flat_map(|(_, entries)| entries);
-        let own_time = started.unix_ms()..=registry.now().unix_ms();
-        let is_new = |meta: &ObjectMeta| meta.creation_timestamp.is_some_and(|time| own_time.contains(&time.unix_ms()));
-        let old = all.filter(|entry| !is_new(entry.object.meta()) && !entry.object.meta().owner_references.is_empty());
-        let list = old.flat_map(|entry| uid_digest(&entry.object.meta().uid)).collect();
-        let guard = Guard::new(keys::old_dependents(), 0);
-        let write = KeyWrite::Put(keys::old_dependents(), list);
-        registry.storage.txn(vec![guard], vec![write]).await?;
-    }
-}
-
 /// Deletes the Service `kubernetes` if it has its address from a former range, so that it is created again. Its name
 /// resolves to that address, but nodes and certificates know only the first address of the current range.
 async fn delete_outdated_api_service(chain: &WriteChain) -> Result<(), ApiError> {
@@ -191,15 +164,16 @@ async fn delete_outdated_api_service(chain: &WriteChain) -> Result<(), ApiError>
 mod tests {
     use std::time::Instant;
 
+    use minipod_apiserver_runtime::{QueueMetrics, test_chain::TestChain};
+
     use super::*;
-    use crate::{controller_manager::QueueMetrics, test_chain::TestChain};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_relist_and_a_deletion_bring_back_only_the_built_in_services() {
         let test = TestChain::start().await;
         let chain = &test.chain;
         let registry = &test.chain.registry;
-        let controller = SetupController { chain: Arc::clone(chain), started: registry.now(), is_done: Arc::default() };
+        let controller = SetupController { chain: Arc::clone(chain), is_done: Arc::default() };
         let mut queue = TaskQueue::new(QueueMetrics::default());
         controller.after_relist(&mut Vec::new(), &mut queue);
         assert_eq!(queue.next_timer(), None, "nothing comes before the setup");

@@ -10,7 +10,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use minipod_api_types::SharedObject;
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_volumes::runner::LeaderElection;
+use minipod_apiserver_runtime::{LeaderElection, TaskOutcome};
 use minipod_component_base::lock;
 use minipod_controllers::{
     ControllerTask,
@@ -23,7 +23,7 @@ use minipod_decisions::{
 };
 use minipod_proto::Kind;
 
-use super::{Controllers, perform::WRITES_AT_ONCE, queue::TaskOutcome};
+use super::{Controllers, perform::WRITES_AT_ONCE};
 
 /// Maximum number of pods that one plan changes, so that a failure or a pause stops a large step soon.
 const CHANGES_PER_PLAN: usize = 512;

@@ -13,7 +13,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_volumes::runner::LeaderElection;
+use minipod_apiserver_runtime::{LeaderElection, TaskOutcome};
 use minipod_apiserver_storage::{error::ApiError, ledger};
 use minipod_component_base::lock;
 use minipod_controllers::{
@@ -27,7 +27,7 @@ use minipod_proto::{Kind, Resource, templates::SLEEPING_KINDS, v1::Pod};
 use prost::Message;
 use tokio::sync::Notify;
 
-use super::{Controllers, WriteChain, queue::TaskOutcome};
+use super::{Controllers, WriteChain};
 
 /// The interval between rounds is [`INTERVAL_FACTOR`] times the duration of a round, within these limits.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);

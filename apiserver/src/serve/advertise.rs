@@ -56,8 +56,8 @@ pub fn identity(
     Ok((named(format!("https://{secure}")), None))
 }
 
-/// Without brackets, the last group of an IPv6 address counts as the port. Earlier versions accepted any string, so
-/// this is only a warning.
+/// Without brackets, the last group of an IPv6 address counts as the port. It is only a warning, so that such a
+/// server still starts after an upgrade.
 fn is_ambiguous(advertise: &str) -> bool {
     advertise.matches(':').count() > 1 && advertise.parse::<SocketAddr>().is_err()
 }

@@ -6,66 +6,39 @@
 use std::{io, sync::Arc, time::Duration};
 
 use minipod_apiserver_auth::{listener::Connection, middleware::AuthLayer};
-use minipod_apiserver_volumes::service::ClaimDataApi;
 use minipod_apiserver_grpc::{
-    REQUEST_LIMIT_BYTES,
-    cluster_features::ClusterFeaturesApi,
-    cluster_images::ClusterImagesApi,
     cluster_keys::ClusterKeysApi,
-    containers::ContainersApi,
     encoded,
-    encryption::EncryptionApi,
     explaining::ExplainingApi,
-    gateway::GatewayApi,
     identities::IdentitiesApi,
-    image_tags::ImageTagsApi,
-    images::ImagesApi,
-    inspections::InspectionsApi,
+    inspections::{InspectionsApi, scrubbing::ScrubPeersApi},
     levels::ClusterLevelsApi,
-    node_images::NodeImagesApi,
     node_pages::NodePagesApi,
-    node_volumes::NodeVolumesApi,
-    nodes::{NodeAccessApi, NodesApi},
+    nodes::NodesApi,
     objects::ObjectsApi,
-    open_ports::OpenPortsApi,
     pod_access::PodAccessApi,
-    restores::RestoresApi,
-    retained_logs::RetainedLogsApi,
     routing::RoutingApi,
     scheduling::SchedulingApi,
-    scrubbing::{ScrubPeersApi, ScrubbingApi},
     stores::StoresApi,
-    timelines::TimelinesApi,
     upgrades::{UpgradePeersApi, UpgradesApi},
-    usage::UsageApi,
     versions::VersionsApi,
-    workloads::WorkloadsApi,
 };
 use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer, NodeLeases, ProcessPages};
-use minipod_apiserver_nodes::{deleted_pods::DeletedPodLogs, pod_streams::PodStreams, register::Registrar, session};
+use minipod_apiserver_network::open_ports;
+use minipod_apiserver_nodes::{pod_streams::PodStreams, register::Registrar, session};
+use minipod_apiserver_runtime::grpc::REQUEST_LIMIT_BYTES;
 use minipod_apiserver_tunnels::{relay::RelayApi, routing::RoutingBarrier};
 use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES};
 use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
-        alarms_server::AlarmsServer, backup_care_server::BackupCareServer, volume_data_server::ClaimDataServer,
-        cluster_features_server::ClusterFeaturesServer, cluster_images_server::ClusterImagesServer,
         cluster_keys_server::ClusterKeysServer, cluster_levels_server::ClusterLevelsServer,
-        containers_server::ContainersServer, encryption_server::EncryptionServer, explaining_server::ExplainingServer,
-        gateway_server::GatewayServer, host_path_locator_server::HostPathLocatorServer,
-        identities_server::IdentitiesServer, image_blobs_server::ImageBlobsServer,
-        image_configs_server::ImageConfigsServer, image_recovery_server::ImageRecoveryServer,
-        image_tags_server::ImageTagsServer, image_usage_server::ImageUsageServer, images_server::ImagesServer,
-        inspections_server::InspectionsServer, kept_logs_server::KeptLogsServer, key_peers_server::KeyPeersServer,
-        node_access_server::NodeAccessServer, node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
-        node_volumes_server::NodeVolumesServer, open_ports_server::OpenPortsServer, pod_access_server::PodAccessServer,
-        problems_server::ProblemsServer, recoverability_server::RecoverabilityServer, relays_server::RelaysServer,
-        restores_server::RestoresServer, routing_peers_server::RoutingPeersServer, routing_server::RoutingServer,
-        scheduling_server::SchedulingServer, scrub_peers_server::ScrubPeersServer, scrubbing_server::ScrubbingServer,
-        store_admin_server::StoreAdminServer, stores_server::StoresServer, timelines_server::TimelinesServer,
-        traffic_server::TrafficServer, upgrade_peers_server::UpgradePeersServer, upgrades_server::UpgradesServer,
-        usage_server::UsageServer, versions_server::VersionsServer, volume_directories_server::VolumeDirectoriesServer,
-        volume_transfers_server::VolumeTransfersServer, workloads_server::WorkloadsServer,
+        explaining_server::ExplainingServer, identities_server::IdentitiesServer,
+        inspections_server::InspectionsServer, key_peers_server::KeyPeersServer, node_pages_server::NodePagesServer,
+        pod_access_server::PodAccessServer, relays_server::RelaysServer, routing_peers_server::RoutingPeersServer,
+        routing_server::RoutingServer, scheduling_server::SchedulingServer, scrub_peers_server::ScrubPeersServer,
+        store_admin_server::StoreAdminServer, stores_server::StoresServer, upgrade_peers_server::UpgradePeersServer,
+        upgrades_server::UpgradesServer, versions_server::VersionsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -80,8 +53,7 @@ use tonic_health::{
 };
 use tower::Layer;
 
-use super::{Components, Config, StartError, StoreBackend, upgrades};
-use crate::{problems::ProblemsApi, tasks::alerts::AlertsApi};
+use super::{Components, Config, StartError, StoreBackend, features::Features, upgrades};
 
 /// The keepalive ping interval. If a client does not respond within [`PING_TIMEOUT`], its connection is closed along
 /// with its node agent streams (sessions) and watches. The timer wakes even a connection that needs no ping; at this
@@ -129,137 +101,109 @@ pub async fn serve(
 }
 
 /// Assembles all services.
-pub fn services(
+pub(super) fn services(
     components: &Components,
+    features: &Features,
     config: &Config,
-    of_sessions: session::SessionContext,
     health: HealthReporter,
 ) -> Result<Services, StartError> {
-    let registry = || Arc::clone(&components.registry);
-    let tunnels = || Arc::clone(&components.tunnels);
-    let chain = || Arc::clone(&components.chain);
-    let objects = Arc::new(ObjectsApi { registry: registry(), chain: chain() });
-    let scheduling = SchedulingApi { chain: chain() };
-    let explaining = ExplainingApi::new(chain(), components.scheduler_link.clone());
-    let pod_access = PodAccessApi(PodStreams::new(chain(), tunnels()));
-    let images = ImagesApi {
-        access: Arc::clone(&components.chain.access),
-        registry: registry(),
-        tunnels: tunnels(),
-        replicas: components.image_replicas.clone(),
-    };
-    let stores = StoresApi { registry: registry(), members: components.members.clone() };
-    let gateway = GatewayApi {
-        chain: chain(),
-        tunnels: tunnels(),
-        tables: components.gateway.subscribe(),
-        problem_haste: config.problem_time_scale.divisor(),
-    };
-    let inspections = InspectionsApi { registry: registry(), members: components.members.clone(), tunnels: tunnels() };
+    let runtime = &components.runtime;
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
 
-    let mut services = Routes::builder();
-    services.add_service(HealthServer::new(HealthService::from_health_reporter(health)));
-    services.add_service(reflection.build_v1()?);
-    services.add_service(encoded::Objects::new(objects));
-    services.add_service(encoded::Nodes::new(Arc::new(nodes(components, of_sessions))));
-    services.add_service(SchedulingServer::new(scheduling).max_decoding_message_size(REQUEST_LIMIT_BYTES));
-    services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
-    services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
-    services.add_service(ImageUsageServer::new(images.clone()).max_decoding_message_size(REQUEST_LIMIT_BYTES));
-    services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
-    let cluster_images = ClusterImagesApi { replicas: components.image_replicas.clone(), chain: chain() };
-    services.add_service(ClusterImagesServer::new(cluster_images.clone()));
-    services.add_service(ImageBlobsServer::new(cluster_images));
-    services.add_service(ImageConfigsServer::new(ImageTagsApi { registry: registry(), tunnels: tunnels() }));
-    services.add_service(ImageTagsServer::new(ImageTagsApi { registry: registry(), tunnels: tunnels() }));
-    services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
-    services.add_service(TimelinesServer::new(TimelinesApi { registry: registry(), tunnels: tunnels() }));
-    services.add_service(UsageServer::new(UsageApi { registry: registry(), tunnels: tunnels() }));
-    services
-        .add_service(KeptLogsServer::new(RetainedLogsApi(DeletedPodLogs { registry: registry(), tunnels: tunnels() })));
-    services.add_service(TrafficServer::new(gateway.clone()));
-    services.add_service(GatewayServer::new(gateway));
-    services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&components.chain.access))));
-    add_volume_services(&mut services, components);
-    services.add_service(ContainersServer::new(ContainersApi { registry: registry(), tunnels: tunnels() }));
-    services.add_service(RoutingServer::new(RoutingApi(RoutingBarrier::new(tunnels()))));
-    services.add_service(WorkloadsServer::new(WorkloadsApi(registry())));
-    services.add_service(EncryptionServer::new(EncryptionApi(registry())));
-    services.add_service(RestoresServer::new(RestoresApi(registry())));
-    let problems =
-        ProblemsApi { finder: Arc::clone(&components.problems), access: Arc::clone(&components.chain.access) };
-    services.add_service(ProblemsServer::new(problems));
-    services.add_service(AlarmsServer::new(AlertsApi(registry())));
-    services.add_service(VersionsServer::new(VersionsApi));
-    services.add_service(ClusterFeaturesServer::new(ClusterFeaturesApi(registry())));
-    services.add_service(NodeAccessServer::new(NodeAccessApi { registry: registry(), tunnels: tunnels() }));
-    services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
-    services.add_service(InspectionsServer::new(inspections));
-    add_daemon_services(&mut services, components);
-    services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&components.key_manager))));
-    let own = components.sessions.identity().clone();
-    let open_ports = OpenPortsApi { chain: chain(), own: own.clone(), members: components.members.clone() };
-    services.add_service(OpenPortsServer::new(open_ports));
-    let identities = Arc::new(IdentitiesApi {
-        chain: chain(),
-        pki: components.pki.clone(),
-        own,
-        members: components.members.clone(),
-    });
-    services.add_service(IdentitiesServer::from_arc(Arc::clone(&identities)));
-    services.add_service(NodeVolumesServer::new(NodeVolumesApi { chain: chain(), identities }));
-    // Other API servers relay requests for the nodes that are connected here. With a replicated embedded datastore,
-    // those arrive at the datastore's peer address instead.
+    let mut routes = Routes::builder();
+    routes.add_service(HealthServer::new(HealthService::from_health_reporter(health)));
+    routes.add_service(reflection.build_v1()?);
+    add_workload_services(&mut routes, components, features);
+    add_admin_services(&mut routes, components);
+    features.add_services(&mut routes, components, config);
+
+    // With a replicated embedded datastore, other API servers call the datastore's peer address instead.
     if !matches!(config.store, StoreBackend::Replica(_)) {
-        let relays = RelayApi::new(tunnels(), components.pki.clone());
-        services.add_service(RoutingPeersServer::new(relays.clone()));
-        services.add_service(ScrubPeersServer::new(ScrubPeersApi(Arc::clone(&components.scrubber))));
-        services.add_service(UpgradePeersServer::new(UpgradePeersApi));
-        services.add_service(RelaysServer::new(relays.clone())).add_service(KeyPeersServer::new(relays));
+        add_peer_services(&mut routes, components);
     }
+
     let kubernetes = KubernetesApi {
         outbound: Arc::clone(&components.outbound),
-        pods: PodStreams::new(chain(), tunnels()),
-        tunnels: tunnels(),
+        pods: PodStreams::new(Arc::clone(&runtime.chain), Arc::clone(&runtime.tunnels)),
+        tunnels: Arc::clone(&runtime.tunnels),
         node_leases: NodeLeases {
-            cache: Arc::clone(&components.registry.cache),
-            sessions: Arc::clone(&components.sessions),
+            cache: Arc::clone(&runtime.registry.cache),
+            sessions: Arc::clone(&runtime.sessions),
             grace: config.node_grace,
         },
         process: ProcessPages::new(config.shown_flags.clone()),
-        metrics: Arc::clone(&components.metrics),
-        chain: chain(),
+        metrics: Arc::clone(&runtime.metrics),
+        chain: Arc::clone(&runtime.chain),
     };
-    Ok(Services(services.routes(), KubernetesLayer(Arc::new(kubernetes))))
+    Ok(Services(routes.routes(), KubernetesLayer(Arc::new(kubernetes))))
 }
 
-/// Adds the services that concern the daemons themselves: their files, their releases and their levels.
-fn add_daemon_services(services: &mut RoutesBuilder, components: &Components) {
-    let daemons = components.daemons();
-    let scrubber = Arc::clone(&components.scrubber);
+/// Adds the services on a pod's way: from its object through a scheduler to a node.
+fn add_workload_services(routes: &mut RoutesBuilder, components: &Components, features: &Features) {
+    let runtime = &components.runtime;
+    let chain = || Arc::clone(&runtime.chain);
 
-    services.add_service(ScrubbingServer::new(ScrubbingApi { scrubber, daemons: daemons.clone() }));
-    services.add_service(UpgradesServer::new(UpgradesApi(daemons)));
-    services.add_service(ClusterLevelsServer::new(ClusterLevelsApi {
-        registry: Arc::clone(&components.registry),
-        own: components.sessions.identity().clone(),
-        members: components.members.clone(),
+    let objects = ObjectsApi { registry: Arc::clone(&runtime.registry), chain: chain() };
+    routes.add_service(encoded::Objects::new(Arc::new(objects)));
+
+    let scheduling = SchedulingApi { chain: chain() };
+    let explaining = ExplainingApi::new(chain(), features.scheduler_link.clone());
+    routes.add_service(SchedulingServer::new(scheduling).max_decoding_message_size(REQUEST_LIMIT_BYTES));
+    routes.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
+
+    routes.add_service(encoded::Nodes::new(Arc::new(nodes(components, features.session_context(runtime)))));
+    routes.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&runtime.chain.access))));
+    routes.add_service(RoutingServer::new(RoutingApi(RoutingBarrier::new(Arc::clone(&runtime.tunnels)))));
+    routes.add_service(PodAccessServer::new(PodAccessApi::new(runtime)).max_decoding_message_size(REQUEST_LIMIT_BYTES));
+}
+
+/// Adds the services that concern the cluster itself: its identities, its datastore, its keys and its releases.
+fn add_admin_services(routes: &mut RoutesBuilder, components: &Components) {
+    let runtime = &components.runtime;
+    let registry = || Arc::clone(&runtime.registry);
+    let members = || components.members.clone();
+    let own = || runtime.sessions.identity().clone();
+
+    routes.add_service(IdentitiesServer::new(IdentitiesApi {
+        chain: Arc::clone(&runtime.chain),
+        pki: runtime.pki.clone(),
+        own: own(),
+        members: members(),
+        preview_join: |registry, joining, has_api_server| {
+            Box::pin(open_ports::join_preview(registry, joining, has_api_server))
+        },
+    }));
+
+    let stores = StoresApi { registry: registry(), members: members(), tunnels: Arc::clone(&runtime.tunnels) };
+    routes.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
+    routes.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&components.key_manager))));
+    routes.add_service(InspectionsServer::new(InspectionsApi {
+        registry: registry(),
+        members: members(),
+        daemons: components.daemons(),
+        scrubber: Arc::clone(&components.scrubber),
+    }));
+
+    routes.add_service(VersionsServer::new(VersionsApi));
+    routes.add_service(UpgradesServer::new(UpgradesApi(components.daemons())));
+    routes.add_service(ClusterLevelsServer::new(ClusterLevelsApi {
+        registry: registry(),
+        own: own(),
+        members: members(),
+        changes_of_finish: open_ports::changes_of_finish,
     }));
 }
 
-/// Adds the services for volume data and backups.
-fn add_volume_services(services: &mut RoutesBuilder, components: &Components) {
-    let api = || ClaimDataApi(Arc::clone(&components.volume_data));
-    services.add_service(ClaimDataServer::new(api()));
-    services.add_service(ImageRecoveryServer::new(api()));
-    services.add_service(HostPathLocatorServer::new(api()));
-    services.add_service(VolumeDirectoriesServer::new(api()));
-    services.add_service(VolumeTransfersServer::new(api()));
-    services.add_service(BackupCareServer::new(api()));
-    services.add_service(RecoverabilityServer::new(api()));
+/// Adds the services that other API servers call, for example to reach a node that is connected here.
+fn add_peer_services(routes: &mut RoutesBuilder, components: &Components) {
+    let relays = RelayApi::new(Arc::clone(&components.runtime.tunnels), components.runtime.pki.clone());
+
+    routes.add_service(RoutingPeersServer::new(relays.clone()));
+    routes.add_service(ScrubPeersServer::new(ScrubPeersApi(Arc::clone(&components.scrubber))));
+    routes.add_service(UpgradePeersServer::new(UpgradePeersApi));
+    routes.add_service(RelaysServer::new(relays.clone())).add_service(KeyPeersServer::new(relays));
 }
 
 /// The service for the nodes' agents.
@@ -267,13 +211,13 @@ fn nodes(components: &Components, shared: session::SessionContext) -> NodesApi {
     let heartbeat = (shared.grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
     let registrar = Registrar::new(
-        Arc::clone(&components.chain),
-        Arc::clone(&components.sessions),
+        Arc::clone(&components.runtime.chain),
+        Arc::clone(&components.runtime.sessions),
         Arc::clone(&components.copies),
         shared.routes.clone(),
         heartbeat_ms,
     );
-    let access = Arc::clone(&components.chain.access);
-    let tunnels = Arc::clone(&components.tunnels);
+    let access = Arc::clone(&components.runtime.chain.access);
+    let tunnels = Arc::clone(&components.runtime.tunnels);
     NodesApi { registrar, access, shared: Arc::new(shared), tunnels }
 }

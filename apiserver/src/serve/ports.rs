@@ -6,11 +6,11 @@ use std::{io, net::SocketAddr};
 use futures_util::future::OptionFuture;
 use minipod_apiserver_auth::listener::{Acceptor, Connection, ListenerKind};
 use minipod_apiserver_pki::SharedPki;
+use minipod_apiserver_runtime::spawn;
 use minipod_component_base::{ip, shutdown::Shutdown};
 use tokio::{net::TcpListener, sync::mpsc};
 
 use super::{Config, SecureListen, StartError, early_listener::EarlyListener};
-use crate::tasks;
 
 /// The bound ports.
 pub struct Ports {
@@ -57,9 +57,9 @@ impl Ports {
         let (acceptor, connections) = Acceptor::new();
         if let Some(listener) = self.plaintext.take() {
             let acceptor = acceptor.clone();
-            tasks::spawn(async move { acceptor.accept(&listener, ListenerKind::Plaintext).await }, shutdown);
+            spawn(async move { acceptor.accept(&listener, ListenerKind::Plaintext).await }, shutdown);
         }
-        tasks::spawn(self.open_secure(pki, acceptor), shutdown);
+        spawn(self.open_secure(pki, acceptor), shutdown);
         connections
     }
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use minipod_component_base::shutdown::Shutdown;
 use minipod_scrub::{Area, ScrubTarget, Scrubber, protected::ProtectedFiles};
 use minipod_store::service::Store;
 
@@ -16,13 +15,13 @@ pub(super) fn load(config: &Config) -> Arc<Scrubber> {
 }
 
 impl Components {
-    pub(super) fn start_scrubber(&self, config: &Config, store: Option<&Store>, shutdown: &Shutdown) {
+    pub(super) fn start_scrubber(&self, config: &Config, store: Option<&Store>) {
         let scrubber = Arc::clone(&self.scrubber);
-        tasks::spawn(tasks::pki::scrub_obtained_keys(self.pki.clone(), Arc::clone(&scrubber)), shutdown);
+        self.runtime.spawn(tasks::pki::scrub_obtained_keys(self.runtime.pki.clone(), Arc::clone(&scrubber)));
 
         let targets = self.scrub_targets(config, store);
         let haste = config.problem_time_scale.divisor();
-        tasks::spawn(async move { scrubber.run(targets, haste).await }, shutdown);
+        self.runtime.spawn(async move { scrubber.run(targets, haste).await });
     }
 
     fn scrub_targets(&self, config: &Config, store: Option<&Store>) -> Vec<Arc<dyn ScrubTarget>> {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_grpc::{scrubbing::ScrubPeersApi, upgrades::UpgradePeersApi};
+use minipod_apiserver_grpc::{inspections::scrubbing::ScrubPeersApi, upgrades::UpgradePeersApi};
 use minipod_apiserver_members::{
     Members,
     joining::{self, MemberAdmission, MemberRecord, MemberSettings, MembershipError},

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use minipod_apiserver_pki::SharedPki;
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_proto::{
@@ -11,8 +12,6 @@ use minipod_proto::{
     accounts::DEFAULT_ACCOUNT,
     v1::{ConfigMap, ObjectMeta},
 };
-
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// The ConfigMap with the CA's certificate, as in Kubernetes.
 const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";

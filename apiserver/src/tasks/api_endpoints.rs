@@ -18,6 +18,7 @@ use minipod_api_types::{
 };
 use minipod_apiserver_cache::{Filter, entry::CachedObject};
 use minipod_apiserver_nodes::control_plane;
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::{servers::second_addresses, sessions::Sessions};
 use minipod_apiserver_write::{
@@ -30,8 +31,6 @@ use minipod_proto::{
     v1::{Document, Object, ObjectMeta},
 };
 use tokio_stream::wrappers::WatchStream;
-
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 const SERVICE_NAME: &str = "kubernetes";

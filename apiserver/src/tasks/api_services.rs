@@ -12,6 +12,7 @@ use minipod_apiserver_outbound::{
     aggregated::{AggregatedServer, EXTRA_HEADERS, GROUP_HEADER, USER_HEADER},
 };
 use minipod_apiserver_pki::SharedPki;
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -25,8 +26,6 @@ use minipod_proto::{
     v1::{ConfigMap, Document, Object, ObjectMeta},
 };
 use serde_json::json;
-
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// How often to check an available server.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);

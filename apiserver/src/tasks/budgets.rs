@@ -11,6 +11,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_component_base::lock;
@@ -19,8 +20,6 @@ use minipod_proto::{
     disruption::{Scope, Standing},
     v1::PodDisruptionBudget,
 };
-
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Pod changes within this window are batched into one recount.
 const DEBOUNCE: Duration = Duration::from_millis(100);

@@ -11,8 +11,8 @@ use std::{
 };
 
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::outage::{self, CONNECTED_MESSAGE, CONNECTED_REASON};
+use minipod_apiserver_problems::LocalFailures;
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{CloseReason, SessionLocation, Sessions};
 use minipod_apiserver_write::{
@@ -28,7 +28,7 @@ use minipod_proto::{
 };
 use prost::Message;
 
-use super::{data_facts::LocalFailures, lost_nodes::LostPodRemover};
+use super::lost_nodes::LostPodRemover;
 
 /// Another server's summary is deleted when it has not been renewed for this many write intervals.
 const SUMMARY_INTERVALS: u32 = 20;
@@ -86,7 +86,7 @@ impl NodeMonitor {
     }
 
     async fn write_summary(&self, interval: Duration) -> Result<(), ApiError> {
-        let NodeMonitor { registry, sessions, members, .. } = self;
+        let NodeMonitor { registry, sessions, .. } = self;
         let ours = sessions.identity();
         let nodes = sessions.nodes();
         let replicas = registry.cache.replicas();
@@ -96,10 +96,9 @@ impl NodeMonitor {
         let is_alone = replicas.keys().all(|id| *id == ours.id);
         let had_nodes = replicas.get(&ours.id).is_some_and(|seen| !seen.nodes.is_empty());
 
-        // An unchanged summary only tells other servers that this one is alive, and every write wears an SD card. Check
-        // the member list too, because a 0.1.0 server reads summaries but writes none while it has no nodes.
+        // An unchanged summary only tells other servers that this one is alive, and every write wears an SD card.
         let is_stored = replicas.get(&ours.id).is_some_and(|seen| *seen.nodes == *nodes);
-        if is_alone && is_stored && members.is_only_member().await {
+        if is_alone && is_stored {
             return Ok(());
         }
 
@@ -107,7 +106,7 @@ impl NodeMonitor {
         let may_raise_level = ours.levels.highest > registry.cache.level().level;
         if !nodes.is_empty() || had_nodes || !is_alone || may_raise_level {
             let summary = self.own_failures.add_to(ours.summary(nodes), registry.now());
-            writes.push(KeyWrite::Put(keys::replica(&ours.id), summary.encode_to_vec()));
+            writes.push(KeyWrite::Put(keys::replica(&ours.id), summary.to_stored()));
         }
 
         let old = replicas
@@ -293,9 +292,7 @@ impl NodeMonitor {
     /// Whether a reachable node is still marked unreachable, and this server should clear that.
     fn has_outdated_mark(&self, name: &str, node: &Node) -> bool {
         let is_marked = is_marked_silent(node) || node_loss::unreachable(node).is_some();
-        // Normally the server with the node's session removes the marks. But version 0.1.0 makes a node ready and
-        // leaves the taint, so any server may remove the taint of a ready node.
-        is_marked && (node.is_ready() || self.sessions.locate(name) == SessionLocation::Here)
+        is_marked && self.sessions.locate(name) == SessionLocation::Here
     }
 
     /// Clears the unreachable condition and taint of a node whose agent is connected.

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use minipod_apiserver_nodes::control_plane;
+use minipod_apiserver_runtime::Controller;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::sessions::SessionLocation;
 use minipod_apiserver_write::registry::UpdateDecision;
@@ -17,7 +18,6 @@ use minipod_proto::{
 use tokio::{net::lookup_host, time::timeout};
 
 use super::api_endpoints::ApiEndpointController;
-use crate::controller_manager::Controller;
 
 /// The interval between two lookups. Dynamic DNS records usually live for a minute.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(15);

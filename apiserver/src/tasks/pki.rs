@@ -6,10 +6,12 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::{data_facts::LocalFailures, retry::retry, snapshots::Snapshotter};
+use super::snapshots::Snapshotter;
 use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_nodes::virtual_ips::VirtualIpLists;
 use minipod_apiserver_pki::{Pki, SharedPki, kubeconfigs};
+use minipod_apiserver_problems::LocalFailures;
+use minipod_apiserver_runtime::retry::retry;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::settings::SettingsSlot;
 use minipod_scrub::{Area, Scrubber};

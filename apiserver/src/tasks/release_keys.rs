@@ -8,6 +8,7 @@ use std::{
 
 use futures_util::StreamExt;
 use minipod_apiserver_grpc::upgrades::UpgradesApi;
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::sessions::Sessions;
 use minipod_component_base::lock;
@@ -19,8 +20,6 @@ use minipod_proto::{
     },
 };
 use minipod_release::{KEYS_CONFIG_MAP, KEYS_NAMESPACE};
-
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// How often to look for new sessions, while the cluster has keys.
 const CHECK_EVERY: Duration = Duration::from_secs(3);

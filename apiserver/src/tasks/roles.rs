@@ -6,19 +6,16 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use minipod_apiserver_auth::roles::{KINDS, cluster_objects, objects};
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue};
+use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
-use minipod_identity::rbac::{
-    ClusterObjects, ClusterRole, aggregate, applicable_defaults, external_ips_for_all, reconcile,
-};
+use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, applicable_defaults, reconcile};
 use minipod_proto::{
     Kind,
     v1::{Document, Object},
 };
 use serde::Serialize;
 use tokio::sync::OnceCell;
-
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Reads and writes in separate tasks, so that authorization works even while the datastore rejects writes.
 pub(crate) struct RoleController {
@@ -65,30 +62,10 @@ impl Controller for RoleController {
     }
 }
 
-/// Version 0.1.1 required no permission for `externalIPs`, so users of an upgraded cluster are granted it, once. A
-/// server writes a marker key before the default roles, so roles without that key indicate an upgraded cluster.
-async fn keep_external_ips(chain: &WriteChain) -> Result<(), ApiError> {
-    // The cache's first list may be of an old revision.
-    chain.registry.catch_up().await?;
-    let has_roles = chain.registry.cache.get(Kind::ClusterRole, "system:aggregate-to-edit").is_some();
-    let key = keys::external_ips_decided();
-    if chain.registry.storage.get(key.clone()).await?.0.is_some() {
-        return Ok(());
-    }
-
-    if has_roles {
-        for binding in to_objects(&ClusterObjects { roles: Vec::new(), bindings: vec![external_ips_for_all()] }) {
-            chain.create_if_missing(binding).await?;
-        }
-    }
-
-    chain.registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![KeyWrite::Put(key, b"decided".to_vec())]).await?;
-    Ok(())
-}
-
 /// Creates the missing default roles and bindings, extends the existing ones, and waits until the cache has them.
 async fn write_defaults(chain: &WriteChain) -> Result<(), ApiError> {
-    keep_external_ips(chain).await?;
+    // The cache's first list may be of an old revision.
+    chain.registry.catch_up().await?;
     let existing = objects(&chain.registry.cache);
     let (due, withheld) = applicable_defaults(&existing);
     let changes = reconcile(&existing.cluster, &due);

@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 use minipod_api_types::ClusterView as _;
 use minipod_apiserver_auth::tokens::is_user_account;
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue, writes::write_unless_changed};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     editors::{self, ENFORCE_LABEL},
@@ -20,9 +21,6 @@ use minipod_proto::{
     publishing::{self, POLICY_LABEL, POLICY_REQUESTED},
     v1::{Node, Object},
 };
-
-use super::writes::write_unless_changed;
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// How often to check whether the upgrade has been finished, while it is not.
 const LEVEL_CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -60,6 +58,10 @@ impl SafeDefaultsController {
     }
 }
 
+fn is_labelled(namespace: &CachedObject) -> bool {
+    namespace.object.peek_metadata().meta().labels.contains_key(ENFORCE_LABEL)
+}
+
 /// What decides whether any node needs the label.
 fn policy_inputs(entry: &CachedObject) -> Option<[bool; 3]> {
     let object = entry.object.peek();
@@ -89,7 +91,12 @@ impl Controller for SafeDefaultsController {
                 has_changed.then_some(Labelled::Nodes)
             }
             // A new namespace has no bindings yet, but an update may remove the label.
-            Kind::Namespace => change.before.is_some().then_some(Labelled::Namespaces),
+            Kind::Namespace => (change.before.is_some() && !is_labelled(after)).then_some(Labelled::Namespaces),
+            // The task reads all bindings, and these kinds concern only their own namespace.
+            Kind::Role | Kind::RoleBinding => {
+                let namespace = self.registry.cache.get(Kind::Namespace, after.namespace());
+                namespace.is_none_or(|namespace| !is_labelled(&namespace)).then_some(Labelled::Namespaces)
+            }
             Kind::ServiceAccount => is_user_account(after.object.peek().meta()).then_some(Labelled::Namespaces),
             _ => Some(Labelled::Namespaces),
         };

@@ -3,6 +3,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use minipod_apiserver_runtime::retry::retry;
 use minipod_apiserver_storage::{
     CommitOutcome, Guard, Item, KeyWrite, Storage, StoreError,
     keys::{self, ParsedKey},
@@ -14,8 +15,6 @@ use minipod_apiserver_write::{
     settings::{AddressesInUse, ConfiguredSettings, NodeSubnet, Setting, Settings, decide},
 };
 use minipod_proto::{Kind, v1::Object};
-
-use super::retry::retry;
 
 /// The retry delay while the datastore is full. Each attempt reads all nodes.
 const FULL_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);

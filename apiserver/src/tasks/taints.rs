@@ -5,6 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::{Guard, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -12,15 +13,13 @@ use minipod_apiserver_write::{
     request::{Operation, WriteRequest},
 };
 use minipod_clock::Timers;
-use minipod_controllers::volumes::is_out_of_service;
+use minipod_decisions::volumes::is_out_of_service;
 use minipod_proto::{
-    Kind,
-    features::PERSISTENT_VOLUMES,
-    node_loss,
+    Kind, node_loss,
     v1::{Node, Pod, Taint},
 };
 
-use crate::controller_manager::{Controller, ObjectChange, TASKS_AT_ONCE, TaskOutcome, TaskQueue};
+use crate::controller_manager::TASKS_AT_ONCE;
 
 /// The wall clock may jump while a pod's toleration is counting down, so its task rechecks after at most this time.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
@@ -103,9 +102,7 @@ fn first_eviction<'a>(pod: &Pod, node: &'a Node, timers: Timers) -> Option<(&'a 
 /// Whether no agent will report a deleted pod's termination. A movable pod (one with failover enabled) is handled when
 /// its node's lease expires.
 fn is_stranded(pod: &Pod, node: &Node) -> bool {
-    // On a node with an older agent, the taint may date from when it did not force-delete pods.
-    let gives_up_pods = node.declares(PERSISTENT_VOLUMES);
-    pod.is_terminating() && is_out_of_service(node) && gives_up_pods && !node_loss::is_movable(pod)
+    pod.is_terminating() && is_out_of_service(node) && !node_loss::is_movable(pod)
 }
 
 async fn evict_if_due(
@@ -180,7 +177,7 @@ mod tests {
     use serde_json::{Value as Json, json};
 
     use super::*;
-    use crate::test_chain::{TestChain, until};
+    use minipod_apiserver_runtime::test_chain::{TestChain, until};
 
     fn object(kind: Kind, mut json: Json) -> Object {
         json["apiVersion"] = kind.api_version().into();

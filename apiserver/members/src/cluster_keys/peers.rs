@@ -11,7 +11,6 @@ use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_proto::v1::{
     KeyStateResponse, SharedFilesRequest, SharedFilesResponse as SharedFiles, key_peers_client::KeyPeersClient,
 };
-use prost::Message as _;
 use tonic::{Response, Status, transport::Channel};
 
 use super::KeyManager;
@@ -43,7 +42,7 @@ impl KeyManager {
     /// other too.
     pub(super) async fn introduce(&self) {
         let key = keys::replica(&self.identity.id);
-        let write = KeyWrite::Put(key.clone(), self.identity.summary(Vec::new()).encode_to_vec());
+        let write = KeyWrite::Put(key.clone(), self.identity.summary(Vec::new()).to_stored());
         if !self.cache.replicas().contains_key(&self.identity.id)
             && let Err(error) = self.storage.txn(vec![Guard::new(key, 0)], vec![write]).await
         {

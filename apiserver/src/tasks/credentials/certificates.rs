@@ -19,7 +19,7 @@ use minipod_proto::{Kind, base64, v1::Object};
 
 const CLIENT_USE: &str = "client auth";
 const OTHER_USES: [&str; 2] = ["digital signature", "key encipherment"];
-/// The minimum certificate lifetime. Earlier versions stored requests with shorter ones.
+/// The minimum certificate lifetime. A stored request may ask for less.
 const MIN_LIFETIME_S: i64 = 600;
 
 pub(super) async fn serve(chain: &WriteChain, ca: &CertificateAuthority, stored: &Object) -> Result<(), ApiError> {

@@ -10,17 +10,14 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use minipod_api_types::inactive::is_enforced;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_pki::SharedPki;
+use minipod_apiserver_runtime::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::lock;
 use minipod_proto::Kind;
 
-use crate::controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
-
-/// Skips inactive legacy objects, which an earlier version stored without acting on them.
 pub(crate) struct CredentialController {
     chain: Arc<WriteChain>,
     pki: SharedPki,
@@ -78,7 +75,7 @@ impl Controller for CredentialController {
         let pki = self.pki.wait().await;
         let Some(entry) = self.chain.registry.cache.get(*kind, key) else { return Ok(TaskOutcome::DONE) };
         let written = match kind {
-            _ if !is_enforced(entry.object.meta()) || entry.summary.is_terminating => Ok(()),
+            _ if entry.summary.is_terminating => Ok(()),
             Kind::Secret => Box::pin(token_secrets::serve(&self.chain, &pki, &entry.object)).await,
             _ => Box::pin(certificates::serve(&self.chain, &pki.authority, &entry.object)).await,
         };

@@ -1,7 +1,6 @@
 //! Populates Secrets of type `kubernetes.io/service-account-token`, and deletes them when their ServiceAccount is
 //! deleted.
 
-use minipod_api_types::inactive::TOKEN_SECRET;
 use minipod_apiserver_pki::Pki;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
@@ -10,6 +9,7 @@ use minipod_apiserver_write::{
     request::{Operation, WriteRequest},
 };
 use minipod_identity::token::{API, BoundObjects, ObjectId, SECRET_KEY};
+use minipod_proto::accounts::TOKEN_SECRET;
 use minipod_proto::{
     Kind, Resource,
     v1::{Object, ObjectMeta, Secret, object},

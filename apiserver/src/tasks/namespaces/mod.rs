@@ -18,13 +18,13 @@ use std::{
 
 use cleanup_delay::CleanupDelay;
 use futures_util::{StreamExt, stream};
-use minipod_api_types::inactive::waits_for_finalizers;
+use minipod_api_types::namespace::waits_for_finalizers;
 use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
 use minipod_apiserver_kinds::needs_cleanup;
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue, retry::retry};
 use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    mark_old_namespaces,
     registry::UpdateDecision,
     request::{Operation, WriteRequest},
 };
@@ -32,9 +32,6 @@ use minipod_component_base::lock;
 use minipod_controllers::JOB_TRACKING;
 use minipod_proto::{Kind, defaults, v1::Object};
 use remaining_content::RemainingContent;
-
-use super::retry::retry;
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Changes to the remaining objects within this window are batched into one run, which reads all of them.
 const DEBOUNCE: Duration = Duration::from_millis(250);
@@ -44,15 +41,9 @@ const COLLECTOR_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of concurrent deletions: about as many as fit into one datastore transaction.
 const CONCURRENT_DELETIONS: usize = 128;
 
-/// Returns when the namespace `default` exists, and the namespaces of an upgraded cluster have the annotation that
-/// turns off Service environment variables.
-pub async fn prepare(chain: Arc<WriteChain>) {
-    let annotate = async {
-        chain.registry.cache.wait_past_revision(0).await;
-        retry("the old namespaces are not annotated yet", || mark_old_namespaces(&chain.registry)).await;
-    };
-    let create = || chain.ensure_well_known_namespace(defaults::NAMESPACE);
-    tokio::join!(retry("the namespace default is not there yet", create), annotate);
+/// Returns when the namespace `default` exists.
+pub async fn create_default(chain: Arc<WriteChain>) {
+    retry("the namespace default is not there yet", || chain.ensure_well_known_namespace(defaults::NAMESPACE)).await;
 }
 
 /// Empties and removes the namespaces and CustomResourceDefinitions that are marked for deletion. `chain` runs the

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::inactive::NAMESPACE_CONTENTS;
+use minipod_api_types::namespace::NAMESPACE_CONTENTS;
 use minipod_decisions::Conditions;
 use minipod_proto::{
     Kind,

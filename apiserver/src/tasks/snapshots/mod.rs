@@ -20,6 +20,7 @@ mod tests;
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use minipod_apiserver_members::cluster_keys::KeyManager;
+use minipod_apiserver_problems::LocalFailures;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
 use minipod_apiserver_write::events::Recorder;
 use minipod_proto::v1::Time;
@@ -36,7 +37,6 @@ pub(crate) use self::files::SnapshotDir;
 use self::keys::KeyFile;
 pub use self::policy::Timing;
 use self::policy::{Continuity, Metadata, Position, Snapshot};
-use super::data_facts::LocalFailures;
 
 /// The delay between attempts to reach the datastore at startup.
 const STARTUP_RETRY: Duration = Duration::from_millis(100);

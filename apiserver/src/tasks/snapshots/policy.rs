@@ -75,7 +75,7 @@ pub(super) struct Snapshot {
     pub name: String,
     pub bytes: u64,
     pub modified: SystemTime,
-    /// `None` for a scheduled snapshot of version 0.1.2 or older.
+    /// `None` for a scheduled snapshot whose metadata file is missing or damaged.
     pub metadata: Option<Metadata>,
 }
 
