@@ -2,14 +2,14 @@
 //! existing backups the cluster can read there, and suggests the next commands. A destination has one encrypted
 //! repository per namespace and one for the cluster.
 
+use minictl_core::connection::Connection;
+use minictl_core::console::{print, print_note, print_warning};
+use minictl_core::error::CliError;
 use minipod_proto::v1::BackupName;
 
 use super::namespace_backups::restore_command;
 use super::passwords::PasswordChange;
 use super::repository;
-use crate::connection::Connection;
-use crate::console::{print, print_note, print_warning};
-use crate::error::CliError;
 
 /// The backups that a destination's passwords decrypt.
 pub struct DestinationContents {
@@ -74,8 +74,7 @@ async fn with_new_cluster_password(
         return Ok(contents);
     }
 
-    // Older API servers cannot list the repositories.
-    let stored = connection.client.backup_usage(of_cluster).await.unwrap_or_default();
+    let stored = connection.client.backup_usage(of_cluster).await?;
     // A partial copy of a destination may lack the cluster's repository, which would have rejected a wrong password.
     let mut is_verified = stored.iter().any(|usage| usage.namespace.is_empty() && usage.used_bytes > 0);
     let mut failure = None;

@@ -4,6 +4,14 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use minictl_core::args::duration_or_unlimited;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_escaped, print_note, print_stderr, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::objects;
+use minictl_core::view::text;
+use minictl_core::volumes::operations::{self, TimeLimit};
+use minictl_core::volumes::view::recovery;
 use minipod_client::Query;
 use minipod_proto::data_kinds::{BackupPlan, DEFAULT_KEEP, Exclusion, Phase, PlanSpec, PlanStatus, new_object};
 use minipod_proto::v1::PersistentVolumeClaim;
@@ -12,13 +20,7 @@ use minipod_proto::{Kind, Resource, names};
 use minipod_volume_binding::host_claims::HostClaim;
 
 use super::{repository, status};
-use crate::args::duration_or_unlimited;
-use crate::connection::Connection;
-use crate::console::{print_escaped, print_note, print_stderr, print_warning};
-use crate::error::CliError;
-use crate::objects;
-use crate::operations::{self, TimeLimit};
-use crate::view::{backups, text};
+use crate::view;
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
@@ -198,11 +200,11 @@ async fn save_schedule(
             if is_by_age(&spec) && !is_by_age(&plan.spec) {
                 spec.keep.get_or_insert(DEFAULT_KEEP);
             }
-            if let Some(hooks) = backups::hooks(&spec).filter(|_| spec != plan.spec) {
+            if let Some(hooks) = view::hooks(&spec).filter(|_| spec != plan.spec) {
                 print_warning!("the plan's hooks get your permissions with this change: {hooks}");
             }
             if spec.suspend {
-                print_warning!("the plan stays suspended until: {}", backups::resume_command(&plan.metadata));
+                print_warning!("the plan stays suspended until: {}", recovery::resume_command(&plan.metadata));
             }
             (client.update_object(new_object(wanted.kind, &plan.metadata, &spec), false).await?, "configured")
         }
@@ -247,7 +249,7 @@ async fn run_once(
                 && let Some(backup) = summary(connection, repository, &status.unfinished).await
             {
                 backup.left_out.iter().for_each(|sentence| print_warning!("{sentence}"));
-                print_stderr!("{}", text::line(&backups::outcome(&backup, &location)));
+                print_stderr!("{}", text::line(&view::outcome(&backup, &location)));
             }
             return Err(error);
         }
@@ -266,7 +268,7 @@ async fn run_once(
     let (sentence, is_incomplete) = if warnings.is_empty() {
         (format!("backup {name} complete: {location}"), false)
     } else if let Some(backup) = summary(connection, repository, &name).await {
-        (backups::outcome(&backup, &location), !backup.is_complete())
+        (view::outcome(&backup, &location), !backup.is_complete())
     } else {
         (format!("backup {name} saved with warnings: {location}"), has_problem)
     };

@@ -4,6 +4,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use minictl_core::connection::Connection;
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
+use minictl_core::volumes::operations::{self, find_system_secret, named};
 use minipod_client::ClientError;
 use minipod_proto::data_kinds::{
     BackupDestination, DestinationSpec, DirectorySpec, S3_KEYS, S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE, new_object,
@@ -17,10 +21,6 @@ use minipod_proto::{Kind, names};
 use super::contents::{self, DestinationContents};
 use super::location::{self, DEFAULT_REGION, S3Credentials};
 use super::passwords::{self, PasswordChange, PasswordPlan};
-use crate::connection::Connection;
-use crate::console::print_warning;
-use crate::error::CliError;
-use crate::operations::{self, find_system_secret, named};
 
 #[derive(Debug, Default, Args)]
 pub struct DestinationArgs {

@@ -3,19 +3,18 @@
 
 use clap::Args;
 use futures_util::future::join_all;
+use minictl_core::args::WideFormat;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print, print_json_items, print_stderr, report_all};
+use minictl_core::error::CliError;
+use minictl_core::volumes::operations::named;
 use minipod_client::{ClientError, Query};
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::BackupDestination;
 use minipod_proto::v1::BackupName;
 
 use super::repository::DEFINE;
-use crate::args::WideFormat;
-use crate::connection::Connection;
-use crate::console::{print, print_json_items, print_stderr, report_all};
-use crate::error::CliError;
-use crate::operations::named;
-use crate::view::backups::{self, DestinationRow};
-use crate::view::json;
+use crate::view::{self, DestinationRow};
 
 #[derive(Debug, Args)]
 pub struct DestinationsArgs {
@@ -54,13 +53,13 @@ pub async fn run(connection: &Connection, options: &DestinationsArgs) -> Result<
     }
 
     if is_json {
-        let printed = print_json_items(rows.iter().map(json::backups::destination));
+        let printed = print_json_items(rows.iter().map(view::json::destination));
         return report_all(errors, all.len()).and(printed);
     }
 
     let table = match is_whole {
-        true => backups::destinations(&rows, options.output.is_some(), minipod_clock::now().into()),
-        false => backups::shares(&rows, namespace),
+        true => view::destinations(&rows, options.output.is_some(), minipod_clock::now().into()),
+        false => view::shares(&rows, namespace),
     };
     print(&table.render(true))?;
     report_all(errors, all.len())

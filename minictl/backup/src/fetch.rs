@@ -7,6 +7,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
+use minictl_core::console::{print_escaped, print_note, print_stderr, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::output_file;
 use minipod_backup::{CLUSTER_REPOSITORY, Manifest, Repository, SharedStorage};
 use minipod_identity::rbac::shell_quote;
 use minipod_proto::data_kinds::{KEYS_FILE, S3Spec, STORE_FILE};
@@ -15,10 +18,6 @@ use minipod_proto::v1::Time;
 use super::location::{self, DEFAULT_REGION};
 use super::namespace_backups::NamespaceBackups;
 use super::repository::LATEST;
-use crate::compat;
-use crate::console::{print_escaped, print_note, print_stderr, print_warning};
-use crate::error::CliError;
-use crate::output_file;
 
 const CREATE: &str = "minictl backup create --cluster";
 
@@ -85,8 +84,7 @@ impl BackupSelector {
 }
 
 fn is_complete(backup: &Manifest) -> bool {
-    let lacks_claim = compat::lacks_volume_data(&backup.left_out);
-    !backup.is_partial && backup.missing.is_empty() && backup.damage.is_none() && !lacks_claim
+    !backup.is_partial && backup.missing.is_empty() && backup.damage.is_none()
 }
 
 pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
@@ -210,7 +208,7 @@ fn fetch_files(repository: &Repository, backup: &str, file: &Path) -> Result<(),
         .and_then(|()| download(repository, backup, KEYS_FILE, &keys_draft))
         .and_then(|()| fs::rename(&keys_draft, &keys).map_err(CliError::file("write", &keys)))
         .and_then(|()| fs::rename(&store_draft, file).map_err(CliError::file("write", file)))
-        .and_then(|()| Ok(crate::files::sync_name(file)?));
+        .and_then(|()| Ok(minictl_core::files::sync_name(file)?));
     if written.is_err() {
         // The temporary files may not exist.
         let _ = [store_draft, keys_draft].map(fs::remove_file);
@@ -236,19 +234,17 @@ mod tests {
     #[test]
     fn complete_backups_come_first_whatever_the_clock_said() {
         let named = |name: &str| Manifest { name: name.into(), ..Manifest::default() };
-        let lacking = |why: &str| vec![format!("claim a/b {why}, so the backup lacks its data")];
         let all = [
             Manifest { time_ms: i64::MAX, ..named("ahead") },
-            Manifest { left_out: lacking("is no directory of a node"), ..named("good") },
+            Manifest { left_out: vec!["PVC a/b is no directory of a node".into()], ..named("good") },
             Manifest { is_partial: true, ..named("partial") },
-            Manifest { left_out: lacking("is Lost"), ..named("empty") },
             Manifest { missing: vec!["a/b".into()], ..named("missing") },
         ];
 
         for (choice, want) in [
-            (BackupSelector::NewestComplete, "good ahead missing empty partial"),
-            (BackupSelector::Newest, "missing empty partial good ahead"),
-            (BackupSelector::Named("empty".into()), "empty"),
+            (BackupSelector::NewestComplete, "good ahead missing partial"),
+            (BackupSelector::Newest, "missing partial good ahead"),
+            (BackupSelector::Named("missing".into()), "missing"),
         ] {
             let names = Vec::from_iter(choice.candidates(&all).into_iter().map(|backup| backup.name.as_str()));
             assert_eq!(names.join(" "), want);

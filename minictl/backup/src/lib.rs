@@ -1,5 +1,17 @@
 //! `minictl backup`: configures backup destinations, and creates, lists, verifies, restores and deletes backups.
 //! It also shows what they could recover.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `destination`, `location`, `passwords`, `contents` | defines a destination, and checks what it holds |
+//! | `destinations`, `maintenance` | lists, verifies and prunes destinations |
+//! | `repository` | resolves the flags to a repository and a backup |
+//! | `create`, `suspend` | backups and their plans |
+//! | `status` | what would survive the loss of a machine |
+//! | `restore` | restores PVCs and objects with the user's permissions |
+//! | `fetch`, `namespace_backups` | reads a destination without a cluster |
+//! | `recover` | the arguments of `backup recover`, which `minictl/machine` implements |
+//! | `view` | tables, messages and JSON |
 
 mod contents;
 mod create;
@@ -10,23 +22,24 @@ pub mod location;
 mod maintenance;
 mod namespace_backups;
 mod passwords;
+mod recover;
 pub mod repository;
 pub mod restore;
 mod status;
 mod suspend;
+mod view;
 
 use clap::{Args, Subcommand};
+use minictl_core::args::WideFormat;
+use minictl_core::connection::{self, Connection, ConnectionArgs};
+use minictl_core::console::{print, print_escaped, print_json_items, print_note, print_stderr, print_warning};
+use minictl_core::error::CliError;
 use minipod_proto::v1::BackupName;
 
-use super::machine::{Machine, RecoverArgs};
-use crate::args::WideFormat;
-use crate::connection::{self, Connection, ConnectionArgs};
-use crate::console::{print, print_escaped, print_json_items, print_note, print_stderr, print_warning};
-use crate::error::CliError;
-use crate::view::backups;
-use crate::view::json;
+pub use recover::RecoverArgs;
 use repository::RepositoryArgs;
 
+/// The subcommands of `minictl backup`.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
     /// Create or update a backup destination: a directory on a node or an S3 bucket (administrators only).
@@ -66,6 +79,7 @@ pub enum BackupCommand {
     Fetch(fetch::FetchArgs),
 }
 
+/// The arguments of `minictl backup list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
     #[command(flatten)]
@@ -75,6 +89,7 @@ pub struct ListArgs {
     output: Option<WideFormat>,
 }
 
+/// The arguments of `minictl backup delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
     /// Name of the backup.
@@ -83,8 +98,12 @@ pub struct DeleteArgs {
     repository: RepositoryArgs,
 }
 
-/// Runs a subcommand.
-pub async fn run(args: &ConnectionArgs, command: &BackupCommand, machine: &dyn Machine) -> Result<(), CliError> {
+/// Runs a subcommand. `recover` runs `backup recover`, which administers this machine.
+pub async fn run(
+    args: &ConnectionArgs,
+    command: &BackupCommand,
+    recover: impl AsyncFnOnce(&RecoverArgs) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let connect = || connection::open(args);
     match command {
         BackupCommand::Destination(options) => destination::run(&connect()?, options).await,
@@ -95,7 +114,7 @@ pub async fn run(args: &ConnectionArgs, command: &BackupCommand, machine: &dyn M
         BackupCommand::Status(options) => status::run(&connect()?, options).await,
         BackupCommand::List(options) => list(&connect()?, options).await,
         BackupCommand::Restore(options) => restore::run(&connect()?, options).await,
-        BackupCommand::Recover(options) => machine.recover(options).await,
+        BackupCommand::Recover(options) => recover(options).await,
         BackupCommand::Verify(options) => maintenance::verify(&connect()?, options).await,
         BackupCommand::Delete(options) => delete(&connect()?, options).await,
         BackupCommand::Prune(options) => maintenance::prune(&connect()?, options).await,
@@ -108,7 +127,7 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
     let repository = options.repository.resolve(connection).await?;
     let all = connection.client.list_backups(&repository).await?;
     if options.output == Some(WideFormat::Json) {
-        return print_json_items(all.iter().map(json::backups::backup));
+        return print_json_items(all.iter().map(view::json::backup));
     }
 
     let is_of_cluster = options.repository.cluster;
@@ -120,8 +139,8 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
     }
 
     print_stderr!("backups of {location}{others}");
-    print(&backups::table(&all, is_of_cluster, options.output.is_some(), minipod_clock::now().into()).render(true))?;
-    for sentence in all.iter().flat_map(backups::damage) {
+    print(&view::table(&all, is_of_cluster, options.output.is_some(), minipod_clock::now().into()).render(true))?;
+    for sentence in all.iter().flat_map(view::damage) {
         print_warning!("{sentence}");
     }
     Ok(())

@@ -4,10 +4,9 @@
 use std::fs;
 use std::path::Path;
 
+use minictl_core::error::CliError;
 use minipod_backup::{S3Config, SharedStorage};
 use minipod_proto::data_kinds::{DirectorySpec, S3_KEYS, S3_TOKEN_KEY, S3Spec};
-
-use crate::error::CliError;
 
 /// A shorter password could be brute-forced by anyone who has the backups.
 const MIN_PASSWORD_CHARS: usize = 32;

@@ -2,15 +2,15 @@
 //! per namespace and one for the cluster; `--cluster` covers all of them.
 
 use clap::Args;
+use minictl_core::args::JsonArgs;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print, print_json_items, print_stderr, report_all};
+use minictl_core::error::CliError;
+use minictl_core::view::text;
 use minipod_proto::v1::{BackupName, VerifiedBackups};
 
 use super::repository::{self, RepositoryArgs};
-use crate::args::JsonArgs;
-use crate::connection::Connection;
-use crate::console::{print, print_json_items, print_stderr, report_all};
-use crate::error::CliError;
-use crate::view::json;
-use crate::view::{backups, text};
+use crate::view;
 
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
@@ -60,14 +60,14 @@ pub async fn verify(connection: &Connection, options: &VerifyArgs) -> Result<(),
         }
     }
 
-    let items = results.iter().map(|(repository, found)| json::backups::verification(repository, found.as_ref()));
+    let items = results.iter().map(|(repository, found)| view::json::verification(repository, found.as_ref()));
     let printed = if options.output.is_json() { print_json_items(items) } else { Ok(()) };
     report_all(errors, all.len()).and(printed)
 }
 
 fn print_verified(repository: &BackupName, found: &VerifiedBackups) -> Result<(), CliError> {
-    print_result(repository, &backups::verified(found))?;
-    found.backups.iter().flat_map(backups::damage).try_for_each(|sentence| print_result(repository, &sentence))
+    print_result(repository, &view::verified(found))?;
+    found.backups.iter().flat_map(view::damage).try_for_each(|sentence| print_result(repository, &sentence))
 }
 
 fn check_undamaged(repository: &BackupName, found: &VerifiedBackups) -> Result<(), CliError> {
@@ -76,7 +76,7 @@ fn check_undamaged(repository: &BackupName, found: &VerifiedBackups) -> Result<(
     }
 
     let location = repository::describe_location(repository);
-    let scope = backups::scope_option(&repository.namespace);
+    let scope = view::scope_option(&repository.namespace);
     let create = format!("minictl backup create --to {} {scope}", repository.destination);
     let hint = format!("check the destination's disk. A new backup stores the lost blocks again: {create}");
     Err(CliError::failed(format!("backups of {location} are damaged"), hint))

@@ -1,12 +1,11 @@
 //! For `minictl backup recover` and `backup fetch`: detects that a password decrypts only namespace backups and no
 //! cluster backup, and suggests the commands that restore them into a new cluster.
 
+use minictl_core::error::CliError;
 use minipod_backup::{
     CLUSTER_REPOSITORY, Repository, SharedStorage, namespace_password, namespace_repository, subdirectory,
 };
 use minipod_proto::Kind;
-
-use crate::error::CliError;
 
 /// Placeholder for the name of the backup destination (the directory or bucket) in suggested commands. Restored
 /// schedules need its original name, which is unknown here.

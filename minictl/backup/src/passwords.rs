@@ -5,13 +5,12 @@
 //! command tries both interpretations. No stored password is ever replaced, because its backups could never be read
 //! again.
 
+use minictl_core::error::CliError;
 use minipod_proto::Resource;
 use minipod_proto::data_kinds::{
     NAMESPACE_PASSWORDS_KEY, PASSWORD_EXPORTS, PASSWORD_KEY, SECRETS_NAMESPACE, password_secret,
 };
 use minipod_proto::v1::Secret;
-
-use crate::error::CliError;
 
 /// A change to the Secret.
 #[derive(Debug, Clone, PartialEq, Eq)]

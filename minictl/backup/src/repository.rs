@@ -2,14 +2,14 @@
 //! bucket) has one *repository* for each namespace, and one for the cluster.
 
 use clap::Args;
+use minictl_core::connection::Connection;
+use minictl_core::console::print_note;
+use minictl_core::error::CliError;
 use minipod_client::{ClientError, Query};
 use minipod_proto::Kind;
 use minipod_proto::v1::{BackupName, BackupSummary};
 
-use crate::connection::Connection;
-use crate::console::print_note;
-use crate::error::CliError;
-use crate::view::backups::scope_option;
+use crate::view::scope_option;
 
 /// The destination to use if none is specified and there is not exactly one.
 const DEFAULT: &str = "default";
@@ -43,7 +43,7 @@ pub async fn destination(connection: &Connection, given: Option<&str>) -> Result
         // The API server checks the name, and knows why a namespace cannot use a destination.
         Err(ClientError::Denied { .. }) if given.is_some() => return Ok(wanted.to_owned()),
         Err(ClientError::Denied { .. }) => match client.backup_destinations(&connection.namespace).await {
-            Err(ClientError::Denied { .. } | ClientError::Unsupported { .. }) => return Ok(wanted.to_owned()),
+            Err(ClientError::Denied { .. }) => return Ok(wanted.to_owned()),
             Ok(names) if names.is_empty() => {
                 let message = format!("there is no destination that namespace {} may use", connection.namespace);
                 return Err(CliError::failed(message, format!("ask an administrator for one: {DEFINE}")));

@@ -1,17 +1,16 @@
 //! `minictl backup status`: whether each app would survive the loss of a machine. The API server decides.
 
 use clap::Args;
-use minipod_client::ClientError;
+use minictl_core::acceptance;
+use minictl_core::args::JsonArgs;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print, print_json_items, print_note, print_stderr, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::volumes::view::recovery::{self, Recoverable};
 use minipod_proto::Kind;
 use minipod_proto::v1::{AppRecovery, ProblemSubject, RecoveryReport};
 
-use crate::acceptance;
-use crate::args::JsonArgs;
-use crate::connection::Connection;
-use crate::console::{print, print_json_items, print_note, print_stderr, print_warning};
-use crate::error::CliError;
-use crate::view::json;
-use crate::view::recovery::{self, Recoverable};
+use crate::view::status_json;
 
 #[derive(Debug, Args)]
 pub struct StatusArgs {
@@ -30,13 +29,13 @@ pub struct StatusArgs {
 
 pub async fn run(connection: &Connection, options: &StatusArgs) -> Result<(), CliError> {
     let namespace = connection.scope(options.all_namespaces);
-    let mut report = connection.client.recovery_report(namespace, true).await.map_err(explain_old_server)?;
+    let mut report = connection.client.recovery_report(namespace, true).await?;
     if let Some(wanted) = &options.app {
         report.apps = select(report.apps, wanted)?;
     }
 
     let printed = if options.output.is_json() {
-        print_json_items(report.apps.iter().map(json::recovery::app))
+        print_json_items(report.apps.iter().map(status_json::app))
     } else {
         print_text(&report, options, namespace)
     };
@@ -64,16 +63,6 @@ pub async fn note_losses(connection: &Connection, namespace: &str) {
     if let Some(losses) = recovery::losses(&report.apps) {
         let scope = if namespace.is_empty() { "-A".to_owned() } else { format!("-n {namespace}") };
         print_note!("{losses}. See why: minictl backup status {scope}");
-    }
-}
-
-fn explain_old_server(error: ClientError) -> CliError {
-    match error {
-        ClientError::Unsupported { .. } => CliError::failed(
-            "this API server is too old to report the backup status",
-            "upgrade it; until then try `minictl backup list` and `minictl volume list`",
-        ),
-        other => other.into(),
     }
 }
 

@@ -1,16 +1,16 @@
 //! `minictl backup suspend` and `backup resume`: pause and resume a backup plan's schedule.
 
 use clap::Args;
+use minictl_core::connection::Connection;
+use minictl_core::console::print_escaped;
+use minictl_core::error::CliError;
+use minictl_core::objects;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::BackupPlan;
 use minipod_proto::v1::Object;
 use serde_json::json;
 
-use crate::connection::Connection;
-use crate::console::print_escaped;
-use crate::error::CliError;
-use crate::objects;
-use crate::view::backups;
+use crate::view;
 
 #[derive(Debug, Args)]
 pub struct PlanArgs {
@@ -57,7 +57,7 @@ pub async fn resume(connection: &Connection, options: &ResumeArgs) -> Result<(),
     if !spec.suspend {
         return print_escaped(&format!("{name} is not suspended\n"));
     }
-    if let Some(hooks) = backups::hooks(&spec).filter(|_| !target.cluster && !options.run_hooks) {
+    if let Some(hooks) = view::hooks(&spec).filter(|_| !target.cluster && !options.run_hooks) {
         let message = format!("{name} has hooks, which would run with your permissions: {hooks}");
         return Err(CliError::failed(message, "add --run-hooks, or let the plan's team resume it"));
     }

@@ -5,6 +5,14 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use minictl_core::console::{print_progress, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::gateway::sites;
+use minictl_core::local_clusters::SitePorts;
+use minictl_core::network::view::access_points::{self, KnownNodes};
+use minictl_core::network::view::publication;
+use minictl_core::view::text;
+use minictl_core::waiting;
 use minipod_api_types::Service;
 use minipod_compose::{AccessPoint, ComposePlan};
 use minipod_proto::Kind;
@@ -16,12 +24,6 @@ use super::changes::find_by_kind_and_name;
 use super::context::UpContext;
 use super::publishing::ClusterAddresses;
 use super::stages::WatchedProject;
-use crate::console::{print_progress, print_warning};
-use crate::error::CliError;
-use crate::local_clusters::SitePorts;
-use crate::view::access_points::{self, KnownNodes};
-use crate::view::{publication, text};
-use crate::{sites, waiting};
 
 /// How long to wait for the ports. A node needs up to 5 s to notice that another process has released a port.
 const ADDRESS_WAIT: Duration = Duration::from_secs(10);

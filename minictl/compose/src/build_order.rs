@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use minictl_core::error::CliError;
 use minipod_compose::PlannedService;
-
-use crate::error::CliError;
 
 /// The services to build, each after those that build its `service:` contexts. These are `wanted`, and those of their
 /// contexts for which `needs_build` holds.

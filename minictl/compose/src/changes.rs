@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use minictl_core::{fields, objects};
 use minipod_api_types::image_pins::ImagePins;
 use minipod_api_types::{Deployment, Service};
 use minipod_compose::{ComposePlan, DeclaredClaim, FINGERPRINT_ANNOTATION, PlannedService, PlannedUpload, object_name};
 use minipod_compose_file::DependencyCondition;
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, Resource, claims, templates};
 
 use super::closing::PortClosing;
 use super::scope::ProjectScope;
 use super::stored::service_of;
-use crate::{fields, objects};
 
 /// The Compose services that a command applies to.
 pub struct ServiceSelection {
@@ -266,8 +267,8 @@ fn content(object: &Object) -> serde_json::Value {
 }
 
 /// The digests to which a Job's images are pinned.
-pub fn job_pins(job: &Object) -> ImagePins {
-    templates::pod_of(job).map(|pod| ImagePins::of_pod(pod.meta())).unwrap_or_default()
+pub fn job_pins(job: &Object) -> Result<ImagePins, RecordError> {
+    ImagePins::of_pod(templates::pod_of(job).unwrap_or_default().meta())
 }
 
 /// Whether a Job has failed, or the Compose files have changed it.

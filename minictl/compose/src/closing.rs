@@ -1,6 +1,7 @@
 //! Decides how `compose up` closes the ports and routes that were removed from the Compose files. That is its first
 //! change, so that no failing service can leave them open. No I/O.
 
+use minictl_core::commands::apply::LAST_APPLIED;
 use minipod_api_types::{Ingress, IngressRule, JsonField, NetworkPolicy, Service, ServicePort, ServiceType};
 use minipod_proto::publishing::{ALL_NODES, NODES_ANNOTATION};
 use minipod_proto::v1::Object;
@@ -8,7 +9,6 @@ use minipod_proto::{Kind, templates};
 use serde_json::{Value, json};
 
 use super::stored::service_of;
-use crate::commands::apply::LAST_APPLIED;
 
 /// One write that closes ports or routes.
 pub struct PortClosing<'a> {

@@ -1,6 +1,10 @@
 //! `minictl compose config`: prints the Kubernetes objects generated for a Compose project.
 
 use clap::Args;
+use minictl_core::args::JsonArgs;
+use minictl_core::console::{print, print_json, print_json_items, print_note};
+use minictl_core::error::CliError;
+use minictl_core::objects;
 use minipod_compose_file::ComposeOptions;
 use minipod_proto::{Kind, manifest};
 use serde::Serialize;
@@ -8,10 +12,6 @@ use serde::Serialize;
 use super::changes::ServiceSelection;
 use super::notes::{self, NoteDetail};
 use super::project;
-use crate::args::JsonArgs;
-use crate::console::{print, print_json, print_json_items, print_note};
-use crate::error::CliError;
-use crate::objects;
 
 /// Placeholder for Secret values. It is invalid base64, so applying it cannot overwrite a real value.
 const HIDDEN: &str = "(hidden)";
@@ -76,7 +76,7 @@ pub fn run(project: ComposeOptions, options: &ComposeConfigArgs) -> Result<(), C
     }
 
     if choice.services(&plan).any(|service| !service.uploads.is_empty()) {
-        print_note!("here each mounted directory is a claim that waits for an upload; `up` may choose other places");
+        print_note!("here each mounted directory is a PVC that waits for an upload; `up` may choose other places");
     }
     if has_hidden {
         print_note!("the values of Secrets are hidden; to apply these objects, add --show-secrets");

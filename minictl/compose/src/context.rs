@@ -1,15 +1,14 @@
 //! What the steps of `compose up` know about the project before they ask the cluster.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use minictl_core::connection::Connection;
 use minipod_compose::ComposePlan;
 use minipod_compose_file::ComposeProject;
 use minipod_proto::v1::Object;
 
 use super::changes::ServiceSelection;
 use super::scope::ProjectScope;
-use crate::connection::Connection;
 
 /// The common input of the steps of `up`.
 #[derive(Clone, Copy)]
@@ -24,8 +23,6 @@ pub struct UpContext<'a> {
     /// The project's objects from before the command.
     pub stored: &'a [Object],
     pub scope: &'a ProjectScope<'a>,
-    /// The features that a node or an API server lacks.
-    pub missing_features: &'a BTreeSet<String>,
     /// Nothing may be written, built or uploaded, and the namespace may not exist.
     pub is_dry_run: bool,
     /// `--force-recreate`.

@@ -20,15 +20,15 @@ pub fn of_claims(plan: &ComposePlan, choice: &ServiceSelection, scope: &ProjectS
         let Some(declared) = scope.declared_content(name) else { continue };
 
         if let Some(old) = find_by_kind_and_name(scope.stored, claim) {
-            if ClaimContent::stored_in(old).is_some_and(|content| content != declared) {
+            if scope.content_of(old).is_some_and(|content| content != declared) {
                 warnings.push(format!(
-                    "the claim {name} was created for another volume or directory, and the services get that data. \
+                    "the PVC {name} was created for another volume or directory, and the services get that data. \
                      For a separate volume, choose another key"
                 ));
             }
         } else if let Some(old) = predecessor(plan, choice, scope, name) {
             warnings.push(format!(
-                "the claim {name} is new, and lacks the data of the claim {old}. To go on with that data, mount a \
+                "the PVC {name} is new, and lacks the data of the PVC {old}. To go on with that data, mount a \
                  volume declared as `{{external: true, name: {old}}}`"
             ));
         }
@@ -51,7 +51,7 @@ fn predecessor(plan: &ComposePlan, choice: &ServiceSelection, scope: &ProjectSco
     let volume = scope.declared_content(new).filter(|content| matches!(content, ClaimContent::Volume(_)));
     scope
         .stored_claims()
-        .find(|old| replaced.contains(&old.meta().name) || (volume.is_some() && ClaimContent::stored_in(old) == volume))
+        .find(|old| replaced.contains(&old.meta().name) || (volume.is_some() && scope.content_of(old) == volume))
         .map(|old| old.meta().name.clone())
 }
 

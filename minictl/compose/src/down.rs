@@ -8,6 +8,11 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::try_join_all;
+use minictl_core::args::{JsonArgs, duration_or_unlimited};
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_note, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::objects;
 use minipod_client::{ClientError, Query};
 use minipod_compose::{PROJECT_LABEL, object_name};
 use minipod_compose_file::{ComposeOptions, ComposeProblems, ComposeProject};
@@ -21,11 +26,6 @@ use super::preview::Preview;
 use super::removal::{self, ServiceRemoval};
 use super::scope::{OrphanPolicy, ProjectScope};
 use super::{daily, file_errors, project, record, saved_pins, stored};
-use crate::args::{JsonArgs, duration_or_unlimited};
-use crate::connection::Connection;
-use crate::console::{print_note, print_warning};
-use crate::error::CliError;
-use crate::objects;
 
 #[derive(Debug, Args)]
 pub struct ComposeDownArgs {
@@ -71,7 +71,11 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     let namespace = object_name(&project.name);
     let found = stored::list(connection, &namespace, |kind| kind != Kind::BackupPlan || options.volumes).await?;
     let policy = OrphanPolicy::new(&project, options.remove_orphans);
-    let scope = ProjectScope::new(&project, &found, policy, project::may_exist)?;
+    let scope = if options.volumes {
+        ProjectScope::new(&project, &found, policy, project::may_exist)?
+    } else {
+        ProjectScope::for_service_removal(&project, &found, policy, project::may_exist)?
+    };
 
     if let Some(problems) = &problems {
         check_services_are_known(&project, &scope, problems)?;
@@ -96,9 +100,10 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
         report_no_services(connection, &namespace).await?;
     }
 
-    let recorded = record::read(connection, &namespace).await?;
     let (workloads, entrances): (Vec<&Object>, Vec<&Object>) =
         removal.at_once.iter().partition(|object| is_workload(object));
+    let needs_record = !workloads.iter().all(|workload| scope.declares_service_of(workload));
+    let recorded = record::read(connection, &namespace, needs_record).await?;
     let waves = stop::waves(&workloads, &record::stop_order(&project, recorded.as_ref()));
     let teardown = Teardown {
         connection,

@@ -5,14 +5,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use minictl_core::error::CliError;
+use minictl_core::images::{ArchiveSource, LoadedImages};
 use minipod_client::Client;
 use minipod_compose_file::{ComposeProject, ContentSource, ImageBuild};
 use minipod_proto::image_declarations::ImageDeclarations;
 use minipod_proto::images;
 use serde::Deserialize;
-
-use crate::commands::image::{self, ArchiveSource, LoadedImages};
-use crate::error::CliError;
 
 /// podman adds this prefix to the names of images that it builds.
 const PODMAN_PREFIX: &str = "localhost/";
@@ -226,7 +225,8 @@ impl ImageEngine {
         let reader = child.stdout.take().ok_or_else(|| CliError::FailedWithoutHint(format!("{name} is missing")))?;
 
         // If the engine fails, it prints its own message, and the archive is truncated.
-        let loaded = image::load_on_demand(client, ArchiveSource::Pipe { name, reader: Box::new(reader) }).await;
+        let loaded =
+            minictl_core::images::load_on_demand(client, ArchiveSource::Pipe { name, reader: Box::new(reader) }).await;
         if loaded.is_err() {
             let _ = child.kill();
         }

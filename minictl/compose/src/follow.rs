@@ -10,6 +10,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use minictl_core::commands::cp;
+use minictl_core::console::{ProgressLine, print_progress};
+use minictl_core::error::CliError;
+use minictl_core::rollouts::tracking;
+use minictl_core::rollouts::view::guarded_rollout;
+use minictl_core::view::text;
+use minictl_core::waiting::{self, WatchedObjects};
 use minipod_client::Query;
 use minipod_compose::PlannedUpload;
 use minipod_diagnosis::{Context, Diagnosis, diagnose};
@@ -24,12 +31,6 @@ use super::changes::{ServiceGroup, has_no_replicas};
 use super::handover::{Handover, last_good_revision};
 use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
 use super::stored;
-use crate::commands::cp;
-use crate::console::{ProgressLine, print_progress};
-use crate::error::CliError;
-use crate::rollouts;
-use crate::view::{guarded_rollout, text};
-use crate::waiting::{self, WatchedObjects};
 
 /// How many log lines `up` shows for a failed container.
 const LAST_LINES: i64 = 20;
@@ -166,9 +167,9 @@ impl ProjectWriter<'_> {
     ) -> Result<GroupInProgress<'g>, CliError> {
         // A first rollout may have become good while this group was waiting, so the stored Deployment is too old.
         let current = project.workloads(group.workload.kind_of()).by_name.get(&group.workload.meta().name);
-        let last_good = current.and_then(|workload| last_good_revision(workload, &self.sets));
+        let last_good = current.map(|workload| last_good_revision(workload, &self.sets)).transpose()?.flatten();
 
-        let handover = Handover::decide(group, last_good, self.stored);
+        let handover = Handover::decide(group, last_good, self.stored)?;
         let applied = self.apply_group(group, &handover, project).await?;
         Ok(GroupInProgress { applied, since: Instant::now(), handover })
     }
@@ -227,7 +228,7 @@ impl ProjectWriter<'_> {
         let watched = project.workloads(group.workload.kind_of());
         let Some(workload) = watched.by_name.get(&group.workload.meta().name) else { return Vec::new() };
         if guarded_rollout::failure(workload).is_some() {
-            return rollouts::last_lines(self.connection, workload).await;
+            return tracking::last_lines(self.connection, workload).await;
         }
 
         let diagnoses = project.pods_of(workload).map(|pod| diagnose(pod, &Context::default()));
@@ -240,13 +241,15 @@ impl ProjectWriter<'_> {
             tail_lines: Some(LAST_LINES),
             ..LogsRequest::default()
         };
-        rollouts::quoted_log(self.connection, request, &container).await
+        tracking::quoted_log(self.connection, request, &container).await
     }
 }
 
 /// Whether the old pods will not return, or the new ones cannot work without the held objects and will stay anyway.
 fn is_time_for_handover(handover: &Handover, stage: &GroupStage, workload: &Object) -> bool {
-    let phase = ReleaseVerdict::of(workload.meta()).map(|verdict| verdict.phase);
+    let Ok(verdict) = ReleaseVerdict::of(workload.meta()) else { return false };
+    let phase = verdict.map(|verdict| verdict.phase);
+
     match stage {
         GroupStage::Done(_) => true,
         _ if !handover.hinders_new_pods => false,

@@ -6,6 +6,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use futures_util::future::join_all;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_note, print_progress, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::view::text;
 use minipod_client::{ClientError, Query};
 use minipod_cluster_images::ClusterImage;
 use minipod_component_base::version;
@@ -20,11 +24,6 @@ use super::changes::{is_workload, job_pins};
 use super::context::UpContext;
 use super::docker_versions::AdoptedVersions;
 use super::engine::{BuildCall, EngineImage, ImageEngine};
-use crate::commands::image;
-use crate::connection::Connection;
-use crate::console::{print_note, print_progress, print_warning};
-use crate::error::CliError;
-use crate::view::text;
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ImageArgs {
@@ -194,7 +193,9 @@ pub async fn prepare(
                 if !may_load {
                     print_note!("{name} keeps its version of {}; for the newest one, add --no-build", service.image);
                 } else if let Some(local) = local
-                    && image::cluster_id_of(&connection.client, &local.name, &local.digest).await.is_none()
+                    && minictl_core::images::cluster_id_of(&connection.client, &local.name, &local.digest)
+                        .await
+                        .is_none()
                 {
                     print_warning!(
                         "{name} gets the cluster's image {}, and this machine has another version; to load it, add \
@@ -342,8 +343,6 @@ pub async fn loaded_version(
             Ok((true, first.map(|version| format!("{name}@{}", version.id))))
         }
         Err(ClientError::NotFound { .. }) => Ok((true, None)),
-        // Older API servers do not know the kind.
-        Err(ClientError::Invalid { .. }) => Ok((true, stored_reference(name, stored))),
         Err(ClientError::Denied { .. }) => Ok((false, stored_reference(name, stored))),
         Err(error) => Err(error.into()),
     }
@@ -352,7 +351,10 @@ pub async fn loaded_version(
 /// The reference, pinned by id, that an earlier `up` used for this image.
 fn stored_reference(name: &str, stored: &[Object]) -> Option<String> {
     // A Job's registry image has a digest too.
-    let pods = stored.iter().filter(|object| job_pins(object).get(name).is_none()).filter_map(templates::pod_of);
+    let pods = stored
+        .iter()
+        .filter(|object| job_pins(object).is_ok_and(|pins| pins.get(name).is_none()))
+        .filter_map(templates::pod_of);
     let containers = pods.flat_map(|pod| pod.spec().containers.clone());
     containers.map(|container| container.image).find(|reference| {
         let pinned = reference.split_once('@').map(|(pinned, _)| pinned.strip_prefix("localhost/").unwrap_or(pinned));
@@ -387,7 +389,8 @@ impl PreparedImages {
     /// Sorts the engine's images into those that the cluster has, and those that it lacks.
     async fn find_loaded(&mut self, connection: &Connection) {
         for (name, local) in self.local.iter().filter(|(name, _)| self.of_engine.contains(*name)) {
-            if let Some(id) = image::cluster_id_of(&connection.client, &local.name, &local.digest).await {
+            if let Some(id) = minictl_core::images::cluster_id_of(&connection.client, &local.name, &local.digest).await
+            {
                 self.pinned.insert(name.clone(), format!("{}@{id}", local.name));
             } else {
                 self.unloaded.insert(name.clone());

@@ -1,13 +1,25 @@
-//! `compose`: runs the services of a compose file. `minipod_compose` translates the file, and this module deploys the
-//! result to a cluster.
+//! `minictl compose`: runs the services of a Compose file in a cluster. `file/` reads the file, `plan/` translates it
+//! into objects without I/O, and this crate deploys them. `docs/design/compose.md` explains the design.
 //!
-//! [`changes`] decides what `up` applies and removes, and [`stages`] what each service waits for. [`up`] and [`follow`]
-//! carry out these decisions. [`removal`] decides what [`down`] removes. Both commands use [`scope`] to determine which
-//! objects belong to the given files. [`pins`] decides the versions of registry images, and [`pull`] renews them.
-//! [`publishing`] finds out where the project's ports will be open. [`daily`] has the commands for a deployed project,
-//! and [`run`](mod@run) runs one command in a new pod.
+//! | module | purpose |
+//! |---|---|
+//! | `up`, `context` | the steps of `up`. Read it first |
+//! | `down`, `removal` | `down`, and what it removes |
+//! | `daily`, `run`, `config` | `ps`, `logs`, `exec`, `stop`, `start`, `restart`, `ls`, `build`; `run`; `config` |
+//! | `project`, `file_errors`, `notes` | loads and translates the files, and prints their problems |
+//! | `stored`, `scope` | the project's objects in the cluster, and which of them these files may touch |
+//! | `changes`, `closing`, `preview` | what `up` applies, closes and removes, and the output of a dry run |
+//! | `follow`, `stages`, `exits` | starts the services in order, and waits for them |
+//! | `handover` | keeps the old pods reachable during a rollout |
+//! | `annotations`, `origin`, `record` | the records on objects, and that of the last good `up` |
+//! | `images`, `engine`, `build_order` | builds and loads images |
+//! | `pins`, `saved_pins`, `pull`, `image_facts` | the version of each registry image, and what it declares |
+//! | `data`, `data_warnings`, `renamed_volumes` | where the mounted paths are, and checks of the volumes |
+//! | `networks`, `publishing`, `addresses` | shared networks, published ports, and the addresses that `up` prints |
+//! | `docker_data`, `docker_versions` | takes volumes and image versions over from Docker |
 
 mod addresses;
+mod annotations;
 mod build_order;
 mod changes;
 mod closing;
@@ -47,12 +59,14 @@ mod tests;
 mod up;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, Subcommand};
+use minictl_core::connection::{self, ConnectionArgs};
+use minictl_core::error::CliError;
 
+pub use self::annotations::RECORDS;
 use self::daily::{build, exec, lifecycle, logs, ls, ps};
 pub use self::docker_versions::check_export;
-use crate::connection::{self, ConnectionArgs};
-use crate::error::CliError;
 
+/// The arguments of `minictl compose`.
 #[derive(Debug, Args)]
 pub struct ComposeArgs {
     #[command(flatten)]

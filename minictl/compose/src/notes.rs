@@ -4,11 +4,10 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use minictl_core::console::{print_note, print_warning};
+use minictl_core::view::text;
 use minipod_compose::ComposePlan;
 use minipod_compose_file::ComposeProblem;
-
-use crate::console::{print_note, print_warning};
-use crate::view::text;
 
 /// The number of keys that the folded line names.
 const MAX_NAMED_KEYS: usize = 5;

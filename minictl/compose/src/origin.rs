@@ -1,16 +1,14 @@
 //! The origin record that `minictl compose up` leaves on each object: which project and which files it came from. It is
-//! an annotation on the object, not on its pod template, so writing it restarts nothing. Objects created by version
-//! 0.1.2 have none.
+//! an annotation on the object, not on its pod template, so writing it restarts nothing. Objects from `compose config`
+//! have none.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use minipod_compose::{DeclaredClaim, is_bind_mount_name};
 use minipod_compose_file::ComposeProject;
-use minipod_proto::v1::Object;
+use minipod_proto::annotation_record::AnnotationRecord;
 use serde::{Deserialize, Serialize};
-
-pub const ORIGIN_ANNOTATION: &str = "compose.minipod.dev/origin";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -38,6 +36,10 @@ pub enum ClaimContent {
     Directory,
 }
 
+impl AnnotationRecord for ObjectOrigin {
+    const KEY: &'static str = "compose.minipod.dev/origin";
+}
+
 impl ObjectOrigin {
     pub fn of_project(project: &ComposeProject) -> ObjectOrigin {
         let files = project.files.iter().map(|file| file.strip_prefix(&project.directory).unwrap_or(file));
@@ -51,13 +53,11 @@ impl ObjectOrigin {
         }
     }
 
-    pub fn read(object: &Object) -> Option<ObjectOrigin> {
-        serde_json::from_str(object.meta().annotations.get(ORIGIN_ANNOTATION)?).ok()
-    }
-
-    pub fn write(&self, object: &mut Object) {
-        if let Some(meta) = object.meta_mut() {
-            meta.annotations.insert(ORIGIN_ANNOTATION.to_owned(), serde_json::json!(self).to_string());
+    /// The identity of the named volume for which a PVC was created.
+    pub fn volume_identity(&self) -> Option<String> {
+        match &self.content {
+            Some(ClaimContent::Volume(identity)) => Some(identity.clone()),
+            _ => None,
         }
     }
 
@@ -84,17 +84,8 @@ impl ClaimContent {
         }
     }
 
-    /// The identity of the named volume for which an existing PVC was created.
-    pub fn volume_identity(claim: &Object) -> Option<String> {
-        match ClaimContent::stored_in(claim)? {
-            ClaimContent::Volume(identity) => Some(identity),
-            _ => None,
-        }
-    }
-
-    /// What an existing PVC contains. Without an origin record, a PVC named like a bind mount is assumed to be one.
-    pub fn stored_in(claim: &Object) -> Option<ClaimContent> {
-        let recorded = ObjectOrigin::read(claim).and_then(|origin| origin.content);
-        recorded.or_else(|| is_bind_mount_name(&claim.meta().name).then_some(ClaimContent::Directory))
+    /// What a PVC contains if its origin does not say: one that is named like a bind mount is assumed to be one.
+    pub fn guessed_from(name: &str) -> Option<ClaimContent> {
+        is_bind_mount_name(name).then_some(ClaimContent::Directory)
     }
 }

@@ -11,6 +11,7 @@ use minipod_api_types::image_pins::{ImagePin, ImagePins, is_pinnable, without_di
 use minipod_api_types::image_updates::UpdateSettings;
 use minipod_api_types::revision_record::{RevisionHistory, RevisionRequest};
 use minipod_api_types::{Job, KindContent};
+use minipod_proto::annotation_record::{AnnotationRecord, RecordError};
 use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, Resource, images, templates};
@@ -66,19 +67,19 @@ pub struct WorkloadPins {
 }
 
 impl<'a> ProjectPins<'a> {
-    /// `sets` has the ReplicaSets of the namespace.
-    pub fn new(stored: &'a [Object], sets: &[Object], saved: SavedPins) -> Self {
+    /// `sets` has the ReplicaSets of the namespace. Fails if the versions of a workload are unreadable.
+    pub fn new(stored: &'a [Object], sets: &[Object], saved: SavedPins) -> Result<Self, RecordError> {
         let mut project = ProjectPins { stored, running: BTreeMap::new(), requested: BTreeMap::new(), saved };
         for workload in stored.iter().filter(|object| is_workload(object)) {
             let meta = workload.meta();
             if workload.kind_of() == Some(Kind::Job) {
-                project.running.insert(meta.name.clone(), job_pins(workload));
+                project.running.insert(meta.name.clone(), job_pins(workload)?);
                 continue;
             }
 
             let own = sets.iter().filter(|set| set.meta().controller().is_some_and(|owner| owner.uid == meta.uid));
-            let history = RevisionHistory::of(meta, own);
-            let running = match ReleaseVerdict::of(meta).unwrap_or_default().phase {
+            let history = RevisionHistory::of(meta, own)?;
+            let running = match ReleaseVerdict::of(meta)?.unwrap_or_default().phase {
                 ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting => history.last_good(),
                 _ => history.current(),
             };
@@ -86,7 +87,7 @@ impl<'a> ProjectPins<'a> {
             project.requested.extend(history.current().map(|revision| (meta.name.clone(), revision.pins.clone())));
         }
 
-        project
+        Ok(project)
     }
 
     /// The version that a workload runs.
@@ -224,14 +225,16 @@ impl<'a> ProjectPins<'a> {
         if planned.kind_of() == Some(Kind::Job) {
             // A Job's template is immutable.
             let pins = match find_by_kind_and_name(self.stored, planned) {
-                Some(stored) if !is_forced && !chosen.are_new && !must_run_again(stored, planned) => job_pins(stored),
+                Some(stored) if !is_forced && !chosen.are_new && !must_run_again(stored, planned) => {
+                    self.running.get(&stored.meta().name).cloned().unwrap_or_default()
+                }
                 _ => chosen.pins.clone(),
             };
             pin_job(planned, &pins);
         } else if (chosen.are_new || chosen.needs_request)
             && let Some(meta) = planned.meta_mut()
         {
-            RevisionRequest::for_pins(chosen.pins.clone()).write_to(meta);
+            RevisionRequest::for_pins(chosen.pins.clone()).write(meta);
         }
     }
 
@@ -271,12 +274,13 @@ pub fn differs(pin: &ImagePin, other: Option<&ImagePin>) -> bool {
 /// The references of a workload that had no digest before `up` pinned them, each with its pull policy.
 fn tags_of(workload: &Object) -> BTreeMap<String, PullPolicy> {
     let pod = templates::pod_of(workload).unwrap_or_default();
+    // `ProjectPins::new` has refused a Job whose pins are unreadable.
     let pinned = ImagePins::of_pod(pod.meta());
 
     let mut tags = BTreeMap::new();
     for (reference, policy) in images::of_spec(pod.spec()) {
         let image = without_digest(reference);
-        if !is_pinnable(reference) && pinned.get(image).is_none() {
+        if !is_pinnable(reference) && !pinned.as_ref().is_ok_and(|pins| pins.get(image).is_some()) {
             continue;
         }
 

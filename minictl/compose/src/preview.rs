@@ -1,15 +1,15 @@
 //! The result of `up --dry-run` and `down --dry-run`: what the command would do, as text or JSON.
 
+use minictl_core::args::JsonArgs;
+use minictl_core::console::{print, print_json, print_note};
+use minictl_core::error::CliError;
+use minictl_core::objects;
+use minictl_core::view::text;
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use serde::Serialize;
 
 use super::record;
-use crate::args::JsonArgs;
-use crate::console::{print, print_json, print_note};
-use crate::error::CliError;
-use crate::objects;
-use crate::view::text;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]

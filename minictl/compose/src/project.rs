@@ -8,12 +8,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use minictl_core::connection::ConnectionArgs;
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
 use minipod_compose::{ClusterFacts, ComposePlan, LocalEntry, LocalFiles, PinnedImages, object_name};
 use minipod_compose_file::{ComposeInputs, ComposeOptions, ComposeProblems, ComposeProject, MAX_FILE_BYTES};
-
-use crate::connection::ConnectionArgs;
-use crate::console::print_warning;
-use crate::error::CliError;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Project")]

@@ -3,6 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use minictl_core::commands::apply::LAST_APPLIED;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_note, print_stderr};
+use minictl_core::error::CliError;
+use minictl_core::network::address::read_pool;
+use minictl_core::network::view::publication::{self, short_list};
+use minictl_core::view::text;
 use minipod_api_types::{Service, ServiceType};
 use minipod_client::{ClientError, Query};
 use minipod_compose::ClusterPublishing;
@@ -16,13 +23,6 @@ use serde_json::Value;
 use super::changes::find_by_kind_and_name;
 use super::closing::accepts_external_traffic;
 use super::stored::service_of;
-use crate::commands::address::{read_pool, supports_publishing};
-use crate::commands::apply::LAST_APPLIED;
-use crate::connection::Connection;
-use crate::console::{print_note, print_stderr};
-use crate::error::CliError;
-use crate::view::publication::{self, short_list};
-use crate::view::text;
 
 /// The parts of the cluster that decide where a port is open.
 #[derive(Default)]
@@ -191,29 +191,15 @@ impl ClusterAddresses {
 }
 
 /// Why the cluster cannot restrict each of the planned Services that ask for it. Needs the project's namespace.
-pub async fn refusals(
-    connection: &Connection,
-    planned: &[&Object],
-    stored: &[Object],
-) -> Result<BTreeMap<String, String>, CliError> {
+pub async fn refusals(connection: &Connection, planned: &[&Object], stored: &[Object]) -> BTreeMap<String, String> {
     let mut refusals = BTreeMap::new();
-    let restricted: Vec<&&Object> =
-        planned.iter().filter(|service| Publication::is_chosen_by(service.meta())).collect();
-    if restricted.is_empty() {
-        return Ok(refusals);
-    }
-
-    // An older API server would store the annotations, and publish the Service everywhere.
-    let is_server_too_old = !supports_publishing(&connection.client).await?;
-    for service in restricted {
+    for service in planned.iter().filter(|service| Publication::is_chosen_by(service.meta())) {
         let name = service.meta().name.clone();
-        if is_server_too_old {
-            refusals.insert(name, "the API server is too old, so upgrade the cluster".to_owned());
-        } else if find_by_kind_and_name(stored, service).is_none_or(|old| !Publication::is_chosen_by(old.meta())) {
+        if find_by_kind_and_name(stored, service).is_none_or(|old| !Publication::is_chosen_by(old.meta())) {
             refusals.extend(refusal(connection, service, stored).await.map(|reason| (name, reason)));
         }
     }
-    Ok(refusals)
+    refusals
 }
 
 /// The reason why a dry run of this Service is rejected. The dry run of the whole project reports other errors.
@@ -285,7 +271,21 @@ mod tests {
     use super::super::closing::PortClosing;
     use super::super::tests::{patched, plan};
     use super::*;
-    use crate::view::publication::tests::node;
+    use minipod_proto::Resource;
+    use minipod_proto::v1::{NodeAddress, NodeNetwork};
+
+    /// A node with an agent. The first of its machine's addresses is its own.
+    fn node(name: &str, addresses: &[&str]) -> Node {
+        let mut node = Node::default();
+        name.clone_into(&mut node.meta_mut().name);
+
+        let machine_addresses = addresses.iter().map(|address| (*address).to_owned()).collect();
+        let status = node.status_mut();
+        status.levels.get_or_insert_default();
+        status.addresses = vec![NodeAddress { r#type: "InternalIP".into(), address: addresses[0].to_owned() }];
+        status.network = Some(Box::new(NodeNetwork { machine_addresses, ..NodeNetwork::default() }));
+        node
+    }
 
     /// The Services of a Compose service with these keys, as `up` stores them.
     fn services(keys: &str) -> Vec<Object> {
@@ -306,7 +306,7 @@ mod tests {
     const PRIVATE: &str = "ports: ['81:80'], x-minipod: {publish_on: minipod.dev/public=false}";
 
     fn home_and_cloud() -> ClusterAddresses {
-        let nodes = vec![node("home", "192.168.1.5", ""), node("cloud", "10.0.0.5 203.0.113.5", "")];
+        let nodes = vec![node("home", &["192.168.1.5"]), node("cloud", &["10.0.0.5", "203.0.113.5"])];
         ClusterAddresses { nodes: Some(nodes), pool: Pool::default() }
     }
 

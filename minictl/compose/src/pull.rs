@@ -4,6 +4,11 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_note, print_progress, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::images::view::short_digest;
+use minictl_core::view::text;
 use minipod_api_types::image_pins::{ImagePin, ImagePins};
 use minipod_api_types::image_updates::SCHEDULE;
 use minipod_client::ClientError;
@@ -15,11 +20,6 @@ use minipod_proto::v1::{Object, ResolveTagRequest};
 use super::changes::{ServiceSelection, is_workload};
 use super::pins::{ProjectPins, PullPolicy, SavedPins, WorkloadPins, differs};
 use super::{images, project, saved_pins, stored};
-use crate::connection::Connection;
-use crate::console::{print_note, print_progress, print_warning};
-use crate::error::CliError;
-use crate::view::images::short_digest;
-use crate::view::text;
 
 #[derive(Debug, Args)]
 pub struct ComposePullArgs {
@@ -182,7 +182,7 @@ impl TagResolver<'_> {
         Ok(pin)
     }
 
-    /// Without the flag, `pull_policy: always` still works on an older cluster and for a restricted role.
+    /// Without the flag, `pull_policy: always` still works for a restricted role.
     async fn resolve_for_up(
         &mut self,
         workload: &Object,
@@ -195,7 +195,7 @@ impl TagResolver<'_> {
                 Ok(pin) => {
                     resolved.0.insert(image, pin);
                 }
-                Err(error @ (ClientError::Unsupported { .. } | ClientError::Denied { .. })) if flag.is_none() => {
+                Err(error @ ClientError::Denied { .. }) if flag.is_none() => {
                     print_warning!("{error}");
                 }
                 Err(error @ ClientError::Refused { .. }) => {

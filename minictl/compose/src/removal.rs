@@ -2,17 +2,17 @@
 
 use std::fmt;
 
+use minictl_core::error::CliError;
+use minictl_core::objects;
 use minipod_compose::{DeclaredClaim, NODE_CLAIM, object_name};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, claims, host_paths, templates};
 
 use super::changes::{claims_of, is_workload};
 use super::closing::accepts_external_traffic;
-use super::origin::{ClaimContent, ObjectOrigin};
+use super::origin::ClaimContent;
 use super::scope::ProjectScope;
 use super::stored::service_of;
-use crate::error::CliError;
-use crate::objects;
 
 /// The stateless objects that `down` removes.
 #[derive(Default)]
@@ -97,6 +97,7 @@ pub enum KeepReason {
     Undeclared,
     OtherVolume,
     Unrecorded,
+    UnreadableOrigin,
     UsedBy(String),
 }
 
@@ -109,6 +110,7 @@ impl fmt::Display for KeepReason {
             KeepReason::Undeclared => "no service of the given files and profiles declares it",
             KeepReason::OtherVolume => "it was created for a volume with another key or name",
             KeepReason::Unrecorded => "it has no record of its project and volume, and its name is ambiguous",
+            KeepReason::UnreadableOrigin => "the record of its project and volume is unreadable",
             KeepReason::UsedBy(user) => return write!(out, "{user} still uses it"),
         })
     }
@@ -117,9 +119,10 @@ impl fmt::Display for KeepReason {
 /// `None` if `down --volumes` deletes the PVC. `remaining` are the pods and workloads that are left in the namespace.
 pub fn reason_to_keep(scope: &ProjectScope, claim: &Object, remaining: &[Object]) -> Option<KeepReason> {
     let name = &claim.meta().name;
-    let content = ClaimContent::stored_in(claim);
+    let content = scope.content_of(claim);
 
     let reason = match scope.claims.get(name) {
+        _ if scope.has_unreadable_origin(claim) => KeepReason::UnreadableOrigin,
         None if name == NODE_CLAIM || stands_for_host_paths(claim) => KeepReason::HostPaths,
         Some(DeclaredClaim::External) => KeepReason::External,
         declared if declared == Some(&DeclaredClaim::Directory) || content == Some(ClaimContent::Directory) => {
@@ -138,7 +141,7 @@ fn stands_for_host_paths(claim: &Object) -> bool {
 }
 
 fn was_declared_at_last_up(scope: &ProjectScope, claim: &str) -> bool {
-    scope.stored.iter().filter_map(ObjectOrigin::read).any(|origin| origin.volumes.contains(claim))
+    scope.stored.iter().filter_map(|object| scope.origin_of(object)).any(|origin| origin.volumes.contains(claim))
 }
 
 /// A hyphen in a name may stand for an underscore. A PVC without the annotation that records its source project then

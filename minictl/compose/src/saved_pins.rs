@@ -3,16 +3,17 @@
 //!
 //! The ConfigMap lacks the project's label, so that `up` and `down` do not remove it as obsolete.
 
+use minictl_core::connection::Connection;
+use minictl_core::console::print_warning;
+use minictl_core::error::{CliError, if_found};
+use minictl_core::volumes::operations;
+use minictl_core::waiting;
 use minipod_client::{ClientError, DeleteOptions, Query};
 use minipod_proto::v1::{ConfigMap, Object};
 use minipod_proto::{Kind, Resource};
 
 use super::changes::is_workload;
 use super::pins::{ProjectPins, SavedPins};
-use crate::connection::Connection;
-use crate::console::print_warning;
-use crate::error::{CliError, if_found};
-use crate::{operations, waiting};
 
 const NAME: &str = "minipod.compose-images";
 
@@ -45,7 +46,7 @@ pub async fn read<'a>(
         saved.insert(workload, pins);
     }
 
-    Ok(ProjectPins::new(stored, &sets, saved))
+    Ok(ProjectPins::new(stored, &sets, saved)?)
 }
 
 /// Saves the versions of the workloads among `removed`, so that they return with the same ones. A failure is only a

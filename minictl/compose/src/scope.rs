@@ -5,18 +5,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use minictl_core::error::CliError;
+use minictl_core::objects;
 use minipod_api_types::NetworkPolicy;
 use minipod_compose::data_layout::IMAGE_VOLUME_OF;
 use minipod_compose::{ComposePlan, DeclaredClaim, declared_claims, object_name};
 use minipod_compose_file::ComposeProject;
+use minipod_proto::annotation_record::AnnotationRecord;
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, Resource, templates};
 
+use super::annotations;
 use super::changes::{ServiceSelection, claims_of, find_by_kind_and_name, is_workload};
 use super::origin::{ClaimContent, ObjectOrigin};
 use super::stored::service_of;
-use crate::error::CliError;
-use crate::objects;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OrphanPolicy {
@@ -43,6 +45,10 @@ pub struct ProjectScope<'a> {
     pub policy: OrphanPolicy,
     pub claims: BTreeMap<String, DeclaredClaim>,
     origin: ObjectOrigin,
+    /// The origins of the stored objects, by [`objects::name`].
+    origins: BTreeMap<String, ObjectOrigin>,
+    /// The objects whose origin is unreadable. Only [`Self::for_service_removal`] admits any.
+    unreadable: BTreeSet<String>,
     /// The label values of the declared services, including those of inactive profiles.
     services: BTreeSet<String>,
     /// The directories that this checkout had before it was moved, or that it has on other machines.
@@ -51,34 +57,85 @@ pub struct ProjectScope<'a> {
 }
 
 impl<'a> ProjectScope<'a> {
-    /// `exists` reports whether a file exists on this machine. Fails if another project occupies the namespace.
+    /// `exists` reports whether a file exists on this machine. Fails if another project occupies the namespace, or if
+    /// an origin is unreadable.
     pub fn new(
         project: &ComposeProject,
         stored: &'a [Object],
         policy: OrphanPolicy,
         exists: impl Fn(&Path) -> bool,
     ) -> Result<Self, CliError> {
-        check_project_name(&project.name, stored)?;
+        Self::read(project, stored, policy, exists, |_, _| true)
+    }
 
+    /// Like [`Self::new`], for a `down` that keeps all volumes. It accepts an unreadable origin that cannot change what
+    /// is removed.
+    pub fn for_service_removal(
+        project: &ComposeProject,
+        stored: &'a [Object],
+        policy: OrphanPolicy,
+        exists: impl Fn(&Path) -> bool,
+    ) -> Result<Self, CliError> {
+        Self::read(project, stored, policy, exists, Self::removal_depends_on)
+    }
+
+    fn removal_depends_on(&self, object: &Object) -> bool {
+        // `my_app` and `my-app` share a namespace, and only an origin tells them apart.
+        let may_be_other_project = self.origins.is_empty() && object_name(&self.origin.project).contains('-');
+        let is_never_removed = matches!(object.kind_of(), Some(Kind::PersistentVolumeClaim | Kind::BackupPlan));
+        let is_decided_otherwise = self.declares_service_of(object)
+            || (object.kind_of() == Some(Kind::NetworkPolicy) && service_of(object.meta()).is_none())
+            || self.policy == OrphanPolicy::Remove
+            || !self.has_files();
+
+        may_be_other_project || !(is_never_removed || is_decided_otherwise)
+    }
+
+    fn read(
+        project: &ComposeProject,
+        stored: &'a [Object],
+        policy: OrphanPolicy,
+        exists: impl Fn(&Path) -> bool,
+        needs_origin: impl Fn(&Self, &Object) -> bool,
+    ) -> Result<Self, CliError> {
         let names = project.services.keys().chain(&project.inactive_services);
         let mut scope = ProjectScope {
             stored,
             policy,
-            claims: claims_of_project(project, stored),
+            claims: BTreeMap::new(),
             origin: ObjectOrigin::of_project(project),
+            origins: BTreeMap::new(),
+            unreadable: BTreeSet::new(),
             services: names.map(|name| object_name(name)).collect(),
             former_directories: BTreeSet::new(),
             orphans: BTreeSet::new(),
         };
+
+        let mut errors = Vec::new();
+        for object in stored {
+            match annotations::read::<ObjectOrigin>(object) {
+                Ok(origin) => scope.origins.extend(origin.map(|origin| (objects::name(object), origin))),
+                Err(error) => errors.push((object, error)),
+            }
+        }
+        for (object, error) in errors {
+            if needs_origin(&scope, object) {
+                return Err(error);
+            }
+            scope.unreadable.insert(objects::name(object));
+        }
+
+        scope.check_project_name()?;
+        scope.claims = scope.claims_of_project(project);
 
         // Nearly every file is called compose.yaml. So one in another directory counts as the same file only if it
         // shares a service with this one, and is no longer there.
         scope.former_directories = stored
             .iter()
             .filter(|object| is_workload(object) && scope.declares_service_of(object))
-            .filter_map(ObjectOrigin::read)
+            .filter_map(|object| scope.origin_of(object))
             .filter(|origin| !origin.paths().iter().all(|path| exists(path)))
-            .map(|origin| origin.directory)
+            .map(|origin| origin.directory.clone())
             .collect();
 
         scope.orphans = stored
@@ -87,6 +144,52 @@ impl<'a> ProjectScope<'a> {
             .filter_map(|object| service_of(object.meta()))
             .collect();
         Ok(scope)
+    }
+
+    /// Fails if the objects belong to a different project. An origin whose project maps to another namespace does not
+    /// count: that object came from a restore, and the user has reassigned it.
+    fn check_project_name(&self) -> Result<(), CliError> {
+        let name = &self.origin.project;
+        let namespace = object_name(name);
+        let mut recorded = self.origins.values().map(|origin| &origin.project);
+        let Some(other) = recorded.find(|other| *other != name && object_name(other) == namespace) else {
+            return Ok(());
+        };
+
+        Err(CliError::failed(
+            format!("the namespace {namespace} belongs to the project {other}, not to {name}"),
+            format!("nothing was changed. If you mean that project, add `-p {other}`; otherwise choose another name"),
+        ))
+    }
+
+    /// The PVCs that the files declare. That includes the existing ones for the `VOLUME`s of their services' images.
+    fn claims_of_project(&self, project: &ComposeProject) -> BTreeMap<String, DeclaredClaim> {
+        let identity = |claim: &Object| self.origin_of(claim).and_then(ObjectOrigin::volume_identity);
+        let existing = self.stored_claims().map(|claim| (claim.meta().name.clone(), identity(claim)));
+
+        let mut claims = declared_claims(project, &existing.collect());
+        for claim in self.stored_claims() {
+            if image_volume_owner(claim).is_some_and(|service| project.services.contains_key(service)) {
+                claims.entry(claim.meta().name.clone()).or_insert(DeclaredClaim::Anonymous);
+            }
+        }
+
+        claims
+    }
+
+    /// The origin of a stored object.
+    pub fn origin_of(&self, object: &Object) -> Option<&ObjectOrigin> {
+        self.origins.get(&objects::name(object))
+    }
+
+    pub fn has_unreadable_origin(&self, object: &Object) -> bool {
+        self.unreadable.contains(&objects::name(object))
+    }
+
+    /// What a stored PVC contains.
+    pub fn content_of(&self, claim: &Object) -> Option<ClaimContent> {
+        let recorded = self.origin_of(claim).and_then(|origin| origin.content.clone());
+        recorded.or_else(|| ClaimContent::guessed_from(&claim.meta().name))
     }
 
     /// False if the command has only the project's name. It then covers the objects of all files, as in Docker.
@@ -103,7 +206,7 @@ impl<'a> ProjectScope<'a> {
         if !self.has_files() {
             return true;
         }
-        let Some(origin) = ObjectOrigin::read(object).filter(|origin| !origin.has_piped_file()) else { return false };
+        let Some(origin) = self.origin_of(object).filter(|origin| !origin.has_piped_file()) else { return false };
 
         origin.paths().is_subset(&self.origin.paths())
             || (self.former_directories.contains(&origin.directory) && origin.files.is_subset(&self.origin.files))
@@ -142,9 +245,9 @@ impl<'a> ProjectScope<'a> {
 
     fn describe_orphan(&self, service: &str) -> String {
         let mut own = self.stored.iter().filter(|object| service_of(object.meta()) == Some(service));
-        match own.find_map(ObjectOrigin::read) {
+        match own.find_map(|object| self.origin_of(object)) {
             Some(origin) => {
-                format!("{service} (from {} in {})", Vec::from_iter(origin.files).join(" + "), origin.directory)
+                format!("{service} (from {} in {})", Vec::from_iter(origin.files.clone()).join(" + "), origin.directory)
             }
             None => format!("{service} (no record of its files)"),
         }
@@ -192,7 +295,7 @@ impl<'a> ProjectScope<'a> {
     /// Whether a new workload may be the orphan under another name. A renamed database must not run twice.
     fn may_be_renamed(&self, orphan: &Object, new: &Object) -> bool {
         !claims_of(new).is_disjoint(&claims_of(orphan))
-            && ObjectOrigin::read(orphan).is_none_or(|origin| !origin.files.is_disjoint(&self.origin.files))
+            && self.origin_of(orphan).is_none_or(|origin| !origin.files.is_disjoint(&self.origin.files))
     }
 
     /// Adds the origin annotation (the source project and files) to each planned object.
@@ -201,8 +304,10 @@ impl<'a> ProjectScope<'a> {
         let image_volumes: BTreeSet<String> = of_images.map(|planned| planned.object.meta().name.clone()).collect();
 
         for planned in &mut plan.objects {
-            if let Some(origin) = self.origin_for(&planned.object, &image_volumes) {
-                origin.write(&mut planned.object);
+            if let Some(origin) = self.origin_for(&planned.object, &image_volumes)
+                && let Some(meta) = planned.object.meta_mut()
+            {
+                origin.write(meta);
             }
         }
     }
@@ -219,14 +324,14 @@ impl<'a> ProjectScope<'a> {
                 let of_image = image_volumes.contains(&planned.meta().name).then_some(ClaimContent::AnonymousVolume);
                 origin.content = self.declared_content(&planned.meta().name).or(of_image);
                 if origin.content != Some(ClaimContent::Directory) {
-                    let by_name = || ClaimContent::stored_in(planned);
-                    origin.content = old.and_then(ClaimContent::stored_in).or(origin.content).or_else(by_name);
+                    let by_name = || ClaimContent::guessed_from(&planned.meta().name);
+                    origin.content = old.and_then(|old| self.content_of(old)).or(origin.content).or_else(by_name);
                 }
             }
             Kind::BackupPlan => {
                 // A second file can change the backup schedule, but must not become entitled to remove it.
-                let first = old.filter(|old| !self.is_source_of(old)).and_then(ObjectOrigin::read);
-                origin = first.unwrap_or(origin);
+                let first = old.filter(|old| !self.is_source_of(old)).and_then(|old| self.origin_of(old));
+                origin = first.cloned().unwrap_or(origin);
             }
             _ => {
                 origin.volumes = claims_of(planned);
@@ -247,7 +352,8 @@ impl<'a> ProjectScope<'a> {
     /// Whether the files declare this PVC as their own volume, and no existing PVC of that name is recorded as holding
     /// something else.
     pub fn declares_as_stored(&self, claim: &str) -> bool {
-        let stored = self.stored_claims().find(|stored| stored.meta().name == claim).and_then(ClaimContent::stored_in);
+        let stored =
+            self.stored_claims().find(|stored| stored.meta().name == claim).and_then(|stored| self.content_of(stored));
 
         match self.declared_content(claim) {
             None | Some(ClaimContent::Directory) => false,
@@ -256,37 +362,9 @@ impl<'a> ProjectScope<'a> {
     }
 }
 
-/// The PVCs that the files declare. That includes the existing ones for the `VOLUME`s of their services' images.
-fn claims_of_project(project: &ComposeProject, stored: &[Object]) -> BTreeMap<String, DeclaredClaim> {
-    let stored_claims = || stored.iter().filter(|object| object.kind_of() == Some(Kind::PersistentVolumeClaim));
-    let existing = stored_claims().map(|claim| (claim.meta().name.clone(), ClaimContent::volume_identity(claim)));
-
-    let mut claims = declared_claims(project, &existing.collect());
-    for claim in stored_claims() {
-        if image_volume_owner(claim).is_some_and(|service| project.services.contains_key(service)) {
-            claims.entry(claim.meta().name.clone()).or_insert(DeclaredClaim::Anonymous);
-        }
-    }
-
-    claims
-}
-
 /// The service for whose image's `VOLUME` a PVC was created.
 fn image_volume_owner(claim: &Object) -> Option<&String> {
     claim.meta().annotations.get(IMAGE_VOLUME_OF)
-}
-
-/// Fails if the objects belong to a different project. An origin annotation whose project maps to another namespace
-/// does not count: that object came from a restore, and the user has reassigned it.
-fn check_project_name(name: &str, stored: &[Object]) -> Result<(), CliError> {
-    let namespace = object_name(name);
-    let mut recorded = stored.iter().filter_map(ObjectOrigin::read).map(|origin| origin.project);
-    let Some(other) = recorded.find(|other| other != name && object_name(other) == namespace) else { return Ok(()) };
-
-    Err(CliError::failed(
-        format!("the namespace {namespace} belongs to the project {other}, not to {name}"),
-        format!("nothing was changed. If you mean that project, add `-p {other}`; otherwise choose another name"),
-    ))
 }
 
 /// Whether `policy` is a network policy that selects the pods of `workload`.

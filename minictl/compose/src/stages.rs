@@ -5,6 +5,12 @@
 
 use std::time::Duration;
 
+use minictl_core::container_states::{is_running, statuses, terminated_state};
+use minictl_core::fields;
+use minictl_core::rollouts::view::guarded_rollout;
+use minictl_core::rollouts::view::progress::{self, UpdateProgress};
+use minictl_core::view::pod_problem;
+use minictl_core::waiting::WatchedObjects;
 use minipod_api_types::Deployment;
 use minipod_compose_file::DependencyCondition;
 use minipod_diagnosis::{Cause, Context, Diagnosis, diagnose, diagnose_containers};
@@ -17,11 +23,6 @@ use minipod_proto::{Kind, Phase, Resource, claims, templates};
 use super::changes::{ServiceGroup, claims_of, job_failure};
 use super::exits::RequestedStart;
 use super::stored::service_of;
-use crate::container_states::{is_running, statuses, terminated_state};
-use crate::fields;
-use crate::view::progress::{self, UpdateProgress};
-use crate::view::{guarded_rollout, why};
-use crate::waiting::WatchedObjects;
 
 /// How long a Job may be blocked. Rollouts have the same limit.
 const MAX_BLOCKED_TIME: Duration = Duration::from_secs(30);
@@ -50,16 +51,17 @@ impl WatchedProject {
         self.pods.by_name.values().filter_map(|pod| pod.as_pod())
     }
 
-    /// The pods of a workload's newest revision that are not terminating.
+    /// The pods of a workload's newest revision that are not terminating. None while its verdict is unreadable.
     pub fn pods_of<'a>(&'a self, workload: &'a Object) -> impl Iterator<Item = &'a Pod> {
         let meta = workload.meta();
         let verdict = ReleaseVerdict::of(workload.meta());
         self.all_pods().filter(move |pod| {
             let Some(owner) = pod.meta().controller().filter(|_| !pod.is_terminating()) else { return false };
             match &verdict {
-                Some(verdict) => owner.name == verdict.set,
-                None if workload.kind_of() == Some(Kind::Job) => owner.uid == meta.uid,
-                None => service_of(pod.meta()) == Some(meta.name.as_str()),
+                Ok(Some(verdict)) => owner.name == verdict.set,
+                Ok(None) if workload.kind_of() == Some(Kind::Job) => owner.uid == meta.uid,
+                Ok(None) => service_of(pod.meta()) == Some(meta.name.as_str()),
+                Err(_) => false,
             }
         })
     }
@@ -277,6 +279,11 @@ fn of_job(job: &Object, pods: &[&Pod], project: &WatchedProject, blocked_for: Du
 }
 
 fn of_deployment(object: &Object, applied: &AppliedGroup, pods: &[&Pod], waited: Duration) -> GroupStage {
+    let phase = match ReleaseVerdict::of(object.meta()) {
+        Ok(verdict) => verdict.map(|verdict| verdict.phase),
+        Err(error) => return GroupStage::Failed(error.to_string()),
+    };
+
     let Deployment { spec, status, .. } = Deployment::of(object);
     let is_seen = status.observed_generation >= object.meta().generation
         && !guarded_rollout::awaits_changes(object)
@@ -286,7 +293,6 @@ fn of_deployment(object: &Object, applied: &AppliedGroup, pods: &[&Pod], waited:
         return GroupStage::Starting("starts".to_owned());
     }
 
-    let phase = ReleaseVerdict::of(object.meta()).map(|verdict| verdict.phase);
     let is_released = phase.is_none_or(|phase| phase == ReleasePhase::Released);
     let sleep = Sleeping::of(&object.to_json()["status"]).map(|sleeping| sleeping.state);
     if is_released && sleep.is_some_and(|state| state.is_asleep() || state.is_stopping()) {
@@ -353,7 +359,7 @@ pub fn may_roll_back(deployment: &Object) -> bool {
 /// Whether only an observation period remains that could not roll anything back, and all containers passed their probes
 /// without a restart. An observation period that the file requests is never skipped.
 fn can_skip_observation(deployment: &Object, pods: &[&Pod]) -> bool {
-    let Some(verdict) = ReleaseVerdict::of(deployment.meta()) else { return false };
+    let Ok(Some(verdict)) = ReleaseVerdict::of(deployment.meta()) else { return false };
     let Deployment { spec, status, .. } = Deployment::of(deployment);
     let has_passed = |pod: &&Pod| {
         let is_proof = |state: &ContainerStatus| {
@@ -383,19 +389,19 @@ fn under_way(pods: &[&Pod], state: String) -> GroupStage {
 }
 
 fn repeated_failure(pods: &[&Pod]) -> Option<GroupStage> {
-    pods.iter().find_map(|pod| why::pod_line(pod, &failing_container(pod)?)).map(GroupStage::Failed)
+    pods.iter().find_map(|pod| pod_problem::pod_line(pod, &failing_container(pod)?)).map(GroupStage::Failed)
 }
 
 /// The failure of a container that is not restarted.
 fn final_failure(pods: &[&Pod]) -> Option<GroupStage> {
     pods.iter().find_map(|pod| {
         let diagnosis = Some(diagnose(pod, &Context::default())).filter(Diagnosis::stays_exited)?;
-        why::pod_line(pod, &diagnosis).map(GroupStage::Failed)
+        pod_problem::pod_line(pod, &diagnosis).map(GroupStage::Failed)
     })
 }
 
 fn pod_problem(pods: &[&Pod]) -> Option<String> {
-    why::first_problem(pods.iter().copied())
+    pod_problem::first_problem(pods.iter().copied())
 }
 
 /// A container that keeps an unready pod failing. A controller acts on that only during a rollout.

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_note, print_progress};
+use minictl_core::error::{CliError, if_found};
+use minictl_core::{objects, waiting};
 use minipod_client::{ClientError, DeleteOptions, Query};
 use minipod_compose::{ComposePlan, PROJECT_LABEL, REMOVABLE_KINDS, SERVICE_LABEL};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Object, ObjectMeta};
-
-use crate::connection::Connection;
-use crate::console::{print_note, print_progress};
-use crate::error::{CliError, if_found};
-use crate::{objects, waiting};
 
 /// All objects with the project's label.
 pub fn query(namespace: &str) -> Query {

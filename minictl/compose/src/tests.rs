@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use minictl_core::objects;
 use minipod_api_types::image_pins::{ImagePin, ImagePins};
 use minipod_compose::{ComposePlan, LocalEntry, LocalFiles, PinnedImages};
 use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
@@ -22,7 +23,6 @@ use super::images::{ImageOrigin, ImageOriginInputs, architectures_for};
 use super::pins::{ProjectPins, SavedPins};
 use super::scope::{OrphanPolicy, ProjectScope};
 use super::stages::{AppliedGroup, GroupStage, WatchedProject, after_apply, before_apply};
-use crate::objects;
 
 const DB: &str = "db: {image: db, volumes: ['data:/data']}";
 const MIGRATE: &str = "migrate: {image: app, depends_on: [db]}";
@@ -247,8 +247,7 @@ fn a_deployment_has_the_stage_of_its_rollout() {
         ("GoingBack", [2, 1, 1, 1], &none, ("db-2", &running), "Starting"),
         ("RolledBack", [2, 1, 1, 1], &none, ("db-1", &running), "Failed"),
     ] {
-        let annotations =
-            json!({guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: json!({"phase": phase, "set": "db-2"}).to_string()});
+        let annotations = json!({guarded_rollouts::RELEASE: guarded_rollouts::GUARDED, guarded_rollouts::RECORD: json!({"phase": phase, "set": "db-2"}).to_string()});
         let status = json!({
             "observedGeneration": seen, "replicas": all, "updatedReplicas": all, "readyReplicas": ready,
             "availableReplicas": available, "conditions": conditions,
@@ -273,7 +272,7 @@ fn a_deployment_has_the_stage_of_its_rollout() {
 /// The Deployment `db` with one pod of the ReplicaSet `db-2`.
 fn in_rollout(service: &str, record: &Value, ready: i64) -> Object {
     let patch = json!({
-        "metadata": {"annotations": {guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: record.to_string()}},
+        "metadata": {"annotations": {guarded_rollouts::RELEASE: guarded_rollouts::GUARDED, guarded_rollouts::RECORD: record.to_string()}},
         "spec": {"replicas": 1, "progressDeadlineSeconds": 70},
         "status": {"replicas": 1, "updatedReplicas": 1, "readyReplicas": ready},
     });
@@ -386,7 +385,7 @@ fn a_job_runs_again_only_for_another_digest() {
         ("sha256:17", true, "app@sha256:17"),
     ] {
         let mut plan = plan(&services);
-        let known = ProjectPins::new(&stored, &[], SavedPins::new());
+        let known = ProjectPins::new(&stored, &[], SavedPins::new()).expect("readable pins");
         let mut planned = plan.objects.iter_mut().map(|planned| &mut planned.object);
         let job = planned.find(|object| object.kind_of() == Some(Kind::Job)).expect("a Job");
 

@@ -8,16 +8,18 @@
 mod checks;
 mod deploy;
 mod dry_run;
-mod legacy;
 mod planner;
 mod prepare;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
+use minictl_core::args::{JsonArgs, duration_or_unlimited};
+use minictl_core::connection::Connection;
+use minictl_core::console::PROGRESS_ON_STDERR;
+use minictl_core::error::CliError;
 use minipod_compose::ComposePlan;
 use minipod_compose_file::{ComposeOptions, ComposeProject};
 use minipod_proto::v1::Object;
@@ -32,11 +34,7 @@ use super::images::ImageArgs;
 use super::notes::{self, NoteArgs};
 use super::pins::PullPolicy;
 use super::scope::{OrphanPolicy, ProjectScope};
-use super::{project, stored};
-use crate::args::{JsonArgs, duration_or_unlimited};
-use crate::connection::Connection;
-use crate::console::PROGRESS_ON_STDERR;
-use crate::error::CliError;
+use super::{annotations, project, record, stored};
 
 /// The default of `--wait-timeout`.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -120,11 +118,14 @@ async fn bring_up(connection: &Connection, project: ComposeProject, options: &Co
     let loaded = LoadedProject::read(connection, project, options).await?;
     let scope = loaded.scope(options)?;
     let context = loaded.context(connection, &scope, options);
+    // The record is written last, so an unreadable one must be found now.
+    record::read(connection, context.namespace, true).await?;
 
     let prepared = Box::pin(PreparedProject::gather(&context, options.settings())).await;
     let prepared = prepared.inspect_err(|_| deploy::warn_of_unclosed_ports(&context))?;
     notes::print(&prepared.plan, options.notes.detail());
     prepared.report(&context);
+    prepared.check_recreations(&context).inspect_err(|_| deploy::warn_of_unclosed_ports(&context))?;
 
     let accepted = Box::pin(prepared.check(&context)).await;
     let accepted = accepted.inspect_err(|_| deploy::warn_of_unclosed_ports(&context))?;
@@ -133,7 +134,7 @@ async fn bring_up(connection: &Connection, project: ComposeProject, options: &Co
     if options.dry_run {
         return dry_run::preview(&context, &prepared, &accepted).await?.print(options.output);
     }
-    dry_run::warn_about_emptied_paths(&context, &prepared);
+    dry_run::warn_about_emptied_paths(&context, &prepared)?;
     Box::pin(deploy::run(&context, prepared)).await
 }
 
@@ -163,7 +164,6 @@ struct LoadedProject {
     outline: ComposePlan,
     choice: ServiceSelection,
     stored: Vec<Object>,
-    missing_features: BTreeSet<String>,
 }
 
 impl LoadedProject {
@@ -172,12 +172,10 @@ impl LoadedProject {
         let choice = ServiceSelection::new(&outline, &options.services, !options.no_deps);
 
         let is_planned = |kind| outline.objects.iter().any(|planned| planned.object.kind_of() == Some(kind));
-        let (stored, missing_features) = tokio::join!(
-            stored::list(connection, &outline.namespace, is_planned),
-            connection.client.missing_features()
-        );
+        let stored = stored::list(connection, &outline.namespace, is_planned).await?;
+        annotations::check_all(&stored)?;
 
-        Ok(LoadedProject { stored: stored?, missing_features: missing_features?, project, outline, choice })
+        Ok(LoadedProject { project, outline, choice, stored })
     }
 
     fn scope(&self, options: &ComposeUpArgs) -> Result<ProjectScope<'_>, CliError> {
@@ -199,7 +197,6 @@ impl LoadedProject {
             choice: &self.choice,
             stored: &self.stored,
             scope,
-            missing_features: &self.missing_features,
             is_dry_run: options.dry_run,
             is_forced: options.force_recreate,
             timeout: options.wait_timeout.unwrap_or(WAIT_TIMEOUT),

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use minipod_api_types::inactive::TOKEN_SECRET;
 use minipod_api_types::rollout_sources::SourceName;
 use minipod_api_types::{Job, JobCondition, ReclaimPolicy, StatefulSet, template};
+use minipod_proto::accounts::TOKEN_SECRET;
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::claims::Directory;
 use minipod_proto::data_kinds::BackupPlan;
 use minipod_proto::v1::{Object, PersistentVolumeClaim, object};
@@ -56,24 +57,24 @@ pub enum ClaimStep {
     LacksObject,
 }
 
-pub fn claim_step(inputs: ClaimRestoreInputs<'_>) -> ClaimStep {
+pub fn claim_step(inputs: ClaimRestoreInputs<'_>) -> Result<ClaimStep, RecordError> {
     let ClaimRestoreInputs { saved, has_data, is_excluded, existing, overwrites } = inputs;
     if saved.or(existing).is_some_and(minipod_volume_binding::removal::is_scratch) {
-        return ClaimStep::Ephemeral;
+        return Ok(ClaimStep::Ephemeral);
     }
 
-    match (existing, saved) {
-        (Some(claim), _) if has_data && (needs_data(claim) || overwrites) => ClaimStep::Fill,
-        (Some(claim), _) if needs_data(claim) => ClaimStep::LacksData,
+    Ok(match (existing, saved) {
+        (Some(claim), _) if has_data && (needs_data(claim)? || overwrites) => ClaimStep::Fill,
+        (Some(claim), _) if needs_data(claim)? => ClaimStep::LacksData,
         (Some(_), _) => ClaimStep::Keep,
         (None, None) => ClaimStep::LacksObject,
         (None, Some(_)) if has_data => ClaimStep::CreateAndFill,
-        (None, Some(claim)) if !had_data(claim) => ClaimStep::CreateEmpty,
-        (None, Some(claim)) if needs_data(claim) => ClaimStep::LacksData,
+        (None, Some(claim)) if !had_data(claim)? => ClaimStep::CreateEmpty,
+        (None, Some(claim)) if needs_data(claim)? => ClaimStep::LacksData,
         (None, Some(claim)) if !claim.is_directory() => ClaimStep::BindAgain,
         (None, Some(_)) if is_excluded => ClaimStep::CreateExcluded,
         (None, Some(_)) => ClaimStep::LacksData,
-    }
+    })
 }
 
 /// Whether a PersistentVolume retains its data and has not been bound to a different PVC since the backup.
@@ -88,13 +89,13 @@ pub fn is_deleted(claim: &PersistentVolumeClaim) -> bool {
     claim.meta().deletion_timestamp.is_some()
 }
 
-pub fn needs_data(claim: &PersistentVolumeClaim) -> bool {
-    claim.is_lost() || claim.data().awaits_restore
+pub fn needs_data(claim: &PersistentVolumeClaim) -> Result<bool, RecordError> {
+    Ok(claim.data()?.awaits_restore || claim.is_lost())
 }
 
-fn had_data(claim: &PersistentVolumeClaim) -> bool {
+fn had_data(claim: &PersistentVolumeClaim) -> Result<bool, RecordError> {
     let has_place = claim.node().is_some() || !claim.volume_name().is_empty();
-    needs_data(claim) || (has_place && claim.directory() != Directory::NotMade)
+    Ok(needs_data(claim)? || (has_place && claim.directory() != Directory::NotMade))
 }
 
 /// Whether a restore creates this object after the namespace and the PVCs. It skips objects that controllers recreate,
@@ -177,7 +178,7 @@ mod tests {
         claim.meta_mut().name = "o-cache".to_owned();
         match state {
             "none" => return None,
-            "awaiting" => claim.change_data(|data| data.awaits_restore = true),
+            "awaiting" => claim.change_data(|data| data.awaits_restore = true).expect("readable"),
             "bound" | "failed" | "lost" => {
                 claim.bind("a");
                 if state == "lost" { claim.mark_lost() } else { claim.mark_made() }
@@ -218,7 +219,7 @@ mod tests {
                 existing: in_cluster.as_ref(),
                 overwrites,
             };
-            assert_eq!(claim_step(inputs), want, "{saved} {existing}");
+            assert_eq!(claim_step(inputs), Ok(want), "{saved} {existing}");
         }
     }
 

@@ -4,8 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use minictl_core::console::{print_note, print_progress, print_stderr, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::view::text;
+use minictl_core::volumes::operations;
+use minictl_core::volumes::recreation;
+use minictl_core::waiting;
 use minipod_client::{ClientError, Query};
 use minipod_compose::{NODE_CLAIM, PROJECT_LABEL, is_bind_mount_name};
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::data_kinds::{RestoreSpec, RestoredClaim};
 use minipod_proto::deleted_volumes::ERASE_ON_DELETE;
 use minipod_proto::v1::{BackupSummary, Node, Object, PersistentVolumeClaim, Time};
@@ -19,10 +26,6 @@ use super::objects::{self, FailureCounter};
 use super::sources::{self, ClaimSource};
 use super::volume_data::GroupRestore;
 use super::{RestoreRun, sanitize, test_restore};
-use crate::console::{print_note, print_progress, print_stderr, print_warning};
-use crate::error::CliError;
-use crate::view::text;
-use crate::{operations, waiting};
 
 /// How long the API server may take to notice that a PVC's node was deleted, or is back with the PVC's directory.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,6 +55,8 @@ struct DecidedClaim<'a> {
     saved: Option<PersistentVolumeClaim>,
     existing: Option<PersistentVolumeClaim>,
     step: ClaimStep,
+    /// Whether `existing` has data.
+    has_data: bool,
 }
 
 /// The state of the PVCs after [`NamespaceClaims::prepare`].
@@ -113,7 +118,7 @@ impl<'a> NamespaceClaims<'a> {
                 let from = if source.copy.name == name { String::new() } else { source.copy.name.clone() };
                 let fill = groups.entry(source.instant()).or_insert_with(|| self.empty_fill(source));
                 fill.spec.claims.push(RestoredClaim { name: name.to_owned(), from });
-                fill.replaces_data |= claim.existing.as_ref().is_some_and(|claim| !choice::needs_data(claim));
+                fill.replaces_data |= claim.has_data;
                 fill.has_host_paths |= !source.copy.host_paths.is_empty();
                 prepared.created.extend(claim.existing.is_none().then(|| name.to_owned()));
             } else if claim.step == ClaimStep::Keep {
@@ -137,7 +142,7 @@ impl<'a> NamespaceClaims<'a> {
         for name in present.items.iter().map(|claim| claim.meta().name.as_str()) {
             if has_mounts(name) && source.backup.claims.iter().all(|copy| copy.name != name) {
                 print_warning!(
-                    "claim {} has mounted paths that backup {} lacks. Services that use it keep its data beside the \
+                    "PVC {} has mounted paths that backup {} lacks. Services that use it keep its data beside the \
                      restored volumes. See: minictl compose data",
                     self.key(name),
                     text::line(&source.backup.name)
@@ -169,12 +174,13 @@ impl<'a> NamespaceClaims<'a> {
 
     async fn decide(&self, mut wanted: WantedClaim<'a>) -> Result<DecidedClaim<'a>, CliError> {
         let existing = self.existing(wanted).await?;
-        let is_replaced = self.run.overwrites && existing.as_ref().is_some_and(|claim| !choice::needs_data(claim));
+        let has_data = existing.as_ref().map(choice::needs_data).transpose()? == Some(false);
+        let is_replaced = self.run.overwrites && has_data;
         if let Some(source) = wanted.source.filter(|_| is_replaced && !self.run.has_chosen)
             && let Some(expected) = self.skipped_backup(source)
         {
             // The other copy may be months old.
-            let message = format!("claim {} keeps its data: {expected} has no good copy", self.key(wanted.name));
+            let message = format!("PVC {} keeps its data: {expected} has no good copy", self.key(wanted.name));
             let backup = self.all.iter().find(|backup| backup.name == expected);
             if backup.is_none_or(|backup| sources::plan_included_claim(backup, wanted.name)) {
                 return Err(CliError::failed(message, "name it with --claim to take the copy of another backup"));
@@ -192,8 +198,8 @@ impl<'a> NamespaceClaims<'a> {
             is_excluded: !has_failed && !has_copy,
             existing: existing.as_ref(),
             overwrites: self.run.overwrites,
-        });
-        Ok(DecidedClaim { wanted, saved, existing, step })
+        })?;
+        Ok(DecidedClaim { wanted, saved, existing, step, has_data })
     }
 
     /// The saved PVC object, preferably from the backup that has its data, because its size may have changed since.
@@ -239,7 +245,7 @@ impl<'a> NamespaceClaims<'a> {
         };
         let Some(is_lost) = is_lost.or(claim.is_lost().then_some(true)) else {
             return Err(CliError::failed(
-                format!("claim {} is not restored: its node {node} is unreachable, or lacks the data", claim.key()),
+                format!("PVC {} is not restored: its node {node} is unreachable, or lacks the data", claim.key()),
                 format!("if that machine is off for good, run `minictl node remove {node}`, and restore again"),
             ));
         };
@@ -257,32 +263,35 @@ impl<'a> NamespaceClaims<'a> {
         let DecidedClaim { wanted, saved, step, .. } = claim;
         let key = self.key(wanted.name);
         if let Some(other) = mixed_with.map(text::line) {
-            let why = format!("its pods also use claim {other}, whose data is of another time");
+            let why = format!("its pods also use PVC {other}, whose data is of another time");
             if !self.run.allows_mixed {
                 let hint = "restore both from one backup, if needed with --overwrite; or add --allow-mixed";
-                return Err(CliError::failed(format!("claim {key} is not restored: {why}"), hint));
+                return Err(CliError::failed(format!("PVC {key} is not restored: {why}"), hint));
             }
-            print_warning!("claim {key}: {why}");
+            print_warning!("PVC {key}: {why}");
         }
 
         if let Some(source) = claim.filled_from() {
-            self.warn_of_source(&key, source, claim.existing.as_ref());
+            self.warn_of_source(&key, source, claim.existing.as_ref())?;
         }
 
         match (step, saved) {
             (ClaimStep::Fill, _) => {}
             (ClaimStep::Keep, _) if wanted.source.is_some() => {
-                print_progress!("claim {key} exists, and is kept; --overwrite replaces its data");
+                print_progress!("PVC {key} exists, and is kept; --overwrite replaces its data");
             }
             (ClaimStep::Keep, _) => match self.host_claim_of(wanted.name) {
-                Some(own) => print_progress!("claim {key} exists; its files belong to claim {own}"),
-                None => print_progress!("claim {key} exists, and is kept"),
+                Some(own) => print_progress!("PVC {key} exists; its files belong to PVC {own}"),
+                None => print_progress!("PVC {key} exists, and is kept"),
             },
-            (ClaimStep::Ephemeral, _) => print_note!("claim {key} is left out, because it ends with its pod"),
-            (ClaimStep::LacksData, _) => return Err(self.lack_of_data(claim)),
+            (ClaimStep::Ephemeral, _) => print_note!("PVC {key} is left out, because it ends with its pod"),
+            (ClaimStep::LacksData, _) => {
+                let other_destination = self.other_destination(claim.existing.as_ref())?;
+                return Err(self.lack_of_data(claim, other_destination));
+            }
             (ClaimStep::LacksObject, _) | (_, None) => {
                 let hint = "create it with the annotation minipod.dev/await-restore, and restore again";
-                return Err(CliError::failed(format!("claim {key} does not exist, and its object is not known"), hint));
+                return Err(CliError::failed(format!("PVC {key} does not exist, and its object is not known"), hint));
             }
             (_, Some(saved)) => self.create(saved, wanted.name, *step).await?,
         }
@@ -305,7 +314,12 @@ impl<'a> NamespaceClaims<'a> {
         expected.first().copied().filter(|_| !expected.contains(&source.backup.name.as_str()))
     }
 
-    fn warn_of_source(&self, key: &str, source: ClaimSource<'_>, existing: Option<&PersistentVolumeClaim>) {
+    fn warn_of_source(
+        &self,
+        key: &str,
+        source: ClaimSource<'_>,
+        existing: Option<&PersistentVolumeClaim>,
+    ) -> Result<(), RecordError> {
         let ClaimSource { backup, copy } = source;
         let mut warnings = Vec::new();
         if let Some(expected) = self.skipped_backup(source) {
@@ -314,30 +328,33 @@ impl<'a> NamespaceClaims<'a> {
         if !copy.excluded.is_empty() {
             warnings.push(format!("will lack the paths that the plan has left out: {}", copy.excluded.join(", ")));
         }
-        if let Some(present) = existing.and_then(PersistentVolumeClaim::host_paths) {
+        if let Some(present) = existing.map(PersistentVolumeClaim::host_paths).transpose()?.flatten() {
             for path in copy.host_paths.iter().filter(|path| !present.covers(path)) {
                 warnings.push(format!("no longer stands for {path}, which is not restored. --into gets a copy"));
             }
         }
-        if let Some(other) = self.other_destination(existing).filter(|_| self.run.backup.is_none()) {
+        if let Some(other) = self.other_destination(existing)?.filter(|_| self.run.backup.is_none()) {
             warnings.push(format!("has its last backup in another destination: {other}"));
         }
         for warning in warnings {
-            print_warning!("claim {key} {warning}");
+            print_warning!("PVC {key} {warning}");
         }
+        Ok(())
     }
 
     /// The backup destination (directory or bucket) that holds the PVC's last backup, if the repository being restored
     /// lacks it.
-    fn other_destination(&self, existing: Option<&PersistentVolumeClaim>) -> Option<String> {
-        let last = existing?.data().backup.filter(|last| self.all.iter().all(|backup| backup.name != last.name))?;
-        Some(last.destination).filter(|other| other != self.run.destination)
+    fn other_destination(&self, existing: Option<&PersistentVolumeClaim>) -> Result<Option<String>, RecordError> {
+        let Some(claim) = existing else { return Ok(None) };
+        let last = claim.data()?.backup.filter(|last| self.all.iter().all(|backup| backup.name != last.name));
+
+        Ok(last.map(|last| last.destination).filter(|other| other != self.run.destination))
     }
 
-    fn lack_of_data(&self, claim: &DecidedClaim<'_>) -> CliError {
+    fn lack_of_data(&self, claim: &DecidedClaim<'_>, other_destination: Option<String>) -> CliError {
         let name = claim.wanted.name;
         let own = ClaimSource::newest(self.all, name, true).map(|_| self.run.destination.to_owned());
-        let hint = match own.or_else(|| self.other_destination(claim.existing.as_ref())) {
+        let hint = match own.or(other_destination) {
             Some(_) if self.is_test_restore() => "another backup has it: test with the backup latest".to_owned(),
             Some(destination) => format!(
                 "another backup has it: minictl backup restore latest --claim {name} --from {destination} -n {}",
@@ -346,18 +363,20 @@ impl<'a> NamespaceClaims<'a> {
             None if claim.existing.is_some() => {
                 format!("no backup has it; ask minictl why pvc/{name} -n {}", self.target)
             }
-            None => "no backup has it; to go on without its data, create the claim, and restore again".to_owned(),
+            None => "no backup has it; to go on without its data, create the PVC, and restore again".to_owned(),
         };
-        CliError::failed(format!("claim {} is not restored: the backup has no good copy of it", self.key(name)), hint)
+        CliError::failed(format!("PVC {} is not restored: the backup has no good copy of it", self.key(name)), hint)
     }
 
     async fn create(&self, saved: &PersistentVolumeClaim, name: &str, step: ClaimStep) -> Result<(), CliError> {
         let connection = self.run.connection;
         let key = self.key(name);
         let has_data = step == ClaimStep::CreateAndFill;
-        let mut claim = sanitize::claim(saved, name, has_data);
+        check_host_paths(saved)?;
+
+        let mut claim = recreation::claim(saved, name, has_data)?;
         self.target.clone_into(&mut claim.meta_mut().namespace);
-        sanitize::keep_host_paths(&mut claim, saved, self.run.node);
+        sanitize::keep_host_paths(&mut claim, saved, self.run.node)?;
         if self.is_test_restore() {
             claim.meta_mut().annotations.insert(ERASE_ON_DELETE.to_owned(), "true".to_owned());
         }
@@ -366,15 +385,15 @@ impl<'a> NamespaceClaims<'a> {
         if self.is_test_restore() && !has_data && !saved.is_directory() {
             test_restore::use_directory(spec);
             if self.host_claim_of(saved.name()).is_none() {
-                print_stderr!("test restore: claim {key} gets an empty directory in place of its PersistentVolume");
+                print_stderr!("test restore: PVC {key} gets an empty directory in place of its PersistentVolume");
             }
         } else if step == ClaimStep::BindAgain {
             self.free_volume(saved).await?;
             saved.volume_name().clone_into(&mut spec.volume_name);
-        } else if step == ClaimStep::CreateExcluded && saved.host_paths().is_some() {
-            print_warning!("the host paths of claim {key} are not restored, because the plan has left them out");
+        } else if step == ClaimStep::CreateExcluded && saved.host_paths()?.is_some() {
+            print_warning!("the host paths of PVC {key} are not restored, because the plan has left them out");
         } else if step == ClaimStep::CreateExcluded {
-            print_warning!("claim {key} will be empty, because the plan has left out its data");
+            print_warning!("PVC {key} will be empty, because the plan has left out its data");
         }
 
         if host_claims::is_host_claim(saved) {
@@ -383,14 +402,14 @@ impl<'a> NamespaceClaims<'a> {
 
         let created = connection.client.create(claim).await?;
         if created.is_directory() || !has_data {
-            print_progress!("claim {key} created");
+            print_progress!("PVC {key} created");
             return Ok(());
         }
 
         // No restore could fill this PVC, and a driver might give it an empty volume.
         operations::delete(connection, Kind::PersistentVolumeClaim, created.meta()).await?;
         Err(CliError::failed(
-            format!("claim {key} is not restored, because its class {:?} makes no directories", created.class()),
+            format!("PVC {key} is not restored, because its class {:?} makes no directories", created.class()),
             "create that StorageClass with the provisioner minipod.dev/local-path, and restore again",
         ))
     }
@@ -422,11 +441,10 @@ impl<'a> NamespaceClaims<'a> {
         let volume = found.as_ref().and_then(Object::as_document).and_then(Volume::read);
         let Some(volume) = volume.filter(|volume| choice::is_retained_for(volume, saved)) else {
             let hint = match self.host_claim_of(saved.name()) {
-                Some(own) => format!("claim {own} restores its files; create that volume, and restore again"),
-                None => "no backup has such data; bring that volume back or create the claim, and restore again".into(),
+                Some(own) => format!("PVC {own} restores its files; create that volume, and restore again"),
+                None => "no backup has such data; bring that volume back or create the PVC, and restore again".into(),
             };
-            let message =
-                format!("claim {} is not restored: its PersistentVolume {name} is gone or taken", saved.key());
+            let message = format!("PVC {} is not restored: its PersistentVolume {name} is gone or taken", saved.key());
             return Err(CliError::failed(message, hint));
         };
 
@@ -440,4 +458,10 @@ impl<'a> NamespaceClaims<'a> {
 
         Ok(())
     }
+}
+
+/// Fails if it is unknown which host paths a saved PVC stands for, or which workloads use them.
+pub fn check_host_paths(saved: &PersistentVolumeClaim) -> Result<(), RecordError> {
+    saved.host_paths()?;
+    HostClaim::of(saved).and_then(|own| own.unreadable).map_or(Ok(()), Err)
 }

@@ -3,6 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minictl_core::console::{print, print_stderr, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::view::age;
+use minictl_core::view::table::Table;
 use minipod_client::Query;
 use minipod_proto::data_kinds::{VolumeMove, VolumeRestore};
 use minipod_proto::v1::{BackupSummary, PersistentVolumeClaim, Time};
@@ -13,11 +17,7 @@ use super::objects::FailureCounter;
 use super::sources::{self, ClaimSource};
 use super::startup::{self, WatchedApps};
 use super::{RestoreRun, choice, volume_data};
-use crate::commands::backup::repository;
-use crate::console::{print, print_stderr, print_warning};
-use crate::error::CliError;
-use crate::view::age;
-use crate::view::table::Table;
+use crate::repository;
 
 impl RestoreRun<'_> {
     /// Restores the cluster's data and prints a table of all PVCs. Returns the names of the backups used. `were_ready`
@@ -30,7 +30,7 @@ impl RestoreRun<'_> {
         let of_cluster = self.backups("").await?;
         match self.backup {
             Some(name) => self.announce(repository::find(&of_cluster, name)?),
-            None => print_stderr!("restoring each claim from its newest good copy"),
+            None => print_stderr!("restoring each PVC from its newest good copy"),
         }
 
         // Images come first, because a PVC restore prefers a node that can pull them.
@@ -40,10 +40,14 @@ impl RestoreRun<'_> {
 
         let existing = self.persistent_claims().await?;
         // All reruns of `backup recover` count as a single restore.
-        let earlier = existing.iter().filter(|_| were_ready.is_none()).map(|claim| claim.data().changed_by).collect();
+        let mut earlier = BTreeSet::new();
+        if were_ready.is_none() {
+            // A PVC with an unreadable record fails below.
+            earlier.extend(existing.iter().flat_map(PersistentVolumeClaim::data).map(|data| data.changed_by));
+        }
         let directories = existing.iter().filter(|claim| claim.is_directory());
 
-        // This list is only needed for a warning, and older API servers or node agents cannot provide it.
+        // This list is only needed for a warning.
         let stored = self.connection.client.backup_usage(&self.backup_name("", "")).await.unwrap_or_default();
         let saved = stored.iter().map(|repository| repository.namespace.as_str()).filter(|name| !name.is_empty());
         let namespaces: BTreeSet<&str> = directories.clone().map(Resource::namespace).chain(saved).collect();
@@ -103,19 +107,24 @@ impl RestoreRun<'_> {
         let mut table = Table::new(&["NAMESPACE", "CLAIM", "DATA", "NODE", "BACKUP", "AGE"]);
 
         for claim in self.persistent_claims().await? {
+            let (Ok(data), Ok(needs_data)) = (claim.data(), choice::needs_data(&claim)) else {
+                table.row([claim.namespace(), claim.name(), "UNREADABLE", "-", "-", "-"].map(str::to_owned));
+                continue;
+            };
+
             // Promoting standby copies (replicas on another node) recovers only those of a pod's PVCs that have one.
-            if claim.is_directory() && choice::needs_data(&claim) && failures.result().is_ok() {
-                failures.fail(format!("claim {} has no data yet", claim.key()), "run the same command again");
+            if claim.is_directory() && needs_data && failures.result().is_ok() {
+                failures.fail(format!("PVC {} has no data yet", claim.key()), "run the same command again");
             }
 
-            let changed_by = Some(claim.data().changed_by).filter(|uid| !earlier.contains(uid)).unwrap_or_default();
+            let changed_by = Some(data.changed_by).filter(|uid| !earlier.contains(uid)).unwrap_or_default();
             let restore = restores.iter().find(|object| object.meta().uid == changed_by).and_then(VolumeRestore::read);
             let moved = moves.iter().find(|object| object.meta().uid == changed_by).and_then(VolumeMove::read);
             let promotion = moved.filter(|moved| moved.spec.promote);
             let backup = restore.map(|restore| restore.spec.backup).filter(|name| !name.is_empty());
             let node = claim.node();
             let (state, node, backup) = match backup.as_deref() {
-                _ if choice::needs_data(&claim) || missing.contains(&claim.key()) => ("MISSING", None, None),
+                _ if needs_data || missing.contains(&claim.key()) => ("MISSING", None, None),
                 _ if !claim.is_directory() => ("on its volume", None, None),
                 _ if node.is_none() => ("none yet", None, None),
                 Some(name) => ("restored", node, Some(name)),
@@ -148,7 +157,7 @@ fn warn_of_unknown_claims(namespace: &str, all: &[BackupSummary], known: &[Wante
     let unknown: BTreeSet<&str> = saved.filter(|name| known.iter().all(|claim| claim.name != *name)).collect();
     if !unknown.is_empty() {
         print_warning!(
-            "the last backups of namespace {namespace} have claims that the cluster lacks: {}. To get them: minictl \
+            "the last backups of namespace {namespace} have PVCs that the cluster lacks: {}. To get them: minictl \
              backup restore latest -n {namespace}",
             Vec::from_iter(unknown).join(", ")
         );

@@ -3,61 +3,75 @@
 
 use std::collections::BTreeMap;
 
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_note, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::images::loaded;
+use minictl_core::objects;
+use minictl_core::rollouts::view::guarded_rollout;
+use minictl_core::volumes::operations;
 use minipod_api_types::image_pins::ImagePin;
 use minipod_api_types::revision_choice::{RestorePlan, has_claims, plan_restore, restored_copy};
 use minipod_api_types::rollout_sources::SourceName;
 use minipod_api_types::{Deployment, KindContent};
 use minipod_cluster_images::ClusterImage;
 use minipod_proto::Kind;
+use minipod_proto::annotation_record::AnnotationRecord;
 use minipod_proto::guarded_rollouts::is_guarded;
-use minipod_proto::v1::{Object, object};
+use minipod_proto::v1::Object;
 use serde_json::Value as Json;
 
+use super::objects::FailureCounter;
 use super::sanitize;
-use crate::connection::Connection;
-use crate::console::{print_note, print_warning};
-use crate::error::CliError;
-use crate::view::guarded_rollout;
-use crate::{loaded_images, objects, operations};
 
 /// The saved copies of ConfigMaps and Secrets that each Deployment needs, by its name.
 #[derive(Default)]
 pub struct RevisionCopies(BTreeMap<String, Vec<Object>>);
 
-/// Gives the guarded Deployments among `created` their revisions. `saved` has all objects of the backup.
-pub async fn choose_revisions(connection: &Connection, created: &mut [Object], saved: &[Object]) -> RevisionCopies {
+/// Gives the guarded Deployments among `created` their revisions. `saved` has all objects of the backup. A
+/// Deployment whose revisions are unreadable is left out, because another version must not start on its data.
+pub async fn choose_revisions(
+    connection: &Connection,
+    created: &mut Vec<Object>,
+    saved: &[Object],
+    failures: &mut FailureCounter,
+) -> RevisionCopies {
     let mut copies = RevisionCopies::default();
     if !created.iter().any(is_guarded_deployment) {
         return copies;
     }
 
-    let takes_requests = connection.client.has_image_pins(&connection.namespace).await;
-    let loaded = loaded_images::visible(&connection.client).await;
-    for deployment in created.iter_mut().filter(|object| is_guarded_deployment(object)) {
-        let Some(mut plan) = plan_restore(deployment, saved) else {
-            print_warning!("the backup has no revision of {}, so its images are not pinned", objects::name(deployment));
+    let loaded = loaded::visible(&connection.client).await;
+    for object in std::mem::take(created) {
+        if !is_guarded_deployment(&object) {
+            created.push(object);
             continue;
-        };
-
-        report(&plan);
-        handle_missing_loads(&mut plan, &loaded);
-
-        let request = plan.request();
-        if !takes_requests {
-            pin_all_in_template(&mut plan, &loaded);
-        } else if let Some(meta) = plan.deployment.meta_mut() {
-            request.write_to(meta);
         }
 
-        copies.0.insert(deployment.meta().name.clone(), plan.copies);
-        *deployment = plan.deployment;
-    }
+        let name = objects::name(&object);
+        match plan_restore(&object, saved) {
+            Ok(Some(mut plan)) => {
+                report(&plan);
+                handle_missing_loads(&mut plan, &loaded);
 
-    if !takes_requests {
-        for copy in std::mem::take(&mut copies.0).values().flatten() {
-            overwrite_original(created, copy);
+                let request = plan.request();
+                if let Some(meta) = plan.deployment.meta_mut() {
+                    request.write(meta);
+                }
+                copies.0.insert(object.meta().name.clone(), plan.copies);
+                created.push(plan.deployment);
+            }
+            Ok(None) => {
+                print_warning!("the backup has no revision of {name}, so its images are not pinned");
+                created.push(object);
+            }
+            Err(error) => failures.fail(
+                format!("{name} is not restored: in the backup, {error}"),
+                "restore another backup, or apply its manifest with the image versions that fit its data",
+            ),
         }
     }
+
     copies
 }
 
@@ -76,7 +90,7 @@ impl RevisionCopies {
             let original = operations::named(&meta.namespace, &source.name);
             let original = operations::find(connection, source.kind, &original).await?;
 
-            let mut copy = sanitize::object(&restored_copy(saved, original.as_ref()));
+            let mut copy = sanitize::object(&restored_copy(saved, original.as_ref()))?;
             if let Some(copy) = copy.meta_mut() {
                 copy.namespace.clone_from(&meta.namespace);
             }
@@ -128,20 +142,6 @@ fn handle_missing_loads(plan: &mut RestorePlan, loaded: &[ClusterImage]) {
     }
 }
 
-/// An older API server takes versions only from the template. It chooses a tag's last load by itself.
-fn pin_all_in_template(plan: &mut RestorePlan, loaded: &[ClusterImage]) {
-    let name = objects::name(&plan.deployment);
-    for (image, pin) in &plan.pins.0 {
-        let last_load = loaded.iter().find_map(|stored| stored.pin_of(image));
-        if !pin.digest.is_empty() || last_load.is_some_and(|last| !last.is_same_content(pin)) {
-            pin_in_template(&mut plan.deployment, image, pin);
-
-            let version = guarded_rollout::version(pin);
-            print_note!("{name} keeps version {version} of {image}: its template names it until the next apply");
-        }
-    }
-}
-
 fn pin_in_template(deployment: &mut Object, image: &str, pin: &ImagePin) {
     let Some(digest) = pin.keys().next() else { return };
 
@@ -157,23 +157,4 @@ fn pin_in_template(deployment: &mut Object, image: &str, pin: &ImagePin) {
     }
 
     *deployment = content.to_document(deployment.meta().clone()).into();
-}
-
-/// An older API server gives a new Deployment only the content of the originals.
-fn overwrite_original(created: &mut [Object], copy: &Object) {
-    let Some(source) = SourceName::of_copy(copy) else { return };
-    let original =
-        created.iter_mut().find(|object| object.kind_of() == Some(source.kind) && object.meta().name == source.name);
-
-    match original.and_then(|original| original.kind.as_mut()).zip(copy.kind.as_ref()) {
-        Some((object::Kind::ConfigMap(map), object::Kind::ConfigMap(kept))) => {
-            map.data.clone_from(&kept.data);
-            map.binary_data.clone_from(&kept.binary_data);
-            print_warning!(
-                "the API server is too old to restore revisions: all users of {source} get its earlier content"
-            );
-        }
-        // The old password may be revoked, and other workloads may need the new one.
-        _ => print_warning!("{source} has the content of the failed rollout, which may fail again"),
-    }
 }

@@ -1,18 +1,18 @@
 //! Restores images that were loaded with `minictl image load` and have no replica left in the cluster.
 
+use minictl_core::console::{print_stderr, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::images::loaded;
+use minictl_core::view::text;
 use minipod_client::ClientError;
 
 use super::RestoreRun;
-use crate::console::{print_stderr, print_warning};
-use crate::error::CliError;
-use crate::loaded_images;
-use crate::view::text;
 
 impl RestoreRun<'_> {
     /// Returns an error for each image that could not be restored. Each image comes from the newest backup that has it.
     pub async fn images(&self) -> Vec<CliError> {
         let client = &self.connection.client;
-        if loaded_images::visible(client).await.is_empty() {
+        if loaded::visible(client).await.is_empty() {
             return Vec::new();
         }
 
@@ -26,7 +26,7 @@ impl RestoreRun<'_> {
         });
         match restored.await {
             Ok(()) => {}
-            Err(error @ (ClientError::Unsupported { .. } | ClientError::Denied { .. })) => print_warning!("{error}"),
+            Err(error @ ClientError::Denied { .. }) => print_warning!("{error}"),
             Err(error) => errors.push(error.into()),
         }
 

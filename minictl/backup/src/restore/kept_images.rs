@@ -3,17 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minictl_core::console::print_warning;
+use minictl_core::rollouts::view::guarded_rollout;
+use minictl_core::view::text;
 use minipod_api_types::image_pins::{ImagePin, ImagePins, without_digest};
 use minipod_api_types::revision_choice::plan_restore;
 use minipod_api_types::revision_record::{RevisionHistory, pins_of};
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, claims, images, templates};
 
 use super::volume_data::GroupRestore;
 use super::{RestoreRun, objects, workloads};
-use crate::console::print_warning;
-use crate::view::{guarded_rollout, text};
 
 /// An image reference without a digest, and its content if that is known.
 struct VersionedImage {
@@ -58,8 +60,10 @@ impl RestoreRun<'_> {
             let sets = workloads::visible(connection, Kind::ReplicaSet, namespace).await.unwrap_or_default();
             let saved = objects::read_quietly(connection, &self.backup_name(namespace, backup)).await;
             for deployment in &users {
-                if let Some(warning) = image_warning(deployment, &sets, &saved) {
-                    print_warning!("{}", text::line(&warning));
+                match image_warning(deployment, &sets, &saved) {
+                    Ok(Some(warning)) => print_warning!("{}", text::line(&warning)),
+                    Ok(None) => {}
+                    Err(error) => print_warning!("cannot tell whether the images fit the restored data: {error}"),
                 }
             }
         }
@@ -67,45 +71,46 @@ impl RestoreRun<'_> {
 }
 
 /// `sets` has the ReplicaSets of the namespace, and `saved` has the objects of the backup.
-fn image_warning(deployment: &Object, sets: &[Object], saved: &[Object]) -> Option<String> {
+fn image_warning(deployment: &Object, sets: &[Object], saved: &[Object]) -> Result<Option<String>, RecordError> {
     let meta = deployment.meta();
-    let old =
-        saved.iter().find(|object| object.kind_of() == Some(Kind::Deployment) && object.meta().name == meta.name)?;
-    let mut replaced = match plan_restore(old, saved) {
+    let old = saved.iter().find(|object| object.kind_of() == Some(Kind::Deployment) && object.meta().name == meta.name);
+    let Some(old) = old else { return Ok(None) };
+
+    let mut replaced = match plan_restore(old, saved)? {
         Some(plan) => images_of(&plan.deployment, &plan.pins),
         None => images_of(old, &ImagePins::default()),
     };
 
-    let running = running_images(deployment, sets);
+    let running = running_images(deployment, sets)?;
     replaced.retain(|image| !running.iter().any(|other| other.matches(image)));
     if replaced.is_empty() {
-        return None;
+        return Ok(None);
     }
 
-    let name = crate::objects::name(deployment);
-    Some(format!(
+    let name = minictl_core::objects::name(deployment);
+    Ok(Some(format!(
         "{name} starts on the restored data with other images than in the backup, which has {}. To return to those, \
          run `minictl rollout undo {name} -n {} --to-revision N` with a revision from `rollout history`, and \
          restore again",
         Vec::from_iter(replaced.iter().map(VersionedImage::describe)).join(", "),
         meta.namespace
-    ))
+    )))
 }
 
 /// The images that the Deployment's next pod gets.
-fn running_images(deployment: &Object, sets: &[Object]) -> Vec<VersionedImage> {
+fn running_images(deployment: &Object, sets: &[Object]) -> Result<Vec<VersionedImage>, RecordError> {
     let meta = deployment.meta();
     let mut own = sets.iter().filter(|set| set.meta().controller().is_some_and(|owner| owner.uid == meta.uid));
-    let history = RevisionHistory::of(meta, own.clone());
-    let revision = match ReleaseVerdict::of(meta).unwrap_or_default().phase {
+    let history = RevisionHistory::of(meta, own.clone())?;
+    let revision = match ReleaseVerdict::of(meta)?.unwrap_or_default().phase {
         ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting => history.last_good(),
         _ => history.current(),
     };
 
-    match revision.and_then(|revision| own.find(|set| set.meta().name == revision.set)) {
-        Some(set) => images_of(set, &pins_of(set.meta())),
+    Ok(match revision.and_then(|revision| own.find(|set| set.meta().name == revision.set)) {
+        Some(set) => images_of(set, &pins_of(set.meta())?),
         None => images_of(deployment, &ImagePins::default()),
-    }
+    })
 }
 
 fn images_of(workload: &Object, pins: &ImagePins) -> Vec<VersionedImage> {

@@ -24,7 +24,7 @@ pub mod objects;
 mod paused;
 mod plans;
 mod revisions;
-pub(crate) mod sanitize;
+mod sanitize;
 mod sources;
 mod startup;
 mod test_restore;
@@ -34,17 +34,17 @@ pub mod workloads;
 use std::time::Duration;
 
 use clap::Args;
+use minictl_core::args::duration_or_unlimited;
+use minictl_core::connection::Connection;
+use minictl_core::console::print_escaped;
+use minictl_core::error::CliError;
+use minictl_core::targets;
+use minictl_core::volumes::operations::{self, TimeLimit};
 use minipod_proto::Kind;
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{BackupName, BackupSummary};
 
 use super::repository::{LATEST, RepositoryArgs};
-use crate::args::duration_or_unlimited;
-use crate::connection::Connection;
-use crate::console::print_escaped;
-use crate::error::CliError;
-use crate::operations::{self, TimeLimit};
-use crate::targets;
 use objects::FailureCounter;
 
 #[derive(Debug, Args)]
@@ -142,7 +142,7 @@ pub async fn run(connection: &Connection, options: &RestoreArgs) -> Result<(), C
     chosen.sort_unstable();
     chosen.dedup();
     if options.into.is_some() && chosen.len() > 1 {
-        return Err(CliError::usage("--into names one claim, but --claim several", "restore one after the other"));
+        return Err(CliError::usage("--into names one PVC, but --claim several", "restore one after the other"));
     }
     if options.into_namespace.as_ref() == Some(&connection.namespace) {
         let message = format!("--into-namespace {0}: the backup is that of namespace {0}", connection.namespace);
@@ -172,7 +172,7 @@ pub async fn run(connection: &Connection, options: &RestoreArgs) -> Result<(), C
 
     failures.result()?;
     match Vec::from_iter(backups).as_slice() {
-        [] => print_escaped("no claim needs a backup's data\n"),
+        [] => print_escaped("no PVC needs a backup's data\n"),
         [only] => print_escaped(&format!("backup {only} restored\n")),
         several => print_escaped(&format!("backups {} restored\n", several.join(", "))),
     }

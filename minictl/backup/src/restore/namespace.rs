@@ -3,6 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use minictl_core::console::{print_note, print_stderr, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::resources::ResourceCatalog;
+use minictl_core::view::text;
+use minictl_core::volumes::operations;
 use minipod_client::ClientError;
 use minipod_proto::v1::{BackupSummary, Object, Time};
 use minipod_proto::{Kind, Resource};
@@ -13,12 +18,7 @@ use super::sources::{self, ClaimSource};
 use super::startup::{self, WatchedApps};
 use super::test_restore::TestRestore;
 use super::{RestoreRun, choice, deployments, paused, plans, revisions, volume_data};
-use crate::commands::backup::repository::{self, LATEST};
-use crate::console::{print_note, print_stderr, print_warning};
-use crate::error::CliError;
-use crate::operations;
-use crate::resources::ResourceCatalog;
-use crate::view::text;
+use crate::repository::{self, LATEST};
 
 impl RestoreRun<'_> {
     /// The PVCs come first, so that no StatefulSet creates them empty. The data comes after the workloads, so that the
@@ -46,7 +46,7 @@ impl RestoreRun<'_> {
             .filter(|object| choice::is_wanted(object))
             .filter_map(revisions::with_last_good_revision)
             .collect();
-        let copies = deployments::choose_revisions(connection, &mut created, &saved).await;
+        let copies = deployments::choose_revisions(connection, &mut created, &saved, failures).await;
         let paused = paused::resume(&connection.in_namespace(target), &mut created, &saved).await?;
         if target == from {
             objects::ensure_namespace(connection, objects::namespace_of(&saved, from)).await?;
@@ -118,7 +118,7 @@ impl RestoreRun<'_> {
         for source in sources.iter().filter(|_| new_name.is_none() && !self.allows_mixed) {
             for name in source.group().map(|copy| copy.name.as_str()) {
                 if wanted.iter().all(|claim| claim.name != name) {
-                    print_note!("claim {name} belongs to this restore: its pods also use {}", source.copy.name);
+                    print_note!("PVC {name} belongs to this restore: its pods also use {}", source.copy.name);
                     wanted.push(WantedClaim { name, source: ClaimSource::within(source.backup, name) });
                 }
             }
@@ -138,8 +138,8 @@ impl RestoreRun<'_> {
         let base = base.map(|backup| (backup, saved.as_slice()));
         let prepared = NamespaceClaims { run: self, from, target, all: &all, base }.prepare(wanted, failures).await;
         for name in &prepared.kept {
-            let hint = "add --overwrite to replace its data, or give --into a name that no claim has";
-            failures.fail(format!("claim {name} exists, and is not restored"), hint);
+            let hint = "add --overwrite to replace its data, or give --into a name that no PVC has";
+            failures.fail(format!("PVC {name} exists, and is not restored"), hint);
         }
 
         if !self.fill(&prepared.fills, failures).await
@@ -147,9 +147,9 @@ impl RestoreRun<'_> {
         {
             let claim = operations::named(target, name);
             if prepared.created.contains(name) && failures.count(self.delete_unfilled(&claim).await) == Some(true) {
-                print_stderr!("claim {name} is deleted again, because it has got no data");
+                print_stderr!("PVC {name} is deleted again, because it has got no data");
             } else if !self.overwrites {
-                print_note!("backups are incomplete while claim {name} waits for its data");
+                print_note!("backups are incomplete while PVC {name} waits for its data");
                 print_stderr!("to give it up: minictl delete pvc {name} -n {target}");
             }
         }
@@ -170,8 +170,8 @@ impl RestoreRun<'_> {
     pub(super) fn announce(&self, backup: &BackupSummary) {
         let name = text::line(&backup.name);
         let time = Time::from_unix_ms(backup.time_ms);
-        let content = if backup.is_partial { ", which has only some claims" } else { "" };
-        let claims = if self.backup.is_none() { "; each claim comes from its newest good copy" } else { "" };
+        let content = if backup.is_partial { ", which has only some PVCs" } else { "" };
+        let claims = if self.backup.is_none() { "; each PVC comes from its newest good copy" } else { "" };
         print_stderr!("restoring backup {name} of {time}{content}{claims}");
         for sentence in &backup.left_out {
             print_warning!("backup {name}: {sentence}");
@@ -189,13 +189,13 @@ impl RestoreRun<'_> {
         match choice::would_create_empty_claim(object, missing) {
             Some(claim) if operations::find(self.connection, Kind::StatefulSet, object.meta()).await?.is_none() => {
                 Err(CliError::failed(
-                    format!("statefulset/{} is left out, as it would create claim {claim} empty", object.meta().name),
-                    "create that claim with its data, and restore again",
+                    format!("statefulset/{} is left out, as it would create PVC {claim} empty", object.meta().name),
+                    "create that PVC with its data, and restore again",
                 ))
             }
             _ => match objects::create(self.connection, catalog, object).await {
                 Err(CliError::Client(ClientError::Denied { .. })) if is_limit && is_test_restore => {
-                    let name = crate::objects::name(object);
+                    let name = minictl_core::objects::name(object);
                     print_stderr!("test restore: {name} is left out, because you may not create it");
                     Ok(())
                 }
@@ -209,10 +209,10 @@ impl RestoreRun<'_> {
 fn no_copy(all: &[BackupSummary], named: Option<&BackupSummary>, claim: &str) -> CliError {
     let copies = named.map_or(all, std::slice::from_ref).iter().flat_map(|backup| &backup.claims);
     if let Some(damaged) = copies.clone().rfind(|copy| copy.name == claim) {
-        let message = format!("the copy of claim {claim} is damaged: {}", damaged.damage);
+        let message = format!("the copy of PVC {claim} is damaged: {}", damaged.damage);
         return CliError::failed(message, "look for another backup: minictl backup list -o wide");
     }
     let known = BTreeSet::from_iter(copies.map(|copy| copy.name.as_str()));
     let location = named.map_or("backup with".to_owned(), |backup| format!("data in backup {} for", backup.name));
-    CliError::unknown(&format!("{location} the claim"), claim, &Vec::from_iter(known), "minictl backup create")
+    CliError::unknown(&format!("{location} the PVC"), claim, &Vec::from_iter(known), "minictl backup create")
 }

@@ -2,16 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use minictl_core::connection::Connection;
+use minictl_core::console::{self, print_escaped, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::objects;
+use minictl_core::resources::ResourceCatalog;
+use minictl_core::view::text;
+use minictl_core::volumes::operations;
 use minipod_client::{ClientError, HttpRequest};
 use minipod_proto::Kind;
 use minipod_proto::v1::{BackupName, Namespace, Object, ObjectMeta};
 
 use super::{choice, sanitize};
-use crate::connection::Connection;
-use crate::console::{self, print_escaped, print_warning};
-use crate::error::CliError;
-use crate::resources::ResourceCatalog;
-use crate::{objects, operations};
 
 /// Counts the failures of a restore. A failure does not stop the other steps.
 #[derive(Default)]
@@ -38,7 +40,8 @@ impl FailureCounter {
     }
 }
 
-/// The objects of a backup that the user may read. Reports the kinds of the others.
+/// The objects of a backup that the user may read. Reports the kinds of the others, and what the API server has set
+/// aside because the backup has an earlier format.
 pub async fn read(
     connection: &Connection,
     backup: &BackupName,
@@ -47,8 +50,12 @@ pub async fn read(
     let mut objects = Vec::new();
     let mut withheld = BTreeSet::new();
     for saved in connection.client.read_backup(backup).await? {
+        for warning in &saved.warnings {
+            print_warning!("backup {}: {}", backup.name, text::line(warning));
+        }
+
         if saved.json.is_empty() {
-            withheld.insert(saved.withheld);
+            withheld.extend((!saved.withheld.is_empty()).then_some(saved.withheld));
         } else {
             objects.extend(failures.count(parse(&saved.json)));
         }
@@ -77,7 +84,7 @@ pub fn parse(json: &str) -> Result<Object, CliError> {
 /// The metadata of the saved namespace, or only its name if the backup lacks it.
 pub fn namespace_of(saved: &[Object], name: &str) -> ObjectMeta {
     let found = saved.iter().find(|object| object.kind_of() == Some(Kind::Namespace));
-    found.map_or_else(|| operations::named("", name), |found| sanitize::object(found).meta().clone())
+    found.map_or_else(|| operations::named("", name), sanitize::metadata)
 }
 
 /// Creates the namespace if it is missing. If the user may not read it, it must already exist.
@@ -102,7 +109,7 @@ pub fn require_not_terminating(existing: &Object) -> Result<(), CliError> {
 
 /// Creates an object, unless one with that name exists.
 pub async fn create(connection: &Connection, catalog: &mut ResourceCatalog, saved: &Object) -> Result<(), CliError> {
-    let object = sanitize::object(saved);
+    let object = sanitize::object(saved)?;
     let meta = object.meta();
 
     // The API server may reject an object before it notices that the name is taken, so a rejection is followed by a

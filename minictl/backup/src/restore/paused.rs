@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
+use minictl_core::connection::Connection;
+use minictl_core::error::CliError;
+use minictl_core::volumes::operations;
+use minictl_core::waiting;
 use minipod_api_types::revision_record::{HASH_LABEL, plain_template};
 use minipod_api_types::{Deployment, KindContent, ReplicaSet};
 use minipod_proto::Kind;
 use minipod_proto::guarded_rollouts::is_guarded;
 use minipod_proto::v1::{Object, ObjectMeta};
 use serde_json::Value as Json;
-
-use crate::connection::Connection;
-use crate::error::CliError;
-use crate::{operations, waiting};
 
 /// How long the controller may take to create a ReplicaSet.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,5 +1,10 @@
 //! Restores BackupPlans. A plan runs with its creator's permissions, so another user's plan is restored as suspended.
 
+use minictl_core::connection::Connection;
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
+use minictl_core::resources::ResourceCatalog;
+use minictl_core::volumes::operations;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{
     BackupPlan, MAX_HOOK_SECONDS, MAX_HOOKS, MAX_KEEP, MAX_PAUSE_SECONDS, PlanSpec, new_object,
@@ -7,30 +12,19 @@ use minipod_proto::data_kinds::{
 use minipod_proto::v1::Object;
 
 use super::{objects, sanitize};
-use crate::connection::Connection;
-use crate::console::print_warning;
-use crate::error::CliError;
-use crate::operations;
-use crate::resources::ResourceCatalog;
 
 /// Creates a plan, unless one with that name exists. `is_whole` means that the rest of the namespace was restored.
 pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> Result<(), CliError> {
     let client = &connection.client;
-    let name = crate::objects::name(saved);
+    let name = minictl_core::objects::name(saved);
     let unreadable = || CliError::failed(format!("{name} cannot be read"), "compare the versions: minictl version");
     let plan = BackupPlan::read(saved).ok_or_else(unreadable)?;
     let restorer = client.who_am_i().await.ok().map(|answer| answer.user);
     let (spec, mut reasons) = restored_spec(&plan, restorer.as_deref(), is_whole);
-    let object = sanitize::object(&new_object(Kind::BackupPlan, &plan.metadata, &spec));
+    let object = sanitize::object(&new_object(Kind::BackupPlan, &plan.metadata, &spec))?;
 
     if operations::find(connection, Kind::BackupPlan, &plan.metadata).await?.is_some() {
         reasons.clear();
-    } else if spec.suspend {
-        let tried = client.create_object(object.clone(), true).await?;
-        if BackupPlan::read(&tried).is_none_or(|tried| !tried.spec.suspend) {
-            let message = format!("{name} is left out, because this API server cannot suspend it");
-            return Err(CliError::failed(message, "upgrade all API servers, and restore again"));
-        }
     }
 
     objects::create(connection, &mut ResourceCatalog::default(), &object).await?;
@@ -54,9 +48,10 @@ fn restored_spec(plan: &BackupPlan, restorer: Option<&str>, is_whole: bool) -> (
     let mut reasons = Vec::new();
     match plan.author() {
         _ if spec.suspend => {}
-        Some(author) if Some(author.name.as_str()) == restorer => {}
-        Some(author) => reasons.push(format!("its author was {}", author.name)),
-        None => reasons.push("its author is not known".to_owned()),
+        Ok(Some(author)) if Some(author.name.as_str()) == restorer => {}
+        Ok(Some(author)) => reasons.push(format!("its author was {}", author.name)),
+        Ok(None) => reasons.push("its author is not known".to_owned()),
+        Err(error) => reasons.push(error.to_string()),
     }
 
     if !is_whole {

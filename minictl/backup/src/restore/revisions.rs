@@ -1,13 +1,12 @@
 //! Chooses which revision of a Sidecar (an object that injects a container into pods) `minictl backup restore` creates.
 //! A newly created object has nothing to roll back to, so the restore uses a known-good revision.
 
+use minictl_core::console::{print_note, print_warning};
+use minictl_core::objects;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::new_object;
 use minipod_proto::sidecars::{Phase, Sidecar, Spec};
 use minipod_proto::v1::Object;
-
-use crate::console::{print_note, print_warning};
-use crate::objects;
 
 /// The object that a restore creates. It differs only for a Sidecar whose last rollout had failed or was incomplete.
 pub fn with_last_good_revision(saved: &Object) -> Option<Object> {

@@ -1,29 +1,14 @@
 //! Strips server-assigned fields from the objects of a backup, so that `minictl backup restore` can create them again.
 //! No I/O.
 
-use minipod_api_types::service_traffic::{self, SOURCE_RANGES};
-use minipod_api_types::{Job, JsonField, KindContent, Service, ServiceType};
+use minictl_core::objects::remove_field;
+use minictl_core::volumes::recreation::clean_meta;
+use minipod_api_types::{Job, JsonField, KindContent, Service};
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{Document, Object, ObjectMeta, PersistentVolumeClaim};
-use minipod_proto::{Kind, Resource, volume_data, claims, data_kinds, injected_sidecars, host_paths, manifest};
+use minipod_proto::{Kind, Resource, host_paths, injected_sidecars, manifest};
 
-use crate::objects::remove_field;
-
-/// Prefixes of the annotations that the API server and its controllers write, or that tie a PVC to a machine.
-const SERVERS_ANNOTATIONS: [&str; 12] = [
-    "pv.kubernetes.io/",
-    "volume.kubernetes.io/",
-    "volume.beta.kubernetes.io/storage-provisioner",
-    "deployment.kubernetes.io/revision",
-    "minipod.dev/ports-added-at",
-    minipod_volume_binding::SELECTED_FOR,
-    claims::DIRECTORY,
-    volume_data::ANNOTATION,
-    volume_data::AWAIT_RESTORE,
-    data_kinds::AUTHOR,
-    host_paths::ANNOTATION,
-    host_paths::INITIAL_NODE,
-];
 /// The labels that contain a Job's UID.
 const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
 
@@ -43,11 +28,11 @@ pub fn parse(json: &str) -> Result<Object, String> {
 
 /// The object without the fields that were specific to its previous incarnation, such as a pod's injected sidecars
 /// (`helpers`).
-pub fn object(saved: &Object) -> Object {
+pub fn object(saved: &Object) -> Result<Object, RecordError> {
     let mut object = manifest::for_creation(saved.clone());
     let kind = object.kind_of();
     if let Some(pod) = object.as_pod_mut() {
-        injected_sidecars::hide(pod);
+        injected_sidecars::hide(pod)?;
         pod.spec_mut().helpers.clear();
         pod.status = None;
     }
@@ -62,47 +47,34 @@ pub fn object(saved: &Object) -> Object {
     if let Some(meta) = object.meta_mut() {
         clean_meta(meta);
     }
-    object
+    Ok(object)
 }
 
-/// The PVC without its node placement and volume binding. With `awaits_restore`, no empty directory is provisioned.
-pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) -> PersistentVolumeClaim {
-    let mut claim = PersistentVolumeClaim { status: None, ..saved.clone() };
-    let spec = claim.spec.get_or_insert_default();
-    spec.volume_name.clear();
-
-    // The saved PVC may have requested a size that its volume never reached.
-    if let Some((resources, capacity)) = spec.resources.as_mut().zip(saved.capacity()) {
-        resources.requests.insert(claims::STORAGE.to_owned(), capacity);
-    }
-
-    let meta = claim.meta_mut();
-    clean_meta(meta);
-    meta.finalizers.retain(|finalizer| finalizer != claims::PROTECTION);
-    if meta.name != name {
-        name.clone_into(&mut meta.name);
-        meta.annotations.retain(|key, _| !key.ends_with("/last-applied-configuration"));
-    }
-    if awaits_restore {
-        meta.annotations.insert(volume_data::AWAIT_RESTORE.to_owned(), "true".to_owned());
-    }
-
-    claim
+/// The metadata that [`object`] would leave.
+pub fn metadata(saved: &Object) -> ObjectMeta {
+    let mut meta = manifest::for_creation(saved.clone()).meta().clone();
+    clean_meta(&mut meta);
+    meta
 }
 
 /// Lets a new PVC stand for the host paths of the saved one, if it takes that one's place. Any other copy is an
 /// ordinary PVC, so that its restore cannot write to the original's paths. `node` is the user's choice, if any.
-pub fn keep_host_paths(claim: &mut PersistentVolumeClaim, saved: &PersistentVolumeClaim, node: &str) {
-    let Some(paths) = saved.host_paths() else { return };
+pub fn keep_host_paths(
+    claim: &mut PersistentVolumeClaim,
+    saved: &PersistentVolumeClaim,
+    node: &str,
+) -> Result<(), RecordError> {
+    let Some(paths) = saved.host_paths()? else { return Ok(()) };
     if claim.key() != saved.key() {
         claim.meta_mut().labels.remove(minipod_volume_binding::anchor::AUTOMATIC);
-        return;
+        return Ok(());
     }
 
     let node = if node.is_empty() { saved.node().unwrap_or_default() } else { node };
     let annotations = &mut claim.meta_mut().annotations;
     annotations.insert(host_paths::ANNOTATION.to_owned(), paths.to_annotation());
     annotations.insert(host_paths::INITIAL_NODE.to_owned(), node.to_owned());
+    Ok(())
 }
 
 /// Removes the node port that the API server rejected as already allocated. Returns the Service and that port.
@@ -119,12 +91,6 @@ pub fn without_taken_port(service: &Object, reason: Option<ErrorReason>) -> Opti
     refused.peek()?;
     refused.for_each(|number| *number = 0);
     Some((content.to_document(service.meta().clone()).into(), taken))
-}
-
-fn clean_meta(meta: &mut ObjectMeta) {
-    let ObjectMeta { name, namespace, labels, mut annotations, finalizers, .. } = std::mem::take(meta);
-    annotations.retain(|key, _| !SERVERS_ANNOTATIONS.iter().any(|start| key.starts_with(start)));
-    *meta = ObjectMeta { name, namespace, labels, annotations, finalizers, ..ObjectMeta::default() };
 }
 
 fn clean_content(kind: Kind, document: &mut Document) {
@@ -146,30 +112,15 @@ fn clean_service(document: &mut Document) {
     if !spec.is_headless() {
         (spec.cluster_ip, spec.cluster_ips) = Default::default();
     }
-    if !service_traffic::has_traffic_marker(document.meta()) {
-        spec.health_check_node_port = 0;
-        keep_valid_ranges(document.meta_mut(), spec.r#type == ServiceType::LoadBalancer);
-    }
     document.set_content(Service { spec, other_fields, ..Service::default() }.write());
-}
-
-/// An older version stored the source ranges annotation without validating or enforcing it. The API server rejects an
-/// invalid range, and any range on a Service that is not a LoadBalancer.
-fn keep_valid_ranges(service: &mut ObjectMeta, is_balancer: bool) {
-    let mut ranges = service_traffic::annotated_ranges(service);
-    let saved_count = ranges.len();
-    ranges.retain(|range| is_balancer && service_traffic::is_range(range));
-    if ranges.len() < saved_count {
-        let valid = Some(ranges.join(",")).filter(|valid| !valid.is_empty());
-        service.annotations.remove(SOURCE_RANGES);
-        service.annotations.extend(valid.map(|valid| (SOURCE_RANGES.to_owned(), valid)));
-    }
 }
 
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::objects;
+    use minictl_core::objects;
+    use minictl_core::volumes::recreation::claim;
+    use minipod_proto::volume_data;
 
     /// Builds an object as it appears in a backup. `meta` and `fields` are YAML.
     pub fn saved(kind: Kind, meta: &str, fields: &str) -> Object {
@@ -197,32 +148,15 @@ pub mod tests {
             (Kind::Service, "", "spec: {clusterIP: None, clusterIPs: [stays]}"),
             (Kind::BackupPlan, "annotations: {minipod.dev/author: gone, own: stays}", ""),
         ] {
-            let text = objects::json(&object(&saved(kind, meta, fields))).to_string();
+            let text = objects::json(&object(&saved(kind, meta, fields)).expect("readable")).to_string();
             assert!(text.contains("stays") && !text.contains("gone") && !text.contains("\"old\""), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_service_of_an_earlier_release_loses_what_the_server_would_refuse_now() {
-        let mark = "minipod.dev/enforced-traffic: 'true'";
-        for (ranges, mark, kind, want) in [
-            ("192.0.2.0/24, wrong", "", "LoadBalancer", (Some("192.0.2.0/24"), 0)),
-            ("wrong", "", "LoadBalancer", (None, 0)),
-            ("192.0.2.0/24", "", "NodePort", (None, 0)),
-            ("192.0.2.0/24, ::/0", mark, "LoadBalancer", (Some("192.0.2.0/24, ::/0"), 31_000)),
-        ] {
-            let meta = format!("annotations: {{{SOURCE_RANGES}: '{ranges}', {mark}}}");
-            let fields = format!("spec: {{type: {kind}, healthCheckNodePort: 31000}}");
-            let service = object(&saved(Kind::Service, &meta, &fields));
-            let found = service.meta().annotations.get(SOURCE_RANGES).map(String::as_str);
-            assert_eq!((found, Service::of(&service).spec.health_check_node_port), want, "{ranges}");
         }
     }
 
     #[test]
     fn a_custom_resource_keeps_its_fields_although_its_kind_has_a_known_name() {
         let json = r#"{"apiVersion":"example.com/v1","kind":"Service","spec":{"clusterIP":"a"},"status":{"b":1}}"#;
-        let custom = object(&parse(json).expect("an object"));
+        let custom = object(&parse(json).expect("an object")).expect("readable");
         let text = objects::json(&custom).to_string();
         assert!(
             custom.kind_of().is_none() && ["example.com", "clusterIP", "status"].iter().all(|it| text.contains(it)),
@@ -236,7 +170,7 @@ pub mod tests {
         let meta = format!("namespace: shop, annotations: {{minipod.dev/host-paths: '{}'}}", paths.to_annotation());
         let inert = saved(Kind::PersistentVolumeClaim, &meta, "spec: {}").as_claim().expect("a claim").clone();
         let mut admitted = inert.clone();
-        admitted.change_data(|data| data.host_paths = Some(paths));
+        admitted.change_data(|data| data.host_paths = Some(paths)).expect("readable");
 
         for (saved, namespace, name, has_paths) in [
             (&admitted, "shop", "a", true),
@@ -244,9 +178,9 @@ pub mod tests {
             (&admitted, "shop", "b", false),
             (&inert, "shop", "a", false),
         ] {
-            let mut new = claim(saved, name, true);
+            let mut new = claim(saved, name, true).expect("readable");
             namespace.clone_into(&mut new.meta_mut().namespace);
-            keep_host_paths(&mut new, saved, "");
+            keep_host_paths(&mut new, saved, "").expect("readable");
             assert_eq!(new.meta().annotations.contains_key(host_paths::ANNOTATION), has_paths, "{namespace}/{name}");
         }
     }
@@ -256,7 +190,7 @@ pub mod tests {
         let meta = "finalizers: [kubernetes.io/pvc-protection], annotations: {volume.kubernetes.io/selected-node: n, \
                     minipod.dev/directory: made, minipod.dev/data: '{}', pv.kubernetes.io/bind-completed: 'yes'}";
         let saved = saved(Kind::PersistentVolumeClaim, meta, "spec: {volumeName: pvc-old}, status: {phase: Bound}");
-        let new = claim(saved.as_claim().expect("a claim"), "b", true);
+        let new = claim(saved.as_claim().expect("a claim"), "b", true).expect("readable");
         assert_eq!(Vec::from_iter(new.meta().annotations.keys()), [volume_data::AWAIT_RESTORE]);
         assert!(new.name() == "b" && new.is_directory() && new.status.is_none() && new.meta().finalizers.is_empty());
     }

@@ -3,6 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use minictl_core::connection::Connection;
+use minictl_core::console::print_stderr;
+use minictl_core::error::CliError;
+use minictl_core::images;
+use minictl_core::images::loaded;
+use minictl_core::objects;
 use minipod_diagnosis::{Context, Diagnosis, State, diagnose, diagnose_containers};
 use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Phase, Resource, claims};
@@ -11,11 +17,6 @@ use tokio::time::Instant;
 use super::RestoreRun;
 use super::objects::FailureCounter;
 use super::workloads::{self, Application};
-use crate::connection::Connection;
-use crate::console::print_stderr;
-use crate::error::CliError;
-use crate::view::images;
-use crate::{loaded_images, objects};
 
 /// How long pods may take to become ready if `--timeout` is not set.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -128,8 +129,8 @@ pub async fn check(
 ) -> Result<(), CliError> {
     let apps = watched.applications(run.connection).await?;
     // A node that failed to get an image before it was restored retries after a back-off.
-    let kept = loaded_images::visible(&run.connection.client).await;
-    let is_lasting = |blocker: &StartupBlocker| matches!(blocker, StartupBlocker::NoImage { image, .. } if !images::resolves_to_replica(&kept, image));
+    let kept = loaded::visible(&run.connection.client).await;
+    let is_lasting = |blocker: &StartupBlocker| matches!(blocker, StartupBlocker::NoImage { image, .. } if !images::view::resolves_to_replica(&kept, image));
     let begun = Instant::now();
     let deadline = run.limit.deadline_or(START_TIMEOUT);
 

@@ -1,16 +1,16 @@
 //! Restores the data of PVCs ("fills" them) for `minictl backup restore`, by creating VolumeRestore objects and waiting
 //! for them.
 
-use minipod_proto::Kind;
+use minictl_core::console::{print_note, print_progress};
+use minictl_core::error::CliError;
+use minictl_core::view::text;
+use minictl_core::volumes::operations;
 use minipod_proto::data_kinds::{MoveSpec, Phase, RestoreSet, RestoreSpec, VolumeRestore, new_object};
-use minipod_proto::v1::{ObjectMeta, Time};
+use minipod_proto::v1::{Object, ObjectMeta, Time};
+use minipod_proto::{Kind, Resource};
 
 use super::RestoreRun;
 use super::objects::FailureCounter;
-use crate::console::{print_note, print_progress};
-use crate::error::CliError;
-use crate::operations;
-use crate::view::text;
 
 /// The restore of a group of PVCs that were backed up at the same instant.
 pub struct GroupRestore {
@@ -55,7 +55,7 @@ impl RestoreRun<'_> {
             let Some(ended) = failures.count(ended) else { continue };
             let claims = Vec::from_iter(spec.claims.iter().map(|claim| format!("{namespace}/{}", claim.name)));
             let line = format!(
-                "claim {} restored on node {} from backup {}, with every write before {time}",
+                "PVC {} restored on node {} from backup {}, with every write before {time}",
                 claims.join(", "),
                 operations::progress(&ended).to_node,
                 spec.backup
@@ -86,9 +86,11 @@ impl RestoreRun<'_> {
         }
 
         let found = operations::find(self.connection, Kind::PersistentVolumeClaim, claim).await?;
-        let Some(empty) = found.filter(|found| found.as_claim().is_some_and(|it| it.data().awaits_restore)) else {
+        let Some(empty) = found.as_ref().and_then(Object::as_claim) else { return Ok(false) };
+        if !empty.data()?.awaits_restore {
             return Ok(false);
-        };
+        }
+
         operations::delete(self.connection, Kind::PersistentVolumeClaim, empty.meta()).await?;
         Ok(true)
     }
@@ -97,7 +99,7 @@ impl RestoreRun<'_> {
         let spec = MoveSpec { claim, promote: true, ..MoveSpec::default() };
         let started = operations::start_move(self.connection, namespace, &spec).await?;
         let ended = operations::follow(self.connection, Kind::VolumeMove, &started.metadata, self.limit).await?;
-        print_progress!("claim {namespace}/{}: {}", spec.claim, text::line(&operations::progress(&ended).message));
+        print_progress!("PVC {namespace}/{}: {}", spec.claim, text::line(&operations::progress(&ended).message));
         Ok(())
     }
 

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use minictl_core::connection::Connection;
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
+use minictl_core::images::loaded;
+use minictl_core::images::view::resolves_to_replica;
 use minipod_api_types::{DecodedObject, Deployment};
 use minipod_client::{ClientError, Query};
 use minipod_proto::selector::LabelSelector;
 use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, images, sleep, templates};
-
-use crate::connection::Connection;
-use crate::console::print_warning;
-use crate::error::CliError;
-use crate::loaded_images;
-use crate::view::images::resolves_to_replica;
 
 /// The kinds that contain a pod spec, each with the JSON pointer to it.
 pub const POD_SPECS: [(Kind, &str); 8] = [
@@ -92,7 +91,7 @@ pub async fn warn_of_absent_images(connection: &Connection, applications: &[Appl
     let present = present.flat_map(|image| image.names.iter().chain([&image.digest]));
     let present: BTreeSet<String> = present.flat_map(|name| keys_of(name)).collect();
     let needed: BTreeSet<&str> = applications.iter().flat_map(|app| &app.images).map(String::as_str).collect();
-    let kept = loaded_images::visible(&connection.client).await;
+    let kept = loaded::visible(&connection.client).await;
     let is_absent = |name: &&str| !is_present(name, &present) && !resolves_to_replica(&kept, name);
     let absent = Vec::from_iter(needed.into_iter().filter(is_absent));
 

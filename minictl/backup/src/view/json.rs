@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use minictl_core::view::json::non_empty;
+use minipod_proto::data_kinds::CareRecord;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{BackupName, BackupSummary, Time, VerifiedBackups, backup_summary};
 use serde::Serialize;
 
-use super::non_empty;
-use crate::view::backups::{self, DestinationRow};
+use crate::view::{self, DestinationRow};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -55,7 +56,7 @@ pub fn backup(backup: &BackupSummary) -> Backup<'_> {
         claims: backup.claims.iter().map(claim).collect(),
         namespaces: &backup.namespaces,
         warnings: &backup.left_out,
-        damage: backups::damage(backup),
+        damage: view::damage(backup),
     }
 }
 
@@ -97,7 +98,10 @@ struct Repository<'a> {
 
 pub fn destination<'a>(row: &'a DestinationRow<'_>) -> Destination<'a> {
     let spec = &row.destination.spec;
-    let maintenance = row.destination.care();
+    let maintenance = row
+        .destination
+        .care()
+        .unwrap_or_else(|error| CareRecord { problem: error.to_string(), ..CareRecord::default() });
     let bytes = |quantity: &str| quantity.parse().ok().map(Quantity::value_ceil);
     let repositories = row.usage.iter().flatten().map(|repository| Repository {
         namespace: non_empty(&repository.namespace),

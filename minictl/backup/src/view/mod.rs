@@ -1,12 +1,15 @@
 //! The tables and messages of `minictl backup`. A *destination* is a node directory or S3 bucket, with one *repository*
 //! of backups per namespace and one for the cluster. The API calls its maintenance (verifying and pruning) `care`.
 
+pub mod json;
+pub mod status_json;
+
+use minictl_core::view::table::Table;
+use minictl_core::view::text::counted;
+use minictl_core::view::{age, text};
 pub use minipod_proto::data_kinds::scope_option;
 use minipod_proto::data_kinds::{BackupDestination, PlanSpec};
-use minipod_proto::v1::{BackupSummary, ObjectMeta, Time, VerifiedBackups, destination_usage};
-
-use super::table::Table;
-use super::{age, text};
+use minipod_proto::v1::{BackupSummary, Time, VerifiedBackups, destination_usage};
 
 /// One row per backup. A cluster backup lists namespaces, whose own backups contain the PVCs and objects.
 pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now: Time) -> Table {
@@ -23,7 +26,7 @@ pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now:
         let mut cells = vec![backup.name.clone(), age::since((backup.time_ms != 0).then_some(time), now)];
         if is_of_cluster {
             cells.push(backup.namespaces.len().to_string());
-            // Earlier versions did not record totals.
+            // A manifest may lack the totals.
             let totals = [backup.total_claims.to_string(), text::size(backup.total_bytes)];
             cells.extend(totals.map(|total| if backup.total_claims == 0 { "-".to_owned() } else { total }));
         } else {
@@ -48,7 +51,7 @@ pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now:
 fn completeness(backup: &BackupSummary) -> &'static str {
     match (backup.is_complete(), backup.is_partial) {
         (true, false) => "yes",
-        (true, true) => "chosen claims",
+        (true, true) => "chosen PVCs",
         (false, _) if backup.is_damaged() => "damaged",
         (false, _) => "no",
     }
@@ -60,16 +63,6 @@ fn list(items: Vec<String>) -> String {
 
 fn or(text: &str, otherwise: &str) -> String {
     if text.is_empty() { otherwise } else { text }.to_owned()
-}
-
-/// Such as `1 file` or `2 files`.
-pub fn counted(number: u64, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
-/// The command that resumes a suspended BackupPlan.
-pub fn resume_command(plan: &ObjectMeta) -> String {
-    format!("minictl backup resume {} {}", plan.name, scope_option(&plan.namespace))
 }
 
 /// The commands of a plan's hooks; `None` if it has none.
@@ -85,12 +78,12 @@ pub fn outcome(backup: &BackupSummary, location: &str) -> String {
         return format!("backup {name} complete: {location}");
     }
 
-    let has = counted(backup.total_claims.max(backup.claims.len() as u64), "claim");
+    let has = counted(backup.total_claims.max(backup.claims.len() as u64), "PVC");
     let lacking = backup.missing.iter().map(|key| match key.strip_suffix('/') {
         Some(namespace) => format!("namespace {namespace}"),
         // The names of claims have no spaces.
         None if key.contains(' ') => key.clone(),
-        None => format!("claim {key}"),
+        None => format!("PVC {key}"),
     });
     let lacks = or(&Vec::from_iter(lacking).join(", "), "a part of its data");
     format!("backup {name} is incomplete: {location}. It has {has}, and lacks {lacks}")
@@ -100,7 +93,7 @@ pub fn outcome(backup: &BackupSummary, location: &str) -> String {
 pub fn damage(backup: &BackupSummary) -> Vec<String> {
     let own = Some(backup.damage.clone()).filter(|why| !why.is_empty());
     let claims = backup.claims.iter().filter(|claim| !claim.damage.is_empty());
-    let claims = claims.map(|claim| format!("claim {}: {}", claim.name, claim.damage));
+    let claims = claims.map(|claim| format!("PVC {}: {}", claim.name, claim.damage));
     let parts = backup.damaged_namespaces.iter().map(|namespace| format!("its part in namespace {namespace}"));
     own.into_iter()
         .chain(claims)
@@ -157,7 +150,10 @@ pub fn destinations(rows: &[DestinationRow<'_>], is_wide: bool, now: Time) -> Ta
     for row in rows {
         let BackupDestination { metadata, spec, .. } = row.destination;
         let location = row.location().unwrap_or_default();
-        let check = minipod_columns::last_check(&row.destination.care(), now).unwrap_or_default();
+        let check = match row.destination.care() {
+            Ok(maintenance) => minipod_columns::last_check(&maintenance, now).unwrap_or_default(),
+            Err(_) => "<unreadable>".to_owned(),
+        };
         let check = or(&check, if spec.verify == Some(true) { "<none>" } else { "<off>" });
         let mut cells = vec![metadata.name.clone(), location, row.used(), or(&spec.namespace_limit, "<none>"), check];
 

@@ -1,13 +1,12 @@
 //! The JSON of `minictl backup status`.
 
+use minictl_core::view::json::non_empty;
+use minictl_core::volumes::view::recovery::Recoverable;
 use minipod_proto::v1::recovery_copy::Kind as CopyKind;
 use minipod_proto::v1::recovery_gap::Effect;
 use minipod_proto::v1::recovery_part::Kind as PartKind;
 use minipod_proto::v1::{AppRecovery, RecoveryCopy, RecoveryGap, RecoveryPart, RecoveryPassword, Time};
 use serde::Serialize;
-
-use super::non_empty;
-use crate::view::recovery::Recoverable;
 
 #[derive(Serialize)]
 pub struct App<'a> {

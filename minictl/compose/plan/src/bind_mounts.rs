@@ -1,5 +1,5 @@
-//! Translates a bind mount according to its [`MountPlace`]. Without a known place, a relative path is treated as in
-//! minipod 0.1.2: small files are copied, and each directory gets a PVC.
+//! Translates a bind mount according to its [`MountPlace`]. Without a cluster, as for `compose config`, it has no place:
+//! small files are then copied, and each directory gets a PVC.
 
 use std::{io::ErrorKind, path::Path};
 
@@ -157,23 +157,19 @@ impl BindTranslator<'_, '_> {
 
     fn copied(&mut self) {
         match self.small_content() {
-            Ok(Some(content)) => self.attach_copy(content),
+            Ok(Some(content)) => {
+                if !self.mount.value.read_only {
+                    self.warn("the container can only read this file. If it must write, mount the file's directory");
+                }
+                self.attach_copy(content);
+            }
             Ok(None) => self.refuse("the directory has grown meanwhile: try again"),
             Err(message) => self.refuse(&message),
         }
     }
 
     fn attach_copy(&mut self, content: SmallContent) {
-        if !self.mount.value.read_only && self.is_final() {
-            self.warn("the container can only read this file. If it must write, mount the file's directory");
-        }
-
         files::mount_local(self.draft, self.member, (self.mount, content), (self.container, self.pod));
-    }
-
-    /// Whether the mount stays as it is translated now. Otherwise `up` has yet to decide its place.
-    fn is_final(&self) -> bool {
-        self.member.is_legacy || self.draft.facts.data.mount_at(self.member.name, &self.mount.value.target).is_some()
     }
 
     /// `None` for a directory that is too large. The error is a message for the user.
@@ -201,7 +197,6 @@ impl BindTranslator<'_, '_> {
                 let claim = directory_claim(&self.draft.project.directory, self.path);
                 self.in_directory_claim(&claim, Path::new(""));
             }
-            Err(message) if self.is_final() => self.refuse(&message),
             // Only the path itself can serve a large file, a socket, or what the user cannot read.
             Err(_) => self.attach_host_path(self.path),
         }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_proto::{Kind, features, host_paths::INITIAL_NODE};
+use minipod_proto::{Kind, host_paths::INITIAL_NODE};
 
 use crate::{
     claims::volume_of,
@@ -163,7 +163,7 @@ fn check_claims_are_together(
         let Some(node) = layout.cluster.node_of_claim(claim).filter(|node| *node != target) else { continue };
 
         let message = format!(
-            "{} must run on node {target}, but the claim {claim} is on node {node}. Move it first: minictl volume move \
+            "{} must run on node {target}, but the PVC {claim} is on node {node}. Move it first: minictl volume move \
              {claim} -n {} --to {target}",
             services.join(", "),
             draft.namespace
@@ -175,12 +175,11 @@ fn check_claims_are_together(
 /// An existing PVC keeps its annotation, so that an unchanged `up` writes nothing.
 fn set_initial_node(draft: &mut ProjectDraft, linked: &LinkedPods, node: Option<&str>) {
     let facts = draft.facts;
-    let is_decided = facts.supports(features::HOST_PATHS) && facts.data.is_decided;
 
     for claim in &linked.claims {
         let initial = match facts.data.cluster.claims.get(claim) {
             Some(stored) => stored.initial_node.as_deref(),
-            None if is_decided => node,
+            None if facts.data.is_decided => node,
             None => None,
         };
 
@@ -201,11 +200,10 @@ fn references(
 ) -> Vec<String> {
     let facts = draft.facts;
     let leader = group.leader();
-    let is_settled = has_node && facts.supports(features::HOST_PATHS);
     let allowed = if facts.replaced_workloads.contains(&leader.id) { &linked.claims } else { claims_in_use };
 
     match facts.data.cluster.workloads.get(&leader.id) {
-        Some(stored) if is_settled => stored.intersection(allowed).cloned().collect(),
+        Some(stored) if has_node => stored.intersection(allowed).cloned().collect(),
         _ => vec![linked.common.clone()],
     }
 }

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use minipod_compose_file::{DeviceMapping, Located};
 use minipod_proto::{
-    features::RUNTIME_SETTINGS,
     runtime_settings::{DEVICES_ANNOTATION_PREFIX, is_shareable_device},
     v1::{Container, HostPathVolumeSource, Volume, VolumeMount},
 };
@@ -25,7 +24,7 @@ pub(crate) fn mount_all(draft: &mut ProjectDraft, member: &PodMember, container:
     let mut opened = Vec::new();
 
     for Located { value: device, location, .. } in &member.service.devices {
-        if let Some(message) = refusal(device, is_privileged, draft.facts.supports(RUNTIME_SETTINGS)) {
+        if let Some(message) = refusal(device, is_privileged) {
             draft.diagnostics.refuse(location, member.key("devices"), message);
             continue;
         }
@@ -50,7 +49,7 @@ pub(crate) fn mount_all(draft: &mut ProjectDraft, member: &PodMember, container:
     }
 }
 
-fn refusal(device: &DeviceMapping, is_privileged: bool, is_supported: bool) -> Option<&'static str> {
+fn refusal(device: &DeviceMapping, is_privileged: bool) -> Option<&'static str> {
     if !device.source.starts_with('/') {
         Some("want a path of the node, such as /dev/dri, or use `gpus`")
     } else if is_privileged {
@@ -60,8 +59,6 @@ fn refusal(device: &DeviceMapping, is_privileged: bool, is_supported: bool) -> O
             "this device needs `privileged: true`. Only those for tunnels, FUSE, KVM, graphics, accelerators, sound, \
              video and USB serial lines do not",
         )
-    } else if !is_supported {
-        Some("a node of an earlier release opens devices only with `privileged: true`: upgrade it")
     } else {
         None
     }

@@ -61,8 +61,6 @@ pub(crate) struct PodMember<'a> {
     pub id: String,
     pub service: &'a ComposeService,
     pub extension: ServiceExtension,
-    /// Whether its workload is one of the [`ClusterFacts::legacy_workloads`].
-    pub is_legacy: bool,
 }
 
 impl PodMember<'_> {

@@ -2,12 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_compose_file::{ComposeProject, DependencyCondition, Located, RestartRule, ServiceDependency};
-use minipod_proto::{features::CONTAINER_EXITS, names::dns_label};
+use minipod_compose_file::{ComposeProject, DependencyCondition, Located, ServiceDependency};
+use minipod_proto::names::dns_label;
 
-use crate::{
-    diagnostics::Diagnostics, draft::PodMember, extension::ServiceExtension, facts::ClusterFacts, names::object_name,
-};
+use crate::{diagnostics::Diagnostics, draft::PodMember, extension::ServiceExtension, names::object_name};
 
 /// The maximum number of services in a project. Publicly available Compose files have up to 30.
 const MAX_SERVICES: usize = 1_000;
@@ -42,11 +40,7 @@ impl<'a> ServiceGroup<'a> {
 }
 
 /// Returns the groups in dependency order.
-pub(crate) fn in_order<'a>(
-    project: &'a ComposeProject,
-    facts: &ClusterFacts,
-    diagnostics: &mut Diagnostics,
-) -> Vec<ServiceGroup<'a>> {
+pub(crate) fn in_order<'a>(project: &'a ComposeProject, diagnostics: &mut Diagnostics) -> Vec<ServiceGroup<'a>> {
     if let Some(service) = project.services.values().nth(MAX_SERVICES) {
         diagnostics.refuse(
             &service.location,
@@ -61,8 +55,7 @@ pub(crate) fn in_order<'a>(
         let key = format!("services.{name}");
         let extension = ServiceExtension::read(service.minipod.as_ref(), format!("{key}.x-minipod"), diagnostics);
         let leader = network_owner(project, name);
-        let is_legacy = facts.is_legacy(&object_name(leader));
-        let member = PodMember { name, id: object_name(name), service, extension, is_legacy };
+        let member = PodMember { name, id: object_name(name), service, extension };
         if name.contains('.') || dns_label(&member.id).is_err() {
             let wanted = "no other service could call this name: want at most 63 letters, digits, '-' and '_', \
                           beginning and ending with a letter or digit";
@@ -73,26 +66,18 @@ pub(crate) fn in_order<'a>(
         members.insert(if leader == name { 0 } else { members.len() }, member);
     }
 
-    let mut awaited = AwaitedNames::default();
+    let mut awaited = BTreeSet::new();
     for (name, dependency) in project.services.values().flat_map(|service| &service.depends_on) {
-        match dependency.value.condition {
-            DependencyCondition::CompletedSuccessfully => _ = awaited.to_complete.insert(name),
-            DependencyCondition::Healthy => _ = awaited.to_be_healthy.insert(name),
-            DependencyCondition::Started => {}
+        if dependency.value.condition == DependencyCondition::CompletedSuccessfully {
+            awaited.insert(name.as_str());
         }
     }
 
     let groups = by_leader.into_values().map(|members| {
         check_members(&members, &awaited, diagnostics);
-        ServiceGroup { is_one_off: members.len() == 1 && is_one_off(&members[0], &awaited, facts), members }
+        ServiceGroup { is_one_off: members.len() == 1 && is_one_off(&members[0], &awaited), members }
     });
     sorted(groups.collect(), diagnostics)
-}
-
-#[derive(Default)]
-struct AwaitedNames<'a> {
-    to_complete: BTreeSet<&'a str>,
-    to_be_healthy: BTreeSet<&'a str>,
 }
 
 /// Follows `network_mode: service:NAME`. That key implies a dependency, so there are no cycles.
@@ -104,37 +89,19 @@ fn network_owner<'a>(project: &'a ComposeProject, name: &'a str) -> &'a str {
     std::iter::successors(Some(name), next).take(MAX_SERVICES).last().unwrap_or(name)
 }
 
-/// Whether the service runs once, as a Job.
-fn is_one_off(member: &PodMember, awaited: &AwaitedNames, facts: &ClusterFacts) -> bool {
-    let is_declared = awaited.to_complete.contains(member.name)
+/// Whether the service runs once, as a Job. `awaited` are the services that another one waits to complete.
+fn is_one_off(member: &PodMember, awaited: &BTreeSet<&str>) -> bool {
+    let is_declared = awaited.contains(member.name)
         || member.service.deploy.mode.as_ref().is_some_and(|mode| mode.value == "replicated-job");
-    let is_guessed = !follows_restart(member, facts) && seems_to_end(member, awaited);
 
-    member.extension.one_off.unwrap_or(is_declared || is_guessed)
+    member.extension.one_off.unwrap_or(is_declared)
 }
 
-/// Whether the node follows the service's `restart` when its process exits. Otherwise the kind of workload decides.
-pub(crate) fn follows_restart(member: &PodMember, facts: &ClusterFacts) -> bool {
-    !member.is_legacy && facts.supports(CONTAINER_EXITS)
-}
-
-/// The guess of minictl 0.1.2. Most files omit `restart` for servers too, so only an explicit `no` counts.
-fn seems_to_end(member: &PodMember, awaited: &AwaitedNames) -> bool {
-    let service = member.service;
-    let serves = !service.ports.is_empty()
-        || !service.expose.is_empty()
-        || !member.extension.hosts.is_empty()
-        || service.healthcheck.is_some()
-        || awaited.to_be_healthy.contains(member.name);
-
-    !serves && service.restart.as_ref().is_some_and(|restart| restart.value == RestartRule::No)
-}
-
-fn check_members(members: &[PodMember], awaited: &AwaitedNames, diagnostics: &mut Diagnostics) {
+fn check_members(members: &[PodMember], awaited: &BTreeSet<&str>, diagnostics: &mut Diagnostics) {
     for (position, member) in members.iter().enumerate() {
         let service = member.service;
         let extension = &member.extension;
-        let must_end = awaited.to_complete.contains(member.name);
+        let must_end = awaited.contains(member.name);
         if must_end && extension.one_off == Some(false) {
             let message = "is false, but another service waits for the end of this one: remove one of the two";
             diagnostics.refuse(&service.location, member.key("x-minipod.one_off"), message);

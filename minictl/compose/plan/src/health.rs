@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use minipod_compose_file::{DependencyCondition, HealthTest, Healthcheck};
 use minipod_proto::{
-    image_declarations::ImageHealthcheck,
     guarded_rollouts::UNHEALTHY_AFTER,
+    image_declarations::ImageHealthcheck,
     v1::{Container, ExecAction, Probe},
 };
 use serde_json::json;
@@ -36,7 +36,7 @@ pub(crate) fn whole_seconds(time: Duration) -> i32 {
 pub(crate) fn effective_check(draft: &ProjectDraft, member: &PodMember) -> Option<Healthcheck> {
     let written = member.service.healthcheck.clone().unwrap_or_default().value;
     let check = match image_check(draft, member) {
-        Some(of_image) if !member.is_legacy && !runs_other_program(draft, member) => merged(written, of_image),
+        Some(of_image) if !runs_other_program(draft, member) => merged(written, of_image),
         _ => written,
     };
 
@@ -44,7 +44,7 @@ pub(crate) fn effective_check(draft: &ProjectDraft, member: &PodMember) -> Optio
 }
 
 /// The command or the script of a check.
-pub(crate) fn words_of(check: &Healthcheck) -> &[String] {
+fn words_of(check: &Healthcheck) -> &[String] {
     match &check.test {
         HealthTest::Command(words) | HealthTest::Shell(words) => words,
         HealthTest::OfImage | HealthTest::Disabled => &[],
@@ -105,7 +105,7 @@ fn time_of_all_attempts(check: &Healthcheck, longest_check: Duration) -> Duratio
 /// services, so the others keep the whole deadline for a slow start.
 pub(crate) fn unhealthy_after(draft: &ProjectDraft, group: &ServiceGroup) -> Option<(&'static str, String)> {
     let mut limits = BTreeMap::new();
-    for member in group.members.iter().filter(|member| !member.is_legacy) {
+    for member in &group.members {
         if let Some(check) = effective_check(draft, member)
             && (draft.facts.images.awaits_health || is_awaited(draft, member))
         {
@@ -165,14 +165,10 @@ fn explain_missing_check(draft: &mut ProjectDraft, member: &PodMember) {
 
     match &member.service.healthcheck {
         Some(written) if written.value.test != HealthTest::OfImage => {}
-        Some(written) if member.is_legacy => {
-            let reason = "the image's HEALTHCHECK applies from the service's next change, or `up --force-recreate`";
-            draft.diagnostics.without_effect(&written.location, key, reason);
-        }
         Some(written) if is_known => {
             draft.diagnostics.without_effect(&written.location, key, "the image has no HEALTHCHECK. Add `test`");
         }
-        None if has_image_test && !member.is_legacy => {
+        None if has_image_test => {
             let message = "the image's HEALTHCHECK is not run, because the service has its own command. To run it, \
                            add `healthcheck: {disable: false}`";
             draft.diagnostics.note(&member.service.location, key, message);
@@ -184,7 +180,7 @@ fn explain_missing_check(draft: &mut ProjectDraft, member: &PodMember) {
 /// Why `service_healthy` on a service without a check differs from Docker. `None` while its image is unknown.
 pub(crate) fn missing_check_warning(draft: &ProjectDraft, name: &str) -> Option<String> {
     let advice = match draft.facts.images.of_services.get(name)? {
-        image if image.healthcheck.is_some() => "Its image's HEALTHCHECK is disabled, or applies from its next change",
+        image if image.healthcheck.is_some() => "Its image's HEALTHCHECK is disabled",
         _ => "Docker refuses this: add a `healthcheck`, or wait for service_started",
     };
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use minipod_compose_file::{ComposeService, MountSource, ServiceMount};
-use minipod_proto::{image_declarations::ImageDeclarations, v1::Container};
+use minipod_proto::image_declarations::ImageDeclarations;
 
 use crate::{
     data_layout::anonymous_claim,
@@ -40,20 +40,13 @@ pub(crate) fn anonymous_volumes_of(draft: &ProjectDraft, name: &str) -> Vec<Stri
     paths
 }
 
-/// Reports the `VOLUME` paths that get no volume of their own. `container` has all its mounts.
-pub(crate) fn report_volumes(draft: &mut ProjectDraft, member: &PodMember, container: &Container) {
+/// Reports the `VOLUME` paths that get no volume of their own.
+pub(crate) fn report_volumes(draft: &mut ProjectDraft, member: &PodMember) {
     let facts = &draft.facts.images;
     let location = &member.service.location;
 
     for path in declared_paths(facts, member.name, member.service) {
-        let is_mounted = container.volume_mounts.iter().any(|mount| Path::new(&path).starts_with(&mount.mount_path));
-        if member.is_legacy && !is_mounted {
-            let message = format!(
-                "its image has VOLUME {path}, and data there is lost whenever the container restarts. Copy that data \
-                 out; the service's next change, or `up --force-recreate`, gives it an empty, lasting volume"
-            );
-            draft.diagnostics.warn(location, member.key(""), message);
-        } else if let Some(mount) = keeping_mount(facts, member.name, member.service, &path) {
+        if let Some(mount) = keeping_mount(facts, member.name, member.service, &path) {
             let message = format!("the image's VOLUME {path} stays part of the mount at {}", mount.target);
             draft.diagnostics.note(location, member.key("volumes"), message);
         }

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `translation` | the entry point, and service dependencies. Read it first |
 //! | `plan` | the result types |
-//! | `facts`, `image_facts`, `network_facts` | the inputs from the cluster: its features, what images declare, and shared networks |
+//! | `facts`, `image_facts`, `network_facts` | the inputs from the cluster: what images declare, and shared networks |
 //! | `groups` | which services share a pod or run once, and their start order |
 //! | `pod`, `workload` | a pod template, and its Deployment or Job |
 //! | `restart`, `updates` | what happens when a process exits, and automatic image updates |
@@ -18,6 +18,7 @@
 //! | `service_names`, `networks`, `access_points`, `ports` | Services, NetworkPolicies and Ingresses |
 //! | `extension`, `unsupported_keys` | `x-minipod`, and the keys that are rejected or ignored |
 //! | `names`, `local` | object names, and the interface to local files and images |
+//! | [`migrate`] | everything about projects that an earlier release has started |
 //! | `draft`, `diagnostics`, `object_set` | intermediate state |
 #![forbid(unsafe_code)]
 
@@ -39,6 +40,7 @@ mod health;
 pub mod image_facts;
 mod inherited;
 mod local;
+pub mod migrate;
 mod mounts;
 mod names;
 pub mod network_facts;

@@ -72,9 +72,7 @@ impl MountTranslator<'_, '_> {
         for (owner, mount) in mounts.values() {
             self.mount(owner, mount);
         }
-        if !member.is_legacy {
-            self.mount_image_volumes(mounts.keys().map(|target| (*target).to_owned()).collect());
-        }
+        self.mount_image_volumes(mounts.keys().map(|target| (*target).to_owned()).collect());
 
         if let Some(size) =
             service.shm_size_bytes.as_ref().filter(|size| size.value > 0 && !mounts.contains_key("/dev/shm"))

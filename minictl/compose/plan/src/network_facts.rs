@@ -15,7 +15,7 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub struct NetworkFacts {
     /// The namespace that owns each external network without an `x-minipod.owner`, by the network's key in the file. A
-    /// network without an owner is open to all namespaces, as in minictl 0.1.2.
+    /// network without an owner is open to all namespaces.
     pub owners: BTreeMap<String, String>,
     /// The [names](ExternalNetwork::name) of the project's own networks that others have joined.
     pub joined_by_others: BTreeSet<String>,

@@ -10,7 +10,6 @@ use std::net::IpAddr;
 use minipod_compose_file::{UntypedKey, UntypedValue};
 use minipod_proto::{
     Kind,
-    features::NETWORK_NAMES,
     network_names::{HOST_GATEWAY, ISOLATED_LABEL, LOOPBACK_ONLY},
     v1::{HostAlias, PodDnsConfigOption},
 };
@@ -99,11 +98,11 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, mut open_rule
         pod.labels.insert(sharing::pod_label(draft.project, name), "true".to_owned());
     }
 
-    links::label_pod(draft, group, pod);
+    links::label_pod(group, pod);
     open_rules.extend(links::ingress_rule(draft, group));
 
     let is_closed = is_isolated(draft, leader);
-    if is_closed && !draft.facts.is_legacy(&leader.id) {
+    if is_closed {
         pod.labels.insert(ISOLATED_LABEL.to_owned(), "true".to_owned());
         if leader.has_network_mode("none") {
             pod.annotations.insert(LOOPBACK_ONLY.to_owned(), "true".to_owned());
@@ -136,10 +135,7 @@ fn host_gateway(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &mut PodDra
     for member in &group.members {
         let key = member.key("extra_hosts");
         for entry in member.service.extra_hosts.iter().filter(|entry| entry.value.address == GATEWAY_ADDRESS) {
-            if !draft.facts.supports(NETWORK_NAMES) {
-                let message = "host-gateway needs an upgrade of all nodes. Until then, write the machine's address";
-                draft.diagnostics.refuse(&entry.location, &key, message);
-            } else if !aliases::is_resolvable(&entry.value.host) {
+            if !aliases::is_resolvable(&entry.value.host) {
                 draft.diagnostics.refuse(&entry.location, &key, "want a host name such as host.docker.internal");
             }
             names.push(entry.value.host.to_ascii_lowercase());

@@ -4,15 +4,13 @@ use std::{collections::BTreeMap, path::Path};
 
 use minipod_compose_file::{Located, MountSource, ServiceMount};
 
-use crate::{data_layout::MountPlace, draft::ProjectDraft, local::LocalEntry, names::object_name};
+use crate::{data_layout::MountPlace, draft::ProjectDraft, local::LocalEntry};
 
 struct BindMount<'a> {
     service: &'a str,
     path: &'a Path,
-    is_relative: bool,
     written: &'a Located<ServiceMount>,
-    /// `None` without a layout.
-    place: Option<&'a MountPlace>,
+    place: &'a MountPlace,
 }
 
 /// Gives at most one warning per mount.
@@ -22,20 +20,17 @@ pub(crate) fn warn(draft: &mut ProjectDraft) {
 
     for (name, service) in &draft.project.services {
         for written in &service.mounts {
-            let MountSource::Bind { path, is_relative, .. } = &written.value.source else { continue };
-            let place = facts.data.mount_at(name, &written.value.target).map(|placed| &placed.place);
+            let MountSource::Bind { path, .. } = &written.value.source else { continue };
+            let Some(placed) = facts.data.mount_at(name, &written.value.target) else { continue };
 
-            if place.is_some() || facts.is_legacy(&object_name(name)) {
-                let mount = BindMount { service: name, path, is_relative: *is_relative, written, place };
-                by_path.entry(path).or_default().push(mount);
-            }
+            by_path.entry(path).or_default().push(BindMount { service: name, path, written, place: &placed.place });
         }
     }
 
     for inner in by_path.values().flatten() {
         let mut enclosing = inner.path.ancestors().filter_map(|path| by_path.get(path)).flatten();
         let Some(outer) = enclosing.find(|outer| hides_writes(outer, inner)) else { continue };
-        let is_copy = inner.place.is_none_or(|place| *place == MountPlace::Copy);
+        let is_copy = *inner.place == MountPlace::Copy;
         if is_copy && matches!(draft.files.describe(inner.path), Ok(LocalEntry::File { .. })) {
             continue;
         }
@@ -53,11 +48,7 @@ pub(crate) fn warn(draft: &mut ProjectDraft) {
 /// Whether a write through one mount is invisible through the other. `inner`'s path is inside `outer`'s.
 fn hides_writes(outer: &BindMount, inner: &BindMount) -> bool {
     let Ok(rest) = inner.path.strip_prefix(outer.path) else { return false };
-    let is_separate = match outer.place.zip(inner.place) {
-        Some((outer_place, inner_place)) => !is_same_storage(&outer_place.join(rest), inner_place),
-        None if outer.path == inner.path => inner.is_relative && !outer.is_relative,
-        None => inner.is_relative || outer.is_relative,
-    };
+    let is_separate = !is_same_storage(&outer.place.join(rest), inner.place);
     let is_written = !outer.written.value.read_only || !inner.written.value.read_only;
 
     // A container that nests the two mounts as they are nested on disk sees one consistent tree.

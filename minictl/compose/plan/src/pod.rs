@@ -53,7 +53,7 @@ pub(crate) fn of_group<'a>(
         MountTranslator { draft, shared: &pod_context.volumes, member, container: &mut container, pod: &mut pod }
             .mount_all();
         files::mount_contents(draft, member, &pod_context.contents, (&mut container, &mut pod));
-        image_facts::report_volumes(draft, member, &container);
+        image_facts::report_volumes(draft, member);
         pre_start::add_all(draft, member, pod_context.images, &container, &mut pod);
         open_rules.extend(pod_context.access_points.route(draft, member, leader));
 

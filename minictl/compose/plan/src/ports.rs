@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use minipod_compose_file::{FileLocation, Located, PortMapping, PortProtocol};
 use minipod_proto::Kind;
-use minipod_proto::features::NETWORK_NAMES;
 use minipod_proto::network_names::ALSO_AT_LOOPBACK;
 use minipod_proto::publishing::{ADDRESS_ANNOTATION, ALL_NODES, NODES_ANNOTATION, Publication};
 use minipod_routing::{HTTP_PORT, HTTPS_PORT};
@@ -212,7 +211,7 @@ impl<'a> ProjectPorts<'a> {
         }
         if let Some(address) = group.address {
             fields["metadata"]["annotations"][ADDRESS_ANNOTATION] = address.to_string().into();
-        } else if !member.is_legacy && draft.facts.supports(NETWORK_NAMES) {
+        } else {
             fields["metadata"]["annotations"][ALSO_AT_LOOPBACK] = "true".into();
         }
         draft.add_service_object(member, Kind::Service, &name, (location, "ports"), fields);
@@ -231,11 +230,8 @@ impl<'a> ProjectPorts<'a> {
         }
 
         let node = member.extension.node.as_ref()?;
-        let selector = if group.is_loopback() && !member.is_legacy {
-            nodes_of_project(draft)?
-        } else {
-            format!("{NODE_LABEL}={}", node.value)
-        };
+        let selector =
+            if group.is_loopback() { nodes_of_project(draft)? } else { format!("{NODE_LABEL}={}", node.value) };
         if !self.cluster.unrestricted.contains(&group.service_name(member)) {
             return Some(selector);
         }

@@ -3,24 +3,17 @@
 use std::collections::BTreeMap;
 
 use minipod_compose_file::{DependencyCondition, HealthTest, RestartRule};
-use minipod_proto::{
-    container_exits::{ANNOTATION, ExitPolicy, RestartCondition},
-    features::CONTAINER_EXITS,
-};
+use minipod_proto::container_exits::{ANNOTATION, ExitPolicy, RestartCondition};
 use serde_json::json;
 
 use crate::{
     draft::{PodDraft, PodMember, ProjectDraft},
-    groups::{ServiceGroup, follows_restart},
+    groups::ServiceGroup,
 };
 
 /// Gives the containers of a Deployment their policies. Call it when the pod has all its containers.
 pub(crate) fn apply(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &mut PodDraft) {
     if group.is_one_off {
-        return;
-    }
-    if !follows_restart(group.leader(), draft.facts) {
-        group.members.iter().for_each(|member| report_constant_restarts(draft, member));
         return;
     }
 
@@ -75,19 +68,4 @@ fn is_server(draft: &ProjectDraft, member: &PodMember) -> bool {
         || !member.extension.hosts.is_empty()
         || member.extension.sleep.is_some()
         || dependencies.any(|dependency| dependency.value.condition == DependencyCondition::Healthy)
-}
-
-/// Says that a service restarts although its `restart` says otherwise.
-fn report_constant_restarts(draft: &mut ProjectDraft, member: &PodMember) {
-    let Some(restart) = member.service.restart.as_ref().filter(|restart| may_end(restart.value)) else { return };
-    let key = member.key("restart");
-
-    if draft.facts.supports(CONTAINER_EXITS) {
-        let message = "the service starts again whenever it ends, until its next change or `up --force-recreate`";
-        draft.diagnostics.note(&restart.location, key, message);
-    } else {
-        let message = "the service starts again whenever it ends, because a node or an API server runs an earlier \
-                       release. Upgrade it. If the service is meant to end, add `x-minipod: {one_off: true}`";
-        draft.diagnostics.warn(&restart.location, key, message);
-    }
 }

@@ -72,15 +72,11 @@ fn sysctls(member: &PodMember, context: &SecurityContext, pod: &mut PodDraft, di
     }
 }
 
-/// An older node agent ignores the annotation.
 fn ulimits(member: &PodMember, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
     let mut limits = BTreeMap::new();
     for (name, limit) in &member.service.ulimits {
         let key = member.key("ulimits");
-        if member.is_legacy {
-            let reason = "they apply from the service's next change, or `up --force-recreate`";
-            return diagnostics.without_effect(&limit.location, key, reason);
-        } else if ULIMITS.contains(&name.as_str()) {
+        if ULIMITS.contains(&name.as_str()) {
             limits.insert(name, [limit.value.soft, limit.value.hard]);
         } else {
             diagnostics.note(&limit.location, key, format!("{name} stays at the limit of the node's agent"));
@@ -139,7 +135,7 @@ pub(crate) fn set_user(
     }
 
     pod.annotations.insert(format!("{USER_ANNOTATION_PREFIX}{name}"), written.value.clone());
-    // An older node agent ignores the annotation, and must not run the process as root instead.
+    // Deployed templates have this field, so dropping it would restart their services.
     context.run_as_non_root = (user != Some(0)).then_some(true);
 }
 

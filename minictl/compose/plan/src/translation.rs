@@ -37,8 +37,6 @@ struct EarlierService {
     fingerprint: String,
     is_one_off: bool,
     has_check: bool,
-    /// Its name does not resolve until it is healthy.
-    is_hidden: bool,
 }
 
 /// Translates a project without knowledge of a cluster. The result is deterministic.
@@ -65,7 +63,7 @@ pub fn translate_for(
 ) -> Result<ComposePlan, ComposeProblems> {
     let mut diagnostics = Diagnostics::default();
     let extension = ProjectExtension::read(project.minipod.as_ref(), &mut diagnostics);
-    let groups = groups::in_order(project, facts, &mut diagnostics);
+    let groups = groups::in_order(project, &mut diagnostics);
     let namespace = object_name(&project.name);
     let objects = ComposeObjectSet::default();
     let mut draft =
@@ -91,11 +89,11 @@ pub fn translate_for(
         groups.iter().map(|group| pod::of_group(&mut draft, &mut pod_context, group)).collect();
     overlaps::warn(&mut draft);
     colocation::colocate_pods_sharing_claims(&mut draft, &groups, &mut pods);
-    let hidden = service_names::add_all(&mut draft, &groups, &mut pods);
+    service_names::add_all(&mut draft, &groups, &mut pods);
     let mut services = Vec::new();
     let mut earlier = BTreeMap::new();
-    for ((group, pod), is_hidden) in groups.iter().zip(pods).zip(hidden) {
-        services.extend(add_workload(&mut draft, &mut pod_context, (group, pod, is_hidden), &mut earlier));
+    for (group, pod) in groups.iter().zip(pods) {
+        services.extend(add_workload(&mut draft, &mut pod_context, group, pod, &mut earlier));
     }
     if let Some((location, spec)) = extension.backup {
         add_of_project(
@@ -142,7 +140,8 @@ fn add_namespace(draft: &mut ProjectDraft) {
 fn add_workload<'a>(
     draft: &mut ProjectDraft,
     pod_context: &mut PodContext,
-    (group, mut pod, is_hidden): (&ServiceGroup<'a>, PodDraft, bool),
+    group: &ServiceGroup<'a>,
+    mut pod: PodDraft,
     earlier: &mut BTreeMap<&'a str, EarlierService>,
 ) -> Vec<PlannedService> {
     let waits_for = awaited(draft, group, earlier);
@@ -171,7 +170,7 @@ fn add_workload<'a>(
     for member in &group.members {
         let fingerprint = fingerprint.clone();
         let has_check = health::effective_check(draft, member).is_some();
-        earlier.insert(member.name, EarlierService { fingerprint, is_one_off: group.is_one_off, has_check, is_hidden });
+        earlier.insert(member.name, EarlierService { fingerprint, is_one_off: group.is_one_off, has_check });
     }
 
     services
@@ -186,8 +185,6 @@ fn awaited(
     for (member, name, dependency) in group.dependencies() {
         let Some(other) = earlier.get(name) else { continue };
         let condition = match dependency.value.condition {
-            // In Docker, a service's name resolves as soon as it has started.
-            DependencyCondition::Started if other.is_hidden => DependencyCondition::Healthy,
             DependencyCondition::Healthy if other.is_one_off => DependencyCondition::CompletedSuccessfully,
             DependencyCondition::Healthy if !other.has_check => {
                 if let Some(message) = health::missing_check_warning(draft, name) {

@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use minictl_core::connection::Connection;
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
 use minipod_compose_file::{ComposeOptions, ComposeProject, Located};
 
 use super::process_args::variables;
-use crate::commands::compose::changes::ServiceSelection;
-use crate::commands::compose::{images, project};
-use crate::connection::Connection;
-use crate::console::print_warning;
-use crate::error::CliError;
+use crate::changes::ServiceSelection;
+use crate::{images, project};
 
 #[derive(Debug, Args)]
 pub struct ComposeBuildArgs {

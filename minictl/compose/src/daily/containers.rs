@@ -1,13 +1,13 @@
 //! Lists a project's containers as Docker would: one for each replica of a service, including stopped ones. No I/O.
 
+use minictl_core::error::CliError;
 use minipod_proto::v1::{Object, Pod, Time};
 use minipod_proto::{Resource, node_loss, templates};
 
 use super::deployed::{DeployedProject, DeployedService, is_pod_of};
 use super::run_pods::run_of;
-use super::stopped::{StopRecord, StoppedPod, is_job, wanted_pods};
-use crate::commands::compose::exits::{DockerState, state_of};
-use crate::error::CliError;
+use super::stopped::{StopRecord, StoppedPod, is_job, is_stopped, wanted_pods};
+use crate::exits::{DockerState, state_of};
 
 /// What Docker reports for a container whose exit it has missed.
 const UNKNOWN_EXIT_CODE: i32 = 255;
@@ -72,7 +72,9 @@ pub fn of_service<'a>(project: &'a DeployedProject, service: &DeployedService<'a
     let workload = service.workload;
     let mut found = Vec::new();
 
-    if let Some(mut record) = StopRecord::of(workload) {
+    // With an unreadable record, the service is known to be stopped, but not how it has exited.
+    let stop_record = StopRecord::of(workload).unwrap_or_else(|_| Some(StopRecord::default()));
+    if let Some(mut record) = stop_record {
         let has_pods = project.pods.iter().any(|pod| is_pod_of(workload, pod) && !pod.is_terminal());
         if has_pods {
             record.pods.clear();
@@ -148,7 +150,7 @@ pub fn of_project(project: &DeployedProject) -> Vec<ServiceContainer<'_>> {
 fn is_stopping(project: &DeployedProject, pod: &Pod) -> bool {
     match project.workloads.iter().find(|workload| is_pod_of(workload, pod)) {
         _ if pod.is_terminal() => false,
-        Some(workload) if StopRecord::of(workload).is_some() => true,
+        Some(workload) if is_stopped(workload) => true,
         Some(_) => pod.is_terminating() && node_loss::has_stale_status(pod),
         None => pod.is_terminating(),
     }

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use minictl_core::connection::Connection;
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
 use minipod_compose::object_name;
 use minipod_compose_file::{ComposeOptions, ComposeProject};
 use minipod_proto::v1::{Object, Pod};
@@ -9,11 +12,8 @@ use minipod_proto::{Kind, Resource, templates};
 
 use super::run_pods::run_of;
 use super::stopped::is_job;
-use crate::commands::compose::record::{self, ProjectRecord};
-use crate::commands::compose::{project, stored};
-use crate::connection::Connection;
-use crate::console::print_warning;
-use crate::error::CliError;
+use crate::record::{self, ProjectRecord};
+use crate::{project, stored};
 
 /// A project's workloads and pods at one moment.
 #[derive(Default)]
@@ -40,6 +40,25 @@ impl DeployedProject {
     /// As in Docker, a project name without `--file` means that no file is read. `named` are the services on the command
     /// line, which must be known.
     pub async fn read(connection: &Connection, options: &ComposeOptions, named: &[String]) -> Result<Self, CliError> {
+        Self::load(connection, options, named, false).await
+    }
+
+    /// Like [`Self::read`], for a command that follows the dependencies. Only the record has those of the services that
+    /// the files lack.
+    pub async fn read_with_order(
+        connection: &Connection,
+        options: &ComposeOptions,
+        named: &[String],
+    ) -> Result<Self, CliError> {
+        Self::load(connection, options, named, true).await
+    }
+
+    async fn load(
+        connection: &Connection,
+        options: &ComposeOptions,
+        named: &[String],
+        needs_order: bool,
+    ) -> Result<Self, CliError> {
         let files = match &options.project_name {
             Some(name) if options.files.is_empty() => ComposeProject { name: name.clone(), ..Default::default() },
             _ => read_files(options)?,
@@ -47,7 +66,10 @@ impl DeployedProject {
 
         let mut deployed = DeployedProject { namespace: object_name(&files.name), files, ..DeployedProject::default() };
         deployed.refresh(connection).await?;
-        deployed.record = record::read(connection, &deployed.namespace).await?;
+
+        let is_declared = |service: &DeployedService<'_>| deployed.files.services.contains_key(&service.name);
+        let needs_record = needs_order && !deployed.select(named).iter().all(is_declared);
+        deployed.record = record::read(connection, &deployed.namespace, needs_record).await?;
 
         deployed.check_names(named)?;
         Ok(deployed)

@@ -2,19 +2,19 @@
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
+use minictl_core::connection::Connection;
+use minictl_core::containers::{streams, terminal};
+use minictl_core::error::CliError;
+use minictl_core::objects;
+use minictl_core::waking::WakeOptions;
 use minipod_compose_file::ComposeOptions;
 use minipod_proto::v1::{CustomCommand, ExecStart};
-use minipod_proto::{Resource, features, templates};
+use minipod_proto::{Resource, templates};
 
 use super::containers::{self, not_running_error};
 use super::deployed::DeployedProject;
 use super::process_args::{ProcessArgs, split_words};
-use crate::commands::compose::exits::DockerState;
-use crate::connection::Connection;
-use crate::containers::{streams, terminal};
-use crate::error::CliError;
-use crate::objects;
-use crate::waking::WakeOptions;
+use crate::exits::DockerState;
 
 #[derive(Debug, Args)]
 pub struct ComposeExecArgs {
@@ -55,23 +55,11 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     pod.name().clone_into(&mut start.pod);
     start.container = container;
 
-    let is_custom = start.custom.is_some();
-    let outcome = async { streams::connect(connection.client.exec(start).await?).await }.await;
-    match outcome {
-        Err(error @ CliError::Client(_)) if is_custom && has_old_members(connection).await => Err(CliError::failed(
-            error.message_with_causes(),
-            "-e, -u, -w and -d need an API server and a node of this release: upgrade them, or omit these flags",
-        )),
-        outcome => outcome,
-    }
-}
-
-async fn has_old_members(connection: &Connection) -> bool {
-    connection.client.missing_features().await.is_ok_and(|missing| missing.contains(features::COMMAND_OPTIONS))
+    streams::connect(connection.client.exec(start).await?).await
 }
 
 impl ComposeExecArgs {
-    /// The request without its container. It works with every release unless a flag needs a [`CustomCommand`].
+    /// The request without its container.
     pub fn request(&self, command: &[String]) -> Result<ExecStart, CliError> {
         if command.is_empty() {
             return Err(CliError::usage("the command is missing", "such as: minictl compose exec web sh"));

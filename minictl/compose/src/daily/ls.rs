@@ -1,10 +1,18 @@
 //! `compose ls`: lists the projects of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use clap::Args;
+use minictl_core::args::JsonArgs;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print, print_json_items, print_json_line};
+use minictl_core::error::CliError;
+use minictl_core::view::table::Table;
+use minictl_core::view::text;
 use minipod_client::{ClientError, Query};
 use minipod_compose::{PROJECT_LABEL, object_name};
+use minipod_proto::annotation_record::AnnotationRecord;
 use minipod_proto::v1::{Object, ObjectMeta, Pod};
 use minipod_proto::{Kind, Resource};
 use serde::Serialize;
@@ -12,13 +20,8 @@ use serde::Serialize;
 use super::containers::{self, ServiceContainer};
 use super::deployed::DeployedProject;
 use super::ps::DockerFormat;
-use crate::args::JsonArgs;
-use crate::commands::compose::origin::ObjectOrigin;
-use crate::connection::Connection;
-use crate::console::{print, print_json_items, print_json_line};
-use crate::error::CliError;
-use crate::view::table::Table;
-use crate::view::text;
+use crate::annotations;
+use crate::origin::ObjectOrigin;
 
 #[derive(Debug, Args)]
 pub struct ComposeLsArgs {
@@ -53,6 +56,7 @@ pub async fn run(connection: &Connection, project: Option<&str>, options: &Compo
         }
         listed => listed?,
     };
+    annotations::warn_of_unreadable(&workloads);
     let reports = reports(workloads, pods, options.all);
 
     if options.output.is_json() {
@@ -106,8 +110,16 @@ pub fn reports(workloads: Vec<Object>, pods: Vec<Pod>, shows_all: bool) -> Vec<P
             continue;
         }
 
-        let origins = Vec::from_iter(project.workloads.iter().filter_map(ObjectOrigin::read));
-        let files = BTreeSet::from_iter(origins.iter().flat_map(ObjectOrigin::paths));
+        let mut origins = Vec::new();
+        let mut files = BTreeSet::new();
+        for workload in &project.workloads {
+            match ObjectOrigin::read(workload.meta()) {
+                Ok(origin) => origins.extend(origin),
+                Err(_) => _ = files.insert(PathBuf::from("<unreadable>")),
+            }
+        }
+        files.extend(origins.iter().flat_map(ObjectOrigin::paths));
+
         reports.push(ProjectReport {
             name: origins.first().map_or(namespace, |origin| &origin.project).clone(),
             status: count_states(&containers),

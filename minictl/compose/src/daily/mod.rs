@@ -25,4 +25,4 @@ pub mod tests;
 pub use run_pods::{RUN_LABEL, list_runs, remove_runs};
 pub use scaling::{UpScaleArgs, anonymous_volumes, apply_scale};
 pub use start_faults::until_lasting_fault;
-pub use stopped::{has_finished, is_stopped, resume, set_stop_timeout};
+pub use stopped::{StopRecord, has_finished, is_stopped, resume, set_stop_timeout};

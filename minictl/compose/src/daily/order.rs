@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_compose::object_name;
 
 use super::deployed::{DeployedProject, DeployedService};
-use crate::commands::compose::record::{self, StartCondition};
+use crate::record::{self, StartCondition};
 
 /// The names of the workloads of these services.
 pub fn workloads_of(services: &[DeployedService<'_>]) -> BTreeSet<String> {

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 
 use clap::{ArgAction, Args};
-
-use crate::error::CliError;
+use minictl_core::error::CliError;
 
 #[derive(Debug, Args)]
 pub struct ProcessArgs {

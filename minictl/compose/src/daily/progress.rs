@@ -1,13 +1,13 @@
 //! Decides whether a workload that `start` or `restart` has acted on has come far enough. No I/O.
 
+use minictl_core::container_states::status_of;
+use minictl_core::view::pod_status::summary;
 use minipod_proto::Resource;
 use minipod_proto::v1::{Object, Pod};
 
 use super::stopped::wanted_pods;
-use crate::commands::compose::exits::{DockerState, Health, RequestedStart, state_of};
-use crate::commands::compose::record::StartCondition;
-use crate::container_states::status_of;
-use crate::view::pod_status::summary;
+use crate::exits::{DockerState, Health, RequestedStart, state_of};
+use crate::record::StartCondition;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum StartProgress {

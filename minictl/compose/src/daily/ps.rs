@@ -3,6 +3,13 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
+use minictl_core::args::JsonArgs;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print, print_json_items, print_json_line};
+use minictl_core::error::CliError;
+use minictl_core::view::pod_status::summary;
+use minictl_core::view::table::Table;
+use minictl_core::view::text;
 use minipod_api_types::{Service, ServiceType};
 use minipod_compose::object_name;
 use minipod_compose_file::ComposeOptions;
@@ -14,17 +21,11 @@ use serde::Serialize;
 use super::containers::{self, ContainerPlace, ServiceContainer};
 use super::deployed::DeployedProject;
 use super::run_pods::run_of;
-use crate::args::JsonArgs;
-use crate::commands::compose::exits::{DockerState, Health};
-use crate::commands::compose::handover::number_in;
-use crate::commands::compose::publishing::publishes_ports;
-use crate::commands::compose::stored;
-use crate::connection::Connection;
-use crate::console::{print, print_json_items, print_json_line};
-use crate::error::CliError;
-use crate::view::pod_status::summary;
-use crate::view::table::Table;
-use crate::view::text;
+use crate::annotations;
+use crate::exits::{DockerState, Health};
+use crate::handover::number_in;
+use crate::publishing::publishes_ports;
+use crate::stored;
 
 /// The width of the column COMMAND without `--no-trunc`.
 const COMMAND_CHARS: usize = 20;
@@ -111,6 +112,7 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     let services = connection.client.list_objects(Kind::Service, &stored::query(&project.namespace)).await?.items;
 
     let now = Time::from(minipod_clock::now());
+    annotations::warn_of_unreadable(&project.workloads);
     let reports = options.reports(&project, &services, now);
     if options.output.is_json() {
         print_json_items(reports)

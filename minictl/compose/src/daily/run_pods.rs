@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use minictl_core::connection::Connection;
+use minictl_core::error::CliError;
 use minipod_client::Query;
 use minipod_compose::{PROJECT_LABEL, object_name};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Object, ObjectMeta};
 
-use crate::commands::compose::stored;
-use crate::connection::Connection;
-use crate::error::CliError;
+use crate::stored;
 
 /// The label of a pod of `compose run`. Its value is the name of the service's container.
 pub const RUN_LABEL: &str = "compose.minipod.dev/run";

@@ -4,6 +4,7 @@
 //! stays the same, so the running replicas are not restarted.
 
 use clap::Args;
+use minictl_core::error::CliError;
 use minipod_api_types::Job;
 use minipod_compose::data_layout::anonymous_claim;
 use minipod_compose::{ComposePlan, FINGERPRINT_ANNOTATION, PlannedService};
@@ -12,8 +13,7 @@ use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, templates};
 use serde_json::Value;
 
-use crate::commands::compose::changes::is_workload;
-use crate::error::CliError;
+use crate::changes::is_workload;
 
 #[derive(Debug, Default, Args)]
 pub struct UpScaleArgs {

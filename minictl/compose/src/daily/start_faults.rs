@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use minictl_core::connection::Connection;
+use minictl_core::container_states::{statuses, waiting_state};
 use minipod_client::Query;
 use minipod_diagnosis::{Cause, Context, diagnose, node_warning};
 use minipod_proto::v1::{Event, Pod};
 use tokio::time::{Instant, sleep};
 
-use crate::commands::compose::stored;
-use crate::connection::Connection;
-use crate::container_states::{statuses, waiting_state};
+use crate::stored;
 
 /// Most starts are over before the first check, so they cost no request.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);

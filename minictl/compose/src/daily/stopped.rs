@@ -3,17 +3,19 @@
 
 use std::collections::BTreeMap;
 
+use minictl_core::connection::Connection;
+use minictl_core::console::print_progress;
+use minictl_core::error::{CliError, if_found};
+use minictl_core::objects;
 use minipod_api_types::{Deployment, Job};
+use minipod_proto::annotation_record::AnnotationRecord;
 use minipod_proto::v1::{Object, Pod, Time};
-use minipod_proto::{Kind, Resource, container_exits, features, stop_timeout};
+use minipod_proto::{Kind, Resource, container_exits, stop_timeout};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::commands::compose::stored;
-use crate::connection::Connection;
-use crate::console::{print_progress, print_warning};
-use crate::error::{CliError, if_found};
-use crate::objects;
+use crate::annotations;
+use crate::stored;
 
 pub const STOP_ANNOTATION: &str = "compose.minipod.dev/stopped";
 
@@ -38,22 +40,31 @@ pub struct StoppedPod {
     pub exit_codes: BTreeMap<String, i32>,
 }
 
+impl AnnotationRecord for StopRecord {
+    const KEY: &'static str = STOP_ANNOTATION;
+}
+
 impl StopRecord {
-    /// `None` unless the workload is still stopped. `minictl scale` starts it without removing the annotation.
-    pub fn of(workload: &Object) -> Option<StopRecord> {
-        let record = serde_json::from_str(workload.meta().annotations.get(STOP_ANNOTATION)?).ok()?;
-        (wanted_pods(workload) == 0).then_some(record)
+    /// `None` unless the workload [is stopped](is_stopped).
+    pub fn of(workload: &Object) -> Result<Option<StopRecord>, CliError> {
+        if is_stopped(workload) { annotations::read(workload) } else { Ok(None) }
     }
 
     /// The patch that stores this record, and changes nothing else.
     pub fn to_patch(&self) -> Value {
-        json!({"metadata": {"annotations": {STOP_ANNOTATION: json!(self).to_string()}}})
+        json!({"metadata": {"annotations": {STOP_ANNOTATION: self.to_annotation()}}})
     }
 }
 
-/// Whether `compose stop` has stopped a workload.
+/// Whether `compose stop` has stopped a workload, and it is still stopped. `minictl scale` starts it without removing
+/// the annotation.
 pub fn is_stopped(workload: &Object) -> bool {
-    StopRecord::of(workload).is_some()
+    workload.meta().annotations.contains_key(STOP_ANNOTATION) && wanted_pods(workload) == 0
+}
+
+/// Fails before anything starts if a workload's replica count is unknown.
+pub fn check_records<'a>(mut workloads: impl Iterator<Item = &'a Object>) -> Result<(), CliError> {
+    workloads.try_for_each(|workload| StopRecord::of(workload).map(drop))
 }
 
 pub fn is_job(workload: &Object) -> bool {
@@ -72,7 +83,8 @@ pub fn wanted_pods(workload: &Object) -> i64 {
 
 /// Whether a Job has completed or failed.
 pub fn has_finished(workload: &Object) -> bool {
-    let mut holding = crate::fields::conditions(workload).into_iter().filter(|condition| condition.status == "True");
+    let mut holding =
+        minictl_core::fields::conditions(workload).into_iter().filter(|condition| condition.status == "True");
     is_job(workload) && holding.any(|condition| matches!(condition.r#type.as_str(), "Complete" | "Failed"))
 }
 
@@ -90,19 +102,19 @@ pub fn stop_patch(workload: &Object) -> Option<Value> {
 }
 
 /// The patch that starts a workload without pods, and removes its [`StopRecord`]. `None` if neither is needed.
-pub fn start_patch(workload: &Object) -> Option<Value> {
+pub fn start_patch(workload: &Object) -> Result<Option<Value>, CliError> {
     let mut patch = json!({"metadata": {"annotations": {STOP_ANNOTATION: null}}});
-    let record = StopRecord::of(workload);
+    let record = StopRecord::of(workload)?;
 
     if is_job(workload) && record.is_some() {
         patch["spec"] = json!({"suspend": false});
     } else if !is_job(workload) && wanted_pods(workload) == 0 {
         patch["spec"] = json!({"replicas": record.map_or(1, |record| record.replicas.max(1))});
     } else if !workload.meta().annotations.contains_key(STOP_ANNOTATION) {
-        return None;
+        return Ok(None);
     }
 
-    Some(patch)
+    Ok(Some(patch))
 }
 
 pub async fn patch(connection: &Connection, workload: &Object, patch: &Value) -> Result<Object, CliError> {
@@ -118,7 +130,7 @@ pub async fn resume(connection: &Connection, planned: &Object, applied: Object) 
         // Otherwise `compose start` would return to the earlier count.
         is_stopped(&applied).then(|| json!({"metadata": {"annotations": {STOP_ANNOTATION: null}}}))
     } else {
-        start_patch(&applied)
+        start_patch(&applied)?
     };
     let Some(change) = change else { return Ok(applied) };
 
@@ -136,10 +148,6 @@ pub async fn set_stop_timeout(
     workloads: &[String],
     seconds: u32,
 ) -> Result<(), CliError> {
-    if connection.client.missing_features().await?.contains(features::COMMAND_OPTIONS) {
-        print_warning!("--timeout may have no effect until all API servers and nodes are upgraded");
-    }
-
     annotate_pods(connection, namespace, workloads, stop_timeout::ANNOTATION, &seconds.to_string()).await
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use minictl_core::args::parse;
+use minictl_core::objects;
 use minipod_compose::{ClusterFacts, ComposePlan, FINGERPRINT_ANNOTATION, PROJECT_LABEL, PinnedImages, SERVICE_LABEL};
 use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
 use minipod_proto::v1::{Object, Pod, Time};
@@ -13,11 +15,9 @@ use super::order::{DependencyGraph, start_waves};
 use super::progress::{StartProgress, of_workload};
 use super::stopped::{STOP_ANNOTATION, start_patch, stop_patch};
 use super::{UpScaleArgs, apply_scale, build, exec, logs, ls, ps};
-use crate::args::parse;
-use crate::commands::compose::exits::RequestedStart;
-use crate::commands::compose::project;
-use crate::commands::compose::record::StartCondition;
-use crate::objects;
+use crate::exits::RequestedStart;
+use crate::project;
+use crate::record::StartCondition;
 
 const START: &str = "2026-01-01T00:00:00Z";
 
@@ -206,7 +206,7 @@ fn start_returns_to_the_count_that_stop_has_saved() {
         (deployment("web", 0), Some(json!({"replicas": 1}))),
         (deployment("web", 2), None),
     ] {
-        assert_eq!(start_patch(&workload).map(|patch| patch["spec"].clone()), expected);
+        assert_eq!(start_patch(&workload).expect("a record").map(|patch| patch["spec"].clone()), expected);
     }
 }
 
@@ -303,7 +303,7 @@ fn only_an_exec_with_options_needs_a_new_cluster() {
 
     for flags in ["-u 0", "-w /", "-e A=1", "-d"] {
         let start = request(flags);
-        assert!(start.command.is_empty(), "an earlier release would ignore {flags}");
+        assert!(start.command.is_empty(), "{flags}");
         assert_eq!(start.custom.expect(flags).command, ["id"]);
     }
     assert_eq!(request("-e A=1 -e A=b=c -e NOT_SET_HERE").custom.expect("options").env, ["A=b=c"]);

@@ -3,6 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use minictl_core::args::JsonArgs;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_json_items, print_table_or};
+use minictl_core::error::CliError;
+use minictl_core::view::table::Table;
 use minipod_compose::data_decision::current_record;
 use minipod_compose::data_layout::{ClusterData, MountPlace, NODE_CLAIM, RecordedMount};
 use minipod_compose::object_name;
@@ -12,12 +17,7 @@ use serde::Serialize;
 use super::recover;
 use super::situation::Survey;
 use super::switch::Switcher;
-use crate::args::JsonArgs;
-use crate::commands::compose::project;
-use crate::connection::Connection;
-use crate::console::{print_json_items, print_table_or};
-use crate::error::CliError;
-use crate::view::table::Table;
+use crate::project;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]

@@ -23,10 +23,15 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use clap::Args;
+use minictl_core::commands::apply::{self, ApplyOptions};
+use minictl_core::console::{print_note, print_progress, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::objects;
+use minictl_core::volumes::transfer::{self, ExistingEntry};
 use minipod_compose::ComposePlan;
 use minipod_compose::data_decision::{BestMode, DataSituation, decide};
 use minipod_compose::data_layout::{DataLayout, ProjectTree};
-use minipod_proto::{Kind, features};
+use minipod_proto::Kind;
 
 pub use self::command::{ComposeDataArgs, run};
 use self::report::DataMessage;
@@ -34,11 +39,6 @@ use self::situation::Survey;
 use self::store::RecordStore;
 use super::context::UpContext;
 use super::project::{ThisMachine, invalid_project_error};
-use crate::commands::apply::{self, ApplyOptions};
-use crate::commands::volume::transfer::{self, ExistingEntry};
-use crate::console::{print_note, print_progress, print_warning};
-use crate::error::CliError;
-use crate::objects;
 
 #[derive(Debug, Default, Args)]
 pub struct DataArgs {
@@ -59,10 +59,7 @@ pub async fn gather(context: &UpContext<'_>, args: &DataArgs) -> Result<ProjectD
     let UpContext { connection, namespace, project, .. } = *context;
     let Survey { mut situation, store, unchecked_node, .. } = Survey::take(connection, namespace, project).await?;
 
-    let needed = [features::HOST_PATHS, features::VOLUME_TRANSFERS];
-    if needed.iter().any(|feature| context.missing_features.contains(*feature)) {
-        situation.best_mode = BestMode::Claims;
-    } else if args.upload && situation.best_mode == BestMode::Local && situation.cluster.this_node.is_some() {
+    if args.upload && situation.best_mode == BestMode::Local && situation.cluster.this_node.is_some() {
         situation.best_mode = BestMode::Uploaded;
     }
 
@@ -107,7 +104,7 @@ impl ProjectData {
             steps.push(format!("create the empty directory {}", path.display()));
         }
         for upload in &self.layout.uploads {
-            steps.push(format!("upload {} into the claim {}", upload.source.display(), upload.claim));
+            steps.push(format!("upload {} into the PVC {}", upload.source.display(), upload.claim));
         }
 
         steps
@@ -145,7 +142,7 @@ impl ProjectData {
             }
         }
 
-        // After an interruption, the next `up` must take a new PVC neither for filled nor for one of an earlier release.
+        // After an interruption, the next `up` must know that a new PVC is not filled yet.
         let is_new =
             |claim: &str| self.situation.record.is_none() || !self.situation.cluster.claims.contains_key(claim);
         if self.layout.uploads.iter().any(|upload| is_new(&upload.claim)) {

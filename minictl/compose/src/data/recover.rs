@@ -6,6 +6,11 @@ use std::io::Write;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_note, print_progress};
+use minictl_core::error::CliError;
+use minictl_core::files;
+use minictl_core::view::text;
 use minipod_compose::data_decision::{MountedPath, mounted_paths};
 use minipod_compose::object_name;
 use minipod_compose_file::ComposeProject;
@@ -13,13 +18,8 @@ use minipod_proto::v1::{KeyToPath, Object, object};
 use minipod_proto::{Kind, templates};
 
 use super::create_directory;
-use crate::commands::compose::changes::is_workload;
-use crate::commands::compose::stored;
-use crate::connection::Connection;
-use crate::console::{print_note, print_progress};
-use crate::error::CliError;
-use crate::files;
-use crate::view::text;
+use crate::changes::is_workload;
+use crate::stored;
 
 /// A file of this machine as the cluster has it.
 struct CopiedFile {

@@ -135,7 +135,7 @@ impl Reporter<'_> {
             let is_new = |mount: &PlacedMount| self.layout.uploads.iter().any(|upload| upload.source == mount.source);
             let Some(new) = self.paths(|mount| mount.service == old.service && is_new(mount)) else { continue };
             warnings.push(DataMessage::Warning(format!(
-                "{} gets this machine's {new}, without what it has written to {}. That data stays in {} of the claim \
+                "{} gets this machine's {new}, without what it has written to {}. That data stays in {} of the PVC \
                  {claim}. To go on with it, write the old path again",
                 old.service,
                 old.path.shown(),
@@ -157,7 +157,7 @@ impl Reporter<'_> {
         let paths = self.paths(|mount| matches!(mount.place, MountPlace::Claim { .. }))?;
 
         Some(DataMessage::Warning(format!(
-            "the data of {paths} is in claims that are filled only once. Later edits here do not reach the services, \
+            "the data of {paths} is in PVCs that are filled only once. Later edits here do not reach the services, \
              and their writes do not come back. See: minictl compose data --help"
         )))
     }

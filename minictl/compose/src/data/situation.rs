@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use minictl_core::connection::Connection;
+use minictl_core::error::CliError;
 use minipod_client::{ClientError, Query};
 use minipod_compose::PROJECT_LABEL;
 use minipod_compose::data_decision::{BestMode, DataSituation, bind_sources, current_record};
@@ -15,11 +17,10 @@ use minipod_proto::v1::{HostPathLocation, LocateHostPathRequest, Node, Object};
 use minipod_proto::{Kind, Resource, scheduling};
 
 use super::store::RecordStore;
-use crate::commands::compose::changes::claims_of;
-use crate::commands::compose::origin::ClaimContent;
-use crate::commands::compose::stored;
-use crate::connection::Connection;
-use crate::error::CliError;
+use crate::annotations;
+use crate::changes::claims_of;
+use crate::origin::ObjectOrigin;
+use crate::stored;
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -58,19 +59,20 @@ impl Survey {
                 .map(|node| (node.name().to_owned(), facts_of(node)))
                 .collect(),
             this_node: None,
-            claims: claims.iter().filter_map(|claim| Some((claim.meta().name.clone(), stored_claim(claim)?))).collect(),
+            claims: stored_claims(&claims)?,
             workloads: workloads.iter().map(|workload| (workload.meta().name.clone(), claims_of(workload))).collect(),
         };
         let record = store.record()?;
-        let location_or_nowhere = location.clone().unwrap_or_default();
-        cluster.this_node = this_node(&location_or_nowhere.nodes, &current_record(record.clone(), &cluster), &cluster);
+        cluster.this_node = this_node(&location.nodes, &current_record(record.clone(), &cluster), &cluster);
 
-        let best_mode = match &location {
-            Some(location) if !store.is_denied && location.may_mount => BestMode::Local,
-            Some(_) if !store.is_denied => BestMode::Uploaded,
-            _ => BestMode::Claims,
+        let best_mode = if store.is_denied {
+            BestMode::Claims
+        } else if location.may_mount {
+            BestMode::Local
+        } else {
+            BestMode::Uploaded
         };
-        let mut unchecked = location_or_nowhere.unchecked_nodes.iter();
+        let mut unchecked = location.unchecked_nodes.iter();
         let home = record.as_ref().and_then(DataRecord::local_directory).map(|(node, _)| node);
         let unchecked_node = unchecked
             .find(|(node, _)| cluster.this_node.is_none() || home == Some(node.as_str()))
@@ -86,7 +88,7 @@ impl Survey {
             best_mode,
             ..DataSituation::default()
         };
-        Ok(Survey { situation, store, claims, unchecked_node, mount_refusal: location_or_nowhere.refusal })
+        Ok(Survey { situation, store, claims, unchecked_node, mount_refusal: location.refusal })
     }
 }
 
@@ -97,12 +99,8 @@ async fn list_if_allowed(connection: &Connection, kind: Kind, query: Query) -> R
     }
 }
 
-/// Asks which nodes have this very directory. `None` if the API server is too old to tell.
-async fn locate(
-    connection: &Connection,
-    namespace: &str,
-    directory: &Path,
-) -> Result<Option<HostPathLocation>, CliError> {
+/// Asks which nodes have this very directory.
+async fn locate(connection: &Connection, namespace: &str, directory: &Path) -> Result<HostPathLocation, CliError> {
     let metadata = std::fs::metadata(directory).map_err(CliError::file("read", directory))?;
     let request = LocateHostPathRequest {
         namespace: namespace.to_owned(),
@@ -113,10 +111,7 @@ async fn locate(
         inode: metadata.ino(),
     };
 
-    match connection.client.locate_host_path(request).await {
-        Err(ClientError::Unsupported { .. }) => Ok(None),
-        located => Ok(Some(located?)),
-    }
+    Ok(connection.client.locate_host_path(request).await?)
 }
 
 /// All nodes of a local cluster share this machine's files. The one with the project's data comes first.
@@ -143,17 +138,24 @@ fn facts_of(node: &Node) -> NodeFacts {
     }
 }
 
-fn stored_claim(object: &Object) -> Option<StoredClaim> {
-    let claim = object.as_claim()?;
-    let annotated = || HostPaths::parse(claim.meta().annotations.get(host_paths::ANNOTATION)?).ok();
+fn stored_claims(objects: &[Object]) -> Result<BTreeMap<String, StoredClaim>, CliError> {
+    let mut claims = BTreeMap::new();
+    for object in objects {
+        let Some(claim) = object.as_claim() else { continue };
+        let annotated = || HostPaths::parse(claim.meta().annotations.get(host_paths::ANNOTATION)?).ok();
+        let origin = annotations::read::<ObjectOrigin>(object)?;
 
-    Some(StoredClaim {
-        is_of_project: claim.meta().labels.get(PROJECT_LABEL).is_some_and(|project| project == claim.namespace()),
-        node: claim.node().map(str::to_owned),
-        initial_node: claim.initial_node().map(str::to_owned),
-        root: claim.host_paths().or_else(annotated).map(|paths| paths.root.into()),
-        volume_identity: ClaimContent::volume_identity(object),
-    })
+        let stored = StoredClaim {
+            is_of_project: claim.meta().labels.get(PROJECT_LABEL).is_some_and(|project| project == claim.namespace()),
+            node: claim.node().map(str::to_owned),
+            initial_node: claim.initial_node().map(str::to_owned),
+            root: claim.host_paths()?.or_else(annotated).map(|paths| paths.root.into()),
+            volume_identity: origin.as_ref().and_then(ObjectOrigin::volume_identity),
+        };
+        claims.insert(claim.name().to_owned(), stored);
+    }
+
+    Ok(claims)
 }
 
 /// The mounted paths that lead through a symbolic link, each with the path that it really is.

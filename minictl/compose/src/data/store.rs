@@ -2,13 +2,12 @@
 //!
 //! The ConfigMap lacks the project's label, so that `up` and `down` do not remove it as obsolete.
 
+use minictl_core::connection::Connection;
+use minictl_core::error::CliError;
+use minictl_core::volumes::operations;
 use minipod_client::ClientError;
 use minipod_compose::data_layout::{DataRecord, ProjectTree};
 use minipod_proto::v1::ConfigMap;
-
-use crate::connection::Connection;
-use crate::error::CliError;
-use crate::operations;
 
 const NAME: &str = "minipod.compose-data";
 const KEY: &str = "record";

@@ -5,6 +5,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_note, print_progress};
+use minictl_core::error::CliError;
+use minictl_core::view::text;
+use minictl_core::volumes::transfer::{self, ExistingEntry, Location};
 use minipod_client::Query;
 use minipod_compose::PROJECT_LABEL;
 use minipod_compose::data_decision::switch::{DataCopy, DataSwitch, SwitchPlanner};
@@ -18,13 +23,8 @@ use minipod_proto::v1::Object;
 
 use super::situation::Survey;
 use super::tree_claim;
-use crate::commands::compose::project::{ThisMachine, invalid_project_error};
-use crate::commands::compose::stored;
-use crate::commands::volume::transfer::{self, ExistingEntry, Location};
-use crate::connection::Connection;
-use crate::console::{print_note, print_progress};
-use crate::error::CliError;
-use crate::view::text;
+use crate::project::{ThisMachine, invalid_project_error};
+use crate::stored;
 
 /// How long to wait until a PVC that stands for host paths is gone. No pod uses it by then.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ impl<'a> Switcher<'a> {
             None => Err(invalid_project_error(problems)),
         })?;
 
-        // A project of an earlier release has its places, but no record yet.
+        // A project may have its places, but no record yet: see `minipod_compose::migrate`.
         let has_claims = layout.record.tree == Some(ProjectTree::Claims) && !situation.cluster.claims.is_empty();
         let record = match &situation.record {
             None if has_claims => layout.record.clone(),
@@ -77,7 +77,7 @@ impl<'a> Switcher<'a> {
     pub async fn upload(self) -> Result<(), CliError> {
         let Some((node, directory)) = self.record.local_directory() else {
             let hint = "to send a path again, use `minictl compose data refresh PATH`";
-            return Err(CliError::failed("the project's data is in claims already", hint));
+            return Err(CliError::failed("the project's data is in PVCs already", hint));
         };
         self.check_node_has_answered()?;
         if !self.survey.situation.is_at(node, directory) {
@@ -110,15 +110,15 @@ impl<'a> Switcher<'a> {
         let switch = self.planner().to_local(&node);
         if let Some(copy) = switch.copies.iter().find(|copy| copy.from.claim().is_none()) {
             return Err(CliError::failed(
-                format!("{} is not in a claim, but in another directory of a node", copy.path.shown()),
+                format!("{} is not in a PVC, but in another directory of a node", copy.path.shown()),
                 "run `minictl compose data upload` there first, or copy it here and run `minictl compose data relocate`",
             ));
         }
         if switch.copies.iter().any(|copy| copy.from.claim() == Some(PROJECT_PATHS_CLAIM)) {
             return Err(CliError::failed(
-                format!("the restored claim {PROJECT_PATHS_CLAIM} has the name that a mounted directory needs"),
+                format!("the restored PVC {PROJECT_PATHS_CLAIM} has the name that a mounted directory needs"),
                 format!(
-                    "copy its data here with `minictl volume export {PROJECT_PATHS_CLAIM}`, delete the claim, and run \
+                    "copy its data here with `minictl volume export {PROJECT_PATHS_CLAIM}`, delete the PVC, and run \
                      `minictl compose data relocate`"
                 ),
             ));
@@ -141,7 +141,7 @@ impl<'a> Switcher<'a> {
             let shown = copy.path.shown();
             if let Some(claim) = copy.from.claim().filter(|claim| self.has_claim(claim)) {
                 return Err(CliError::failed(
-                    format!("the current data of {shown} is in the claim {claim}, and this directory's may be stale"),
+                    format!("the current data of {shown} is in the PVC {claim}, and this directory's may be stale"),
                     "nothing was changed. To bring the data here: minictl compose data use-local",
                 ));
             }
@@ -195,7 +195,7 @@ impl<'a> Switcher<'a> {
             Some(node) if situation.best_mode == BestMode::Local => Ok(node.clone()),
             _ if !self.survey.mount_refusal.is_empty() => Err(CliError::failed(
                 self.survey.mount_refusal.clone(),
-                "nothing was changed. `minictl volume export` copies a claim without this permission",
+                "nothing was changed. `minictl volume export` copies a PVC without this permission",
             )),
             _ => Err(CliError::failed(
                 "pods cannot mount this directory",
@@ -225,14 +225,14 @@ impl<'a> Switcher<'a> {
 
         let entry = sub_path.to_string_lossy();
         if !transfer::upload_entry(self.connection, claim, None, local, &entry, ExistingEntry::Keep).await? {
-            let message = format!("{} was not uploaded: the claim {claim} has {entry} already", copy.path.shown());
+            let message = format!("{} was not uploaded: the PVC {claim} has {entry} already", copy.path.shown());
             return Err(CliError::failed(
                 message,
                 "the project keeps its data. Is the path a link inside another mount?",
             ));
         }
 
-        print_progress!("{} uploaded into the claim {claim}", text::line(&copy.path.shown()));
+        print_progress!("{} uploaded into the PVC {claim}", text::line(&copy.path.shown()));
         Ok(())
     }
 
@@ -256,7 +256,7 @@ impl<'a> Switcher<'a> {
             transfer::export_directory(self.connection, claim, &sub_path.to_string_lossy(), &target, true).await?;
         }
 
-        print_progress!("{} copied from the claim {claim}", text::line(&copy.path.shown()));
+        print_progress!("{} copied from the PVC {claim}", text::line(&copy.path.shown()));
         Ok(())
     }
 
@@ -276,7 +276,7 @@ impl<'a> Switcher<'a> {
 
         let received = staging.join(entry.file_name().unwrap_or_default());
         std::fs::rename(&received, path).map_err(CliError::file("rename", &received))?;
-        crate::files::sync_name(path)?;
+        minictl_core::files::sync_name(path)?;
         std::fs::remove_dir(&staging).map_err(CliError::file("remove", &staging))
     }
 

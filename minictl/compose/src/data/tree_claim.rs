@@ -1,5 +1,7 @@
 //! The PVC that holds a project's uploaded files.
 
+use minictl_core::connection::{Connection, WITHOUT_WARNINGS};
+use minictl_core::volumes::operations;
 use minipod_client::ClientError;
 use minipod_compose::PROJECT_LABEL;
 use minipod_compose::data_layout::TREE_CLAIM;
@@ -7,9 +9,6 @@ use minipod_proto::Resource;
 use minipod_proto::claims::{ONE_NODE, STORAGE};
 use minipod_proto::host_paths::INITIAL_NODE;
 use minipod_proto::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, ResourceRequirements};
-
-use crate::connection::{Connection, WITHOUT_WARNINGS};
-use crate::operations;
 
 /// The built-in StorageClass does not enforce the size, and `up` can raise it.
 const SIZE: &str = "1Mi";

@@ -16,25 +16,25 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use minictl_core::connection::Connection;
+use minictl_core::console::{confirm, print_note, print_progress, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::view::text;
+use minictl_core::volumes::engine::{EngineContainer, VolumeEngine, is_denial, on_this_node};
+use minictl_core::volumes::transfer::{self, DEFAULT_SIZE, Location, TransferOptions};
 use minipod_client::{ClientError, Query};
 use minipod_compose::data_layout::DataLayout;
 use minipod_compose::{ComposePlan, object_name};
 use minipod_compose_file::ComposeProject;
-use minipod_proto::volume_data::AWAIT_RESTORE;
 use minipod_proto::host_paths::INITIAL_NODE;
 use minipod_proto::v1::{Object, PersistentVolumeClaim};
-use minipod_proto::{Kind, Resource, features};
+use minipod_proto::volume_data::AWAIT_RESTORE;
+use minipod_proto::{Kind, Resource};
 
 use self::sharing::{DataUse, Overlap};
 use self::sources::VolumeSource;
 use super::context::UpContext;
 use super::daily::is_stopped;
-use crate::commands::volume::engine::{EngineContainer, VolumeEngine, is_denial, on_this_node};
-use crate::commands::volume::transfer::{self, DEFAULT_SIZE, Location, TransferOptions};
-use crate::connection::Connection;
-use crate::console::{confirm, print_note, print_progress, print_warning};
-use crate::error::CliError;
-use crate::view::text;
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct DockerDataArgs {
@@ -258,7 +258,7 @@ impl ProjectClaims {
         let mut filled = BTreeSet::new();
         for claim in stored {
             let Some((name, _)) = empty.remove_entry(claim.name()) else { continue };
-            if claim.data().awaits_restore {
+            if claim.data()?.awaits_restore {
                 empty.insert(name, EmptyClaim { object: claim, needs_import: true });
             } else {
                 filled.insert(name);
@@ -274,13 +274,13 @@ fn wants_import(context: &UpContext<'_>, args: &DockerDataArgs, found: &[VolumeS
     }
 
     let has_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-    if !has_terminal || context.is_dry_run || context.missing_features.contains(features::VOLUME_TRANSFERS) {
+    if !has_terminal || context.is_dry_run {
         return false;
     }
 
     let mut lines = vec!["Docker has data of this project on this machine:".to_owned()];
-    lines.extend(found.iter().map(|source| format!("  {} for the claim {}", text::line(&source.shown), source.claim)));
-    lines.push("Copy it? Docker's volumes stay as they are. Otherwise the claims start empty. [y/N]".to_owned());
+    lines.extend(found.iter().map(|source| format!("  {} for the PVC {}", text::line(&source.shown), source.claim)));
+    lines.push("Copy it? Docker's volumes stay as they are. Otherwise the PVCs start empty. [y/N]".to_owned());
     confirm(&lines.join("\n"))
 }
 
@@ -294,7 +294,7 @@ fn decline(
     let needs_import = |source: &&VolumeSource| empty.get(&source.claim).is_some_and(|claim| claim.needs_import);
     if let Some(VolumeSource { claim, shown, .. }) = found.iter().find(needs_import) {
         return Err(CliError::failed(
-            format!("the claim {claim} lacks its data, and Docker has the volume {shown}"),
+            format!("the PVC {claim} lacks its data, and Docker has the volume {shown}"),
             "nothing was changed. Copy that volume: minictl compose up --import-volumes",
         ));
     }
@@ -351,7 +351,7 @@ impl DockerData {
     /// What [`Self::import`] would do.
     pub fn describe(&self) -> Vec<String> {
         let describe = |import: &PlannedImport| {
-            format!("copy Docker's volume {} into the claim {}", import.shown_volume, import.claim.name())
+            format!("copy Docker's volume {} into the PVC {}", import.shown_volume, import.claim.name())
         };
         self.imports.iter().map(describe).collect()
     }
@@ -365,7 +365,7 @@ impl DockerData {
             let result = transfer::import(&connection, claim.clone(), source, options).await?;
 
             let totals = transfer::totals(&result);
-            print_progress!("{} imported into the claim {}: {totals}", text::line(shown_volume), claim.name());
+            print_progress!("{} imported into the PVC {}: {totals}", text::line(shown_volume), claim.name());
         }
         Ok(())
     }

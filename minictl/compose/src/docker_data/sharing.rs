@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use minictl_core::volumes::engine::{EngineContainer, EngineMount};
 use minipod_compose::ComposePlan;
 use minipod_compose::data_layout::{DataLayout, MountPlace, is_system_path};
 use minipod_proto::{templates, v1::Object};
@@ -10,7 +11,6 @@ use minipod_proto::{templates, v1::Object};
 use super::super::context::UpContext;
 use super::super::daily::{has_finished, is_stopped};
 use super::sources::VolumeSource;
-use crate::commands::volume::engine::{EngineContainer, EngineMount};
 
 /// A path of this machine that `up` mounts or copies.
 #[derive(Debug, Clone, Default)]

@@ -1,13 +1,12 @@
 //! Matches the volumes of the container engine with the PVCs of a project. It does no I/O.
 
+use minictl_core::volumes::engine::{EngineContainer, EngineVolume};
+use minictl_core::volumes::transfer::DEFAULT_SIZE;
 use minipod_compose::data_layout::{DataLayout, anonymous_claim};
 use minipod_compose::object_name;
 use minipod_compose_file::ComposeProject;
 use minipod_proto::claims;
 use minipod_proto::v1::PersistentVolumeClaim;
-
-use crate::commands::volume::engine::{EngineContainer, EngineVolume};
-use crate::commands::volume::transfer::DEFAULT_SIZE;
 
 /// Stands for a volume's name that comes from a variable, whose value may be secret.
 const HIDDEN_NAME: &str = "NAME_OF_THE_VOLUME";

@@ -1,13 +1,13 @@
 //! Tests of the matching of Docker's volumes and containers, on what the engine prints.
 
+use minictl_core::volumes::engine::{EngineContainer, EngineVolume};
+use minictl_core::volumes::transfer::awaiting_claim;
 use minipod_proto::Resource;
 use minipod_proto::host_paths::INITIAL_NODE;
 use serde_json::json;
 
 use super::sharing::{DataUse, Overlap, overlaps};
 use super::sources::{self, VolumeSource};
-use crate::commands::volume::engine::{EngineContainer, EngineVolume};
-use crate::commands::volume::transfer::awaiting_claim;
 
 fn container(project: &str, state: &str, mounts: &serde_json::Value) -> EngineContainer {
     let inspected = json!({

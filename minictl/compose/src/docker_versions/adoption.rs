@@ -6,6 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use minictl_core::error::CliError;
+use minictl_core::images::view::short_digest;
+use minictl_core::view::text;
+use minictl_core::volumes::engine::EngineContainer;
 use minipod_api_types::image_pins::{ImagePin, is_pinnable};
 use minipod_client::ClientError;
 use minipod_compose::{PinnedImages, PlannedService};
@@ -18,11 +22,6 @@ use super::super::context::UpContext;
 use super::super::engine::{EngineImage, EngineVersion, ImageEngine};
 use super::super::images::{ImageArgs, loaded_version, pull_policy};
 use super::super::pins::{ProjectPins, PullPolicy};
-use crate::commands::image;
-use crate::commands::volume::engine::EngineContainer;
-use crate::error::CliError;
-use crate::view::images::short_digest;
-use crate::view::text;
 
 /// The images that do not come from where their names say. The keys are those names.
 #[derive(Default)]
@@ -158,7 +157,8 @@ impl Adopter<'_> {
 
         let (may_load, loaded) = loaded_version(connection, &service.image, stored).await?;
         if loaded.is_some() {
-            let is_same = image::cluster_id_of(&connection.client, &service.image, &version.id()).await.is_some();
+            let is_same =
+                minictl_core::images::cluster_id_of(&connection.client, &service.image, &version.id()).await.is_some();
             if is_same || container.is_none() || !may_load {
                 return Ok(None);
             }
@@ -238,7 +238,7 @@ impl Adopter<'_> {
             match client.inspect_image(&request).await {
                 Err(ClientError::Refused { .. }) => {}
                 // Even unchecked, a digest never starts another version.
-                Ok(_) | Err(ClientError::Unsupported { .. } | ClientError::Denied { .. }) => {
+                Ok(_) | Err(ClientError::Denied { .. }) => {
                     return Ok(Availability::Digest(digest));
                 }
                 Err(error) => return Err(error.into()),

@@ -4,6 +4,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_note, print_progress, print_warning};
+use minictl_core::error::CliError;
+use minictl_core::images;
+use minictl_core::images::view::short_digest;
+use minictl_core::view::text;
+use minictl_core::volumes::engine::EngineContainer;
 use minipod_api_types::image_pins::without_digest;
 use minipod_compose::object_name;
 use minipod_compose_file::ComposeOptions;
@@ -15,13 +22,6 @@ use super::super::engine::ImageEngine;
 use super::super::images::loaded_version;
 use super::super::pins::ProjectPins;
 use super::super::{project, saved_pins, stored};
-use crate::commands::image;
-use crate::commands::volume::engine::EngineContainer;
-use crate::connection::Connection;
-use crate::console::{print_note, print_progress, print_warning};
-use crate::error::CliError;
-use crate::view::images::short_digest;
-use crate::view::text;
 
 /// How the names begin that `up` gives to images. Docker knows these images by other names.
 const OWN_NAME_PREFIX: &str = "minipod.local/";
@@ -248,7 +248,8 @@ async fn update_for(connection: &Connection, engine: &ImageEngine, name: &str, v
     let mut source = engine.version(&version.digest);
     if source.is_none()
         && let Some(named) = engine.version(&version.image)
-        && image::cluster_id_of(&connection.client, &version.image, &named.id()).await.as_ref() == Some(&version.digest)
+        && images::cluster_id_of(&connection.client, &version.image, &named.id()).await.as_ref()
+            == Some(&version.digest)
     {
         source = Some(named);
     }

@@ -6,12 +6,13 @@
 //! | `adoption.rs` | the step of `up` that gives a new service Docker's version |
 //! | `export.rs` | `compose export-images`, and the checks that ask for it |
 
+use minictl_core::volumes::engine::{EngineContainer, VolumeEngine};
+
 mod adoption;
 mod export;
 
 pub use self::adoption::{AdoptedVersions, adopt};
 pub use self::export::{EngineArgs, check_export, export_images, warn_of_other_versions};
-use crate::commands::volume::engine::{EngineContainer, VolumeEngine};
 
 /// The containers of a project's services, the newest first. Empty if the engine does not respond.
 fn containers_of(engine: Option<&std::path::Path>, namespace: &str) -> Vec<EngineContainer> {

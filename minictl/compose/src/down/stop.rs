@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use minictl_core::connection::Connection;
+use minictl_core::console::ProgressLine;
+use minictl_core::error::CliError;
+use minictl_core::waiting;
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
 use tokio::time::timeout_at;
 
 use super::super::stored::{self, service_of};
-use crate::connection::Connection;
-use crate::console::ProgressLine;
-use crate::error::CliError;
-use crate::waiting;
 
 /// Workloads that stop at the same time.
 pub struct StopWave<'a> {

@@ -1,14 +1,13 @@
 //! Starts exited containers again, as `docker compose up` does.
 
+use minictl_core::connection::Connection;
+use minictl_core::console::print_progress;
+use minictl_core::container_states::status_of;
+use minictl_core::error::CliError;
+use minictl_core::view::text;
 use minipod_proto::Resource;
 use minipod_proto::container_exits::final_exit;
 use minipod_proto::v1::{Pod, RestartContainerRequest};
-
-use crate::connection::Connection;
-use crate::console::print_progress;
-use crate::container_states::status_of;
-use crate::error::CliError;
-use crate::view::text;
 
 /// A start that a node has accepted. The pod's status may not show it yet.
 #[derive(Debug, Clone)]

@@ -2,13 +2,12 @@
 
 use std::fmt;
 
+use minictl_core::container_states::{status_of, terminated_state};
 use minipod_diagnosis::status::{started_at, terminations};
 use minipod_diagnosis::{Cause, Context, diagnose_container};
 use minipod_proto::container_exits::final_exit;
 use minipod_proto::sleep;
 use minipod_proto::v1::{ContainerStatus, Pod, Time};
-
-use crate::container_states::{status_of, terminated_state};
 
 /// The result of a container's healthcheck.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -52,8 +52,7 @@ fn a_container_has_dockers_state() {
 /// The stage of a Deployment whose rollout is complete, and whose status counts its pod as available.
 fn stage_of(container: Value, is_started_again: bool, waited_s: u64) -> GroupStage {
     let record = json!({"phase": "Released", "set": "seed-1"}).to_string();
-    let annotations =
-        json!({guarded_rollouts::RELEASE: guarded_rollouts::GUARDED, guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: record});
+    let annotations = json!({guarded_rollouts::RELEASE: guarded_rollouts::GUARDED, guarded_rollouts::RECORD: record});
     let deployment = json!({
         "apiVersion": "apps/v1",
         "kind": "Deployment",

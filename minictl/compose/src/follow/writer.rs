@@ -3,10 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use minictl_core::commands::apply::{self, Applied, ApplyOptions};
+use minictl_core::connection::Connection;
+use minictl_core::console::print_progress;
+use minictl_core::error::{CliError, if_found};
+use minictl_core::objects;
+use minictl_core::rollouts;
 use minipod_api_types::HorizontalPodAutoscaler;
 use minipod_api_types::revision_record::{REQUEST, RevisionRequest};
 use minipod_client::Query;
 use minipod_proto::Kind;
+use minipod_proto::annotation_record::AnnotationRecord;
 use minipod_proto::v1::{Object, Pod};
 
 use super::super::changes::{ServiceGroup, find_by_kind_and_name, has_other_content, needs_new_service};
@@ -16,12 +23,6 @@ use super::super::handover::Handover;
 use super::super::pins::WorkloadPins;
 use super::super::stages::{AppliedGroup, WatchedProject};
 use super::super::{daily, exits, stored};
-use crate::commands::apply::{self, Applied, ApplyOptions};
-use crate::commands::rollout;
-use crate::connection::Connection;
-use crate::console::print_progress;
-use crate::error::{CliError, if_found};
-use crate::objects;
 
 /// Writes the objects of one `up`.
 pub struct ProjectWriter<'a> {
@@ -124,7 +125,7 @@ impl<'a> ProjectWriter<'a> {
 
     /// Gives a Deployment new pods with the chosen image versions.
     async fn restart(&self, deployment: &Object, chosen: Option<&WorkloadPins>) -> Result<Object, CliError> {
-        let mut patch = serde_json::json!({"spec": rollout::restart_patch(Kind::Deployment)});
+        let mut patch = serde_json::json!({"spec": rollouts::restart_patch(Kind::Deployment)});
         if let Some(chosen) = chosen {
             let request = RevisionRequest::for_pins(chosen.pins.clone());
             patch["metadata"]["annotations"][REQUEST] = request.to_annotation().into();

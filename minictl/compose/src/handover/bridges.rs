@@ -7,8 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minictl_core::error::CliError;
 use minipod_api_types::{NetworkPolicy, NetworkPolicyType};
 use minipod_compose::{ComposePlan, PROJECT_LABEL, SERVICE_LABEL};
+use minipod_proto::annotation_record::AnnotationRecord;
 use minipod_proto::network_names::{EXTERNAL_NETWORK_PREFIX, OWN_NETWORK_PREFIX, SHORT_NAMES};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, Resource, manifest, templates};
@@ -50,10 +52,15 @@ pub struct NetworkBridges {
 
 impl NetworkBridges {
     /// `stored` are the project's objects, and `sets` the namespace's ReplicaSets, from before `up`.
-    pub fn decide(plan: &ComposePlan, changes: &ProjectChanges<'_>, stored: &[Object], sets: &[Object]) -> Self {
+    pub fn decide(
+        plan: &ComposePlan,
+        changes: &ProjectChanges<'_>,
+        stored: &[Object],
+        sets: &[Object],
+    ) -> Result<Self, CliError> {
         let planned = Vec::from_iter(plan.objects.iter().map(|planned| &planned.object));
         let stored = Vec::from_iter(stored);
-        let members = memberships(&planned, changes, &stored, sets);
+        let members = memberships(&planned, changes, &stored, sets)?;
         let mut bridges = NetworkBridges::default();
 
         for (service, peers) in peers_by_service(&members, &stored) {
@@ -68,10 +75,10 @@ impl NetworkBridges {
                 own_policy(&planned, service),
             );
             let peers = peers.into_iter().map(|peer| (peer, &members[peer]));
-            bridges.share_names(peers, own_service(&stored, service), own_service(&planned, service));
+            bridges.share_names(peers, own_service(&stored, service), own_service(&planned, service))?;
         }
 
-        bridges
+        Ok(bridges)
     }
 
     /// The plan with the [`Self::interim`] objects.
@@ -123,21 +130,29 @@ impl NetworkBridges {
         peers: impl Iterator<Item = (&'a str, &'a Membership)>,
         old: Option<&Object>,
         new: Option<&Object>,
-    ) {
-        let tables = Vec::from_iter(old.into_iter().chain(new).filter_map(short_names));
-        let mut for_peers = ShortNames::new();
+    ) -> Result<(), CliError> {
+        let old_names = old.map(short_names).transpose()?.flatten();
+        let new_names = new.map(short_names).transpose()?.flatten();
+
+        let mut for_peers = ShortNames::default();
         for (peer, networks) in peers {
             let own_label = format!("{SERVICE_LABEL}={peer}");
-            let labels = networks.old.iter().chain(&networks.new).chain([&own_label]);
-            let known = labels.flat_map(|label| tables.iter().filter_map(move |table| table.get(label)));
-            let names = known.flatten().cloned().collect();
-            for_peers.insert(own_label, names);
+            let mut names = BTreeSet::new();
+            for table in old_names.iter().chain(&new_names) {
+                let labels = networks.old.iter().chain(&networks.new).chain([&own_label]);
+                names.extend(labels.filter_map(|label| table.0.get(label)).flatten().cloned());
+            }
+            for_peers.0.insert(own_label, names);
         }
 
-        if let Some(old) = old {
-            self.name_patches.extend(names_patch(old, &for_peers).map(|patch| (old.meta().name.clone(), patch)));
+        // Every pod of the project resolves a Service without short names anyway.
+        if let Some((old, names)) = old.zip(old_names) {
+            self.name_patches.insert(old.meta().name.clone(), names_patch(names, &for_peers));
         }
-        self.interim.extend(new.and_then(|new| merged(new, &names_patch(new, &for_peers)?)));
+        if let Some((new, names)) = new.zip(new_names) {
+            self.interim.extend(merged(new, &names_patch(names, &for_peers)));
+        }
+        Ok(())
     }
 }
 
@@ -146,14 +161,14 @@ fn memberships<'a>(
     changes: &ProjectChanges<'_>,
     stored: &[&'a Object],
     sets: &[Object],
-) -> BTreeMap<&'a str, Membership> {
+) -> Result<BTreeMap<&'a str, Membership>, CliError> {
     let mut members = BTreeMap::new();
     for workload in stored.iter().copied().filter(|object| is_workload(object)) {
         let name = workload.meta().name.as_str();
         let is_removed = changes.obsolete.contains(&workload);
         let is_applied = changes.groups.iter().any(|group| group.workload.meta().name == name);
 
-        let old = networks_of(last_good_revision(workload, sets).unwrap_or(workload));
+        let old = networks_of(last_good_revision(workload, sets)?.unwrap_or(workload));
         let new = match planned.iter().find(|object| is_workload(object) && object.meta().name == name) {
             Some(planned) => networks_of(planned),
             None if is_removed => Labels::new(),
@@ -162,7 +177,7 @@ fn memberships<'a>(
         members.insert(name, Membership { old, new, is_selected: is_applied || is_removed });
     }
 
-    members
+    Ok(members)
 }
 
 fn networks_of(workload: &Object) -> Labels {
@@ -223,9 +238,7 @@ fn limits_egress(policy: &Object) -> bool {
     NetworkPolicy::of(policy).spec.policy_types.contains(&NetworkPolicyType::Egress)
 }
 
-/// `None` for a Service without short names, which every pod of the project resolves anyway.
-fn names_patch(service: &Object, added: &ShortNames) -> Option<Value> {
-    let mut names = short_names(service)?;
-    names.extend(added.clone());
-    Some(json!({"metadata": {"annotations": {SHORT_NAMES: json!(names).to_string()}}}))
+fn names_patch(mut names: ShortNames, added: &ShortNames) -> Value {
+    names.0.extend(added.0.clone());
+    json!({"metadata": {"annotations": {SHORT_NAMES: names.to_annotation()}}})
 }

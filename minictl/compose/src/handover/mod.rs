@@ -12,27 +12,36 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minictl_core::error::CliError;
+use minictl_core::objects;
 use minipod_api_types::{
     Ingress, IntOrString, NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyIngressRule, NetworkPolicyPort,
     NetworkPolicyType, Protocol, Service, ServicePort,
 };
-use minipod_proto::network_names::{ALL_PORTS, SHORT_NAMES};
+use minipod_proto::annotation_record::{AnnotationRecord, RecordError};
 use minipod_proto::guarded_rollouts::ReleaseVerdict;
+use minipod_proto::network_names::{ALL_PORTS, SHORT_NAMES};
 use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, templates};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub use self::bridges::NetworkBridges;
 pub use self::named_targets::target_changed_ports_by_name;
 use self::port_names::name_in;
 pub use self::port_names::{name_ports, number_in};
+use super::annotations;
 use super::changes::{ServiceGroup, find_by_kind_and_name, needs_new_service};
 use super::closing::accepts_external_traffic;
 use super::stored::service_of;
-use crate::objects;
 
-/// The value of [`SHORT_NAMES`].
-type ShortNames = BTreeMap<String, BTreeSet<String>>;
+/// The names of a Service, by the pod label of the clients that may use them.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShortNames(BTreeMap<String, BTreeSet<String>>);
+
+impl AnnotationRecord for ShortNames {
+    const KEY: &'static str = SHORT_NAMES;
+}
 
 /// The objects of one group that get their planned content only after its rollout.
 #[derive(Default)]
@@ -65,10 +74,10 @@ struct PodVersions {
 
 impl<'a> Handover<'a> {
     /// `last_good` is the group's [`last_good_revision`], and `stored` are the project's objects from before `up`.
-    pub fn decide(group: &ServiceGroup<'a>, last_good: Option<&Object>, stored: &[Object]) -> Handover<'a> {
+    pub fn decide(group: &ServiceGroup<'a>, last_good: Option<&Object>, stored: &[Object]) -> Result<Self, CliError> {
         let mut handover = Handover::default();
         let old = last_good.and_then(templates::pod_of);
-        let Some((old, new)) = old.zip(templates::pod_of(group.workload)) else { return handover };
+        let Some((old, new)) = old.zip(templates::pod_of(group.workload)) else { return Ok(handover) };
         let pods = PodVersions { old, new };
 
         let mut targets = Vec::new();
@@ -81,7 +90,7 @@ impl<'a> Handover<'a> {
             } else if !needs_new_service(old, planned) {
                 let is_backend = needs_of_kind(group, Kind::Ingress)
                     .any(|ingress| Ingress::of(ingress).spec.leads_to(&planned.meta().name));
-                handover.hold(planned, interim_service(old, planned, is_backend, &pods, &mut targets));
+                handover.hold(planned, interim_service(old, planned, is_backend, &pods, &mut targets)?);
             }
         }
 
@@ -90,7 +99,7 @@ impl<'a> Handover<'a> {
         }
 
         handover.hinders_new_pods |= targets.iter().any(|target| matches!(target.interim, IntOrString::Int(_)));
-        handover
+        Ok(handover)
     }
 
     fn hold(&mut self, planned: &'a Object, interim: Option<Object>) {
@@ -113,13 +122,11 @@ fn needs_of_kind<'a>(group: &ServiceGroup<'a>, kind: Kind) -> impl Iterator<Item
 }
 
 /// The ReplicaSet that a rollback would return to. If `sets` lacks it, the Deployment's template is the best guess.
-pub fn last_good_revision<'a>(deployment: &'a Object, sets: &'a [Object]) -> Option<&'a Object> {
-    let stable = ReleaseVerdict::of(deployment.meta())?.stable;
-    if stable.is_empty() {
-        return None;
-    }
+pub fn last_good_revision<'a>(deployment: &'a Object, sets: &'a [Object]) -> Result<Option<&'a Object>, RecordError> {
+    let verdict = ReleaseVerdict::of(deployment.meta())?;
+    let stable = verdict.map(|verdict| verdict.stable).filter(|stable| !stable.is_empty());
 
-    Some(sets.iter().find(|set| set.meta().name == stable).unwrap_or(deployment))
+    Ok(stable.map(|stable| sets.iter().find(|set| set.meta().name == stable).unwrap_or(deployment)))
 }
 
 /// Whether a name moves here from another service, which can go on answering to it.
@@ -135,7 +142,7 @@ fn interim_service(
     is_backend: bool,
     pods: &PodVersions,
     targets: &mut Vec<ChangedTarget>,
-) -> Option<Object> {
+) -> Result<Option<Object>, CliError> {
     let old_ports = Service::of(old).spec.ports;
     let planned_ports = Service::of(planned).spec.ports;
     let mut ports = planned_ports.clone();
@@ -156,26 +163,27 @@ fn interim_service(
     if ports != planned_ports && !planned.meta().annotations.contains_key(ALL_PORTS) {
         patch["spec"]["ports"] = json!(ports);
     }
-    if let Some(names) = with_old_names(old, planned) {
-        patch["metadata"]["annotations"][SHORT_NAMES] = json!(names).to_string().into();
+    if let Some(names) = with_old_names(old, planned)? {
+        patch["metadata"]["annotations"][SHORT_NAMES] = names.to_annotation().into();
     }
 
-    if patch.is_null() { None } else { merged(planned, &patch) }
+    Ok(if patch.is_null() { None } else { merged(planned, &patch) })
 }
 
 /// The short names of both states of a Service. `None` if the planned one has them all.
-fn with_old_names(old: &Object, planned: &Object) -> Option<ShortNames> {
-    let planned_names = short_names(planned)?;
+fn with_old_names(old: &Object, planned: &Object) -> Result<Option<ShortNames>, CliError> {
+    let Some((old_names, planned_names)) = short_names(old)?.zip(short_names(planned)?) else { return Ok(None) };
+
     let mut names = planned_names.clone();
-    for (clients, old_names) in short_names(old)? {
-        names.entry(clients).or_default().extend(old_names);
+    for (clients, old_names) in old_names.0 {
+        names.0.entry(clients).or_default().extend(old_names);
     }
 
-    (names != planned_names).then_some(names)
+    Ok((names != planned_names).then_some(names))
 }
 
-fn short_names(service: &Object) -> Option<ShortNames> {
-    serde_json::from_str(service.meta().annotations.get(SHORT_NAMES)?).ok()
+fn short_names(service: &Object) -> Result<Option<ShortNames>, CliError> {
+    annotations::read(service)
 }
 
 /// The port of an Ingress's backend has the container port's number, so both change together.

@@ -1,10 +1,10 @@
 //! Names the container ports that published ports and hosts lead to. A Service that targets such a name reaches old and
 //! new pods at their own port numbers. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::{Ingress, IntOrString, Protocol, Service};
-use minipod_compose::{ClusterFacts, ComposePlan, SERVICE_LABEL};
+use minipod_compose::{ComposePlan, SERVICE_LABEL};
 use minipod_proto::v1::{ContainerPort, Object, Pod};
 use minipod_proto::{Kind, templates};
 use serde_json::json;
@@ -20,14 +20,14 @@ const HTTP: &str = "http";
 /// Port names by container port. A patch identifies a container port by its number, so each has only one name.
 type PortNames = BTreeMap<i32, String>;
 
-/// Adds the names to the Deployments, except the legacy ones.
-pub fn name_ports(plan: &mut ComposePlan, facts: &ClusterFacts) {
+/// Adds the names to the Deployments, except those in `kept_templates`.
+pub fn name_ports(plan: &mut ComposePlan, kept_templates: &BTreeSet<String>) {
     let names = names_by_workload(plan);
 
     for planned in &mut plan.objects {
         let name = &planned.object.meta().name;
         if planned.object.kind_of() == Some(Kind::Deployment)
-            && !facts.is_legacy(name)
+            && !kept_templates.contains(name)
             && let Some(named) = names.get(name).and_then(|names| with_names(&planned.object, names))
         {
             planned.object = named;

@@ -1,7 +1,7 @@
 //! Tests what `up` writes while a rollout can still be rolled back.
 
-use minipod_compose::{ClusterFacts, SERVICE_LABEL};
-use minipod_proto::guarded_rollouts::{ENFORCED, RECORD};
+use minipod_compose::SERVICE_LABEL;
+use minipod_proto::guarded_rollouts::RECORD;
 
 use super::super::changes::{ProjectChanges, ServiceSelection};
 use super::super::origin::ObjectOrigin;
@@ -12,25 +12,26 @@ use super::*;
 fn released(services: &[&str], has_port_names: bool) -> Vec<Object> {
     let mut plan = plan(services);
     if has_port_names {
-        name_ports(&mut plan, &ClusterFacts::default());
+        name_ports(&mut plan, &BTreeSet::new());
     }
 
     let verdict = json!({"phase": "Released", "set": "old", "stable": "old"}).to_string();
-    let annotations = json!({"metadata": {"annotations": {ENFORCED: "true", RECORD: verdict}}});
+    let annotations = json!({"metadata": {"annotations": {RECORD: verdict}}});
     plan.objects.iter().map(|planned| patched(&planned.object, &annotations)).collect()
 }
 
 /// The objects that the service `web` gets before its rollout, and [`Handover::hinders_new_pods`].
 fn interim(stored: &[Object], services: &[&str]) -> (Vec<Object>, bool) {
     let mut plan = plan(services);
-    name_ports(&mut plan, &ClusterFacts::default());
+    name_ports(&mut plan, &BTreeSet::new());
     target_changed_ports_by_name(&mut plan, stored);
     let choice = ServiceSelection::new(&plan, &["web".to_owned()], false);
     let changes = ProjectChanges::decide(&plan, &choice, &scope(services, stored), false);
 
     let group = &changes.groups[0];
-    let last_good = find_by_kind_and_name(stored, group.workload).and_then(|old| last_good_revision(old, &[]));
-    let handover = Handover::decide(group, last_good, stored);
+    let last_good =
+        find_by_kind_and_name(stored, group.workload).and_then(|old| last_good_revision(old, &[]).expect("a verdict"));
+    let handover = Handover::decide(group, last_good, stored).expect("readable records");
     let objects = group.needs.iter().filter_map(|planned| handover.before_rollout(planned)).cloned().collect();
     (objects, handover.hinders_new_pods)
 }
@@ -106,7 +107,7 @@ fn a_changed_target_keeps_its_name_for_an_undo() {
         let mut stored = Vec::new();
         for keys in edits {
             let mut plan = plan(&[&web(keys)]);
-            name_ports(&mut plan, &ClusterFacts::default());
+            name_ports(&mut plan, &BTreeSet::new());
             target_changed_ports_by_name(&mut plan, &stored);
             stored = plan.objects.into_iter().map(|planned| planned.object).collect();
         }
@@ -157,16 +158,16 @@ fn old_pods_still_reach_the_internal_network_that_their_service_leaves() {
 }
 
 #[test]
-fn legacy_workloads_get_no_port_names() {
-    let port_count = |facts: &ClusterFacts| {
+fn kept_templates_get_no_port_names() {
+    let port_count = |kept: &BTreeSet<String>| {
         let mut plan = plan(&[&web("ports: ['81:80', '82:80', '53:53/udp']")]);
-        name_ports(&mut plan, facts);
+        name_ports(&mut plan, kept);
         let pod = plan.objects.iter().find_map(|planned| templates::pod_of(&planned.object)).expect("a workload");
         pod.serving_ports().count()
     };
 
-    assert_eq!(port_count(&ClusterFacts::default()), 1);
-    assert_eq!(port_count(&ClusterFacts { legacy_workloads: ["web".to_owned()].into(), ..ClusterFacts::default() }), 0);
+    assert_eq!(port_count(&BTreeSet::new()), 1);
+    assert_eq!(port_count(&["web".to_owned()].into()), 0);
 }
 
 /// The services `api`, `db` and `web`, on the networks in the words of `networks`. Each letter is one, and `i` and `j`
@@ -199,7 +200,7 @@ fn bridges(stored: &[Object], networks: &str, named: &[String]) -> NetworkBridge
 
     let choice = ServiceSelection::new(&plan, named, false);
     let changes = ProjectChanges::decide(&plan, &choice, &scope(&services, stored), false);
-    NetworkBridges::decide(&plan, &changes, stored, &[])
+    NetworkBridges::decide(&plan, &changes, stored, &[]).expect("readable records")
 }
 
 /// Each service with those that its bridge admits. `>` means that it may call them too.

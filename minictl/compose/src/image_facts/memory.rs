@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use minictl_core::error::CliError;
+use minipod_proto::annotation_record::AnnotationRecord;
 use minipod_proto::image_declarations::{ImageDeclarations, InspectedImage};
 use minipod_proto::image_pins::ImagePin;
 use minipod_proto::v1::Object;
@@ -9,12 +11,15 @@ use serde::{Deserialize, Serialize};
 
 use super::super::changes::is_workload;
 use super::super::engine::repository;
+use crate::annotations;
 
-/// The workload annotation that holds the [`ImageEntry`] of each of its services, as JSON.
-const ANNOTATION: &str = "compose.minipod.dev/images";
-
-/// The entries by service name.
+/// The entries by service name. Each workload records those of its own services.
+#[derive(Serialize, Deserialize)]
 pub struct ImageMemory(pub BTreeMap<String, ImageEntry>);
+
+impl AnnotationRecord for ImageMemory {
+    const KEY: &'static str = "compose.minipod.dev/images";
+}
 
 /// The declarations that a service's pod template is based on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +29,7 @@ pub struct ImageEntry {
     image: String,
     #[serde(skip_serializing_if = "ImagePin::is_empty")]
     version: ImagePin,
-    /// `None` if an earlier release deployed the service without this knowledge.
+    /// `None` if the service was deployed without this knowledge.
     declared: Option<ImageDeclarations>,
 }
 
@@ -54,16 +59,16 @@ impl ImageUse {
 pub struct LookupFailure(pub String);
 
 impl ImageMemory {
-    /// Ignores an invalid annotation.
-    pub fn of(stored: &[Object]) -> Self {
+    /// The entries of all workloads.
+    pub fn of(stored: &[Object]) -> Result<Self, CliError> {
         let mut entries = BTreeMap::new();
         for workload in stored.iter().filter(|object| is_workload(object)) {
-            let json = workload.meta().annotations.get(ANNOTATION);
-            let own: Option<BTreeMap<String, ImageEntry>> = json.and_then(|json| serde_json::from_str(json).ok());
-            entries.extend(own.unwrap_or_default());
+            if let Some(ImageMemory(own)) = annotations::read(workload)? {
+                entries.extend(own);
+            }
         }
 
-        Self(entries)
+        Ok(Self(entries))
     }
 
     pub fn declarations(&self) -> BTreeMap<String, ImageDeclarations> {
@@ -71,9 +76,9 @@ impl ImageMemory {
     }
 
     pub fn write_to<'a>(&self, workload: &mut Object, services: impl Iterator<Item = &'a str>) {
-        let own: BTreeMap<&str, &ImageEntry> = services.filter_map(|name| Some((name, self.0.get(name)?))).collect();
+        let own = services.filter_map(|name| Some((name.to_owned(), self.0.get(name)?.clone())));
         if let Some(meta) = workload.meta_mut() {
-            meta.annotations.insert(ANNOTATION.to_owned(), serde_json::json!(own).to_string());
+            ImageMemory(own.collect()).write(meta);
         }
     }
 }

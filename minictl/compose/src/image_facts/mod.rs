@@ -14,23 +14,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
+use minictl_core::error::CliError;
+use minictl_core::view::text;
 use minipod_api_types::Deployment;
 use minipod_compose::image_facts::ImageFacts;
-use minipod_compose::{ClusterFacts, ComposePlan, PlannedService};
+use minipod_compose::{ComposePlan, PlannedService};
 use minipod_proto::image_declarations::InspectedImage;
 use minipod_proto::image_pins::without_digest;
 use minipod_proto::v1::{ImageConfigRequest, Object, ResolvedTag};
 use minipod_proto::{Kind, templates};
 use tokio::time::{Instant, timeout_at};
 
-use self::memory::{ImageEntry, ImageMemory, ImageUse, LookupFailure};
+pub use self::memory::ImageMemory;
+use self::memory::{ImageEntry, ImageUse, LookupFailure};
 pub use self::sysctls::check;
 use super::changes::{claims_of, is_workload};
 use super::context::UpContext;
 use super::images::PreparedImages;
 use super::pins::WorkloadPins;
-use crate::error::CliError;
-use crate::view::text;
 
 /// The time for all questions about services that keep their image. A registry that is down must not hold up an `up`
 /// that does not need it.
@@ -44,20 +45,19 @@ pub struct ImageFindings {
     memory: ImageMemory,
     existing_claims: BTreeSet<String>,
     services_with_data: BTreeSet<String>,
-    /// Each warning with the name of its workload.
-    warnings: Vec<(String, String)>,
+    pub warnings: Vec<String>,
 }
 
 /// What the last `up` has found out, for commands that do not ask again.
-pub fn remembered(stored: &[Object]) -> ImageFacts {
-    let memory = ImageMemory::of(stored);
+pub fn remembered(stored: &[Object]) -> Result<ImageFacts, CliError> {
+    let memory = ImageMemory::of(stored)?;
 
-    ImageFacts {
+    Ok(ImageFacts {
         of_services: memory.declarations(),
         existing_claims: claim_names(stored),
         services_with_data: memory.0.into_keys().collect(),
         awaits_health: false,
-    }
+    })
 }
 
 /// Looks up the images of the chosen services. `pins` has the versions that they will get, by workload name.
@@ -67,7 +67,7 @@ pub async fn gather(
     images: &PreparedImages,
     pins: &BTreeMap<String, WorkloadPins>,
 ) -> Result<ImageFindings, CliError> {
-    let mut findings = ImageFindings::of_stored(context);
+    let mut findings = ImageFindings::of_stored(context)?;
     let loaded = images.provisional();
 
     let mut open = Vec::new();
@@ -100,7 +100,7 @@ pub async fn gather(
         findings.memory.0.insert(service.name.clone(), entry);
 
         let line = warning.map(|warning| text::line(&format!("service {}: {warning}", service.name)).into_owned());
-        findings.warnings.extend(line.map(|line| (service.workload.clone(), line)));
+        findings.warnings.extend(line);
     }
 
     Ok(findings)
@@ -149,7 +149,7 @@ async fn look_up(
 }
 
 impl ImageFindings {
-    fn of_stored(context: &UpContext<'_>) -> Self {
+    fn of_stored(context: &UpContext<'_>) -> Result<Self, CliError> {
         let existing_claims = claim_names(context.stored);
 
         let mut services_with_data = BTreeSet::new();
@@ -161,7 +161,7 @@ impl ImageFindings {
             }
         }
 
-        Self { memory: ImageMemory::of(context.stored), existing_claims, services_with_data, warnings: Vec::new() }
+        Ok(Self { memory: ImageMemory::of(context.stored)?, existing_claims, services_with_data, warnings: Vec::new() })
     }
 
     pub fn facts(&self) -> ImageFacts {
@@ -173,17 +173,11 @@ impl ImageFindings {
         }
     }
 
-    /// Leaves out the legacy workloads, whose templates do not depend on their images.
-    pub fn warnings(&self, facts: &ClusterFacts) -> Vec<String> {
-        let relevant = self.warnings.iter().filter(|(workload, _)| !facts.is_legacy(workload));
-        relevant.map(|(_, warning)| warning.clone()).collect()
-    }
-
     /// Writes the findings to the planned workloads, outside their pod templates.
-    pub fn remember(&self, plan: &mut ComposePlan, facts: &ClusterFacts) {
+    pub fn remember(&self, plan: &mut ComposePlan) {
         for workload in plan.objects.iter_mut().map(|planned| &mut planned.object) {
             let name = workload.meta().name.clone();
-            if is_workload(workload) && !facts.is_legacy(&name) {
+            if is_workload(workload) {
                 let members = plan.services.iter().filter(|service| service.workload == name);
                 self.memory.write_to(workload, members.map(|service| service.name.as_str()));
             }

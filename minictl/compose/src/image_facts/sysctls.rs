@@ -1,24 +1,23 @@
 //! Checks before any change that a node allows the sysctls of each pod. Otherwise the nodes would reject pod after pod.
 
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
+use minictl_core::view::text;
 use minipod_client::Query;
 use minipod_compose::ComposePlan;
-use minipod_proto::features::RUNTIME_SETTINGS;
 use minipod_proto::runtime_settings::{SAFE_SYSCTLS, SYSCTL_FEATURE_PREFIX, is_interface_sysctl, sysctl_matches};
 use minipod_proto::v1::{Node, Pod, PodSpec};
 use minipod_proto::{Resource, templates};
 
 use super::super::changes::is_workload;
 use super::super::context::UpContext;
-use crate::console::print_warning;
-use crate::error::CliError;
-use crate::view::text;
 
 /// What the nodes that may run a pod say about one of its sysctls.
 #[derive(Debug, PartialEq, Eq)]
 enum SysctlSupport {
     Everywhere,
     Nowhere,
-    /// The nodes differ, are of an earlier release, or cannot be listed.
+    /// The nodes differ, or cannot be listed.
     Uncertain,
 }
 
@@ -34,11 +33,10 @@ pub async fn check(context: &UpContext<'_>, plan: &ComposePlan) -> Result<(), Cl
     // A namespace's user may not list nodes.
     let listed = context.connection.client.list::<Node>(&Query::all()).await;
     let nodes = listed.map(|list| list.items).unwrap_or_default();
-    let is_current = !context.missing_features.contains(RUNTIME_SETTINGS);
 
     for (service, pod) in &pods {
         let mut names = unsafe_sysctls(pod.spec());
-        names.retain(|name| !(is_current && is_own_setting(name, pod.spec())));
+        names.retain(|name| !is_own_setting(name, pod.spec()));
 
         for name in names {
             let shown = text::line(&name);
@@ -67,7 +65,7 @@ fn unsafe_sysctls(spec: &PodSpec) -> Vec<String> {
     names.filter(|name| !SAFE_SYSCTLS.contains(&name.as_str())).collect()
 }
 
-/// Whether every node of this release allows the sysctl for this pod.
+/// Whether every node allows the sysctl for this pod.
 fn is_own_setting(name: &str, spec: &PodSpec) -> bool {
     let mut contexts = spec.all_containers().filter_map(|container| container.security_context.as_deref());
     let has_net_admin = contexts.any(|context| {
@@ -81,10 +79,10 @@ fn is_own_setting(name: &str, spec: &PodSpec) -> bool {
 fn support(name: &str, spec: &PodSpec, nodes: &[Node]) -> SysctlSupport {
     let is_selected =
         |node: &&Node| spec.node_selector.iter().all(|(key, own)| node.meta().labels.get(key) == Some(own));
-    let selected: Vec<&Node> = nodes.iter().filter(is_selected).collect();
+    let selected: Vec<&Node> = nodes.iter().filter(|node| node.has_agent()).filter(is_selected).collect();
     let allowing = selected.iter().filter(|node| allows(node, name)).count();
 
-    if selected.is_empty() || !selected.iter().all(|node| node.declares(RUNTIME_SETTINGS)) {
+    if selected.is_empty() {
         SysctlSupport::Uncertain
     } else if allowing == selected.len() {
         SysctlSupport::Everywhere
@@ -106,21 +104,22 @@ mod tests {
 
     fn node_with(features: &[&str]) -> Node {
         let mut node = Node::default();
+        node.status_mut().levels.get_or_insert_default();
         node.status_mut().declared_features = features.iter().map(|feature| (*feature).to_owned()).collect();
         node
     }
 
     #[test]
     fn a_sysctl_is_refused_only_if_every_node_is_known_to_reject_it() {
-        let old = node_with(&[]);
-        let strict = node_with(&[RUNTIME_SETTINGS, "AllowedSysctl/kernel.msg*"]);
-        let open = node_with(&[RUNTIME_SETTINGS, "AllowedSysctl/net.core.*"]);
+        let without_agent = Node::default();
+        let strict = node_with(&["AllowedSysctl/kernel.msg*"]);
+        let open = node_with(&["AllowedSysctl/net.core.*"]);
 
         for (nodes, expected) in [
             (vec![strict.clone()], SysctlSupport::Nowhere),
             (vec![open.clone()], SysctlSupport::Everywhere),
-            (vec![strict.clone(), open], SysctlSupport::Uncertain),
-            (vec![strict, old], SysctlSupport::Uncertain),
+            (vec![strict, open], SysctlSupport::Uncertain),
+            (vec![without_agent], SysctlSupport::Uncertain),
             (vec![], SysctlSupport::Uncertain),
         ] {
             assert_eq!(support("net.core.somaxconn", &PodSpec::default(), &nodes), expected);

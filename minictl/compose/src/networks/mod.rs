@@ -6,17 +6,16 @@
 mod new_addresses;
 mod owners;
 
+use minictl_core::console::{print_progress, print_warning};
+use minictl_core::error::{CliError, if_found};
 use minipod_client::{ClientError, DeleteOptions, Query};
 use minipod_compose::network_facts::{self, ExternalNetwork, NetworkFacts};
-use minipod_proto::features::NETWORK_NAMES;
 use minipod_proto::v1::{Object, OwnerReference};
 use minipod_proto::{Kind, manifest};
 
 pub use self::new_addresses::address_warnings;
 use self::owners::{NetworkRecord, Ownership, Statement};
 use super::context::UpContext;
-use crate::console::{print_progress, print_warning};
-use crate::error::{CliError, if_found};
 
 /// The label of a grant. Its value is the member's namespace.
 const MEMBER_LABEL: &str = "compose.minipod.dev/member";
@@ -40,9 +39,6 @@ struct Membership {
 /// Reads who owns each external network. Writes nothing.
 pub async fn gather(context: &UpContext<'_>) -> Result<NetworkFindings, CliError> {
     let mut findings = NetworkFindings::default();
-    if context.missing_features.contains(NETWORK_NAMES) {
-        return Ok(findings);
-    }
 
     let own = read_records(context, context.namespace).await?.unwrap_or_default();
     let grants = own.iter().filter(|record| matches!(record.statement, Statement::Admits(_)));

@@ -1,12 +1,12 @@
 //! Finds the services whose name is about to lead to another kind of address. No I/O.
 //!
-//! That happens when a service from minictl 0.1.2 gets its lasting address, and when a replica count crosses 1.
+//! That happens when a Service gains or loses its cluster IP, as when a replica count crosses 1.
 
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 
-use crate::commands::compose::changes::{find_by_kind_and_name, has_no_replicas, needs_new_service};
-use crate::commands::compose::stored::service_of;
+use crate::changes::{find_by_kind_and_name, has_no_replicas, needs_new_service};
+use crate::stored::service_of;
 
 /// One warning for each planned Service that replaces a stored one while other services of the project run.
 pub fn address_warnings<'a>(planned: impl Iterator<Item = &'a Object>, stored: &[Object]) -> Vec<String> {
@@ -31,7 +31,7 @@ pub fn address_warnings<'a>(planned: impl Iterator<Item = &'a Object>, stored: &
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::compose::daily::tests::{plan_of, project_of};
+    use crate::daily::tests::{plan_of, project_of};
 
     fn objects(services: &str) -> Vec<Object> {
         let plan = plan_of(&project_of(&format!("services: {{{services}}}")));

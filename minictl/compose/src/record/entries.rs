@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minictl_core::objects;
 use minipod_api_types::image_pins::without_digest;
 use minipod_api_types::{Ingress, Service, ServiceType};
 use minipod_compose::ComposePlan;
@@ -13,7 +14,6 @@ use super::super::changes::ServiceGroup;
 use super::super::closing::accepts_external_traffic;
 use super::super::origin::ObjectOrigin;
 use super::format::{MountSource, PersistentMount, ProjectRecord, StartCondition, WorkloadRecord};
-use crate::objects;
 
 /// The entry of each group, by workload name. `digest_of` gives the version of a workload's image that has no digest in
 /// the plan.

@@ -89,7 +89,7 @@ pub enum MountSource {
 impl std::fmt::Display for MountSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            MountSource::Claim(name) => write!(f, "the claim {name}"),
+            MountSource::Claim(name) => write!(f, "the PVC {name}"),
             MountSource::HostPath(path) => write!(f, "the host path {path}"),
         }
     }
@@ -108,17 +108,17 @@ struct VersionOnly {
 }
 
 /// Whether a later minictl has written this text, so that this one must neither trust nor replace it.
-pub fn is_from_later_release(text: &str) -> bool {
+fn is_from_later_release(text: &str) -> bool {
     serde_json::from_str::<VersionOnly>(text).is_ok_and(|stored| stored.version > VERSION)
 }
 
 impl ProjectRecord {
-    /// `None` if the text is damaged, or from a later release.
-    pub fn parse(text: &str) -> Option<ProjectRecord> {
+    /// `None` if the text is from a later release.
+    pub fn parse(text: &str) -> Result<Option<ProjectRecord>, serde_json::Error> {
         if is_from_later_release(text) {
-            return None;
+            return Ok(None);
         }
-        serde_json::from_str(text).ok()
+        serde_json::from_str(text).map(Some)
     }
 
     /// The stored form. A record that is too large loses details, the least important first. The names and the order of

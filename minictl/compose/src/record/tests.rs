@@ -4,7 +4,7 @@ use minipod_compose_file::ComposeProject;
 
 use super::super::changes::{ProjectChanges, ServiceSelection};
 use super::super::tests::{plan, project, scope};
-use super::format::{WorkloadRecord, is_from_later_release};
+use super::format::WorkloadRecord;
 use super::*;
 
 const SERVICES: [&str; 4] = [
@@ -47,15 +47,20 @@ fn the_record_has_volumes_digests_ports_and_dependencies_but_no_values() {
 
     let text = record.to_text();
     assert!(!text.contains("sesame") && !text.contains("plain"), "{text}");
-    assert_eq!(ProjectRecord::parse(&text), Some(record));
+    assert_eq!(ProjectRecord::parse(&text).expect("readable"), Some(record));
 }
 
 #[test]
 fn damaged_and_later_records_are_not_trusted() {
     let later = r#"{"version": 2, "workloads": {"db": {}}}"#;
-    assert!(is_from_later_release(later) && !is_from_later_release("{"));
-    assert_eq!([later, "{", r#"{"workloads": 1}"#].map(ProjectRecord::parse), [None, None, None]);
-    assert!(ProjectRecord::parse(r#"{"version": 1, "workloads": {"db": {"newField": 1}}}"#).is_some());
+    assert!(matches!(ProjectRecord::parse(later), Ok(None)));
+    for damaged in ["{", r#"{"workloads": 1}"#] {
+        assert!(ProjectRecord::parse(damaged).is_err(), "{damaged}");
+    }
+    assert!(
+        ProjectRecord::parse(r#"{"version": 1, "workloads": {"db": {"newField": 1}}}"#)
+            .is_ok_and(|record| record.is_some())
+    );
 }
 
 #[test]
@@ -98,7 +103,7 @@ fn the_order_of_a_thousand_large_services_fits_into_a_config_map() {
 
     let text = record.to_text();
     assert!(text.len() < 1 << 20, "{}", text.len());
-    let stored = ProjectRecord::parse(&text).expect("a record");
+    let stored = ProjectRecord::parse(&text).expect("readable").expect("a record");
     assert_eq!(stop_order(&without_files(), Some(&stored)), Vec::from_iter((0..1_000).rev().map(|n| vec![name(n)])));
 }
 

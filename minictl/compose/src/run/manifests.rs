@@ -4,15 +4,15 @@
 //! `pod-template-hash`, so no ReplicaSet adopts it. It gets copies of the service's Secrets and ConfigMaps, because
 //! changing the originals would roll out the running service.
 
+use minictl_core::error::CliError;
 use minipod_compose::{ComposePlan, PlannedService, PlannedUpload, SERVICE_LABEL};
 use minipod_proto::v1::{EmptyDirVolumeSource, Object, ObjectMeta, Pod, Volume};
 use minipod_proto::{Kind, Resource, container_exits, templates};
 use serde_json::Value;
 
-use crate::commands::compose::changes::is_workload;
-use crate::commands::compose::daily::{RUN_LABEL, anonymous_volumes};
-use crate::commands::compose::stored::service_of;
-use crate::error::CliError;
+use crate::changes::is_workload;
+use crate::daily::{RUN_LABEL, anonymous_volumes};
+use crate::stored::service_of;
 
 /// What the command line says about the pod.
 #[derive(Debug, Clone, Default)]
@@ -158,7 +158,7 @@ fn policy_for_pod(policy: Object, pod_name: &str) -> Object {
     let mut content = Value::Object(document.fields().unwrap_or_default());
 
     content["spec"]["podSelector"]["matchLabels"][SERVICE_LABEL] = pod_name.into();
-    crate::objects::remove_field(&mut content, &["spec", "ingress"]);
+    minictl_core::objects::remove_field(&mut content, &["spec", "ingress"]);
 
     document.set_content(content);
     document.into()

@@ -12,6 +12,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
 use clap::Args;
+use minictl_core::connection::Connection;
+use minictl_core::console::PROGRESS_ON_STDERR;
+use minictl_core::error::CliError;
 use minipod_compose::object_name;
 use minipod_compose_file::{
     ComposeOptions, ComposeProject, ComposeService, Located, MountSource, parse_mount, split_command,
@@ -25,9 +28,6 @@ use super::images::ImageArgs;
 use super::pins::PullPolicy;
 use super::project;
 use super::up::{self, ComposeUpArgs};
-use crate::connection::Connection;
-use crate::console::PROGRESS_ON_STDERR;
-use crate::error::CliError;
 
 /// How much of a service's name fits into the name of its pod.
 const MAX_SERVICE_CHARS: usize = 46;

@@ -3,6 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use minictl_core::commands::apply::{self, ApplyOptions};
+use minictl_core::commands::{cp, run};
+use minictl_core::connection::Connection;
+use minictl_core::console::{ProgressLine, print, print_warning};
+use minictl_core::container_states::{statuses, waiting_state};
+use minictl_core::containers::streams;
+use minictl_core::containers::terminal::{self, TerminationSignals};
+use minictl_core::error::{CliError, if_found};
+use minictl_core::view::text;
+use minictl_core::volumes::operations;
+use minictl_core::{objects, waiting};
 use minipod_client::ClientError;
 use minipod_compose::object_name;
 use minipod_diagnosis::{Cause, Context, Crash, Exit, diagnose};
@@ -12,20 +23,10 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::manifests::RunManifests;
-use crate::commands::apply::{self, ApplyOptions};
-use crate::commands::compose::daily::process_args::ProcessArgs;
-use crate::commands::compose::daily::until_lasting_fault;
-use crate::commands::compose::exits::{DockerState, state_of};
-use crate::commands::compose::stored;
-use crate::commands::{cp, run};
-use crate::connection::Connection;
-use crate::console::{ProgressLine, print, print_warning};
-use crate::container_states::{statuses, waiting_state};
-use crate::containers::streams;
-use crate::containers::terminal::{self, TerminationSignals};
-use crate::error::{CliError, if_found};
-use crate::view::text;
-use crate::{objects, operations, waiting};
+use crate::daily::process_args::ProcessArgs;
+use crate::daily::until_lasting_fault;
+use crate::exits::{DockerState, state_of};
+use crate::stored;
 
 /// How long the pod may take to start, including the download of its image.
 const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);

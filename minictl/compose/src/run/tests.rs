@@ -1,5 +1,8 @@
 //! Tests of the objects that `compose run` derives from a service.
 
+use minictl_core::args::parse;
+use minictl_core::error::CliError;
+use minictl_core::objects;
 use minipod_compose::SERVICE_LABEL;
 use minipod_proto::v1::Pod;
 use minipod_proto::{Kind, Resource, claims, container_exits};
@@ -8,10 +11,7 @@ use serde_json::json;
 use super::ComposeRunArgs;
 use super::manifests::RunManifests;
 use super::session::{StartStep, next_step};
-use crate::args::parse;
-use crate::commands::compose::daily::tests::{plan_of, project_of};
-use crate::error::CliError;
-use crate::objects;
+use crate::daily::tests::{plan_of, project_of};
 
 const FILE: &str = "
 services:

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use minictl_core::network::view::access_points::KnownNodes;
 use minipod_compose::PlannedService;
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use serde_json::json;
 
 use super::{DB, MIGRATE, WEB, first_up, in_rollout, named, names, patched, plan, pod, stored_by, variant, watched};
-use crate::commands::compose::addresses::{checked_addresses, outdates_status};
-use crate::commands::compose::build_order;
-use crate::commands::compose::changes::{ProjectChanges, ServiceSelection};
-use crate::commands::compose::stages::{AppliedGroup, after_apply};
-use crate::view::access_points::KnownNodes;
+use crate::addresses::{checked_addresses, outdates_status};
+use crate::build_order;
+use crate::changes::{ProjectChanges, ServiceSelection};
+use crate::stages::{AppliedGroup, after_apply};
 
 #[test]
 fn each_service_gets_a_shared_content_in_its_own_turn() {

@@ -6,23 +6,24 @@
 
 use std::path::Path;
 
+use minictl_core::objects;
 use minipod_api_types::{Ingress, Service};
 use minipod_compose::data_layout::IMAGE_VOLUME_OF;
 use minipod_compose::{ComposePlan, PinnedImages, translate};
 use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
+use minipod_proto::annotation_record::AnnotationRecord;
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
 use minipod_volume_binding::anchor::HostPathAnchor;
 use serde_json::json;
 
 use super::{NoFiles, named, names, patched, pod};
-use crate::commands::compose::changes::{ProjectChanges, ServiceSelection, find_by_kind_and_name};
-use crate::commands::compose::closing::{PortClosing, accepts_external_traffic};
-use crate::commands::compose::data_warnings;
-use crate::commands::compose::origin::ORIGIN_ANNOTATION;
-use crate::commands::compose::removal::{KeepReason, ServiceRemoval, reason_to_keep};
-use crate::commands::compose::scope::{OrphanPolicy, ProjectScope};
-use crate::objects;
+use crate::changes::{ProjectChanges, ServiceSelection, find_by_kind_and_name};
+use crate::closing::{PortClosing, accepts_external_traffic};
+use crate::data_warnings;
+use crate::origin::ObjectOrigin;
+use crate::removal::{KeepReason, ServiceRemoval, reason_to_keep};
+use crate::scope::{OrphanPolicy, ProjectScope};
 
 const MAIN: &str = "/shop/compose.yaml";
 const SECOND: &str = "/shop/compose.test.yaml";
@@ -77,10 +78,10 @@ impl Namespace {
         Namespace::default().up(project)
     }
 
-    /// The objects as version 0.1.2 stored them, without origin records.
+    /// The objects without origin records, as from `compose config`.
     fn without_records(mut self) -> Namespace {
         for object in &mut self.0 {
-            object.meta_mut().expect("metadata").annotations.remove(ORIGIN_ANNOTATION);
+            object.meta_mut().expect("metadata").annotations.remove(ObjectOrigin::KEY);
         }
         self
     }
@@ -415,8 +416,8 @@ fn up_warns_if_a_volume_lacks_the_expected_data() {
         (&old, ("a:", "a: {name: rows}"), ""),
         (&stopped, ("b:", "b: {name: rows}"), ""),
         (&stopped, ("b:", "b: {name: other}"), ""),
-        (&old, ("b:", "b: {name: rows}"), "lacks the data of the claim a"),
-        (&running, ("./a:", ""), "lacks the data of the claim a"),
+        (&old, ("b:", "b: {name: rows}"), "lacks the data of the PVC a"),
+        (&running, ("./a:", ""), "lacks the data of the PVC a"),
         (&directory, ("dir-a:", "dir-a: {}"), "was created for another volume"),
     ] {
         let project = db_with(source, volumes);

@@ -3,6 +3,11 @@
 use std::path::Path;
 
 use futures_util::stream::{self, StreamExt};
+use minictl_core::commands::apply;
+use minictl_core::connection::WITHOUT_WARNINGS;
+use minictl_core::console::{self, print_note};
+use minictl_core::error::{CliError, if_found};
+use minictl_core::objects;
 use minipod_client::ClientError;
 use minipod_compose::ComposePlan;
 use minipod_compose_file::ComposeProblems;
@@ -13,11 +18,6 @@ use super::super::changes::{find_by_kind_and_name, needs_new_service};
 use super::super::context::UpContext;
 use super::super::follow::ProjectWriter;
 use super::super::{docker_data, project, stored};
-use crate::commands::apply;
-use crate::connection::WITHOUT_WARNINGS;
-use crate::console::{self, print_note};
-use crate::error::{CliError, if_found};
-use crate::objects;
 
 /// The number of concurrent dry runs: enough to hide network latency without monopolizing the API server.
 const CHECKS_AT_ONCE: usize = 8;

@@ -3,6 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minictl_core::console::{print_note, print_warning};
+use minictl_core::error::{CliError, if_found};
+use minictl_core::objects;
+use minictl_core::view::text;
 use minipod_client::Query;
 use minipod_compose::ComposePlan;
 use minipod_proto::Kind;
@@ -20,10 +24,6 @@ use super::super::pins::{ProjectPins, SavedPins};
 use super::super::stages::{EXITED, GroupStage, WatchedProject};
 use super::super::{addresses, record, saved_pins, stored};
 use super::prepare::{PreparedProject, ProvidedProject};
-use crate::console::{print_note, print_warning};
-use crate::error::{CliError, if_found};
-use crate::objects;
-use crate::view::text;
 
 /// How far the groups have come.
 struct Outcome<'a> {
@@ -63,7 +63,7 @@ pub async fn run(context: &UpContext<'_>, prepared: PreparedProject<'_>) -> Resu
 
     let ProvidedProject { plan, writer, cluster, saved_pins } = Box::pin(prepared.provide(context)).await?;
     let final_changes = ProjectChanges::decide(&plan, choice, scope, is_forced);
-    let bridges = NetworkBridges::decide(&plan, &final_changes, context.stored, &writer.sets);
+    let bridges = NetworkBridges::decide(&plan, &final_changes, context.stored, &writer.sets)?;
     let bridged_plan = bridges.applied_to(&plan);
     let changes = ProjectChanges::decide(&bridged_plan, choice, scope, is_forced);
 
@@ -152,7 +152,7 @@ async fn update_record(
     let remaining: BTreeSet<&str> = workloads.iter().map(|workload| workload.meta().name.as_str()).collect();
 
     let sets = stored::replica_sets(context.connection, context.namespace).await?;
-    let versions = ProjectPins::new(&workloads, &sets, SavedPins::new());
+    let versions = ProjectPins::new(&workloads, &sets, SavedPins::new())?;
     let entries = record::of_groups(plan, &succeeded, |workload, image| {
         versions.running(workload, image).map(|pin| pin.digest.clone())
     });
@@ -238,8 +238,9 @@ async fn check_stages(writer: &ProjectWriter<'_>, outcome: &Outcome<'_>) -> Resu
 
     let Some(first) = first else { return Ok(()) };
     let failed = outcome.by_group().filter(|(_, stage)| matches!(stage, GroupStage::Failed(_)));
-    let mut verdicts = failed.filter_map(|(group, _)| ReleaseVerdict::of(outcome.workload(group)?.meta()));
-    let is_held = verdicts.any(|verdict| verdict.phase == ReleasePhase::Held);
+    let mut verdicts =
+        failed.filter_map(|(group, _)| outcome.workload(group)).map(|own| ReleaseVerdict::of(own.meta()));
+    let is_held = verdicts.any(|verdict| matches!(verdict, Ok(Some(verdict)) if verdict.phase == ReleasePhase::Held));
 
     let rollback =
         if is_held { ". A service with volumes rolls back only with `x-minipod: {rollback: true}`" } else { "" };

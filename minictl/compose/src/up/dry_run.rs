@@ -3,7 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
+use minictl_core::objects;
 use minipod_compose::ComposePlan;
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::container_exits::final_exit;
 use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::{Container, Object, Pod};
@@ -20,11 +24,7 @@ use super::super::preview::{Preview, PreviewAction};
 use super::super::record::{MountSource, PersistentMount, openings, persistent_mounts};
 use super::super::stages::WatchedProject;
 use super::super::{daily, stored};
-use super::legacy::is_marked;
 use super::prepare::PreparedProject;
-use crate::console::print_warning;
-use crate::error::CliError;
-use crate::objects;
 
 /// `accepted` are the planned objects after the API server's dry run.
 pub async fn preview(
@@ -51,12 +51,12 @@ pub async fn preview(
         watched: &watched,
         is_forced: context.is_forced,
     };
-    comparison.describe(&mut preview);
+    comparison.describe(&mut preview)?;
     Ok(preview)
 }
 
 /// Prints the `empty` steps of a real `up` as warnings.
-pub fn warn_about_emptied_paths(context: &UpContext<'_>, prepared: &PreparedProject<'_>) {
+pub fn warn_about_emptied_paths(context: &UpContext<'_>, prepared: &PreparedProject<'_>) -> Result<(), CliError> {
     let comparison = Comparison {
         plan: &prepared.plan,
         changes: &ProjectChanges::decide(&prepared.plan, context.choice, context.scope, context.is_forced),
@@ -69,10 +69,11 @@ pub fn warn_about_emptied_paths(context: &UpContext<'_>, prepared: &PreparedProj
     };
 
     for group in &comparison.changes.groups {
-        for detail in comparison.emptied_paths(group.workload) {
+        for detail in comparison.emptied_paths(group.workload)? {
             print_warning!("service {}: {detail}. That data stays there", group.title);
         }
     }
+    Ok(())
 }
 
 /// The states of a project before and after `up`.
@@ -90,7 +91,7 @@ pub struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    pub fn describe(&self, preview: &mut Preview) {
+    pub fn describe(&self, preview: &mut Preview) -> Result<(), RecordError> {
         let changes = self.changes;
         let deleted_early = changes.closings.iter().filter(|closing| closing.patch.is_none());
         let superseded = changes.conflicting.iter().copied().filter(|old| !self.is_planned(old));
@@ -107,7 +108,7 @@ impl Comparison<'_> {
             for planned in group.needs.iter().filter(|planned| described.insert(objects::name(planned))) {
                 self.describe_object(planned, preview);
             }
-            self.describe_workload(group, preview);
+            self.describe_workload(group, preview)?;
         }
         for planned in &changes.last {
             self.describe_object(planned, preview);
@@ -116,6 +117,7 @@ impl Comparison<'_> {
         for old in &changes.obsolete {
             preview.add_deletion(old);
         }
+        Ok(())
     }
 
     fn is_planned(&self, object: &Object) -> bool {
@@ -144,7 +146,7 @@ impl Comparison<'_> {
         describe_openings(old, new, preview);
     }
 
-    fn describe_workload(&self, group: &ServiceGroup<'_>, preview: &mut Preview) {
+    fn describe_workload(&self, group: &ServiceGroup<'_>, preview: &mut Preview) -> Result<(), RecordError> {
         let planned = group.workload;
         let name = objects::name(planned);
         let old = find_by_kind_and_name(self.stored, planned);
@@ -154,10 +156,11 @@ impl Comparison<'_> {
             Some(old) => self.describe_existing(group, old, preview),
         }
 
-        for detail in self.emptied_paths(planned) {
+        for detail in self.emptied_paths(planned)? {
             preview.add(PreviewAction::Empty, objects::name(planned), detail);
         }
         describe_openings(old, planned, preview);
+        Ok(())
     }
 
     fn describe_existing(&self, group: &ServiceGroup<'_>, old: &Object, preview: &mut Preview) {
@@ -210,21 +213,18 @@ impl Comparison<'_> {
         } else if reasons.is_empty() && self.watched.has_failed(old) {
             reasons.push("it has failed".to_owned());
         }
-        if !reasons.is_empty() && !is_marked(old) && is_marked(new) {
-            reasons.push("it leaves the behavior of minipod 0.1.2".to_owned());
-        }
         reasons
     }
 
     /// Describes each path at which a planned workload no longer sees its data.
-    fn emptied_paths(&self, planned: &Object) -> Vec<String> {
+    fn emptied_paths(&self, planned: &Object) -> Result<Vec<String>, RecordError> {
         // A service keeps its name if it turns from a Deployment into a Job, or back.
         let predecessor = self.stored.iter().find(|old| is_workload(old) && old.meta().name == planned.meta().name);
-        let Some(predecessor) = predecessor else { return Vec::new() };
+        let Some(predecessor) = predecessor else { return Ok(Vec::new()) };
 
         let new_mounts = persistent_mounts(planned);
         let mut details = Vec::new();
-        for old in self.mounts_with_data(predecessor) {
+        for old in self.mounts_with_data(predecessor)? {
             let new = new_mounts.iter().find(|new| new.container == old.container && new.path == old.path);
             let replacement = match new {
                 Some(new) if *new == old => continue,
@@ -237,14 +237,14 @@ impl Comparison<'_> {
             details.push(format!("{} gets {replacement} in place of its data in {}", old.path, old.source));
         }
 
-        details
+        Ok(details)
     }
 
     /// The mounts in which a service may have left data: those of its last good revision, and those of a newer one
     /// that is not rolled back.
-    fn mounts_with_data(&self, workload: &Object) -> Vec<PersistentMount> {
-        let mut mounts = last_good_revision(workload, self.sets).map(persistent_mounts).unwrap_or_default();
-        let phase = ReleaseVerdict::of(workload.meta()).map(|verdict| verdict.phase);
+    fn mounts_with_data(&self, workload: &Object) -> Result<Vec<PersistentMount>, RecordError> {
+        let mut mounts = last_good_revision(workload, self.sets)?.map(persistent_mounts).unwrap_or_default();
+        let phase = ReleaseVerdict::of(workload.meta())?.map(|verdict| verdict.phase);
 
         if phase != Some(ReleasePhase::RolledBack) {
             for mount in persistent_mounts(workload) {
@@ -254,7 +254,7 @@ impl Comparison<'_> {
             }
         }
 
-        mounts
+        Ok(mounts)
     }
 
     fn is_new_claim(&self, source: &MountSource) -> bool {

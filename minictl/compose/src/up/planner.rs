@@ -1,11 +1,13 @@
 //! Turns a project and the facts about its cluster into the objects that `compose up` applies. It reads local files,
 //! but does not call the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use minipod_compose::{ClusterFacts, ComposePlan, PinnedImages};
-use minipod_proto::templates;
-use minipod_proto::v1::Object;
+use minictl_core::commands::apply::{self, LAST_APPLIED};
+use minictl_core::error::CliError;
+use minipod_compose::{ClusterFacts, ComposePlan, FINGERPRINT_ANNOTATION, PinnedImages, migrate};
+use minipod_proto::v1::{Object, Pod};
+use minipod_proto::{Kind, Resource, manifest, templates};
 
 use super::super::changes::{find_by_kind_and_name, is_workload};
 use super::super::context::UpContext;
@@ -13,40 +15,17 @@ use super::super::daily::{self, UpScaleArgs};
 use super::super::image_facts::ImageFindings;
 use super::super::pins::{ProjectPins, WorkloadPins};
 use super::super::{handover, project};
-use super::legacy::{LegacyChoice, keeps_template};
-use crate::error::CliError;
 
-/// Translates the project, and decides `facts.legacy_workloads` on the way.
+/// Translates the project, and decides `facts.services_with_plain_variables` on the way.
 pub fn translate(
     context: &UpContext<'_>,
     facts: &mut ClusterFacts,
     images: &PinnedImages,
 ) -> Result<ComposePlan, CliError> {
-    let selected = context.choice.services(context.outline);
-    let legacy = LegacyChoice {
-        stored: context.stored,
-        selected: selected.map(|service| (service.name.as_str(), service.workload.as_str())).collect(),
-        is_forced: context.is_forced,
-    };
+    facts.services_with_plain_variables =
+        migrate::services_with_plain_variables(context.stored, &facts.replaced_workloads);
 
-    facts.services_with_plain_variables = services_with_plain_variables(context.stored, &facts.replaced_workloads);
-    let translated = legacy.translate(facts, |facts| project::translate(context.project, images, facts));
-    translated.map_err(project::invalid_project_error)
-}
-
-/// The containers of the workloads that keep their pods, and have a variable outside of a Secret.
-pub(super) fn services_with_plain_variables(stored: &[Object], replaced: &BTreeSet<String>) -> BTreeSet<String> {
-    let kept = stored.iter().filter(|object| is_workload(object) && !replaced.contains(&object.meta().name));
-
-    let mut services = BTreeSet::new();
-    for pod in kept.filter_map(templates::pod_of) {
-        let mut variables = pod.spec().all_containers().flat_map(|container| &container.env);
-        if variables.any(|variable| variable.value_from.is_none()) {
-            services.extend(pod.spec().all_containers().map(|container| container.name.clone()));
-        }
-    }
-
-    services
+    project::translate(context.project, images, facts).map_err(project::invalid_project_error)
 }
 
 /// Everything that the final plan depends on, except the loaded images.
@@ -86,10 +65,13 @@ impl Planner<'_> {
     ) -> Result<ComposePlan, CliError> {
         let mut plan = translate(context, &mut self.facts, images)?;
 
-        handover::name_ports(&mut plan, &self.facts);
+        let keeps_pods = |stored: &Object, planned: &Object| !context.is_forced && keeps_template(stored, planned);
+        let kept_templates = migrate::mark_or_keep_templates(&mut plan, context.stored, keeps_pods);
+
+        handover::name_ports(&mut plan, &kept_templates);
         handover::target_changed_ports_by_name(&mut plan, context.stored);
         daily::apply_scale(&mut plan, context.project, self.scale)?;
-        self.image_findings.remember(&mut plan, &self.facts);
+        self.image_findings.remember(&mut plan);
         context.scope.record_origins(&mut plan);
 
         for planned in plan.objects.iter_mut().filter(|planned| is_workload(&planned.object)) {
@@ -100,4 +82,26 @@ impl Planner<'_> {
 
         Ok(plan)
     }
+}
+
+/// Whether applying `planned` leaves the pods of the stored workload running.
+pub(super) fn keeps_template(stored: &Object, planned: &Object) -> bool {
+    if planned.kind_of() == Some(Kind::Job) {
+        let [old, new] = [stored, planned].map(|job| job.meta().annotations.get(FINGERPRINT_ANNOTATION));
+        return old == new;
+    }
+
+    // A patch may restate a value that the server has normalized, and the annotation may be shortened. So either of the
+    // two is proof enough.
+    let is_as_applied = last_applied_pod(stored).zip(templates::pod_of(planned)).is_some_and(|(old, new)| {
+        old.spec == new.spec
+            && old.meta().labels == new.meta().labels
+            && old.meta().annotations == new.meta().annotations
+    });
+    is_as_applied || apply::patch_for(planned, stored).is_none_or(|patch| patch.pointer("/spec/template").is_none())
+}
+
+fn last_applied_pod(deployment: &Object) -> Option<Pod> {
+    let json = serde_json::from_str(deployment.meta().annotations.get(LAST_APPLIED)?).ok()?;
+    templates::pod_of(&manifest::from_request(Kind::Deployment, json).ok()?)
 }

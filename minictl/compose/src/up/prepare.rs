@@ -1,6 +1,10 @@
 //! The steps of `compose up` before it applies an object: it gathers the facts, checks the plan, and then provides the
 //! images and the data.
 
+use minictl_core::connection::WITHOUT_WARNINGS;
+use minictl_core::console::{print_progress, print_warning};
+use minictl_core::error::CliError;
+use minipod_compose::migrate::Recreation;
 use minipod_compose::{ClusterFacts, ComposePlan, PinnedImages};
 use minipod_proto::v1::Object;
 
@@ -16,9 +20,6 @@ use super::super::publishing::{self, ClusterAddresses, publishes_ports};
 use super::super::{data_warnings, docker_versions, image_facts, pull, renamed_volumes, saved_pins, stored};
 use super::checks;
 use super::planner::{self, Planner};
-use crate::connection::WITHOUT_WARNINGS;
-use crate::console::{print_progress, print_warning};
-use crate::error::CliError;
 
 /// The flags that the preparation depends on.
 #[derive(Clone, Copy)]
@@ -71,9 +72,8 @@ impl<'a> PreparedProject<'a> {
         let mut facts = ClusterFacts {
             publishing: cluster.for_translation(stored),
             data: data.layout.clone(),
-            images: image_facts::remembered(stored),
+            images: image_facts::remembered(stored)?,
             networks: networks.facts(),
-            missing_features: context.missing_features.clone(),
             ..ClusterFacts::default()
         };
 
@@ -104,7 +104,7 @@ impl<'a> PreparedProject<'a> {
         if has_namespace {
             let services: Vec<&Object> = choice.objects(&draft).filter(publishes_ports).collect();
             let refusals = publishing::refusals(connection, &services, stored);
-            facts.publishing.refusals = Box::pin(WITHOUT_WARNINGS.scope((), refusals)).await?;
+            facts.publishing.refusals = Box::pin(WITHOUT_WARNINGS.scope((), refusals)).await;
         }
 
         let mut planner = Planner { facts, image_findings, known_pins, scale: settings.scale };
@@ -133,12 +133,36 @@ impl<'a> PreparedProject<'a> {
         self.data.report();
 
         let mut warnings = data_warnings::of_claims(&self.plan, context.choice, context.scope);
-        warnings.extend(self.planner.image_findings.warnings(&self.planner.facts));
+        warnings.extend(self.planner.image_findings.warnings.iter().cloned());
         warnings.extend(networks::address_warnings(context.choice.objects(&self.plan), context.stored));
         warnings.extend(context.scope.orphan_warning());
         for warning in warnings {
             print_warning!("{warning}");
         }
+    }
+
+    /// Warns about each [`Recreation`] that the user has not asked for, and fails if one could cost data.
+    pub fn check_recreations(&self, context: &UpContext<'_>) -> Result<(), CliError> {
+        if context.is_forced {
+            return Ok(());
+        }
+
+        for service in context.choice.services(&self.plan) {
+            let name = &service.name;
+            match Recreation::of(service, &self.plan, context.stored, &self.planner.facts) {
+                None => {}
+                Some(harmless @ Recreation::Harmless) => print_warning!("{}", harmless.describe(name)),
+                Some(harmful) => {
+                    let hint = format!(
+                        "no service was changed. Copy that data out with `minictl cp`, and then run: minictl compose \
+                         up --force-recreate --no-deps {name}"
+                    );
+                    return Err(CliError::failed(harmful.describe(name), hint));
+                }
+            }
+        }
+
+        Ok(())
     }
 
     pub fn warn_about_data(&self) {

@@ -1,10 +1,13 @@
-//! Tests which workloads keep their legacy translation, and what `up --dry-run` shows.
+//! Tests what happens to the workloads of an earlier release, and what `up --dry-run` shows.
 
 use std::collections::BTreeMap;
 
+use minictl_core::commands::apply::LAST_APPLIED;
+use minipod_compose::migrate::{self, Recreation};
 use minipod_compose::{ClusterFacts, ComposePlan, PinnedImages, translate_for};
+use minipod_proto::image_declarations::ImageDeclarations;
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, guarded_rollouts};
+use minipod_proto::{Kind, container_exits, guarded_rollouts};
 use serde_json::json;
 
 use super::super::changes::{ProjectChanges, ServiceSelection, is_workload};
@@ -13,86 +16,82 @@ use super::super::stages::WatchedProject;
 use super::super::tests::{NoFiles, named, patched, plan, project, scope, stored_by};
 use super::deploy::backup_blocker;
 use super::dry_run::Comparison;
-use super::legacy::{LegacyChoice, is_marked};
-use crate::commands::apply::LAST_APPLIED;
+use super::planner::keeps_template;
 
 const DB: &str = "db: {image: db, volumes: ['data:/data']}";
 const MIGRATE: &str = "migrate: {image: app, restart: 'no'}";
-const WEB: &str = "web: {image: app, depends_on: {db: {condition: service_started, restart: true}}}";
-const PROXY: &str = "proxy: {image: proxy, ports: ['81:80'], depends_on: [web]}";
-
-/// The objects that minictl 0.1.2 has applied for these services.
-fn stored_by_old_minictl(services: &[&str]) -> Vec<Object> {
-    let project = project(services);
-    let facts =
-        ClusterFacts { legacy_workloads: project.services.keys().cloned().collect(), ..ClusterFacts::default() };
-    as_applied(translate_for(&project, &NoFiles, &PinnedImages::new(), &facts).expect("a plan"))
-}
 
 fn as_applied(plan: ComposePlan) -> Vec<Object> {
     let annotate = |object: &Object| json!({"metadata": {"annotations": {LAST_APPLIED: object.to_json().to_string()}}});
     plan.objects.iter().map(|planned| patched(&planned.object, &annotate(&planned.object))).collect()
 }
 
-/// The names of the legacy workloads, and the plan, after `up` with these words.
-fn legacy_after(stored: &[Object], services: &[&str], words: &str, images: &PinnedImages) -> (String, ComposePlan) {
-    let project = project(services);
-    let is_forced = words.contains("--force-recreate");
-    let named: Vec<&str> = words.split_whitespace().filter(|word| !word.starts_with('-')).collect();
-    let selected = project.services.keys().map(String::as_str).filter(|name| named.is_empty() || named.contains(name));
+/// The objects of a service as an earlier release has applied them: unmarked, and without restart policies.
+fn unmarked(service: &str) -> Vec<Object> {
+    let mut plan = plan(&[service]);
+    let annotations = json!({container_exits::ANNOTATION: null});
 
-    let choice = LegacyChoice { stored, selected: selected.map(|name| (name, name)).collect(), is_forced };
+    for planned in plan.objects.iter_mut().filter(|planned| is_workload(&planned.object)) {
+        planned.object =
+            patched(&planned.object, &json!({"spec": {"template": {"metadata": {"annotations": annotations}}}}));
+    }
+    as_applied(plan)
+}
+
+/// The plan of an `up` for the service `db`, and what it does to its pods. `volumes` are those of its image, if known.
+fn migrated(stored: &[Object], service: &str, volumes: Option<&[&str]>) -> (ComposePlan, Option<Recreation>) {
     let mut facts = ClusterFacts::default();
-    let plan = choice.translate(&mut facts, |facts| translate_for(&project, &NoFiles, images, facts)).expect("a plan");
-
-    for workload in plan.objects.iter().map(|planned| &planned.object).filter(|object| is_workload(object)) {
-        assert_ne!(is_marked(workload), facts.is_legacy(&workload.meta().name));
+    facts.images.services_with_data.insert("db".to_owned());
+    if let Some(volumes) = volumes {
+        let volumes = volumes.iter().map(|path| (*path).to_owned()).collect();
+        facts.images.of_services.insert("db".to_owned(), ImageDeclarations { volumes, ..ImageDeclarations::default() });
     }
-    (Vec::from_iter(facts.legacy_workloads).join(" "), plan)
+
+    let mut plan = translate_for(&project(&[service]), &NoFiles, &PinnedImages::new(), &facts).expect("a plan");
+    migrate::mark_or_keep_templates(&mut plan, stored, keeps_template);
+
+    let mut planned = plan.objects.iter().map(|planned| &planned.object);
+    let workload = planned.find(|object| is_workload(object)).expect("a workload");
+    if !keeps_template(&named(stored, "deployment/db"), workload) {
+        facts.replaced_workloads.insert("db".to_owned());
+    }
+
+    let recreation = Recreation::of(&plan.services[0], &plan, stored, &facts);
+    (plan, recreation)
 }
 
 #[test]
-fn a_workload_stays_legacy_until_its_pods_change() {
-    let all = [DB, MIGRATE, WEB, PROXY];
-    let stored = stored_by_old_minictl(&all);
+fn an_unmarked_workload_keeps_its_pods_if_it_can_and_never_loses_data_unasked() {
+    const WITH_LIMITS: &str = "db: {image: db, volumes: ['data:/data'], ulimits: {nofile: 99}}";
+    let stored = unmarked(DB);
 
-    for (old, new, words, expected) in [
-        ("", "", "", "db migrate proxy web"),
-        ("81:80", "82:8080", "", "db migrate proxy web"),
-        ("image: proxy", "image: other", "", "db migrate web"),
-        ("image: db", "image: other", "", "migrate proxy"),
-        ("image: db", "image: other", "db", "migrate proxy web"),
-        ("image: db", "image: other", "proxy", "db migrate proxy web"),
-        ("restart: 'no'", "restart: 'no', command: new", "", "db proxy web"),
-        ("", "", "--force-recreate", ""),
-        ("", "", "--force-recreate proxy", "db migrate web"),
+    for (service, volumes, expected) in [
+        (DB, Some(&[][..]), None),
+        (DB, None, None),
+        (DB, Some(&["/data/"]), None),
+        (DB, Some(&["/data/inner"]), None),
+        (DB, Some(&["/data", "/logs"]), Some(Recreation::EmptiesPath("/logs".to_owned()))),
+        (WITH_LIMITS, Some(&["/data"]), Some(Recreation::Harmless)),
+        (WITH_LIMITS, None, Some(Recreation::UnknownImage)),
     ] {
-        let services = all.map(|service| service.replacen(old, new, 1));
-        let (legacy, _) = legacy_after(&stored, &services.each_ref().map(String::as_str), words, &PinnedImages::new());
-        assert_eq!(legacy, expected, "{old} to {new}, {words}");
+        assert_eq!(migrated(&stored, service, volumes).1, expected, "{service} {volumes:?}");
     }
-
-    let rebuilt = PinnedImages::from([("proxy".to_owned(), format!("proxy@sha256:{}", "1".repeat(64)))]);
-    assert_eq!(legacy_after(&stored, &all, "", &rebuilt).0, "db migrate web");
 }
 
 #[test]
-fn new_workloads_and_those_that_have_left_never_become_legacy() {
-    let no_images = PinnedImages::new();
-    let (legacy, plan) = legacy_after(&stored_by_old_minictl(&[DB]), &[DB, WEB], "", &no_images);
-    assert_eq!(legacy, "db");
-    assert_eq!(legacy_after(&as_applied(plan), &[DB, WEB], "", &no_images).0, "db");
-}
+fn a_kept_template_stays_until_its_first_change_and_never_returns() {
+    const CHANGED: &str = "db: {image: other, volumes: ['data:/data']}";
+    let has_policies = |objects: &[Object]| {
+        named(objects, "deployment/db").to_json().to_string().contains(container_exits::ANNOTATION)
+    };
 
-#[test]
-fn a_workload_without_a_readable_last_applied_annotation_stays_legacy() {
-    let mut stored = stored_by_old_minictl(&[DB]);
-    for object in &mut stored {
-        object.meta_mut().expect("metadata").annotations.remove(LAST_APPLIED);
-    }
+    let kept = as_applied(migrated(&unmarked(DB), DB, Some(&[])).0);
+    let (again, recreation) = migrated(&kept, DB, Some(&[]));
+    assert!(!has_policies(&kept) && !has_policies(&as_applied(again)) && recreation.is_none());
 
-    assert_eq!(legacy_after(&stored, &[DB], "", &PinnedImages::new()).0, "db");
-    assert_eq!(legacy_after(&stored, &["db: {image: other}"], "", &PinnedImages::new()).0, "");
+    let changed = as_applied(migrated(&kept, CHANGED, Some(&[])).0);
+    let (back, recreation) = migrated(&changed, DB, Some(&["/logs"]));
+    assert!(has_policies(&changed) && has_policies(&as_applied(back)) && recreation.is_none());
 }
 
 /// The lines of a dry run, except those about NetworkPolicies.
@@ -115,7 +114,7 @@ fn preview_for(stored: &[Object], sets: &[Object], now: &[&str]) -> Vec<String> 
         watched: &WatchedProject::default(),
         is_forced: false,
     };
-    comparison.describe(&mut preview);
+    comparison.describe(&mut preview).expect("readable records");
 
     let lines = preview.steps.iter().map(|step| Vec::from_iter(step.to_string().split_whitespace()).join(" "));
     lines.filter(|line| !line.contains("networkpolicy/")).collect()
@@ -132,8 +131,8 @@ fn a_dry_run_names_what_is_replaced_deleted_emptied_opened_and_closed() {
             "db: {image: new, volumes: ['data:/data']}",
             "replace deployment/db: new pods, because of changes to its image",
         ),
-        (DB, "db: {image: db}", "empty deployment/db: /data gets no volume in place of its data in the claim data"),
-        (DB, "db: {image: db, volumes: [/data]}", "which is new, in place of its data in the claim data"),
+        (DB, "db: {image: db}", "empty deployment/db: /data gets no volume in place of its data in the PVC data"),
+        (DB, "db: {image: db, volumes: [/data]}", "which is new, in place of its data in the PVC data"),
         (DB, web, "delete deployment/db"),
         (DB, web, "create deployment/web"),
         (DB, web, "open service/web-published: TCP/81 on all nodes"),
@@ -166,7 +165,7 @@ fn after_a_rollback_a_dry_run_compares_the_volumes_with_the_last_good_revision()
     let sets = [Object::from_json(Kind::ReplicaSet, set).expect("a ReplicaSet")];
 
     let verdict = json!({"phase": "RolledBack", "set": "db-2", "stable": "db-1"}).to_string();
-    let annotations = json!({"metadata": {"annotations": {guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: verdict}}});
+    let annotations = json!({"metadata": {"annotations": {guarded_rollouts::RECORD: verdict}}});
     let failed = named(&stored_by(&["db: {image: typo, volumes: [/data]}"]), "deployment/db");
     let stored = [patched(&failed, &annotations)];
 
@@ -195,7 +194,7 @@ fn plain_variables_move_into_a_secret_only_with_new_pods() {
     };
     let after_up = |stored: &[Object], replaced: &[&str]| {
         let replaced = replaced.iter().map(|name| (*name).to_owned()).collect();
-        objects_for(super::planner::services_with_plain_variables(stored, &replaced))
+        objects_for(migrate::services_with_plain_variables(stored, &replaced))
     };
     let shows_password =
         |objects: &[Object]| objects.iter().any(|object| object.to_json().to_string().contains("hunter2"));

@@ -1,12 +1,15 @@
 //! Rewrites the objects of a test restore (`backup restore --into-namespace`) so that they cannot interfere with the
 //! original namespace. No I/O.
 
+use minictl_core::objects;
+use minictl_core::volumes::operations;
 use minipod_api_types::{
     JsonField, NetworkPolicy, NetworkPolicyPeer, NetworkPolicySpec, NetworkPolicyType, ServiceSpec, ServiceType,
     ValueTypeError,
 };
 use minipod_identity::rbac::Subject;
 // `data_kinds` has the API kinds for backups and volume moves, but this constructor is not limited to them.
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::data_kinds::new_object;
 use minipod_proto::v1::{
     Container, Object, ObjectMeta, PersistentVolumeClaim, PersistentVolumeClaimSpec, PodSpec, Volume,
@@ -18,7 +21,6 @@ use serde_json::{Value, json};
 
 use super::super::workloads::POD_SPECS;
 use super::{ORIGINAL, POLICY, TestRestore, host_paths};
-use crate::{objects, operations};
 
 /// Prefixes of the labels and annotations that the namespace keeps. Policies and Gateways of other namespaces may
 /// select any other label.
@@ -40,6 +42,8 @@ pub enum SkipReason {
     Unreadable(#[from] serde_json::Error),
     #[error("minictl cannot check it: {0}")]
     WrongValue(ValueTypeError),
+    #[error(transparent)]
+    Record(#[from] RecordError),
 }
 
 impl TestRestore<'_> {
@@ -68,7 +72,7 @@ impl TestRestore<'_> {
         saved_claims: &[&PersistentVolumeClaim],
     ) -> Result<(Object, Vec<String>), SkipReason> {
         let kind = saved.kind_of().ok_or(SkipReason::UnknownEffect)?;
-        let mut json = objects::json(&super::super::sanitize::object(&saved));
+        let mut json = objects::json(&super::super::sanitize::object(&saved)?);
         let mut changes = Vec::new();
         let pod_spec = POD_SPECS.iter().find(|(workload_kind, _)| *workload_kind == kind);
         if let Some((_, pointer)) = pod_spec {
@@ -197,7 +201,7 @@ pub fn use_directory(spec: &mut PersistentVolumeClaimSpec) {
 
 fn change_claim_template(spec: &mut PersistentVolumeClaimSpec, changes: &mut Vec<String>) {
     if spec.storage_class_name != claims::CLASS {
-        changes.push(format!("gives new claims the class {}", claims::CLASS));
+        changes.push(format!("gives new PVCs the class {}", claims::CLASS));
     }
     use_directory(spec);
 }

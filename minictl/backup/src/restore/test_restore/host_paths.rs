@@ -7,7 +7,8 @@ use minipod_proto::Resource;
 use minipod_proto::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, VolumeMount};
 use minipod_volume_binding::host_claims::HostClaim;
 
-/// `user` is the workload's key in a host claim. `saved` are the PVCs of the original namespace.
+/// `user` is the workload's key in a host claim. `saved` are the PVCs of the original namespace, whose records
+/// the caller has checked.
 pub fn use_copies(spec: &mut PodSpec, user: &str, saved: &[&PersistentVolumeClaim], changes: &mut Vec<String>) {
     let sources = spec.volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
     let referenced: Vec<String> = sources.map(|source| source.claim_name.clone()).collect();
@@ -18,7 +19,7 @@ pub fn use_copies(spec: &mut PodSpec, user: &str, saved: &[&PersistentVolumeClai
 
     let named = saved.iter().copied().filter(|claim| referenced.iter().any(|name| name == claim.name()));
     for claim in named.chain(host_claims.iter().map(|own| &own.claim)) {
-        let Some(paths) = claim.host_paths() else { continue };
+        let Ok(Some(paths)) = claim.host_paths() else { continue };
         let host_claim = HostClaim::of(claim);
 
         for volume in &mut spec.volumes {
@@ -28,7 +29,7 @@ pub fn use_copies(spec: &mut PodSpec, user: &str, saved: &[&PersistentVolumeClai
             let Some(path) = covered.or(local) else { continue };
 
             let claim_name = claim.name().to_owned();
-            changes.push(format!("has the copy of {path} in claim {claim_name}"));
+            changes.push(format!("has the copy of {path} in PVC {claim_name}"));
             volume.persistent_volume_claim =
                 Some(PersistentVolumeClaimVolumeSource { claim_name, ..Default::default() });
 
@@ -62,7 +63,7 @@ mod tests {
     fn only_covered_host_paths_become_parts_of_the_claim() {
         let mut claim = saved(Kind::PersistentVolumeClaim, "", "spec: {}").as_claim().expect("a claim").clone();
         let paths = HostPaths { root: "/srv".into(), entries: vec!["data".into()] };
-        claim.change_data(|data| data.host_paths = Some(paths));
+        claim.change_data(|data| data.host_paths = Some(paths)).expect("readable");
         let fields = "spec: {containers: [{name: c, image: i, volumeMounts: [{name: db, mountPath: /a}, {name: db, \
                       mountPath: /b, subPath: wal}, {name: other, mountPath: /c}]}], volumes: [{name: db, hostPath: \
                       {path: /srv/data/db}}, {name: other, hostPath: {path: /srv/other}}, {name: pin, \

@@ -4,15 +4,15 @@
 mod changes;
 mod host_paths;
 
+use minictl_core::connection::Connection;
+use minictl_core::console::print_stderr;
+use minictl_core::error::CliError;
+use minictl_core::view::text;
 use minipod_client::Query;
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 
 use super::{objects, workloads};
-use crate::connection::Connection;
-use crate::console::print_stderr;
-use crate::error::CliError;
-use crate::view::text;
 pub use changes::use_directory;
 
 /// The name of the NetworkPolicy that confines the pods to their namespace.
@@ -46,15 +46,18 @@ impl TestRestore<'_> {
             return Err(CliError::failed(message, hint));
         }
 
+        // Pods must get copies of the host paths that these PVCs stand for, and never the originals.
+        let claims = Vec::from_iter(saved.iter().filter_map(Object::as_claim));
+        claims.iter().copied().try_for_each(super::claims::check_host_paths)?;
+
         objects::ensure_namespace(connection, namespace).await?;
         self.isolate(connection).await?;
         print_stderr!("test restore: namespace/{to} lacks the original's labels, apart from its pod security");
         print_stderr!("test restore: networkpolicy/{POLICY} lets pods reach only namespace {to} and their own node");
-        let claims = Vec::from_iter(saved.iter().filter_map(Object::as_claim));
         let mut copies = Vec::new();
 
         for object in wanted {
-            let name = crate::objects::name(&object);
+            let name = minictl_core::objects::name(&object);
             match self.copy(object, &original, &claims) {
                 Ok((copy, changes)) => {
                     if !changes.is_empty() {
@@ -99,7 +102,7 @@ impl TestRestore<'_> {
     }
 
     fn isolation_error(self, object: &Object, why: &str) -> CliError {
-        let message = format!("--into-namespace {}: its {} {why}", self.to, crate::objects::name(object));
+        let message = format!("--into-namespace {}: its {} {why}", self.to, minictl_core::objects::name(object));
         CliError::failed(message, "nothing was restored; name a new or empty namespace")
     }
 }

@@ -26,10 +26,11 @@ pub use self::restored::current_record;
 use self::{mounts::WantedMount, places::MountPlacer};
 use crate::{
     data_layout::{ClusterData, DataLayout, DataRecord, PathOrigin, ProjectTree, TREE_CLAIM, TREE_DIRECTORY},
-    declared::{is_bind_mount_name, volume_claims},
+    declared::volume_claims,
     diagnostics::Diagnostics,
     extension::ProjectExtension,
     local::LocalFiles,
+    migrate,
 };
 
 /// What `minictl` has found out.
@@ -63,7 +64,7 @@ pub enum BestMode {
     /// Its files can be uploaded into one tree.
     #[default]
     Uploaded,
-    /// The cluster runs an earlier release, or the user cannot store a record.
+    /// The user cannot store a record, or an upload would go to a storage driver.
     Claims,
 }
 
@@ -84,7 +85,7 @@ pub fn decide(
     let mut record = current_record(situation.record.clone(), cluster);
     record.forget_uploads(|claim| claim.starts_with(TREE_CLAIM) && !cluster.claims.contains_key(claim));
 
-    let is_adopted = situation.record.is_none() && record.tree.is_none() && has_run_before(cluster);
+    let is_adopted = situation.record.is_none() && record.tree.is_none() && migrate::has_run_before(cluster);
     if is_adopted && wanted.iter().any(|mount| !mount.is_absolute) {
         record.tree = Some(ProjectTree::Claims);
     }
@@ -148,16 +149,6 @@ pub fn bind_sources(project: &ComposeProject) -> Vec<PathBuf> {
     let mounts = mounts::wanted(project, PathOrigin { project: &project.directory, user_home: None });
 
     mounts.into_iter().map(|mount| mount.path.absolute).collect()
-}
-
-/// Whether a project without a record depends on the places that an earlier release gave it. Volumes that were imported
-/// before the first `up` do not count.
-fn has_run_before(cluster: &ClusterData) -> bool {
-    let is_elsewhere = |node: &String| cluster.this_node.as_ref().is_some_and(|this_node| this_node != node);
-    let mut claims = cluster.claims.iter().filter(|(_, claim)| claim.is_of_project);
-
-    !cluster.workloads.is_empty()
-        || claims.any(|(name, claim)| is_bind_mount_name(name) || claim.node.as_ref().is_some_and(is_elsewhere))
 }
 
 fn new_tree(situation: &DataSituation, extension: &ProjectExtension) -> ProjectTree {

@@ -8,7 +8,6 @@ use crate::{
     data_layout::{NODE_LABEL, PathNames, PathOrigin},
     diagnostics::Diagnostics,
     draft::PodDraft,
-    facts::ClusterFacts,
     groups, inherited, resources,
 };
 
@@ -46,7 +45,7 @@ pub(super) fn wanted<'a>(project: &'a ComposeProject, origin: PathOrigin) -> Vec
     let mut ignored = Diagnostics::default();
     let mut mounts = Vec::new();
 
-    for group in groups::in_order(project, &ClusterFacts::default(), &mut ignored) {
+    for group in groups::in_order(project, &mut ignored) {
         let mut pod = PodDraft::default();
         for member in &group.members {
             resources::select_nodes(member, &mut pod, &mut ignored);

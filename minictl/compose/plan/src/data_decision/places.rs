@@ -31,7 +31,7 @@ pub(super) struct MountPlacer<'a> {
     pub earlier: &'a DataRecord,
     /// Where new mounts go.
     pub tree: &'a ProjectTree,
-    /// The project has objects but no record, so an earlier release has started it. Its pods must stay as they are.
+    /// The project [has run](crate::migrate) without a record. Its mounts must keep the places that they have.
     pub is_adopted: bool,
 }
 
@@ -269,7 +269,7 @@ impl MountPlacer<'_> {
         directory_claim(&self.project.directory, mount.source())
     }
 
-    /// The PVC in which an earlier release keeps the directory.
+    /// The directory's own PVC, if it exists.
     fn existing_claim(&self, mount: &WantedMount) -> Option<MountPlace> {
         let claim = self.claim_name(mount);
         let exists = self.situation.cluster.claims.contains_key(&claim);

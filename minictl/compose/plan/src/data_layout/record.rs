@@ -39,7 +39,7 @@ pub enum ProjectTree {
         /// The path of the project directory in the PVC.
         directory: PathBuf,
     },
-    /// Each directory has a PVC of its own, as in minipod 0.1.2.
+    /// Each directory has a PVC of its own.
     Claims,
 }
 

@@ -95,7 +95,7 @@ pub(crate) fn by_pod_label(
     }
     if links::is_on_default_bridge(leader.service) {
         let users = groups.iter().filter(|user| has_link(user, group));
-        labels.extend(users.map(|user| of_link(draft, &user.leader().id)));
+        labels.extend(users.map(|user| of_link(&user.leader().id)));
     }
 
     let mut all: BTreeMap<_, _> = labels.into_iter().map(|label| (label, common.clone())).collect();
@@ -103,7 +103,7 @@ pub(crate) fn by_pod_label(
         let label = match other.scope {
             AliasScope::AllNetworks => continue,
             AliasScope::Network(key) => of_network(key),
-            AliasScope::Link(workload) => of_link(draft, workload),
+            AliasScope::Link(workload) => of_link(workload),
         };
         all.entry(label).or_default().insert(other.name.to_ascii_lowercase());
     }
@@ -130,7 +130,7 @@ fn has_link(user: &ServiceGroup, target: &ServiceGroup) -> bool {
     links.any(|link| targets.contains(&link.value.service.as_str()))
 }
 
-fn of_link(draft: &ProjectDraft, workload: &str) -> String {
-    let (key, value) = links::label_of_user(draft, workload);
+fn of_link(workload: &str) -> String {
+    let (key, value) = links::label_of_user(workload);
     format!("{key}={value}")
 }

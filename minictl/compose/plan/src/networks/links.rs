@@ -2,27 +2,21 @@
 //! bridge, where services have no names otherwise.
 
 use minipod_compose_file::ComposeService;
-use minipod_proto::features::NETWORK_NAMES;
 use serde_json::{Value, json};
 
 use crate::{
     draft::{PodDraft, ProjectDraft},
     groups::ServiceGroup,
     names::object_name,
-    plan::SERVICE_LABEL,
 };
 
-/// The prefix of the label that the pods of a service with links have. Unlike [`SERVICE_LABEL`], the pods of
+/// The prefix of the label that the pods of a service with links have. Unlike [`crate::SERVICE_LABEL`], the pods of
 /// `minictl compose run` have it too.
 const LINKS_PREFIX: &str = "links.compose.minipod.dev/";
 
 /// The key and the value of the label that selects the pods which use the links of a workload.
-pub(crate) fn label_of_user(draft: &ProjectDraft, workload: &str) -> (String, String) {
-    if draft.facts.is_legacy(workload) || !draft.facts.supports(NETWORK_NAMES) {
-        (SERVICE_LABEL.to_owned(), workload.to_owned())
-    } else {
-        (format!("{LINKS_PREFIX}{workload}"), "true".to_owned())
-    }
+pub(crate) fn label_of_user(workload: &str) -> (String, String) {
+    (format!("{LINKS_PREFIX}{workload}"), "true".to_owned())
 }
 
 pub(crate) fn is_on_default_bridge(service: &ComposeService) -> bool {
@@ -30,9 +24,9 @@ pub(crate) fn is_on_default_bridge(service: &ComposeService) -> bool {
 }
 
 /// Labels a pod that has links.
-pub(super) fn label_pod(draft: &ProjectDraft, group: &ServiceGroup, pod: &mut PodDraft) {
+pub(super) fn label_pod(group: &ServiceGroup, pod: &mut PodDraft) {
     if group.members.iter().any(|member| !member.service.links.is_empty()) {
-        pod.labels.extend([label_of_user(draft, &group.leader().id)]);
+        pod.labels.extend([label_of_user(&group.leader().id)]);
     }
 }
 
@@ -46,7 +40,7 @@ pub(super) fn ingress_rule(draft: &ProjectDraft, group: &ServiceGroup) -> Option
     let mut peers = Vec::new();
     for (name, service) in &draft.project.services {
         if is_on_default_bridge(service) && service.links.iter().any(|link| targets.contains(&&*link.value.service)) {
-            let (key, value) = label_of_user(draft, &object_name(name));
+            let (key, value) = label_of_user(&object_name(name));
             peers.push(json!({"podSelector": {"matchLabels": {key: value}}}));
         }
     }

@@ -5,7 +5,6 @@
 use minipod_compose_file::{ComposeNetwork, ComposeProject};
 use minipod_proto::{
     Kind,
-    features::NETWORK_NAMES,
     network_names::{
         EXTERNAL_NETWORK_PREFIX, JOINS_NETWORK, NETWORK_NAME, OWN_NETWORK_PREFIX, SHARED_WITH, SHARES_NETWORK,
     },
@@ -44,10 +43,6 @@ pub(crate) fn pod_label(project: &ComposeProject, key: &str) -> String {
 }
 
 fn role(draft: &ProjectDraft, key: &str, network: &ComposeNetwork) -> Role {
-    if !draft.facts.supports(NETWORK_NAMES) {
-        return if network.external { Role::Open } else { Role::Owner(Vec::new()) };
-    }
-
     // `check` reports the problems.
     let extension = NetworkExtension::read(key, network, &mut Diagnostics::default());
     match extension.owner.or_else(|| draft.facts.networks.owners.get(key).cloned()) {
@@ -75,17 +70,10 @@ pub(crate) fn is_shared(draft: &ProjectDraft, key: &str) -> bool {
 pub(super) fn check(draft: &mut ProjectDraft, key: &str, network: &ComposeNetwork) {
     let path = format!("networks.{key}");
     let extension = NetworkExtension::read(key, network, &mut draft.diagnostics);
-    let is_supported = draft.facts.supports(NETWORK_NAMES);
     let location = &network.location;
 
-    if !is_supported && (network.minipod.is_some() || (network.name.is_some() && !network.external)) {
-        let message = "other projects cannot join this network by its name until all nodes and API servers are upgraded. \
-                       Until then, write `external: true` in all projects";
-        draft.diagnostics.warn(location, &path, message);
-    }
-
     let role = role(draft, key, network);
-    if is_supported && !extension.members.is_empty() && !matches!(role, Role::Owner(_)) {
+    if !extension.members.is_empty() && !matches!(role, Role::Owner(_)) {
         let message = format!("only the network's owner lists members: remove it, or add `owner: {}`", draft.namespace);
         draft.diagnostics.refuse(location, format!("{path}.x-minipod.members"), message);
     }
@@ -118,7 +106,7 @@ pub(super) fn add_policies(draft: &mut ProjectDraft, key: &str, users: &[&str]) 
     let has_chosen_name = network.external || network.name.is_some();
     match &role {
         Role::Member(owner) => fields["metadata"]["annotations"][JOINS_NETWORK] = format!("{owner}/{name}").into(),
-        Role::Owner(_) if has_chosen_name && draft.facts.supports(NETWORK_NAMES) => {
+        Role::Owner(_) if has_chosen_name => {
             fields["metadata"]["annotations"][NETWORK_NAME] = name.as_str().into();
         }
         Role::Owner(_) | Role::Open => {}

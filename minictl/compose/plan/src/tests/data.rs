@@ -100,11 +100,11 @@ impl World {
         self.try_up(text).err().expect("a refusal").to_string()
     }
 
-    /// The project as minictl 0.1.2 has left it, with its claims on node `b`.
+    /// A project without a record, whose directories have PVCs on node `b`.
     fn of_earlier_release(text: &str) -> World {
         let mut world = World::at_node();
 
-        world.plan = plan_of(&format!("{text}{FILES}")).expect("a plan");
+        world.plan = plan_with(&format!("{text}{FILES}"), &ClusterFacts::default()).expect("a plan");
         world.store_plan();
         world
     }
@@ -579,4 +579,29 @@ fn only_up_creates_a_missing_directory_of_the_home_node() {
     let world = World::at_node().up(&services(&nested));
     assert_eq!(types(&world, "app"), [""]);
     assert!(world.layout.missing_directories.is_empty());
+}
+
+#[test]
+fn overlapping_mounts_get_a_warning_if_they_miss_each_others_writes() {
+    for (db, backup, expected) in [
+        ("./data/db:/db", "./data:/source:ro", "backup"),
+        ("./data/db:/db:ro", "./data:/source", "backup"),
+        ("./data/db:/db", "/home/anna/shop/data:/source:ro", "backup"),
+        ("./data:/db", "/home/anna/shop/data:/source:ro", "backup db"),
+        ("./data:/db", "./data:/source:ro", ""),
+        ("./data-db:/db", "./data:/source:ro", ""),
+        ("./data/db:/db:ro", "./data:/source:ro", ""),
+        ("./data/db/row:/row", "./data:/source:ro", ""),
+        ("/srv/data/db:/db", "/srv/data:/source:ro", ""),
+        ("/db", "./data:/source, ./data/db:/source/db", ""),
+    ] {
+        let text =
+            format!("services: {{db: {{image: a, volumes: [{db}]}}, backup: {{image: a, volumes: [{backup}]}}}}");
+        let plan = World::of_earlier_release(&text).up(&text).plan;
+
+        let overlaps = plan.warnings.iter().filter(|warning| warning.message.contains("do not share their files"));
+        let mut services: Vec<&str> = overlaps.filter_map(|warning| warning.key.split('.').nth(1)).collect();
+        services.sort_unstable();
+        assert_eq!(services.join(" "), expected, "{db} and {backup}");
+    }
 }

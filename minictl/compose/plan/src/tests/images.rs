@@ -1,9 +1,8 @@
 //! Tests what an image's declarations change, and the keys that only new workloads get.
 
 use minipod_proto::{
-    features::RUNTIME_SETTINGS,
-    image_declarations::{ImageDeclarations, ImageHealthcheck},
     guarded_rollouts::UNHEALTHY_AFTER,
+    image_declarations::{ImageDeclarations, ImageHealthcheck},
     templates,
     v1::{Object, Pod},
 };
@@ -76,21 +75,6 @@ fn a_new_anonymous_volume_never_hides_data_in_the_mount_above_it() {
 }
 
 #[test]
-fn a_legacy_workload_ignores_its_image_and_gets_a_warning() {
-    let keys = "volumes: ['data:/var/db'], healthcheck: {retries: 5}, ulimits: {nofile: 99}";
-    let legacy_workloads = ["db".to_owned()].into();
-    let known = ClusterFacts { legacy_workloads, ..facts() };
-    let unknown = ClusterFacts { images: Default::default(), ..known.clone() };
-
-    let planned = plan(keys, "", &known);
-    assert_eq!(workload(&planned), workload(&plan(keys, "", &unknown)));
-    assert!(pod(&planned).spec().containers[0].readiness_probe.is_none());
-
-    let warnings: Vec<&str> = planned.warnings.iter().map(|warning| warning.message.as_str()).collect();
-    assert!(matches!(warnings[..], [only] if only.contains("VOLUME /logs,")), "{warnings:?}");
-}
-
-#[test]
 fn the_image_supplies_each_field_of_the_check_that_the_file_omits() {
     for (keys, others, expected) in [
         ("", "", "/bin/sh -c of image: 7 s, 2 times"),
@@ -147,9 +131,8 @@ fn an_unprivileged_service_gets_only_shareable_devices() {
     assert_eq!(Vec::from_iter(sources.map(|source| source.r#type.as_str())), ["CharDevice", "Directory"]);
     assert!(pod.spec().containers[0].volume_mounts[1].read_only);
 
-    let old = ClusterFacts { missing_features: [RUNTIME_SETTINGS.to_owned()].into(), ..ClusterFacts::default() };
-    for (device, facts) in [("/dev/sda", &facts), ("/dev/dri/../sda", &facts), ("/dev/net/tun", &old)] {
-        let refusal = printed(&plan_with(&file(&format!("devices: [{device}]"), ""), facts), &[]);
+    for device in ["/dev/sda", "/dev/dri/../sda"] {
+        let refusal = printed(&plan_with(&file(&format!("devices: [{device}]"), ""), &facts), &[]);
         assert!(refusal.starts_with("refused") && refusal.contains("privileged: true"), "{device}: {refusal}");
     }
 }

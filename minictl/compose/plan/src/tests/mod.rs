@@ -22,7 +22,9 @@ use minipod_compose_file::{
 use serde_json::Value;
 
 use crate::{
-    ClusterFacts, ComposePlan, LocalEntry, LocalFiles, PROJECT_LABEL, PinnedImages, object_name, translate_for,
+    ClusterFacts, ComposePlan, LocalEntry, LocalFiles, PROJECT_LABEL, PinnedImages,
+    data_decision::{BestMode, DataSituation, decide},
+    translate_for,
 };
 
 /// The project's directory.
@@ -76,13 +78,13 @@ fn project_of(inputs: &InputsInMemory) -> ComposeProject {
     load_project(&options, inputs).unwrap_or_else(|problems| panic!("{problems}"))
 }
 
-/// The plan for a project that minictl 0.1.2 has started. Its pod templates must never change, or an upgrade would
-/// restart pods.
+/// The plan for a new project whose directories get a PVC each.
 fn plan_of(text: &str) -> Result<ComposePlan, ComposeProblems> {
-    let services = project_of(&inputs_of(text)).services;
-    let legacy_workloads = services.keys().map(|name| object_name(name)).collect();
+    let inputs = inputs_of(text);
+    let situation = DataSituation { best_mode: BestMode::Claims, ..DataSituation::default() };
+    let data = decide(&project_of(&inputs), &inputs, &situation)?;
 
-    plan_with(text, &ClusterFacts { legacy_workloads, ..ClusterFacts::default() })
+    plan_with(text, &ClusterFacts { data, ..ClusterFacts::default() })
 }
 
 fn plan_with(text: &str, facts: &ClusterFacts) -> Result<ComposePlan, ComposeProblems> {
@@ -193,41 +195,5 @@ fn a_misplaced_variable_gets_a_note_without_its_value() {
         let notes = printed(&plan_of(&format!("services:\n  a: {{image: a, {keys}}}\n--- .env\nS=hunter2")), &[]);
         assert!(notes.contains(expected) && !notes.contains("hunter2"), "{keys}: {notes}");
         assert_eq!(notes.is_empty(), expected.is_empty(), "{keys}: {notes}");
-    }
-}
-
-#[test]
-fn an_older_cluster_refuses_aliases_that_need_short_names() {
-    let missing_features = [minipod_proto::features::NETWORK_NAMES.to_owned()].into();
-    let facts = ClusterFacts { missing_features, ..ClusterFacts::default() };
-
-    for (alias, expected) in [("db", "it leads to the service db"), ("www.example.org", "cannot call this name")] {
-        let web = format!("web: {{image: a, networks: {{default: {{aliases: [{alias}]}}}}}}");
-        let result = printed(&plan_with(&format!("services: {{db: {{image: a}}, {web}}}"), &facts), &[]);
-
-        assert!(result.starts_with("refused") && result.contains(expected), "{alias}: {result}");
-    }
-}
-
-#[test]
-fn overlapping_mounts_get_a_warning_if_they_miss_each_others_writes() {
-    for (db, backup, expected) in [
-        ("./data/db:/db", "./data:/source:ro", 1),
-        ("./data/db:/db:ro", "./data:/source", 1),
-        ("./data/db:/db", "/home/anna/shop/data:/source:ro", 1),
-        ("./data:/db", "/home/anna/shop/data:/source:ro", 1),
-        ("./data:/db", "./data:/source:ro", 0),
-        ("./data-db:/db", "./data:/source:ro", 0),
-        ("./data/db:/db:ro", "./data:/source:ro", 0),
-        ("./data/db/file:/file", "./data:/source:ro", 0),
-        ("/srv/data/db:/db", "/srv/data:/source:ro", 0),
-        ("/db", "./data:/source, ./data/db:/source/db", 0),
-    ] {
-        let services = format!("db: {{image: a, volumes: [{db}]}}, backup: {{image: a, volumes: [{backup}]}}");
-        let plan = plan_of(&format!("services: {{{services}}}\n--- data/db/file\nrow")).expect("a plan");
-
-        let overlaps = plan.warnings.iter().filter(|warning| warning.message.contains("do not share their files"));
-        let keys: Vec<&str> = overlaps.map(|warning| warning.key.as_str()).collect();
-        assert_eq!(keys, vec!["services.backup.volumes"; expected], "{db} and {backup}");
     }
 }

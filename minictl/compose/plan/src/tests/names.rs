@@ -1,12 +1,11 @@
-//! Tests the short names, the lasting addresses and the shared networks of a project that is not from minictl 0.1.2.
+//! Tests the short names, the lasting addresses and the shared networks of a project.
 
 use minipod_compose_file::DependencyCondition;
-use minipod_proto::features::NETWORK_NAMES;
 use minipod_proto::network_names::{ALL_PORTS, ALSO_AT_LOOPBACK, HOST_GATEWAY, SHORT_NAMES};
 use minipod_proto::publishing::NODES_ANNOTATION;
 use serde_json::{Value, json};
 
-use super::{plan_of, plan_with, printed};
+use super::{plan_with, printed};
 use crate::{ClusterFacts, ComposePlan};
 
 fn plan(text: &str, facts: &ClusterFacts) -> ComposePlan {
@@ -30,10 +29,6 @@ fn names(plan: &ComposePlan, service: &str) -> String {
     text.replace(".compose.minipod.dev", "").replace("=true", "").replace('"', "")
 }
 
-fn old_cluster() -> ClusterFacts {
-    ClusterFacts { missing_features: [NETWORK_NAMES.to_owned()].into(), ..ClusterFacts::default() }
-}
-
 #[test]
 fn a_single_replica_gets_a_lasting_address() {
     for (keys, is_lasting) in [
@@ -49,11 +44,6 @@ fn a_single_replica_gets_a_lasting_address() {
         let current = plan(&text, &ClusterFacts::default());
         assert_eq!(annotation(&current, "Service/a", ALL_PORTS) == "true", is_lasting, "{keys}");
         assert_eq!(object(&current, "Service/a")["spec"]["clusterIP"] != "None", is_lasting, "{keys}");
-
-        for earlier in [plan(&text, &old_cluster()), plan_of(&text).expect("a plan")] {
-            let service = object(&earlier, "Service/a");
-            assert!(service["metadata"]["annotations"].is_null() && service["spec"]["clusterIP"] == "None", "{keys}");
-        }
     }
 }
 
@@ -96,11 +86,7 @@ networks: {front: null, back: null}",
 #[test]
 fn a_dependent_starts_before_a_healthcheck_passes() {
     let text = "services: {front: {image: a, healthcheck: {test: curl api}}, api: {image: a, depends_on: [front]}}";
-    for (facts, want) in
-        [(ClusterFacts::default(), DependencyCondition::Started), (old_cluster(), DependencyCondition::Healthy)]
-    {
-        assert_eq!(plan(text, &facts).services[1].waits_for[0].condition, want);
-    }
+    assert_eq!(plan(text, &ClusterFacts::default()).services[1].waits_for[0].condition, DependencyCondition::Started);
 }
 
 #[test]
@@ -133,8 +119,6 @@ fn only_a_network_without_an_owner_is_open_to_all_namespaces() {
         ),
         ("name: web, external: true, x-minipod: {owner: shop}", ClusterFacts::default(), "network-name=web"),
         ("name: web, external: true", ClusterFacts::default(), "open warning"),
-        ("name: web, external: true, x-minipod: {owner: proxy}", old_cluster(), "open warning"),
-        ("name: web", old_cluster(), "warning"),
     ] {
         let plan = plan(&format!("services: {{a: {{image: a}}}}\nnetworks: {{default: {{{network}}}}}"), &facts);
         let policy = object(&plan, "NetworkPolicy/network-default");
@@ -154,13 +138,13 @@ fn only_a_network_without_an_owner_is_open_to_all_namespaces() {
 #[test]
 fn an_owner_admits_the_projects_that_it_lists() {
     let text = "services: {a: {image: a}}\nnetworks: {default: {x-minipod: {members: [wiki, My_Blog]}}}";
-    for plan in [plan(text, &ClusterFacts::default()), plan_of(text).expect("a plan")] {
-        let policy = object(&plan, "NetworkPolicy/members-default");
-        let peer = &policy["spec"]["ingress"][0]["from"][0];
-        assert_eq!(peer["namespaceSelector"]["matchExpressions"][0]["values"], json!(["my-blog", "wiki"]));
-        assert_eq!(peer["podSelector"]["matchLabels"], json!({"external.compose.minipod.dev/shop-default": "true"}));
-        assert_eq!(names(&plan, "a"), "{network/default:[a,shop-a-1]}");
-    }
+    let plan = plan(text, &ClusterFacts::default());
+
+    let policy = object(&plan, "NetworkPolicy/members-default");
+    let peer = &policy["spec"]["ingress"][0]["from"][0];
+    assert_eq!(peer["namespaceSelector"]["matchExpressions"][0]["values"], json!(["my-blog", "wiki"]));
+    assert_eq!(peer["podSelector"]["matchLabels"], json!({"external.compose.minipod.dev/shop-default": "true"}));
+    assert_eq!(names(&plan, "a"), "{network/default:[a,shop-a-1]}");
 }
 
 #[test]
@@ -181,11 +165,10 @@ fn names_and_owners_that_cannot_work_are_refused() {
 }
 
 #[test]
-fn host_gateway_needs_an_agent_that_knows_it() {
+fn host_gateway_becomes_an_annotation() {
     let text = "services: {a: {image: a, extra_hosts: ['Host.Docker.Internal:host-gateway']}}";
     let template = &object(&plan(text, &ClusterFacts::default()), "Deployment/a")["spec"]["template"];
     assert_eq!(template["metadata"]["annotations"][HOST_GATEWAY], "host.docker.internal");
-    assert!(printed(&plan_with(text, &old_cluster()), &[]).contains("host-gateway needs an upgrade"));
 }
 
 #[test]

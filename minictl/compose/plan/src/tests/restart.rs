@@ -1,9 +1,9 @@
 //! Tests which services become Jobs, and which restart policies the others get.
 
-use minipod_proto::{Resource, container_exits::ANNOTATION, features::CONTAINER_EXITS, templates};
+use minipod_proto::{Resource, container_exits::ANNOTATION, templates};
 use serde_json::{Value, json};
 
-use super::{plan_of, plan_with};
+use super::plan_with;
 use crate::{ClusterFacts, ComposePlan};
 
 /// The kind of the workload `a`, and the value of its pods' annotation.
@@ -65,17 +65,4 @@ fn the_services_of_one_pod_have_their_own_policies() {
     let waits = format!("{joins}, depends_on: {{a: {{condition: service_healthy}}}}");
     let plan = plan_with(&project("healthcheck: {test: 'true'}", &waits), &ClusterFacts::default()).expect("a plan");
     assert_eq!(workload_of(&plan).1["a"], json!({"restart": "Always"}), "it is a sidecar");
-}
-
-#[test]
-fn legacy_workloads_and_older_clusters_keep_the_earlier_translation() {
-    let older = ClusterFacts { missing_features: [CONTAINER_EXITS.to_owned()].into(), ..ClusterFacts::default() };
-    for (keys, kind, warnings) in [("restart: 'no'", "Job", 0), ("restart: on-failure", "Deployment", 1)] {
-        let legacy = plan_of(&project(keys, "")).expect("a plan");
-        assert_eq!(workload_of(&legacy), (kind, Value::Null), "{keys}");
-
-        let plan = plan_with(&project(keys, ""), &older).expect("a plan");
-        assert_eq!(workload_of(&plan), (kind, Value::Null), "{keys}");
-        assert_eq!(plan.warnings.iter().filter(|warning| warning.key == "services.a.restart").count(), warnings);
-    }
 }

@@ -3,14 +3,14 @@
 
 use std::path::Path;
 
+use minictl_core::connection::Connection;
+use minictl_core::error::CliError;
+use minictl_core::volumes::engine::on_this_node;
 use minipod_compose::data_layout::{NODE_LABEL, is_system_path};
 use minipod_proto::v1::{Object, PersistentVolumeClaim, Pod};
 use minipod_proto::{claims, templates};
 
-use crate::commands::compose::daily::stopped::{has_finished, is_stopped};
-use crate::commands::volume::engine::on_this_node;
-use crate::connection::Connection;
-use crate::error::CliError;
+use crate::daily::stopped::{has_finished, is_stopped};
 
 /// It sees only the paths of workloads whose node is this machine.
 pub async fn check(connection: &Connection, workloads: impl Iterator<Item = &Object>) -> Result<(), CliError> {

@@ -9,22 +9,21 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::{join_all, try_join_all};
+use minictl_core::args::duration_or_unlimited;
+use minictl_core::connection::Connection;
+use minictl_core::console::{print_note, print_progress};
+use minictl_core::error::CliError;
+use minictl_core::view::text;
 use minipod_compose::object_name;
 use minipod_compose_file::ComposeOptions;
-use minipod_proto::features;
 
 use self::starting::{RunningContainers, WorkloadStart};
 use super::deployed::DeployedProject;
 use super::order::{self, DependencyGraph};
 use super::stopped;
-use crate::args::duration_or_unlimited;
-use crate::commands::compose::docker_data::{self, DockerSharingArgs};
-use crate::commands::compose::docker_versions::{self, EngineArgs};
-use crate::commands::compose::record::StartCondition;
-use crate::connection::Connection;
-use crate::console::{print_note, print_progress};
-use crate::error::CliError;
-use crate::view::text;
+use crate::docker_data::{self, DockerSharingArgs};
+use crate::docker_versions::{self, EngineArgs};
+use crate::record::StartCondition;
 
 /// How long a workload may take to stop or to start, in addition to its grace period.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -76,7 +75,7 @@ pub async fn stop(
     project: &ComposeOptions,
     options: &ComposeStopArgs,
 ) -> Result<(), CliError> {
-    let project = DeployedProject::read(connection, project, &options.services).await?;
+    let project = DeployedProject::read_with_order(connection, project, &options.services).await?;
     let selected = project.select(&options.services);
     let chosen = order::workloads_of(&selected);
 
@@ -110,7 +109,7 @@ pub async fn start(
     project: &ComposeOptions,
     options: &ComposeStartArgs,
 ) -> Result<(), CliError> {
-    let project = DeployedProject::read(connection, project, &options.services).await?;
+    let project = DeployedProject::read_with_order(connection, project, &options.services).await?;
     let mut selected = project.select(&options.services);
     selected.retain(|service| stopped::is_stopped(service.workload) || stopped::wanted_pods(service.workload) > 0);
 
@@ -126,6 +125,7 @@ pub async fn start(
     let graph = DependencyGraph::of(&project);
     let chosen = graph.with_dependencies(order::workloads_of(&selected));
     let workloads = chosen.iter().filter_map(|name| project.workload(name));
+    stopped::check_records(workloads.clone())?;
     host_paths::check(connection, workloads.clone()).await?;
     docker_data::check_start(connection, &options.docker, &project.files.name, workloads).await?;
 
@@ -150,18 +150,14 @@ pub async fn restart(
     project: &ComposeOptions,
     options: &ComposeRestartArgs,
 ) -> Result<(), CliError> {
-    let project = DeployedProject::read(connection, project, &options.services).await?;
-    if options.timeout.is_some() && connection.client.missing_features().await?.contains(features::COMMAND_OPTIONS) {
-        let hint = "upgrade them, or omit --timeout";
-        return Err(CliError::failed("--timeout needs API servers and nodes of this release", hint));
-    }
-
+    let project = DeployedProject::read_with_order(connection, project, &options.services).await?;
     let selected = project.select(&options.services);
     let graph = DependencyGraph::of(&project);
     let named = order::workloads_of(&selected);
     let chosen: BTreeSet<String> = if options.no_deps { named.clone() } else { graph.with_followers(named.clone()) };
 
     let workloads = chosen.iter().filter_map(|name| project.workload(name));
+    stopped::check_records(workloads.clone())?;
     host_paths::check(connection, workloads.clone()).await?;
     docker_data::check_start(connection, &options.docker, &project.files.name, workloads).await?;
 

@@ -2,29 +2,29 @@
 
 use std::time::Duration;
 
+use minictl_core::commands::restart;
+use minictl_core::connection::Connection;
+use minictl_core::console::print_progress;
+use minictl_core::error::CliError;
+use minictl_core::sleep_workloads::SleepWorkload;
+use minictl_core::view::text;
+use minictl_core::waking::{self, AwaitedPods};
+use minictl_core::{objects, waiting};
 use minipod_api_types::{Job, KindContent};
 use minipod_client::ClientError;
 use minipod_proto::v1::{Object, ObjectMeta, Pod};
 use minipod_proto::{Kind, Resource, sleep, templates};
 use tokio::time::timeout_at;
 
-use crate::commands::compose::changes::job_failure;
-use crate::commands::compose::daily::containers::replicas_of;
-use crate::commands::compose::daily::deployed::{DeployedProject, is_pod_of};
-use crate::commands::compose::daily::progress::{self, StartProgress};
-use crate::commands::compose::daily::stopped::{self, has_finished, is_job};
-use crate::commands::compose::daily::until_lasting_fault;
-use crate::commands::compose::exits::{DockerState, RequestedStart, state_of};
-use crate::commands::compose::record::StartCondition;
-use crate::commands::compose::stored;
-use crate::commands::restart;
-use crate::connection::Connection;
-use crate::console::print_progress;
-use crate::error::CliError;
-use crate::sleep_workloads::SleepWorkload;
-use crate::view::text;
-use crate::waking::{self, AwaitedPods};
-use crate::{objects, waiting};
+use crate::changes::job_failure;
+use crate::daily::containers::replicas_of;
+use crate::daily::deployed::{DeployedProject, is_pod_of};
+use crate::daily::progress::{self, StartProgress};
+use crate::daily::stopped::{self, has_finished, is_job};
+use crate::daily::until_lasting_fault;
+use crate::exits::{DockerState, RequestedStart, state_of};
+use crate::record::StartCondition;
+use crate::stored;
 
 /// How long a sleeping service stays awake after it has started.
 const KEEP_AWAKE: Duration = Duration::from_secs(5);
@@ -60,7 +60,7 @@ impl WorkloadStart<'_> {
         let mut workload = stored.clone();
         if is_job(stored) && (has_finished(stored) || was_stopped || is_restart) {
             workload = self.run_again(stored).await?;
-        } else if was_stopped && let Some(patch) = stopped::start_patch(stored) {
+        } else if was_stopped && let Some(patch) = stopped::start_patch(stored)? {
             workload = stopped::patch(self.connection, stored, &patch).await?;
             self.wake(&workload).await?;
         } else if !is_job(stored) {

@@ -3,21 +3,21 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use minictl_core::connection::Connection;
+use minictl_core::console::print_warning;
+use minictl_core::error::CliError;
+use minictl_core::{objects, waiting};
 use minipod_proto::v1::{Object, Pod, Time};
 use minipod_proto::{Kind, Resource, templates};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::WAIT_TIMEOUT;
-use crate::commands::compose::daily::containers::replicas_of;
-use crate::commands::compose::daily::deployed::is_pod_of;
-use crate::commands::compose::daily::stopped::{self, StopRecord, StoppedPod};
-use crate::commands::compose::exits::{DockerState, state_of};
-use crate::commands::compose::stored;
-use crate::connection::Connection;
-use crate::console::print_warning;
-use crate::error::CliError;
-use crate::{objects, waiting};
+use crate::daily::containers::replicas_of;
+use crate::daily::deployed::is_pod_of;
+use crate::daily::stopped::{self, StopRecord, StoppedPod};
+use crate::exits::{DockerState, state_of};
+use crate::stored;
 
 /// The most pods that a [`StopRecord`] lists, because an annotation's size is limited.
 const MAX_RECORDED_PODS: usize = 100;
@@ -52,7 +52,9 @@ pub async fn stop(connection: &Connection, workload: &Object, grace_seconds: Opt
     };
 
     let (changed, pods) = result?;
-    if let Some(record) = changed.as_ref().and_then(StopRecord::of) {
+    if let Some(changed) = changed
+        && let Some(record) = StopRecord::of(&changed)?
+    {
         let record = StopRecord { time: Some(Time::from(minipod_clock::now())), pods, ..record };
         stopped::patch(connection, workload, &record.to_patch()).await?;
     }

@@ -5,6 +5,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use minictl_core::console::print_warning;
+use minictl_core::container_states::status_of;
+use minictl_core::error::CliError;
+use minictl_core::waiting;
 use minipod_client::ClientError;
 use minipod_proto::v1::Pod;
 use minipod_proto::{Kind, Resource};
@@ -13,15 +17,11 @@ use tokio::time::sleep;
 
 use super::LogSession;
 use super::reader::{LogPosition, LogReader};
-use crate::commands::compose::daily::containers::{ServiceContainer, of_service};
-use crate::commands::compose::daily::deployed::DeployedProject;
-use crate::commands::compose::daily::stopped::{has_finished, is_job, wanted_pods};
-use crate::commands::compose::exits::DockerState;
-use crate::commands::compose::stored;
-use crate::console::print_warning;
-use crate::container_states::status_of;
-use crate::error::CliError;
-use crate::waiting;
+use crate::daily::containers::{ServiceContainer, of_service};
+use crate::daily::deployed::DeployedProject;
+use crate::daily::stopped::{has_finished, is_job, wanted_pods};
+use crate::exits::DockerState;
+use crate::stored;
 
 /// The delay before a broken log is requested again, and between checks of the workloads while no log is open.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

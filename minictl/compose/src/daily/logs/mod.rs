@@ -11,19 +11,18 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use minipod_client::ClientError;
+use minictl_core::args::duration;
+use minictl_core::commands::logs::LogOutput;
+use minictl_core::connection::Connection;
+use minictl_core::console::{self, print_note};
+use minictl_core::error::CliError;
+use minictl_core::view::text;
 use minipod_compose_file::ComposeOptions;
 use minipod_proto::v1::{FindRetainedPodsRequest, RetainedPod, Time};
 
 use self::reader::{LogPosition, LogReader};
 use super::containers::{self, ContainerPlace, ServiceContainer, not_running_error};
 use super::deployed::DeployedProject;
-use crate::args::duration;
-use crate::commands::logs::LogOutput;
-use crate::connection::Connection;
-use crate::console::{self, print_note};
-use crate::error::CliError;
-use crate::view::text;
 
 /// The ANSI colors of the prefixes.
 const COLORS: [u8; 5] = [36, 33, 32, 35, 34];
@@ -155,11 +154,9 @@ impl LogSession<'_> {
     }
 
     async fn retained_pods(&self) -> Result<Vec<RetainedPod>, CliError> {
-        let request = FindRetainedPodsRequest { namespace: self.namespace.clone(), ..FindRetainedPodsRequest::default() };
-        match self.connection.client.find_gone_pods(request).await {
-            Err(ClientError::Unsupported { .. }) => Ok(Vec::new()),
-            found => Ok(found?.pods),
-        }
+        let request =
+            FindRetainedPodsRequest { namespace: self.namespace.clone(), ..FindRetainedPodsRequest::default() };
+        Ok(self.connection.client.find_gone_pods(request).await?.pods)
     }
 
     /// One unreachable node must not hide the other logs.

@@ -1,12 +1,12 @@
 //! Prints the log of one container. It always requests timestamps, so that a later request can continue after the last
 //! line that was printed.
 
+use minictl_core::commands::logs::{LineBuffer, warn_of_missed_lines};
+use minictl_core::error::CliError;
 use minipod_client::{ClientError, Logs};
-use minipod_proto::v1::{RetainedPod, LogsRequest, Time};
+use minipod_proto::v1::{LogsRequest, RetainedPod, Time};
 
 use super::{ComposeLogsArgs, LogSession};
-use crate::commands::logs::{LineBuffer, warn_of_missed_lines};
-use crate::error::CliError;
 
 const NANOS_PER_SECOND: i32 = 1_000_000_000;
 /// Nodes round the start of a request down to a microsecond, but their timestamps have nanoseconds.
