@@ -15,7 +15,7 @@ pub struct HostLimit {
 
 impl HostLimit {
     /// The hosts whose certificates must go before their retention period ends. Those unused for longest go first. A
-    /// certificate that an earlier release has written belongs to no namespace, and is not counted.
+    /// certificate whose record names no namespace is not counted.
     #[must_use]
     pub fn surplus<'a>(
         self,

@@ -226,12 +226,12 @@ impl<'data> Reader<'_, 'data> {
         Some(Dns { provider, domains, alias, wait: Duration::from_secs(wait_s.unwrap_or(DEFAULT_DNS_WAIT_S)) })
     }
 
-    /// Settings that version 0.1.2 lacked count only if they are set, so that an upgrade resets no back-off.
+    /// Stored with a back-off, which a new fingerprint resets. So an optional setting counts only if it is set.
     fn fingerprint(&self, method: ChallengeType) -> String {
         let mut parts = ["acme-directory", "acme-email", "acme-ca"].map(|it| self.text(it).unwrap_or("")).to_vec();
         parts.push(method.name());
-        let later = ["profile", "dns-server", "dns-url", "dns-domains", "dns-alias", "dns-wait"];
-        parts.extend(later.into_iter().filter_map(|key| Some([key, self.text(&format!("acme-{key}"))?])).flatten());
+        let optional = ["profile", "dns-server", "dns-url", "dns-domains", "dns-alias", "dns-wait"];
+        parts.extend(optional.into_iter().filter_map(|key| Some([key, self.text(&format!("acme-{key}"))?])).flatten());
         parts.extend(["eab", "tsig-key", "dns-login"].into_iter().filter_map(self.credentials));
         hex(&digest(&SHA256, parts.join("\0").as_bytes()).as_ref()[..8])
     }

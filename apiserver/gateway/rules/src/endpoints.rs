@@ -196,7 +196,8 @@ impl ServiceEndpoints<'_> {
 
     /// The requests that do not keep the Service's workload awake; `None` if all requests to this port do.
     fn ignored(&self, port: u16) -> Option<IgnoredTraffic> {
-        let sleep = self.slices.iter().find_map(|slice| slice.sleep.as_ref())?;
+        // With an unreadable record, every request counts as activity, so that no app sleeps while it is in use.
+        let Ok(sleep) = self.slices.iter().find_map(|slice| slice.sleep.as_ref())? else { return None };
         let ignored = IgnoredTraffic {
             is_all: sleep.ports.contains(&port),
             paths: sleep.paths.iter().filter_map(|it| Some(path::normalise(it).ok()?.into_owned())).collect(),

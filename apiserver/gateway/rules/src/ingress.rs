@@ -9,16 +9,16 @@ use std::{
 
 use minipod_api_types::{
     self as api, ClusterView, HTTPIngressPath, IngressBackend, IngressClass, IngressSpec, IngressTLS, ParsedContent,
-    PathType, inactive,
+    PathType,
 };
 use minipod_proto::v1::{Object, ObjectMeta};
 use minipod_routing::class::Classes;
 
 use crate::{
-    annotations::{AuthServer, Options, SnippetAction, is_for_routes},
+    annotations::{AuthServer, Options, SnippetAction},
     endpoints::BackendRef,
-    note::{AWAITS_WRITE, Note, Stage},
-    paths::{Path, REGEX_METACHARACTERS},
+    note::{Note, Stage},
+    paths::Path,
     text::{self, quoted},
 };
 
@@ -166,28 +166,6 @@ pub fn class(ingress: &Object) -> Option<String> {
     api::Ingress::of(ingress).spec.class(ingress.meta()).map(str::to_owned)
 }
 
-/// Whether an Ingress may use features that an earlier version ignored.
-fn needs_enforced_annotation(annotations: &BTreeMap<String, String>, spec: &IngressSpec) -> bool {
-    annotations.keys().any(|name| is_for_routes(name))
-        || spec.paths().any(|rule| rule.path.contains(REGEX_METACHARACTERS))
-}
-
-/// Marks an Ingress that a client writes, so that all its annotations take effect.
-pub fn enforce(meta: &mut ObjectMeta, spec: &IngressSpec) {
-    // Such a path is blocked while its class is missing.
-    let has_inner_path = spec.paths().any(|rule| rule.path.len() > 1);
-    let may_lose_class = has_inner_path && spec.class(meta).is_some_and(|class| class != minipod_routing::CLASS);
-    if may_lose_class || needs_enforced_annotation(&meta.annotations, spec) {
-        inactive::enforce(meta);
-    }
-}
-
-/// As [`enforce`], for a whole object.
-pub fn mark_as_written(ingress: &mut Object) {
-    let spec = api::Ingress::of(ingress).spec;
-    ingress.meta_mut().into_iter().for_each(|meta| enforce(meta, &spec));
-}
-
 impl Ingress {
     /// As [`Ingress::new`], for a whole object.
     #[must_use]
@@ -237,8 +215,7 @@ impl Ingress {
             spec = &no_rules;
         }
 
-        let is_stored = !inactive::is_enforced(meta) && needs_enforced_annotation(&meta.annotations, spec);
-        let (options, of_options) = Options::read(&meta.namespace, &meta.annotations, is_stored);
+        let (options, of_options) = Options::read(&meta.namespace, &meta.annotations);
         notes.extend(of_options);
         let key = format!("{}/{}", meta.namespace, meta.name);
         let mut ingress = Ingress {
@@ -259,7 +236,6 @@ impl Ingress {
         }
 
         ingress.add_implied_rules(spec.default_backend.as_ref());
-        ingress.note_stored_rewrite();
         ingress.add_aliases();
         ingress.add_tls(&spec.tls);
         keep_most_important(&mut ingress.notes);
@@ -286,26 +262,9 @@ impl Ingress {
         login.chain(self.hosts.keys()).chain(self.aliases.keys()).map(String::as_str)
     }
 
-    /// The rewritten path for a rule's requests.
+    /// The rewritten path for a rule's requests. ingress-nginx rewrites nothing for an Ingress without rules.
     pub(crate) fn rewrite_of(&self, rule: &Rule) -> Option<&String> {
-        self.rewrite_of_nginx(rule).or(self.options.stored_rewrite())
-    }
-
-    /// ingress-nginx rewrites nothing for an Ingress without rules.
-    fn rewrite_of_nginx(&self, rule: &Rule) -> Option<&String> {
         self.options.rewrite_of(rule.location()).filter(|_| self.has_rules)
-    }
-
-    fn note_stored_rewrite(&mut self) {
-        let Some(target) = self.options.stored_rewrite() else { return };
-        if self.hosts.values().flat_map(|it| &it.rules).any(|it| !it.is_exact && self.rewrite_of_nginx(it).is_none()) {
-            let message = format!(
-                "the gateway sends all requests of a rule to {}, as an earlier version did. When you write the Ingress \
-                 again, they keep their own paths, as in ingress-nginx",
-                quoted(target)
-            );
-            self.notes.push(Note::warning(Stage::Route, AWAITS_WRITE, message));
-        }
     }
 
     fn add_rule(&mut self, host: &str, paths: &[HTTPIngressPath]) {
@@ -320,12 +279,7 @@ impl Ingress {
 
     fn read_path(&mut self, host: &str, rule: &HTTPIngressPath) -> Option<Rule> {
         let text = if rule.path.is_empty() { "/" } else { &rule.path }.to_owned();
-        let options = &self.options;
-
-        // An upgrade must not narrow the paths that an access rule protects, and an earlier version used a regex for
-        // every rewrite.
-        let stays_pattern = options.is_stored && options.is_guarded() && options.forward.rewrite.is_some();
-        match Path::read(&text, &rule.path_type, options.treats_path_as_regex(&text) || stays_pattern) {
+        match Path::read(&text, &rule.path_type, self.options.treats_path_as_regex(&text)) {
             Ok(path) => {
                 let is_exact = rule.path_type == PathType::Exact;
                 Some(Rule { text, is_exact, ..Rule::new(path, self.target(&rule.backend, Some(host))) })

@@ -1,5 +1,5 @@
 //! The control plane of the *gateway*, minipod's built-in reverse proxy on the nodes. This crate translates Ingresses
-//! and Gateway API objects into the gateway's routing table. It does no I/O: the API server's `gateway` task supplies
+//! and Gateway API objects into the gateway's routing table. It does no I/O: `minipod_apiserver_gateway` supplies
 //! the objects and writes the results.
 //!
 //! The table consists of *rows*. A *site* is the row with the routes of one hostname (a virtual host). A route's access
@@ -24,6 +24,8 @@
 //! | [`publishing`] | reads on which nodes a route asks to be published |
 //! | [`gateway_api`] | translates Gateways and their routes |
 //! | [`note`] | a diagnostic about an Ingress, a Gateway or a route |
+//! | [`migrate`] | the Ingress step of the datastore's migration |
+//! | [`previous_release`] | what the previous release needs during an upgrade |
 //! | `text` | validates user input that ends up in headers and row keys |
 #![forbid(unsafe_code)]
 
@@ -34,6 +36,7 @@ pub mod gateway_api;
 pub mod hosts;
 pub mod ingress;
 pub mod key_pair;
+pub mod migrate;
 pub mod note;
 pub mod objects;
 pub mod own_service;
@@ -41,6 +44,7 @@ pub mod passwords;
 pub mod paths;
 pub mod ports;
 pub mod preview;
+pub mod previous_release;
 pub mod publishing;
 pub mod settings;
 pub mod sites;

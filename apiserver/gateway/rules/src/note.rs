@@ -1,8 +1,5 @@
 //! A *note* is a diagnostic about an Ingress, a Gateway or a route, for events and for `minictl why`.
 
-/// The reason for a part of an Ingress that an earlier version stored without effect, and that takes effect with the
-/// next write.
-pub const AWAITS_WRITE: &str = "AwaitsWrite";
 /// The reason for an ignored annotation that would affect neither requests nor responses.
 pub const NEEDLESS: &str = "NeedlessAnnotation";
 /// The reason for a TLS Secret that does not exist.

@@ -8,7 +8,9 @@ use minipod_api_types::{
     SharedObject, service_traffic,
 };
 use minipod_proto::{
-    Kind, sleep,
+    Kind,
+    annotation_record::{AnnotationRecord, RecordError},
+    sleep,
     sleep_ignore::ServiceSleep,
     v1::{Object, Secret, object},
 };
@@ -141,7 +143,7 @@ pub struct BackendSlice {
     pub wake_timeout_s: Option<u32>,
     /// From the annotation that lists the requests that do not count as activity, and so do not keep an idle workload
     /// from being paused or scaled to zero.
-    pub sleep: Option<ServiceSleep>,
+    pub sleep: Option<Result<ServiceSleep, RecordError>>,
 }
 
 impl BackendSlice {
@@ -150,7 +152,8 @@ impl BackendSlice {
     pub fn of(object: &Object) -> Option<BackendSlice> {
         let meta = object.meta();
         let content = ParsedContent::of(object).into_checked(meta).ok()?;
-        Some(BackendSlice { content, wake_timeout_s: sleep::wake_timeout_of(meta), sleep: ServiceSleep::of(meta) })
+        let wake_timeout_s = sleep::wake_timeout_of(meta);
+        Some(BackendSlice { content, wake_timeout_s, sleep: ServiceSleep::read(meta).transpose() })
     }
 
     /// The endpoints' port number for the TCP port with this name.

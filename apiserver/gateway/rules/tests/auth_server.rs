@@ -10,19 +10,17 @@ const URL: (&str, &str) = ("auth-url", "http://door.login.svc.cluster.local/door
 #[test]
 fn an_auth_server_of_another_namespace_needs_a_grant() {
     let by_host = ("auth-url", "https://login.example/check");
-    for (url, setting, annotation, is_before_upgrade, is_served) in [
-        (URL, "", "", false, false),
-        (URL, "login/other", "b", false, false),
-        (URL, "login/door", "", false, true),
-        (URL, "", "b, a", false, true),
-        (URL, "", "*", false, true),
-        (URL, "login/door", "*", true, false),
-        (by_host, "login/door", "", false, true),
-        (by_host, "login/door", "", true, false),
-        (by_host, "", "*", false, false),
+    for (url, setting, annotation, is_served) in [
+        (URL, "", "", false),
+        (URL, "login/other", "b", false),
+        (URL, "login/door", "", true),
+        (URL, "", "b, a", true),
+        (URL, "", "*", true),
+        (by_host, "login/door", "", true),
+        (by_host, "", "*", false),
     ] {
         let mut world = World::default();
-        (world.settings, world.is_before_upgrade) = (map(&[("login-servers", setting)]), is_before_upgrade);
+        world.settings = map(&[("login-servers", setting)]);
         world.stored.services.insert("login/door".into(), json!({"loginServerFor": annotation}));
         world.add("login/door", &[], &spec(&["login.example/ Prefix door"]));
         let table = world.add("a/app", &[url], &spec(&["h/ Prefix web"])).table();

@@ -11,7 +11,7 @@ use minipod_apiserver_gateway_rules::{
     table::GatewayTable,
 };
 use minipod_proto::{
-    Kind, features, manifest,
+    Kind, manifest,
     selector::LabelSelector,
     v1::{BlockedPort, Node, NodeGateway, Object, Time, route_explanation::Step},
 };
@@ -114,7 +114,7 @@ impl World {
         minipod_proto::Resource::meta_mut(&mut node).name = "n".into();
         let status = node.status_mut();
         status.set_condition("Ready", "True", "", "", Time::default());
-        status.declared_features = vec![features::GATEWAY.into()];
+        status.levels.get_or_insert_default();
         status.gateway = gateway("10.0.0.2", &[80, 443], "");
         change(&mut node);
         self.store(node.into());
@@ -205,9 +205,9 @@ fn the_first_failing_step_identifies_the_broken_component() {
         (|it| it.node(|node| node.status_mut().gateway = None), "address", "not started"),
         (|it| it.node(|node| node.status_mut().gateway = gateway("", &[], "no memory")), "address", "n: no memory"),
         (
-            |it| it.node(|node| (node.status_mut().gateway, node.status_mut().declared_features) = (None, Vec::new())),
+            |it| it.node(|node| (node.status_mut().gateway, node.status_mut().levels) = (None, None)),
             "address",
-            "too old",
+            "the node has no agent",
         ),
         (
             |it| it.put(Kind::ConfigMap, "kube-system/minipod-addresses", "data: {gateway: 192.0.2.9}"),

@@ -1,6 +1,5 @@
 //! Compares the rule that the gateway (the built-in ingress proxy) chooses with the one that ingress-nginx would
-//! choose. A `guard` is an access rule, such as a source range. A `stored` Ingress was last written by an earlier
-//! minipod version.
+//! choose. A `guard` is an access rule, such as a source range.
 
 use std::{cmp::Reverse, collections::HashMap};
 
@@ -95,7 +94,6 @@ impl Nginx {
 fn random_host(random: &mut fastrand::Rng) -> (World, Vec<Rule>) {
     let mut world = World::default();
     let mut all = Vec::new();
-    let may_be_stored = random.bool();
     for number in 0..random.usize(2..5) {
         let uses_regex = random.usize(..6) == 0;
         let rewrite = ["/", "/a", "/$1"].get(random.usize(..15)).copied();
@@ -111,7 +109,6 @@ fn random_host(random: &mut fastrand::Rng) -> (World, Vec<Rule>) {
         let annotations =
             [("use-regex", uses_regex.then_some("true")), ("rewrite-target", rewrite), (ALLOWLIST, guard)];
         let annotations: Vec<_> = annotations.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-        world.is_before_upgrade = may_be_stored && random.bool();
         world.add(&format!("a/{number}"), &annotations, &spec(&lines.iter().map(String::as_str).collect::<Vec<_>>()));
     }
 
@@ -166,73 +163,40 @@ fn a_rewrite_to_the_own_path_changes_nothing() {
 
 #[test]
 fn one_rewrite_makes_patterns_of_the_other_paths_of_its_host() {
-    for (is_before_upgrade, docs) in [(false, "a/docs"), (true, "a/web")] {
-        let mut world = World::default();
-        world.is_before_upgrade = is_before_upgrade;
-        world.add("a/open", &[("rewrite-target", "/$1")], &spec(&["h/(.*) ImplementationSpecific web"]));
-        world.add("a/docs", &[], &spec(&["h/(help|faq) Prefix docs", "h/docs Prefix docs"]));
-        let table = world.add("a/admin", &[OFFICE], &spec(&["h/(admin|metrics) ImplementationSpecific admin"])).table();
-        table.expect(&[("h/x", "a/web"), ("h/Admin", "a/admin"), ("h/faq", docs), ("h/docs", docs)]);
-        assert_eq!(table.route("h/metrics").guards.allowed.len(), 1);
-        assert_eq!(table.reasons("a/admin"), NO_NOTES);
-    }
-}
-
-#[test]
-fn an_upgrade_replaces_no_access_rule_by_another_one() {
     let mut world = World::default();
-    world.is_before_upgrade = true;
-    world.add("a/all", &[OFFICE, ("use-regex", "true")], &spec(&["h/ Prefix web"]));
-    let table = world.add("a/api", &[("limit-rps", "5")], &spec(&["h/api Prefix api"])).table();
-    table.expect(&[("h/x", "a/web"), ("h/api/x", "a/api"), ("h/api-keys", "503")]);
-    assert_eq!(table.reasons("a/api"), ["GuardsOverlap"]);
+    world.add("a/open", &[("rewrite-target", "/$1")], &spec(&["h/(.*) ImplementationSpecific web"]));
+    world.add("a/docs", &[], &spec(&["h/(help|faq) Prefix docs", "h/docs Prefix docs"]));
+    let table = world.add("a/admin", &[OFFICE], &spec(&["h/(admin|metrics) ImplementationSpecific admin"])).table();
+    table.expect(&[("h/x", "a/web"), ("h/Admin", "a/admin"), ("h/faq", "a/docs"), ("h/docs", "a/docs")]);
+    assert_eq!(table.route("h/metrics").guards.allowed.len(), 1);
+    assert_eq!(table.reasons("a/admin"), NO_NOTES);
 }
 
 #[test]
 fn an_unknown_access_rule_of_a_host_closes_its_other_ingresses() {
-    for is_before_upgrade in [false, true] {
-        for (annotation, want) in [
-            (("auth-tls-secret", "a/ca"), "503"),
-            (("server-snippet", "deny all;"), "503"),
-            (("traefik.ingress.kubernetes.io/router.tls.options", "a-clients@kubernetescrd"), "503"),
-            (("server-snippet", "location /api { deny all; }"), if is_before_upgrade { "503" } else { "403" }),
-            (("server-snippet", "server_tokens off;"), "a/api"),
-            (("configuration-snippet", "deny all;"), "a/api"),
-        ] {
-            let mut world = World::default();
-            world.is_before_upgrade = is_before_upgrade;
-            world.add("a/api", &[], &spec(&["h/api Prefix api", "other/ Prefix api"]));
-            let table = world.add("a/main", &[annotation], &spec(&["h/ Prefix web"])).table();
-            table.expect(&[("h/api", want), ("other/", "a/api")]);
-        }
-    }
-}
-
-#[test]
-fn a_stored_rewrite_hides_the_other_paths_of_its_backend_until_the_next_write() {
-    for (rules, target, stays) in [
-        (spec(&["h/status Prefix web"]), "/status", true),
-        (json!({"defaultBackend": backend("web")}), "/closed.html", true),
-        (spec(&["h/ Prefix web"]), "/", false),
+    for (annotation, want) in [
+        (("auth-tls-secret", "a/ca"), "503"),
+        (("server-snippet", "deny all;"), "503"),
+        (("traefik.ingress.kubernetes.io/router.tls.options", "a-clients@kubernetescrd"), "503"),
+        (("server-snippet", "location /api { deny all; }"), "403"),
+        (("server-snippet", "server_tokens off;"), "a/api"),
+        (("configuration-snippet", "deny all;"), "a/api"),
     ] {
-        for is_before_upgrade in [false, true] {
-            let mut world = World::default();
-            world.is_before_upgrade = is_before_upgrade;
-            let table = world.add("a/i", &[("rewrite-target", target)], &rules).table();
-            let waits = stays && is_before_upgrade;
-            assert_eq!(table.follow("h/status/keys").expect("a route").1, if waits { target } else { "/status/keys" });
-            assert_eq!(table.reasons("a/i") == ["AwaitsWrite"], waits, "{target}");
-        }
+        let mut world = World::default();
+        world.add("a/api", &[], &spec(&["h/api Prefix api", "other/ Prefix api"]));
+        let table = world.add("a/main", &[annotation], &spec(&["h/ Prefix web"])).table();
+        table.expect(&[("h/api", want), ("other/", "a/api")]);
     }
 }
 
 #[test]
-fn an_upgrade_exposes_no_more_paths_of_a_backend_that_has_only_a_limit() {
-    for (is_before_upgrade, beside) in [(false, "a/hook"), (true, "503")] {
-        let mut world = World::default();
-        world.is_before_upgrade = is_before_upgrade;
-        world.add("a/app", &[("rewrite-target", "/$1")], &spec(&["h/app/(.*) Prefix web"]));
-        let table = world.add("a/hook", &[("limit-rps", "5")], &spec(&["h/hook Exact hook"])).table();
-        table.expect(&[("h/app/x", "a/web"), ("h/hook", "a/hook"), ("h/hook/keys", beside)]);
+fn a_rewrite_skips_its_own_target_and_an_ingress_without_rules() {
+    for (rules, target) in [
+        (spec(&["h/status Prefix web"]), "/status"),
+        (json!({"defaultBackend": backend("web")}), "/closed.html"),
+        (spec(&["h/ Prefix web"]), "/"),
+    ] {
+        let table = World::default().add("a/i", &[("rewrite-target", target)], &rules).table();
+        assert_eq!(table.follow("h/status/keys").expect("a route").1, "/status/keys");
     }
 }

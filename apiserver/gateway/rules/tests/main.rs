@@ -15,6 +15,7 @@ mod faults;
 mod gateways;
 mod hosts;
 mod locations;
+mod migrate;
 mod own_service;
 mod paths;
 mod publishing;

@@ -1,5 +1,5 @@
-//! Tests the options that apply to a whole site (virtual host), internal IngressClasses (those with their own
-//! addresses), and `stored` Ingresses, which an earlier minipod version wrote.
+//! Tests the options that apply to a whole site (virtual host), and internal IngressClasses (those with their own
+//! addresses).
 
 use minipod_routing::route::{Action, Protocol};
 use serde_json::json;
@@ -81,45 +81,6 @@ fn the_setting_gives_hsts_to_the_hosts_that_ask_for_https() {
         (world.settings, world.has_hsts_default) = (map(&[("hsts", setting)]), true);
         let table = world.add("a/i", &[], &rules).table();
         assert_eq!(["h", "plain"].map(|host| table.site(host).expect("a site").hsts.clone()), [want, None]);
-    }
-}
-
-#[test]
-fn a_stored_ingress_gets_new_annotations_with_its_next_write() {
-    let login = ("auth-url", "http://door.a.svc/");
-    let plain = shop_with(&[login]).rows;
-    for (annotation, was_refused) in [
-        (("auth-method", "HEAD"), true),
-        (("auth-signin", "/login?rm=$request_method"), true),
-        (("satisfy", "any"), true),
-        (("configuration-snippet", "add_header A b;"), true),
-        (("ssl-passthrough", "true"), true),
-        (("rewrite-target", "/a?b"), true),
-        (("server-alias", "second"), false),
-        (("from-to-www-redirect", "true"), false),
-        (("limit-connections", "1"), false),
-        (("upstream-hash-by", "$uri"), false),
-        (("x-forwarded-prefix", "/a"), false),
-        (("custom-headers", "missing"), false),
-        (("minipod.dev/response-headers", "A: b"), false),
-        ((ENTRY_POINTS, "websecure"), false),
-        ((ENTRY_POINTS, "lan"), false),
-    ] {
-        let mut world = World::default();
-        world.is_before_upgrade = true;
-        let stored = world.add("a/shop", &[login, annotation], &spec(&["shop.example/ Prefix web"])).table();
-        assert_eq!(
-            stored.reasons("a/shop"),
-            [if was_refused { "AwaitsWrite!" } else { "AwaitsWrite" }],
-            "{annotation:?}"
-        );
-        assert!(
-            if was_refused { stored.answer("shop.example/") == "503" } else { stored.rows == plain },
-            "{annotation:?}"
-        );
-
-        let written = shop_with(&[login, annotation]).rows;
-        assert!(written != stored.rows && written != plain, "{annotation:?}");
     }
 }
 

@@ -9,7 +9,6 @@ use std::{
 
 use bytes::Bytes;
 use fastrand::Rng;
-use minipod_api_types::inactive::ENFORCED;
 use minipod_apiserver_gateway_rules::{
     endpoints::BackendRef,
     gateway_api::ApiObject,
@@ -162,8 +161,7 @@ impl Follower {
             &[("auth-url", "http://door.b.svc/oauth2/auth")],
             &[("custom-headers", "headers")],
         ];
-        let mut annotations = pick(rng, &usual).to_vec();
-        annotations.push((ENFORCED, "true"));
+        let annotations = pick(rng, &usual).to_vec();
 
         let content = random_spec(rng);
         let is_large = rng.u8(0..8) == 0;
@@ -178,7 +176,7 @@ impl Follower {
 
     /// Adds the rarer relations between Ingresses, so that the random changes exercise them in a short run.
     fn add_rare_ingresses(&mut self) {
-        let plain = (ENFORCED, "true");
+        let plain = ("example.com/team", "a");
         for (key, rule, annotation) in [
             ("a/i0", "h1.x/ Prefix one", plain),
             ("a/i1", "h1.x/a Prefix one", plain),
@@ -302,7 +300,7 @@ fn put<T>(rng: &mut Rng, map: &mut BTreeMap<String, T>, key: &str, value: T) {
 /// their rows small.
 fn large_ingress(key: &str, shared_host: &str, created_s: i64) -> Ingress {
     let ranges = ["192.0.2.1"; 4_000].join(",");
-    let annotations = [(ENFORCED, "true"), ("allowlist-source-range", &*ranges), ("enable-modsecurity", "true")];
+    let annotations = [("allowlist-source-range", &*ranges), ("enable-modsecurity", "true")];
     let own = (0..81).map(|path| format!("{}-{}.z/p{path} Exact one", key.replace('/', "-"), path % 3));
     let rules: Vec<String> = own.chain([format!("{shared_host}/large Exact one")]).collect();
     read_ingress(key, &annotations, &spec(&rules.iter().map(String::as_str).collect::<Vec<_>>()), created_s)

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use minipod_api_types::{KindContent, ParsedContent, Service, inactive::ENFORCED};
+use minipod_api_types::{KindContent, ParsedContent, Service};
 use minipod_apiserver_gateway_rules::{
     gateway_api::{self, ApiObject, GatewayApiOutcome, inner_ports::InnerPorts},
     hosts::{HostPlan, HostRecords},
@@ -55,8 +55,6 @@ pub fn spec(rules: &[&str]) -> Json {
 pub struct World {
     pub ingresses: Vec<Ingress>,
     pub orphans: Vec<Ingress>,
-    /// Whether Ingresses added from now on count as stored by an earlier minipod version.
-    pub is_before_upgrade: bool,
     pub has_hsts_default: bool,
     pub api_objects: Vec<ApiObject>,
     pub inner_ports: InnerPorts,
@@ -122,10 +120,8 @@ pub fn read_ingress(key: &str, annotations: Pairs<'_>, spec: &Json, created_s: i
 impl World {
     /// Adds the newest Ingress.
     pub fn add(&mut self, key: &str, annotations: Pairs<'_>, spec: &Json) -> &mut World {
-        let mut annotations = annotations.to_vec();
-        annotations.extend((!self.is_before_upgrade).then_some((ENFORCED, "true")));
         self.created_s += 1;
-        let ingress = read_ingress(key, &annotations, spec, self.created_s);
+        let ingress = read_ingress(key, annotations, spec, self.created_s);
         self.remove(key).ingresses.push(ingress);
         self
     }

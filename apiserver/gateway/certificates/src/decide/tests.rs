@@ -403,7 +403,7 @@ fn certificates_and_backoffs_heal_when_the_clock_is_right_again() {
 }
 
 #[test]
-fn the_backoff_and_the_order_of_version_0_1_2_hold() {
+fn a_stored_backoff_and_order_hold() {
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
     let notes = serde_json::json!({"signer": "itself", "unusedSince": null, "attempt": {
         "directory": DIRECTORY_URL, "settings": "6de47005c8caf333", "count": 3, "since": NOW, "pause": 900,

@@ -9,7 +9,7 @@ use minipod_routing::{
 
 use super::{
     actions::location,
-    headers, legacy,
+    headers,
     reader::{Parsed, Reader, checked, number},
     snippets::{self, SnippetContext},
 };
@@ -148,8 +148,6 @@ fn external(reader: &mut Reader, namespace: &str) -> Option<ExternalOptions> {
     let header_map = reader.essential("auth-proxy-set-headers", |name| headers::config_map(name, namespace));
     let (server, auth_request) = reader.guard("auth-url", auth_url)?;
 
-    // An older gateway that does not know a variable does not know this field either, so it rejects the route.
-    let method = method.or_else(|| legacy::has_variable(&auth_request.path).then(|| "GET".to_owned()));
     let auth_request =
         ExternalAuth { sign_in, response_headers, sign_in_parameter, method, request_headers, ..auth_request };
     Some(ExternalOptions { server, auth_request, header_map })

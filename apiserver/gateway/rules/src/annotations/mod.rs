@@ -10,23 +10,20 @@
 //! | `headers.rs` | the names and values of other headers |
 //! | `directives.rs`, `snippets.rs` | the syntax and semantics of snippets |
 //! | `unknown.rs` | unsupported annotations, including those of other controllers |
-//! | `legacy.rs` | annotations that an earlier version stored without effect |
 
 mod access_rules;
 mod actions;
 mod cors;
 mod directives;
 pub(crate) mod headers;
-mod legacy;
 mod reader;
 mod snippets;
-mod unknown;
+pub(crate) mod unknown;
 
 use std::collections::BTreeMap;
 
 pub(crate) use access_rules::{AccessRuleOptions, AuthServer};
 pub(crate) use actions::Redirect;
-pub(crate) use legacy::awaits_write;
 use minipod_routing::route::{Canary, Cors, Forward, HeaderEdit, Headers, Protocol};
 use reader::{Parsed, Reader, boolean};
 pub(crate) use reader::{REFUSED, is_for_routes};
@@ -35,6 +32,8 @@ use snippets::SnippetContext;
 
 use crate::{note::Note, paths::Path, text};
 
+/// The annotation with an Ingress's response headers, one per line.
+pub(crate) const RESPONSE_HEADERS: &str = "minipod.dev/response-headers";
 /// The maximum number of names in `server-alias`.
 const ALIASES: usize = 100;
 
@@ -45,8 +44,6 @@ pub(crate) struct Options {
     pub is_refused: bool,
     /// Whether the other Ingresses on its hosts are unsafe to serve too.
     pub closes_hosts: bool,
-    /// Whether this is a legacy Ingress: an earlier version stored it, and no client has written it since.
-    pub is_stored: bool,
     uses_regex: bool,
     /// Whether the backend of the path `/` terminates TLS (passthrough).
     pub passes_tls: bool,
@@ -79,12 +76,8 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    pub(crate) fn read(
-        namespace: &str,
-        annotations: &BTreeMap<String, String>,
-        is_stored: bool,
-    ) -> (Options, Vec<Note>) {
-        let mut reader = Reader::new(annotations, is_stored);
+    pub(crate) fn read(namespace: &str, annotations: &BTreeMap<String, String>) -> (Options, Vec<Note>) {
+        let mut reader = Reader::new(annotations);
         let redirect = actions::redirect(&mut reader);
         let mut forward = actions::forward(&mut reader);
         let of_host = reader.snippet("server-snippet", |text| snippets::read(text, SnippetContext::Server));
@@ -97,13 +90,12 @@ impl Options {
             forward.send_timeout_ms = forward.send_timeout_ms.or(limits.send_timeout_ms);
         }
 
-        own.headers.answer.extend(reader.option(legacy::RESPONSE_HEADERS, headers::lines).into_iter().flatten());
+        own.headers.answer.extend(reader.option(RESPONSE_HEADERS, headers::lines).into_iter().flatten());
         let mut guards = access_rules::read(&mut reader, namespace);
         match &mut guards.external {
             Some(external) => {
                 let names = &mut external.auth_request.response_headers;
                 names.retain(|name| own.auth_headers.iter().all(|(own, _)| own != name));
-                // An older gateway rejects a name that contains `=`.
                 names.extend(own.auth_headers.iter().map(|(name, source)| format!("{name}={source}")));
             }
             // The app trusts these headers, so no client may send them.
@@ -114,7 +106,6 @@ impl Options {
         let mut options = Options {
             is_refused: false,
             closes_hosts: false,
-            is_stored,
             uses_regex: reader.essential("use-regex", boolean).unwrap_or(false),
             passes_tls: has_passthrough && reader.essential("ssl-passthrough", boolean).unwrap_or(true),
             aliases: reader.option("server-alias", aliases).unwrap_or_default(),
@@ -134,12 +125,7 @@ impl Options {
             canary: actions::canary(&mut reader),
         };
 
-        let mut found = reader.finish();
-        let server = options.guards.external.as_ref().map(|external| &external.server);
-        if is_stored && matches!(server, Some(AuthServer::Service(it)) if it.names()[0] != namespace) {
-            found.notes.push(awaits_write("the auth-url of another namespace", true));
-        }
-
+        let found = reader.finish();
         options.is_refused = found.notes.iter().any(|note| note.is_fatal);
         options.closes_hosts = found.closes_hosts || (options.is_refused && options.passes_tls);
         options.redirects_all_hosts |= found.is_https_only;
@@ -149,12 +135,6 @@ impl Options {
     /// The new path for a rule. ingress-nginx skips a rewrite whose target equals the rule's path.
     pub(crate) fn rewrite_of(&self, path: &str) -> Option<&String> {
         self.forward.rewrite.as_ref().filter(|target| **target != text::percent_encoded(path, b"\"<>`"))
-    }
-
-    /// The rewrite of a legacy Ingress. An earlier version applied it to every rule, which may hide other paths of the
-    /// backend. The target `/` does not count, because many manifests set it for no reason.
-    pub(crate) fn stored_rewrite(&self) -> Option<&String> {
-        self.forward.rewrite.as_ref().filter(|target| self.is_stored && *target != "/")
     }
 
     /// Whether ingress-nginx reads this path as a regular expression, and with it all paths of its host.

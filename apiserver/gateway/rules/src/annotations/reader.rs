@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    legacy,
+    RESPONSE_HEADERS,
     unknown::{self, Effect, PREFIX},
 };
 use crate::{
@@ -22,7 +22,6 @@ pub(super) struct Reader<'a> {
     all: &'a BTreeMap<String, String>,
     /// The annotations that are not consumed yet. The ingress-nginx prefix is stripped.
     rest: BTreeMap<&'a str, &'a str>,
-    is_stored: bool,
     found: AnnotationFindings,
 }
 
@@ -36,22 +35,17 @@ pub(super) struct AnnotationFindings {
 
 /// Whether an annotation is meant for the gateway (minipod's built-in ingress proxy) or for another ingress controller.
 pub(crate) fn is_for_routes(annotation: &str) -> bool {
-    unknown::is_of_controller(annotation) || annotation == legacy::RESPONSE_HEADERS
+    unknown::is_of_controller(annotation) || annotation == RESPONSE_HEADERS
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(all: &'a BTreeMap<String, String>, is_stored: bool) -> Reader<'a> {
-        let mut reader = Reader { all, rest: BTreeMap::new(), is_stored, found: AnnotationFindings::default() };
-        for (name, value) in all.iter().filter(|(name, _)| is_for_routes(name)) {
-            let note = if is_stored { legacy::note(name, value.trim()) } else { None };
-            // A refused Ingress keeps the annotation, which may protect the paths of other Ingresses.
-            if note.as_ref().is_none_or(|note| note.is_fatal) {
-                reader.rest.insert(name.strip_prefix(PREFIX).unwrap_or(name), value.trim());
-            }
-            reader.found.notes.extend(note);
-        }
-
-        reader
+    pub fn new(all: &'a BTreeMap<String, String>) -> Reader<'a> {
+        let rest = all
+            .iter()
+            .filter(|(name, _)| is_for_routes(name))
+            .map(|(name, value)| (name.strip_prefix(PREFIX).unwrap_or(name), value.trim()))
+            .collect();
+        Reader { all, rest, found: AnnotationFindings::default() }
     }
 
     pub fn peek(&self, name: &str) -> Option<&'a str> {
@@ -119,7 +113,7 @@ impl<'a> Reader<'a> {
             // Many charts repeat an annotation for several controllers.
             let own = short.split_once('/').map(|(_, own)| own).filter(|own| !rest.contains_key(own));
             let own_value = own.and_then(|own| self.all.get(&full_name(own)));
-            let is_repeated = !self.is_stored && own_value.is_some_and(|own| own.trim() == value);
+            let is_repeated = own_value.is_some_and(|own| own.trim() == value);
             let shown = quoted(&name);
             let advice = unknown::advice(&name);
 

@@ -5,11 +5,11 @@
 use crate::text;
 
 /// The ingress-nginx annotation prefix.
-pub(super) const PREFIX: &str = "nginx.ingress.kubernetes.io/";
+pub(crate) const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 const TRAEFIK: &str = "traefik.ingress.kubernetes.io/";
 const ALLOW_HTTP: &str = "kubernetes.io/ingress.allow-http";
 /// The annotation domains of ingress controllers, including their subdomains.
-const CONTROLLER_DOMAINS: [&str; 12] = [
+const CONTROLLER_DOMAINS: [&str; 20] = [
     "ingress.kubernetes.io",
     "nginx.org",
     "nginx.com",
@@ -22,6 +22,14 @@ const CONTROLLER_DOMAINS: [&str; 12] = [
     "projectcontour.io",
     "ingress.pomerium.io",
     "higress.io",
+    "traefik.io",
+    "traefik.containo.us",
+    "ingress.cilium.io",
+    "ingress.gcp.kubernetes.io",
+    "networking.gke.io",
+    "k8s.ngrok.com",
+    "bunkerweb.io",
+    "tailscale.com",
 ];
 /// A controller's annotation with one of these words in its name may keep clients out. The names are compared without
 /// their separators, so that a misspelled access rule counts too.
@@ -51,20 +59,8 @@ const ACCESS_RULE_WORDS: [&str; 22] = [
 ];
 /// These values turn an access rule off.
 const OFF: [&str; 3] = ["", "false", "off"];
-/// Like [`CONTROLLER_DOMAINS`], but an earlier minipod version served Ingresses with these annotations.
-const LATER_DOMAINS: [&str; 8] = [
-    "traefik.io",
-    "traefik.containo.us",
-    "ingress.cilium.io",
-    "ingress.gcp.kubernetes.io",
-    "networking.gke.io",
-    "k8s.ngrok.com",
-    "bunkerweb.io",
-    "tailscale.com",
-];
-/// Like [`ACCESS_RULE_WORDS`], for controllers other than ingress-nginx. An earlier minipod version served Ingresses
-/// with these annotations.
-const LATER_WORDS: [&str; 10] =
+/// Like [`ACCESS_RULE_WORDS`], for controllers other than ingress-nginx.
+const FOREIGN_ACCESS_RULE_WORDS: [&str; 10] =
     ["internal", "private", "limit", "deny", "block", "clientca", "entrypoints", "matcher", "httpallow", "listenports"];
 /// The prefixes of the annotations that tune nginx itself. Requests and responses are the same without them.
 const NEEDLESS: [&str; 20] = [
@@ -90,7 +86,8 @@ const NEEDLESS: [&str; 20] = [
     "websocket-services",
 ];
 /// A word in the name of an annotation, and what to write instead. The first row that matches wins.
-const ADVICE: [(&str, &str); 18] = [
+const ADVICE: [(&str, &str); 19] = [
+    ("blockedbymigration", "its value says why the upgrade has added it. Check the rules, and then remove it"),
     ("authtls", "let the pod check client certificates, with ssl-passthrough, or use auth-url"),
     ("globalauth", "give this Ingress the annotation auth-url"),
     ("entrypoints", "name only web or websecure. An internal site needs an IngressClass with minipod.dev/addresses"),
@@ -113,7 +110,7 @@ const ADVICE: [(&str, &str); 18] = [
 
 /// The effect of an annotation in its own controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     /// It requests something that the gateway does anyway.
     Usual,
     /// It tunes the controller.
@@ -127,7 +124,7 @@ pub(super) enum Effect {
     Other,
 }
 
-fn is_in(annotation: &str, domains: &[&str]) -> bool {
+pub(crate) fn is_in(annotation: &str, domains: &[&str]) -> bool {
     let domain = annotation.split_once('/').unwrap_or_default().0;
     domains.iter().any(|parent| domain.strip_suffix(parent).is_some_and(|it| it.is_empty() || it.ends_with('.')))
 }
@@ -138,16 +135,16 @@ fn has_word(annotation: &str, words: &[&str]) -> bool {
     words.iter().any(|word| letters.contains(word))
 }
 
-pub(super) fn is_of_controller(annotation: &str) -> bool {
-    is_in(annotation, &CONTROLLER_DOMAINS) || is_in(annotation, &LATER_DOMAINS) || annotation == ALLOW_HTTP
+pub(crate) fn is_of_controller(annotation: &str) -> bool {
+    is_in(annotation, &CONTROLLER_DOMAINS) || annotation == ALLOW_HTTP
 }
 
-/// Whether an earlier version, which did not know this annotation, refused to serve its Ingress.
-pub(super) fn was_refused(annotation: &str, value: &str) -> bool {
-    is_in(annotation, &CONTROLLER_DOMAINS) && has_word(annotation, &ACCESS_RULE_WORDS) && !OFF.contains(&value)
+/// Whether an annotation has the name of an access rule, and a value that does not turn it off.
+pub(crate) fn looks_like_access_rule(annotation: &str, value: &str) -> bool {
+    has_word(annotation, &ACCESS_RULE_WORDS) && !OFF.contains(&value)
 }
 
-pub(super) fn effect(annotation: &str, value: &str) -> Effect {
+pub(crate) fn effect(annotation: &str, value: &str) -> Effect {
     let is_on = !OFF.contains(&value);
     let value = value.to_ascii_lowercase();
     let lists = |names: &[&str]| text::items(&value).any(|item| names.contains(&item));
@@ -173,7 +170,9 @@ pub(super) fn effect(annotation: &str, value: &str) -> Effect {
         _ if !is_on => Effect::Other,
         _ if has_word(annotation, &["authtls", "tlsoptions", "serversnippet"]) => Effect::HostAccessRule,
         _ if has_word(annotation, &ACCESS_RULE_WORDS) => Effect::AccessRule,
-        _ if is_foreign && (has_word(annotation, &LATER_WORDS) || value == "internal") => Effect::AccessRule,
+        _ if is_foreign && (has_word(annotation, &FOREIGN_ACCESS_RULE_WORDS) || value == "internal") => {
+            Effect::AccessRule
+        }
         _ if is_foreign && has_word(annotation, &["sslredirect", "redirecttohttps", "forcehttps", "httptohttps"]) => {
             Effect::HttpsOnly
         }
@@ -181,6 +180,6 @@ pub(super) fn effect(annotation: &str, value: &str) -> Effect {
     }
 }
 
-pub(super) fn advice(annotation: &str) -> Option<&'static str> {
+pub(crate) fn advice(annotation: &str) -> Option<&'static str> {
     ADVICE.iter().find(|(word, _)| has_word(annotation, &[word])).map(|(_, advice)| *advice)
 }

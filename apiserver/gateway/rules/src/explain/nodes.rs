@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 use minipod_api_types::SharedObject;
 use minipod_decisions::exposure;
 use minipod_proto::{
-    Kind, Resource, features,
+    Kind, Resource,
     publishing::NODES_ANNOTATION,
     v1::{Node, NodeGateway},
 };
@@ -186,7 +186,7 @@ fn gateway_of(node: &Node) -> Result<&NodeGateway, &str> {
     match node.status().gateway.as_deref() {
         Some(gateway) if !gateway.address.is_empty() => Ok(gateway),
         Some(gateway) if !gateway.problem.is_empty() => Err(&gateway.problem),
-        _ if node.declares(features::GATEWAY) => Err("it has not started yet"),
-        _ => Err("the agent is too old. Upgrade it"),
+        _ if node.has_agent() => Err("it has not started yet"),
+        _ => Err("the node has no agent"),
     }
 }

@@ -100,10 +100,6 @@ impl ClusterView for ServiceSleepView<'_> {
         self.cluster.dependents(uid)
     }
 
-    fn obeys_owners(&self, uid: &str) -> bool {
-        self.cluster.obeys_owners(uid)
-    }
-
     fn with_sleep_enabled(&self, kind: Kind, _namespace: &str) -> Vec<SharedObject> {
         self.workloads.iter().filter(|workload| workload.kind_of() == Some(kind)).cloned().collect()
     }

@@ -11,7 +11,7 @@ use super::{
     context::{Candidate, SiteContext, SiteDrafts},
 };
 use crate::{
-    annotations::{AuthServer, REFUSED, awaits_write, headers},
+    annotations::{AuthServer, REFUSED, headers},
     endpoints::BackendRef,
     ingress::{Ingress, Target},
     note::{Note, Stage},
@@ -74,11 +74,6 @@ pub(super) fn resolve(
             .ok()?;
 
         let backend = auth_server::resolve_external_name(context, backend);
-        if ingress.options.is_stored && backend.names()[0] != ingress.namespace {
-            context.note(ingress, awaits_write("the auth-url of another namespace", true));
-            return None;
-        }
-
         let mut request_headers = headers_in(context, ingress, external.header_map.as_deref(), headers::set)?;
         request_headers.extend_from_slice(&auth_request.request_headers);
         let protocol = protocol(context, stated, &backend);

@@ -63,7 +63,7 @@ pub(super) fn may_serve_on_shared_host(
     let below = format!("{}/", rule.path.start);
     draft.members.iter().any(|(owner, _)| {
         let external = owner.options.guards.external.as_ref().filter(|it| it.auth_request.path.starts_with(&below));
-        match external.filter(|_| !owner.options.is_stored).map(|external| &external.server) {
+        match external.map(|external| &external.server) {
             Some(AuthServer::Service(it)) => {
                 it.service == server.service && is_granted(context, server, &owner.namespace)
             }

@@ -8,8 +8,7 @@
 //! - After one rewrite or `use-regex`, every path of the host is a case-insensitive regex (a *pattern*) for the start
 //!   of the request path. The longest one comes first, even before `Exact` paths.
 //!
-//! A host whose rules have different access rules gets extra routes for these requests. They use only route kinds that
-//! older gateways know too.
+//! A host whose rules have different access rules gets extra routes for these requests.
 
 use std::{
     borrow::Cow,
@@ -26,7 +25,6 @@ use super::{
     context::{Candidate, PlannedRoute, SiteContext, SiteDraft},
 };
 use crate::{
-    annotations::awaits_write,
     ingress::{Ingress, Rule, Target},
     note::{Note, Stage},
     paths::{Path, REGEX_METACHARACTERS, Rank},
@@ -80,7 +78,6 @@ pub(super) fn order_routes<'a>(
     let differs =
         |it: &Ingress| it.options.is_stricter_than(&oldest.options) || oldest.options.is_stricter_than(&it.options);
     let is_mixed = all.iter().any(|it| differs(it.candidate.ingress));
-    let is_stored = draft.members.iter().any(|(ingress, _)| ingress.options.is_stored);
     let has_patterns = has_patterns(draft, oldest);
     if has_patterns {
         let is_new = |it: &&Location| (is_mixed || it.is_literal()) && !it.candidate.rule.path.is_pattern();
@@ -96,7 +93,7 @@ pub(super) fn order_routes<'a>(
     own.sort_by_key(|Location { candidate, position, .. }| {
         let is_public = candidate.ingress.internal_class.is_none();
         match candidate.rule.path.rank {
-            Rank::Length(_) if has_patterns && !is_stored => (Rank::Length(Reverse(0)), Some(*position), is_public),
+            Rank::Length(_) if has_patterns => (Rank::Length(Reverse(0)), Some(*position), is_public),
             rank => (rank, None, is_public),
         }
     });
@@ -106,7 +103,7 @@ pub(super) fn order_routes<'a>(
     draft.placed = match (is_mixed, has_patterns) {
         (false, _) => own.iter().map(|it| PlannedRoute::of(it.candidate)).collect(),
         (true, false) => with_guards_of_prefixes(&own),
-        (true, true) => with_guards_of_patterns(&own, &all, is_stored),
+        (true, true) => with_guards_of_patterns(&own, &all),
     };
 
     let mut bytes = 0;
@@ -117,10 +114,9 @@ pub(super) fn order_routes<'a>(
         if placed.guarded_by.is_none() {
             let message = format!(
                 "the gateway answers 503 for some paths like {} of {}, because ingress-nginx would give them the guard \
-                 of another rule than Kubernetes: write {}paths that do not overlap",
+                 of another rule than Kubernetes: write paths that do not overlap",
                 quoted(&rule.text),
                 describe_host(host),
-                if is_stored { "the Ingresses of this host again, or write " } else { "" }
             );
             context.note(ingress, Note::warning(Stage::Guard, "GuardsOverlap", message).at_host(host));
         }
@@ -165,19 +161,17 @@ fn locations<'a>(candidates: &[Candidate<'a>]) -> Vec<Location<'a>> {
 fn read_literal(context: &mut SiteContext<'_>, host: &str, location: &mut Location<'_>, has_patterns: bool) {
     let Candidate { ingress, rule } = location.candidate;
     let path = quoted(&rule.text);
-    let note = if !has_patterns {
-        let message = format!("the path {path} is plain text: for a pattern, add the annotation use-regex");
-        Note::warning(Stage::Route, "PlainPath", message)
-    } else if ingress.options.is_stored && !ingress.options.is_guarded() {
-        awaits_write(&format!("the pattern {path}"), false)
-    } else {
+    let note = if has_patterns {
         let Some(pattern) = location.pattern() else { return };
         if !matches!(pattern.target, Target::Nothing) {
-            location.candidate.rule = if ingress.options.is_stored { rule } else { pattern };
+            location.candidate.rule = pattern;
             return;
         }
         let message = format!("the gateway does not serve the path {path}: write a valid pattern without look-around");
         Note::fatal(Stage::Route, "InvalidRule", message)
+    } else {
+        let message = format!("the path {path} is plain text: for a pattern, add the annotation use-regex");
+        Note::warning(Stage::Route, "PlainPath", message)
     };
     context.note(ingress, note.at_host(host));
 }
@@ -186,8 +180,7 @@ fn read_literal(context: &mut SiteContext<'_>, host: &str, location: &mut Locati
 fn drop_repeated(context: &mut SiteContext<'_>, host: &str, own: &mut Vec<Location<'_>>, is_mixed: bool) {
     let mut seen = HashSet::new();
     own.retain(|&Location { candidate: Candidate { ingress, rule }, position, .. }| {
-        let has_stored_guard = ingress.options.is_stored && ingress.options.is_guarded();
-        let could_pass_guard = is_mixed && position.1 == REPEATED && !has_stored_guard;
+        let could_pass_guard = is_mixed && position.1 == REPEATED;
         let stays = !could_pass_guard && seen.insert((rule.path.identity(), &ingress.internal_class));
         if !stays && rule.path.rank != Rank::DefaultBackend && matches!(rule.target, Target::Service(_)) {
             let message = format!(
@@ -230,7 +223,7 @@ fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<PlannedRoute<'a>> {
         let stricter = if is_text_prefix(path) {
             text.rmatch_indices('/').find_map(|(end, _)| prefixes.get(&text[..end]).copied()).filter(is_stricter)
         } else if path.is_pattern() && !text.is_empty() {
-            // A legacy Ingress with access rules keeps the patterns that an earlier version generated.
+            // The pattern of an orphan or of an invalid path may cover the path of any other rule.
             own.iter().map(|it| it.candidate.ingress).find(is_stricter)
         } else {
             None
@@ -247,7 +240,7 @@ fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<PlannedRoute<'a>> {
 }
 
 /// Puts the pattern of each protected rule before the first route that ingress-nginx tries later.
-fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_stored: bool) -> Vec<PlannedRoute<'a>> {
+fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>]) -> Vec<PlannedRoute<'a>> {
     let mut guarded = all.iter().filter(|it| it.candidate.ingress.options.is_guarded()).peekable();
     let mut placed = Vec::new();
     for next in own.iter().map(Some).chain([None]) {
@@ -256,22 +249,7 @@ fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_st
         };
         while let Some(location) = guarded.next_if(is_due) {
             let (Some(rule), ingress) = (location.pattern(), location.candidate.ingress) else { continue };
-            let mut wide = PlannedRoute { is_added: true, ..PlannedRoute::of(Candidate { ingress, rule }) };
-
-            // An upgrade must not replace one access rule with another.
-            let had_requests = |it: &Location| {
-                it.position > location.position
-                    && it.candidate.ingress.options.is_stricter_than(&ingress.options)
-                    && it.candidate.rule.path.fits(&rule.path.start)
-            };
-
-            // Nor must it expose more of a backend, such as `/a-private` for `/a`, behind a mere rate limit.
-            let would_open = ingress.options.is_stored && ingress.options.admits_anonymous() && !location.is_literal();
-            if would_open || (is_stored && own.iter().any(had_requests)) {
-                placed.extend(routes_of(location, all));
-                wide.guarded_by = None;
-            }
-            placed.push(wide);
+            placed.push(PlannedRoute { is_added: true, ..PlannedRoute::of(Candidate { ingress, rule }) });
         }
         placed.extend(next.into_iter().flat_map(|next| routes_of(next, all)));
     }
