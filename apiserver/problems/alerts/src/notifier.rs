@@ -10,7 +10,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use minipod_proto::alerts::{
-    Alarm, AlertFormat, AlarmTarget, AlarmTargetSpec, AlarmTargetStatus, DEFAULT_GROUP_SECONDS,
+    Alarm, AlarmTarget, AlarmTargetSpec, AlarmTargetStatus, AlertFormat, DEFAULT_GROUP_SECONDS,
     DEFAULT_HEARTBEAT_SECONDS,
 };
 
@@ -120,7 +120,7 @@ pub struct Notifier {
     tracker: AlertTracker,
     /// The spec and the Secret's revision at the last step. A change resets the back-off after a failure.
     settings: (AlarmTargetSpec, Option<i64>),
-    /// A change of the target's annotations resets the back-off too. `minictl alarms test` makes one after a success.
+    /// A change of the target's annotations resets the back-off too. `minictl alerts test` makes one after a success.
     annotations: BTreeMap<String, String>,
     retry: Retry,
     /// This server does not take over from another sender before this time.
@@ -288,7 +288,7 @@ impl Notifier {
     }
 
     fn has_other_sender(&self, inputs: &NotifierInputs<'_>) -> bool {
-        // The format has changed, and the recorded sender may be too old for it.
+        // The format has changed, and the recorded sender's level may be too low for it.
         if self.stored.sender_level < inputs.target.spec.format.level() {
             return false;
         }

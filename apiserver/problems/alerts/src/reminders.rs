@@ -25,7 +25,6 @@ struct Notification {
 
 impl Notification {
     fn stored_in(alert: &Alarm, now: Moment) -> Notification {
-        // Earlier releases do not record notifications.
         let last = alert.notified_at.or(alert.since).unwrap_or_default();
 
         // A time in the future comes from a wrong clock, and counts as the present.

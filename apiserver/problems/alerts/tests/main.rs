@@ -2,7 +2,7 @@
 
 // Helpers.
 #[allow(dead_code, reason = "the tests of clusters use the rest")]
-#[path = "../../../tests/src/alert_receiver.rs"]
+#[path = "../../../../tests/src/alert_receiver.rs"]
 mod alert_receiver;
 
 // Tests.

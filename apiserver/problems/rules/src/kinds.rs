@@ -225,6 +225,8 @@ kinds! {
     ImageLost Critical 120 early;
     /// Such an image has only one replica, although a second node could hold one.
     ImageLacksCopies Warning 900 early;
+    /// A record that minipod keeps in an annotation cannot be read, so the operations that depend on it have stopped.
+    RecordUnreadable Warning 0;
 }
 
 impl ProblemKind {

@@ -26,6 +26,7 @@
 //! | `node_copies.rs` | the rule for a second machine that runs as a node |
 //! | `unwritable.rs` | the rule for a node that cannot write to a disk |
 //! | `node_services.rs` | the rule for a node's DNS server, gateway and other daemons |
+//! | `records.rs` | the rule for records in annotations that cannot be read |
 //! | `silences` | marks the problems that must not alert |
 //! | `notices.rs` | the successful image updates that alert targets are told about |
 //! | `routes.rs` | the rules for Ingresses, Gateway API routes and Services |
@@ -37,7 +38,6 @@
 mod availability;
 mod blocked_ports;
 mod cases;
-mod compat;
 mod conditions;
 pub mod data;
 mod dependencies;
@@ -53,6 +53,7 @@ mod overcommit;
 mod pod_network;
 mod pods;
 mod problem;
+mod records;
 mod routes;
 pub mod scenario;
 mod schedules;

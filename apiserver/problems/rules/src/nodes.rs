@@ -15,7 +15,7 @@ use minipod_proto::{
 };
 
 use crate::{
-    Problem, ProblemId, ProblemKind, ProblemObject, Severity, compat,
+    Problem, ProblemId, ProblemKind, ProblemObject, Severity,
     evaluation::Evaluation,
     findings::PodCounts,
     pod_network,
@@ -56,7 +56,7 @@ impl Impact {
     /// A problem whose cause also lists the pods and PVCs that wait, and the workloads that are down.
     pub fn problem(&self, id: ProblemId, cause: &str, claims: usize, view: &dyn ClusterView) -> Problem {
         let pods: u32 = self.pods.values().sum();
-        let counts = [(pods as usize, "pod"), (claims, "claim")].into_iter().filter(|(count, _)| *count > 0);
+        let counts = [(pods as usize, "pod"), (claims, "PVC")].into_iter().filter(|(count, _)| *count > 0);
         let waiting: Vec<String> = counts.map(|(count, noun)| counted(count, noun)).collect();
         let is_down = |workload: &&ProblemObject| {
             workload.get(view).and_then(|stored| PodCounts::of(&stored)).is_some_and(PodCounts::is_down)
@@ -254,11 +254,10 @@ impl<'a> SuspectNodes<'a> {
         // A node whose peers are all lost cannot distinguish that from a closed firewall.
         let lost = self.suspects().filter(|node| is_out_of_contact(node)).count();
         let is_alone = lost > 0 && lost + 1 == node_count;
-        cut.retain(|(node, condition)| !is_alone && !misses_only(node, condition, &away));
+        cut.retain(|(node, _)| !is_alone && !misses_only(node, &away));
 
-        // Among agents that report no count, the one with the most unreachable peers has the longest message.
         let count = |node: &Node| node.status().unreachable_peers.as_ref().map(|peers| peers.count);
-        let worst = cut.iter().max_by_key(|(node, condition)| (count(node), condition.message.len()));
+        let worst = cut.iter().max_by_key(|(node, _)| count(node));
         let Some((worst, condition)) = worst else {
             if let Some(paths) = paths {
                 let problem = pod_network::network_problem(&paths.cause(), &paths.nodes);
@@ -292,8 +291,8 @@ fn is_unavailable(node: &Node, evaluation: &mut Evaluation) -> bool {
 }
 
 /// Whether all nodes that `node` cannot reach are in `away`, which has names and addresses.
-fn misses_only(node: &Node, condition: &NodeCondition, away: &BTreeSet<&str>) -> bool {
-    let Some(peers) = &node.status().unreachable_peers else { return compat::names_only(&condition.message, away) };
+fn misses_only(node: &Node, away: &BTreeSet<&str>) -> bool {
+    let Some(peers) = &node.status().unreachable_peers else { return false };
 
     let is_complete = usize::try_from(peers.count) == Ok(peers.nodes.len());
     is_complete && peers.nodes.iter().all(|peer| away.contains(peer.as_str()))
@@ -424,14 +423,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_of_unreachable_peers_decides_whatever_the_message_says() {
-        let condition = NodeCondition { message: "from 1 nodes: a: it may be down".into(), ..NodeCondition::default() };
-
+    fn only_a_complete_list_of_absent_peers_excuses_a_node() {
         for (peer, count, expected) in [("a", 1, true), ("b", 1, false), ("a", 2, false)] {
             let mut node = Node::default();
             node.status_mut().unreachable_peers = Some(Box::new(UnreachablePeers { nodes: vec![peer.into()], count }));
 
-            assert_eq!(misses_only(&node, &condition, &BTreeSet::from(["a"])), expected, "{peer} {count}");
+            assert_eq!(misses_only(&node, &BTreeSet::from(["a"])), expected, "{peer} {count}");
         }
     }
 }

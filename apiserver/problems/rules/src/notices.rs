@@ -36,7 +36,8 @@ impl Notices {
 }
 
 fn notice_of(kind: Kind, meta: &v1::ObjectMeta) -> Option<v1::Problem> {
-    let result = UpdateRecord::of(meta)?.last_result.filter(|result| result.outcome == UpdateOutcome::Succeeded)?;
+    let Ok(Some(record)) = UpdateRecord::of(meta) else { return None };
+    let result = record.last_result.filter(|result| result.outcome == UpdateOutcome::Succeeded)?;
     let object = ProblemObject::of(kind, meta);
     Some(v1::Problem {
         id: format!("{KIND}/{}/{}", meta.uid, result.update.id),

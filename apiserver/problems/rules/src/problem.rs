@@ -232,7 +232,6 @@ pub(crate) fn one_line(text: &str) -> String {
 }
 
 fn line_of_at_most(text: &str, max_chars: usize) -> String {
-    let text = crate::compat::without_repetition(text);
     let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control());
     let mut letters =
         words.filter(|word| !word.is_empty()).flat_map(|word| [' '].into_iter().chain(word.chars())).skip(1);

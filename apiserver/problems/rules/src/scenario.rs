@@ -7,6 +7,7 @@
 //! | `cond KIND NAME TYPE=STATUS REASON MESSAGE` | sets a condition |
 //! | `event KIND NAME REASON MESSAGE`, `rm KIND NAME` | records an event, removes an object |
 //! | `node NAME ready\|silent\|off` | sets the state of a node (`silent`: unreachable) and of its pods |
+//! | `cut NODE PEER...` | lets a node report that it does not reach these peers, by name or address |
 //! | `app KIND NAME REPLICAS` | creates a workload whose status counts its pods |
 //! | `pod NAME OWNER NODE` | creates a pod; `-` is no owner or no node |
 //! | `runs POD`, `ready POD`, `waits POD REASON MESSAGE`, `exits POD CODE REASON`, `fails POD REASON` | changes a pod |
@@ -138,6 +139,29 @@ fn add_disk_status(object: &mut Object) {
     });
 }
 
+/// The annotation `unreachable` stands for `status.unreachablePeers`, while the node's network is unavailable.
+fn add_unreachable_peers(object: &mut Object) {
+    use minipod_proto::v1::{UnreachablePeers, object};
+
+    let Some(peers) = object.meta().annotations.get("unreachable").cloned() else { return };
+    let Some(object::Kind::Node(node)) = &mut object.kind else { return };
+    if node.condition("NetworkUnavailable").is_some_and(|condition| condition.status == "True") {
+        let nodes: Vec<String> = peers.split(' ').map(str::to_owned).collect();
+        let count = i32::try_from(nodes.len()).expect("a few peers");
+        node.status_mut().unreachable_peers = Some(Box::new(UnreachablePeers { nodes, count }));
+    }
+}
+
+/// JSON has no field for the length of a container's back-off, so a script states it in the message: `back-off 10s`.
+pub(crate) fn add_back_offs(object: &mut Object) {
+    let Some(status) = object.as_pod_mut().and_then(|pod| pod.status.as_mut()) else { return };
+    for container in status.init_container_statuses.iter_mut().chain(&mut status.container_statuses) {
+        let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
+        let seconds = waiting.and_then(|waiting| waiting.message.strip_prefix("back-off ")?.split('s').next());
+        container.back_off_seconds = seconds.and_then(|seconds| seconds.parse().ok()).unwrap_or_default();
+    }
+}
+
 /// The annotation `copy` stands for `status.duplicateMachine`. It has the copy's address, or is `gone`.
 fn add_copy_status(object: &mut Object) {
     use minipod_proto::v1::{DuplicateMachine, object};
@@ -264,6 +288,7 @@ impl Scenario {
                 self.objects.0.remove(&key);
                 self.tracker.note(key.0, &key.1, None);
             }
+            ["cut", node, ..] => self.cut_off(node, &rest(2)),
             ["node", name, state] => self.set_node(name, state),
             ["app", kind, name, replicas] => self.create_app(kind_of(kind), name, replicas.parse().expect("a number")),
             ["pod", name, owner, node] => self.create_pod(name, owner, node),
@@ -398,6 +423,8 @@ impl Scenario {
         add_disk_status(&mut object);
         add_probe_status(&mut object);
         add_blocked_ports(&mut object);
+        add_unreachable_peers(&mut object);
+        add_back_offs(&mut object);
         self.tracker.note(kind, &key.1, Some(&object));
         self.objects.0.insert(key, object.into());
     }
@@ -407,6 +434,12 @@ impl Scenario {
         let mut conditions = minipod_decisions::Conditions::of(&self.stored(kind, name)["status"], self.now(), None);
         conditions.set(condition, status, reason, message);
         self.put(kind, name, json!({"status": {"conditions": conditions.into_json()}}));
+    }
+
+    fn cut_off(&mut self, node: &str, peers: &str) {
+        self.put(Kind::Node, node, json!({"metadata": {"annotations": {"unreachable": peers}}}));
+        let message = format!("from {} nodes: {}", peers.split(' ').count(), peers.replace(' ', ", "));
+        self.set_condition(Kind::Node, node, "NetworkUnavailable=True", "No", &message);
     }
 
     fn record_event(&mut self, kind: Kind, name: &str, reason: &str, message: &str) {

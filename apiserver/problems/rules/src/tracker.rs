@@ -7,7 +7,8 @@ use minipod_api_types::{ClusterView, SharedObject};
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind,
-    v1::{self, Object, Time, object},
+    annotation_record::RecordType,
+    v1::{self, Object, ObjectMeta, Time, object},
 };
 
 use crate::{
@@ -19,6 +20,7 @@ use crate::{
     nodes,
     notices::Notices,
     pods::SuspectPod,
+    records::UnreadableRecords,
     routes,
     schedules::Schedules,
     silences,
@@ -71,6 +73,7 @@ pub struct ProblemTracker {
     availability: Availability,
     schedules: Schedules,
     notices: Notices,
+    unreadable_records: UnreadableRecords,
     observations: BTreeMap<ProblemId, Observation>,
     first_evaluation_ms: i64,
 }
@@ -85,6 +88,7 @@ impl ProblemTracker {
             availability: Availability::default(),
             schedules: Schedules::default(),
             notices: Notices::default(),
+            unreadable_records: UnreadableRecords::default(),
             observations: BTreeMap::new(),
             first_evaluation_ms: i64::MAX,
         }
@@ -142,6 +146,11 @@ impl ProblemTracker {
         }
     }
 
+    /// Checks one record of a changed object. The caller may skip objects that lack the annotation.
+    pub fn note_record(&mut self, record: RecordType, key: &str, meta: &ObjectMeta) {
+        self.unreadable_records.note(record, key, meta);
+    }
+
     /// Forgets the suspect objects that are gone. After missing changes, the caller calls this and then passes all
     /// existing objects to `note`.
     pub fn forget_missing(&mut self, exists: impl Fn(Kind, &str) -> bool) {
@@ -190,6 +199,7 @@ impl ProblemTracker {
         blocked_ports::find(&mut evaluation);
         data::find(&mut evaluation);
         routes::find(&mut evaluation);
+        self.unreadable_records.find(&mut evaluation);
         let notices = self.notices.current(&mut evaluation);
         evaluation.linger();
         if evaluation.found.values().any(|found| !found.has_begun) {

@@ -7,8 +7,7 @@ use minipod_clock::Timers;
 use minipod_diagnosis::NODE_WARNINGS;
 use minipod_proto::{Resource, error_reason::EVENT_MESSAGE, v1::Event};
 
-use crate::ProblemObject;
-use crate::compat;
+use crate::{ProblemObject, problem::one_line};
 
 /// The event reason when the API server rejects a controller's creation.
 const REFUSED: &str = "FailedCreate";
@@ -60,8 +59,7 @@ impl Warnings {
         let object =
             ProblemObject { kind: involved.kind.clone(), namespace: key.0.clone(), name: involved.name.clone() };
         let error = event.metadata.as_ref().and_then(|meta| meta.annotations.get(EVENT_MESSAGE));
-        let message =
-            crate::problem::one_line(error.map_or_else(|| compat::write_error(&event.message), String::as_str));
+        let message = one_line(error.unwrap_or(&event.message));
         self.0.insert(key, Warning { object, message, is_refusal, since_ms, last_ms });
     }
 

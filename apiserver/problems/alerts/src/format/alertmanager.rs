@@ -101,13 +101,13 @@ fn common(alerts: &[Alert], part: fn(&Alert) -> &Pairs) -> Pairs {
 
 pub(super) fn body(message: &AlertMessage) -> String {
     let mut alerts = Vec::new();
-    for alarm in &message.alarms {
+    for stored in &message.alarms {
         // The severity is part of an alert's identity, so an escalation resolves one alert and fires another.
-        if alarm.escalated_at.is_some() {
-            let warning = Alarm { severity: WARNING.to_owned(), ended_at: alarm.escalated_at, ..alarm.clone() };
+        if stored.escalated_at.is_some() {
+            let warning = Alarm { severity: WARNING.to_owned(), ended_at: stored.escalated_at, ..stored.clone() };
             alerts.push(alert(message, &warning));
         }
-        alerts.push(alert(message, alarm));
+        alerts.push(alert(message, stored));
     }
 
     let common_labels = common(&alerts, |alert| &alert.labels);
@@ -116,7 +116,7 @@ pub(super) fn body(message: &AlertMessage) -> String {
     let quoted = |(name, value): (&&str, &String)| format!("{name}={}", serde_json::Value::from(value.as_str()));
     let notification = Notification {
         receiver: &message.target,
-        status: status(message.alarms.iter().any(|alarm| alarm.ended_at.is_none())),
+        status: status(message.alarms.iter().any(|alert| alert.ended_at.is_none())),
         alerts: &alerts,
         group_labels: &group_labels,
         common_labels,

@@ -9,7 +9,7 @@ mod text;
 use std::collections::BTreeMap;
 
 use minipod_proto::{
-    alerts::{Alarm, AlertFormat, AlarmTarget},
+    alerts::{Alarm, AlarmTarget, AlertFormat},
     v1::Time,
 };
 
@@ -72,7 +72,7 @@ impl AlertMessage {
         AlertMessage { is_standalone: false, wanted_logs, ..message }
     }
 
-    /// The message of `minictl alarms test`.
+    /// The message of `minictl alerts test`.
     #[must_use]
     pub fn test(target: &AlarmTarget, now: Time) -> AlertMessage {
         let alert = Alarm {

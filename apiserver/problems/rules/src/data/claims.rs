@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_proto::{
     Kind, Resource,
-    volume_data::DataRecord,
     claims::Directory,
     data_kinds::{BackupDestination, BackupPlan, Phase},
     v1::{PersistentVolumeClaim as Claim, Time},
+    volume_data::DataRecord,
 };
 use minipod_volume_binding::host_claims::is_unused;
 
@@ -38,7 +38,8 @@ impl<'a> Protection<'a> {
         for plan in all {
             plans.entry(&plan.metadata.namespace).or_default().push(plan);
         }
-        let damaged = destinations.iter().flat_map(|destination| destination.care().damage.into_keys()).collect();
+        let readable_records = destinations.iter().flat_map(BackupDestination::care);
+        let damaged = readable_records.flat_map(|maintenance| maintenance.damage.into_keys()).collect();
         Protection { plans, damaged, changes }
     }
 
@@ -51,7 +52,14 @@ impl<'a> Protection<'a> {
 pub(super) fn find(evaluation: &mut Evaluation, claims: &[&Claim], protection: &Protection) {
     // A deleted PVC remains while pods use it, and those pods are stuck if it is `Lost`.
     for claim in claims.iter().filter(|claim| claim.is_lost() || claim.meta().deletion_timestamp.is_none()) {
-        let data = claim.data();
+        // An unreadable record is a problem of its own, but must not hide a loss.
+        let Ok(data) = claim.data() else {
+            if claim.is_lost() {
+                report(evaluation, None, problem(ProblemKind::ClaimLost, claim, &loss_cause(claim)));
+            }
+            continue;
+        };
+
         let plans = protection.plans_of(claim);
         let change = protection.changes.get(&claim.key()).copied();
         let is_changing = change == Some(None);
@@ -86,19 +94,21 @@ fn restore_hint(claim: &Claim, data: &DataRecord, plans: &[&BackupPlan]) -> Opti
     ))
 }
 
-fn find_loss(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord, plans: &[&BackupPlan], is_changing: bool) {
-    let why = match claim.node() {
-        Some(node) => format!("node {node} is gone, or no longer has the claim's directory"),
-        None => "its PersistentVolume is gone".to_owned(),
-    };
+fn loss_cause(claim: &Claim) -> String {
+    match claim.node() {
+        Some(node) => format!("the PVC is Lost: node {node} is gone, or no longer has the PVC's directory"),
+        None => "the PVC is Lost: its PersistentVolume is gone".to_owned(),
+    }
+}
 
+fn find_loss(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord, plans: &[&BackupPlan], is_changing: bool) {
     let promotion = data.standby.as_ref().map(|copy| {
         let command = minictl(&["volume", "promote", claim.name()], claim.namespace());
         (format!("; node {} has a standby copy", copy.node), command)
     });
     let (remedy, command) = promotion.or_else(|| restore_hint(claim, data, plans)).unzip();
-    let mut problem =
-        problem(ProblemKind::ClaimLost, claim, &format!("the claim is Lost: {why}{}", remedy.unwrap_or_default()));
+    let cause = loss_cause(claim) + &remedy.unwrap_or_default();
+    let mut problem = problem(ProblemKind::ClaimLost, claim, &cause);
     problem.command = command.unwrap_or(problem.command);
 
     let automatic = data.standby.as_ref().filter(|_| data.fails_over() && data.no_failover.is_empty());
@@ -117,7 +127,7 @@ fn find_missing_restore(
     has_operation: bool,
 ) {
     let (remedy, command) = restore_hint(claim, data, plans).unzip();
-    let cause = format!("the claim waits for its restore{}", remedy.unwrap_or_default());
+    let cause = format!("the PVC waits for its restore{}", remedy.unwrap_or_default());
     let mut problem = problem(ProblemKind::RestoreIncomplete, claim, &cause);
     problem.command = command.unwrap_or(problem.command);
     evaluation.report_early(&problem);
@@ -144,7 +154,7 @@ fn find_shrinkage(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord)
 fn find_newer_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord) {
     let Some(spare) = data.spares.iter().find(|spare| data.is_newer(spare)) else { return };
     let cause = format!(
-        "the claim has newer data on node {} in {}, which no pod gets since the restore of the datastore; copy the \
+        "the PVC has newer data on node {} in {}, which no pod gets since the restore of the datastore; copy the \
          files that you need, and then discard that copy",
         spare.node, spare.path
     );
@@ -154,9 +164,8 @@ fn find_newer_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord
 
 fn find_earlier_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord) {
     let Some((node, path)) = data.orphans.first_key_value() else { return };
-    let cause = format!(
-        "the claim has started empty, but node {node} has the data of an earlier claim with its name in {path}"
-    );
+    let cause =
+        format!("the PVC has started empty, but node {node} has the data of an earlier PVC with its name in {path}");
 
     let place = format!("{node}:{path}");
     let import = minictl(&["volume", "import", claim.name(), "--from", &place, "--replace"], claim.namespace());
@@ -164,7 +173,7 @@ fn find_earlier_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataReco
 
     let mut problem = problem(ProblemKind::ClaimStartedEmpty, claim, &cause);
     problem.command = minictl(&["volume", "orphans"], "");
-    problem.remedy = format!("to use that data, stop the claim's pods and run: {import}; to delete it: {removal}");
+    problem.remedy = format!("to use that data, stop the PVC's pods and run: {import}; to delete it: {removal}");
     report(evaluation, None, problem);
 }
 
@@ -185,13 +194,9 @@ fn find_missing_backup(
     let cause = match plans.iter().find(has_passed) {
         // Without a backup plan, no later backup would resolve the problem.
         _ if plans.is_empty() => return,
-        _ if !data.backup_problem.is_empty() => format!("the claim's backup has a problem: {}", data.backup_problem),
+        _ if !data.backup_problem.is_empty() => format!("the PVC's backup has a problem: {}", data.backup_problem),
         Some(plan) => {
-            format!(
-                "the claim has no backup, although {} {} has run since its creation",
-                plan.kind(),
-                plan.metadata.name
-            )
+            format!("the PVC has no backup, although {} {} has run since its creation", plan.kind(), plan.metadata.name)
         }
         None => return,
     };

@@ -46,7 +46,9 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node], claims: &[&Clai
         let daemon = Daemon {
             is_lost: is_lost(evaluation.view, node.name()),
             is_unwritable: unwritable::of_node(node).is_some(),
-            damaged_claims: on_node.filter(|claim| !claim.data().volume_damage.is_empty()).collect(),
+            damaged_claims: on_node
+                .filter(|claim| claim.data().is_ok_and(|data| !data.volume_damage.is_empty()))
+                .collect(),
             ..Daemon::new(ProblemObject::of(Kind::Node, node.meta()), "--node")
         };
         find_in_report(evaluation, &daemon, report);

@@ -25,12 +25,14 @@ pub(super) fn find(
     let failing =
         failing.filter_map(|plan| find_destination(all, &plan.spec.destination, |found| &found.metadata.name));
     let failing = BTreeSet::from_iter(failing.map(|destination| &destination.metadata.name));
+    let readable_records = claims.iter().flat_map(|claim| claim.data());
     let used =
-        LazyCell::new(|| BTreeSet::from_iter(claims.iter().filter_map(|claim| Some(claim.data().backup?.destination))));
+        LazyCell::new(|| BTreeSet::from_iter(readable_records.filter_map(|data| Some(data.backup?.destination))));
 
     for destination in all {
         let name = &destination.metadata.name;
-        let maintenance = destination.care();
+        // An unreadable record is a problem of its own.
+        let Ok(maintenance) = destination.care() else { continue };
         for (namespace, damage) in &maintenance.damage {
             let object = ProblemObject { kind: "Backups".to_owned(), namespace: namespace.clone(), name: name.clone() };
             let command = backup_command(&["list", "--from", name], namespace);

@@ -95,7 +95,7 @@ fn evaluate(evaluation: &mut Evaluation, operation: &Operation) {
     let Operation { kind, noun, failed, stuck, metadata, status } = operation;
     let object = ProblemObject::of(*kind, metadata);
     let problem = |kind: ProblemKind, state: &str| {
-        let claim = status.claims.first().map(|claim| format!(" of claim {claim}")).unwrap_or_default();
+        let claim = status.claims.first().map(|claim| format!(" of PVC {claim}")).unwrap_or_default();
         let why = if status.message.is_empty() { "no API server has begun it" } else { &status.message };
         Problem::new(kind, object.clone(), &format!("the {noun}{claim} {state}: {why}"), object.command("describe"))
     };

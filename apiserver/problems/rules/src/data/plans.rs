@@ -112,12 +112,12 @@ fn find_missing_claims(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let unknown = Vec::from_iter(unknown.filter_map(|key| key.split_once('/')));
     let (cause, command) = match unknown.first() {
         _ if status.awaits_claims => (
-            "the cluster comes from a backup, and some claims are not back yet".to_owned(),
+            "the cluster comes from a backup, and some PVCs are not back yet".to_owned(),
             backup_command(&["restore", "latest", "--from", destination], ""),
         ),
         Some((namespace, name)) => (
             format!(
-                "claim {namespace}/{name} is newer than the restored datastore, and only a backup has it; restore it, \
+                "PVC {namespace}/{name} is newer than the restored datastore, and only a backup has it; restore it, \
                  or delete that backup"
             ),
             backup_command(&["restore", "latest", "--from", destination, "--claim", name], namespace),
@@ -156,6 +156,6 @@ fn blocker(evaluation: &Evaluation, plan: &BackupPlan, destinations: &[BackupDes
         let is_missing = |name: &&String| {
             evaluation.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", metadata.namespace)).is_none()
         };
-        Some(format!("claim {:?} does not exist", spec.claims.iter().find(is_missing)?))
+        Some(format!("PVC {:?} does not exist", spec.claims.iter().find(is_missing)?))
     })
 }

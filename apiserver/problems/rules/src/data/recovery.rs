@@ -63,7 +63,10 @@ fn losses<'a>(evaluation: &Evaluation, app: &'a AppAssessment) -> Vec<(&'a Gap, 
     for part in &app.parts {
         let is_claim_reported = part.kind == recovery_part::Kind::Claim && has_own_problem(evaluation, app, &part.name);
         for gap in part.gaps.iter().filter(|gap| gap.effect == Effect::Loss) {
-            let is_reported = matches!(gap.reason, GapReason::CopyUnavailable | GapReason::BackupDamaged);
+            let is_reported = matches!(
+                gap.reason,
+                GapReason::CopyUnavailable | GapReason::BackupDamaged | GapReason::RecordUnreadable
+            );
             losses.push((gap, is_reported || is_claim_reported));
         }
     }
@@ -71,13 +74,13 @@ fn losses<'a>(evaluation: &Evaluation, app: &'a AppAssessment) -> Vec<(&'a Gap, 
     losses
 }
 
-/// Whether `ClaimLost`, `ClaimNotBackedUp` or `ClaimCopyOld` covers a PVC. One with a standby policy has a gap only
-/// while that copy is unusable.
+/// Whether `ClaimLost`, `ClaimNotBackedUp`, `ClaimCopyOld` or `RecordUnreadable` covers a PVC. One with a standby policy
+/// has a gap only while that copy is unusable.
 fn has_own_problem(evaluation: &Evaluation, app: &AppAssessment, name: &str) -> bool {
     let stored = evaluation.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", app.app.namespace));
 
     stored.as_ref().and_then(|object| object.as_claim()).is_some_and(|claim| {
-        let data = claim.data();
+        let Ok(data) = claim.data() else { return true };
         claim.is_lost() || data.backup.is_none() || !data.backup_problem.is_empty() || data.standby_policy().is_some()
     })
 }

@@ -31,7 +31,7 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
         let object = ProblemObject::of(Kind::PersistentVolumeClaim, claim.meta());
         let (severity, state) =
             if full.below_percent <= 1 { (Severity::Critical, "full") } else { (Severity::Warning, "nearly full") };
-        let cause = format!("the claim is {state}: {}; delete files, or give it a larger size", shortage(full));
+        let cause = format!("the PVC is {state}: {}; delete files, or give it a larger size", shortage(full));
         let command = object.command("describe");
         let problem = Problem { severity, ..Problem::new(ProblemKind::ClaimNearlyFull, object, &cause, command) };
         report_unless(evaluation, is_lost, full.since, problem);

@@ -7,8 +7,12 @@ use super::Finding;
 use crate::{ProblemKind, ProblemObject, problem::minictl};
 
 pub(super) fn of_record(kind: Kind, meta: &ObjectMeta) -> Vec<Finding> {
-    let record = if KINDS.contains(&kind) { UpdateRecord::of(meta) } else { None };
-    let Some(record) = record else { return Vec::new() };
+    if !KINDS.contains(&kind) {
+        return Vec::new();
+    }
+
+    // An unreadable record is a problem of its own.
+    let Ok(Some(record)) = UpdateRecord::of(meta) else { return Vec::new() };
     let subject = ProblemObject::of(kind, meta);
     let mut findings = Vec::new();
 
@@ -38,6 +42,7 @@ pub(super) fn of_record(kind: Kind, meta: &ObjectMeta) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use minipod_api_types::image_updates::UpdateResult;
+    use minipod_proto::annotation_record::AnnotationRecord;
 
     use super::*;
 
@@ -45,7 +50,7 @@ mod tests {
     fn the_remedy_for_a_failed_update_is_a_complete_command() {
         let mut meta = ObjectMeta { name: "logs".into(), namespace: "shop".into(), ..ObjectMeta::default() };
         let result = UpdateResult { is_unresolved: true, ..UpdateResult::default() };
-        UpdateRecord { last_result: Some(result), ..UpdateRecord::default() }.store(&mut meta);
+        UpdateRecord { last_result: Some(result), ..UpdateRecord::default() }.write(&mut meta);
 
         assert_eq!(of_record(Kind::Sidecar, &meta)[0].problem.remedy, "run minictl rollout undo sidecar/logs -n shop");
     }

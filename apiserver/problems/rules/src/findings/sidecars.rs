@@ -23,8 +23,7 @@ pub(super) fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Find
         return Some(Finding { relation, ..finding });
     }
 
-    let obstacles =
-        [BlockerReason::NoRoom, BlockerReason::Delayed, BlockerReason::DisruptionBudget, BlockerReason::NodeTooOld];
+    let obstacles = [BlockerReason::NoRoom, BlockerReason::Delayed, BlockerReason::DisruptionBudget];
     let obstacles = obstacles.map(|reason| format!("{reason:?}"));
     let own = status.problems.iter().find(|problem| obstacles.contains(&problem.reason));
     let of_node = format!("{:?}", BlockerReason::NodeNotReady);

@@ -56,7 +56,9 @@ fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
     }
 
     let condition = |name: &str| deployment.status.conditions.iter().find(|condition| condition.r#type == name);
-    let Some(verdict) = ReleaseVerdict::of(stored.meta()).filter(|verdict| verdict.phase.has_failed()) else {
+    // An unreadable record is a problem of its own.
+    let Ok(verdict) = ReleaseVerdict::of(stored.meta()) else { return None };
+    let Some(verdict) = verdict.filter(|verdict| verdict.phase.has_failed()) else {
         let late = condition("Progressing").filter(|progress| progress.reason == "ProgressDeadlineExceeded")?;
         let finding =
             Finding::new(ProblemKind::ReleaseFailed, subject.clone(), &late.message, late.last_transition_time);
@@ -69,7 +71,7 @@ fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
         }
         ReleasePhase::GoingBack => "is rolling back to the last good revision",
         ReleasePhase::RolledBack => "has rolled back to the last good revision",
-        ReleasePhase::Held => "stays because its pods have claims",
+        ReleasePhase::Held => "stays because its pods have PVCs",
         ReleasePhase::Waiting => "the last good revision does not start either",
         _ => "has no good revision to roll back to",
     };

@@ -62,8 +62,8 @@ fn a_healthy_cluster_has_no_problem() {
 fn a_sleeping_workload_and_a_sidecar_are_named_at_once_and_not_beside_their_problems() {
     let sleeper = |kind: &str, state: &str| {
         format!(
-            "app {kind} x 1; put {kind} x {{metadata: {{annotations: {{minipod.dev/sleep-after: 1m, \
-             minipod.dev/enforced: 'true'}}}}}}; cond {kind} x Sleeping={state}; cond {kind} x CannotWake=True NoNode why"
+            "app {kind} x 1; put {kind} x {{metadata: {{annotations: {{minipod.dev/sleep-after: 1m}}}}}}; \
+             cond {kind} x Sleeping={state}; cond {kind} x CannotWake=True NoNode why"
         )
     };
 
@@ -114,10 +114,6 @@ impl ClusterView for CountingView<'_> {
 
     fn dependents(&self, uid: &str) -> Vec<SharedObject> {
         self.count(self.0.dependents(uid))
-    }
-
-    fn obeys_owners(&self, _: &str) -> bool {
-        true
     }
 }
 

@@ -94,6 +94,7 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
         RestoreIncomplete => Fixture::new([claim("", |data| data.awaits_restore = true)]),
         ImageLost => Fixture::new([image("", AVAILABLE, 900).to_object()]),
         ImageLacksCopies => Fixture::new([image("a", REDUNDANT, 900).to_object()]),
+        RecordUnreadable => Fixture::new([super::records::unreadable(saved)]),
         _ => return None,
     })
 }

@@ -67,7 +67,7 @@ fn a_schedule_that_creates_no_backups_is_reported() {
         ("destination: a, claims: [data]", "", ""),
         ("destination: b", "", "BackupBlocked*destination \"b\" does not exist"),
         ("destination: b", "phase: Failed, failures: 4, dueAt: @9000", "BackupBlocked"),
-        ("claims: [data, gone]", "", "claim \"gone\" does not exist"),
+        ("claims: [data, gone]", "", "PVC \"gone\" does not exist"),
         ("schedule: '', destination: b", "phase: Succeeded", ""),
         ("suspend: true", "lastBackupAt: @90000", ""),
         ("suspend: true", "lastBackupAt: @180000", "BackupSuspended*=> minictl backup resume a -n shop"),
@@ -117,7 +117,7 @@ fn a_failed_or_long_pending_operation_is_reported() {
     use Kind::{VolumeMove, VolumeRestore};
     for (kind, fields, age_s, want) in [
         (VolumeMove, "spec: {claim: data}", 100, ""),
-        (VolumeMove, "spec: {claim: data}", 600, "MoveStuck*the move of claim data still waits"),
+        (VolumeMove, "spec: {claim: data}", 600, "MoveStuck*the move of PVC data still waits"),
         (VolumeMove, "spec: {claim: data}", -9_000, ""),
         (VolumeMove, "status: {toNode: lost}", 900, ""),
         (VolumeMove, "spec: {promote: true}, status: {fromNode: lost}", 100, "critical PromotionStuck*waits: no API"),

@@ -2,10 +2,10 @@
 //! *standby copy* is its replica on a second node, and its *epoch* is the generation number of its data directory.
 
 use minipod_proto::{
-    volume_data::{DataRecord, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
     claims::{LOST, SELECTED_NODE},
     data_kinds::CareRecord,
     v1::{FullFileSystem, MicroTime, PersistentVolumeClaim},
+    volume_data::{DataRecord, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
 };
 
 use super::{
@@ -18,7 +18,7 @@ pub fn claim(node: &str, change: impl FnOnce(&mut DataRecord)) -> Object {
     let mut claim = PersistentVolumeClaim::default();
     (claim.meta_mut().namespace, claim.meta_mut().name) = ("shop".into(), "data".into());
     claim.meta_mut().annotations.extend((!node.is_empty()).then(|| (SELECTED_NODE.to_owned(), node.to_owned())));
-    claim.change_data(change);
+    claim.change_data(change).expect("a readable record");
     aged(claim.into(), 3_600)
 }
 
@@ -159,7 +159,7 @@ fn a_full_claim_or_disk_is_one_problem() {
     for (nodes, want) in [
         (vec![full("a", "shop/data", 10, 299)], ""),
         (vec![full("a", "shop/data", 10, 300)], "warning ClaimNearlyFull*free space has fallen below 10 %"),
-        (vec![full("a", "shop/data", 10, 900), full("b", "shop/data", 1, 900)], "critical*the claim is full"),
+        (vec![full("a", "shop/data", 10, 900), full("b", "shop/data", 1, 900)], "critical*the PVC is full"),
         (vec![full("lost", "shop/data", 1, 900)], ""),
         (vec![full("a", "shop/deleted", 1, 900)], ""),
         (vec![full("a", "", 15, 900)], "NodeDiskLow/Node//a: the disk with /data is nearly full"),

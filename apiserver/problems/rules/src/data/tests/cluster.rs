@@ -205,7 +205,7 @@ fn an_image_needs_two_copies_only_where_two_nodes_can_keep_them() {
     for (holders, lack, age_s, nodes, want) in [
         ("a b", "", 900, "a b", ""),
         ("a", REDUNDANT, 900, "a", ""),
-        ("a", REDUNDANT, 900, "a old", ""),
+        ("a", REDUNDANT, 900, "a agentless", ""),
         ("a", REDUNDANT, 900, "a cordoned", ""),
         ("a lost", REDUNDANT, 900, "a lost", ""),
         ("a", REDUNDANT, 899, "a b", ""),

@@ -2,8 +2,8 @@
 
 use minipod_cluster_images::{AVAILABLE, REDUNDANT};
 use minipod_proto::{
-    volume_data::{Policy, StandbyPolicy},
     data_kinds::CareRecord,
+    volume_data::{Policy, StandbyPolicy},
 };
 
 use super::{backups::destination, *};
@@ -36,7 +36,7 @@ fn a_first_evaluation_reports_a_failure_that_is_still_pending() {
         (claim("", false, 599), ""),
         (claim("", false, 600), "the standby copy is missing: the next copy is slow"),
         (claim("no second node", false, 1), "the standby copy is missing: no second node"),
-        (claim("", true, 1), "the claim waits for its restore"),
+        (claim("", true, 1), "the PVC waits for its restore"),
         (image("a b", ""), ""),
         (image("a b lost", ""), ""),
         (image("a lost", ""), "has too few copies: node lost has one, and is not ready"),

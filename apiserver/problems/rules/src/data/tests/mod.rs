@@ -7,12 +7,13 @@ mod claims;
 mod cluster;
 mod damage;
 mod early_reports;
+mod records;
 mod recovery;
 
 use minipod_clock::Timers;
 use minipod_decisions::fake::Objects;
 use minipod_proto::{
-    Kind, Resource, features, manifest, node_loss,
+    Kind, Resource, manifest, node_loss,
     v1::{Node, NodeWarnings, Object, Time},
 };
 
@@ -48,12 +49,12 @@ fn aged(mut object: Object, seconds: i64) -> Object {
     object
 }
 
-/// The node `lost` has been unreachable for an hour, `cordoned` is cordoned, and `old` runs an older agent.
+/// The node `lost` has been unreachable for an hour, `cordoned` is cordoned, and `agentless` has no agent.
 fn node(name: &str, warnings: NodeWarnings) -> Object {
     let mut node = Node::default();
     node.meta_mut().name = name.to_owned();
     node.spec_mut().unschedulable = name == "cordoned";
-    node.status_mut().declared_features.extend((name != "old").then(|| features::CLUSTER_IMAGES.to_owned()));
+    node.status_mut().levels = (name != "agentless").then(Default::default);
     node.status_mut().warnings = Some(Box::new(warnings));
     node.status_mut().set_condition("Ready", if name == "lost" { "Unknown" } else { "True" }, "", "", ago(3_600));
     if name == "lost" {
@@ -88,7 +89,11 @@ impl Fixture {
     }
 
     fn put(&mut self, object: Object) -> &mut Fixture {
-        self.objects.0.insert((object.kind_of().expect("a kind"), object.key()), object.into());
+        let kind = object.kind_of().expect("a kind");
+        for record in minipod_proto::RECORDS.iter().filter(|record| record.kind == kind) {
+            self.tracker.note_record(*record, &object.key(), object.meta());
+        }
+        self.objects.0.insert((kind, object.key()), object.into());
         self
     }
 

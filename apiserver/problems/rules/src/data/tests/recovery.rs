@@ -2,8 +2,8 @@
 
 use minipod_apiserver_recovery::Datastore;
 use minipod_proto::{
-    volume_data::LastBackup,
     data_kinds::{CareRecord, DestinationContents, IntactBackup, RepositoryContents},
+    volume_data::LastBackup,
 };
 
 use super::{
@@ -40,8 +40,7 @@ pub(super) fn backups_beside_data() -> Fixture {
 
 #[test]
 fn a_schedule_that_writes_to_the_machine_of_its_data_is_a_problem() {
-    let want =
-        "warning AppNotRecoverable/BackupPlan/shop/a*node a has both claim data*=> minictl backup status -n shop";
+    let want = "warning AppNotRecoverable/BackupPlan/shop/a*node a has both PVC data*=> minictl backup status -n shop";
     let mut fixture = backups_beside_data();
     fixture.lists(want);
 
@@ -50,7 +49,7 @@ fn a_schedule_that_writes_to_the_machine_of_its_data_is_a_problem() {
 }
 
 #[test]
-fn no_alert_comes_from_a_network_share_an_older_agent_or_a_lost_node() {
+fn no_alert_comes_from_a_network_share_an_unknown_file_system_or_a_lost_node() {
     for (node, file_system) in [("a", Some("nfs4")), ("a", None), ("lost", Some("ext4"))] {
         with_schedule_to(destination_on(node, file_system)).lists("").pass(3_600).lists("");
     }
