@@ -221,7 +221,7 @@ fn own_service_write(cache: &Cache, nodes: &GatewayNodes) -> Option<GatewayWrite
     let key = format!("{NAMESPACE}/{}", own_service::NAME);
     let stored = [Kind::Service, Kind::EndpointSlice].map(|kind| cache.get(kind, &key));
     let [service, slice] = stored.each_ref().map(|entry| entry.as_ref()?.object.as_document());
-    let next = own_service::next_write(service, slice, &nodes.gateways_for_service())?;
+    let next = own_service::next_write(service, slice, &nodes.gateways())?;
     Some(GatewayWrite::Own(next.kind_of()?, Box::new(next.into())))
 }
 

@@ -10,7 +10,7 @@ use minipod_apiserver_gateway_rules::{
     objects::{BackendService, BackendSlice},
     table::{ResolvedBackend, TableBuilder},
 };
-use minipod_controllers::network::slices_of;
+use minipod_apiserver_network_rules::services::slices_of;
 use minipod_proto::{Kind, v1::Object};
 use minipod_routing::{NAMESPACE, table::Row};
 

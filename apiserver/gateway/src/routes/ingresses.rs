@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use minipod_api_types::{ParsedContent, inactive};
+use minipod_api_types::ParsedContent;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_gateway_rules::{
     ingress::{self, Ingress},
@@ -75,9 +75,7 @@ impl Ingresses {
 
         if has_new_classes || old.as_ref().is_none_or(|old| !has_same_meaning(&old.entry.object, &entry.object)) {
             status.was_ours |= is_ours;
-            // An Ingress that an earlier version stored without effect must not block any path.
-            let missing =
-                class.as_ref().filter(|class| !self.class_names.contains(*class) && inactive::is_enforced(meta));
+            let missing = class.as_ref().filter(|class| !self.class_names.contains(*class));
             let read = || Ingress::new(meta, &content, &self.classes);
             builder.set_ingress(key, missing.map(|class| read().into_orphan(class)).or_else(|| is_ours.then(read)));
         }

@@ -36,14 +36,13 @@ use std::{
 
 use minipod_apiserver_cache::{ChangeListener, States};
 use minipod_apiserver_gateway_rules::table::GatewayTable;
+use minipod_apiserver_runtime::retry::{caught_up, retry};
 use minipod_apiserver_tunnels::routing::TableRevisions;
 use minipod_apiserver_write::{built_in_ingress_class, chain::WriteChain};
 use minipod_proto::{Kind, defaults};
 use state::{GatewayOutputs, GatewayState};
 use tokio::sync::watch;
 use writer::PendingWrites;
-
-use super::retry::retry;
 
 /// The minimum interval between two rounds, because each new table sends a message to every node.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(2);
@@ -55,7 +54,7 @@ pub async fn run(
     tables: watch::Sender<Option<Arc<GatewayTable>>>,
     revisions: Arc<TableRevisions>,
 ) {
-    super::retry::caught_up(&chain.registry).await;
+    caught_up(&chain.registry).await;
     let outputs = GatewayOutputs { tables, statuses: PendingWrites::default(), api_writes: PendingWrites::default() };
     tokio::join!(
         create_class(&chain),

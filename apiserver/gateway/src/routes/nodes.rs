@@ -9,7 +9,7 @@ use std::{
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_gateway_rules::{gateway_api::service::NodeGateway, settings::NodeChoice};
 use minipod_proto::{
-    Kind, features,
+    Kind,
     publishing::{self, Labels},
     v1::Node,
 };
@@ -34,7 +34,6 @@ struct NodeInfo {
     lacks_port: bool,
     /// The gateway's address in the node's pod CIDR, and whether the node is ready.
     gateway: Option<(Ipv4Addr, bool)>,
-    has_service_ports: bool,
 }
 
 /// The results that a node's change makes stale.
@@ -60,7 +59,7 @@ impl NodeInfo {
         let listens =
             is_chosen && node.is_ready() && status.gateway.as_ref().is_some_and(|gateway| !gateway.ports.is_empty());
         let listed = if listens { node.address("ExternalIP").or(node.address("InternalIP")) } else { None };
-        // Agents of all releases state a problem for a missing port, unless the API server gave that port to a Service.
+        // An agent states a problem for a missing port, unless the API server gave that port to a Service.
         let lacks_port =
             status.gateway.as_ref().is_some_and(|gateway| gateway.ports.len() == 1 && !gateway.problem.is_empty());
 
@@ -71,7 +70,6 @@ impl NodeInfo {
 
         let gateway = status.gateway.as_ref().and_then(|gateway| gateway.address.parse().ok());
         let gateway = gateway.filter(|address| is_chosen && is_own(address)).map(|address| (address, node.is_ready()));
-        let has_service_ports = node.declares(features::GATEWAY_SERVICE);
         NodeInfo {
             addresses: stated.chain(bridge).collect(),
             is_chosen,
@@ -79,7 +77,6 @@ impl NodeInfo {
             listed: listed.map(str::to_owned),
             lacks_port,
             gateway,
-            has_service_ports,
         }
     }
 }
@@ -129,11 +126,6 @@ impl GatewayNodes {
     pub fn gateways(&self) -> Vec<NodeGateway<'_>> {
         let reported = self.all.iter().filter_map(|(node, facts)| Some((node, facts.gateway?)));
         reported.map(|(node, (address, is_ready))| NodeGateway { node, address, is_ready }).collect()
-    }
-
-    /// The gateways that are new enough to be endpoints of the gateway's Service.
-    pub fn gateways_for_service(&self) -> Vec<NodeGateway<'_>> {
-        self.gateways().into_iter().filter(|gateway| self.all[gateway.node].has_service_ports).collect()
     }
 
     /// The addresses to publish in Ingress statuses: those at which only the gateway responds, on the nodes whose

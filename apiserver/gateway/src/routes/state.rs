@@ -26,9 +26,9 @@ use minipod_apiserver_gateway_rules::{
     sites::ReferencedObjects,
     table::{GatewayPlacement, GatewayTable, TableBuilder, TableUpdate},
 };
+use minipod_apiserver_network_rules::{address_pool, services::service_of};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_clock::Timers;
-use minipod_controllers::{address_pool, network::service_of};
 use minipod_decisions::{exposure, service_ranges::additional_ranges};
 use minipod_proto::{Kind, publishing::publishes_only_requested, v1::Time};
 use minipod_routing::{

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds::Subresource;
+use minipod_apiserver_runtime::retry::retry;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -20,8 +21,6 @@ use minipod_routing::{
     gateway_api::{ApiKind, GROUP, Source},
 };
 use serde_json::{Value as Json, json};
-
-use crate::tasks::retry::retry;
 
 /// The name under which the API servers own fields in `managedFields`.
 pub(super) const MANAGER: &str = "minipod-gateway";

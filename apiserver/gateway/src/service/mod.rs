@@ -1,6 +1,5 @@
-//! The `Gateway` and `Traffic` gRPC services: route explanations, access logs and request counts of the built-in proxy
-//! that serves Ingresses and Gateways. [`minipod_apiserver_gateway_rules::explain`] builds the explanations for `minictl
-//! why`.
+//! The `Gateway` gRPC service: route explanations, access logs and request counts.
+//! [`minipod_apiserver_gateway_rules::explain`] builds the explanations for `minictl why`.
 
 mod access_log;
 mod nodes;
@@ -24,7 +23,7 @@ use minipod_proto::{
     Kind,
     v1::{
         AccessLogRequest, AccessLogResponse, ExplainRouteRequest, RouteExplanation, TrafficReport, TrafficRequest,
-        gateway_server::Gateway, traffic_server::Traffic,
+        gateway_server::Gateway,
     },
 };
 use minipod_routing::gateway_api::{ApiKind, GROUP, Source};
@@ -32,8 +31,7 @@ use tonic::{Request, Response, Status};
 
 use self::traffic::ClusterTraffic;
 
-/// The `Gateway` and `Traffic` gRPC services.
-#[derive(Clone)]
+/// The `Gateway` gRPC service.
 pub struct GatewayApi {
     /// The write chain, which admits, validates and stores writes.
     pub chain: Arc<WriteChain>,
@@ -81,12 +79,7 @@ grpc_service! {
     impl Gateway for GatewayApi {
         fn explain(ExplainRouteRequest) -> RouteExplanation;
         fn access_log(AccessLogRequest) -> AccessLogResponse;
-    }
-}
-
-grpc_service! {
-    impl Traffic for GatewayApi {
-        fn history(TrafficRequest) -> TrafficReport;
+        fn traffic(TrafficRequest) -> TrafficReport;
     }
 }
 
@@ -138,7 +131,7 @@ impl GatewayApi {
         result.await.map_err(|error| Status::internal(error.to_string()))
     }
 
-    async fn history(&self, request: Request<TrafficRequest>) -> Result<Response<TrafficReport>, Status> {
+    async fn traffic(&self, request: Request<TrafficRequest>) -> Result<Response<TrafficReport>, Status> {
         let user = Caller::of(&request).user;
         let request = request.into_inner();
         let kind = request.kind.as_str();

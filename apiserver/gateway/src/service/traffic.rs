@@ -56,8 +56,7 @@ impl ClusterTraffic {
 
         let mut responses = stream::iter(queries).buffer_unordered(NODES_AT_ONCE);
         while let Some((node, response)) = responses.next().await {
-            let too_old = || "its gateway keeps no history: upgrade the agent".to_owned();
-            match response.and_then(|json| serde_json::from_slice(&json).map_err(|_| too_old())) {
+            match response.and_then(|json| parse_report(&json)) {
                 Ok(report) => traffic.include(report, sources),
                 Err(error) => drop(traffic.node_errors.insert(node, error)),
             }
@@ -98,7 +97,7 @@ impl ClusterTraffic {
         steps
     }
 
-    /// The response to `Traffic.History`, with the busiest routes first.
+    /// The response to `Gateway.Traffic`, with the busiest routes first.
     pub fn into_report(self) -> TrafficReport {
         let mut all = Vec::from_iter(self.minutes);
         all.sort_by_cached_key(|(_, minutes)| {
@@ -111,6 +110,10 @@ impl ClusterTraffic {
         });
         TrafficReport { routes: routes.collect(), node_errors: self.node_errors }
     }
+}
+
+fn parse_report(json: &[u8]) -> Result<GatewayTraffic, String> {
+    serde_json::from_slice(json).map_err(|_| "its response is not a traffic report".to_owned())
 }
 
 fn to_message(counts: &RequestCounts) -> TrafficMinute {

@@ -23,10 +23,10 @@ use std::{
 use futures_util::future::join_all;
 use minipod_apiserver_cache::{ChangeListener, States};
 use minipod_apiserver_certificates::{CertificateStep, HostLimit, retire};
-use minipod_apiserver_volumes::runner::LeaderElection;
 use minipod_apiserver_gateway_rules::hosts;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::SharedPki;
+use minipod_apiserver_runtime::LeaderElection;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_proto::Kind;
