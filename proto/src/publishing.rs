@@ -31,6 +31,9 @@ pub const POLICY_LABEL: &str = "minipod.dev/publish";
 pub const POLICY_ALL: &str = "all";
 /// The node publishes only the Services that select it or name one of its addresses.
 pub const POLICY_REQUESTED: &str = "requested";
+/// The node closes even its `hostPort`s. No administrator can set this value: the API server sends it to the nodes while
+/// the cluster is closed after a restore.
+pub const POLICY_CLOSED: &str = "closed";
 
 /// The cluster level from which published ports obey the host firewall, and restrictions hold at all of them.
 pub const CLOSED_LEVEL: i32 = 2;

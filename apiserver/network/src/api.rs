@@ -1,33 +1,45 @@
-//! The `Encryption` gRPC service: reads and sets the rollout stage of WireGuard encryption between nodes.
+//! The `Network` gRPC service. It reads and sets the stage of WireGuard encryption between the nodes, and lists the
+//! [open ports](crate::open_ports).
 
 use std::sync::Arc;
 
+use minipod_apiserver_auth::Caller;
 use minipod_apiserver_nodes::encryption_stage;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
-    ClusterEncryption, EncryptionStage, GetEncryptionStageRequest, SetEncryptionStageRequest,
-    encryption_server::Encryption,
+    ClusterEncryption, EncryptionStage, GetEncryptionStageRequest, ListOpenPortsRequest, OpenPortList,
+    SetEncryptionStageRequest, network_server::Network,
 };
 use tonic::{Request, Response, Status};
 
-/// The `Encryption` gRPC service.
-pub struct EncryptionApi(pub Arc<Registry>);
+use crate::open_ports::OpenPorts;
+
+/// The `Network` gRPC service.
+pub struct NetworkApi {
+    pub registry: Arc<Registry>,
+    pub open_ports: OpenPorts,
+}
 
 grpc_service! {
-    impl Encryption for EncryptionApi {
-        fn get_stage(GetEncryptionStageRequest) -> ClusterEncryption;
-        fn set_stage(SetEncryptionStageRequest) -> ClusterEncryption;
+    impl Network for NetworkApi {
+        fn get_encryption_stage(GetEncryptionStageRequest) -> ClusterEncryption;
+        fn set_encryption_stage(SetEncryptionStageRequest) -> ClusterEncryption;
+        fn list_open_ports(ListOpenPortsRequest) -> OpenPortList;
     }
 }
 
-impl EncryptionApi {
-    async fn get_stage(&self, _: Request<GetEncryptionStageRequest>) -> Result<Response<ClusterEncryption>, Status> {
-        Ok(Response::new(ClusterEncryption { stage: encryption_stage::read(&self.0.storage).await?.stage.into() }))
+impl NetworkApi {
+    async fn get_encryption_stage(
+        &self,
+        _: Request<GetEncryptionStageRequest>,
+    ) -> Result<Response<ClusterEncryption>, Status> {
+        let stage = encryption_stage::read(&self.registry.storage).await?.stage;
+        Ok(Response::new(ClusterEncryption { stage: stage.into() }))
     }
 
-    async fn set_stage(
+    async fn set_encryption_stage(
         &self,
         request: Request<SetEncryptionStageRequest>,
     ) -> Result<Response<ClusterEncryption>, Status> {
@@ -36,7 +48,12 @@ impl EncryptionApi {
             let problem = format!("found {}: want 1 (Off), 2 (Prepared), 3 (Sending) or 4 (On)", request.stage);
             return Err(ApiError::invalid_field("stage", problem).into());
         }
-        encryption_stage::set(&self.0, request).await?;
+        encryption_stage::set(&self.registry, request).await?;
         Ok(Response::new(ClusterEncryption { stage: request.stage }))
+    }
+
+    async fn list_open_ports(&self, request: Request<ListOpenPortsRequest>) -> Result<Response<OpenPortList>, Status> {
+        let user = Caller::of(&request).user;
+        Ok(Response::new(self.open_ports.list(&user, request.into_inner()).await?))
     }
 }

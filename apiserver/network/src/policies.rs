@@ -8,8 +8,8 @@ use std::{
 
 use minipod_apiserver_cache::{ChangeListener, States, entry::CachedObject};
 use minipod_apiserver_nodes::policies::{PolicyTable, PolicyTables};
+use minipod_apiserver_runtime::{Runtime, retry::caught_up};
 use minipod_apiserver_write::registry::Registry;
-use minipod_component_base::shutdown::Shutdown;
 use minipod_decisions::policies::{Resolver, address_of, address_of_gateway};
 use minipod_proto::{Kind, sleep_ignore::Ignored};
 use tokio::sync::watch;
@@ -18,20 +18,21 @@ use tokio::sync::watch;
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts the task that keeps the table up to date.
-pub fn start(registry: Arc<Registry>, shutdown: &Shutdown) -> PolicyTables {
+pub fn start(runtime: &Runtime) -> PolicyTables {
+    let registry = Arc::clone(&runtime.registry);
     let change_listener = registry.cache.follow(|kind, has_policies| match kind {
         Kind::NetworkPolicy | Kind::Deployment | Kind::StatefulSet => true,
         Kind::Pod | Kind::Node | Kind::Namespace => has_policies,
         _ => false,
     });
     let (sender, table) = watch::channel(PolicyTable::default());
-    super::spawn(run(registry, Arc::clone(&change_listener), sender), shutdown);
+    runtime.spawn(run(registry, Arc::clone(&change_listener), sender));
     PolicyTables { table, change_listener }
 }
 
 async fn run(registry: Arc<Registry>, change_listener: Arc<ChangeListener>, table: watch::Sender<PolicyTable>) {
     let cache = &*registry.cache;
-    super::retry::caught_up(&registry).await;
+    caught_up(&registry).await;
     let mut resolver = Resolver::default();
     loop {
         let (changes, policy_changes) = change_listener.next_with_policy_changes().await;

@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_apiserver_nodes::{RouteTable, peers, vip_owners::VipOwners, virtual_ips::VirtualIpLists};
+use minipod_apiserver_runtime::retry::caught_up;
 use minipod_apiserver_write::registry::Registry;
 use minipod_decisions::exposure;
 use minipod_proto::{
@@ -21,7 +22,7 @@ const UPDATE_INTERVAL_PER_NODE: Duration = Duration::from_micros(200);
 
 /// Keeps the table up to date. It sends nothing before the cache has caught up with the datastore.
 pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watch::Sender<Option<Arc<RouteTable>>>) {
-    super::retry::caught_up(&registry).await;
+    caught_up(&registry).await;
     let cache = &registry.cache;
     let change_listener = cache.follow(|kind, _| kind == Kind::Node);
     let mut known_stage = None;

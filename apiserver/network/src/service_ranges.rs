@@ -8,13 +8,13 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use minipod_api_types::Service;
+use minipod_apiserver_runtime::{
+    Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue, writes::write_unless_changed,
+};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_decisions::service_ranges::{self, RangeStep};
 use minipod_proto::Kind;
-
-use super::writes::write_unless_changed;
-use crate::controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 
 /// Reconciles all ServiceCIDRs in a single task, because one can take over another's Services.
 pub(crate) struct ServiceRangeController {
@@ -82,16 +82,16 @@ impl Controller for ServiceRangeController {
 
 #[cfg(test)]
 mod tests {
+    use minipod_apiserver_runtime::{
+        QueueMetrics, runner,
+        test_chain::{TestChain, until},
+    };
     use minipod_apiserver_write::request::{Operation, WriteRequest};
     use minipod_component_base::metrics::Registry as Metrics;
     use minipod_identity::User;
     use minipod_proto::{manifest, v1::Object};
 
     use super::*;
-    use crate::{
-        controller_manager::{QueueMetrics, runner},
-        test_chain::{TestChain, until},
-    };
 
     #[tokio::test(flavor = "multi_thread")]
     async fn services_get_addresses_of_an_additional_range_until_it_is_deleted() {

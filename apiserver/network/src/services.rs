@@ -10,16 +10,17 @@ use std::{
 use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
 use minipod_apiserver_members::Members;
+use minipod_apiserver_network_rules::{services, short_names};
 use minipod_apiserver_nodes::network::{RuleTable, ServiceRows};
+use minipod_apiserver_runtime::retry::caught_up;
 use minipod_apiserver_tunnels::routing::TableRevisions;
 use minipod_apiserver_write::registry::Registry;
-use minipod_controllers::{network, short_names};
 use minipod_decisions::exposure;
 use minipod_proto::{
     Kind,
     cluster_ip_sources::{self, AllowedSources},
     ipv6_egress::{self, Ipv6Egress},
-    publishing::{self, POLICY_LABEL},
+    publishing::{self, POLICY_CLOSED, POLICY_LABEL},
     v1::{ClusterIpSources, Node, ReservedAddresses, ServiceRoute},
 };
 use tokio::sync::watch;
@@ -39,7 +40,7 @@ pub async fn run(
     revisions: Arc<TableRevisions>,
 ) {
     let cache = &*registry.cache;
-    super::retry::caught_up(&registry).await;
+    caught_up(&registry).await;
     let mut range = registry.settings.until(|_| true).await.services;
     let change_listener = cache.follow(|kind, has_policies| match kind {
         Kind::Service | Kind::EndpointSlice | Kind::Namespace | Kind::ConfigMap | Kind::Node | Kind::NetworkPolicy => {
@@ -103,7 +104,7 @@ fn allowed_sources(cache: &Cache) -> ClusterIpSources {
     ClusterIpSources { ranges: allowed.ranges.iter().map(ToString::to_string).collect() }
 }
 
-/// An invalid value, which an earlier release may have stored, counts as the default.
+/// An invalid value counts as the default.
 fn ipv6_setting(cache: &Cache) -> Ipv6Egress {
     let namespace = cache.get(Kind::Namespace, ipv6_egress::NAMESPACE);
     namespace.and_then(|namespace| Ipv6Egress::of(namespace.object.peek().meta()).ok()).unwrap_or_default()
@@ -149,7 +150,7 @@ impl Services {
                 Kind::Node => has_new_rows |= self.follow_node(&last.key, [before.as_deref(), after.as_deref()]),
                 Kind::Service => drop(stale.insert(last.key.clone())),
                 Kind::EndpointSlice => {
-                    stale.extend(before.iter().chain(after).filter_map(|slice| network::service_of(&slice.object)));
+                    stale.extend(before.iter().chain(after).filter_map(|slice| services::service_of(&slice.object)));
                 }
                 Kind::NetworkPolicy => {
                     for policy in before.iter().chain(after) {
@@ -172,9 +173,9 @@ impl Services {
         }
 
         for key in stale {
-            let mut route = network::route(&key, &network::slices_of(&key, cache), cache);
+            let mut route = services::route(&key, &services::slices_of(&key, cache), cache);
             if self.is_closed_after_restore {
-                route = route.map(network::unpublished);
+                route = route.map(services::unpublished);
             }
 
             let old = self.exposed.remove(&key);
@@ -195,11 +196,10 @@ impl Services {
         self.addresses.change(Kind::Node, name, &own_addresses(old), &own_addresses(new));
 
         let mut labels = new.map(publishing::labels);
-        // A value that no administrator can set closes all of the node's `hostPort`s.
         if self.is_closed_after_restore
             && let Some(labels) = &mut labels
         {
-            labels.insert(POLICY_LABEL.to_owned(), "closed".to_owned());
+            labels.insert(POLICY_LABEL.to_owned(), POLICY_CLOSED.to_owned());
         }
         self.rows.set_node(name, labels)
     }

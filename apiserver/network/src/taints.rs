@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_runtime::{Controller, ObjectChange, TaskOutcome, TaskQueue, writes::write_unless_changed};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_diagnosis::network::{NetworkDiagnosis, TAINT_VALUE, is_cut_off_taint, reports_failure};
@@ -12,9 +13,6 @@ use minipod_proto::{
     encryption::NETWORK_UNAVAILABLE_TAINT,
     v1::{Node, Taint, Time},
 };
-
-use super::writes::write_unless_changed;
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// The reports by and about a node are outdated for this long after it has become ready.
 const SETTLE_MS: i64 = 15_000;

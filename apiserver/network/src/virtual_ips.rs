@@ -10,15 +10,18 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
+use minipod_apiserver_network_rules::address_pool;
 use minipod_apiserver_nodes::{
     vip_site::{self, SiteConflict},
     virtual_ips::VirtualIpList,
 };
 use minipod_apiserver_pki::{Pki, SharedPki};
+use minipod_apiserver_runtime::{
+    Controller, ObjectChange, Runtime, TaskOutcome, TaskQueue, retry::caught_up, writes::write_unless_changed,
+};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, registry::UpdateDecision};
 use minipod_component_base::lock;
-use minipod_controllers::address_pool;
 use minipod_decisions::{exposure, service_ranges::additional_cluster_ips};
 use minipod_proto::{
     Kind, Resource, publishing,
@@ -27,9 +30,6 @@ use minipod_proto::{
 use minipod_routing::pool::{self, Pool};
 use ring::hmac;
 use tokio::{sync::watch, time::Instant};
-
-use super::writes::write_unless_changed;
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Changes within this window are batched into one run, which reads all LoadBalancers and nodes.
 const DEBOUNCE: Duration = Duration::from_millis(100);
@@ -92,7 +92,7 @@ impl Controller for VirtualIpController {
         let registry = &self.chain.registry;
         let pki = self.pki.wait().await;
         if self.lists.borrow().is_none() {
-            super::retry::caught_up(registry).await;
+            caught_up(registry).await;
         }
 
         let cache = &*registry.cache;
@@ -140,15 +140,16 @@ impl Controller for VirtualIpController {
 }
 
 impl VirtualIpController {
-    pub fn new(
-        chain: Arc<WriteChain>,
-        pki: SharedPki,
-        api_port: u16,
-        lists: watch::Sender<Option<VirtualIpList>>,
-        node_grace: Duration,
-    ) -> Self {
-        let conflict_duration = (node_grace * CONFLICT_GRACE_PERIODS).max(MIN_CONFLICT_DURATION);
-        Self { chain, pki, api_port, lists, reported: Mutex::default(), conflict_duration, conflict: Mutex::default() }
+    pub fn new(runtime: &Runtime, api_port: u16, lists: watch::Sender<Option<VirtualIpList>>) -> Self {
+        Self {
+            chain: Arc::clone(&runtime.chain),
+            pki: runtime.pki.clone(),
+            api_port,
+            lists,
+            reported: Mutex::default(),
+            conflict_duration: (runtime.node_grace * CONFLICT_GRACE_PERIODS).max(MIN_CONFLICT_DURATION),
+            conflict: Mutex::default(),
+        }
     }
 
     fn send(&self, list: VirtualIpList) {

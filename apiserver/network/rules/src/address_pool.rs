@@ -8,17 +8,13 @@ use std::{
     net::Ipv4Addr,
 };
 
-use minipod_api_types::{Service, TypedObject};
+use minipod_api_types::{ClusterView, Service, TypedObject};
+use minipod_decisions::exposure::{self, ExposedAt, Exposure, OLDER_SERVICES, Port};
 use minipod_proto::{
     Resource,
     v1::{ConfigMap, Time},
 };
 use minipod_routing::pool::{MAX_ADDRESSES, Pool, SINCE};
-
-use crate::{
-    ClusterView,
-    exposure::{self, ExposedAt, Exposure, OLDER_SERVICES, Port},
-};
 
 /// A Service created up to this long before the pool still counts as newer than the pool, because both may come from
 /// the same manifest.
@@ -26,8 +22,8 @@ const SLACK_S: i64 = 5;
 /// The maximum number of Services that share one address.
 const MAX_SHARERS: usize = 16;
 /// An annotation on the ConfigMap. When it is `off`, the gateway (minipod's built-in ingress proxy) does not serve on
-/// LoadBalancer addresses. New pools get that value. Pools created by an earlier version do not, because DNS records
-/// may rely on the gateway there.
+/// LoadBalancer addresses. New pools get that value. A pool in use never does, because DNS records may rely on
+/// the gateway there.
 const GATEWAY_SWITCH: &str = "minipod.dev/gateway-at-pool";
 
 /// The addresses on which the gateway must not serve.
@@ -172,16 +168,15 @@ fn allocate<'a>(
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::Kind;
-
-    use minipod_proto::v1::Object;
+    use minipod_api_types::SharedObject;
+    use minipod_decisions::fake::Objects;
+    use minipod_proto::{Kind, v1::Object};
     use serde_json::json;
 
     use super::*;
-    use crate::{SharedObject, fake::Objects};
 
     /// Each Service is a name with any of `=loadBalancerIP`, `@status`, `:port`, `+sharing key` and `~namespace`. An
-    /// address is given by its last octet. The oldest Service comes first. `old` predates the pool and the upgrade.
+    /// address is given by its last octet. The oldest Service comes first. `old` predates the pool.
     fn cluster(services: &str) -> Objects {
         const MARKS: [char; 5] = ['=', '@', ':', '+', '~'];
         let mut objects = Objects::default();
@@ -189,11 +184,7 @@ mod tests {
             let part = |mark| words.split_once(mark).and_then(|(_, rest)| rest.split(MARKS).next());
             let ip = |mark| part(mark).map_or(String::new(), |last| format!("192.0.2.{last}"));
             let name = words.split(MARKS).next().expect("a name");
-            let mut annotations = json!({"metallb.io/allow-shared-ip": part('+').unwrap_or_default()});
-            if name != "old" {
-                annotations[minipod_api_types::inactive::ENFORCED] = "true".into();
-            }
-
+            let annotations = json!({"metallb.io/allow-shared-ip": part('+').unwrap_or_default()});
             let port: u16 = part(':').map_or(80, |port| port.parse().expect("a port"));
             let json = json!({
                 "kind": "Service",
@@ -284,7 +275,6 @@ mod tests {
             ("a+k b+k", "1:n/a 2:n/b"),
             ("a+k b+j:53 c:54", "1:n/a 2:n/b 3:n/c"),
             ("a+k b+k:53=3", "3:n/a,n/b"),
-            ("a+k=1 old+k:53=1", "1:n/old"),
             ("a+k=1 b+k:53=1~m", "1:n/a"),
             ("a=2 b:53=2~m c:54=2~x", "2:n/a,m/b"),
             ("a:22=8 b:22=8~m c:22=8~m d:443=8~m", "8:m/b"),

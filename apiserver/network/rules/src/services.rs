@@ -3,9 +3,10 @@
 use std::{collections::BTreeMap, mem::take};
 
 use minipod_api_types::{
-    AddressType, Endpoint, EndpointHints, EndpointSlice, IpMode, Service, ServicePort, ServiceType, SessionAffinity,
-    TrafficPolicy, service_traffic,
+    AddressType, ClusterView, Endpoint, EndpointHints, EndpointSlice, IpMode, Service, ServicePort, ServiceType,
+    SessionAffinity, SharedObject, TrafficPolicy, service_traffic,
 };
+use minipod_decisions::exposure::{self, ExposedAt, Exposure};
 use minipod_proto::{
     Kind,
     network_names::{ALL_PORTS, ALSO_AT_LOOPBACK, PROJECT_LABEL},
@@ -18,12 +19,10 @@ use minipod_proto::{
     },
 };
 
-use crate::{
-    ClusterView, SharedObject,
-    endpoints::SERVICE_NAME,
-    exposure::{self, ExposedAt, Exposure},
-    short_names,
-};
+use crate::short_names;
+
+/// The label of an EndpointSlice that names its Service.
+pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 type HintedEndpoint = (service_route::Endpoint, EndpointHints);
 
@@ -50,7 +49,6 @@ pub fn slices_of(key: &str, view: &dyn ClusterView) -> Vec<SharedObject> {
 pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Option<ServiceRoute> {
     let service = view.get_typed::<Service>(key)?;
     let spec = &service.spec;
-    let is_enforced = service_traffic::has_traffic_marker(service.meta());
     let wake_timeout_s = slices.iter().filter_map(|slice| sleep::wake_timeout_of(slice.meta())).max();
 
     // A headless Service's endpoints are used only for DNS.
@@ -77,13 +75,14 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
     let is_enabled = |key: &str| service.meta().annotations.get(key).is_some_and(|value| value == "true");
     let has_selector = service.parsed().pod_selector().is_some();
     let forwards_all_ports = is_enabled(ALL_PORTS) && has_selector && !spec.is_headless();
+    let is_proxied = !spec.is_headless() && spec.r#type != ServiceType::ExternalName;
     let is_stopped = has_docker_names && endpoints.is_empty() && short_names::is_stopped(key, view);
     let mut route = ServiceRoute {
         key: key.to_owned(),
         cluster_ip: spec.cluster_ip.clone(),
         external_name: spec.external_name.clone(),
         is_sticky: spec.session_affinity == SessionAffinity::ClientIP,
-        sticky_seconds: service_traffic::own_affinity_s(spec).filter(|_| is_enforced).unwrap_or(0),
+        sticky_seconds: service_traffic::own_affinity_s(spec).unwrap_or(0),
         is_internal_local: spec.internal_traffic_policy == TrafficPolicy::Local,
         is_external_local: spec.external_traffic_policy == TrafficPolicy::Local,
         ports: spec.ports.iter().map(routed_port).collect(),
@@ -91,11 +90,11 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
         by_zone: preferences(&endpoints, |hints| hints.for_zones.iter().map(|zone| zone.name.as_str()).collect()),
         endpoints: endpoints.into_iter().map(|(endpoint, _)| endpoint).collect(),
         wake_timeout_seconds: wake_timeout_s.unwrap_or(0),
-        health_check_node_port: if is_enforced { number(spec.health_check_node_port) } else { 0 },
+        health_check_node_port: number(spec.health_check_node_port),
         withdraws_deleted_pods: spec.is_headless()
             && has_selector
             && (overrides_publishing || !spec.publish_not_ready_addresses),
-        is_of_other_proxy: service_traffic::other_proxy(service.meta()).is_some(),
+        is_of_other_proxy: is_proxied && service_traffic::other_proxy(service.meta()).is_some(),
         forwards_all_ports,
         is_stopped,
         is_also_at_loopback: is_enabled(ALSO_AT_LOOPBACK),
@@ -105,8 +104,8 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
 
     let exposure = Exposure::in_cluster(service.object(), spec, view);
     let exposure = if exposure.places.is_empty() { exposure } else { exposure.with_pool(&exposure::pool(view)) };
-    let balancer = balancer(&service, &exposure, exposure::is_balancer_on(view), is_enforced);
-    let ranges = is_enforced.then(|| service_traffic::source_ranges(service.meta(), service.parsed())).flatten();
+    let balancer = balancer(&service, &exposure, exposure::is_balancer_on(view));
+    let ranges = service_traffic::source_ranges(service.meta(), service.parsed());
     expose(&exposure, balancer, ranges, &mut route);
     if exposure.is_restricted() {
         restrict(&exposure, &mut route);
@@ -132,7 +131,7 @@ pub fn unpublished(mut route: ServiceRoute) -> ServiceRoute {
     }
 }
 
-/// Moves the ports that all nodes would open into [`RestrictedPorts`], which only nodes that obey the restriction read.
+/// Moves the ports that all nodes would open into [`RestrictedPorts`].
 fn restrict(exposure: &Exposure, route: &mut ServiceRoute) {
     let is_limited_balancer = route.limited_balancer.as_mut().is_some_and(|limited| take(&mut limited.is_on_nodes));
     let ports = RestrictedPorts {
@@ -246,10 +245,10 @@ fn preferences(endpoints: &[HintedEndpoint], places_of: fn(&EndpointHints) -> Ve
 }
 
 /// The addresses at which nodes serve a LoadBalancer, without its source ranges.
-fn balancer(service: &Service, exposure: &Exposure, is_balancer_on: bool, is_enforced: bool) -> LimitedBalancer {
+fn balancer(service: &Service, exposure: &Exposure, is_balancer_on: bool) -> LimitedBalancer {
     let mut balancer = LimitedBalancer::default();
     if !is_balancer_on {
-        balancer.addresses = assigned_addresses(service, is_enforced);
+        balancer.addresses = assigned_addresses(service);
     } else if let Some(address) = exposure.virtual_ip {
         balancer.moving_address = address.to_string();
         balancer.addresses.push(address.to_string());
@@ -290,11 +289,8 @@ fn expose(exposure: &Exposure, mut balancer: LimitedBalancer, ranges: Option<Vec
 }
 
 /// The addresses that another controller has assigned to a LoadBalancer, and whose traffic it leaves to the nodes.
-/// Empty while `spec.loadBalancerSourceRanges` is set but not enforced, because nodes would accept all clients.
-fn assigned_addresses(service: &Service, is_enforced: bool) -> Vec<String> {
-    let sources = &service.spec.load_balancer_source_ranges;
-    let is_open = sources.is_empty() || sources.iter().any(|range| range == "0.0.0.0/0");
-    if !(is_open || is_enforced) || service.spec.r#type != ServiceType::LoadBalancer {
+fn assigned_addresses(service: &Service) -> Vec<String> {
+    if service.spec.r#type != ServiceType::LoadBalancer {
         return Vec::new();
     }
     let ingress = service.status.load_balancer.ingress.iter();
@@ -304,12 +300,10 @@ fn assigned_addresses(service: &Service, is_enforced: bool) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use minipod_decisions::fake::Objects;
     use minipod_proto::{manifest, v1::Object};
 
     use super::*;
-    use crate::fake::Objects;
-
-    const MARK: &str = "minipod.dev/enforced-traffic: 'true'";
 
     fn object(kind: Kind, yaml: &str) -> SharedObject {
         let mut json = manifest::parse_value(yaml).expect(yaml);
@@ -333,26 +327,21 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_knows_no_source_ranges_gets_no_address_of_a_limited_balancer() {
+    fn a_balancer_with_source_ranges_has_no_open_address() {
         let field = "loadBalancerSourceRanges: [' 192.0.2.0/24', wrong]";
         let annotation = "service.beta.kubernetes.io/load-balancer-source-ranges: '10.0.0.0/8, 10.0.0.0/+8'";
-        let both = format!("{MARK}, {annotation}");
 
         // The annotations, the source ranges field, the load balancer setting, the unrestricted addresses, and the
         // restricted addresses with their ranges.
         for (annotations, field, switch, open, limited) in [
             ("", "", "on", "nodes", ""),
-            ("", field, "on", "nodes", ""),
-            (annotation, "", "on", "nodes", ""),
-            ("minipod.dev/enforced: 'true'", field, "on", "nodes", ""),
-            (MARK, field, "on", "", "nodes for 192.0.2.0/24"),
-            (&both, "", "on", "", "nodes for 10.0.0.0/8"),
-            (&both, field, "on", "", "nodes for 192.0.2.0/24"),
-            (&both, "loadBalancerSourceRanges: [0.0.0.0/0]", "on", "nodes", ""),
-            (MARK, "loadBalancerSourceRanges: 192.0.2.0/24", "on", "", "nodes for "),
-            ("", field, "off", "", ""),
-            (annotation, "", "off", "203.0.113.1", ""),
-            (MARK, field, "off", "", "203.0.113.1 for 192.0.2.0/24"),
+            ("", field, "on", "", "nodes for 192.0.2.0/24"),
+            (annotation, "", "on", "", "nodes for 10.0.0.0/8"),
+            (annotation, field, "on", "", "nodes for 192.0.2.0/24"),
+            (annotation, "loadBalancerSourceRanges: [0.0.0.0/0]", "on", "nodes", ""),
+            ("", "loadBalancerSourceRanges: 192.0.2.0/24", "on", "", "nodes for "),
+            ("", "", "off", "203.0.113.1", ""),
+            ("", field, "off", "", "203.0.113.1 for 192.0.2.0/24"),
         ] {
             let meta = format!("annotations: {{{annotations}}}");
             let route = route_of(&meta, &format!("type: LoadBalancer, {field}"), switch, &[]);
@@ -366,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_knows_no_restrictions_gets_no_port_of_a_restricted_service() {
+    fn a_restricted_service_has_no_open_port() {
         let open = "type: LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: 31000";
         let limited = format!("{open}, loadBalancerSourceRanges: [192.0.2.0/24]");
         for spec in [open, &limited] {
@@ -376,7 +365,7 @@ mod tests {
                 ("minipod.dev/publish-at: 127.0.0.1", Some(("", "127.0.0.1"))),
                 ("minipod.dev/publish-at: localhost", None),
             ] {
-                let route = route_of(&format!("annotations: {{{MARK}, {annotation}}}"), spec, "on", &[]);
+                let route = route_of(&format!("annotations: {{{annotation}}}"), spec, "on", &[]);
                 assert!(!route.is_load_balancer && route.health_check_node_port == 0, "{annotation}");
                 assert!(route.limited_balancer.is_none_or(|balancer| !balancer.is_on_nodes), "{annotation}");
 
@@ -397,13 +386,16 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_service_opens_no_health_port_and_keeps_its_rules() {
-        let spec = "type: LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: 31000";
+    fn only_a_service_with_a_cluster_ip_can_belong_to_another_proxy() {
         for label in ["service-proxy-name", "headless"] {
-            for (mark, want) in [("", (0, false)), (MARK, (31_000, true))] {
-                let meta = format!("labels: {{service.kubernetes.io/{label}: ''}}, annotations: {{{mark}}}");
-                let route = route_of(&meta, spec, "on", &[]);
-                assert_eq!((route.health_check_node_port, route.is_of_other_proxy), want);
+            for (spec, want) in
+                [("clusterIP: 10.43.0.9", true), ("clusterIP: None", false), ("type: ExternalName", false)]
+            {
+                let meta = format!("namespace: n, name: s, labels: {{service.kubernetes.io/{label}: ''}}");
+                let service = object(Kind::Service, &format!("{{metadata: {{{meta}}}, spec: {{{spec}}}}}"));
+                let view = Objects([((Kind::Service, service.key()), service)].into());
+
+                assert_eq!(route("n/s", &[], &view).expect("a route").is_of_other_proxy, want, "{label} {spec}");
             }
         }
     }
@@ -411,16 +403,11 @@ mod tests {
     #[test]
     fn a_slice_with_the_headless_label_serves_only_a_headless_service() {
         let label = "service.kubernetes.io/headless: ''";
-        for (ip, labels, mark, want) in [
-            ("10.43.0.9", label, MARK, 0),
-            ("10.43.0.9", label, "", 1),
-            ("10.43.0.9", "", MARK, 1),
-            ("None", label, MARK, 1),
-        ] {
+        for (ip, labels, want) in [("10.43.0.9", label, 0), ("10.43.0.9", "", 1), ("None", label, 1)] {
             let service =
                 object(Kind::Service, &format!("{{metadata: {{namespace: n, name: s}}, spec: {{clusterIP: {ip}}}}}"));
             let view = Objects([((Kind::Service, service.key()), service)].into());
-            let meta = format!("name: s, labels: {{{labels}}}, annotations: {{{mark}}}");
+            let meta = format!("name: s, labels: {{{labels}}}");
             let slice = format!("{{metadata: {{{meta}}}, addressType: IPv4, endpoints: [{{addresses: [10.42.0.9]}}]}}");
             let found = route("n/s", &[object(Kind::EndpointSlice, &slice)], &view).expect("a route");
             assert_eq!(found.endpoints.len(), want, "{ip} {meta}");
@@ -429,17 +416,16 @@ mod tests {
 
     #[test]
     fn nodes_get_only_a_timeout_of_affinity_that_a_client_has_chosen() {
-        for (mark, affinity, seconds, want) in [
-            (MARK, "ClientIP", 60, (true, 60)),
-            ("", "ClientIP", 60, (true, 0)),
-            (MARK, "ClientIP", 10_800, (true, 0)),
-            (MARK, "ClientIP", 86_401, (true, 0)),
-            (MARK, "None", 60, (false, 0)),
+        for (affinity, seconds, want) in [
+            ("ClientIP", 60, (true, 60)),
+            ("ClientIP", 10_800, (true, 0)),
+            ("ClientIP", 86_401, (true, 0)),
+            ("None", 60, (false, 0)),
         ] {
             let config = format!("sessionAffinityConfig: {{clientIP: {{timeoutSeconds: {seconds}}}}}");
             let spec = format!("sessionAffinity: {affinity}, {config}");
-            let route = route_of(&format!("annotations: {{{mark}}}"), &spec, "on", &[]);
-            assert_eq!((route.is_sticky, route.sticky_seconds), want, "{mark} {spec}");
+            let route = route_of("", &spec, "on", &[]);
+            assert_eq!((route.is_sticky, route.sticky_seconds), want, "{spec}");
         }
     }
 

@@ -3,18 +3,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_api_types::Deployment;
+use minipod_api_types::{ClusterView, Deployment};
 use minipod_decisions::shared_networks::{self, NetworkId, SharedNetwork};
 use minipod_proto::{
     Kind,
+    annotation_record::AnnotationRecord,
     network_names::SHORT_NAMES,
     v1::{
         ObjectMeta,
         service_route::{PodGroup, ShortNames},
     },
 };
+use serde::{Deserialize, Serialize};
 
-use crate::ClusterView;
+/// A Service's short names, by the label of the pods that know them. `minictl compose` writes it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct NamesByLabel(BTreeMap<String, Vec<String>>);
+
+impl AnnotationRecord for NamesByLabel {
+    const KEY: &'static str = SHORT_NAMES;
+}
 
 /// Whether a Service gives a Compose service its names.
 #[must_use]
@@ -22,10 +30,9 @@ pub fn has_short_names(service: &ObjectMeta) -> bool {
     service.annotations.contains_key(SHORT_NAMES)
 }
 
-/// The short names of a Service. A malformed annotation gives it none.
+/// The short names of a Service. An unreadable record gives it none, and the rest of the Service keeps working.
 pub(crate) fn of_service(service: &ObjectMeta, view: &dyn ClusterView) -> Vec<ShortNames> {
-    let Some(text) = service.annotations.get(SHORT_NAMES) else { return Vec::new() };
-    let by_label: BTreeMap<String, Vec<String>> = serde_json::from_str(text).unwrap_or_default();
+    let Ok(Some(NamesByLabel(by_label))) = NamesByLabel::read(service) else { return Vec::new() };
     let networks = networks_of(&service.namespace, view);
 
     let mut all = Vec::new();
@@ -82,10 +89,12 @@ pub fn concerned_by(policy: &ObjectMeta, view: &dyn ClusterView) -> Vec<String> 
 
 #[cfg(test)]
 mod tests {
+    use minipod_api_types::SharedObject;
+    use minipod_decisions::fake::Objects;
     use minipod_proto::{manifest, v1::Object};
 
     use super::*;
-    use crate::{SharedObject, fake::Objects, network};
+    use crate::services;
 
     const NAMES: &str = r#"compose.minipod.dev/names: '{"net=true": ["Web"]}'"#;
     const SHARES: &str = "compose.minipod.dev/shares-network: proxy, compose.minipod.dev/shared-with";
@@ -161,7 +170,7 @@ mod tests {
         ] {
             let view = view_of([service("n", annotations, &format!("clusterIP: {address}"))]);
             let slice = format!("{{metadata: {{name: s}}, addressType: IPv4, endpoints: [{}]}}", endpoints.join(","));
-            let route = network::route("n/web", &[object(Kind::EndpointSlice, &slice)], &view).expect("a route");
+            let route = services::route("n/web", &[object(Kind::EndpointSlice, &slice)], &view).expect("a route");
 
             let found: Vec<&str> = route.endpoints.iter().map(|endpoint| endpoint.ip.as_str()).collect();
             assert_eq!(found.join(" "), want, "{address} {endpoints:?}");

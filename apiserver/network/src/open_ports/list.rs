@@ -208,14 +208,8 @@ fn external_row(opening: &Opening, address: IpAddr) -> OpenPort {
 }
 
 fn warnings(nodes: &[&Node]) -> Vec<String> {
-    let lacks_addresses = |node: &Node| !node.declares(minipod_proto::features::RESTRICTED_PUBLISHING);
     let absent = names(nodes, is_absent);
-    let old = names(nodes, lacks_addresses);
-
-    let mut warnings = Vec::new();
-    warnings.extend(absent.map(|names| format!("these nodes are unreachable, so their ports may differ: {names}")));
-    warnings.extend(old.map(|names| format!("these nodes' agents are too old to report all their addresses: {names}")));
-    warnings
+    Vec::from_iter(absent.map(|names| format!("these nodes are unreachable, so their ports may differ: {names}")))
 }
 
 /// The names of the nodes that match, as in `a, b and 3 more`. `None` if there are none.

@@ -1,5 +1,5 @@
-//! The `OpenPorts` gRPC service: lists the ports that the cluster opens on its machines. The list is computed from the
-//! objects and the nodes' reports; no node is contacted.
+//! Lists the ports that the cluster opens on its machines. The list is computed from the objects and the nodes'
+//! reports; no node is contacted.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -28,23 +28,20 @@ use std::{
 };
 
 use minipod_api_types::{ClusterView, SharedObject};
-use minipod_apiserver_auth::{Caller, permissions::Permission};
+use minipod_apiserver_auth::permissions::Permission;
 use minipod_apiserver_cache::{Cache, ObservedReplica};
 use minipod_apiserver_members::{Members, joining::MemberAdmission};
 use minipod_apiserver_nodes::encryption_stage;
 use minipod_apiserver_problem_rules::data::AccessChange;
-use minipod_apiserver_tunnels::{
-    servers::{others_running, without_publishing},
-    sessions::Identity,
-};
+use minipod_apiserver_tunnels::{servers::others_running, sessions::Identity};
 use minipod_apiserver_write::{chain::WriteChain, editors, registry::Registry};
-use minipod_component_base::grpc_service;
+use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
     publishing::{POLICY_LABEL, POLICY_REQUESTED, needs_requested_policy},
-    v1::{JoinPreview, JoiningMachine, ListOpenPortsRequest, Node, OpenPortList, Pod, open_ports_server::OpenPorts},
+    v1::{JoinPreview, JoiningMachine, ListOpenPortsRequest, Node, OpenPortList, Pod},
 };
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use self::{
     daemons::ServerAddresses, list::ClusterPorts, opening::Opening, preview::NewMachine, services::ServicePorts,
@@ -56,8 +53,8 @@ const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const CLOSED_AFTER_RESTORE: &str =
     "the cluster is closed after a restore, and this list shows what is open after `minictl store reopen`";
 
-/// The `OpenPorts` gRPC service.
-pub struct OpenPortsApi {
+/// Answers `Network.ListOpenPorts`.
+pub(crate) struct OpenPorts {
     /// The cluster's objects and roles.
     pub chain: Arc<WriteChain>,
     /// The identity of this API server.
@@ -66,18 +63,10 @@ pub struct OpenPortsApi {
     pub members: Members,
 }
 
-grpc_service! {
-    impl OpenPorts for OpenPortsApi {
-        fn list(ListOpenPortsRequest) -> OpenPortList;
-    }
-}
+impl OpenPorts {
+    pub async fn list(&self, user: &User, request: ListOpenPortsRequest) -> Result<OpenPortList, Status> {
+        let shows_pod_names = self.chain.access.check(user, &[Permission::new("list", "", "pods")]).is_ok();
 
-impl OpenPortsApi {
-    async fn list(&self, request: Request<ListOpenPortsRequest>) -> Result<Response<OpenPortList>, Status> {
-        let user = Caller::of(&request).user;
-        let shows_pod_names = self.chain.access.check(&user, &[Permission::new("list", "", "pods")]).is_ok();
-
-        let request = request.into_inner();
         let cache = Arc::clone(&self.chain.registry.cache);
         cache.wait_until_loaded().await?;
         if !request.node.is_empty() && !cache.has(Kind::Node, &request.node) {
@@ -102,7 +91,7 @@ impl OpenPortsApi {
         if self.chain.registry.cache.is_closed_after_restore() {
             list.warnings.push(CLOSED_AFTER_RESTORE.to_owned());
         }
-        Ok(Response::new(list))
+        Ok(list)
     }
 
     fn servers(&self) -> Vec<ServerAddresses> {
@@ -130,7 +119,7 @@ pub fn changes_of_finish(registry: &Registry) -> BTreeSet<AccessChange> {
         changes.insert(level_changes::of_namespace(&namespace, refusal));
     }
 
-    let has_agents = cache.all(Kind::Node).iter().any(|entry| entry.object.as_node().is_some_and(Node::can_encrypt));
+    let has_agents = cache.all(Kind::Node).iter().any(|entry| entry.object.as_node().is_some_and(Node::has_agent));
     if has_agents && cache.is_unencrypted_without_consent() {
         changes.insert(level_changes::of_encryption());
     }
@@ -187,7 +176,10 @@ fn add_pod(by_node: &mut BTreeMap<String, Vec<Opening>>, pod: &Pod, shows_name: 
 }
 
 /// What a machine would open as a node. The caller has checked its join token.
-pub(crate) async fn join_preview(
+///
+/// # Errors
+/// When the datastore is unavailable.
+pub async fn join_preview(
     registry: &Registry,
     joining: JoiningMachine,
     has_api_server: bool,
@@ -204,11 +196,6 @@ pub(crate) async fn join_preview(
         labels.extend(stored.object.meta().labels.clone());
     }
 
-    let no_restriction_reason = match without_publishing(&cache).first() {
-        Some(old) => format!("the API server at {old} is too old for that"),
-        None => String::new(),
-    };
-
     let machine = NewMachine {
         name,
         labels,
@@ -217,7 +204,7 @@ pub(crate) async fn join_preview(
         stage: encryption_stage::read(&registry.storage).await?.stage,
     };
     let ports = run_blocking(move || preview::ports(&machine, &*cache)).await?;
-    Ok(JoinPreview { ports, no_restriction_reason })
+    Ok(JoinPreview { ports })
 }
 
 /// The work grows with the cluster, so it must not hold up other requests.

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use minipod_api_types::ClusterView;
 use minipod_decisions::exposure;
 use minipod_proto::{
-    Kind, Resource, encryption, features,
+    Kind, Resource, encryption,
     publishing::{self, Labels, MAX_MACHINE_ADDRESSES},
     scheduling::node_matches,
     templates,
@@ -78,7 +78,7 @@ fn expected_node(machine: &NewMachine, view: &dyn ClusterView) -> Node {
 
     let has_wireguard = !matches!(machine.stage, EncryptionStage::Off | EncryptionStage::Unspecified);
     let status = node.status_mut();
-    status.declared_features = vec![features::RESTRICTED_PUBLISHING.to_owned()];
+    status.levels.get_or_insert_default();
     status.network = Some(Box::new(NodeNetwork {
         stage: machine.stage.into(),
         port: encryption::DEFAULT_PORT.into(),

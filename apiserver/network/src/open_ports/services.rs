@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use minipod_api_types::{ClusterView, Service};
-use minipod_controllers::network;
+use minipod_apiserver_network_rules::services::route;
 use minipod_decisions::exposure::Exposure;
 use minipod_proto::{
     Kind,
@@ -54,7 +54,7 @@ impl ServicePorts {
                 continue;
             }
 
-            let Some(route) = network::route(&key, &[], view) else { continue };
+            let Some(route) = route(&key, &[], view) else { continue };
             if route.cluster_ip.parse::<IpAddr>().is_err() || route.is_of_other_proxy {
                 continue;
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minipod_decisions::fake::Objects;
 use minipod_proto::{
-    features, manifest,
+    manifest,
     v1::{
         DaemonEndpoint, EncryptionStage, Node, NodeAddress, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses,
         NodeNetwork, Object, OpenPort, RefusedPort, open_port::Scope,
@@ -15,7 +15,6 @@ use prost::Message;
 use super::*;
 
 const BALANCER: &str = "type: LoadBalancer, ports: [{port: 80}]";
-const MARKER: &str = "minipod.dev/enforced-traffic: 'true'";
 
 fn object(kind: Kind, yaml: &str) -> Object {
     let mut json = manifest::parse_value(yaml).expect(yaml);
@@ -37,14 +36,14 @@ fn pool(data: &str) -> Object {
     object(Kind::ConfigMap, &format!("{{metadata: {{namespace: {namespace}, name: {name}}}, data: {{{data}}}}}"))
 }
 
-/// An encrypting node with a current agent. Its first address is the InternalIP.
+/// An encrypting node. Its first address is the InternalIP.
 fn node(name: &str, addresses: &str) -> Node {
     let addresses: Vec<String> = addresses.split(' ').map(str::to_owned).collect();
     let mut node = Node::default();
     node.meta_mut().name = name.to_owned();
 
     let status = node.status_mut();
-    status.declared_features = vec![features::RESTRICTED_PUBLISHING.to_owned()];
+    status.levels.get_or_insert_default();
     status.addresses = vec![NodeAddress { r#type: "InternalIP".into(), address: addresses[0].clone() }];
     status.network = Some(Box::new(NodeNetwork {
         stage: EncryptionStage::On.into(),
@@ -92,13 +91,11 @@ fn rows(cluster: &ClusterPorts<'_>) -> Vec<String> {
 
 #[test]
 fn a_service_is_listed_where_it_is_published() {
-    let mut old = labelled(node("old", "192.168.1.9"), "minipod.dev/publish", "requested");
-    old.status_mut().declared_features.clear();
     let closed = labelled(node("closed", "203.0.113.2"), "minipod.dev/publish", "requested");
-    let nodes = [node("home", "192.168.1.5 100.64.0.5"), node("open", "203.0.113.1 2001:db8::1"), closed, old];
+    let nodes = [node("home", "192.168.1.5 100.64.0.5"), node("open", "203.0.113.1 2001:db8::1"), closed];
 
     for (annotations, want) in [
-        ("", "open 203.0.113.1, home 100.64.0.5, home 192.168.1.5, old 192.168.1.9"),
+        ("", "open 203.0.113.1, home 100.64.0.5, home 192.168.1.5"),
         ("minipod.dev/publish-on: '*'", "closed 203.0.113.2, open 203.0.113.1, home 100.64.0.5, home 192.168.1.5"),
         ("minipod.dev/publish-on: minipod.dev/public=false", "home 100.64.0.5, home 192.168.1.5"),
         ("minipod.dev/publish-at: 100.64.0.5", "home 100.64.0.5"),
@@ -113,7 +110,7 @@ fn a_service_is_listed_where_it_is_published() {
             let found: Vec<String> = found.map(|row| format!("{} {}", row.node, row.address)).collect();
             assert_eq!(found.join(", "), want, "{via} with {annotations}");
         }
-        assert_eq!(list.warnings, ["these nodes' agents are too old to report all their addresses: old"]);
+        assert!(list.warnings.is_empty(), "{:?}", list.warnings);
     }
 }
 
@@ -123,8 +120,8 @@ fn each_way_to_expose_a_service_has_its_row() {
     let local = "type: LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: 31000, ports: [{port: 80}]";
     let limited = "type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], externalIPs: [198.51.100.7], \
                    ports: [{port: 53, protocol: UDP, nodePort: 30053}]";
-    let at_address = format!("{MARKER}, minipod.dev/publish-at: 10.0.0.1");
-    let other_proxy = "{metadata: {namespace: n, name: a, annotations: {minipod.dev/enforced-traffic: 'true'}, labels: \
+    let at_address = "minipod.dev/publish-at: 10.0.0.1";
+    let other_proxy = "{metadata: {namespace: n, name: a, labels: \
                        {service.kubernetes.io/service-proxy-name: x}}, spec: {clusterIP: 10.43.0.9, externalIPs: \
                        [10.0.0.1], ports: [{port: 80}]}}";
 
@@ -133,16 +130,16 @@ fn each_way_to_expose_a_service_has_its_row() {
         (service("a", 2020, "", "type: LoadBalancer, loadBalancerClass: other, ports: [{port: 80}]"), vec![]),
         (object(Kind::Service, other_proxy), vec![]),
         (
-            service("a", 2020, MARKER, local),
+            service("a", 2020, "", local),
             vec!["h 10.0.0.1 TCP/80 LoadBalancer n/a", "h 10.0.0.1 TCP/31000 HealthCheck n/a +"],
         ),
-        (service("a", 2020, &at_address, local), vec!["h 10.0.0.1 TCP/80 LoadBalancer n/a"]),
+        (service("a", 2020, at_address, local), vec!["h 10.0.0.1 TCP/80 LoadBalancer n/a"]),
         (
             service("a", 2020, "minipod.dev/publish-on: a=b", "externalIPs: [10.0.0.1], ports: [{port: 80}]"),
             vec!["h 10.0.0.1 TCP/80 ExternalIP n/a"],
         ),
         (
-            service("a", 2020, MARKER, limited),
+            service("a", 2020, "", limited),
             vec![
                 "198.51.100.7 UDP/53 ExternalIP n/a",
                 "h 10.0.0.1 UDP/53 LoadBalancer n/a for 10.0.0.0/8",
@@ -406,7 +403,7 @@ fn an_upgrade_names_each_port_and_address_that_it_will_change() {
     let limited = "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24], externalTrafficPolicy: Local";
     let services = [
         service("db", 2020, "", "type: NodePort, ports: [{port: 1, nodePort: 30001}]"),
-        service("vpn", 2021, MARKER, &format!("{limited}, ports: [{{port: 2, nodePort: 30002, protocol: UDP}}]")),
+        service("vpn", 2021, "", &format!("{limited}, ports: [{{port: 2, nodePort: 30002, protocol: UDP}}]")),
         service("inner", 2022, "", "ports: [{port: 3}]"),
     ];
     let commands = |nodes: &[Node]| {
