@@ -1,5 +1,4 @@
-//! The gRPC services `ClusterImages`, which loads images into the cluster without a registry, and `ImageBlobs`, from
-//! which nodes fetch them.
+//! Loads images into the cluster without a registry, and serves their blobs to nodes with the `ImageBlobs` gRPC service.
 
 use std::sync::Arc;
 
@@ -8,52 +7,40 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use minipod_apiserver_image_replicas::{ImageLoad, ImageReplicas};
-use minipod_apiserver_write::chain::WriteChain;
+use minipod_apiserver_runtime::grpc::first_message;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
     BlobLossAnswer, BlobLossReport, ClusterImageLoadNews, ClusterImageLoadRequest, ImageChunk, ReadBlobRequest,
     cluster_image_load_news::{News, Wanted},
     cluster_image_load_request::Message,
-    cluster_images_server::ClusterImages,
     image_blobs_server::ImageBlobs,
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::{decode::first_message, image_usage::visibility};
+use crate::{service::ImagesApi, usage::visibility};
 
-/// The gRPC services ClusterImages and ImageBlobs.
-#[derive(Clone)]
-pub struct ClusterImagesApi {
-    /// The image replicas on the nodes.
+/// The `ImageBlobs` gRPC service.
+pub struct ImageBlobsApi {
     pub replicas: ImageReplicas,
-    /// The write pipeline (admission, validation and storage), which creates the ClusterImages.
-    pub chain: Arc<WriteChain>,
 }
 
-type LoadStream = BoxStream<'static, Result<ClusterImageLoadNews, Status>>;
+pub(crate) type LoadIntoClusterStream = BoxStream<'static, Result<ClusterImageLoadNews, Status>>;
 type ReadStream = BoxStream<'static, Result<ImageChunk, Status>>;
 
 grpc_service! {
-    impl ClusterImages for ClusterImagesApi {
-        type LoadStream;
-        fn load(Streaming<ClusterImageLoadRequest>) -> LoadStream = load_archive;
-    }
-}
-
-grpc_service! {
-    impl ImageBlobs for ClusterImagesApi {
+    impl ImageBlobs for ImageBlobsApi {
         type ReadStream;
         fn read(ReadBlobRequest) -> ReadStream = read_blob;
         fn report_loss(BlobLossReport) -> BlobLossAnswer = check_node;
     }
 }
 
-impl ClusterImagesApi {
+impl ImagesApi {
     /// The response stream drives the work, so the load is cancelled when the client disconnects.
-    async fn load_archive(
+    pub(crate) async fn load_into_cluster(
         &self,
         request: Request<Streaming<ClusterImageLoadRequest>>,
-    ) -> Result<Response<LoadStream>, Status> {
+    ) -> Result<Response<LoadIntoClusterStream>, Status> {
         let may_list = visibility(&self.chain.access, &request);
         let mut inbound = request.into_inner();
         let Some(Message::Start(start)) = first_message(&mut inbound).await.message else {
@@ -70,7 +57,9 @@ impl ClusterImagesApi {
         let all = stream::iter([Ok(wanted)]).chain(summary);
         Ok(Response::new(all.map_ok(|news| ClusterImageLoadNews { news: Some(news) }).boxed()))
     }
+}
 
+impl ImageBlobsApi {
     /// Only the blobs of ClusterImages can be read. So a node cannot obtain a private layer that another node pulled
     /// with a Secret.
     async fn read_blob(&self, request: Request<ReadBlobRequest>) -> Result<Response<ReadStream>, Status> {

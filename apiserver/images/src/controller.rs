@@ -4,13 +4,11 @@
 use std::sync::Arc;
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_volumes::runner::LeaderElection;
 use minipod_apiserver_image_replicas::ImageReconciler;
+use minipod_apiserver_runtime::{Controller, Leader, LeaderElection, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::cluster_images::{HolderState, OLD_VERSION_GRACE};
 use minipod_proto::Kind;
-
-use crate::controller_manager::{Controller, Leader, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 
 /// Each copy operation puts load on the disks and the network of two nodes.
 const COPIES_AT_ONCE: usize = 2;

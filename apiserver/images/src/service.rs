@@ -5,29 +5,31 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use minipod_apiserver_auth::AccessControl;
 use minipod_apiserver_image_replicas::ImageReplicas;
+use minipod_apiserver_runtime::grpc::first_message;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::streams::{OUTPUT_QUEUE_CAPACITY, pump_data};
-use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};
-use minipod_apiserver_write::registry::Registry;
+use minipod_apiserver_tunnels::{NodeCall, Tunnel, Tunnels, frame};
+use minipod_apiserver_write::{chain::WriteChain, registry::Registry};
 use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
     error_reason::{self, ErrorReason},
     images,
     v1::{
-        ImageChunk, ImageInfo, ImageListRequest, ImageListResponse, ImageListSummary, ImageLoadRequest, ImageLoadStart,
-        ImageLoadSummary, ImagePruneRequest, ImagePullNews, ImagePullRequest, ImageRemoveRequest, ImageSaveRequest,
-        KeptImage, TunnelEnd, image_list_summary, image_load_request, image_load_summary, image_pull_news::News,
-        images_server, open_stream::Request as RequestKind, tunnel_frame::Frame,
+        ClusterImageLoadRequest, ImageChunk, ImageConfigRequest, ImageConfigResponse, ImageInfo, ImageListRequest,
+        ImageListResponse, ImageListSummary, ImageLoadRequest, ImageLoadStart, ImageLoadSummary, ImagePruneRequest,
+        ImagePullNews, ImagePullRequest, ImageRemoveRequest, ImageSaveRequest, ImageUsersRequest, ImageUsersResponse,
+        KeptImage, RemoveUnusedTagsRequest, RemoveUnusedTagsResponse, ResolveTagRequest, ResolvedTag, TunnelEnd,
+        image_list_summary, image_load_request, image_load_summary, image_pull_news::News, images_server,
+        open_stream::Request as RequestKind, tunnel_frame::Frame,
     },
 };
 use tokio::{sync::mpsc, time::error::Elapsed};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::decode::first_message;
+use crate::cluster_images::LoadIntoClusterStream;
 
 /// Timeout for a node to unpack an image: up to 128 GiB, at about 100 MB/s. If the node is down, its connection breaks
 /// much earlier.
@@ -38,10 +40,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The `Images` gRPC service.
-#[derive(Clone)]
 pub struct ImagesApi {
-    /// Decides which users of an image a caller may see.
-    pub access: Arc<AccessControl>,
+    /// Creates the ClusterImages, and decides which users of an image a caller may see.
+    pub chain: Arc<WriteChain>,
     /// The cluster's objects.
     pub registry: Arc<Registry>,
     /// The tunnels to the node agents.
@@ -125,21 +126,18 @@ impl ImagesApi {
     }
 
     pub(crate) async fn list_on(&self, nodes: Vec<String>) -> ImageListSummary {
-        self.request_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await
+        self.request_all(nodes, &ImageListRequest::default(), LIST_TIMEOUT).await
     }
 
     /// Sends a request about images to several nodes concurrently.
     pub(crate) async fn request_all(
         &self,
         nodes: Vec<String>,
-        node_request: &RequestKind,
+        node_request: &(impl NodeCall<Response = ImageListResponse> + Clone),
         time_limit: Duration,
     ) -> ImageListSummary {
         let lists = nodes.into_iter().map(|node| async {
-            let ask = async { read_list(&mut self.tunnels.open(&node, node_request.clone(), "").await?).await };
-            let listed = tokio::time::timeout(time_limit, ask).await.unwrap_or_else(|_| {
-                Err(Status::deadline_exceeded(format!("no response within {} s", time_limit.as_secs())))
-            });
+            let listed = self.tunnels.call(&node, node_request.clone(), time_limit).await;
             let image_in_use = match listed.as_ref().err().and_then(ErrorReason::of) {
                 Some(ErrorReason::ImageInUse { image }) => image,
                 _ => String::new(),
@@ -160,12 +158,18 @@ grpc_service! {
     impl images_server::Images for ImagesApi {
         type SaveStream;
         type PullStream;
+        type LoadIntoClusterStream;
         fn load(Streaming<ImageLoadRequest>) -> ImageLoadSummary;
         fn list(ImageListRequest) -> ImageListSummary;
         fn prune(ImagePruneRequest) -> ImageListSummary;
         fn remove(ImageRemoveRequest) -> ImageListSummary;
         fn save(ImageSaveRequest) -> SaveStream;
         fn pull(ImagePullRequest) -> PullStream;
+        fn load_into_cluster(Streaming<ClusterImageLoadRequest>) -> LoadIntoClusterStream;
+        fn list_users(ImageUsersRequest) -> ImageUsersResponse;
+        fn remove_unused_tags(RemoveUnusedTagsRequest) -> RemoveUnusedTagsResponse;
+        fn resolve_tag(ResolveTagRequest) -> ResolvedTag;
+        fn get_config(ImageConfigRequest) -> ImageConfigResponse;
     }
 }
 
@@ -228,26 +232,21 @@ impl ImagesApi {
 
     async fn save(&self, request: Request<ImageSaveRequest>) -> Result<Response<SaveStream>, Status> {
         let request = request.into_inner();
-        let (image, several) = match (request.image, request.images) {
-            // A single image goes into the field `image`, which all agent versions support.
-            (image, several) if several.is_empty() => (image, several),
-            (image, mut several) if image.is_empty() && several.len() == 1 => (several.remove(0), Vec::new()),
-            (image, several) => {
-                (String::new(), [image].into_iter().filter(|name| !name.is_empty()).chain(several).collect())
-            }
-        };
-        if several.iter().any(String::is_empty) || (image.is_empty() && several.is_empty()) {
+        let mut references = request.images;
+        if !request.image.is_empty() {
+            references.insert(0, request.image);
+        }
+        if references.is_empty() || references.iter().any(String::is_empty) {
             return Err(ApiError::invalid_field("image", "empty; say which to save").into());
         }
 
-        let mut refused = if several.is_empty() {
-            Status::not_found(format!("no ready node has image {image:?}"))
-        } else {
-            Status::not_found(format!("no ready node has all of these images: {}", several.join(", ")))
+        let mut refused = match &references[..] {
+            [image] => Status::not_found(format!("no ready node has image {image:?}")),
+            _ => Status::not_found(format!("no ready node has all of these images: {}", references.join(", "))),
         };
 
-        let references = if several.is_empty() { vec![image.clone()] } else { several.clone() };
-        let node_request = RequestKind::ImageSave(ImageSaveRequest { nodes: Vec::new(), image, images: several });
+        let node_request =
+            RequestKind::ImageSave(ImageSaveRequest { images: references.clone(), ..Default::default() });
         let mut nodes = self.ready_nodes(&request.nodes)?;
         if request.nodes.is_empty() {
             nodes = self.without_name_conflicts(nodes, &references).await?;
@@ -399,16 +398,10 @@ fn ended_early(node: &str) -> Status {
 }
 
 async fn read_response(tunnel: &mut Tunnel) -> Result<Vec<ImageInfo>, Status> {
-    Ok(read_list(tunnel).await?.images)
-}
-
-async fn read_list(tunnel: &mut Tunnel) -> Result<ImageListResponse, Status> {
     loop {
         match tunnel.next().await? {
-            Some(Frame::Images(list)) => return Ok(list),
-            Some(Frame::ImageLoaded(loaded)) => {
-                return Ok(ImageListResponse { images: loaded.images, kept: Vec::new() });
-            }
+            Some(Frame::Images(list)) => return Ok(list.images),
+            Some(Frame::ImageLoaded(loaded)) => return Ok(loaded.images),
             Some(_) => {}
             None => return Err(ended_early(&tunnel.node)),
         }

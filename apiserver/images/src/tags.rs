@@ -1,48 +1,24 @@
-//! The `ImageTags` and `ImageConfigs` gRPC services, for `minictl compose`: they have a node find the digest behind a
-//! tag, or read what an image declares.
+//! The calls of the `Images` gRPC service that `minictl compose` makes: they have a node find the digest behind a tag, or
+//! read what an image declares.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use minipod_api_types::{ClusterView, ServiceAccount};
 use minipod_apiserver_nodes::image_queries;
-use minipod_apiserver_tunnels::Tunnels;
-use minipod_apiserver_write::registry::Registry;
-use minipod_component_base::grpc_service;
 use minipod_decisions::node_queries::{NodeQueryError, NodeQueryErrorKind, NodeResponse, WantedImage};
 use minipod_proto::accounts::DEFAULT_ACCOUNT;
 use minipod_proto::image_pins::ImagePin;
-use minipod_proto::v1::image_configs_server::ImageConfigs;
-use minipod_proto::v1::image_tags_server::ImageTags;
 use minipod_proto::v1::{ImageConfigRequest, ImageConfigResponse, Node, ResolveTagRequest, ResolvedTag};
 use minipod_proto::{Kind, Resource, images, names};
 use tonic::{Request, Response, Status};
+
+use crate::service::ImagesApi;
 
 /// How many nodes may fail before the call does. A single node may lack credentials or a route to the registry.
 const MAX_FAILED_NODES: usize = 3;
 /// A repository's name has at most 255 bytes, and a tag 128.
 const MAX_IMAGE_BYTES: usize = 512;
-
-/// The `ImageTags` and `ImageConfigs` gRPC services.
-pub struct ImageTagsApi {
-    /// The cluster's objects.
-    pub registry: Arc<Registry>,
-    /// The tunnels to the node agents.
-    pub tunnels: Arc<Tunnels>,
-}
-
-grpc_service! {
-    impl ImageTags for ImageTagsApi {
-        fn resolve(ResolveTagRequest) -> ResolvedTag;
-    }
-}
-
-grpc_service! {
-    impl ImageConfigs for ImageTagsApi {
-        fn get(ImageConfigRequest) -> ImageConfigResponse;
-    }
-}
 
 /// The fields that both requests have.
 struct ImageQuestion {
@@ -54,8 +30,11 @@ struct ImageQuestion {
     digest: String,
 }
 
-impl ImageTagsApi {
-    async fn resolve(&self, request: Request<ResolveTagRequest>) -> Result<Response<ResolvedTag>, Status> {
+impl ImagesApi {
+    pub(crate) async fn resolve_tag(
+        &self,
+        request: Request<ResolveTagRequest>,
+    ) -> Result<Response<ResolvedTag>, Status> {
         let ResolveTagRequest { namespace, image, pull_policy, node_selector } = request.into_inner();
         let question = ImageQuestion { namespace, image, pull_policy, node_selector, digest: String::new() };
         let (nodes, wanted) = self.prepare(question, &["Always", "Never"]).await?;
@@ -71,10 +50,13 @@ impl ImageTagsApi {
             }
         }
 
-        Err(failures.into_status("resolve a tag"))
+        Err(failures.into_status())
     }
 
-    async fn get(&self, request: Request<ImageConfigRequest>) -> Result<Response<ImageConfigResponse>, Status> {
+    pub(crate) async fn get_config(
+        &self,
+        request: Request<ImageConfigRequest>,
+    ) -> Result<Response<ImageConfigResponse>, Status> {
         let ImageConfigRequest { namespace, image, pull_policy, node_selector, pin } = request.into_inner();
         let digest = pin.as_ref().map(|pin| pin.digest.clone()).unwrap_or_default();
         let question = ImageQuestion { namespace, image, pull_policy, node_selector, digest };
@@ -90,7 +72,7 @@ impl ImageTagsApi {
             }
         }
 
-        Err(failures.into_status("inspect an image"))
+        Err(failures.into_status())
     }
 
     /// Validates a question, and returns the nodes to ask, in order.
@@ -110,16 +92,14 @@ impl ImageTagsApi {
     }
 }
 
-/// The messages of the nodes that have failed. Agents that are too old do not count.
+/// The messages of the nodes that have failed.
 #[derive(Default)]
 struct NodeFailures(Vec<String>);
 
 impl NodeFailures {
     /// Breaks if no further node should be asked.
     fn add(&mut self, node: &str, error: &NodeQueryError) -> ControlFlow<()> {
-        if error.kind != NodeQueryErrorKind::Unsupported {
-            self.0.push(format!("node {node}: {}", error.message));
-        }
+        self.0.push(format!("node {node}: {}", error.message));
 
         let is_rate_limited = matches!(error.kind, NodeQueryErrorKind::RateLimited { .. });
         if is_rate_limited || self.0.len() == MAX_FAILED_NODES {
@@ -129,10 +109,7 @@ impl NodeFailures {
         }
     }
 
-    fn into_status(self, action: &str) -> Status {
-        if self.0.is_empty() {
-            return Status::unimplemented(format!("the nodes' agents are too old to {action}"));
-        }
+    fn into_status(self) -> Status {
         Status::failed_precondition(self.0.join("; "))
     }
 }

@@ -1,5 +1,4 @@
-//! The calls that depend on what uses an image: the `ImageUsage` gRPC service, and `Remove` and `Prune` of the `Images`
-//! service.
+//! The calls of the `Images` gRPC service that depend on what uses an image.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -10,7 +9,6 @@ use futures_util::future::join_all;
 use minipod_apiserver_auth::{AccessControl, Caller, permissions::Permission};
 use minipod_apiserver_image_replicas::{MayList, current_usage};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_component_base::grpc_service;
 use minipod_decisions::{
     cluster_images::{
         ImageCopies, exclusive_bytes, leftover_ids, unpacked_references, unused_tags, version_references,
@@ -21,20 +19,12 @@ use minipod_proto::{
     Kind, images,
     v1::{
         ImageListSummary, ImagePruneRequest, ImageRemoveRequest, ImageUsersRequest, ImageUsersResponse,
-        RemoveUnusedTagsRequest, RemoveUnusedTagsResponse, image_list_summary::PerNode, image_usage_server,
-        open_stream::Request as RequestKind,
+        RemoveUnusedTagsRequest, RemoveUnusedTagsResponse, image_list_summary::PerNode,
     },
 };
 use tonic::{Request, Response, Status};
 
-use crate::images::{ImagesApi, UNPACK_TIMEOUT};
-
-grpc_service! {
-    impl image_usage_server::ImageUsage for ImagesApi {
-        fn list_users(ImageUsersRequest) -> ImageUsersResponse;
-        fn remove_unused_tags(RemoveUnusedTagsRequest) -> RemoveUnusedTagsResponse;
-    }
-}
+use crate::service::{ImagesApi, UNPACK_TIMEOUT};
 
 /// Which users of an image the response to a request may name.
 pub(crate) fn visibility<T>(access: &Arc<AccessControl>, request: &Request<T>) -> MayList {
@@ -48,8 +38,11 @@ pub(crate) fn visibility<T>(access: &Arc<AccessControl>, request: &Request<T>) -
 }
 
 impl ImagesApi {
-    async fn list_users(&self, request: Request<ImageUsersRequest>) -> Result<Response<ImageUsersResponse>, Status> {
-        let may_list = visibility(&self.access, &request);
+    pub(crate) async fn list_users(
+        &self,
+        request: Request<ImageUsersRequest>,
+    ) -> Result<Response<ImageUsersResponse>, Status> {
+        let may_list = visibility(&self.chain.access, &request);
         let usage = current_usage(&self.registry).await?;
         let mut response = ImageUsersResponse::default();
 
@@ -71,7 +64,7 @@ impl ImagesApi {
         Ok(Response::new(response))
     }
 
-    async fn remove_unused_tags(
+    pub(crate) async fn remove_unused_tags(
         &self,
         request: Request<RemoveUnusedTagsRequest>,
     ) -> Result<Response<RemoveUnusedTagsResponse>, Status> {
@@ -109,7 +102,7 @@ impl ImagesApi {
     async fn remove_leftovers(&self, listed: &PerNode, ids: Vec<String>) -> Option<String> {
         let mut error = listed.error.clone();
         if error.is_empty() {
-            let request = RequestKind::ImageRemove(ImageRemoveRequest { images: ids, ..Default::default() });
+            let request = ImageRemoveRequest { images: ids, ..Default::default() };
             error = self.request_all(vec![listed.node.clone()], &request, UNPACK_TIMEOUT).await.nodes.pop()?.error;
         }
         (!error.is_empty()).then(|| format!("node {} may still have unpacked copies: {error}", listed.node))
@@ -119,10 +112,10 @@ impl ImagesApi {
         &self,
         request: Request<ImagePruneRequest>,
     ) -> Result<Response<ImageListSummary>, Status> {
-        let may_list = visibility(&self.access, &request);
+        let may_list = visibility(&self.chain.access, &request);
         let request = request.into_inner();
         let nodes = self.ready_nodes(&request.nodes)?;
-        let node_request = RequestKind::ImagePrune(ImagePruneRequest { nodes: Vec::new(), ..request });
+        let node_request = ImagePruneRequest { nodes: Vec::new(), ..request };
         let mut summary = self.request_all(nodes, &node_request, UNPACK_TIMEOUT).await;
 
         if summary.nodes.iter().any(|node| !node.kept.is_empty()) {
@@ -142,7 +135,7 @@ impl ImagesApi {
         &self,
         request: Request<ImageRemoveRequest>,
     ) -> Result<Response<ImageListSummary>, Status> {
-        let may_list = visibility(&self.access, &request);
+        let may_list = visibility(&self.chain.access, &request);
         let request = request.into_inner();
         if request.images.is_empty() {
             return Err(ApiError::invalid_field("images", "empty; say which to remove").into());
@@ -164,7 +157,7 @@ impl ImagesApi {
             .filter(|node| request.nodes.is_empty() || request.nodes.contains(&node.node))
             .partition(|node| node.error.is_empty());
         let responsive = Vec::from_iter(responsive.into_iter().map(|node| node.node.clone()));
-        let node_request = RequestKind::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), ..request.clone() });
+        let node_request = ImageRemoveRequest { nodes: Vec::new(), ..request.clone() };
         let mut summary = self.request_all(responsive, &node_request, UNPACK_TIMEOUT).await;
         summary.nodes.extend(failed.into_iter().cloned());
         name_users(&mut summary, &listed, &usage, &may_list);

@@ -26,7 +26,7 @@ use tonic::Status;
 use crate::{
     BlobStream, ImageReplicas,
     copying::total_bytes,
-    transfer::{STALL_TIMEOUT, UNPACK_TIMEOUT, of_node, with_timeout},
+    transfer::{ImageCall, STALL_TIMEOUT, UNPACK_TIMEOUT, of_node, with_timeout},
     usage::{MayList, current_usage},
 };
 
@@ -54,7 +54,7 @@ impl ImageLoad {
     /// Chooses the node that reads the archive, and sends it the blobs that other nodes have.
     ///
     /// # Errors
-    /// UNIMPLEMENTED if all ready nodes run an older agent.
+    /// UNAVAILABLE if no node is ready.
     pub fn begin(
         replicas: ImageReplicas,
         chain: Arc<WriteChain>,
@@ -66,7 +66,7 @@ impl ImageLoad {
             replicas.registry.catch_up().await?;
             let nodes = replicas.ready_nodes();
             if nodes.is_empty() {
-                return Err(Status::unimplemented("no ready node can keep images for the cluster"));
+                return Err(Status::unavailable("no ready node can keep images for the cluster"));
             }
             let blobs = Vec::from_iter(BTreeSet::from_iter(files(&start).into_iter().map(|file| file.blob)));
             let (inventory, wanted) = replicas.copy_to_best_node(nodes, &blobs, None).await?;
@@ -146,7 +146,7 @@ impl ImageLoad {
 
         let ClusterImageLoadStart { name, entrypoint, .. } = self.start.clone();
         let work = ImageWork::Describe { files: files(&self.start), name, entrypoint };
-        let response = self.replicas.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageWorkResponse::in_frame).await;
+        let response = self.replicas.tunnels.call(&self.node, ImageCall(work), UNPACK_TIMEOUT).await;
         match response.inspect_err(|error| self.replicas.record_failure(&self.node, error))? {
             ImageWorkResponse::Described(images) if !images.is_empty() => Ok(images),
             _ => Err(Status::internal("it has described no image")),
@@ -224,9 +224,7 @@ impl ImageLoad {
             let Some(node) = entry.object.as_node().filter(|node| node.is_ready()) else { continue };
             let architecture = architecture_of(node).to_owned();
             architectures.insert(architecture.clone());
-            if !can_hold_replicas(node) {
-                summary.older_nodes.push(entry.key.clone());
-            } else if !self.start.on_demand {
+            if can_hold_replicas(node) && !self.start.on_demand {
                 nodes.push((entry.key.clone(), architecture));
             }
         }

@@ -11,9 +11,9 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use minipod_apiserver_tunnels::{Tenant, Tunnel, frame};
+use minipod_apiserver_tunnels::{NodeCall, Tenant, Tunnel, frame};
 use minipod_cluster_images::{BLOB_FRAME_BYTES, ImageBlob, ImageVersion, ImageWork, ImageWorkResponse};
-use minipod_proto::v1::tunnel_frame::Frame;
+use minipod_proto::v1::{open_stream::Request, tunnel_frame::Frame};
 use tonic::{Code, Status};
 
 use crate::ImageReplicas;
@@ -36,24 +36,26 @@ pub(crate) struct BlobInventory {
     pub room_bytes: u64,
 }
 
-impl ImageReplicas {
-    /// Sends a request, and returns the last response that `extract` finds.
-    pub(crate) async fn ask<T>(
-        &self,
-        node: &str,
-        (work, time_limit): (&ImageWork, Duration),
-        extract: fn(Frame) -> Option<T>,
-    ) -> Result<T, Status> {
-        let response = async { self.tunnels.open(node, work.to_request(), "").await?.last_response(extract).await };
-        with_timeout(time_limit, response)
-            .await?
-            .ok_or_else(|| Status::internal(format!("node {node} has given no response")))
+/// Work that a node answers with an [`ImageWorkResponse`].
+pub(crate) struct ImageCall(pub ImageWork);
+
+impl NodeCall for ImageCall {
+    type Response = ImageWorkResponse;
+
+    fn encode(self) -> (Request, Option<Frame>) {
+        (self.0.to_request(), None)
     }
 
+    fn decode(last_frame: Option<Frame>) -> Option<ImageWorkResponse> {
+        ImageWorkResponse::in_frame(last_frame?)
+    }
+}
+
+impl ImageReplicas {
     /// Asks a node which of these blobs it lacks.
     pub(crate) async fn inventory(&self, node: &str, blobs: &[ImageBlob]) -> Result<BlobInventory, Status> {
         let work = ImageWork::Missing(blobs.to_vec());
-        match self.ask(node, (&work, INVENTORY_TIMEOUT), ImageWorkResponse::in_frame).await? {
+        match self.tunnels.call(node, ImageCall(work), INVENTORY_TIMEOUT).await? {
             ImageWorkResponse::Missing { blobs: mut missing, room_bytes } => {
                 // Otherwise a node could make the server fetch any blob for it.
                 let requested: HashSet<&ImageBlob> = blobs.iter().collect();
@@ -86,7 +88,7 @@ impl ImageReplicas {
         // Whichever branch completes first finishes the transfer.
         tokio::select! {
             biased;
-            stored = tunnel.last_response(|_| Some(())) => stored.map(drop).inspect_err(|error| self.record_failure(node, error)),
+            stored = tunnel.finish() => stored.map(drop).inspect_err(|error| self.record_failure(node, error)),
             failed = feed => failed,
         }
     }

@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 
 use futures_util::future::BoxFuture;
+use minipod_apiserver_tunnels::NodeCall;
 use minipod_cluster_images::{ImageVersion, ImageWork, version_for};
 use minipod_decisions::cluster_images::{architecture_of, can_hold_replicas};
 use minipod_proto::{
     Kind, images,
-    v1::{ImageInfo, tunnel_frame::Frame},
+    v1::{ImageInfo, open_stream, tunnel_frame::Frame},
 };
 use tonic::Status;
 
@@ -15,6 +16,24 @@ use crate::{
     ImageReplicas,
     transfer::{UNPACK_TIMEOUT, of_node},
 };
+
+/// Has a node fetch and unpack an image.
+struct ProvideImage {
+    image: String,
+    version: ImageVersion,
+}
+
+impl NodeCall for ProvideImage {
+    type Response = Vec<ImageInfo>;
+
+    fn encode(self) -> (open_stream::Request, Option<Frame>) {
+        (ImageWork::Provide { image: self.image, version: self.version }.to_request(), None)
+    }
+
+    fn decode(last_frame: Option<Frame>) -> Option<Vec<ImageInfo>> {
+        if let Some(Frame::ImageLoaded(loaded)) = last_frame { Some(loaded.images) } else { None }
+    }
+}
 
 impl ImageReplicas {
     /// Has a node unpack an image version, and returns the node's records of it.
@@ -24,9 +43,8 @@ impl ImageReplicas {
         image: &str,
         version: &ImageVersion,
     ) -> Result<Vec<ImageInfo>, Status> {
-        let work = ImageWork::Provide { image: image.to_owned(), version: version.clone() };
-        let images_in = |frame| if let Frame::ImageLoaded(loaded) = frame { Some(loaded.images) } else { None };
-        self.ask(node, (&work, UNPACK_TIMEOUT), images_in).await
+        let request = ProvideImage { image: image.to_owned(), version: version.clone() };
+        self.tunnels.call(node, request, UNPACK_TIMEOUT).await
     }
 
     /// The image ids that each cluster image reference resolves to, by the reference's [`images::key`].
