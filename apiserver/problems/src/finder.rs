@@ -55,19 +55,19 @@ impl ProblemFinder {
         })
     }
 
-    pub(super) fn cache(&self) -> &Cache {
+    pub(crate) fn cache(&self) -> &Cache {
         &self.sources.cache
     }
 
     /// Subscribes to the list. The value is `None` until the first scan. Scans continue while a receiver exists.
-    pub fn subscribe(&self) -> watch::Receiver<Option<Arc<FoundProblems>>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Arc<FoundProblems>>> {
         let receiver = self.subscribers.subscribe();
         self.used.notify_one();
         receiver
     }
 
     /// Like [`ProblemFinder::current`], but may skip the cooldown, because a user may ask right after a failure.
-    pub(super) async fn newest(self: &Arc<Self>) -> CachedProblems {
+    pub(crate) async fn newest(self: &Arc<Self>) -> CachedProblems {
         let turn = self.turn.lock().await;
         if let Ok(Some(scanner)) = self.scanner.try_lock().as_deref_mut() {
             scanner.skip_cooldown();
@@ -80,7 +80,7 @@ impl ProblemFinder {
     }
 
     /// The current list. If a scan is due, it runs on another thread.
-    pub(super) async fn current(self: &Arc<Self>) -> CachedProblems {
+    pub(crate) async fn current(self: &Arc<Self>) -> CachedProblems {
         let _turn = self.turn.lock().await;
         if let Some(cached) = self.scanner.try_lock().ok().and_then(|scanner| self.cached_if_valid(scanner.as_ref())) {
             return cached;
@@ -93,7 +93,7 @@ impl ProblemFinder {
     }
 
     /// The current list. If a scan is due, it runs on this thread.
-    pub(super) fn current_blocking(&self) -> CachedProblems {
+    pub(crate) fn current_blocking(&self) -> CachedProblems {
         let mut kept = lock(&self.scanner);
         self.cached_if_valid(kept.as_ref()).unwrap_or_else(|| {
             let scanner = ProblemScanner::evaluate(&self.sources, kept.take());
@@ -194,8 +194,8 @@ impl ProblemFinder {
 
 #[cfg(test)]
 mod tests {
+    use minipod_apiserver_binding::SchedulerLink;
     use minipod_apiserver_cache::Limits;
-    use minipod_apiserver_grpc::explaining::SchedulerLink;
     use minipod_apiserver_gateway_rules::table::GatewayTable;
     use minipod_apiserver_problem_rules::TimeScale;
     use minipod_apiserver_tunnels::sessions::{Identity, Sessions};
@@ -215,6 +215,7 @@ mod tests {
             scheduler: watch::Sender::default().subscribe(),
             time_scale: TimeScale::USUAL,
             restarted_ms: None,
+            records: &[],
         }
     }
 

@@ -6,7 +6,7 @@ use minipod_component_base::metrics::Registry;
 use minipod_proto::Kind;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use super::{FoundProblems, ProblemFinder};
+use crate::{ProblemFinder, scanner::FoundProblems};
 
 /// The maximum number of namespaces with their own series. Those with the most severe problems come first.
 const MAX_NAMESPACES: usize = 100;

@@ -8,8 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use memchr::memmem;
+use minipod_apiserver_binding::SchedulerLink;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_grpc::explaining::SchedulerLink;
 use minipod_apiserver_gateway_rules::{explain, table::GatewayTable};
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_problem_rules::{
@@ -18,11 +19,11 @@ use minipod_apiserver_problem_rules::{
 use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
 use minipod_clock::Timers;
 use minipod_component_base::lock;
-use minipod_proto::{Kind, v1::Problem};
+use minipod_proto::{Kind, annotation_record::RecordType, v1::Problem};
 use nix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
-use crate::tasks::data_facts;
+use crate::data_facts;
 
 /// The cooldown after a scan, as a multiple of its CPU time. This limits scans to 2 % of a core.
 const COOLDOWN_FACTOR: u32 = 50;
@@ -130,6 +131,7 @@ pub struct ProblemSources {
     pub data: watch::Receiver<Arc<DataFacts>>,
     pub scheduler: watch::Receiver<SchedulerLink>,
     pub gateway: GatewayTables,
+    pub records: &'static [&'static [RecordType]],
     pub last_route_search: Mutex<RouteSearch>,
     pub time_scale: TimeScale,
     /// See [`ProblemSources::restart_ms`].
@@ -165,6 +167,23 @@ impl ProblemSources {
         search.revision != self.cache.revision() || search.routing_version != version
     }
 
+    fn record_types(&self) -> impl Iterator<Item = RecordType> {
+        self.records.iter().copied().flatten().copied()
+    }
+
+    /// Has the tracker check the records of the objects that have changed since a revision.
+    fn note_records(&self, tracker: &mut ProblemTracker, since: i64) {
+        for record in self.record_types().filter(|record| self.cache.changed_at(record.kind) > since) {
+            // The search in the encoded object avoids decoding those without the annotation, such as most pods.
+            let key = memmem::Finder::new(record.key);
+            let may_have_record = |entry: &CachedObject| entry.revision > since && key.find(&entry.inner).is_some();
+
+            for entry in self.cache.all_where(record.kind, may_have_record) {
+                tracker.note_record(record, &entry.key, entry.object.peek_metadata().meta());
+            }
+        }
+    }
+
     /// Whether every node's agent has been connected to some API server since this time.
     fn have_all_nodes_connected(&self, since_ms: i64) -> bool {
         self.cache.all(Kind::Node).iter().all(|node| {
@@ -192,8 +211,12 @@ struct ScanInputs {
 impl ScanInputs {
     fn read(sources: &ProblemSources, timers: Timers) -> ScanInputs {
         let cache = &sources.cache;
-        let changes = all_kinds().filter(|kind| ProblemTracker::follows(*kind)).map(|kind| cache.changed_at(kind));
-        let changed_at = changes.max().unwrap_or(0);
+        let changed_at = all_kinds()
+            .filter(|kind| ProblemTracker::follows(*kind))
+            .chain(sources.record_types().map(|record| record.kind))
+            .map(|kind| cache.changed_at(kind))
+            .max()
+            .unwrap_or(0);
         ScanInputs {
             is_filled: cache.revision() > 0,
             is_cut_off: cache.unhealthy_reason().is_some(),
@@ -255,6 +278,7 @@ impl ProblemScanner {
                 tracker.note(kind, &entry.key, Some(&*entry.object.peek()));
             }
         }
+        sources.note_records(&mut tracker, noted_until);
 
         let report = tracker.evaluate(cache, &inputs.facts(sources), timers);
         let awaits_node = !report.is_settled && !sources.have_all_nodes_connected(timers.steady_since_ms);

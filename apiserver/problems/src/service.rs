@@ -1,28 +1,31 @@
-//! The gRPC service behind `minictl problems`, which lists the cluster's persistent failures. It reads only the cache,
+//! The `Problems` gRPC service, which lists the cluster's problems and tests alert targets. A list reads only the cache,
 //! so it works even without a datastore quorum.
 
 use std::sync::Arc;
 
 use minipod_apiserver_auth::{AccessControl, Caller};
 use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
-    v1::{ListProblemsRequest, ProblemList, problems_server::Problems},
+    v1::{AlertTestRequest, AlertTestResult, ListProblemsRequest, ProblemList, problems_server::Problems},
 };
 use tonic::{Request, Response, Status};
 
-use super::{ProblemFinder, visible::Viewer};
+use crate::{ProblemFinder, alerts::send_test_alert, visible::Viewer};
 
 /// The `Problems` gRPC service.
 pub struct ProblemsApi {
     pub finder: Arc<ProblemFinder>,
     pub access: Arc<AccessControl>,
+    pub registry: Arc<Registry>,
 }
 
 grpc_service! {
     impl Problems for ProblemsApi {
         fn list(ListProblemsRequest) -> ProblemList;
+        fn test_alert_target(AlertTestRequest) -> AlertTestResult;
     }
 }
 
@@ -56,11 +59,14 @@ impl ProblemsApi {
             is_partial: list.is_partial || pending.is_partial,
             doubts: found.caveats.iter().cloned().chain(viewer.caveat_about(&found.unproven)).collect(),
             now: Some(minipod_clock::now().into()),
-            supports_silences: true,
             lacks_alarm_target: viewer.may_list(Kind::AlarmTarget, "") && cache.count(Kind::AlarmTarget) == 0,
-            young: viewer.select(&found.early_reports).problems,
+            early_reports: viewer.select(&found.early_reports).problems,
             ..list
         }))
+    }
+
+    async fn test_alert_target(&self, request: Request<AlertTestRequest>) -> Result<Response<AlertTestResult>, Status> {
+        Ok(Response::new(send_test_alert(&self.registry, request.into_inner()).await?))
     }
 
     /// Refuses a user who may list neither pods nor nodes, because an empty list would look like a healthy cluster.

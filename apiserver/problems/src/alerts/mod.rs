@@ -4,7 +4,7 @@
 //! Each alert target (`AlarmTarget`) has its own task, so a hung receiver does not delay the others.
 
 mod outage_file;
-mod service;
+mod test_alert;
 mod worker;
 
 use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
@@ -17,8 +17,8 @@ use minipod_apiserver_write::registry::Registry;
 use minipod_proto::{Kind, data_kinds::SECRETS_NAMESPACE, v1::object};
 use tokio::{sync::watch, task::JoinSet};
 
-pub(crate) use self::service::AlertsApi;
-use crate::problems::ProblemFinder;
+pub(crate) use self::test_alert::send_test_alert;
+use crate::ProblemFinder;
 
 /// The state that the tasks of all targets share. `tunnels` fetches pod logs from the nodes.
 pub(crate) struct AlertsTask {

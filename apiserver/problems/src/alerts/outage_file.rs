@@ -56,13 +56,10 @@ impl OutageFile {
     }
 }
 
-/// Earlier releases rewrite and delete the file without its copy.
 fn file_in(dir: &Path, target_uid: &str) -> ProtectedFile {
     ProtectedFile::new(dir.join(format!("store-alarm-{target_uid}.json")))
         .with_fsync(Fsync::Nothing)
         .validated_by(|bytes| parse(bytes).is_some())
-        .editable()
-        .deletable()
 }
 
 fn parse(bytes: &[u8]) -> Option<Vec<Alarm>> {

@@ -13,10 +13,11 @@ use minipod_apiserver_alerts::{
 };
 use minipod_apiserver_kinds::set_status;
 use minipod_apiserver_nodes::last_lines;
+use minipod_apiserver_runtime::writes::write_unless_changed;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_proto::{
     Kind,
-    alerts::{AlertFormat, AlarmTarget, AlarmTargetStatus},
+    alerts::{AlarmTarget, AlarmTargetStatus, AlertFormat},
     v1::{Object, Time},
 };
 use tokio::sync::watch;
@@ -26,10 +27,7 @@ use super::{
     outage_file::{OutageFile, runtime_dir},
     read_receiver,
 };
-use crate::{
-    problems::{FoundProblems, in_namespace},
-    tasks::writes::write_unless_changed,
-};
+use crate::{scanner::FoundProblems, visible::in_namespace};
 
 type ProblemWatch = watch::Receiver<Option<Arc<FoundProblems>>>;
 

@@ -1,6 +1,5 @@
 //! Determines from the status reports of the datastore's members which of them are unavailable.
 
-use minipod_apiserver_members::compat;
 use minipod_apiserver_problem_rules::data::{OngoingFailure, StoreMemberFacts};
 use minipod_proto::v1::{StoreMember, Time};
 
@@ -18,7 +17,7 @@ pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Ti
         let name = if asked.name.is_empty() { format!("{:x}", member.id) } else { asked.name.clone() };
         let reason = match &asked.status {
             Some(status) => (has_leader && status.leader_id == 0).then(|| "it knows no leader".to_owned()),
-            None => Some(asked.problem.clone()).filter(|problem| !problem.is_empty() && !compat::is_old_version(asked)),
+            None => Some(asked.problem.clone()).filter(|problem| !problem.is_empty()),
         };
 
         let known = before.iter().find(|known| known.name == name).and_then(|known| known.absence.as_ref());
@@ -49,7 +48,7 @@ mod tests {
         let not_asked = || member(2, "b", None, "");
         for (report, want) in [
             (vec![leader(), member(2, "b", Some(1), "")], ""),
-            (vec![leader(), not_asked(), member(3, "c", None, compat::OLD_VERSION_PROBLEM)], ""),
+            (vec![leader(), not_asked()], ""),
             (vec![leader(), member(2, "b", None, "no response")], "a; b: no response since 5"),
             (vec![leader(), member(2, "", Some(0), "")], "a; 2: it knows no leader since 5"),
             (vec![member(1, "a", Some(0), ""), member(2, "b", Some(0), "")], ""),

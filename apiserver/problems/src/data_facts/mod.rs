@@ -12,12 +12,11 @@ mod upgrade;
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
-use minipod_apiserver_volumes::recoverability::local_datastore;
-use minipod_apiserver_grpc::open_ports::changes_of_finish;
+use minipod_apiserver_cache::Cache;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::SharedPki;
-use minipod_apiserver_problem_rules::data::{DataFacts, OngoingFailure, UnfinishedUpgrade};
+use minipod_apiserver_problem_rules::data::{AccessChange, DataFacts, OngoingFailure, UnfinishedUpgrade};
 use minipod_apiserver_recovery::Datastore;
 use minipod_apiserver_storage::StoreError;
 use minipod_apiserver_tunnels::{
@@ -63,6 +62,8 @@ pub(crate) struct DataFactsTask {
     pub gateway: GatewayTables,
     /// This server's peer certificate file, if the datastore has a static member list.
     pub member_certificate: Option<PathBuf>,
+    pub changes_of_finish: fn(&Registry) -> BTreeSet<AccessChange>,
+    pub local_datastore: fn(&Cache) -> Datastore,
     pub facts: watch::Sender<Arc<DataFacts>>,
 }
 
@@ -135,6 +136,7 @@ impl DataFactsTask {
         let mut changes = BTreeSet::new();
         if is_unfinished {
             let registry = Arc::clone(&self.registry);
+            let changes_of_finish = self.changes_of_finish;
             changes = tokio::task::spawn_blocking(move || changes_of_finish(&registry)).await.unwrap_or_default();
         }
 
@@ -189,7 +191,7 @@ impl DataFactsTask {
     /// Notes the machine of a datastore that has only one member.
     async fn locate_store(&self) {
         let is_single = self.members.is_only_member().await;
-        let datastore = if is_single { local_datastore(&self.registry.cache) } else { Datastore::default() };
+        let datastore = if is_single { (self.local_datastore)(&self.registry.cache) } else { Datastore::default() };
 
         self.update(|facts| &mut facts.datastore, |_| datastore);
     }
