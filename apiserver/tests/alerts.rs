@@ -18,7 +18,7 @@ use minipod_proto::{
     alerts::{AlarmTarget, AlarmTargetStatus},
     data_kinds::new_object,
     manifest,
-    v1::{AlertTestRequest, ObjectMeta, Secret, Time, UpdateRequest, alarms_client::AlarmsClient},
+    v1::{AlertTestRequest, ObjectMeta, Secret, Time, UpdateRequest, problems_client::ProblemsClient},
 };
 use receiver::{AlertReceiver, ReceiverBehavior, URL_SECRET, transitions_in};
 use serde_json::{Value as Json, json};
@@ -151,16 +151,16 @@ async fn a_test_reports_the_answer_of_the_receiver() {
     let cluster = Cluster::start().await;
     let receiver = AlertReceiver::start().await;
     add_target(&cluster.server, "chat", &receiver, json!({"format": "Slack"})).await;
-    let mut api = AlarmsClient::new(cluster.server.channel().await);
+    let mut api = ProblemsClient::new(cluster.server.channel().await);
     let of = |name: &str| AlertTestRequest { name: name.into(), ..AlertTestRequest::default() };
-    let taken = api.test(of("chat")).await.expect("a result").into_inner();
+    let taken = api.test_alert_target(of("chat")).await.expect("a result").into_inner();
     assert_eq!((taken.status, taken.answer.as_str(), taken.failure.as_str()), (200, "ok", ""));
     assert!(receiver.requests()[0].body.contains("minipod: AlarmTest alarmtarget/chat"));
-    assert_eq!(api.test(of("other")).await.expect_err("unknown").code(), tonic::Code::NotFound);
+    assert_eq!(api.test_alert_target(of("other")).await.expect_err("unknown").code(), tonic::Code::NotFound);
 
     let hook = AlertReceiver::start().await;
     add_target(&cluster.server, "hook", &hook, webhook()).await;
-    api.test(of("hook")).await.expect("a result");
+    api.test_alert_target(of("hook")).await.expect("a result");
     let bodies = hook.requests().into_iter().map(|request| serde_json::from_str::<Json>(&request.body).expect("JSON"));
     let [fired, resolved] = &bodies.collect::<Vec<_>>()[..] else { panic!("two requests") };
     assert!(fired["status"] == "firing" && resolved["status"] == "resolved", "{resolved}");
@@ -169,7 +169,7 @@ async fn a_test_reports_the_answer_of_the_receiver() {
     receiver.set_behavior(ReceiverBehavior::Answering("401 No".into(), format!("who is {URL_SECRET}?")));
     let target = Some(new_object(Kind::AlarmTarget, &ObjectMeta::default(), &json!({"format": "Ntfy"})));
     let new = AlertTestRequest { target, secret: [("url".to_owned(), receiver.url())].into(), ..of("new") };
-    let refused = api.test(new).await.expect("a result").into_inner();
+    let refused = api.test_alert_target(new).await.expect("a result").into_inner();
     assert!(refused.answer == "who is …?" && refused.advice.contains("--token-file"), "{refused:?}");
 
     for (field, wrong, right) in [("format", "slack", "Slack"), ("minSeverity", "Critical", "critical")] {
@@ -182,7 +182,7 @@ async fn a_test_reports_the_answer_of_the_receiver() {
 
     let example = manifest::parse(include_str!("../../deploy/examples/alerts.yaml")).expect("a target").remove(0);
     cluster.server.objects().await.create(create(example)).await.expect("created");
-    let missing = api.test(of("shop")).await.expect("a result").into_inner().failure;
+    let missing = api.test_alert_target(of("shop")).await.expect("a result").into_inner().failure;
     assert!(missing.starts_with("the Secret kube-system/alarm-shop is missing"), "{missing}");
     assert_eq!(status_when(&cluster.server, "shop", |status| status.failing_since.is_some()).await.failure, missing);
 }

@@ -763,40 +763,6 @@ async fn a_namespace_refuses_pods_that_its_standard_forbids() {
     objects.create(create(in_namespace("b", false))).await.expect("this pod keeps to the standard");
 }
 
-/// Version 0.1.0 stored `ownerReferences` without effect, and had no list of the objects with owners.
-#[tokio::test]
-async fn an_upgrade_deletes_no_pod_whose_owner_is_missing() {
-    let exported = |name: &str| {
-        let mut pod = pod(name, "1", "1Gi");
-        let [api_version, kind, name, uid] = ["apps/v1", "ReplicaSet", "elsewhere", "u"].map(str::to_owned);
-        let owner = minipod_proto::v1::OwnerReference {
-            api_version,
-            kind,
-            name,
-            uid,
-            controller: Some(true),
-            ..Default::default()
-        };
-        pod.metadata.get_or_insert_default().owner_references.push(owner);
-        pod
-    };
-
-    let Cluster { etcd, server } = Cluster::with(|config| config.settings.values.has_controllers = false).await;
-    create_pod(&server, exported("old")).await;
-    server.stop().await;
-    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the datastore");
-    storage.put(vec![KeyWrite::Delete(minipod_apiserver_storage::keys::old_dependents())]).await.expect("deleted");
-
-    // The first start creates the list, and the second one reads it.
-    for name in ["new", "newer"] {
-        let server = Server::start(config(&etcd)).await;
-        create_pod(&server, exported(name)).await;
-        until_deleted(&server, "Pod", "default", name).await;
-        server.objects().await.get(get("Pod", "default", "old")).await.expect("the old pod stays");
-        server.stop().await;
-    }
-}
-
 /// What a server assigns to a registering node: its pod CIDR, the cluster CIDR, and the API's address.
 async fn ranges_for(server: &Server, name: &str) -> String {
     let response = support::register(server, support::node(name, "1", "1Gi", "10")).await;
@@ -846,27 +812,26 @@ async fn all_servers_work_with_the_settings_in_the_store() {
         server.stop().await;
     }
 
-    // Without the settings record, this looks like a version 0.1.1 datastore. The ranges are inferred from its nodes
-    // and Services.
+    // Without the settings record, the ranges are inferred from the nodes and Services.
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the datastore");
     storage.put(vec![KeyWrite::Delete(minipod_apiserver_storage::keys::SETTINGS.into())]).await.expect("deleted");
-    let upgraded = Server::start(without_flags()).await;
-    assert_eq!(ranges_for(&upgraded, "d").await, "10.99.3.0/24 10.99.0.0/16 10.96.0.1");
+    let restarted = Server::start(without_flags()).await;
+    assert_eq!(ranges_for(&restarted, "d").await, "10.99.3.0/24 10.99.0.0/16 10.96.0.1");
     let mut with_flags = config(&etcd);
     name_ranges(&mut with_flags);
     let _with_flags = Server::start(with_flags).await;
     eventually("the flag replaces the assumed size", || async {
-        let ranges = ranges_for(&upgraded, "d").await;
+        let ranges = ranges_for(&restarted, "d").await;
         if ranges == "10.99.3.0/24 10.99.0.0/20 10.96.0.1" { Ok(()) } else { Err(ranges) }
     })
     .await;
 
-    // A version 0.1.1 server could give a node a subnet of a different range.
+    // A client can create a Node with a subnet of a different range.
     let mut stray = node("stray", "1", "1Gi", "10");
     stray.spec_mut().pod_cidr = "10.42.4.0/24".into();
-    upgraded.objects().await.create(create(stray)).await.expect("a node");
+    restarted.objects().await.create(create(stray)).await.expect("a node");
     for (name, expected) in [("stray", Some("10.99.0.0/20")), ("d", None)] {
-        let response = register(&upgraded, node(name, "1", "1Gi", "10")).await;
+        let response = register(&restarted, node(name, "1", "1Gi", "10")).await;
         let annotations = response.node.and_then(|node| node.metadata).expect("a node").annotations;
         assert_eq!(annotations.get(minipod_proto::conditions::OUTSIDE_OF_RANGE).map(String::as_str), expected);
     }

@@ -17,14 +17,13 @@ use minipod_cluster_images::{
 };
 use minipod_component_base::lock;
 use minipod_proto::{
-    Kind, features,
+    Kind,
     v1::{
         AgentHello, AgentMessage, BlobLossReport, ClusterImageLoadRequest, ClusterImageLoadStart,
         ClusterImageLoadSummary, Document, ImageInfo, ImageListResponse, ImageLoadResponse, ImageRemoveRequest,
         ImageSaveRequest, OpenStream, ReadBlobRequest, RemoveUnusedTagsRequest, TunnelEnd, TunnelFrame, UpdateRequest,
         agent_message, cluster_image_load_news::News, cluster_image_load_request::Message,
-        cluster_image_load_start::File, cluster_images_client::ClusterImagesClient,
-        image_blobs_client::ImageBlobsClient, image_usage_client::ImageUsageClient, images_client::ImagesClient,
+        cluster_image_load_start::File, image_blobs_client::ImageBlobsClient, images_client::ImagesClient,
         nodes_client::NodesClient, open_stream::Request, server_message, tunnel_frame::Frame,
     },
 };
@@ -70,7 +69,6 @@ type SharedNode = Arc<Mutex<FakeNode>>;
 
 async fn join(server: &Server, name: &str, room_bytes: u64) -> SharedNode {
     let mut registered = node(name, "4", "4Gi", "10");
-    registered.status_mut().declared_features.push(features::CLUSTER_IMAGES.into());
     let architecture = if name == "arm" { "arm64" } else { "amd64" };
     registered.status_mut().node_info.get_or_insert_default().architecture = architecture.into();
     register(server, registered).await;
@@ -217,8 +215,8 @@ async fn load_with(
     let (send, requests) = mpsc::channel(16);
     send.send(ClusterImageLoadRequest { message: Some(Message::Start(start)) }).await.expect("room");
 
-    let mut client = ClusterImagesClient::new(server.channel().await);
-    let mut responses = client.load(ReceiverStream::new(requests)).await?.into_inner();
+    let mut client = ImagesClient::new(server.channel().await);
+    let mut responses = client.load_into_cluster(ReceiverStream::new(requests)).await?.into_inner();
     let Some(News::Wanted(wanted)) = responses.message().await?.and_then(|news| news.news) else { panic!("no list") };
     let wanted: String = wanted.digests.iter().map(|digest| digit_of(digest)).collect();
     for digit in wanted.chars().take(limit) {
@@ -264,7 +262,7 @@ async fn read(server: &Server, digit: char) -> Result<Bytes, Status> {
 /// The last digit of the saved image's id.
 async fn save(server: &Server, nodes: &[&str]) -> Result<char, Status> {
     let nodes = nodes.iter().map(|&node| node.to_owned()).collect();
-    let request = ImageSaveRequest { nodes, image: "web:1".into(), images: Vec::new() };
+    let request = ImageSaveRequest { nodes, images: vec!["web:1".into()] };
     let mut chunks = ImagesClient::new(server.channel().await).save(request).await?.into_inner();
     Ok(chunks.message().await?.expect("a chunk").data[0].into())
 }
@@ -278,8 +276,7 @@ async fn report_loss(server: &Server, node: &str) {
 async fn a_load_sends_new_blobs_and_nodes_read_them_from_either_replica() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
-    register(server, node("old", "4", "4Gi", "10")).await;
-    assert_eq!(try_load(server, "1", true, 0).await.expect_err("no keeper").code(), Code::Unimplemented);
+    assert_eq!(try_load(server, "1", true, 0).await.expect_err("no node").code(), Code::FailedPrecondition);
     let [a, b, c] = [join(server, "a", 900).await, join(server, "b", 800).await, join(server, "c", 0).await];
     assert_eq!(try_load(server, "x", true, 0).await.expect_err("no digest").code(), Code::InvalidArgument);
     assert_eq!(try_load(server, "12", true, 1).await.expect_err("half of it").code(), Code::Aborted);
@@ -287,7 +284,7 @@ async fn a_load_sends_new_blobs_and_nodes_read_them_from_either_replica() {
 
     let (sent, summary) = load(server, "12", false).await;
     assert_eq!((sent.as_str(), summary.images[0].keepers.concat().as_str()), ("12", "ab"));
-    assert_eq!((summary.older_nodes.concat().as_str(), summary.nodes.len(), summary.warnings.len()), ("old", 3, 0));
+    assert_eq!((summary.nodes.len(), summary.warnings.len()), (3, 0));
     let (sent, summary) = load(server, "13", true).await;
     assert_eq!((sent.as_str(), summary.images[0].is_unchanged), ("3", false));
     let kept = [&a, &b, &c].map(|node| String::from_iter(lock(node).blobs.clone()));
@@ -312,8 +309,6 @@ async fn a_load_sends_new_blobs_and_nodes_read_them_from_either_replica() {
     lock(&a).blobs.insert('f');
     assert_eq!(read(server, 'f').await.expect_err("a blob of no image").code(), Code::NotFound);
 
-    server.objects().await.delete(delete("Node", "", "old")).await.expect("deleted");
-    until_deleted(server, "Node", "", "old").await;
     let mut images = ImagesClient::new(server.channel().await);
     images
         .remove(ImageRemoveRequest { nodes: vec!["a".into()], images: vec!["web:1".into()], force: false })
@@ -496,7 +491,7 @@ async fn a_tag_is_pruned_only_while_nothing_uses_it() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     let _node = join(server, "a", 900).await;
-    let mut usage = ImageUsageClient::new(server.channel().await);
+    let mut usage = ImagesClient::new(server.channel().await);
     load(server, "1", true).await;
     for dry_run in [true, false] {
         let pruned = usage.remove_unused_tags(RemoveUnusedTagsRequest { dry_run }).await.expect("pruned").into_inner();

@@ -2,24 +2,21 @@
 //! They use a real etcd and simulated node agents.
 
 use minipod_apiserver::serve::Config;
-use minipod_apiserver_cache::ReplicaSummary;
 use minipod_apiserver_storage::{KeyWrite, Storage, keys, level::Levels};
 use minipod_client::{Client, Options};
 use minipod_proto::{
-    Kind, Resource, base64,
+    Resource, base64,
     encryption::{EncryptionChoice, RELAY_LABEL, is_relay},
-    features,
     v1::{
         AgentHello, AgentMessage,
         EncryptionStage::{self, Off, On, Prepared, Sending, Unspecified},
         GetEncryptionStageRequest, Node, NodeAddress, NodeNetwork, NodePath, PatchRequest, RaiseClusterLevelRequest,
         RegisterRequest, Routes, ServerMessage, SetEncryptionStageRequest, agent_message,
-        encryption_client::EncryptionClient,
+        network_client::NetworkClient,
         server_message,
     },
 };
 use minipod_store::admin::RESTORED_KEY;
-use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
@@ -32,14 +29,13 @@ fn node_at(number: u8, address: &str) -> Node {
     let mut node = node(&format!("n{number}"), "1", "1Gi", "10");
     let status = node.status_mut();
     status.addresses = vec![NodeAddress { r#type: "InternalIP".into(), address: address.into() }];
-    status.declared_features = vec![features::ENCRYPTION.into()];
     let public_key = base64::encode(&[number; 32]);
     status.network = Some(Box::new(NodeNetwork { stage: Off.into(), public_key, port: 7657, ..Default::default() }));
     node
 }
 
 fn network(node: &mut Node) -> &mut NodeNetwork {
-    node.status_mut().network.as_mut().expect("a new agent")
+    node.status_mut().network.as_mut().expect("its network")
 }
 
 async fn set(server: &Server, stage: EncryptionStage) -> Result<(), Status> {
@@ -49,11 +45,11 @@ async fn set(server: &Server, stage: EncryptionStage) -> Result<(), Status> {
 async fn set_from(server: &Server, present: EncryptionStage, stage: EncryptionStage) -> Result<(), Status> {
     let request =
         SetEncryptionStageRequest { stage: stage.into(), ignores_absent_nodes: false, present: present.into() };
-    EncryptionClient::new(server.channel().await).set_stage(request).await.map(drop)
+    NetworkClient::new(server.channel().await).set_encryption_stage(request).await.map(drop)
 }
 
 async fn stage(server: &Server) -> EncryptionStage {
-    let response = EncryptionClient::new(server.channel().await).get_stage(GetEncryptionStageRequest {}).await;
+    let response = NetworkClient::new(server.channel().await).get_encryption_stage(GetEncryptionStageRequest {}).await;
     response.expect("the stage").into_inner().stage()
 }
 
@@ -141,16 +137,6 @@ async fn the_encryption_stage_advances_when_all_nodes_have_applied_the_last_one(
     assert_refused(set(first, Unspecified).await, Code::InvalidArgument, "stage: found 0");
     assert_refused(set(first, On).await, Code::FailedPrecondition, "only through Prepared");
 
-    let old_node = || node("old", "1", "1Gi", "10");
-    register(first, old_node()).await;
-    assert_refused(set(first, Prepared).await, Code::FailedPrecondition, "the agent of node old is too old");
-    first.objects().await.delete(delete("Node", "", "old")).await.expect("deleted");
-    let old_server = ReplicaSummary { secure: "203.0.113.7:6443".into(), knows_additions: true, ..Default::default() };
-    let store = store_of(&cluster);
-    store.put(vec![KeyWrite::Put(keys::replica("old"), old_server.encode_to_vec())]).await.expect("written");
-    assert_refused(set(first, Prepared).await, Code::FailedPrecondition, "203.0.113.7:6443 is too old");
-    store.put(vec![KeyWrite::Delete(keys::replica("old"))]).await.expect("deleted");
-
     for (step, too_early) in [(Prepared, Some(Sending)), (Sending, Some(On)), (On, None), (Sending, Some(Prepared))] {
         set(first, step).await.expect("the next stage");
         set(&second, step).await.expect("the present stage");
@@ -160,7 +146,6 @@ async fn the_encryption_stage_advances_when_all_nodes_have_applied_the_last_one(
         }
         agent.report(first, |network| network.set_stage(step)).await;
     }
-    assert_refused(try_register(first, old_node()).await, Code::FailedPrecondition, "node old is too old");
     second.stop().await;
 
     let restarted = Server::start(config(&cluster.etcd)).await;
@@ -287,22 +272,4 @@ async fn a_relay_is_on_the_machine_of_a_server_or_has_the_label_of_an_administra
         routes.routes.iter().any(|route| route.node == "n2" && route.peer.as_ref().is_some_and(|peer| peer.is_relay))
     };
     agent.routes(has_relay).await.expect("routes");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_registers_again_when_an_old_server_has_dropped_its_key() {
-    let cluster = Cluster::start().await;
-    let server = &cluster.server;
-    let (mut agent, _) = Agent::join(server, node_at(1, "203.0.113.1")).await;
-    let mut node = stored(server, "n1").await;
-    node.status_mut().network = None;
-
-    let write = KeyWrite::Put(keys::object(Kind::Node, "n1"), node.encode_to_vec());
-    store_of(&cluster).put(vec![write]).await.expect("written");
-    set(server, Prepared).await.expect("the agent is not too old");
-    assert_refused(agent.routes(|_| false).await.map(drop), Code::Unavailable, "register again");
-
-    let mut unregistered = Agent::open(server, agent.node.clone()).await;
-    assert_refused(unregistered.routes(|_| true).await.map(drop), Code::Unavailable, "register again");
-    assert!(register(server, agent.node).await.node.expect("the node").network().is_some());
 }

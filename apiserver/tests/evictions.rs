@@ -315,14 +315,13 @@ async fn sidecar_rollouts_and_evictions_share_a_budget() {
     register(server, node("n", "4", "4Gi", "100")).await;
     let mut ready = node("n", "4", "4Gi", "100");
     ready.status_mut().set_condition("Ready", "True", "", "", minipod_proto::v1::Time::from_unix(1, 0));
-    ready.status_mut().declared_features.push(minipod_proto::features::HELPERS.into());
     let request = UpdateRequest { object: Some(ready.into()), dry_run: false };
     server.objects().await.update_status(request).await.expect("written");
     for at in 0..PODS {
         running(server, &format!("p{at}")).await;
     }
     server.objects().await.create(create(budget("web", LEAST))).await.expect("created");
-    // No agent reports any status, so each rollout of an injected sidecar (`helper`) keeps observing its first pod.
+    // No agent reports any status, so each rollout of an injected sidecar keeps observing its first pod.
     let release = async |number: usize| {
         let spec = json!({
             "selector": {}, "attach": "Running", "required": true, "rollout": {"deadlineSeconds": 3600},

@@ -63,7 +63,7 @@ impl Agent {
         node.status_mut().addresses = vec![NodeAddress { r#type: "InternalIP".into(), address: address.into() }];
         register(server, node.clone()).await;
         let (send, messages) = mpsc::channel(16);
-        let hello = AgentHello { node: name.into(), runs_gateway: true, ..AgentHello::default() };
+        let hello = AgentHello { node: name.into(), ..AgentHello::default() };
         send.send(AgentMessage { message: Some(Message::Hello(hello)) }).await.expect("room");
 
         let session = server.nodes().await.session(ReceiverStream::new(messages)).await;
@@ -395,11 +395,11 @@ async fn the_class_is_the_default_only_in_a_new_cluster() {
     assert!(add(server, classless("a/new", "new.example")).await.contains("503"));
     agent.until("the default class serves it", |it| it.site("new.example").is_some()).await;
 
-    // A datastore from an earlier release differs only in that it lacks the class.
+    // Without the class, the next server finds a cluster that has Ingresses already.
     remove(server, "IngressClass", "minipod").await;
     agent.until("the class has gone", |it| it.rows.is_empty()).await;
     assert_eq!(add(server, classless("a/old", "old.example")).await, "[]");
-    let _upgraded = Server::start(config(&cluster.etcd)).await;
+    let _second = Server::start(config(&cluster.etcd)).await;
     let table = agent.until("the class is back", |it| it.site("new.example").is_some()).await;
     assert!(table.site("old.example").is_none());
     until_field(server, "IngressClass", "minipod", "/metadata/annotations", Json::Null).await;

@@ -23,10 +23,9 @@ use minipod_identity::{
 use minipod_proto::{
     Resource,
     v1::{
-        CanIRequest, CreateJoinTokenRequest, EncryptionStage, JoinRequest, JoiningMachine, RegisterRequest,
-        SetEncryptionStageRequest, SharedFilesRequest, WhoAmIRequest, encryption_client::EncryptionClient,
-        identities_client::IdentitiesClient, key_peers_client::KeyPeersClient, nodes_client::NodesClient,
-        objects_client::ObjectsClient,
+        CanIRequest, CreateJoinTokenRequest, JoinRequest, JoiningMachine, RegisterRequest, SharedFilesRequest,
+        WhoAmIRequest, identities_client::IdentitiesClient, key_peers_client::KeyPeersClient,
+        nodes_client::NodesClient, objects_client::ObjectsClient,
     },
 };
 use tempfile::TempDir;
@@ -109,6 +108,7 @@ impl SecureCluster {
             signing_request,
             name: name.to_owned(),
             machine: machine.to_owned(),
+            joining: Some(JoiningMachine::default()),
             ..JoinRequest::default()
         };
 
@@ -272,14 +272,10 @@ async fn only_api_servers_get_the_key_of_the_ca() {
 }
 
 #[tokio::test]
-async fn a_token_for_a_machine_serves_only_an_api_server_and_a_client_that_knows_it() {
+async fn a_token_for_a_machine_serves_only_an_api_server() {
     let secure = SecureCluster::start().await;
     let token = secure.join_token("machine", 1).await;
     assert_eq!(daemon::examine(&token).await.expect("a valid token").daemon, "machine");
-    let of_old_client = JoinRequest { token: token.bootstrap.to_string(), dry_run: true, ..JoinRequest::default() };
-    let mut api = IdentitiesClient::new(secure.channel(&Credentials::none(secure.trust())));
-    let refused = api.join(of_old_client).await.expect_err("it would not start the node");
-    assert!(refused.message().contains("this minictl does not know"), "{refused}");
     let refused = secure.join(&token, "a", "agent").await.map(drop).expect_err("an agent");
     assert!(refused.message().contains("use it with `minictl join`"), "{refused}");
 
@@ -335,22 +331,24 @@ async fn a_dry_run_refuses_the_name_of_another_machines_node() {
 }
 
 #[tokio::test]
-async fn an_old_api_server_cannot_join_an_encrypted_cluster() {
+async fn an_api_server_without_levels_cannot_join_and_leaves_the_token_unused() {
     let secure = SecureCluster::start().await;
-    let for_server = secure.join_token("apiserver", 1).await;
-    let for_node = secure.join_token("node", 1).await;
-    let of_old_client =
-        |token: &JoinToken| JoinRequest { token: token.bootstrap.to_string(), dry_run: true, ..JoinRequest::default() };
     let mut api = IdentitiesClient::new(secure.channel(&Credentials::none(secure.trust())));
-    api.join(of_old_client(&for_server)).await.expect("a plain cluster");
 
-    let on = SetEncryptionStageRequest { stage: EncryptionStage::On.into(), ..SetEncryptionStageRequest::default() };
-    EncryptionClient::new(secure.user("admin", MASTERS)).set_stage(on).await.expect("a cluster without nodes");
-    let refused = api.join(of_old_client(&for_server)).await.expect_err("it would drop the nodes' keys");
-    assert!(refused.message().contains("install the cluster's version"), "{refused}");
+    for daemon in ["apiserver", "machine"] {
+        let token = secure.join_token(daemon, 1).await;
+        let (_, signing_request) = signing_request().expect("a key");
+        let request = JoinRequest {
+            token: token.bootstrap.to_string(),
+            signing_request,
+            machine: "first".into(),
+            ..JoinRequest::default()
+        };
+        let refused = api.join(request).await.expect_err(daemon);
+        assert!(refused.code() == Code::FailedPrecondition && refused.message().contains("install.sh"), "{refused}");
 
-    api.join(of_old_client(&for_node)).await.expect("the registration judges an agent");
-    daemon::examine(&for_server).await.expect("a client of this release");
+        secure.join(&token, "", "second").await.expect("a server of this release");
+    }
 }
 
 #[tokio::test]

@@ -24,6 +24,7 @@ mod last_lines;
 mod leases;
 mod ledgers;
 mod levels;
+mod migration;
 mod process;
 mod replicas;
 mod resize;

@@ -4,7 +4,6 @@
 
 use crate::support::*;
 use minipod_proto::Resource as _;
-use minipod_proto::features::POD_LEVEL_RESIZE;
 use minipod_proto::resize::{DEFERRED, IN_PROGRESS, PENDING};
 use minipod_proto::v1::{
     AgentHello, AgentMessage, BindBatchRequest, Pod, PodCondition, PodStatus, ResizeRequest, ResourceRequirements,
@@ -161,11 +160,6 @@ async fn pod_level_resources_are_granted_alike(server: &Server) {
         pod.status_mut().resources.get_or_insert_default().requests.insert("cpu".into(), cpu.into());
         objects.update_status(UpdateRequest { object: Some(pod.into()), dry_run: false }).await.expect("stored");
     };
-    let too_old = resize("2").await.expect_err("the agent lacks the feature");
-    assert!(too_old.message().contains(POD_LEVEL_RESIZE), "{too_old}");
-    let mut upgraded = node("n", "4", "1Gi", "110");
-    upgraded.status_mut().declared_features.push(POD_LEVEL_RESIZE.into());
-    register(server, upgraded).await;
 
     assert_eq!(resize("3").await.expect("stored"), "Deferred 1");
     assert!(fits(server, "y1", "1500m").await);

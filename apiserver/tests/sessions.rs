@@ -34,16 +34,13 @@ struct Agent {
 
 impl Agent {
     async fn connect(server: &Server, node: &str) -> Agent {
-        Agent::with_routes(server, node, None).await
+        Agent::with_routes(server, node, "").await
     }
 
-    /// An agent that reports the version of its route table. With `None`, it behaves like version 0.1.0.
-    async fn with_routes(server: &Server, node: &str, routes_version: Option<String>) -> Agent {
+    /// An agent that has this version of the route table; empty if it has none.
+    async fn with_routes(server: &Server, node: &str, routes_version: &str) -> Agent {
+        let routes_version = Some(routes_version.to_owned());
         let hello = AgentHello { node: node.into(), boot_id: "b".into(), routes_version, ..AgentHello::default() };
-        Agent::with_hello(server, hello).await
-    }
-
-    async fn with_hello(server: &Server, hello: AgentHello) -> Agent {
         let (send, messages) = mpsc::channel(16);
         let node = hello.node.clone();
         let first = AgentMessage { message: Some(agent_message::Message::Hello(hello)) };
@@ -56,14 +53,21 @@ impl Agent {
         self.send.send(AgentMessage { message: Some(message) }).await.expect("the session is open");
     }
 
-    /// The next message, except route tables.
+    async fn any_message(&mut self) -> server_message::Message {
+        let message = tokio::time::timeout(WAIT_TIMEOUT, self.receive.message()).await;
+        let message = message.expect("a message in time").expect("the session goes on").expect("a message");
+        message.message.expect("a message of a kind")
+    }
+
+    /// The next message, except the tables and the request that every agent gets.
     async fn next_message(&mut self) -> server_message::Message {
+        use server_message::Message::{ClusterImages, Gateway, MovingAddresses, NetworkRules, Routes, RoutingRevision};
         loop {
-            let message = tokio::time::timeout(WAIT_TIMEOUT, self.receive.message()).await;
-            let message = message.expect("a message in time").expect("the session goes on").expect("a message");
-            match message.message.expect("a message of a kind") {
-                server_message::Message::Routes(_) => {}
-                other => return other,
+            match self.any_message().await {
+                Routes(_) | NetworkRules(_) | ClusterImages(_) | Gateway(_) | MovingAddresses(_)
+                | RoutingRevision(_) => {}
+                message if is_directory_check(&message) => {}
+                message => return message,
             }
         }
     }
@@ -75,9 +79,7 @@ impl Agent {
 
     async fn routes_message(&mut self) -> minipod_proto::v1::Routes {
         loop {
-            let message = tokio::time::timeout(WAIT_TIMEOUT, self.receive.message()).await;
-            let message = message.expect("a message in time").expect("the session goes on").expect("a message");
-            if let Some(server_message::Message::Routes(routes)) = message.message {
+            if let server_message::Message::Routes(routes) = self.any_message().await {
                 return routes;
             }
         }
@@ -291,14 +293,10 @@ async fn a_session_carries_the_full_pod_lifecycle() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_policy_comes_before_its_pod_in_the_form_that_the_agent_reads() {
+async fn a_policy_comes_before_its_pod() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
-    let connect = async |name: &str, selects_pods| {
-        register(server, node(name, "4", "4Gi", "50")).await;
-        let hello = AgentHello { node: name.into(), wants_network_rules: true, selects_pods, ..AgentHello::default() };
-        Agent::with_hello(server, hello).await
-    };
+    register(server, node("new", "4", "4Gi", "50")).await;
     let add_policy = async |name: &str| {
         let text = format!(
             "{{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {{name: {name}, namespace: default}}, \
@@ -307,7 +305,7 @@ async fn a_policy_comes_before_its_pod_in_the_form_that_the_agent_reads() {
         let policy = minipod_proto::manifest::parse(&text).expect("a policy").remove(0);
         server.objects().await.create(create(policy)).await.expect("created");
     };
-    let mut agent = connect("new", true).await;
+    let mut agent = Agent::connect(server, "new").await;
     let mut known = minipod_proto::policies::PolicySet::default();
     for number in 1..=20 {
         let mut pinned = pod(&format!("p{number}"), "1m", "1Mi");
@@ -315,7 +313,7 @@ async fn a_policy_comes_before_its_pod_in_the_form_that_the_agent_reads() {
         add_policy(&format!("p{number}")).await;
         create_pod(server, pinned).await;
         loop {
-            match agent.next_message().await {
+            match agent.any_message().await {
                 server_message::Message::NetworkRules(rules) => known.apply(rules.policy_changes.unwrap_or_default()),
                 server_message::Message::PodUpsert(_) => break,
                 server_message::Message::Snapshot(pods) if !pods.items.is_empty() => break,
@@ -323,25 +321,6 @@ async fn a_policy_comes_before_its_pod_in_the_form_that_the_agent_reads() {
             }
         }
         assert_eq!(known.in_namespace("default").count(), number);
-    }
-
-    // An agent of version 0.1.1 gets the policies of its pod in its first message, with addresses.
-    register(server, node("old", "4", "4Gi", "50")).await;
-    let web = bound_pod(server, "web", "old").await;
-    let mut reporter = Agent::connect(server, "old").await;
-    assert_eq!(reporter.report(&web, "Running", 1, false).await, "");
-    let mut old = connect("old", false).await;
-    let server_message::Message::NetworkRules(first) = old.next_message().await else { panic!("no rules") };
-    assert!(first.is_complete && first.policy_changes.is_none() && first.policies.len() == 20, "{first:?}");
-    assert_eq!(first.policies[0].pods, ["10.42.0.9"]);
-    server.objects().await.delete(delete("NetworkPolicy", "default", "p1")).await.expect("deleted");
-    loop {
-        if let server_message::Message::NetworkRules(rules) = old.next_message().await
-            && !rules.removed_policies.is_empty()
-        {
-            assert_eq!(rules.removed_policies, ["default/p1"]);
-            break;
-        }
     }
 }
 
@@ -363,10 +342,9 @@ async fn the_service_kubernetes_comes_back_and_follows_a_range_that_another_serv
         })
         .await;
 
-        let hello = AgentHello { node: "n1".into(), wants_network_rules: true, ..AgentHello::default() };
-        let mut agent = Agent::with_hello(server, hello).await;
+        let mut agent = Agent::connect(server, "n1").await;
         loop {
-            if let server_message::Message::NetworkRules(rules) = agent.next_message().await
+            if let server_message::Message::NetworkRules(rules) = agent.any_message().await
                 && rules.reserved_addresses.is_some_and(|reserved| reserved.service_cidr == range)
             {
                 break;
@@ -523,20 +501,17 @@ async fn an_agent_that_has_the_routes_gets_only_their_changes() {
     join("n2").await;
     // A server that starts now has both nodes in its first table.
     let second = Server::start(config(&cluster.etcd)).await;
-    let mut agent = Agent::with_routes(&second, "n1", Some(String::new())).await;
+    let mut agent = Agent::connect(&second, "n1").await;
     let all = agent.routes_message().await;
     assert_eq!((names(&all.routes), all.since.as_str()), (vec!["n2".to_owned()], ""));
-    let mut old_agent = Agent::connect(&second, "n2").await;
-    assert_eq!(names(&old_agent.routes().await), ["n1"]);
 
     join("n3").await;
     let changes = agent.routes_message().await;
     assert_eq!((names(&changes.routes), &changes.since), (vec!["n3".to_owned()], &all.version));
-    assert_eq!(names(&old_agent.routes().await), ["n1", "n3"]);
     second.stop().await;
 
     let third = Server::start(config(&cluster.etcd)).await;
-    let same = Agent::with_routes(&third, "n1", Some(changes.version.clone())).await.routes_message().await;
+    let same = Agent::with_routes(&third, "n1", &changes.version).await.routes_message().await;
     assert_eq!((same.routes.len(), &same.since, &same.version), (0, &changes.version, &changes.version));
     third.stop().await;
 }

@@ -26,7 +26,6 @@ use minipod_proto::{
     node_loss::{self, NODE_NOT_READY, is_marked_silent},
     v1::{Node, Object, Pod},
 };
-use prost::Message;
 
 use super::lost_nodes::LostPodRemover;
 
@@ -44,7 +43,6 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct NodeMonitor {
     pub registry: Arc<Registry>,
     pub sessions: Arc<Sessions>,
-    pub members: Members,
     pub recorder: Recorder,
     pub own_failures: Arc<LocalFailures>,
     /// How long a node may miss heartbeats.

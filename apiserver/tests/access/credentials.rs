@@ -2,7 +2,6 @@
 
 use std::process::Command;
 
-use minipod_apiserver_storage::keys;
 use minipod_identity::{Certificate, authority::KeyAndCertificate};
 use minipod_proto::{
     Kind, base64,
@@ -16,7 +15,6 @@ use crate::identity::SecureCluster;
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const CLIENT: &str = "signerName: kubernetes.io/kube-apiserver-client, usages: [client auth]";
 const APPROVED: &str = "{status: {conditions: [{type: Approved, status: 'True'}]}}";
-const CLAIMED: &str = "{metadata: {annotations: {minipod.dev/enforced: 'true'}}}";
 
 fn decoded(value: &Json) -> String {
     String::from_utf8(base64::decode(value.as_str().expect("a text")).expect("base64")).expect("UTF-8")
@@ -175,38 +173,4 @@ async fn approving_and_signing_need_their_verb_on_the_signer() {
     approver.expect(&format!("PATCH {REQUESTS}/a/status"), &signed, 403).await;
     assert!(over_grpc("approve", &signed).await.expect_err("no right").message().contains("not permitted to sign"));
     assert!(over_grpc("sign", &signed).await.expect("signed")["status"]["certificate"].is_string());
-}
-
-#[tokio::test]
-async fn legacy_objects_get_no_credentials_until_they_are_written_again() {
-    let secure = SecureCluster::start().await;
-    let admin = User::with_role(&secure, "cluster-admin", "").await;
-    let mut approved = request("old", "/CN=ann", CLIENT);
-    minipod_apiserver_kinds::set_status(
-        approved.as_document_mut().expect("a document"),
-        yaml(APPROVED)["status"].take(),
-    );
-    let mut secret = token_secret("old", "cluster-admin", "");
-    secret.meta_mut().expect("metadata").namespace = "default".into();
-    let mut store = etcd_client::Client::connect([secure.cluster.etcd.address()], None).await.expect("the datastore");
-    for (kind, mut old) in [(Kind::CertificateSigningRequest, approved), (Kind::Secret, secret)] {
-        old.meta_mut().expect("metadata").uid = kind.name().into();
-        store.put(keys::object(kind, &old.key()), old.encode_inner(), None).await.expect("written");
-    }
-    let without_permission = csr_manager(&secure, "sign", "kubernetes.io/*").await;
-    for part in ["", "/status"] {
-        without_permission.expect(&format!("PATCH {REQUESTS}/old{part}"), CLAIMED, 200).await;
-    }
-    // Once the controller has processed newer objects, it has seen the old ones too.
-    secure.add(token_secret("younger", "cluster-admin", "")).await;
-    token_of(&admin, "younger").await;
-    answer(&secure, &admin, request("younger", "/CN=ann", CLIENT), r#""certificate":"#).await;
-
-    for (path, login) in
-        [(format!("{REQUESTS}/old"), r#""certificate":"#), (format!("{CORE}/secrets/old"), r#""token":"#)]
-    {
-        let written = admin.expect(&format!("PATCH {path}"), "{metadata: {labels: {a: b}}}", 200).await.to_string();
-        assert!(!written.contains(login), "{written}");
-        admin.until_shown(&path, login).await;
-    }
 }

@@ -60,8 +60,13 @@ pub async fn session(secure: &SecureCluster, report: Option<PodStatusReport>) ->
 }
 
 pub async fn next(session: &mut Streaming<ServerMessage>) -> server_message::Message {
-    let next = tokio::time::timeout(WAIT_TIMEOUT, session.message()).await.expect("a message in time");
-    next.expect("no error").and_then(|next| next.message).expect("a message")
+    loop {
+        let next = tokio::time::timeout(WAIT_TIMEOUT, session.message()).await.expect("a message in time");
+        let message = next.expect("no error").and_then(|next| next.message).expect("a message");
+        if !crate::support::is_directory_check(&message) {
+            return message;
+        }
+    }
 }
 
 /// Opens the tunnel (the agent's per-request stream) for the next request that `is_wanted`, sends `frames`, and then

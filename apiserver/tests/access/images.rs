@@ -2,7 +2,7 @@
 
 use minipod_proto::v1::{
     ClusterImageLoadRequest, ClusterImageLoadStart, ImageInfo, ImageUsersRequest, cluster_image_load_request::Message,
-    cluster_images_client::ClusterImagesClient, image_usage_client::ImageUsageClient,
+    images_client::ImagesClient,
 };
 use tonic::Code;
 
@@ -25,7 +25,7 @@ async fn a_team_loads_only_its_repositories_and_sees_only_its_workloads() {
     secure.add(binding("own", "eve", "view")).await;
 
     let image = ImageInfo { names: vec!["own/web:1".into()], digest: "id".into(), ..ImageInfo::default() };
-    let mut client = ImageUsageClient::new(secure.user("eve", ""));
+    let mut client = ImagesClient::new(secure.user("eve", ""));
     let users = client.list_users(ImageUsersRequest { images: vec![image] }).await.expect("allowed").into_inner();
     assert_eq!(users.node_images["id"].to_string(), "Pod own/web and 1 more");
 
@@ -38,7 +38,7 @@ async fn a_team_loads_only_its_repositories_and_sees_only_its_workloads() {
         let repositories = repositories.split_whitespace().map(str::to_owned).collect();
         let start = Message::Start(ClusterImageLoadStart { repositories, ..Default::default() });
         let requests = tokio_stream::once(ClusterImageLoadRequest { message: Some(start) });
-        let refusal = ClusterImagesClient::new(secure.user("eve", "")).load(requests).await.expect_err("refused");
+        let refusal = client.load_into_cluster(requests).await.expect_err("refused");
         assert!(refusal.code() == code && refusal.message().contains(words), "{refusal}");
     }
 }

@@ -6,7 +6,7 @@ use minipod_proto::{
     Kind, manifest,
     v1::{
         DeleteJoinTokenRequest, JoiningMachine, ListOpenPortsRequest, NodeAddress, Object, OpenPort,
-        identities_client::IdentitiesClient, open_ports_client::OpenPortsClient,
+        identities_client::IdentitiesClient, network_client::NetworkClient,
     },
 };
 use tonic::Code;
@@ -59,10 +59,10 @@ async fn open_ports_are_shown_to_readers_and_to_joining_nodes() {
     for (user, group, want) in
         [("admin", MASTERS, "2000 default/game, 5432 default/db"), ("proxy", "proxies", "2000 , 5432 default/db")]
     {
-        let api = OpenPortsClient::new(secure.user(user, group));
+        let api = NetworkClient::new(secure.user(user, group));
         let has_ports = || async {
             let request = ListOpenPortsRequest { node: "cloud".into(), only_public: true };
-            let list = api.clone().list(request).await.map_err(|status| status.to_string())?;
+            let list = api.clone().list_open_ports(request).await.map_err(|status| status.to_string())?;
             let found = of_objects(&list.into_inner().ports);
             if found == want { Ok(()) } else { Err(found) }
         };
@@ -70,7 +70,8 @@ async fn open_ports_are_shown_to_readers_and_to_joining_nodes() {
     }
 
     let unknown = ListOpenPortsRequest { node: "clod".into(), only_public: false };
-    let refused = OpenPortsClient::new(secure.user("admin", MASTERS)).list(unknown).await.expect_err("no such node");
+    let refused =
+        NetworkClient::new(secure.user("admin", MASTERS)).list_open_ports(unknown).await.expect_err("no such node");
     assert_eq!(refused.code(), Code::NotFound, "{refused}");
 
     for (role, want) in [

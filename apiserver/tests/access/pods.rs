@@ -1,6 +1,5 @@
 //! Tests of what the API server adds to a new pod, and of pods that are created with `nodeName`.
 
-use minipod_apiserver_storage::{KeyWrite, Storage, keys};
 use minipod_proto::{
     Kind, Resource,
     v1::{Object, Pod},
@@ -10,7 +9,7 @@ use serde_json::json;
 use super::{kubernetes::User, object, refused, webhooks::Reviews};
 use crate::{
     identity::SecureCluster,
-    support::{self, Server, config, eventually},
+    support::{self, eventually},
 };
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -102,22 +101,18 @@ async fn a_runtime_class_gives_its_overhead_and_its_scheduling() {
 }
 
 #[tokio::test]
-async fn only_namespaces_of_an_upgraded_cluster_get_no_service_environment_variables() {
+async fn a_pod_or_its_namespace_turns_off_the_service_environment_variables() {
     let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     assert!(has_links(&add(&secure, "name: a", "").await));
     assert!(!has_links(&add(&secure, "name: b", "enableServiceLinks: false").await));
 
-    // Simulate an earlier release, which wrote the namespace but not this key.
-    let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the datastore");
-    storage.txn(Vec::new(), vec![KeyWrite::Delete(keys::service_links_decided())]).await.expect("deleted");
-    let upgraded = Server::start(config(&secure.cluster.etcd)).await;
-    let create_namespace = async |server: &Server, name: &str| {
-        let request = support::create(object("Namespace", &format!("name: {name}"), ""));
-        server.objects().await.create(request).await.expect("created");
+    secure.add(object("Namespace", "name: new", "")).await;
+    let annotate = async |value: &str| {
+        let patch = format!("{{metadata: {{annotations: {{{SWITCH}: {value}}}}}}}");
+        admin.expect("PATCH /api/v1/namespaces/default", &patch, 200).await;
     };
-    create_namespace(&upgraded, "new").await;
-    admin.until_shown("/api/v1/namespaces/default", SWITCH).await;
+    annotate("'false'").await;
     let gets_links = async |namespace: &str, expected: bool| {
         eventually("the decision", || async {
             let made = secure.admin().create_object(pod(&format!("name: c, namespace: {namespace}"), ""), true).await;
@@ -129,13 +124,7 @@ async fn only_namespaces_of_an_upgraded_cluster_get_no_service_environment_varia
     gets_links("default", false).await;
     gets_links("new", true).await;
 
-    admin
-        .expect("PATCH /api/v1/namespaces/default", &format!("{{metadata: {{annotations: {{{SWITCH}: null}}}}}}"), 200)
-        .await;
-    let restarted = Server::start(config(&secure.cluster.etcd)).await;
-    create_namespace(&restarted, "newer").await;
-    let stored = storage.get(keys::object(Kind::Namespace, "default")).await.expect("read").0.expect("a namespace");
-    assert!(!String::from_utf8_lossy(&stored.value).contains(SWITCH));
+    annotate("null").await;
     gets_links("default", true).await;
 }
 

@@ -1,14 +1,10 @@
 //! Tests of the addresses and ports that a Service may use, and of the permission for `externalIPs`.
 
-use minipod_apiserver_storage::{KeyWrite, Storage, keys};
 use minipod_client::{Client, ClientError};
 use minipod_proto::{Kind, v1::Object};
 
 use super::{binding, object, refused};
-use crate::{
-    identity::SecureCluster,
-    support::{Server, config, eventually},
-};
+use crate::{identity::SecureCluster, support::eventually};
 
 fn service(name: &str, spec: &str) -> Object {
     object("Service", &format!("name: {name}, namespace: default"), &format!("spec: {{{spec}}}"))
@@ -85,25 +81,6 @@ async fn only_the_api_server_says_since_when_a_service_has_a_port() {
         let change = format!("{{metadata: {{annotations: {{{ADDED_AT}: {value}}}}}}}");
         assert_eq!(record(patch(&admin, "web", &change).await.expect("patched")), added);
     }
-}
-
-#[tokio::test]
-async fn an_upgraded_cluster_keeps_external_ips_for_all() {
-    let secure = SecureCluster::start().await;
-    let eve = secure.client("eve", "");
-    secure.add(binding("default", "eve", "edit")).await;
-    let create =
-        async || eve.create_object(service("a", "externalIPs: [203.0.113.1], ports: [{port: 80}]"), true).await;
-    let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the datastore");
-    let role = keys::object(Kind::ClusterRole, "system:aggregate-to-edit");
-    eventually("the default roles", || async { storage.get(role.clone()).await.expect("read").0.ok_or(String::new()) })
-        .await;
-    refused(create().await, "cannot use externalips");
-
-    // Simulate version 0.1.1, which wrote the default roles but not this key.
-    storage.txn(Vec::new(), vec![KeyWrite::Delete(keys::external_ips_decided())]).await.expect("deleted");
-    let _upgraded = Server::start(config(&secure.cluster.etcd)).await;
-    eventually("the right", || async { create().await.map_err(|error| error.to_string()) }).await;
 }
 
 const LOCAL: &str = "type: LoadBalancer, externalTrafficPolicy: Local";

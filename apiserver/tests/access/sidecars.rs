@@ -97,11 +97,11 @@ async fn a_grpc_client_cannot_write_the_injected_sidecars() {
     let secure = SecureCluster::with_config(|config| config.settings.values.has_controllers = false).await;
     secure.add(object("Sidecar", "name: a", &spec("", ""))).await;
     let stored = add_pod(&secure, "name: a").await;
-    let mut of_old_client = stored.clone();
+    let mut without_sidecars = stored.clone();
     let mut changed = stored.clone();
-    of_old_client.spec_mut().helpers.clear();
+    without_sidecars.spec_mut().helpers.clear();
     injected_sidecars::edit(&mut changed, |helpers| helpers[0].image_pull_secrets.push("other/login".into()));
-    for mut written in [of_old_client, changed.clone()] {
+    for mut written in [without_sidecars, changed.clone()] {
         written.meta_mut().resource_version.clear();
         assert_eq!(secure.admin().update(written).await.expect("written").spec(), stored.spec());
     }

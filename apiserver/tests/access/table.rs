@@ -44,11 +44,13 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
         "Delete" => with!(DeleteRequest { kind, namespace, name }).encode_to_vec(),
         "Resize" => with!(ResizeRequest { namespace }).encode_to_vec(),
         "Evict" => with!(EvictRequest { namespace }).encode_to_vec(),
-        "Containers/Restart" => with!(RestartContainerRequest { namespace }).encode_to_vec(),
-        "Workloads/Wake" => with!(WakeWorkloadRequest { kind, namespace, name }).encode_to_vec(),
+        "PodAccess/RestartContainer" => with!(RestartContainerRequest { namespace }).encode_to_vec(),
+        "PodAccess/Wake" => with!(WakeWorkloadRequest { kind, namespace, name }).encode_to_vec(),
         "PodAccess/Logs" => with!(LogsRequest { namespace }).encode_to_vec(),
-        "KeptLogs/Find" => with!(FindRetainedPodsRequest { namespace }).encode_to_vec(),
-        "KeptLogs/Logs" => with!(RetainedPodLogsRequest { logs: Some(with!(LogsRequest { namespace })) }).encode_to_vec(),
+        "PodAccess/FindDeletedPods" => with!(FindRetainedPodsRequest { namespace }).encode_to_vec(),
+        "PodAccess/DeletedPodLogs" => {
+            with!(RetainedPodLogsRequest { logs: Some(with!(LogsRequest { namespace })) }).encode_to_vec()
+        }
         "PodAccess/Exec" => {
             ExecFrame { frame: Some(exec_frame::Frame::Start(with!(ExecStart { namespace }))) }.encode_to_vec()
         }
@@ -74,33 +76,31 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
             with!(PreemptRequest { victims, nominees }).encode_to_vec()
         }
         "Problems/List" => ListProblemsRequest { namespace, subject: None }.encode_to_vec(),
-        "Recoverability/Report" => with!(RecoveryRequest { namespace }).encode_to_vec(),
-        "Usage/Pods" => with!(UsageRequest { namespace }).encode_to_vec(),
-        "ClaimData/Measure" => with!(MeasureClaimsRequest { namespace }).encode_to_vec(),
-        "VolumeDirectories/Recover" => with!(RecoverVolumeRequest { namespace }).encode_to_vec(),
-        "ClaimData/Discard" => with!(DiscardCopiesRequest { namespace }).encode_to_vec(),
-        "ClaimData/ListBackups" | "ClaimData/ReadBackup" | "ClaimData/DeleteBackup" | "ClaimData/Password" => {
+        "Backups/ReportRecovery" => with!(RecoveryRequest { namespace }).encode_to_vec(),
+        "Inspections/PodUsage" => with!(UsageRequest { namespace }).encode_to_vec(),
+        "Volumes/Measure" => with!(MeasureClaimsRequest { namespace }).encode_to_vec(),
+        "Volumes/Recover" => with!(RecoverVolumeRequest { namespace }).encode_to_vec(),
+        "Volumes/Discard" => with!(DiscardCopiesRequest { namespace }).encode_to_vec(),
+        "Backups/ListBackups" | "Backups/ReadBackup" | "Backups/DeleteBackup" | "Backups/Password" => {
             with!(BackupName { namespace }).encode_to_vec()
         }
-        "BackupCare/Destinations" | "BackupCare/Usage" | "BackupCare/Prune" => {
-            with!(BackupName { namespace }).encode_to_vec()
-        }
-        "BackupCare/Verify" => {
+        "Backups/Destinations" | "Backups/Usage" | "Backups/Prune" => with!(BackupName { namespace }).encode_to_vec(),
+        "Backups/Verify" => {
             with!(VerifyBackupsRequest { repository: Some(with!(BackupName { namespace })) }).encode_to_vec()
         }
-        "Timelines/Get" => with!(TimelineRequest { namespace }).encode_to_vec(),
-        "Timelines/GetUse" => with!(PodUseRequest { namespace }).encode_to_vec(),
+        "Inspections/PodTimeline" => with!(TimelineRequest { namespace }).encode_to_vec(),
+        "Inspections/GetPodUse" => with!(PodUseRequest { namespace }).encode_to_vec(),
         "Gateway/Explain" => with!(ExplainRouteRequest { namespace }).encode_to_vec(),
         "Gateway/AccessLog" => with!(AccessLogRequest { namespace }).encode_to_vec(),
         "Explaining/Explain" => with!(ExplainRequest { namespace }).encode_to_vec(),
         "Explaining/Fit" => with!(FitRequest { pods: vec![with!(Pod { metadata })] }).encode_to_vec(),
         "Identities/CreateToken" => with!(CreateTokenRequest { namespace }).encode_to_vec(),
-        "VolumeTransfers/Transfer" => {
+        "Volumes/Transfer" => {
             let start = volume_transfer_frame::Frame::Start(with!(VolumeTransferStart { namespace }));
             VolumeTransferFrame { frame: Some(start) }.encode_to_vec()
         }
-        "ImageConfigs/Get" => with!(ImageConfigRequest { namespace }).encode_to_vec(),
-        "ImageTags/Resolve" => with!(ResolveTagRequest { namespace }).encode_to_vec(),
+        "Images/GetConfig" => with!(ImageConfigRequest { namespace }).encode_to_vec(),
+        "Images/ResolveTag" => with!(ResolveTagRequest { namespace }).encode_to_vec(),
         "Routing/AwaitLoaded" => AwaitRoutingRequest { node }.encode_to_vec(),
         "NodeImages/Named" => with!(NamedImagesRequest { node }).encode_to_vec(),
         "ImageBlobs/Read" => with!(ReadBlobRequest { node }).encode_to_vec(),

@@ -1,10 +1,9 @@
 //! Tests of an API server that has not read its datastore yet.
 
 use minipod_proto::v1::{
-    CreateJoinTokenRequest, CreateTokenRequest, ExplainRequest, ListClusterFeaturesRequest, ListOpenPortsRequest,
-    PodUseRequest, ReviewTokenRequest, cluster_features_client::ClusterFeaturesClient,
-    explaining_client::ExplainingClient, identities_client::IdentitiesClient, open_ports_client::OpenPortsClient,
-    timelines_client::TimelinesClient,
+    CreateJoinTokenRequest, CreateTokenRequest, ExplainRequest, ListOpenPortsRequest, PodUseRequest,
+    ReviewTokenRequest, explaining_client::ExplainingClient, identities_client::IdentitiesClient,
+    inspections_client::InspectionsClient, network_client::NetworkClient,
 };
 use tonic::{Code, Status};
 
@@ -34,9 +33,10 @@ async fn an_administrator_gets_no_answer_from_an_empty_cache() {
 
     tokio::join!(
         async { assert_waited(ExplainingClient::new(channel.clone()).explain(explain).await) },
-        async { assert_waited(TimelinesClient::new(channel.clone()).get_use(pod_use).await) },
-        async { assert_waited(OpenPortsClient::new(channel.clone()).list(ListOpenPortsRequest::default()).await) },
-        async { assert_waited(ClusterFeaturesClient::new(channel.clone()).list(ListClusterFeaturesRequest {}).await) },
+        async { assert_waited(InspectionsClient::new(channel.clone()).get_pod_use(pod_use).await) },
+        async {
+            assert_waited(NetworkClient::new(channel.clone()).list_open_ports(ListOpenPortsRequest::default()).await)
+        },
         async { assert_waited(identities().review_token(ReviewTokenRequest::default()).await) },
         async { assert_waited(identities().create_token(token).await) },
         async { assert_waited(identities().create_join_token(join_token).await) },

@@ -59,13 +59,6 @@ async fn raise(server: &Server, level: i32, dry_run: bool) -> Result<i32, Status
     Ok(ClusterLevelsClient::new(server.channel().await).raise(request).await?.into_inner().level)
 }
 
-/// A node whose agent reports no levels.
-fn early_node(name: &str) -> Node {
-    let mut node = node(name, "1", "1Gi", "10");
-    node.status_mut().levels = None;
-    node
-}
-
 fn node_with(name: &str, levels: Levels) -> Node {
     let mut node = node(name, "1", "1Gi", "10");
     node.status_mut().levels = Some(level::to_api(levels));
@@ -117,7 +110,7 @@ async fn next_level(session: &mut Streaming<ServerMessage>) -> i32 {
 async fn new_features_wait_until_the_upgrade_is_finished() {
     let etcd = Etcd::start();
     let old = start(release(&etcd, OLD)).await;
-    assert_eq!(register(&old, early_node("a")).await.cluster_level, 1);
+    assert_eq!(register(&old, node_with("a", OLD)).await.cluster_level, 1);
     assert_eq!(raise(&old, 1, false).await.expect("the present level"), 1);
     assert_refused(raise(&old, 0, false).await, Code::InvalidArgument, "level: found 0");
 
@@ -128,10 +121,10 @@ async fn new_features_wait_until_the_upgrade_is_finished() {
     assert_refused(refusal, Code::FailedPrecondition, text);
     new.objects().await.create(create(pod("plain", "1m", "1Mi"))).await.expect("a pod without new features");
 
-    let old_server = format!("the API server at {} runs {}", old.address, env!("CARGO_PKG_VERSION"));
-    eventually("the old server blocks the level", || async {
+    let blocker = format!("the API server at {} runs {}", old.address, env!("CARGO_PKG_VERSION"));
+    eventually("the first server blocks the level", || async {
         let refusal = raise(&new, 2, false).await.expect_err("refused");
-        if refusal.message().contains(&old_server) { Ok(()) } else { Err(refusal.to_string()) }
+        if refusal.message().contains(&blocker) { Ok(()) } else { Err(refusal.to_string()) }
     })
     .await;
     old.stop().await;
@@ -162,9 +155,21 @@ async fn new_features_wait_until_the_upgrade_is_finished() {
         (returned.cluster_level, ready.status.as_str(), ready.reason.as_str()),
         (2, "False", "UnsupportedLevel")
     );
+}
 
-    let early = RegisterRequest { node: Some(early_node("c")), ..RegisterRequest::default() };
-    assert_refused(new.nodes().await.register(early).await, Code::FailedPrecondition, "node c supports only level 1");
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_without_levels_is_refused_at_every_level() {
+    for levels in [OLD, NEW] {
+        let etcd = Etcd::start();
+        let server = start(release(&etcd, levels)).await;
+        let mut node = node("a", "1", "1Gi", "10");
+        node.status_mut().levels = None;
+
+        let request = RegisterRequest { node: Some(node), ..RegisterRequest::default() };
+        let refusal = server.nodes().await.register(request).await;
+        assert_refused(refusal, Code::FailedPrecondition, "install the cluster's release on that machine");
+        assert_refused(server.objects().await.get(get("Node", "", "a")).await, Code::NotFound, "");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -213,7 +218,7 @@ async fn only_a_new_cluster_begins_at_the_newest_level() {
     assert_eq!(raise(&next, 3, false).await.expect("the only member supports it"), 3);
     next.stop().await;
 
-    // Version 0.1.0 has left data, but no cluster id.
+    // A datastore that has data is not new, even without a cluster id.
     store_of(&etcd).put(vec![KeyWrite::Put(keys::pod_cidr(0), "a".into())]).await.expect("written");
     assert_eq!(level_of(&start(release(&etcd, NEW)).await).await, 1);
 }

@@ -20,7 +20,7 @@ use minipod_apiserver_write::settings::{ConfiguredSettings, Setting};
 use minipod_component_base::shutdown::{Shutdown, Trigger};
 use minipod_proto::v1::{
     Container, Node, Object, Pod, RegisterRequest, ResourceRequirements, nodes_client::NodesClient,
-    objects_client::ObjectsClient, scheduling_client::SchedulingClient,
+    objects_client::ObjectsClient, open_stream, scheduling_client::SchedulingClient, server_message,
 };
 use tempfile::TempDir;
 use tonic::transport::Channel;
@@ -344,6 +344,12 @@ pub fn node(name: &str, cpu: &str, memory: &str, pods: &str) -> Node {
 pub async fn register(server: &Server, node: Node) -> minipod_proto::v1::RegisterResponse {
     let request = RegisterRequest { node: Some(node), ..RegisterRequest::default() };
     server.nodes().await.register(request).await.expect("the node registers").into_inner()
+}
+
+/// Whether this is the request with which the server checks a node's volume directories when its session begins.
+pub fn is_directory_check(message: &server_message::Message) -> bool {
+    let server_message::Message::OpenStream(open) = message else { return false };
+    matches!(open.request, Some(open_stream::Request::ClaimDirectories(_) | open_stream::Request::SurveyVolumes(_)))
 }
 
 pub async fn create_pod(server: &Server, pod: Pod) -> Pod {
