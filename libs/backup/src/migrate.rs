@@ -4,7 +4,7 @@
 //!
 //! | stored form | read as |
 //! |---|---|
-//! | a manifest without `sequence` | `lacksKinds` is taken from its messages |
+//! | a manifest without `sequence` | `lacksKinds` and `missing` are taken from its messages |
 //! | a manifest without `objectsFormat` | its objects have the datastore format [`UNRECORDED_OBJECTS_FORMAT`] |
 //! | an index file with `packs_to_delete` | these packs are listed like all others |
 //! | one blob for a file and a directory with the same content | the blob serves as both |
@@ -43,12 +43,30 @@ pub(crate) fn read_manifest(json: &[u8]) -> Result<Manifest, Error> {
     let mut manifest: Manifest = serde_json::from_slice(json).context("decode the manifest")?;
     if manifest.sequence == 0 {
         manifest.lacks_kinds = manifest.left_out.iter().any(|message| message.contains(" may not list "));
+        if manifest.missing.is_empty() {
+            manifest.missing = missing_claims(&manifest);
+        }
     }
     if manifest.objects_format == 0 {
         manifest.objects_format = UNRECORDED_OBJECTS_FORMAT;
     }
 
     Ok(manifest)
+}
+
+/// The PVCs that a manifest's messages say it lacks, named as in [`Manifest::missing`].
+fn missing_claims(manifest: &Manifest) -> Vec<String> {
+    let own_prefix = format!("{}/", manifest.namespace);
+
+    let mut missing = Vec::new();
+    for message in &manifest.left_out {
+        let split = message.split_once(" is Lost, ").or_else(|| message.split_once(" waits for its restore, "));
+        if let Some(key) = split.and_then(|(subject, _)| subject.rsplit(' ').next()) {
+            missing.push(key.strip_prefix(&own_prefix).unwrap_or(key).to_owned());
+        }
+    }
+
+    missing
 }
 
 /// An index file of any form.
@@ -105,6 +123,17 @@ mod tests {
         ] {
             let json = format!(r#"{{"sequence":{sequence},"leftOut":["{message}"]}}"#);
             assert_eq!(read_manifest(json.as_bytes()).unwrap().lacks_kinds, lacks_kinds, "{json}");
+        }
+    }
+
+    #[test]
+    fn a_manifest_without_a_list_of_missing_claims_gets_it_from_its_messages() {
+        let left_out = ["shop/a is Lost", "shop/b waits for its restore", "shop/c is being deleted"]
+            .map(|lack| format!("claim {lack}, so the backup lacks its data"));
+
+        for (namespace, missing) in [("shop", ["a", "b"]), ("", ["shop/a", "shop/b"])] {
+            let json = serde_json::json!({"namespace": namespace, "leftOut": left_out}).to_string();
+            assert_eq!(read_manifest(json.as_bytes()).unwrap().missing, missing);
         }
     }
 
