@@ -7,19 +7,23 @@
 use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_volumes::{deleted_volume_record, remove_spares_of_deleted};
+use minipod_apiserver_runtime::{Controller, ObjectChange, Runtime, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
-use minipod_controllers::volumes::{self, StorageQuery};
 use minipod_decisions::consumers;
 use minipod_proto::{
     Kind, Resource, claims,
     references::Reference,
-    v1::{ClaimRemoveRequest, Object, ObjectMeta, PersistentVolumeClaim, open_stream::Request},
+    v1::{ClaimRemoveRequest, Object, ObjectMeta, PersistentVolumeClaim},
 };
+use minipod_volume_binding::{StorageQuery, removal::keeps_claim};
 
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
+use crate::{
+    RecordedClaim,
+    housekeeping::{deleted_volume_record, remove_spares_of_deleted},
+    persistent::plan::keeps_directory,
+};
 
 /// How often to recheck a PVC that is still needed by a workload that is scaled to zero while idle.
 const IN_USE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,11 +33,15 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Removes deleted PVCs. `tunnels` sends the requests that make node agents delete the data, including spare copies.
 pub(crate) struct ClaimRemovalController {
-    pub registry: Arc<Registry>,
-    pub tunnels: Arc<Tunnels>,
+    registry: Arc<Registry>,
+    tunnels: Arc<Tunnels>,
 }
 
 impl ClaimRemovalController {
+    pub fn new(runtime: &Runtime) -> ClaimRemovalController {
+        ClaimRemovalController { registry: Arc::clone(&runtime.registry), tunnels: Arc::clone(&runtime.tunnels) }
+    }
+
     fn deleted_claim(&self, key: &str) -> Option<Arc<CachedObject>> {
         self.registry.cache.get(Kind::PersistentVolumeClaim, key).filter(|entry| entry.summary.is_terminating)
     }
@@ -75,7 +83,16 @@ impl Controller for ClaimRemovalController {
             return Ok(TaskOutcome::again_after(IN_USE_CHECK_INTERVAL));
         }
 
-        ignore_not_found(remove(&self.registry, &self.tunnels, claim).await).map(|()| TaskOutcome::DONE)
+        // Only the record says which directory has the data, and where its other copies are. Repairing it queues the PVC.
+        let claim = match RecordedClaim::read(claim) {
+            Ok(claim) => claim,
+            Err(error) => {
+                tracing::warn!(claim = key, %error, "a deleted PVC and its data are kept");
+                return Ok(TaskOutcome::DONE);
+            }
+        };
+
+        ignore_not_found(remove(&self.registry, &self.tunnels, &claim).await).map(|()| TaskOutcome::DONE)
     }
 }
 
@@ -85,7 +102,7 @@ fn has_pod(registry: &Registry, claim: &PersistentVolumeClaim) -> bool {
     let key = claim.key();
     let index = registry.storage_index();
     let mut pods = index.keys(StorageQuery::PodsOfClaim, &key).filter_map(|pod| registry.cache.get(Kind::Pod, pod));
-    pods.any(|entry| entry.object.as_pod().is_some_and(|pod| volumes::keeps_claim(pod, claim)))
+    pods.any(|entry| entry.object.as_pod().is_some_and(|pod| keeps_claim(pod, claim)))
 }
 
 /// Whether the PVC has a finalizer other than the protection finalizer, which this controller handles.
@@ -95,10 +112,10 @@ fn has_other_finalizer(meta: &ObjectMeta) -> bool {
 
 async fn is_retained(registry: &Registry, claim: &PersistentVolumeClaim) -> Result<bool, ApiError> {
     let volume = registry.read(Kind::PersistentVolume, &claim.own_volume_name()).await?;
-    Ok(volumes::keeps_directory(claim, volume.as_ref().map(|volume| &*volume.object), &*registry.cache))
+    Ok(keeps_directory(claim, volume.as_ref().map(|volume| &*volume.object), &*registry.cache))
 }
 
-async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolumeClaim) -> Result<(), ApiError> {
+async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &RecordedClaim) -> Result<(), ApiError> {
     let is_retained = claim.node().is_some() && is_retained(registry, claim).await?;
     remove_spares_of_deleted(registry, tunnels, claim, is_retained).await?;
     if let Some(node) = claim.node()
@@ -109,18 +126,10 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
         let request = ClaimRemoveRequest {
             namespace: claim.namespace().to_owned(),
             name: claim.name().to_owned(),
-            uid: claim.copy_id(),
+            uid: claim.copy_name().id(),
             keep: deleted_volume_record(registry, claim).map(|record| record.to_json().into()).unwrap_or_default(),
         };
-        let removed = async {
-            let mut tunnel = tunnels.open(node, Request::ClaimRemove(request), "").await?;
-            while tunnel.next().await.map_err(|status| ApiError::Relayed(Box::new(status)))?.is_some() {}
-            Ok::<(), ApiError>(())
-        };
-
-        let late =
-            |_| ApiError::Unavailable(format!("node {node} has not responded within {} s", NODE_TIMEOUT.as_secs()));
-        tokio::time::timeout(NODE_TIMEOUT, removed).await.map_err(late)??;
+        tunnels.call(node, request, NODE_TIMEOUT).await.map_err(|status| ApiError::Relayed(Box::new(status)))?;
     }
 
     let decide = |stored: &Object| {
@@ -128,7 +137,7 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
         let is_this = meta.uid == claim.uid() && meta.deletion_timestamp.is_some() && !has_other_finalizer(meta);
 
         // A copy of the data that was recorded meanwhile is deleted in the next pass, which that write has queued.
-        let has_same_data = stored.as_claim().is_some_and(|stored| stored.data() == claim.data());
+        let has_same_data = stored.as_claim().is_some_and(|stored| stored.data().as_ref() == Ok(claim.record()));
         Ok(if is_this && has_same_data { UpdateDecision::Delete } else { UpdateDecision::Keep })
     };
     registry.modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), decide).await.map(drop)

@@ -22,7 +22,7 @@ const MAX_PODS: usize = 8;
 pub async fn add_to(cluster: &Cluster, group: &ClaimGroup) -> ClaimGroup {
     let mut group = group.clone();
     if group.pods.is_empty() {
-        group.pods = consumers::idle_templates(cluster.cache(), &group.claims);
+        group.pods = consumers::idle_templates(cluster.cache(), &group.stored_claims());
     }
 
     let mut admitted = 0;

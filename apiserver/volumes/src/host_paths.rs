@@ -4,23 +4,24 @@
 use minipod_apiserver_write::chain::HostPathUse;
 use minipod_proto::{
     Resource,
-    volume_work::{CopyName, HostPathWork, InspectedClaim, Report, Work},
-    features,
     host_paths::HostPaths,
-    v1::{ObjectMeta, PersistentVolumeClaim as Claim},
+    v1::ObjectMeta,
+    volume_work::{HostPathWork, InspectedClaim, Report, Work},
 };
 
 use crate::{
-    Cluster,
-    error::{JobError, JobResult},
-    node_task::{NodeTask, unexpected_response},
+    Cluster, RecordedClaim,
+    jobs::{
+        error::JobResult,
+        node_task::{NodeTask, unexpected_response},
+    },
 };
 
-/// Checks that the author of a plan or restore may use these paths, and that the node's agent supports them.
+/// Checks that the author of a plan or restore may use these paths.
 pub(crate) async fn check_use(
     cluster: &Cluster,
     request: &ObjectMeta,
-    claim: &Claim,
+    claim: &RecordedClaim,
     node: &str,
     paths: &HostPaths,
 ) -> JobResult<()> {
@@ -29,13 +30,6 @@ pub(crate) async fn check_use(
     let wanted = HostPathUse { user: &author, namespace: claim.namespace(), node: Some(node), paths: &paths };
     cluster.chain.check_host_paths(wanted).await?;
 
-    check_agent(cluster, node)
-}
-
-pub(crate) fn check_agent(cluster: &Cluster, node: &str) -> JobResult<()> {
-    if cluster.node_state(node).node.is_some_and(|node| !node.declares(features::HOST_PATHS)) {
-        return Err(JobError::fail(format!("the agent of node {node} is too old for host paths: upgrade it")));
-    }
     Ok(())
 }
 
@@ -47,13 +41,13 @@ pub(crate) async fn ask(cluster: &Cluster, node: &str, work: HostPathWork) -> Jo
 /// See [`HostPathWork::Inspect`].
 pub(crate) async fn inspect(
     cluster: &Cluster,
-    claim: &Claim,
+    claim: &RecordedClaim,
     paths: HostPaths,
     measure_ms: u64,
 ) -> JobResult<InspectedClaim> {
     let node = claim.node().unwrap_or_default();
 
-    match ask(cluster, node, HostPathWork::Inspect { claim: CopyName::of(claim), paths, measure_ms }).await? {
+    match ask(cluster, node, HostPathWork::Inspect { claim: claim.copy_name(), paths, measure_ms }).await? {
         Some(Report::Inspected(mut found)) => found.claims.pop().ok_or_else(|| unexpected_response(node)),
         _ => Err(unexpected_response(node)),
     }

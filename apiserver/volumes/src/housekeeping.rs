@@ -2,12 +2,13 @@
 //! objects, and creates the automatic VolumeMoves for drains and failovers.
 //!
 //! A failover is the automatic *promotion* of a PVC's standby copy (its replica on a second node) to primary. The PVC's
-//! replication state (`claim.data()`, its *record*) identifies each copy by node and *epoch*, a generation number. To
+//! replication state (`DataRecord`, its *record*) identifies each copy by node and *epoch*, a generation number. To
 //! *retire* a copy is to rename it so that no pod can mount it.
 
 use std::time::Duration;
 
 use minipod_api_types::ClusterView;
+use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::{
@@ -18,16 +19,16 @@ use minipod_apiserver_write::{
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind, Resource,
-    volume_data::{DataRecord, Role, Spare, StandbyProblem},
-    volume_work::{CopyName, Work},
     data_kinds::{self, MoveSpec, VolumeMove},
+    deleted_volumes::DeletedVolume,
     node_loss, scheduling, unwritable,
     v1::{ObjectMeta, PersistentVolumeClaim as Claim},
+    volume_data::{DataRecord, Role, Spare, StandbyProblem},
+    volume_work::Work,
 };
 
 use crate::{
-    Cluster,
-    cluster::{MOVE, PROMOTION, change_lock_names, request_lock_name, uids},
+    Cluster, RecordedClaim,
     decide::{
         agenda::{can_write, cleanup_at_ms, has_intact_directory, is_reachable},
         deleted,
@@ -37,10 +38,12 @@ use crate::{
         record::{count_down, is_expired, may_be_only_remaining_copy, needs_retiring, surplus, surplus_of_replaced},
         target::NodeSearch,
     },
-    deleted_volumes::{deleted_volume_record, namespace_uid},
-    error::{JobError, JobErrorKind, JobResult},
-    idle,
-    node_task::{NodeTask, sealed_path},
+    jobs::{
+        cluster::{MOVE, PROMOTION, change_lock_names, request_lock_name, uids},
+        error::{JobError, JobErrorKind, JobResult},
+        node_task::{NodeTask, sealed_path},
+    },
+    standby::idle,
 };
 
 /// Poll interval for a PVC that waits for a pod, its node's lease to expire, or another job.
@@ -54,9 +57,9 @@ const CHANGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const PROMOTED: &str = "Promoted";
 
 /// Records an event for each promotion that lost writes, and only then removes that entry from the PVC's record.
-pub(crate) async fn report_lost_writes(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
-    let losses = claim.data().untold_losses;
-    for message in &losses {
+pub(crate) async fn report_lost_writes(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<()> {
+    let losses = &claim.record().untold_losses;
+    for message in losses {
         let what = ("Warning", PROMOTED, message.clone());
         cluster
             .chain
@@ -77,22 +80,22 @@ pub(crate) async fn delete(cluster: &Cluster, kind: Kind, meta: &ObjectMeta) -> 
 }
 
 /// Returns the delay until the next attempt.
-pub(crate) async fn clean_up(cluster: &Cluster, seen: &Claim) -> JobResult<Duration> {
+pub(crate) async fn clean_up(cluster: &Cluster, seen: &RecordedClaim) -> JobResult<Duration> {
     let Some(_guard) = cluster.locks.try_take(vec![seen.uid().to_owned()]) else { return Ok(POLL_INTERVAL) };
     cluster.registry().catch_up().await?;
     let claim = cluster.claim(seen.namespace(), seen.name())?;
-    let data = claim.data();
+    let data = claim.record();
     let own = std::slice::from_ref(&claim);
-    if let Some(hold) = data.hold {
+    if let Some(hold) = &data.hold {
         // Removing a `Hold` is always safe: without it, the transaction that switches the PVC's directory fails.
-        cluster.change_records(own, |data| drop(data.hold.take_if(|present| *present == hold))).await?;
+        cluster.change_records(own, |data| drop(data.hold.take_if(|present| present == hold))).await?;
         return Ok(Duration::ZERO);
     }
 
     let timers = Timers::now();
     cluster.change_records(own, |data| count_down(data, timers)).await?;
     let change_guard = cluster.locks.try_take(change_lock_names(own));
-    let is_intact = has_intact_directory(cluster.cache(), &claim);
+    let is_intact = has_intact_directory(cluster.cache(), &claim, claim.record());
     let mut outcome = Ok(Duration::ZERO);
     for spare in &data.spares {
         if cleanup_at_ms(cluster.cache(), spare, is_intact, timers).is_none() {
@@ -115,12 +118,12 @@ pub(crate) async fn clean_up(cluster: &Cluster, seen: &Claim) -> JobResult<Durat
 
 /// Deletes the [`surplus`] copies of these PVCs. The caller holds their [`change_lock_names`]. An unreachable node
 /// keeps its copies until they expire, and gets no new ones.
-pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: Option<&str>) -> JobResult<()> {
+pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[RecordedClaim], target: Option<&str>) -> JobResult<()> {
     let _guard = cluster.locks.take(uids(claims)).await;
     for seen in claims {
         let claim = cluster.claim(seen.namespace(), seen.name())?;
-        let is_intact = has_intact_directory(cluster.cache(), &claim);
-        for spare in surplus(&claim.data(), target, is_intact) {
+        let is_intact = has_intact_directory(cluster.cache(), &claim, claim.record());
+        for spare in surplus(claim.record(), target, is_intact) {
             if can_write(cluster.cache(), &spare.node) {
                 remove(cluster, &claim, &spare).await.map_err(|error| error.context("delete an older copy"))?;
             }
@@ -131,10 +134,10 @@ pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: 
 }
 
 /// Deletes the replaced copies that a commit has pushed beyond the limit. After a failure, [`clean_up`] does that.
-pub(crate) async fn remove_surplus_replaced_copies(cluster: &Cluster, claims: &[Claim]) {
+pub(crate) async fn remove_surplus_replaced_copies(cluster: &Cluster, claims: &[RecordedClaim]) {
     for seen in claims {
         let Ok(claim) = cluster.claim(seen.namespace(), seen.name()) else { continue };
-        for spare in surplus_of_replaced(&claim.data()) {
+        for spare in surplus_of_replaced(claim.record()) {
             let Spare { node, epoch, .. } = &spare;
             let message =
                 format!("the claim has too many replaced copies, so it gives up that of epoch {epoch} on node {node}");
@@ -144,8 +147,8 @@ pub(crate) async fn remove_surplus_replaced_copies(cluster: &Cluster, claims: &[
     }
 }
 
-async fn retire(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()> {
-    let work = Work::Retire { claim: CopyName::of(claim).at(spare.epoch) };
+async fn retire(cluster: &Cluster, claim: &RecordedClaim, spare: &Spare) -> JobResult<()> {
+    let work = Work::Retire { claim: claim.copy_name().at(spare.epoch) };
     let path = match cluster.while_reachable(&[&spare.node], NodeTask::ask(&cluster.tunnels, &spare.node, &work)).await
     {
         Ok(report) => Some(sealed_path(report, &spare.node)?),
@@ -156,9 +159,9 @@ async fn retire(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()
     record_path(cluster, claim, spare, path).await
 }
 
-async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()> {
+async fn remove(cluster: &Cluster, claim: &RecordedClaim, spare: &Spare) -> JobResult<()> {
     if cluster.cache().has(Kind::Node, &spare.node) {
-        let present = CopyName::of(claim);
+        let present = claim.copy_name();
         if may_be_only_remaining_copy(spare) {
             let node = claim.node().unwrap_or_default();
             let inspection = cluster.inspect(node, std::slice::from_ref(&present), 0).await?;
@@ -181,7 +184,7 @@ async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()
 }
 
 /// Records a spare copy's path. `None` means that the copy no longer exists.
-async fn record_path(cluster: &Cluster, claim: &Claim, spare: &Spare, path: Option<String>) -> JobResult<()> {
+async fn record_path(cluster: &Cluster, claim: &RecordedClaim, spare: &Spare, path: Option<String>) -> JobResult<()> {
     let record = |data: &mut DataRecord| {
         let Some(at) = data.spares.iter().position(|other| other.is_same_copy(spare)) else { return };
         match &path {
@@ -198,25 +201,30 @@ async fn record_path(cluster: &Cluster, claim: &Claim, spare: &Spare, path: Opti
 ///
 /// # Errors
 /// When a reachable node fails to delete a copy.
-pub async fn remove_spares_of_deleted(
+pub(crate) async fn remove_spares_of_deleted(
     registry: &Registry,
     tunnels: &Tunnels,
-    claim: &Claim,
+    claim: &RecordedClaim,
     is_retained: bool,
 ) -> Result<(), ApiError> {
-    let data = claim.data();
-    let standby =
-        data.standby.map(|it| Spare { node: it.node, epoch: data.epoch, role: Role::Standby, ..Spare::default() });
+    let data = claim.record();
+    let standby = data.standby.as_ref().map(|copy| Spare {
+        node: copy.node.clone(),
+        epoch: data.epoch,
+        role: Role::Standby,
+        ..Spare::default()
+    });
     let record = deleted_volume_record(registry, claim);
     let stays = |spare: &Spare| match spare.role {
         Role::SetAside => is_retained,
         Role::Standby => claim.is_lost() && (is_retained || record.is_some()),
         _ => claim.is_lost() && is_retained,
     };
-    for spare in data.spares.into_iter().chain(standby).filter(|it| !stays(it) && can_write(&*registry.cache, &it.node))
+    for spare in
+        data.spares.iter().cloned().chain(standby).filter(|it| !stays(it) && can_write(&*registry.cache, &it.node))
     {
         let work = Work::Remove {
-            claim: CopyName::of(claim).at(spare.epoch),
+            claim: claim.copy_name().at(spare.epoch),
             role: spare.role,
             present_epoch: None,
             keep: record.clone().filter(|_| deleted::has_own_data(claim, &spare)),
@@ -229,14 +237,25 @@ pub async fn remove_spares_of_deleted(
     Ok(())
 }
 
+/// The uid of a namespace. Empty if there is none.
+pub(crate) fn namespace_uid(cache: &Cache, namespace: &str) -> String {
+    cache.get(Kind::Namespace, namespace).map(|entry| entry.summary.uid.to_string()).unwrap_or_default()
+}
+
+/// The record with which a node keeps the data of this deleted PVC. `None` if the data is erased at once.
+pub(crate) fn deleted_volume_record(registry: &Registry, claim: &Claim) -> Option<DeletedVolume> {
+    deleted::record_for(claim, &namespace_uid(&registry.cache, claim.namespace()), registry.now())
+}
+
 /// Requests a promotion for a PVC whose node or directory is lost. Returns the delay until the next check.
-pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
-    let group = ClaimGroup::around(cluster.cache(), claim, has_standby);
+pub(crate) async fn fail_over(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<Duration> {
+    let group = ClaimGroup::around(cluster.cache(), claim, has_standby).complete()?;
     let state = cluster.node_state(claim.node().unwrap_or_default());
-    let data = claim.data();
-    let Some((policy, copy)) = data.standby_policy().zip(data.standby) else { return Ok(SLOW_POLL_INTERVAL) };
+    let data = claim.record();
+    let Some((policy, copy)) = data.standby_policy().zip(data.standby.as_ref()) else { return Ok(SLOW_POLL_INTERVAL) };
     let is_first = group.claims.first().is_some_and(|first| first.uid() == claim.uid());
-    if !is_first || !group.claims.iter().all(|it| it.data().fails_over()) || is_requested(cluster, &group, PROMOTION) {
+    if !is_first || !group.claims.iter().all(|it| it.record().fails_over()) || is_requested(cluster, &group, PROMOTION)
+    {
         return Ok(SLOW_POLL_INTERVAL);
     }
 
@@ -262,12 +281,12 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Dur
         Some(format!("no automatic failover: node {}, which has the copy, cannot write to its disk", copy.node))
     } else if let Some(refusal) = why_unfit_for_failover(&group.claims) {
         Some(refusal)
-    } else if let Some(why) = ClaimGroup::moving(cluster.cache(), claim).host_path_blocker(&copy.node) {
+    } else if let Some(why) = ClaimGroup::moving(cluster.cache(), claim).complete()?.host_path_blocker(&copy.node) {
         Some(format!("no automatic failover: {why}"))
     } else {
         let oldest = idle::oldest_copy(cluster, &group.claims, &copy.node).await?;
         let last_write = state.node.as_ref().and_then(|node| last_possible_write(node, &group));
-        check_loss(policy, oldest.as_ref().unwrap_or(&copy), state.node.as_ref(), last_write, now, cluster.node_grace)
+        check_loss(policy, oldest.as_ref().unwrap_or(copy), state.node.as_ref(), last_write, now, cluster.node_grace)
             .err()
     };
     let Some(refusal) = refusal else {
@@ -279,12 +298,12 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Dur
     };
 
     // The age in the message keeps growing, so only the first rejection is recorded.
-    if claim.data().standby_problem_kind() != Some(StandbyProblem::FailoverHeld) {
+    if claim.record().standby_problem_kind() != Some(StandbyProblem::FailoverHeld) {
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "FailoverHeld", refusal.clone());
         let note = |object: &minipod_proto::v1::Object| {
             let mut next = object.as_claim().cloned().unwrap_or_default();
-            next.change_data(|data| data.set_standby_problem(StandbyProblem::FailoverHeld, &refusal));
-            Ok(if next.copy_id() == claim.copy_id() { UpdateDecision::put(next) } else { UpdateDecision::Keep })
+            next.change_data(|data| data.set_standby_problem(StandbyProblem::FailoverHeld, &refusal))?;
+            Ok(if next.copy_id()? == claim.copy_name().id() { UpdateDecision::put(next) } else { UpdateDecision::Keep })
         };
         cluster.registry().modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), note).await?;
     }
@@ -294,10 +313,10 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Dur
 
 /// Creates the move for a PVC on a cordoned node, once all its pods have left and one is waiting for it. A
 /// scaled-to-zero workload counts as waiting too, because it could not wake there.
-pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
-    let group = ClaimGroup::around(cluster.cache(), claim, |_| true);
+pub(crate) async fn follow_drain(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<Duration> {
+    let group = ClaimGroup::around(cluster.cache(), claim, |_| true).complete()?;
     let waits = group.pods.iter().any(|pod| !scheduling::tolerates_unschedulable(&pod.spec().tolerations));
-    let all_may_move = group.claims.iter().all(|it| it.data().policy.is_some_and(|policy| policy.move_on_drain));
+    let all_may_move = group.claims.iter().all(|it| it.record().policy.is_some_and(|policy| policy.move_on_drain));
     let is_first = group.claims.first().is_some_and(|first| first.uid() == claim.uid());
     if !waits
         || !all_may_move
@@ -314,7 +333,7 @@ pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> JobResult<
             .rank();
     ranking.keep_with_host_paths(&group);
     if !ranking.nodes.is_empty() && !has_running_move(cluster, &group, false) {
-        create_move(cluster, claim, format!("drain-{}", claim.copy_id()), data_kinds::DRAIN).await?;
+        create_move(cluster, claim, format!("drain-{}", claim.copy_name().id()), data_kinds::DRAIN).await?;
     }
 
     Ok(SLOW_POLL_INTERVAL)
@@ -331,13 +350,16 @@ fn is_requested(cluster: &Cluster, group: &ClaimGroup, category: &str) -> bool {
 
 fn has_running_move(cluster: &Cluster, group: &ClaimGroup, is_promotion: bool) -> bool {
     let names = group.names();
-    let moves =
-        ClusterView::list(cluster.cache(), Kind::VolumeMove, group.claims.first().map_or("", Resource::namespace));
+    let moves = ClusterView::list(
+        cluster.cache(),
+        Kind::VolumeMove,
+        group.claims.first().map_or("", |claim| claim.namespace()),
+    );
     let mut moves = moves.iter().filter_map(|object| VolumeMove::read(object));
     moves.any(|it| !it.status.phase.is_finished() && it.spec.promote == is_promotion && names.contains(&it.spec.claim))
 }
 
-async fn create_move(cluster: &Cluster, claim: &Claim, name: String, cause: &str) -> JobResult<()> {
+async fn create_move(cluster: &Cluster, claim: &RecordedClaim, name: String, cause: &str) -> JobResult<()> {
     let labels = [(data_kinds::CAUSE.to_owned(), cause.to_owned())].into();
     let meta = ObjectMeta { namespace: claim.namespace().to_owned(), name, labels, ..ObjectMeta::default() };
     let spec = MoveSpec { claim: claim.name().to_owned(), node: String::new(), promote: cause == data_kinds::FAILOVER };

@@ -1,73 +1,102 @@
-//! The API server's controller for the data in PVCs. It moves volumes between nodes,
-//! replicates them to *standby copies* on a second node, and creates and restores backups. See `docs/design/data.md`
-//! for the design.
+//! Volumes and backups: binds PersistentVolumes, tracks the directories of PVCs, moves them between nodes, replicates
+//! them to *standby copies* on a second node, and creates and restores backups. See `docs/design/data.md`.
+//!
+//! [`Volumes`] starts the feature. Every API server runs its controllers and gRPC services, and the leader its jobs:
 //!
 //! ```text
-//!  cache ──▶ decide::agenda ──jobs──▶ runner ──▶ change | standby | backup | housekeeping ──tasks──▶ agents
+//!  cache ──▶ decide::agenda ──▶ jobs::runner ──▶ change | standby | backup | housekeeping ──tasks──▶ agents
 //! ```
-//!
-//! Only the leader among the API servers runs jobs, and data between two nodes passes through it. Jobs keep their state
-//! in the datastore, so another server can restart them at any point.
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`service`], `maintenance_service`, `image_recovery`, `host_path_locator` | gRPC services |
-//! | [`orphans`] | finds and deletes volume data that no PVC owns |
-//! | [`recoverability`], `survey` | the gRPC service behind `minictl backup status`, and what it reads from destinations |
+//! | `persistent` | controllers: PersistentVolumes, attachments, ephemeral volumes, and the PVCs of host paths |
+//! | `directories` | controller: notices that a PVC's directory exists or is lost, and finds orphans |
+//! | `deletion` | controller: removes deleted PVCs and their data |
+//! | `change` | job: performs a VolumeMove or VolumeRestore |
+//! | `standby` | jobs: sync, check and expand standby copies |
+//! | [`backup`] | jobs: backup plans, and the maintenance of a BackupDestination |
+//! | `housekeeping` | jobs: delete leftover copies, and create the moves for drains and failovers |
+//! | `services` | the gRPC services `Volumes`, `Backups` and `NodeVolumes` |
+//! | `transfer` | `minictl volume import` and `export` |
+//! | [`decide`] | the decisions of all of these, without I/O |
+//! | [`jobs`] | the job runner, and what jobs share |
+//! | `recorded_claim` | [`RecordedClaim`]: a PVC with its data record, which is read once for each job |
+//! | `host_paths`, `future_pods` | checks for PVCs that stand for host paths, and the pods that a PVC will get |
 //! | [`metrics`] | metrics |
-//! | `transfer` | the gRPC service that imports and exports volumes |
-//! | [`runner`] | starts and cancels jobs |
-//! | `housekeeping` | deletes leftover copies, and creates the moves for drains and failovers |
-//! | `change` | performs a VolumeMove or VolumeRestore |
-//! | `backup`, `maintenance` | the jobs of a backup plan, and of a BackupDestination |
-//! | [`protect`] | the backup, retention and verification logic behind them |
-//! | `standby`, `size` | sync standby copies, and expand their disks |
-//! | `idle`, `idle_check`, `confirmations` | check the standby copies of volumes that do not change |
-//! | `health` | records damage in volumes and their standby copies |
-//! | `cluster_destination`, `destination`, `lock` | open and lock the repositories of a BackupDestination |
-//! | `cluster`, `node_task`, `error` | access to the datastore and to nodes, and the error type |
-//! | [`slots`], [`named_locks`] | concurrency limits and mutual exclusion for jobs |
-//! | `host_paths` | checks the use of the host paths that a PVC stands for |
-//! | `future_pods` | predicts the pods that will use a PVC |
-//! | [`decide`] | decision logic, without I/O |
+//!
+//! The rules that the write chain needs are in crates below it: `minipod_volume_binding`, and `recovery` in this folder.
 #![forbid(unsafe_code)]
 
-mod backup;
+pub mod backup;
 mod change;
-mod cluster;
-mod cluster_destination;
-mod compat;
-mod confirmations;
 pub mod decide;
-mod deleted_volumes;
-mod destination;
-mod error;
+mod deletion;
+mod directories;
 mod future_pods;
-mod health;
-mod host_path_locator;
 mod host_paths;
 mod housekeeping;
-mod idle;
-mod idle_check;
-mod image_recovery;
-mod lock;
-mod maintenance;
-mod maintenance_service;
+pub mod jobs;
 pub mod metrics;
-pub mod named_locks;
-mod node_task;
-pub mod orphans;
-pub mod protect;
-pub mod recoverability;
-pub mod runner;
-pub mod service;
-mod size;
-pub mod slots;
+mod persistent;
+mod recorded_claim;
+mod services;
 mod standby;
-mod survey;
-mod tenancy;
 mod transfer;
 
-pub use cluster::Cluster;
-pub use deleted_volumes::deleted_volume_record;
-pub use housekeeping::remove_spares_of_deleted;
+use std::sync::Arc;
+
+use minipod_apiserver_image_replicas::ImageReplicas;
+use minipod_apiserver_members::cluster_keys::KeyManager;
+use minipod_apiserver_pki::SharedPki;
+use minipod_apiserver_runtime::Runtime;
+use minipod_proto::v1::{
+    backups_server::BackupsServer, node_volumes_server::NodeVolumesServer, volumes_server::VolumesServer,
+};
+use tokio::sync::mpsc;
+use tonic::service::RoutesBuilder;
+
+use self::{
+    deletion::ClaimRemovalController,
+    directories::DirectoryController,
+    jobs::cluster::Cluster,
+    persistent::{AttachmentController, EphemeralClaimController, HostClaimController, VolumeBindingController},
+    services::{BackupsApi, NodeVolumesApi, VolumesApi},
+};
+pub use self::{recorded_claim::RecordedClaim, services::local_datastore};
+
+/// The feature in one API server.
+pub struct Volumes {
+    cluster: Arc<Cluster>,
+    pki: SharedPki,
+}
+
+impl Volumes {
+    /// Starts nothing. Cluster backups contain the images of `image_replicas` and the keys of `key_manager`.
+    #[must_use]
+    pub fn new(runtime: &Runtime, image_replicas: &ImageReplicas, key_manager: &Arc<KeyManager>) -> Volumes {
+        Volumes { cluster: Cluster::new(runtime, image_replicas, key_manager), pki: runtime.pki.clone() }
+    }
+
+    /// Starts the controllers and the job runner. `begun_sessions` yields each node whose agent connects to this server.
+    pub fn start(&self, runtime: &Runtime, begun_sessions: mpsc::Receiver<String>) {
+        let chain = || Arc::clone(&runtime.chain);
+
+        runtime.start_controller(VolumeBindingController::new(chain()));
+        runtime.start_controller(AttachmentController::new(chain()));
+        runtime.start_controller(EphemeralClaimController::new(chain()));
+        runtime.start_controller(HostClaimController { chain: chain() });
+        runtime.start_controller(ClaimRemovalController::new(runtime));
+        runtime.start_controller(DirectoryController::new(runtime, begun_sessions));
+
+        runtime.spawn(jobs::runner::run(Arc::clone(&self.cluster), Arc::clone(&runtime.leader)));
+    }
+
+    /// Adds the gRPC services `Volumes`, `Backups` and `NodeVolumes`.
+    pub fn add_services(&self, routes: &mut RoutesBuilder) {
+        let for_nodes = NodeVolumesApi { chain: Arc::clone(&self.cluster.chain), pki: self.pki.clone() };
+
+        routes.add_service(VolumesServer::new(VolumesApi(Arc::clone(&self.cluster))));
+        routes.add_service(BackupsServer::new(BackupsApi(Arc::clone(&self.cluster))));
+        routes.add_service(NodeVolumesServer::new(for_nodes));
+    }
+}

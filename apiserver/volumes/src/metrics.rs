@@ -1,7 +1,8 @@
 //! Prometheus metrics for backups and standby copies (asynchronous PVC replicas on a second node).
 //!
 //! They derive from stored objects, so every API server exports them: a backup plan's status, a BackupDestination's
-//! daily maintenance status (`care()`), and a PVC's replication and backup state (`data()`).
+//! daily maintenance status (`care()`), and a PVC's replication and backup state (`data()`). An unreadable
+//! record stops the work that it describes, so it counts as a failure.
 
 use minipod_api_types::ClusterView;
 use minipod_component_base::metrics::Registry;
@@ -31,12 +32,11 @@ pub fn add(registry: &Registry, view: &dyn ClusterView, now: Time) {
         let labels = [("destination", destination.metadata.name.as_str())];
         let set = |name, help, value: i64| registry.gauge(name, &labels, help).set(value);
         let record = destination.care();
+        let has_failed = !record.as_ref().is_ok_and(|record| record.problem.is_empty());
+        set("minipod_backup_care_failed", "1 if the last daily maintenance has failed.", has_failed.into());
+
+        let Ok(record) = record else { continue };
         set("minipod_backup_damaged_repositories", "Repositories with a damaged backup.", record.damage.len() as i64);
-        set(
-            "minipod_backup_care_failed",
-            "1 if the last daily maintenance has failed.",
-            (!record.problem.is_empty()).into(),
-        );
         set(
             "minipod_backup_used_bytes",
             "The size of all repositories at the last maintenance.",
@@ -47,11 +47,12 @@ pub fn add(registry: &Registry, view: &dyn ClusterView, now: Time) {
     for claim in view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|object| object.as_claim()) {
         let data = claim.data();
         let labels = [("namespace", claim.namespace()), ("claim", claim.name())];
-        if !data.backup_problem.is_empty() {
+        if !data.as_ref().is_ok_and(|data| data.backup_problem.is_empty()) {
             let help = "1 if the claim's last backup has failed or is damaged.";
             registry.gauge("minipod_backup_claim_problem", &labels, help).set(1);
         }
 
+        let Ok(data) = data else { continue };
         if data.standby_policy().is_some() && claim.node().is_some() {
             let since_ms =
                 data.standby.map(|copy| copy.time_ms()).or(claim.meta().creation_timestamp.map(|it| it.unix_ms()));

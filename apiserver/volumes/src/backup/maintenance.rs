@@ -11,20 +11,25 @@ use minipod_proto::{
 
 use crate::{
     Cluster,
-    cluster_destination::{ClusterDestination, change_record},
+    backup::{
+        destination::{
+            DestinationClient,
+            in_cluster::{ClusterDestination, change_record},
+            survey::{Extent, survey_cluster},
+        },
+        logic,
+    },
     decide::{location, restore::source_namespace},
-    destination::DestinationClient,
-    error::JobResult,
-    protect,
-    survey::{Extent, survey_cluster},
+    jobs::error::JobResult,
 };
 
 pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
     let destination = BackupDestination::read(object).unwrap_or_default();
     let meta = &destination.metadata;
+    let record = destination.care()?;
     survey_cluster(cluster, Extent::All).await;
 
-    let next = protect::maintain(&ClusterDestination::new(cluster, &meta.name), &destination).await;
+    let next = logic::maintain(&ClusterDestination::new(cluster, &meta.name), &destination.spec, record).await;
     if !next.problem.is_empty() {
         cluster.warn(Kind::BackupDestination, meta, "BackupCareFailed", next.problem.clone());
     }
@@ -40,6 +45,6 @@ pub fn verify_corrupt_parts(cluster: &Arc<Cluster>, spec: &RestoreSpec, namespac
         let destination = ClusterDestination::new(cluster, &spec.destination);
         let namespace = source_namespace(spec, namespace).to_owned();
         // The restore's message advises a full check, which reports its own failure.
-        tokio::spawn(async move { drop(protect::verify_parts(&destination, &namespace, parts).await) });
+        tokio::spawn(async move { drop(logic::verify_parts(&destination, &namespace, parts).await) });
     }
 }

@@ -4,20 +4,18 @@
 use minipod_apiserver_storage::{Guard, injected_bugs::Bug};
 use minipod_proto::{
     Kind, Resource,
-    volume_data::Role,
-    volume_work::{CopyName, WantedImage},
     claims::Directory,
     data_kinds::{self, MoveSpec, RestoreSpec},
-    error_reason::ErrorReason,
-    features, unwritable,
-    v1::{PersistentVolumeClaim as Claim, Time},
+    unwritable,
+    v1::Time,
+    volume_data::Role,
+    volume_work::{CopyName, WantedImage},
 };
 use minipod_volume_binding::host_claims::HostClaim;
 
 use super::{node_selection::MissingImagePolicy, source::Source, status::ChangeStatus, verify::Verification};
 use crate::{
-    Cluster,
-    cluster::{MOVE, PROMOTION},
+    Cluster, RecordedClaim,
     decide::{
         agenda::is_drained,
         fencing::{FencingProof, fencing_proof, why_missing},
@@ -25,12 +23,15 @@ use crate::{
         images::wanted_by,
         restore::replaced_together,
     },
-    error::{JobError, JobResult},
-    future_pods, health,
+    future_pods,
     housekeeping::PROMOTED,
-    idle,
-    node_task::NodeTask,
-    slots::JobSlot,
+    jobs::{
+        cluster::{MOVE, PROMOTION},
+        error::{JobError, JobResult},
+        node_task::NodeTask,
+        slots::JobSlot,
+    },
+    standby::{health, idle},
 };
 
 /// Time budget for measuring a PVC before its move. If it runs out, the progress initially shows too small a total.
@@ -122,16 +123,17 @@ impl ChangeRequest {
                 let named = spec.claims.iter().map(|claim| read(&claim.name)).collect::<JobResult<_>>()?;
                 ClaimGroup::of(
                     cluster.cache(),
-                    if spec.undo { replaced_together(cluster.cache(), named) } else { named },
+                    if spec.undo { replaced_together(cluster.cache(), named)? } else { named },
                 )
             }
             ChangeRequest::Move(spec) if spec.promote => {
-                let copy_node = |claim: &Claim| claim.data().standby.map(|copy| copy.node);
+                let copy_node = |claim: &RecordedClaim| claim.record().standby.as_ref().map(|copy| copy.node.clone());
                 ClaimGroup::around(cluster.cache(), &first, |it| has_standby(it) && copy_node(it) == copy_node(&first))
             }
             ChangeRequest::Move(_) => ClaimGroup::moving(cluster.cache(), &first),
         };
 
+        let group = group.complete()?;
         if group.claims.len() > MAX_CLAIMS {
             let count = group.claims.len();
             return Err(JobError::fail(format!(
@@ -187,7 +189,7 @@ pub struct ChangePlanner<'a> {
     pub cluster: &'a Cluster,
     pub status: &'a ChangeStatus,
     /// The first PVC listed in the request.
-    pub first: Claim,
+    pub first: RecordedClaim,
     pub group: ClaimGroup,
     /// The images of the group's pods.
     pub images: Vec<WantedImage>,
@@ -199,7 +201,7 @@ impl ChangePlanner<'_> {
     }
 
     pub fn copies(&self) -> Vec<CopyName> {
-        self.group.claims.iter().map(CopyName::of).collect()
+        self.group.claims.iter().map(RecordedClaim::copy_name).collect()
     }
 
     pub fn change(self, target: String, source: Source, event: (&'static str, String)) -> Change {
@@ -232,10 +234,6 @@ impl ChangePlanner<'_> {
         }
 
         cluster.check_node(&from).map_err(|it| JobError::wait(format!("{}: wait for it, {remedy}", it.message())))?;
-        if state.is_some_and(|node| !node.declares(features::CLAIM_WORK)) {
-            return Err(JobError::fail(format!("no node fits: the agent of node {from} is too old to send data"))
-                .with_reason(ErrorReason::NoNodeFits));
-        }
 
         // A PVC that stands for host paths need not have a directory, so the paths are checked first.
         if self.group.anchor().is_some_and(|anchor| anchor.stands_for_paths()) {
@@ -277,8 +275,8 @@ impl ChangePlanner<'_> {
     async fn promote(self, spec: &MoveSpec) -> JobResult<BeginOutcome> {
         let ChangePlanner { cluster, status, .. } = self;
         let from = self.node().to_owned();
-        let copies: Option<Vec<_>> = self.group.claims.iter().map(|claim| claim.data().standby).collect();
-        let Some((recorded, copy)) = copies.zip(self.first.data().standby) else {
+        let copies: Option<Vec<_>> = self.group.claims.iter().map(|claim| claim.record().standby.clone()).collect();
+        let Some((recorded, copy)) = copies.zip(self.first.record().standby.clone()) else {
             let why = if has_standby(&self.first) {
                 "no complete standby copy yet"
             } else {
@@ -290,7 +288,7 @@ impl ChangePlanner<'_> {
         if !spec.node.is_empty() && spec.node != copy.node {
             return Err(JobError::fail(format!("spec.node: the standby copy is on node {}", copy.node)));
         }
-        if let Some(why) = ClaimGroup::moving(cluster.cache(), &self.first).host_path_blocker(&copy.node) {
+        if let Some(why) = ClaimGroup::moving(cluster.cache(), &self.first).complete()?.host_path_blocker(&copy.node) {
             return Err(JobError::fail(why));
         }
 
@@ -314,7 +312,7 @@ impl ChangePlanner<'_> {
 
         if !survivors.is_empty() {
             // These PVCs still have good data. They are promoted only because their pods also use a lost PVC.
-            let group = &ClaimGroup { claims: survivors, pods: Vec::new() };
+            let group = &ClaimGroup::without_pods(survivors);
             let verification = Verification { cluster, group, target: &copy.node, holds_lock: true };
             cluster.while_reachable(&[&from, &copy.node], verification.run()).await?;
         }
@@ -343,19 +341,19 @@ impl ChangePlanner<'_> {
     }
 
     /// The PVCs whose directories still exist on their node, can be written, and are not damaged.
-    async fn claims_with_data(&self) -> JobResult<Vec<Claim>> {
+    async fn claims_with_data(&self) -> JobResult<Vec<RecordedClaim>> {
         let node = self.cluster.node_state(self.node()).node.unwrap_or_default();
         let inspection = NodeTask::inspect(&self.cluster.tunnels, self.node(), &self.copies(), 0).await?;
         let claims = self.group.claims.iter().zip(inspection.claims);
         let claims = claims.filter(|(claim, _)| unwritable::affecting(&node, claim).is_none());
 
-        let existing: Vec<&Claim> = claims.filter(|(_, found)| found.exists).map(|(claim, _)| claim).collect();
+        let existing: Vec<&RecordedClaim> = claims.filter(|(_, found)| found.exists).map(|(claim, _)| claim).collect();
 
         let mut intact = Vec::new();
         for claim in existing {
             // The user may be reacting to damage that the node has found only now.
             health::check_volume(self.cluster, claim).await?;
-            if self.cluster.claim(claim.namespace(), claim.name())?.data().volume_damage.is_empty() {
+            if self.cluster.claim(claim.namespace(), claim.name())?.record().volume_damage.is_empty() {
                 intact.push(claim.clone());
             }
         }
@@ -370,8 +368,8 @@ impl ChangePlanner<'_> {
 
     /// See [`Change::ended`].
     pub fn fence(&self) -> JobResult<Option<Vec<Guard>>> {
-        let Some(node) = self.group.claims.iter().find_map(Claim::node) else { return Ok(None) };
-        if self.group.claims.iter().filter_map(Claim::node).any(|other| other != node) {
+        let Some(node) = self.group.claims.iter().find_map(|claim| claim.node()) else { return Ok(None) };
+        if self.group.claims.iter().filter_map(|claim| claim.node()).any(|other| other != node) {
             return Err(JobError::fail("the claims are on several nodes: restore those of each node apart".to_owned()));
         }
 

@@ -5,22 +5,23 @@
 
 use minipod_proto::{
     Kind, Resource,
-    volume_work::{CopyName, HostPathWork, Report},
     data_kinds::Phase,
     host_paths::HostPaths,
-    v1::PersistentVolumeClaim as Claim,
+    volume_work::{HostPathWork, Report},
 };
 
 use super::status::ChangeStatus;
 use crate::{
-    Cluster,
+    Cluster, RecordedClaim,
     decide::{
         group::ClaimGroup,
         host_paths::{check_unprotected, check_unshared},
     },
-    error::{JobError, JobErrorKind, JobResult},
     host_paths::{ask, check_use},
-    node_task::unexpected_response,
+    jobs::{
+        error::{JobError, JobErrorKind, JobResult},
+        node_task::unexpected_response,
+    },
 };
 
 /// Checks that the request may replace these paths on `node`. `paths` is in the order of the group's PVCs.
@@ -43,9 +44,9 @@ pub async fn check(
 }
 
 /// See [`HostPathWork::Undo`]. A restore to another node has replaced nothing on `node`.
-pub async fn undo(cluster: &Cluster, claim: &Claim, node: &str, next_epoch: Option<u64>) -> JobResult<()> {
-    if claim.host_paths().is_some() && claim.node() == Some(node) {
-        ask(cluster, node, HostPathWork::Undo { claim: CopyName::of(claim), next_epoch }).await?;
+pub async fn undo(cluster: &Cluster, claim: &RecordedClaim, node: &str, next_epoch: Option<u64>) -> JobResult<()> {
+    if claim.record().host_paths.is_some() && claim.node() == Some(node) {
+        ask(cluster, node, HostPathWork::Undo { claim: claim.copy_name(), next_epoch }).await?;
     }
     Ok(())
 }
@@ -54,8 +55,9 @@ pub async fn undo(cluster: &Cluster, claim: &Claim, node: &str, next_epoch: Opti
 pub async fn finish(cluster: &Cluster, status: &ChangeStatus) -> JobResult<Vec<String>> {
     let mut sentences = Vec::new();
     for name in status.get().claims {
-        let Ok(claim) = cluster.claim(&status.meta.namespace, &name) else { continue };
-        if claim.host_paths().is_none() {
+        let Some(stored) = cluster.stored_claim(&status.meta.namespace, &name) else { continue };
+        let claim = RecordedClaim::read(&stored)?;
+        if claim.record().host_paths.is_none() {
             continue;
         }
 
@@ -67,14 +69,14 @@ pub async fn finish(cluster: &Cluster, status: &ChangeStatus) -> JobResult<Vec<S
     Ok(sentences)
 }
 
-async fn finish_claim(cluster: &Cluster, status: &ChangeStatus, claim: &Claim) -> JobResult<Option<String>> {
+async fn finish_claim(cluster: &Cluster, status: &ChangeStatus, claim: &RecordedClaim) -> JobResult<Option<String>> {
     let node = claim.node().unwrap_or_default();
     loop {
-        if cluster.claim(claim.namespace(), claim.name())?.data().changed_by != status.meta.uid {
+        if cluster.claim(claim.namespace(), claim.name())?.record().changed_by != status.meta.uid {
             return Err(JobError::fail(format!("a later restore has replaced the data of claim {}", claim.name())));
         }
 
-        match ask(cluster, node, HostPathWork::Finish { claim: CopyName::of(claim) }).await {
+        match ask(cluster, node, HostPathWork::Finish { claim: claim.copy_name() }).await {
             Ok(Some(Report::Replaced { paths, kept_in, untouched })) => {
                 return Ok(describe(&paths, &kept_in, &untouched));
             }

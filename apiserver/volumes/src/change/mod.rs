@@ -44,21 +44,25 @@ use minipod_proto::{
     Kind, Resource,
     data_kinds::{Phase, VolumeMove, VolumeRestore},
     error_reason::ErrorReason,
-    v1::{Object, PersistentVolumeClaim as Claim, Pod},
+    v1::{Object, Pod},
 };
 
-pub use self::repair::repair_standby;
 use self::{
     begin::{BeginOutcome, ChangeRequest},
     status::ChangeStatus,
 };
 use crate::{
-    Cluster,
-    cluster::{POLL, change_lock_names, pause_at_failpoint, request_lock_name, uids},
+    Cluster, RecordedClaim,
+    backup::maintenance,
     decide::group::ClaimGroup,
-    error::{JobError, JobErrorKind, JobResult},
-    housekeeping, maintenance,
+    housekeeping,
+    jobs::{
+        cluster::{POLL, change_lock_names, pause_at_failpoint, request_lock_name, uids},
+        error::{JobError, JobErrorKind, JobResult},
+    },
 };
+
+pub use self::repair::repair_standby;
 
 /// Maximum number of attempts that fail with an error, or that fail after stopping the pods.
 const MAX_ATTEMPTS: u32 = 3;
@@ -106,7 +110,7 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
 
             let message = error.message().to_owned();
             let reason = if status.kind == Kind::VolumeMove { "MoveFailed" } else { "RestoreFailed" };
-            if let Ok(claim) = cluster.claim(&status.meta.namespace, request.first_claim()) {
+            if let Some(claim) = cluster.stored_claim(&status.meta.namespace, request.first_claim()) {
                 cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), reason, message.clone());
             }
             status.finish(cluster, Phase::Failed, message).await
@@ -159,7 +163,9 @@ fn retry_delay(begun: Instant) -> Duration {
 }
 
 fn is_committed(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStatus) -> bool {
-    cluster.claim(&status.meta.namespace, request.first_claim()).is_ok_and(|it| it.data().changed_by == status.meta.uid)
+    cluster
+        .claim(&status.meta.namespace, request.first_claim())
+        .is_ok_and(|it| it.record().changed_by == status.meta.uid)
 }
 
 enum AttemptOutcome {
@@ -226,7 +232,7 @@ async fn after_commit(
 /// Waits until the pods run on the new node. Returns the final status message.
 async fn until_started(
     cluster: &Cluster,
-    first: &Claim,
+    first: &RecordedClaim,
     stopped: Option<switch::SwitchOutcome>,
     status: &ChangeStatus,
 ) -> String {

@@ -1,9 +1,9 @@
 //! Selects the target node of a volume move or restore, and prepares it for the copy.
 //!
-//! A PVC's replication state (`claim.data()`) lists its *standby copy*, a replica on a second node, and its *spares*,
+//! A PVC's replication state (`DataRecord`) lists its *standby copy*, a replica on a second node, and its *spares*,
 //! such as partial copies. A node's *ledger* records its capacity and its pods' resource requests.
 
-use minipod_proto::{Resource, volume_data::Role, data_kinds::Phase, error_reason::ErrorReason};
+use minipod_proto::{Resource, data_kinds::Phase, error_reason::ErrorReason, volume_data::Role};
 use tokio::time::Instant;
 
 use super::{
@@ -15,8 +15,8 @@ use crate::{
         record,
         target::{NodeRanking, NodeSearch},
     },
-    error::{JobError, JobResult},
     housekeeping,
+    jobs::error::{JobError, JobResult},
     standby::first_with_space,
 };
 
@@ -41,7 +41,7 @@ impl ChangePlanner<'_> {
     pub fn rank(&self, wanted: &str, except: &str, preferred: &[&str]) -> JobResult<NodeRanking> {
         let ChangePlanner { cluster, status, group, .. } = self;
         // A node with a partial copy from an earlier attempt, or with the standby copy, already has some of the data.
-        let data = self.first.data();
+        let data = self.first.record();
         let partial = data.spares.iter().filter(|spare| spare.role == Role::Partial).map(|spare| spare.node.as_str());
         let standby = data.standby.iter().map(|copy| copy.node.as_str());
         let preferred: Vec<&str> = preferred.iter().copied().chain(partial).chain(standby).collect();

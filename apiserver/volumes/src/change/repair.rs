@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use minipod_proto::{Kind, Resource, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{Kind, Resource};
 
 use super::verify::Verification;
 use crate::{
-    Cluster,
-    cluster::change_lock_names,
+    Cluster, RecordedClaim,
     decide::health::node_to_repair,
-    error::{JobErrorKind, JobResult},
+    jobs::{
+        cluster::change_lock_names,
+        error::{JobErrorKind, JobResult},
+    },
     standby,
 };
 
@@ -21,9 +23,9 @@ const RETRY_DELAY: Duration = Duration::from_mins(1);
 const FAILURE_DELAY: Duration = Duration::from_hours(1);
 
 /// Sends a damaged standby copy again. Returns the time until the next attempt, if one is needed.
-pub async fn repair_standby(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
-    let data = claim.data();
-    let Some(target) = node_to_repair(&data) else { return Ok(Duration::ZERO) };
+pub async fn repair_standby(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<Duration> {
+    let data = claim.record();
+    let Some(target) = node_to_repair(data) else { return Ok(Duration::ZERO) };
 
     // A move verifies and replaces the copies on its own.
     let group = &standby::group_of(cluster, claim)?;

@@ -1,18 +1,17 @@
 //! Validates and plans a VolumeRestore: a restore from a backup, or the undo of the last restore.
 //!
-//! A PVC's replication state (`claim.data()`) lists its *standby copy*, a replica on a second node, and its *spares*,
+//! A PVC's replication state (`DataRecord`) lists its *standby copy*, a replica on a second node, and its *spares*,
 //! such as partial or replaced copies.
 
 use minipod_apiserver_auth::permissions::Permission;
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Kind, Resource,
-    volume_data::{LastBackup, Role},
-    volume_work::CopyName,
     data_kinds::RestoreSpec,
     host_paths::HostPaths,
     templates,
     v1::{PersistentVolumeClaim as Claim, Time},
+    volume_data::{LastBackup, Role},
 };
 use minipod_volume_binding::host_claims::is_host_claim;
 
@@ -23,14 +22,17 @@ use super::{
     source::{RestoredPaths, Source, revive},
 };
 use crate::{
-    cluster::{change_lock_names, request_lock_name},
+    RecordedClaim,
+    backup::destination::DestinationClient,
     decide::{
         host_paths::to_restore,
         restore::{node_for_undo, saved_copy, source_namespace},
     },
-    destination::DestinationClient,
-    error::{JobError, JobErrorKind, JobResult},
     housekeeping,
+    jobs::{
+        cluster::{change_lock_names, request_lock_name},
+        error::{JobError, JobErrorKind, JobResult},
+    },
 };
 
 impl ChangePlanner<'_> {
@@ -38,7 +40,7 @@ impl ChangePlanner<'_> {
         self.forget_pods_of_removed_node(spec);
         let ChangePlanner { cluster, status, .. } = self;
         status.change(|progress| progress.newer_standby = None);
-        let has_data = |claim: &&Claim| !claim.data().awaits_restore && !claim.is_lost();
+        let has_data = |claim: &&RecordedClaim| !claim.record().awaits_restore && !claim.is_lost();
         if let Some(used) = self.group.claims.iter().find(has_data).filter(|_| !spec.overwrite) {
             let advice = "restore into a new claim, or say overwrite to replace its data";
             return Err(JobError::fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
@@ -83,12 +85,12 @@ impl ChangePlanner<'_> {
         status.change(|progress| progress.data_time = Some(since));
         let event = ("Restored", format!("node {target} has the data of backup {}, as of {since}", backup.name));
         let note_backup = |position: usize, claim: &mut Claim| {
-            if let Some(copy) =
-                saved.get(position).filter(|it| is_own && it.name == claim.name() && claim.data().backup.is_none())
+            if let Some(copy) = saved.get(position).filter(|copy| is_own && copy.name == claim.name())
+                && claim.data()?.backup.is_none()
             {
                 let time = Time::from_unix_ms(copy.time_ms);
                 let last = LastBackup { name: backup.name.clone(), destination: destination.name.clone(), time };
-                claim.change_data(|data| data.backup = Some(last));
+                claim.change_data(|data| data.backup = Some(last))?;
             }
             Ok(())
         };
@@ -109,7 +111,7 @@ impl ChangePlanner<'_> {
             return Err(refusal(format!("spec.node is {}", spec.node)));
         }
 
-        if let Some(other) = self.node_of_siblings().filter(|other| *other != target) {
+        if let Some(other) = self.node_of_siblings()?.filter(|other| *other != target) {
             return Err(refusal(format!(
                 "the pods have other claims on node {other}: first move them all to {target}"
             )));
@@ -118,7 +120,7 @@ impl ChangePlanner<'_> {
         let ended = self.fence()?;
         self.rank(&target, "", &[])
             .map_err(|error| error.context(&format!("the replaced data is on node {target}")))?;
-        let paths: Vec<_> = self.group.claims.iter().map(Claim::host_paths).collect();
+        let paths: Vec<_> = self.group.claims.iter().map(|claim| claim.record().host_paths.clone()).collect();
         host_paths::check(cluster, self.status, &self.group, &target, &paths).await?;
         let _slot = self.status.acquire_slot(cluster).await;
         cluster.while_reachable(&[&target], revive(cluster, &self.group, &target, None)).await?;
@@ -127,8 +129,11 @@ impl ChangePlanner<'_> {
         self.check_no_pod_is_stranded(spec, &target, &missing_images)?;
         housekeeping::remove_surplus(cluster, &self.group.claims, None).await?;
         let former = self.role_after_restore(ended.is_some());
-        let data =
-            if self.first.data().restored_by.is_empty() { "deleted data" } else { "data from before the last restore" };
+        let data = if self.first.record().restored_by.is_empty() {
+            "deleted data"
+        } else {
+            "data from before the last restore"
+        };
         let event = ("RestoreUndone", format!("node {target} has the {data} again"));
         let change = self.change(target, Source::Replaced, event);
         Ok(BeginOutcome::Change(Box::new(Change { ended, former, missing_images, ..change })))
@@ -136,7 +141,7 @@ impl ChangePlanner<'_> {
 
     /// A host claim has the data of several apps. One that is tied to a removed node must not keep the others down.
     fn forget_pods_of_removed_node(&mut self, spec: &RestoreSpec) {
-        let has_lost_node = |claim: &Claim| {
+        let has_lost_node = |claim: &RecordedClaim| {
             claim.node().or(claim.initial_node()).is_none_or(|node| !self.cluster.cache().has(Kind::Node, node))
         };
         if !self.group.claims.iter().any(|claim| is_host_claim(claim) && has_lost_node(claim)) {
@@ -178,7 +183,7 @@ impl ChangePlanner<'_> {
     }
 
     fn role_after_restore(&self, is_node_unreachable: bool) -> Role {
-        if is_node_unreachable || self.group.claims.iter().any(Claim::is_lost) {
+        if is_node_unreachable || self.group.claims.iter().any(|claim| claim.is_lost()) {
             Role::SetAside
         } else {
             Role::Replaced
@@ -197,18 +202,18 @@ impl ChangePlanner<'_> {
     }
 
     async fn choose_for(&self, spec: &RestoreSpec, saved: &[ClaimCopy]) -> JobResult<ChosenNode> {
-        let siblings = self.node_of_siblings();
+        let siblings = self.node_of_siblings()?;
         let wanted = if spec.node.is_empty() { siblings.as_deref().unwrap_or_default() } else { &spec.node };
         let saved_on = saved.first().map_or("", |copy| &copy.node);
         let own = self.first.node().or(self.first.initial_node()).unwrap_or_default();
         let ranking = self.rank(wanted, "", &[own, saved_on])?;
 
-        // Backups from older versions record only the apparent file sizes, and the files may need far less space.
+        // If a backup records only the apparent file sizes, the files may need far less space.
         let mut most_bytes = Vec::new();
         let mut least_bytes = Vec::new();
         for (claim, copy) in self.group.claims.iter().zip(saved) {
             // Host paths may be on other disks, which the node checks itself.
-            let disk_bytes = if claim.host_paths().is_some() { Some(0) } else { copy.disk_bytes };
+            let disk_bytes = if claim.record().host_paths.is_some() { Some(0) } else { copy.disk_bytes };
             most_bytes.push(disk_bytes.unwrap_or(copy.bytes));
             least_bytes.push(disk_bytes.unwrap_or(0));
         }
@@ -226,14 +231,14 @@ impl ChangePlanner<'_> {
         for (claim, saved) in self.group.claims.iter().zip(saved) {
             // A backup with a time in the future may be of any age.
             let saved_ms = if saved.time_ms > self.cluster.now_ms() { 0 } else { saved.time_ms };
-            let Some(copy) = claim.data().standby else { continue };
+            let Some(copy) = &claim.record().standby else { continue };
             if !self.cluster.cache().has(Kind::Node, &copy.node) {
                 continue;
             }
 
             // After a full cluster restore, the replication state is stale, and a new machine may be using that node's
             // name.
-            let found = self.cluster.inspect(&copy.node, &[CopyName::of(claim)], 0).await.ok();
+            let found = self.cluster.inspect(&copy.node, &[claim.copy_name()], 0).await.ok();
             let newest_ms = self.time_of_snapshot_ms(found.as_ref().and_then(|found| found.newest_snapshot));
             let is_gone = found.is_some_and(|found| found.claims.iter().all(|claim| claim.bytes == 0));
             if is_gone || copy.time_ms().max(newest_ms) <= saved_ms {
@@ -253,22 +258,29 @@ impl ChangePlanner<'_> {
     }
 
     /// The node that hosts the other PVCs used by the group's pods. The pods cannot run anywhere else.
-    fn node_of_siblings(&self) -> Option<String> {
+    fn node_of_siblings(&self) -> JobResult<Option<String>> {
         let names = self.group.names();
         let others = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
         let others = others.filter(|name| names.iter().all(|own| own != name));
-        let mut others = others.filter_map(|name| self.cluster.claim(self.first.namespace(), name).ok());
-        others.find_map(|claim| self.present_or_next_node(&claim))
+
+        for claim in others.filter_map(|name| self.cluster.stored_claim(self.first.namespace(), name)) {
+            let node = match claim.node() {
+                Some(node) if !claim.is_lost() => Some(node.to_owned()),
+                _ => self.next_node(&RecordedClaim::read(&claim)?),
+            };
+            if node.is_some() {
+                return Ok(node);
+            }
+        }
+
+        Ok(None)
     }
 
-    /// For a PVC without data, this is the node on which a running restore has begun its copy.
-    fn present_or_next_node(&self, claim: &Claim) -> Option<String> {
-        if let Some(node) = claim.node().filter(|_| !claim.is_lost()) {
-            return Some(node.to_owned());
-        }
+    /// The node on which a running restore has begun its copy for a PVC without data.
+    fn next_node(&self, claim: &RecordedClaim) -> Option<String> {
         let is_changing =
             change_lock_names(std::slice::from_ref(claim)).iter().any(|name| self.cluster.locks.is_taken(name));
-        let begun = claim.data().spares.into_iter().rfind(|spare| is_changing && spare.role == Role::Partial)?;
-        self.cluster.check_node(&begun.node).is_ok().then_some(begun.node)
+        let begun = claim.record().spares.iter().rfind(|spare| is_changing && spare.role == Role::Partial)?;
+        self.cluster.check_node(&begun.node).is_ok().then(|| begun.node.clone())
     }
 }

@@ -15,20 +15,22 @@ use minipod_apiserver_storage::injected_bugs::Bug;
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Resource,
-    volume_work::{CopyName, HostPathWork, Order, Report, Work},
     host_paths::HostPaths,
     unwritable,
-    v1::{PersistentVolumeClaim as Claim, Time},
+    v1::Time,
+    volume_work::{HostPathWork, Order, Report, Work},
 };
 
 use super::host_paths;
 use crate::{
-    Cluster,
-    cluster::uids,
+    Cluster, RecordedClaim,
+    backup::destination::DestinationClient,
     decide::group::{ClaimGroup, has_standby},
-    destination::DestinationClient,
-    error::JobResult,
-    node_task::{NodeTask, sealed_path},
+    jobs::{
+        cluster::uids,
+        error::JobResult,
+        node_task::{NodeTask, sealed_path},
+    },
     standby,
 };
 
@@ -77,9 +79,9 @@ struct Pipe {
 }
 
 impl Pipe {
-    async fn open(cluster: &Cluster, claim: &Claim, target: &str) -> JobResult<Pipe> {
+    async fn open(cluster: &Cluster, claim: &RecordedClaim, target: &str) -> JobResult<Pipe> {
         let from = claim.node().unwrap_or_default();
-        let copy = CopyName::of(claim);
+        let copy = claim.copy_name();
         let receive = if has_standby(claim) {
             Work::ReceiveIntoDisk { claim: copy.clone() }
         } else {
@@ -95,7 +97,7 @@ impl Pipe {
         if has_standby(claim)
             && let Some(Report::OlderData { time_ms }) = sender.next().await?
         {
-            let copied_ms = claim.data().standby.map_or(0, |copy| copy.time_ms());
+            let copied_ms = claim.record().standby.as_ref().map_or(0, |copy| copy.time_ms());
             complete_until_ms = Some(time_ms.max(copied_ms).min(cluster.now_ms()));
         }
 
@@ -122,11 +124,11 @@ impl Pipe {
 
 impl Source {
     pub async fn from_node(cluster: &Cluster, group: &ClaimGroup, target: &str) -> JobResult<Source> {
-        let from = group.claims.first().and_then(Claim::node).unwrap_or_default();
+        let from = group.claims.first().and_then(|claim| claim.node()).unwrap_or_default();
         let node = cluster.node_state(from).node.unwrap_or_default();
 
         let mut pipes = Vec::new();
-        let mut disks = ClaimGroup { claims: Vec::new(), pods: Vec::new() };
+        let mut disks = ClaimGroup::default();
         for claim in &group.claims {
             if has_standby(claim) && unwritable::of_claim(&node, claim).is_none() {
                 disks.claims.push(claim.clone());
@@ -151,7 +153,7 @@ impl Source {
     ) -> JobResult<Source> {
         let mut restores = Vec::new();
         for ((claim, saved), paths) in group.claims.iter().zip(saved).zip(paths) {
-            let claim = CopyName::of(claim);
+            let claim = claim.copy_name();
             let snapshot = saved.snapshot.clone();
             let source = saved.name.clone();
             let password = destination.password(namespace).await?;
@@ -199,7 +201,7 @@ impl Source {
     }
 
     /// Whether this PVC's new directory is created from its standby copy.
-    pub fn takes_standby(&self, claim: &Claim) -> bool {
+    pub fn takes_standby(&self, claim: &RecordedClaim) -> bool {
         match self {
             Source::Node(from) => from.disks.claims.iter().any(|member| member.uid() == claim.uid()),
             _ => has_standby(claim) && !self.is_restore(),
@@ -250,8 +252,8 @@ impl Source {
         target: &str,
         epoch: u64,
     ) -> JobResult<Vec<String>> {
-        let promote = async |claim: &Claim, snapshot: u64| {
-            let work = Work::Promote { claim: CopyName::of(claim), snapshot, next_epoch: epoch };
+        let promote = async |claim: &RecordedClaim, snapshot: u64| {
+            let work = Work::Promote { claim: claim.copy_name(), snapshot, next_epoch: epoch };
             sealed_path(NodeTask::ask(&cluster.tunnels, target, &work).await?, target)
         };
 
@@ -266,7 +268,7 @@ impl Source {
                     paths.push(match pipe {
                         Some(pipe) => pipe.complete(epoch).await?,
                         None => {
-                            let copy = cluster.claim(claim.namespace(), claim.name())?.data().standby;
+                            let copy = cluster.claim(claim.namespace(), claim.name())?.record().standby.clone();
                             promote(claim, copy.map_or(0, |copy| copy.snapshot)).await?
                         }
                     });
@@ -301,7 +303,7 @@ pub async fn revive(
     for claim in &group.claims {
         host_paths::undo(cluster, claim, node, next_epoch).await?;
 
-        let work = Work::Revive { claim: CopyName::of(claim), epochs: claim.data().undo_epochs, next_epoch };
+        let work = Work::Revive { claim: claim.copy_name(), epochs: claim.record().undo_epochs.clone(), next_epoch };
         paths.push(sealed_path(NodeTask::ask(&cluster.tunnels, node, &work).await?, node)?);
     }
     Ok(paths)

@@ -20,9 +20,11 @@ use tokio::sync::Notify;
 use crate::{
     Cluster,
     decide::agenda::Action,
-    error::JobResult,
-    named_locks::NamedLockGuard,
-    slots::{JobSlot, WHY_WAITING},
+    jobs::{
+        error::JobResult,
+        named_locks::NamedLockGuard,
+        slots::{JobSlot, WHY_WAITING},
+    },
 };
 
 /// Minimum interval between status writes.

@@ -1,7 +1,7 @@
 //! The cutover of a volume move or restore: copies the data, locks the PVCs against new pods
 //! (`Hold`), stops the pods, and switches all PVCs to their new directories in one transaction.
 //!
-//! A PVC's replication state (`claim.data()`) may include a *standby copy*, a replica on a second node. *Promoting*
+//! A PVC's replication state (`DataRecord`) may include a *standby copy*, a replica on a second node. *Promoting*
 //! that copy to primary uses the same cutover.
 
 use std::{
@@ -12,12 +12,11 @@ use std::{
 use minipod_apiserver_storage::{Guard, error::ApiError, injected_bugs::Bug};
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{
-    Kind, Resource,
-    volume_data::{DataRecord, Hold, Role, copy_id},
-    volume_work::{CopyName, Work},
-    claims,
+    Kind, Resource, claims,
     data_kinds::{self, Phase, RestoreSet},
     v1::{EvictRequest, PersistentVolumeClaim as Claim, Pod},
+    volume_data::{DataRecord, Hold, Role, copy_id},
+    volume_work::{CopyName, Work},
 };
 
 use super::{
@@ -30,13 +29,15 @@ use super::{
     verify::Verification,
 };
 use crate::{
-    Cluster,
-    cluster::{POLL, backup_lock_names, pause_at_failpoint, uids},
+    Cluster, RecordedClaim,
     decide::{agenda::is_drained, group::ClaimGroup, images::wanted_by, record},
-    error::{JobError, JobResult},
     housekeeping,
-    named_locks::NamedLockGuard,
-    node_task::{NodeTask, unexpected_response},
+    jobs::{
+        cluster::{POLL, backup_lock_names, pause_at_failpoint, uids},
+        error::{JobError, JobResult},
+        named_locks::NamedLockGuard,
+        node_task::{NodeTask, unexpected_response},
+    },
     standby,
 };
 
@@ -61,15 +62,16 @@ pub struct SwitchOutcome {
 /// Removes the `Hold` from the group's PVCs. A running change owns their named locks while its `Hold` is set, so any
 /// `Hold` found here was left by an earlier attempt.
 pub async fn release(cluster: &Cluster, group: &ClaimGroup, holds_lock: bool) -> JobResult<()> {
-    let is_held = |seen: &Claim| cluster.claim(seen.namespace(), seen.name()).is_ok_and(|it| it.data().hold.is_some());
+    let is_held =
+        |seen: &RecordedClaim| cluster.claim(seen.namespace(), seen.name()).is_ok_and(|it| it.record().hold.is_some());
     if !group.claims.iter().any(is_held) {
         return Ok(());
     }
 
     let _guard = if holds_lock { None } else { Some(cluster.locks.take(uids(&group.claims)).await) };
     let release = |_, claim: &mut Claim| {
-        if claim.data().hold.is_some() {
-            claim.change_data(|data| data.hold = None);
+        if claim.data()?.hold.is_some() {
+            claim.change_data(|data| data.hold = None)?;
         }
         Ok(())
     };
@@ -78,8 +80,9 @@ pub async fn release(cluster: &Cluster, group: &ClaimGroup, holds_lock: bool) ->
 
 pub async fn switch(cluster: &Cluster, change: &mut Change, status: &ChangeStatus) -> JobResult<SwitchOutcome> {
     let mut nodes = vec![change.target.clone()];
-    nodes
-        .extend(change.group.claims.iter().find_map(Claim::node).filter(|_| change.ended.is_none()).map(str::to_owned));
+    nodes.extend(
+        change.group.claims.iter().find_map(|claim| claim.node()).filter(|_| change.ended.is_none()).map(str::to_owned),
+    );
     let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
     cluster.while_reachable(&nodes, Switch { cluster, change, status, verified_at: None, copied: None }.run()).await
 }
@@ -205,7 +208,8 @@ impl Switch<'_> {
     /// Brings the standby copies on the target up to date, and verifies them.
     async fn verify_standby_copies(&mut self) -> JobResult<()> {
         let Change { group, target, source, .. } = &mut *self.change;
-        let claims: Vec<Claim> = group.claims.iter().filter(|claim| source.takes_standby(claim)).cloned().collect();
+        let claims: Vec<RecordedClaim> =
+            group.claims.iter().filter(|claim| source.takes_standby(claim)).cloned().collect();
         if claims.is_empty() || self.verified_at.is_some_and(|time| time.elapsed() < VERIFICATION_LIFETIME) {
             return Ok(());
         }
@@ -213,7 +217,7 @@ impl Switch<'_> {
         let copied = source.catch_up(self.cluster, target).await;
 
         self.status.set(Phase::Copying, format!("node {target} is verifying its copy"));
-        let group = &ClaimGroup { claims, pods: Vec::new() };
+        let group = &ClaimGroup::without_pods(claims);
         Verification { cluster: self.cluster, group, target, holds_lock: false }.run_after(copied).await?;
         self.verified_at = Some(Instant::now());
 
@@ -275,13 +279,13 @@ impl Switch<'_> {
     async fn hold(&self) -> JobResult<Hold> {
         let Switch { cluster, change, status, .. } = self;
         let group = &change.group;
-        let from = group.claims.iter().find_map(Claim::node).unwrap_or_default();
+        let from = group.claims.iter().find_map(|claim| claim.node()).unwrap_or_default();
         if status.has_cause(data_kinds::DRAIN) && !is_drained(cluster.cache(), from) {
             return Err(JobError::wait(format!("node {from} is no longer cordoned")));
         }
 
         let present = group.claims.iter().map(|claim| cluster.claim(claim.namespace(), claim.name()));
-        let used = present.map(|claim| Ok(claim?.data().last_epoch)).collect::<JobResult<Vec<u64>>>()?;
+        let used = present.map(|claim| Ok(claim?.record().last_epoch)).collect::<JobResult<Vec<u64>>>()?;
         let hold = Hold {
             by: status.meta.uid.clone(),
             object: format!("{}/{}", status.kind.name().to_lowercase(), status.meta.name),
@@ -291,17 +295,17 @@ impl Switch<'_> {
 
         // After a datastore restore, the node may already have a directory with this epoch (generation number). A
         // failed attempt would delete that copy.
-        let next: Vec<CopyName> = group.claims.iter().map(|claim| CopyName::of(claim).at(hold.epoch)).collect();
+        let next: Vec<CopyName> = group.claims.iter().map(|claim| claim.copy_name().at(hold.epoch)).collect();
         let inspection = NodeTask::inspect(&cluster.tunnels, &hold.node, &next, 0).await?;
         if inspection.claims.iter().any(|found| found.exists) {
             return Err(JobError::wait(format!("node {} has a newer copy that is not recorded yet", hold.node)));
         }
 
         let now = cluster.registry().now();
-        let set = |_, claim: &mut Claim| {
-            let data = claim.data();
+        let set = |position: usize, claim: &mut Claim| {
+            let data = claim.data()?;
             if matches!(change.source, Source::Node(_))
-                && change.source.takes_standby(claim)
+                && change.source.takes_standby(&group.claims[position])
                 && data.is_standby_damaged()
             {
                 return Err(JobError::wait(format!("the standby copy of claim {} is damaged", claim.name())));
@@ -312,17 +316,20 @@ impl Switch<'_> {
             claim.change_data(|data| match change.source {
                 Source::Replaced => record::lock_for_undo(data, &hold),
                 _ => record::hold(data, &hold, now),
-            });
+            })?;
             Ok(())
         };
         cluster.change_claims(&group.claims, self.guards(), set).await?;
 
         // The cache now shows the `Hold`, and therefore every pod that was bound before it.
         let moving = uids(&group.claims);
-        let around = |claim: &Claim| uids(&ClaimGroup::tied_to(cluster.cache(), claim).claims);
-        let is_move = matches!(change.source, Source::Node(_));
-        if is_move && group.claims.iter().flat_map(around).any(|uid| !moving.contains(&uid)) {
-            return Err(JobError::wait("the pods of the claim have changed".to_owned()));
+        if matches!(change.source, Source::Node(_)) {
+            for claim in &group.claims {
+                let tied = ClaimGroup::tied_to(cluster.cache(), claim).complete()?;
+                if uids(&tied.claims).iter().any(|uid| !moving.contains(uid)) {
+                    return Err(JobError::wait("the pods of the claim have changed".to_owned()));
+                }
+            }
         }
 
         status.set(Phase::Switching, format!("the pods end, and node {} gets the rest of the data", change.target));
@@ -381,7 +388,8 @@ impl Switch<'_> {
     async fn rescue_last_writes(&mut self) -> JobResult<()> {
         let cluster = self.cluster;
         let Change { group, target, source, ended, former, event, .. } = &mut *self.change;
-        let records = || group.claims.iter().map(|seen| Ok(cluster.claim(seen.namespace(), seen.name())?.data()));
+        let records =
+            || group.claims.iter().map(|seen| Ok(cluster.claim(seen.namespace(), seen.name())?.record().clone()));
 
         let before = records().collect::<JobResult<Vec<_>>>()?;
         let can_rescue = matches!(source, Source::Standby(_))
@@ -404,16 +412,15 @@ impl Switch<'_> {
     /// Asks the PVCs' node, because a force-deleted pod keeps running briefly without its object.
     async fn is_used(&self) -> JobResult<bool> {
         let claims = &self.change.group.claims;
-        let Some(node) = claims.iter().find_map(Claim::node) else { return Ok(false) };
-        let copies: Vec<CopyName> = claims.iter().map(CopyName::of).collect();
+        let Some(node) = claims.iter().find_map(|claim| claim.node()) else { return Ok(false) };
+        let copies: Vec<CopyName> = claims.iter().map(RecordedClaim::copy_name).collect();
         Ok(NodeTask::inspect(&self.cluster.tunnels, node, &copies, 0).await?.claims.iter().any(|it| it.is_used))
     }
 
     /// Implements the chaos tests' injected bug [`Bug::OldCopyDeletedEarly`].
     async fn delete_old_copies(&self) -> JobResult<()> {
         for claim in &self.change.group.claims {
-            let work =
-                Work::Remove { claim: CopyName::of(claim), role: Role::Replaced, present_epoch: None, keep: None };
+            let work = Work::Remove { claim: claim.copy_name(), role: Role::Replaced, present_epoch: None, keep: None };
             NodeTask::ask(&self.cluster.tunnels, claim.node().unwrap_or_default(), &work).await?;
         }
         Ok(())
@@ -425,24 +432,26 @@ impl Switch<'_> {
         let (reason, message) = &change.event;
         let loses_writes = *reason == housekeeping::PROMOTED;
         let commit = |position: usize, claim: &mut Claim| {
-            if claim.data().hold.as_ref() != Some(hold) {
+            if claim.data()?.hold.as_ref() != Some(hold) {
                 return Err(JobError::wait("another API server has ended the hold".to_owned()));
             }
 
             let path = paths.get(position).filter(|path| claims::is_path_for(path, &copy_id(claim.uid(), hold.epoch)));
             let path = path.ok_or_else(|| unexpected_response(&hold.node))?;
-            let takes_standby = change.source.takes_standby(claim);
+            let takes_standby = change.source.takes_standby(&change.group.claims[position]);
             if change.source.is_restore() {
-                record::record_restore(claim, hold);
+                record::record_restore(claim, hold)?;
             }
 
-            record::commit(claim, &record::Commit { hold, path, former: change.former, takes_standby, now });
-            if let Some(set) = RestoreSet::of(&self.status.meta).filter(|_| claim.data().restored_by == hold.by) {
-                claim.change_data(|data| data.restored_by = set.id);
+            record::commit(claim, &record::Commit { hold, path, former: change.former, takes_standby, now })?;
+            if let Some(set) = RestoreSet::of(&self.status.meta)
+                && claim.data()?.restored_by == hold.by
+            {
+                claim.change_data(|data| data.restored_by = set.id)?;
             }
             // This server may lose the datastore or exit right after the transaction, which would lose a queued event.
             if loses_writes {
-                claim.change_data(|data| data.untold_losses.push(message.clone()));
+                claim.change_data(|data| data.untold_losses.push(message.clone()))?;
             }
             Ok(())
         };

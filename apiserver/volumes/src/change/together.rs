@@ -15,9 +15,11 @@ use minipod_proto::{
 use super::status::ChangeStatus;
 use crate::{
     Cluster,
-    cluster::POLL,
-    error::{JobError, JobResult},
-    named_locks::NamedLockGuard,
+    jobs::{
+        cluster::POLL,
+        error::{JobError, JobResult},
+        named_locks::NamedLockGuard,
+    },
 };
 
 /// How long a restore waits for the others to be created.
@@ -89,7 +91,7 @@ fn state_of(cluster: &Cluster, restore: &VolumeRestore) -> MemberState {
     }
 
     let first = spec.claims.first().and_then(|claim| cluster.claim(&metadata.namespace, &claim.name).ok());
-    if status.phase == Phase::Succeeded || first.is_some_and(|claim| claim.data().changed_by == metadata.uid) {
+    if status.phase == Phase::Succeeded || first.is_some_and(|claim| claim.record().changed_by == metadata.uid) {
         MemberState::Committed
     } else if status.phase == Phase::Failed {
         MemberState::Failed

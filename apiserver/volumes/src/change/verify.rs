@@ -7,23 +7,23 @@ use futures_util::future::join_all;
 use minipod_proto::{
     Kind, Resource,
     volume_data::Role,
-    volume_work::{CopyName, Report, Work},
-    v1::PersistentVolumeClaim as Claim,
+    volume_work::{Report, Work},
 };
 
 use crate::{
-    Cluster,
-    cluster::uids,
+    Cluster, RecordedClaim,
     decide::{
         group::ClaimGroup,
         health::{forget_standby_health, record_standby_health, why_unfit_for_failover},
-        idle::supports_checks,
         record,
     },
-    error::{JobError, JobErrorKind, JobResult},
-    named_locks::NamedLockGuard,
-    node_task::{NodeTask, unexpected_response},
-    standby::{self, RoundScope},
+    jobs::{
+        cluster::uids,
+        error::{JobError, JobErrorKind, JobResult},
+        named_locks::NamedLockGuard,
+        node_task::{NodeTask, unexpected_response},
+    },
+    standby,
 };
 
 /// How long a promotion, whose app is down, waits for the verification. The node finishes it afterwards.
@@ -55,10 +55,6 @@ impl Verification<'_> {
 
     /// Succeeds if all copies are intact, or have been replaced by intact ones.
     pub async fn run(&self) -> JobResult<()> {
-        if !supports_checks(self.cluster.cache(), self.target) {
-            return self.bypass_old_blocks().await;
-        }
-
         let damaged = self.find_damaged().await?;
         if damaged.is_empty() { Ok(()) } else { self.replace(&damaged).await }
     }
@@ -66,16 +62,13 @@ impl Verification<'_> {
     /// Verifies copies that cannot be sent again, as far as time allows. Fails if an automatic failover would promote
     /// a damaged one. Returns what the promotion's message must add.
     pub async fn run_before_promotion(&self, is_automatic: bool) -> JobResult<&'static str> {
-        let Verification { cluster, group, target, .. } = *self;
-        let mut is_verified = false;
-        if supports_checks(cluster.cache(), target) {
-            let verifications = join_all(group.claims.iter().map(|claim| self.is_intact(claim)));
-            let results = tokio::time::timeout(PROMOTION_TIMEOUT, verifications).await;
-            is_verified = results.is_ok_and(|results| results.iter().all(Result::is_ok));
-        }
+        let Verification { cluster, group, .. } = *self;
+        let verifications = join_all(group.claims.iter().map(|claim| self.is_intact(claim)));
+        let results = tokio::time::timeout(PROMOTION_TIMEOUT, verifications).await;
+        let is_verified = results.is_ok_and(|results| results.iter().all(Result::is_ok));
 
         let present = group.claims.iter().map(|seen| cluster.claim(seen.namespace(), seen.name()));
-        match why_unfit_for_failover(&present.collect::<JobResult<Vec<Claim>>>()?) {
+        match why_unfit_for_failover(&present.collect::<JobResult<Vec<RecordedClaim>>>()?) {
             Some(refusal) if is_automatic => Err(JobError::fail(refusal)),
             Some(_) => Ok("; the copy is damaged, and some files may be unreadable"),
             None if is_verified => Ok(""),
@@ -87,17 +80,7 @@ impl Verification<'_> {
         if self.holds_lock { None } else { Some(self.cluster.locks.take(uids(&self.group.claims)).await) }
     }
 
-    /// An older agent cannot verify a copy. If it had one before this request, all data is resent.
-    async fn bypass_old_blocks(&self) -> JobResult<()> {
-        if !self.group.claims.iter().any(|claim| record::has_standby_disk(&claim.data(), self.target)) {
-            return Ok(());
-        }
-
-        let _guard = self.acquire_lock().await;
-        standby::replicate_to(self.cluster, self.group, self.target, RoundScope::AllData, &AtomicU64::default()).await
-    }
-
-    async fn find_damaged(&self) -> JobResult<Vec<Claim>> {
+    async fn find_damaged(&self) -> JobResult<Vec<RecordedClaim>> {
         let mut damaged = Vec::new();
         for claim in &self.group.claims {
             if !self.is_intact(claim).await? {
@@ -109,9 +92,9 @@ impl Verification<'_> {
     }
 
     /// Verifies one copy, and records the result. This reads all data, and so has no timeout.
-    async fn is_intact(&self, claim: &Claim) -> JobResult<bool> {
+    async fn is_intact(&self, claim: &RecordedClaim) -> JobResult<bool> {
         let Verification { cluster, target, .. } = *self;
-        let work = Work::VerifyStandby { claim: CopyName::of(claim) };
+        let work = Work::VerifyStandby { claim: claim.copy_name() };
         let mut agent = NodeTask::start(&cluster.tunnels, target, &work).await?;
 
         let report = agent.next().await.map_err(|error| error.context("verify the standby copy"))?;
@@ -124,7 +107,7 @@ impl Verification<'_> {
         Ok(is_intact)
     }
 
-    async fn replace(&self, damaged: &[Claim]) -> JobResult<()> {
+    async fn replace(&self, damaged: &[RecordedClaim]) -> JobResult<()> {
         let Verification { cluster, target, .. } = *self;
         let guard = self.acquire_lock().await;
 
@@ -144,7 +127,7 @@ impl Verification<'_> {
         // Delete the copy's whole disk image for this epoch (directory generation), because the corruption may be in
         // its metadata.
         for claim in damaged {
-            let claim = CopyName::of(claim);
+            let claim = claim.copy_name();
             let work = Work::Remove { present_epoch: Some(claim.epoch), claim, role: Role::Standby, keep: None };
             NodeTask::ask(&cluster.tunnels, target, &work).await?;
         }
@@ -162,14 +145,14 @@ impl Verification<'_> {
         }
     }
 
-    /// Proves that the PVC's node can send all of the data. Agents of every version can do this.
-    async fn read_original(&self, claim: &Claim) -> JobResult<()> {
+    /// Proves that the PVC's node can send all of the data.
+    async fn read_original(&self, claim: &RecordedClaim) -> JobResult<()> {
         let source = claim.node().unwrap_or_default();
         let stored = self.cluster.claim(claim.namespace(), claim.name())?;
-        let recorded = stored.data().standby.map_or(0, |copy| copy.snapshot);
-        let snapshot = standby::take_snapshots(self.cluster, source, vec![CopyName::of(claim)], recorded).await?;
+        let recorded = stored.record().standby.as_ref().map_or(0, |copy| copy.snapshot);
+        let snapshot = standby::take_snapshots(self.cluster, source, vec![claim.copy_name()], recorded).await?;
 
-        let work = Work::SendSnapshot { claim: CopyName::of(claim), snapshot, bases: Vec::new() };
+        let work = Work::SendSnapshot { claim: claim.copy_name(), snapshot, bases: Vec::new() };
         let mut sender = NodeTask::start(&self.cluster.tunnels, source, &work).await?;
         sender.discard_bytes();
 

@@ -13,19 +13,22 @@ use minipod_api_types::ClusterView;
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind, Resource,
-    volume_data::{DataRecord, KEEP_SECONDS, Spare},
     claims::Directory,
     data_kinds::{self, BackupDestination, BackupPlan, Phase, Progress, Typed},
     node_loss::is_marked_silent,
     unwritable,
-    v1::unwritable_disk::{Content, Failure},
-    v1::{Node, PersistentVolumeClaim as Claim, Time, UnwritableDisk},
+    v1::{
+        Node, PersistentVolumeClaim as Claim, Time, UnwritableDisk,
+        unwritable_disk::{Content, Failure},
+    },
+    volume_data::{DataRecord, KEEP_SECONDS, Spare},
 };
 use minipod_volume_binding::LEAVE_CLAIMS;
 use serde::de::IgnoredAny;
 
 use super::{
-    health::{node_to_repair, reports_health, standby_node},
+    disk::is_below_requested_size,
+    health::{node_to_repair, standby_node},
     idle::may_be_idle,
     location::is_used,
     plan,
@@ -166,11 +169,13 @@ pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<ScheduledJob> {
     }
 
     for claim in view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|object| object.as_claim()) {
-        if claim.data().standby_idle {
-            let action = if may_be_idle(view, claim, now_ms) { Action::CheckIdle } else { Action::EndIdle };
+        // No job touches a PVC with an unreadable record. The problem `RecordUnreadable` reports it.
+        let Ok(data) = claim.data() else { continue };
+        if data.standby_idle {
+            let action = if may_be_idle(view, claim, &data, now_ms) { Action::CheckIdle } else { Action::EndIdle };
             add(action, Kind::PersistentVolumeClaim, claim.key(), claim.uid(), 0);
         }
-        for (action, due_ms) in of_claim(view, claim, &running, timers) {
+        for (action, due_ms) in of_claim(view, claim, &data, &running, timers) {
             add(action, Kind::PersistentVolumeClaim, claim.key(), claim.uid(), due_ms);
         }
     }
@@ -190,8 +195,9 @@ pub(super) fn expiry_ms(finished_at: Option<Time>, timers: Timers) -> i64 {
 }
 
 /// A cluster that only restores from a destination leaves its maintenance to the cluster that writes there.
+/// An unreadable record stops the maintenance.
 fn maintenance_at_ms(destination: &BackupDestination, now_ms: i64) -> Option<i64> {
-    let record = destination.care();
+    let Ok(record) = destination.care() else { return None };
     let seconds = if record.problem.is_empty() { MAINTENANCE_INTERVAL_SECONDS } else { MAINTENANCE_RETRY_SECONDS };
     let last = record.cared_at.or(destination.metadata.creation_timestamp);
     is_used(destination).then(|| after(last, seconds, now_ms))
@@ -200,6 +206,11 @@ fn maintenance_at_ms(destination: &BackupDestination, now_ms: i64) -> Option<i64
 /// Whether a node exists and is reachable.
 pub fn is_reachable(view: &dyn ClusterView, node: &str) -> bool {
     view.get(Kind::Node, node).is_some_and(|it| it.as_node().is_some_and(|node| !is_marked_silent(node)))
+}
+
+/// Whether a node exists, and an agent has registered it.
+pub fn has_agent(view: &dyn ClusterView, node: &str) -> bool {
+    view.get(Kind::Node, node).is_some_and(|stored| stored.as_node().is_some_and(Node::has_agent))
 }
 
 /// Whether a node is reachable, and has not reported that it cannot write. Only then can it store or delete a copy.
@@ -222,8 +233,8 @@ fn has_sound_directory(view: &dyn ClusterView, claim: &Claim) -> bool {
 }
 
 /// Whether the PVC can do without its spare copies. They may have the files that a failed or damaged volume has lost.
-pub fn has_intact_directory(view: &dyn ClusterView, claim: &Claim) -> bool {
-    has_sound_directory(view, claim) && claim.data().volume_damage.is_empty()
+pub fn has_intact_directory(view: &dyn ClusterView, claim: &Claim, data: &DataRecord) -> bool {
+    has_sound_directory(view, claim) && data.volume_damage.is_empty()
 }
 
 fn has_reachable_directory(view: &dyn ClusterView, claim: &Claim) -> bool {
@@ -243,10 +254,15 @@ pub fn is_drained(view: &dyn ClusterView, node: &str) -> bool {
 }
 
 /// `running` has the uids of the moves and restores that have not finished.
-fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, timers: Timers) -> Vec<(Action, i64)> {
-    let data = claim.data();
+fn of_claim(
+    view: &dyn ClusterView,
+    claim: &Claim,
+    data: &DataRecord,
+    running: &BTreeSet<String>,
+    timers: Timers,
+) -> Vec<(Action, i64)> {
     if let Some(hold) = &data.hold {
-        let due_ms = super::import::release_at_ms(&data, hold, timers.now_ms);
+        let due_ms = super::import::release_at_ms(data, hold, timers.now_ms);
         return Vec::from_iter((!running.contains(&hold.by)).then_some((Action::Tidy, due_ms)));
     }
     if claim.meta().deletion_timestamp.is_some() || (data.policy.is_none() && data.spares.is_empty()) {
@@ -254,21 +270,21 @@ fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, t
     }
 
     let has_live_directory = has_sound_directory(view, claim);
-    let is_intact = !data.spares.is_empty() && has_intact_directory(view, claim);
+    let is_intact = !data.spares.is_empty() && has_intact_directory(view, claim, data);
     let cleanup_ms = data.spares.iter().filter_map(|spare| cleanup_at_ms(view, spare, is_intact, timers)).min();
     let mut jobs = Vec::from_iter(cleanup_ms.map(|due_ms| (Action::Tidy, due_ms)));
     jobs.extend((!data.untold_losses.is_empty()).then_some((Action::TellLosses, 0)));
 
-    let mut nodes = claim.node().into_iter().chain(standby_node(&data));
-    if data.standby_policy().is_some() && nodes.any(|node| reports_health(view, node)) {
+    let mut nodes = claim.node().into_iter().chain(standby_node(data));
+    if data.standby_policy().is_some() && nodes.any(|node| has_agent(view, node)) {
         jobs.push((Action::CheckHealth, 0));
     }
-    if has_live_directory && node_to_repair(&data).is_some_and(|node| can_write(view, node)) {
+    if has_live_directory && node_to_repair(data).is_some_and(|node| can_write(view, node)) {
         jobs.push((Action::RepairStandby, 0));
     }
 
     if has_live_directory {
-        jobs.extend(renew_at_ms(claim, &data, timers.now_ms).map(|due_ms| (Action::RenewStandby, due_ms)));
+        jobs.extend(renew_at_ms(claim, data, timers.now_ms).map(|due_ms| (Action::RenewStandby, due_ms)));
     }
 
     let node = claim.node().unwrap_or_default();
@@ -291,7 +307,7 @@ fn renew_at_ms(claim: &Claim, data: &DataRecord, now_ms: i64) -> Option<i64> {
     }
 
     let pause_ms = i64::from(data.standby_policy()?.max_age_seconds) * 500;
-    let must_grow = claim.size_bytes() > claim.capacity_bytes() && claim.resize_problem().is_none();
+    let must_grow = is_below_requested_size(claim, data) && claim.resize_problem().is_none();
     let copy = data.standby.as_ref().filter(|copy| !must_grow && copy.time_ms() <= now_ms + SKEW_MS);
     Some(copy.map_or(0, |copy| copy.time_ms() + pause_ms))
 }

@@ -2,19 +2,14 @@
 
 use minipod_api_types::ClusterView;
 use minipod_identity::User;
-use minipod_proto::{
-    Kind,
-    data_kinds::{AUTHOR, Author},
-    v1::ObjectMeta,
-};
+use minipod_proto::{Kind, annotation_record::AnnotationRecord, data_kinds::Author, v1::ObjectMeta};
 
-use crate::error::{JobError, JobResult};
+use crate::jobs::error::{JobError, JobResult};
 
 /// Fails if the author is a deleted ServiceAccount, whose role bindings may still exist.
 pub fn author_of(view: &dyn ClusterView, meta: &ObjectMeta) -> JobResult<User> {
-    let author = meta.annotations.get(AUTHOR).and_then(|json| serde_json::from_str(json).ok());
     let Author { name, groups, uid } =
-        author.ok_or_else(|| JobError::fail("the object has no author: create it again".to_owned()))?;
+        Author::read(meta)?.ok_or_else(|| JobError::fail("the object has no author: create it again".to_owned()))?;
     if let Some(account) = name.strip_prefix("system:serviceaccount:") {
         let stored = view.get(Kind::ServiceAccount, &account.replacen(':', "/", 1));
         if stored.is_none_or(|stored| !uid.is_empty() && stored.meta().uid != uid) {

@@ -14,6 +14,7 @@ use minipod_volume_binding::{
 };
 
 use super::{group::ClaimGroup, host_paths::SavedPart, left_out::LeftOutData};
+use crate::RecordedClaim;
 
 /// One namespace's PVCs, classified for a backup plan.
 #[derive(Default)]
@@ -22,7 +23,7 @@ pub struct BackupContent {
     pub groups: Vec<ClaimGroup>,
     /// The PVCs that belong in the backup but currently have no data, each with the reason.
     pub absent: BTreeMap<String, String>,
-    /// The sentences of `absent` about data that no backup can have. The user must exclude it.
+    /// The sentences of `absent` about data that no backup can have until the user excludes it, or repairs its record.
     pub unsupported: Vec<String>,
     /// A message for anything else that the backup omits.
     pub notes: Vec<String>,
@@ -33,9 +34,19 @@ pub fn claims_of(view: &dyn ClusterView, namespace: &str) -> Vec<Claim> {
     view.list(Kind::PersistentVolumeClaim, namespace).iter().filter_map(|object| object.as_claim().cloned()).collect()
 }
 
+/// The PVCs of a namespace whose records are readable, for work that skips the others and deletes nothing.
+pub fn readable_claims_of(view: &dyn ClusterView, namespace: &str) -> Vec<RecordedClaim> {
+    let stored = view.list(Kind::PersistentVolumeClaim, namespace);
+
+    stored.iter().filter_map(|object| object.as_claim()).flat_map(RecordedClaim::read).collect()
+}
+
 /// Whether a PVC has no data until somebody restores it. Its backups and their retention are suspended meanwhile.
+/// So they are while its record is unreadable, because any backup may then be the last.
 pub fn awaits_data(claim: &Claim) -> bool {
-    claim.is_directory() && !is_scratch(claim) && (claim.is_lost() || claim.data().awaits_restore)
+    claim.is_directory()
+        && !is_scratch(claim)
+        && (claim.is_lost() || !claim.data().is_ok_and(|data| !data.awaits_restore))
 }
 
 /// Whether a plan covers a PVC in its namespaces, by name or because it covers all PVCs.
@@ -45,20 +56,20 @@ pub fn is_wanted(spec: &PlanSpec, claim: &Claim) -> bool {
 }
 
 /// A deleted PVC remains while it is in use. A backup may then be the last chance to save its data.
-fn is_being_removed(view: &dyn ClusterView, claim: &Claim) -> bool {
+fn is_being_removed(view: &dyn ClusterView, claim: &RecordedClaim) -> bool {
     claim.meta().deletion_timestamp.is_some()
         && ClaimGroup::of(view, vec![claim.clone()]).bound_pods().next().is_none()
         && consumers::stopped_holder(view, claim).is_none()
 }
 
-fn why_no_data(view: &dyn ClusterView, claim: &Claim) -> Option<&'static str> {
+fn why_no_data(view: &dyn ClusterView, claim: &RecordedClaim) -> Option<&'static str> {
     if !claim.is_directory() {
         Some("is no directory of a node")
     } else if is_scratch(claim) {
         Some("ends with its pod")
     } else if claim.is_lost() {
         Some("is Lost")
-    } else if claim.data().awaits_restore {
+    } else if claim.record().awaits_restore {
         Some("waits for its restore")
     } else {
         is_being_removed(view, claim).then_some("is being deleted")
@@ -76,11 +87,26 @@ impl BackupContent {
 
         let mut taken = BTreeSet::new();
         let standing_in = HostClaim::list(view, namespace);
-        let has_files = |claim: &Claim| !host_claims::is_unused(claim) && !SavedPart::of(view, spec, claim).is_empty();
+        let has_files =
+            |claim: &RecordedClaim| !host_claims::is_unused(claim) && !SavedPart::of(view, spec, claim).is_empty();
         for claim in claims.iter().filter(|claim| is_wanted(spec, claim)) {
             let claim = HostClaim::of_local_claim(&standing_in, claim).map_or(claim, |own| &own.claim);
             let is_left_out = !claim.is_directory() && spec.claims.is_empty();
-            if is_left_out || !has_files(claim) || spec.excludes(namespace, claim.name()) {
+            if is_left_out || spec.excludes(namespace, claim.name()) {
+                continue;
+            }
+
+            let claim = &match RecordedClaim::read(claim) {
+                Ok(claim) => claim,
+                Err(_) if is_scratch(claim) && spec.claims.is_empty() => continue,
+                Err(error) => {
+                    let sentence = format!("PVC {} is not saved, because {error}", claim.key());
+                    content.unsupported.push(sentence.clone());
+                    content.absent.insert(claim.name().to_owned(), sentence);
+                    continue;
+                }
+            };
+            if !has_files(claim) {
                 continue;
             }
 
@@ -102,7 +128,9 @@ impl BackupContent {
 
                 // A node creates a PVC's directory when the first pod starts. Until it reports that, it may have one.
                 let has_started = group.real_pods().any(|pod| pod.phase() != Phase::Pending);
-                let has_data = |claim: &Claim| claim.directory() != Directory::NotMade || claim.host_paths().is_some();
+                let has_data = |claim: &RecordedClaim| {
+                    claim.directory() != Directory::NotMade || claim.record().host_paths.is_some()
+                };
                 group.claims.retain(|claim| has_started || has_data(claim));
                 content.groups.extend((!group.claims.is_empty()).then_some(group));
             }
@@ -110,7 +138,7 @@ impl BackupContent {
 
         if spec.claims.is_empty() {
             let LeftOutData { written, note } = LeftOutData::of(view, spec, namespace, &claims);
-            content.unsupported = written.values().cloned().collect();
+            content.unsupported.extend(written.values().cloned());
             content.absent.extend(written);
             content.notes.extend(note);
         }

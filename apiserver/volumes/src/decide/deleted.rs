@@ -3,14 +3,17 @@
 
 use minipod_proto::{
     Resource,
-    volume_data::{DataRecord, KEEP_SECONDS, Role, Spare},
     deleted_volumes::{DeletedVolume, ERASE_ON_DELETE, KEEP_HOURS},
     v1::{PersistentVolumeClaim as Claim, Time, VolumeDirectory},
+    volume_data::{DataRecord, KEEP_SECONDS, Role, Spare},
 };
 use minipod_volume_binding::removal::is_scratch;
 
 use super::group::{has_standby, is_ephemeral};
-use crate::error::{JobError, JobResult};
+use crate::{
+    RecordedClaim,
+    jobs::error::{JobError, JobResult},
+};
 
 /// The hours for which the PVC itself has kept a copy that a restore replaced.
 const HOURS_AS_SPARE: u32 = (KEEP_SECONDS / 3_600) as u32;
@@ -32,8 +35,9 @@ pub fn has_own_data(claim: &Claim, spare: &Spare) -> bool {
 }
 
 /// The record for a spare copy that an existing PVC gives up. Only overwritten data is kept, for the rest of the week.
-pub fn record_for_spare(claim: &Claim, spare: &Spare, namespace_uid: &str, now: Time) -> Option<DeletedVolume> {
-    let is_overwritten = spare.role == Role::Replaced && spare.by_restore == Some(true) && claim.host_paths().is_none();
+pub fn record_for_spare(claim: &RecordedClaim, spare: &Spare, namespace_uid: &str, now: Time) -> Option<DeletedVolume> {
+    let is_overwritten =
+        spare.role == Role::Replaced && spare.by_restore == Some(true) && claim.record().host_paths.is_none();
     let record = record_for(claim, namespace_uid, now).filter(|_| is_overwritten)?;
 
     let hours_left_as_spare = u32::try_from(spare.remaining_seconds.unwrap_or(0) / 3_600).unwrap_or(0);
@@ -61,9 +65,10 @@ impl Viewer {
 }
 
 /// Fails unless `claim` can get the data of `volume`.
-pub fn check_recovery(claim: &Claim, volume: &VolumeDirectory) -> JobResult<()> {
+pub fn check_recovery(claim: &RecordedClaim, volume: &VolumeDirectory) -> JobResult<()> {
     let saved = volume.deleted_volume().and_then(|record| record.claim());
-    let obstacle = if !claim.is_directory() || is_ephemeral(claim) || claim.host_paths().is_some() {
+    let saved = saved.as_ref().map(RecordedClaim::read).transpose()?;
+    let obstacle = if !claim.is_directory() || is_ephemeral(claim) || claim.record().host_paths.is_some() {
         "keeps no data in a directory of its own".to_owned()
     } else if let Some(saved) = saved.filter(|saved| has_standby(saved) != has_standby(claim)) {
         format!("has the class {:?}, and the deleted one had {:?}", claim.class(), saved.class())
@@ -91,7 +96,7 @@ pub fn as_replaced_copy(data: &DataRecord, volume: &VolumeDirectory, now: Time) 
 
 /// Makes `spare` the copy to which the PVC's next undo switches.
 pub fn record_recovery(claim: &mut Claim, volume: &VolumeDirectory, spare: &Spare) -> JobResult<()> {
-    let data = claim.data();
+    let data = claim.data()?;
     if data.hold.is_some() || data.last_epoch >= spare.epoch || claim.meta().deletion_timestamp.is_some() {
         return Err(JobError::retry(format!("claim {} is being changed or deleted: try again", claim.name())));
     }
@@ -105,7 +110,7 @@ pub fn record_recovery(claim: &mut Claim, volume: &VolumeDirectory, spare: &Spar
         data.last_epoch = spare.epoch;
         data.undo_epochs = vec![spare.epoch];
         data.add_spare(spare.clone());
-    });
+    })?;
     Ok(())
 }
 
@@ -162,7 +167,8 @@ mod tests {
     fn overwritten_data_is_kept_for_a_week_in_all_and_a_moved_copy_is_not() {
         let hours = |by_restore, remaining_seconds| {
             let spare = Spare { role: Role::Replaced, by_restore, remaining_seconds, ..Spare::default() };
-            record_for_spare(&claim(), &spare, "n", NOW).map(|record| record.remaining_hours)
+            record_for_spare(&RecordedClaim::read(&claim()).expect("readable"), &spare, "n", NOW)
+                .map(|record| record.remaining_hours)
         };
 
         assert_eq!(hours(Some(true), Some(0)), Some(144));
@@ -193,15 +199,17 @@ mod tests {
             [(volume("new", 2, "n"), "r"), (volume("new", 1, "n"), ""), (volume("old", 2, "n"), "")]
         {
             let mut claim = claim();
-            claim.change_data(|data| {
-                (data.epoch, data.last_epoch) = (3, 4);
-                (data.restored_by, data.undo_epochs) = ("r".into(), vec![2]);
-            });
-            let before = claim.data();
+            claim
+                .change_data(|data| {
+                    (data.epoch, data.last_epoch) = (3, 4);
+                    (data.restored_by, data.undo_epochs) = ("r".into(), vec![2]);
+                })
+                .expect("readable");
+            let before = claim.data().expect("readable");
             let spare = as_replaced_copy(&before, &volume, NOW);
 
             record_recovery(&mut claim, &volume, &spare).expect("recorded");
-            let mut data = claim.data();
+            let mut data = claim.data().expect("readable");
             assert_eq!((&*data.restored_by, &data.undo_epochs[..], data.last_epoch), (restored_by, &[5][..], 5));
             assert!(record_recovery(&mut claim, &volume, &spare).is_err(), "the epoch is used");
 

@@ -2,9 +2,10 @@
 //! and whether the copy is stale.
 
 use minipod_proto::{
-    volume_data::{DataRecord, RESIZE_ERROR},
+    annotation_record::RecordError,
     claims::STORAGE,
     v1::{PersistentVolumeClaim as Claim, PersistentVolumeClaimCondition, Time},
+    volume_data::{DataRecord, RESIZE_ERROR},
 };
 
 /// The first sync transfers all data, so it is allowed at least this long.
@@ -20,21 +21,29 @@ pub struct ResizeFailure {
 }
 
 /// Records the size that the PVC's disk enforces. The status uses Kubernetes' standard resize fields (KEP-1790).
-pub fn record_size(claim: &mut Claim, disk_bytes: u64, failure: Option<&ResizeFailure>, now: Time) {
-    claim.change_data(|data| data.disk_bytes = Some(disk_bytes));
-    let capacity = claim.capacity();
+///
+/// # Errors
+/// If the record is unreadable.
+pub fn record_size(
+    claim: &mut Claim,
+    disk_bytes: u64,
+    failure: Option<&ResizeFailure>,
+    now: Time,
+) -> Result<(), RecordError> {
+    claim.change_data(|data| data.disk_bytes = Some(disk_bytes))?;
+    let capacity = claim.capacity()?;
     let status = claim.status.get_or_insert_default();
     status.capacity.extend(capacity.map(|size| (STORAGE.to_owned(), size)));
 
     // The message includes a node's free space, and so would change with each attempt.
     if failure.map(|failure| &failure.request) == status.allocated_resources.get(STORAGE) {
-        return;
+        return Ok(());
     }
 
     status.conditions.retain(|condition| condition.r#type != RESIZE_ERROR);
     status.allocated_resources.clear();
     status.allocated_resource_statuses.clear();
-    let Some(failure) = failure else { return };
+    let Some(failure) = failure else { return Ok(()) };
     status.allocated_resources.insert(STORAGE.to_owned(), failure.request.clone());
     status.allocated_resource_statuses.insert(STORAGE.to_owned(), "NodeResizeInfeasible".to_owned());
     status.conditions.push(PersistentVolumeClaimCondition {
@@ -44,6 +53,12 @@ pub fn record_size(claim: &mut Claim, disk_bytes: u64, failure: Option<&ResizeFa
         message: failure.message.clone(),
         ..PersistentVolumeClaimCondition::default()
     });
+    Ok(())
+}
+
+/// Whether the PVC's disk has yet to grow to the requested size.
+pub fn is_below_requested_size(claim: &Claim, data: &DataRecord) -> bool {
+    data.disk_bytes.is_some_and(|bytes| bytes < claim.size_bytes())
 }
 
 /// Whether the standby copy is much older than its target age. `round_ms` is how long the current sync round has run or

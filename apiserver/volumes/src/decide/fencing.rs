@@ -7,15 +7,13 @@ use std::time::Duration;
 use minipod_api_types::ClusterView;
 use minipod_decisions::volumes::is_out_of_service;
 use minipod_proto::{
-    Kind, Resource,
-    volume_data::{Standby, StandbyPolicy},
-    claims,
-    node_loss::{self, DEADLINES},
-    unwritable,
+    Kind, Resource, claims, node_loss, unwritable,
     v1::{Node, Pod, Time},
+    volume_data::{Standby, StandbyPolicy},
 };
 
 use super::group::ClaimGroup;
+use crate::RecordedClaim;
 
 /// The clocks of two API servers may differ by this much.
 const MAX_SKEW_MS: i64 = 10_000;
@@ -40,7 +38,7 @@ pub fn fencing_proof(node: Option<&Node>, has_lease_ended: bool, group: &ClaimGr
 
     // The PVC's replication state also remembers a pod without a lease that has since been force-deleted.
     let is_leased =
-        group.claims.iter().map(|claim| claim.data()).all(|it| it.fails_over() && it.no_failover.is_empty());
+        group.claims.iter().map(RecordedClaim::record).all(|data| data.fails_over() && data.no_failover.is_empty());
     let is_leased = is_leased && pod_without_lease(node, group).is_none();
 
     if node_loss::is_marked_silent(node) {
@@ -66,7 +64,9 @@ pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &ClaimGroup) 
         let staying = claims::of_pod(pod).into_iter().find(|name| {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
             let claim = stored.as_ref().and_then(|object| object.as_claim());
-            claim.is_some_and(|claim| claim.node() == Some(node.name()) && !claim.data().fails_over())
+            claim.is_some_and(|claim| {
+                claim.node() == Some(node.name()) && !claim.data().is_ok_and(|data| data.fails_over())
+            })
         })?;
         Some(format!("pod {} also has the claim {staying}, which does not fail over", pod.name()))
     })
@@ -74,11 +74,7 @@ pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &ClaimGroup) 
 
 /// A pod of the group that would keep running if its node were cut off.
 fn pod_without_lease<'a>(node: &Node, group: &'a ClaimGroup) -> Option<&'a Pod> {
-    group.bound_pods().find(|pod| {
-        !node_loss::is_movable(pod)
-            || !node.declares(DEADLINES)
-            || node.declares(&node_loss::without_deadline(pod.uid()))
-    })
+    group.bound_pods().find(|pod| !node_loss::is_movable(pod) || !node.has_agent())
 }
 
 /// The message for [`FencingProof::Missing`].
@@ -91,7 +87,8 @@ pub fn why_missing(node: &str) -> String {
 
 /// The time after which none of the group's PVCs can have stored a write, if their disk has failed in that way.
 pub fn last_possible_write(node: &Node, group: &ClaimGroup) -> Option<Time> {
-    let failed_at = |claim| unwritable::of_claim(node, claim).filter(|disk| disk.blocks_all_writes())?.since;
+    let failed_at =
+        |claim: &RecordedClaim| unwritable::of_claim(node, claim).filter(|disk| disk.blocks_all_writes())?.since;
     let times: Option<Vec<Time>> = group.claims.iter().map(failed_at).collect();
 
     times?.into_iter().max_by_key(Time::unix_ms)

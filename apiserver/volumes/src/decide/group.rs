@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_api_types::ClusterView;
 use minipod_decisions::consumers::{self, ClaimUsers};
 use minipod_proto::{
-    Kind, Resource, claims, templates,
+    Kind, Resource,
+    annotation_record::RecordError,
+    claims, templates,
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
 use minipod_volume_binding::{
@@ -13,43 +15,77 @@ use minipod_volume_binding::{
     host_claims::{HostClaim, PathWorkload, is_host_claim, user_key},
 };
 
+use crate::RecordedClaim;
+
 /// PVCs of one node, and the pods that use them.
 #[derive(Debug, Clone, Default)]
 pub struct ClaimGroup {
     /// Sorted by name.
-    pub claims: Vec<Claim>,
+    pub claims: Vec<RecordedClaim>,
     /// The pods that have not terminated, bound or not, and placeholders for the pods that sleeping (scaled-to-zero)
     /// workloads will get.
     pub pods: Vec<Pod>,
+    /// Set if the group lacks a PVC that may belong to it, because that PVC's record is unreadable.
+    pub unreadable: Option<RecordError>,
 }
 
 impl ClaimGroup {
     /// The group that contains `first`. Excludes PVCs on other nodes, and those for which `counts` returns false.
-    pub fn around(view: &dyn ClusterView, first: &Claim, counts: impl Fn(&Claim) -> bool) -> ClaimGroup {
+    pub fn around(
+        view: &dyn ClusterView,
+        first: &RecordedClaim,
+        counts: impl Fn(&RecordedClaim) -> bool,
+    ) -> ClaimGroup {
         let namespace = first.namespace();
         let mut rest = ClaimUsers::new(view, namespace);
         let mut members = BTreeMap::from([(first.name().to_owned(), first.clone())]);
-        let mut pods = Vec::new();
+        let mut group = ClaimGroup::default();
         let mut open = vec![first.name().to_owned()];
 
         while let Some(next) = open.pop() {
             let found = rest.take(&next);
             for name in found.iter().flat_map(claims::of_pod) {
-                let stored = view.get(Kind::PersistentVolumeClaim, &format!("{namespace}/{name}"));
-                let claim = stored.as_ref().and_then(|it| it.as_claim()).filter(|_| !members.contains_key(name));
-                if let Some(claim) = claim.filter(|claim| claim.node() == first.node() && counts(claim)) {
-                    members.insert(name.to_owned(), claim.clone());
+                if !members.contains_key(name)
+                    && let Some(claim) = group.read_neighbour(view, first, name)
+                    && counts(&claim)
+                {
+                    members.insert(name.to_owned(), claim);
                     open.push(name.to_owned());
                 }
             }
-            pods.extend(found);
+            group.pods.extend(found);
         }
 
-        ClaimGroup { claims: members.into_values().collect(), pods }
+        ClaimGroup { claims: members.into_values().collect(), ..group }
+    }
+
+    /// The PVC with this name, if it is on the node of `first`. Remembers one with an unreadable record.
+    fn read_neighbour(&mut self, view: &dyn ClusterView, first: &RecordedClaim, name: &str) -> Option<RecordedClaim> {
+        let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", first.namespace()))?;
+        let claim = stored.as_claim().filter(|claim| claim.node() == first.node())?;
+
+        match RecordedClaim::read(claim) {
+            Ok(claim) => Some(claim),
+            Err(error) => {
+                self.unreadable = Some(error);
+                None
+            }
+        }
+    }
+
+    /// The group, for a job that must not leave any of its PVCs behind.
+    ///
+    /// # Errors
+    /// If a PVC that may belong to the group has an unreadable record.
+    pub fn complete(self) -> Result<ClaimGroup, RecordError> {
+        match self.unreadable {
+            Some(error) => Err(error),
+            None => Ok(self),
+        }
     }
 
     /// The directories that the pods of `first` need on one node. A host claim counts only if it keeps them there.
-    pub fn tied_to(view: &dyn ClusterView, first: &Claim) -> ClaimGroup {
+    pub fn tied_to(view: &dyn ClusterView, first: &RecordedClaim) -> ClaimGroup {
         let mut group = ClaimGroup::around(view, first, |claim| claim.is_directory() && !is_host_claim(claim));
         let workloads = Vec::from_iter(group.pods.iter().map(|pod| PathWorkload::of(pod, view).key));
 
@@ -62,28 +98,38 @@ impl ClaimGroup {
         let Some(first) = self.claims.first().cloned() else { return };
         for own in HostClaim::list(view, first.namespace()) {
             let pins = workloads.iter().filter_map(|key| own.users.get(key)).any(|user| user.is_pinned);
-            if pins
-                && own.claim.node() == first.node()
-                && self.claims.iter().all(|claim| claim.uid() != own.claim.uid())
+            let is_member = self.claims.iter().any(|claim| claim.uid() == own.claim.uid());
+            // Without its list of users, a host claim may pin any workload with a host path.
+            let may_pin = own.users.is_empty() && own.unreadable.is_some() && self.has_host_path();
+            if (pins || may_pin)
+                && !is_member
+                && let Some(claim) = self.read_neighbour(view, &first, own.claim.name())
             {
-                self.claims.push(own.claim);
+                self.claims.push(claim);
             }
         }
 
         self.claims.sort_by(|left, right| left.name().cmp(right.name()));
     }
 
+    /// A group without pods may belong to a workload that has a host path.
+    fn has_host_path(&self) -> bool {
+        let mut volumes = self.pods.iter().flat_map(|pod| &pod.spec().volumes);
+
+        self.pods.is_empty() || volumes.any(|volume| volume.host_path.is_some())
+    }
+
     /// The PVCs that move with `first`. A workload without pods could never start again with PVCs on two nodes.
-    pub fn moving(view: &dyn ClusterView, first: &Claim) -> ClaimGroup {
+    pub fn moving(view: &dyn ClusterView, first: &RecordedClaim) -> ClaimGroup {
         let mut group = ClaimGroup::tied_to(view, first);
-        let templates = if group.pods.is_empty() { consumers::idle_templates(view, &group.claims) } else { Vec::new() };
+        let templates =
+            if group.pods.is_empty() { consumers::idle_templates(view, &group.stored_claims()) } else { Vec::new() };
         for name in BTreeSet::from_iter(templates.iter().flat_map(claims::of_pod)) {
-            let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", first.namespace()));
-            let Some(claim) = stored.as_ref().and_then(|object| object.as_claim()) else { continue };
+            let Some(claim) = group.read_neighbour(view, first, name) else { continue };
             // The move must not stop another workload's pods.
             let is_idle = ClaimGroup::of(view, vec![claim.clone()]).pods.is_empty();
-            if is_idle && name != first.name() && claim.is_directory() && claim.node() == first.node() {
-                group.claims.push(claim.clone());
+            if is_idle && name != first.name() && claim.is_directory() {
+                group.claims.push(claim);
             }
         }
 
@@ -92,10 +138,21 @@ impl ClaimGroup {
     }
 
     /// Exactly these PVCs of one namespace, with their pods.
-    pub fn of(view: &dyn ClusterView, members: Vec<Claim>) -> ClaimGroup {
-        let mut rest = ClaimUsers::new(view, members.first().map_or("", Resource::namespace));
+    pub fn of(view: &dyn ClusterView, members: Vec<RecordedClaim>) -> ClaimGroup {
+        let mut rest = ClaimUsers::new(view, members.first().map_or("", |claim| claim.namespace()));
         let pods = members.iter().flat_map(|claim| rest.take(claim.name())).collect();
-        ClaimGroup { claims: members, pods }
+        ClaimGroup { claims: members, pods, unreadable: None }
+    }
+
+    /// Exactly these PVCs, for a step that does not concern their pods.
+    #[must_use]
+    pub fn without_pods(claims: Vec<RecordedClaim>) -> ClaimGroup {
+        ClaimGroup { claims, ..ClaimGroup::default() }
+    }
+
+    /// The PVCs without their records.
+    pub fn stored_claims(&self) -> Vec<Claim> {
+        self.claims.iter().map(|claim| claim.stored().clone()).collect()
     }
 
     /// The pods that actually exist, without placeholders.
@@ -110,7 +167,7 @@ impl ClaimGroup {
 
     /// The PVC that pins the group to the node with its hostPath volumes.
     pub fn anchor(&self) -> Option<HostPathAnchor<'_>> {
-        HostPathAnchor::among(&self.claims, &self.pods)
+        HostPathAnchor::among(self.claims.iter().map(RecordedClaim::stored), &self.pods)
     }
 
     /// Why hostPath volumes prevent promoting the group's standby copies (replicas) on this node to primary. A
@@ -151,8 +208,8 @@ fn key_of_workload(template: &Pod) -> String {
 }
 
 /// Whether the PVC's StorageClass requests a standby copy.
-pub fn has_standby(claim: &Claim) -> bool {
-    claim.data().standby_policy().is_some()
+pub fn has_standby(claim: &RecordedClaim) -> bool {
+    claim.record().standby_policy().is_some()
 }
 
 /// Whether stopping its pod would delete the PVC. That of a StatefulSet that scales down has no pod left to stop.

@@ -1,22 +1,14 @@
 //! Decisions about damage in the *disks* (btrfs images) of a PVC and of its standby copy, the
-//! replica on a second node. `claim.data()` is the PVC's replication state.
+//! replica on a second node. `DataRecord` is the PVC's replication state.
 
-use minipod_api_types::ClusterView;
 use minipod_proto::{
-    Kind, Resource,
+    Resource,
+    v1::Time,
     volume_data::{DataRecord, Role},
     volume_work::DiskHealth,
-    features::VOLUME_SCRUBS,
-    v1::{PersistentVolumeClaim as Claim, Time},
 };
 
-/// Whether a node's agent verifies its disks on its own, and reports the results.
-pub fn reports_health(view: &dyn ClusterView, node: &str) -> bool {
-    let stored = view.get(Kind::Node, node);
-    let node = stored.as_ref().and_then(|object| object.as_node());
-
-    node.is_some_and(|node| node.declares(VOLUME_SCRUBS))
-}
+use crate::RecordedClaim;
 
 /// The node that has the standby copy, or is receiving the first one.
 pub fn standby_node(data: &DataRecord) -> Option<&str> {
@@ -61,8 +53,8 @@ pub fn node_to_repair(data: &DataRecord) -> Option<&str> {
 }
 
 /// Why the standby copies of these PVCs must not be promoted automatically. The lost node may return with good data.
-pub fn why_unfit_for_failover(claims: &[Claim]) -> Option<String> {
-    let claim = claims.iter().find(|claim| claim.data().is_standby_damaged())?;
+pub fn why_unfit_for_failover(claims: &[RecordedClaim]) -> Option<String> {
+    let claim = claims.iter().find(|claim| claim.record().is_standby_damaged())?;
 
     Some(format!(
         "no automatic failover: the standby copy of claim {0} is damaged; wait for node {1}, restore a backup, or \
@@ -75,10 +67,17 @@ pub fn why_unfit_for_failover(claims: &[Claim]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::volume_data::{Hold, Standby};
+    use minipod_proto::{
+        v1::PersistentVolumeClaim as Claim,
+        volume_data::{Hold, Standby},
+    };
 
     use super::*;
     use crate::decide::record::{self, Commit};
+
+    fn read(claim: Claim) -> RecordedClaim {
+        RecordedClaim::read(&claim).expect("readable")
+    }
 
     fn copy_on(node: &str) -> Standby {
         Standby { node: node.to_owned(), snapshot: 1, ..Standby::default() }
@@ -88,17 +87,19 @@ mod tests {
         let mut claim = Claim::default();
         claim.meta_mut().name = "db".into();
         claim.bind("a");
-        claim.change_data(|data| {
-            data.standby = Some(copy_on("b"));
-            record_standby_health(data, "b", None);
-        });
+        claim
+            .change_data(|data| {
+                data.standby = Some(copy_on("b"));
+                record_standby_health(data, "b", None);
+            })
+            .expect("readable");
 
         claim
     }
 
     #[test]
     fn a_damaged_copy_is_replaced_only_from_an_intact_volume() {
-        let mut data = with_damaged_copy().data();
+        let mut data = with_damaged_copy().data().expect("readable");
         assert_eq!(node_to_repair(&data), Some("b"));
 
         record_volume_health(&mut data, &DiskHealth::Damaged { message: "x.img is empty".into() });
@@ -111,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_result_holds_only_for_the_copy_that_was_read() {
-        let mut data = with_damaged_copy().data();
+        let mut data = with_damaged_copy().data().expect("readable");
         let time = Some(Time::from_unix(7, 0));
 
         record_standby_health(&mut data, "c", time);
@@ -127,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_damaged_copy_is_not_promoted_automatically_and_stays_damaged_after_a_promotion() {
-        let refusal = why_unfit_for_failover(&[Claim::default(), with_damaged_copy()]).expect("a refusal");
+        let refusal = why_unfit_for_failover(&[Claim::default(), with_damaged_copy()].map(read)).expect("a refusal");
         assert!(refusal.contains("minictl volume promote db"), "{refusal}");
 
         for takes_standby in [true, false] {
@@ -135,10 +136,10 @@ mod tests {
             let hold = Hold { node: "b".into(), epoch: 1, ..Hold::default() };
             let commit =
                 Commit { hold: &hold, path: "/p", former: Role::SetAside, takes_standby, now: Time::default() };
-            record::commit(&mut claim, &commit);
+            record::commit(&mut claim, &commit).expect("readable");
 
-            assert_eq!(claim.data().volume_damage.is_empty(), !takes_standby);
-            assert_eq!(claim.data().standby_damaged_on, None);
+            assert_eq!(claim.data().expect("readable").volume_damage.is_empty(), !takes_standby);
+            assert_eq!(claim.data().expect("readable").standby_damaged_on, None);
         }
     }
 }

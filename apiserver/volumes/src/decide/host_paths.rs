@@ -3,16 +3,19 @@
 
 use minipod_api_types::ClusterView;
 use minipod_backup::ClaimCopy;
+use minipod_decisions::consumers::ClaimUsers;
 use minipod_proto::{
     Kind, Resource,
     data_kinds::{BackupDestination, PlanSpec},
     host_paths::{HostPaths, WHOLE_ROOT, is_within},
-    v1::PersistentVolumeClaim as Claim,
 };
 use minipod_volume_binding::{host_claims::HostClaim, writers::overlap};
 
-use super::group::ClaimGroup;
-use crate::error::{JobError, JobResult};
+use super::group::{ClaimGroup, is_template};
+use crate::{
+    RecordedClaim,
+    jobs::error::{JobError, JobResult},
+};
 
 /// These have minipod's keys and data. A node also refuses paths that overlap another data directory.
 const OWN_DIRECTORIES: [&str; 3] = ["/etc/minipod", "/opt/minipod", "/var/lib/minipod"];
@@ -36,9 +39,9 @@ pub struct SavedPart {
 
 impl SavedPart {
     /// Applies the plan's exclusions, and leaves out the protected directories.
-    pub fn of(view: &dyn ClusterView, spec: &PlanSpec, claim: &Claim) -> SavedPart {
+    pub fn of(view: &dyn ClusterView, spec: &PlanSpec, claim: &RecordedClaim) -> SavedPart {
         let mut exclude = spec.excluded_paths(claim.namespace(), claim.name());
-        let Some(mut paths) = claim.host_paths() else { return SavedPart { paths: None, exclude } };
+        let Some(mut paths) = claim.record().host_paths.clone() else { return SavedPart { paths: None, exclude } };
 
         let mut skipped = protected_directories(view, claim.node().unwrap_or_default());
         if let Some(own) = HostClaim::of(claim) {
@@ -97,8 +100,8 @@ pub fn saved_in(copy: &ClaimCopy) -> Option<HostPaths> {
 }
 
 /// The paths that a restore of `copy` into `claim` replaces: those that both have. `None` for an ordinary PVC.
-pub fn to_restore(claim: &Claim, copy: &ClaimCopy, is_own_namespace: bool) -> JobResult<Option<HostPaths>> {
-    let Some(present) = claim.host_paths() else { return Ok(None) };
+pub fn to_restore(claim: &RecordedClaim, copy: &ClaimCopy, is_own_namespace: bool) -> JobResult<Option<HostPaths>> {
+    let Some(present) = claim.record().host_paths.clone() else { return Ok(None) };
     let saved = saved_in(copy);
     let name = claim.name();
 
@@ -135,10 +138,14 @@ pub fn check_unshared(view: &dyn ClusterView, group: &ClaimGroup, paths: &HostPa
     let on_node = all.iter().filter_map(|object| object.as_claim()).filter(|claim| claim.node() == Some(node));
 
     for other in on_node.filter(|other| group.claims.iter().all(|own| own.uid() != other.uid())) {
-        let Some(path) = other.host_paths().and_then(|theirs| shared_path(paths, &theirs)) else { continue };
-        let users = ClaimGroup::of(view, vec![other.clone()]);
+        // A PVC with an unreadable record may stand for any path.
+        let shared = other.host_paths().map(|theirs| theirs.and_then(|theirs| shared_path(paths, &theirs)));
+        let Some(path) = shared.transpose() else { continue };
+        let users = ClaimUsers::new(view, other.namespace()).take(other.name());
+        let mut bound = users.iter().filter(|pod| !is_template(pod) && pod.node_name().is_some());
 
-        if users.bound_pods().any(|pod| group.pods.iter().all(|own| own.uid() != pod.uid())) {
+        if bound.any(|pod| group.pods.iter().all(|own| own.uid() != pod.uid())) {
+            let path = path?;
             return Err(JobError::fail(format!("pods of claim {} also use {path}: stop them first", other.key())));
         }
     }

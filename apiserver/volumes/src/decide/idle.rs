@@ -1,36 +1,28 @@
 //! Decisions about idle volumes: PVCs whose data does not change, so that syncing their
-//! standby copy (the replica on a second node) can be skipped. `claim.data()` is a PVC's replication state, and its
+//! standby copy (the replica on a second node) can be skipped. `DataRecord` is a PVC's replication state, and its
 //! `hold` locks pods out during a move or restore.
 
 use minipod_api_types::ClusterView;
 use minipod_proto::{
-    Kind, Resource,
-    volume_data::Standby,
+    Resource,
     claims::Directory,
-    features::STANDBY_CHECKS,
     v1::{MicroTime, PersistentVolumeClaim as Claim},
+    volume_data::{DataRecord, Standby},
 };
 
-use super::agenda::{SKEW_MS, is_reachable};
-
-/// Whether a node's agent can compare, check and verify copies. Agents before version 0.1.3 cannot.
-pub fn supports_checks(view: &dyn ClusterView, node: &str) -> bool {
-    let stored = view.get(Kind::Node, node);
-    let node = stored.as_ref().and_then(|object| object.as_node());
-
-    node.is_some_and(|node| node.declares(STANDBY_CHECKS))
-}
+use super::{
+    agenda::{SKEW_MS, is_reachable},
+    disk::is_below_requested_size,
+};
 
 /// Whether a PVC needs no sync rounds as long as its data does not change.
-pub fn may_be_idle(view: &dyn ClusterView, claim: &Claim, now_ms: i64) -> bool {
-    let data = claim.data();
+pub fn may_be_idle(view: &dyn ClusterView, claim: &Claim, data: &DataRecord, now_ms: i64) -> bool {
     let Some((source, copy)) = claim.node().zip(data.standby.as_ref()) else { return false };
 
-    let can_check =
-        [source, &copy.node].into_iter().all(|node| is_reachable(view, node) && supports_checks(view, node));
+    let can_check = [source, &copy.node].into_iter().all(|node| is_reachable(view, node));
     let has_data = matches!(claim.directory(), Directory::At(_)) && !claim.is_lost();
     let is_leaving = data.hold.is_some() || claim.meta().deletion_timestamp.is_some();
-    let is_resizing = claim.size_bytes() > claim.capacity_bytes()
+    let is_resizing = is_below_requested_size(claim, data)
         || claim.status.as_ref().is_some_and(|status| !status.allocated_resources.is_empty());
     let has_problem = !data.standby_problem.is_empty() || copy.time_ms() > now_ms + SKEW_MS;
 

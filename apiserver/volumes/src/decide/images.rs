@@ -4,10 +4,10 @@ use minipod_api_types::ClusterView;
 use minipod_decisions::pull_secrets::credentials;
 use minipod_proto::{
     Resource,
-    volume_work::WantedImage,
     image_pins::ImagePins,
     images,
     v1::{Pod, PodSidecar},
+    volume_work::WantedImage,
 };
 
 /// The distinct images, each with its pod's registry credentials. Optional injected sidecars (`helpers`) are left out:

@@ -8,9 +8,8 @@ use minipod_apiserver_recovery::host_paths::uncovered;
 use minipod_proto::{
     Kind, Resource, claims,
     data_kinds::PlanSpec,
-    injected_sidecars,
     host_paths::is_within,
-    templates,
+    injected_sidecars, templates,
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
 use minipod_volume_binding::{
@@ -100,7 +99,7 @@ fn present_and_future_pods(view: &dyn ClusterView, namespace: &str, host_claims:
     pods.extend(current.filter_map(|workload| templates::first_pod_of(&workload)));
 
     for pod in &mut pods {
-        injected_sidecars::hide(pod);
+        injected_sidecars::edit(pod, Vec::clear);
         show_use(pod, host_claims, view);
     }
     pods

@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 
 use super::{host_paths::saved_in, retention::copies_of};
-use crate::error::mebibytes;
+use crate::jobs::error::mebibytes;
 
 /// How long the last backup of a deleted PVC is kept, at least.
 const KEEP_DELETED_MS: i64 = 30 * 24 * 3_600_000;
@@ -64,7 +64,9 @@ fn deleted_parts(copy: &ClaimCopy, present: Option<&Claim>) -> Vec<Option<String
 /// The host paths of a copy that its PVC no longer stands for, as after the deletion of a workload.
 fn abandoned_paths(copy: &ClaimCopy, claim: &Claim) -> Vec<String> {
     let mut paths = saved_in(copy).map(|paths| paths.absolute()).unwrap_or_default();
-    paths.retain(|path| claim.host_paths().is_some_and(|present| !present.covers(path)));
+    // While the record is unreadable, retention keeps all copies of the PVC.
+    let Ok(Some(present)) = claim.host_paths() else { return Vec::new() };
+    paths.retain(|path| !present.covers(path));
     paths
 }
 
@@ -240,7 +242,7 @@ mod tests {
             [large, None, Some(0)],
         ]);
         let mut present = claim("uid");
-        present.change_data(|data| data.host_paths = saved_in(&all[0].claims[0]));
+        present.change_data(|data| data.host_paths = saved_in(&all[0].claims[0])).expect("readable");
         let kept = |all: &[Manifest], claim: &Claim| {
             Vec::from_iter(last_with_lost_data(all, std::slice::from_ref(claim), Time::from_unix_ms(DAY_MS)))
         };
@@ -254,7 +256,7 @@ mod tests {
 
         // The workloads of two paths were deleted on different days.
         let all = backups_of_paths(&[[large; 3], [large, large, None], [large, None, None]]);
-        present.change_data(|data| data.host_paths = saved_in(&all[2].claims[0]));
+        present.change_data(|data| data.host_paths = saved_in(&all[2].claims[0])).expect("readable");
         assert_eq!(kept(&all, &present), ["0", "1"]);
     }
 
@@ -266,7 +268,7 @@ mod tests {
             backup.claims[0].host_entries = entries.iter().copied().map(str::to_owned).collect();
         }
         let mut present = claim("uid");
-        present.change_data(|data| data.host_paths = saved_in(&all[1].claims[0]));
+        present.change_data(|data| data.host_paths = saved_in(&all[1].claims[0])).expect("readable");
 
         for (day, expected) in [(29, 1), (30, 0)] {
             let kept = last_with_lost_data(&all, std::slice::from_ref(&present), Time::from_unix_ms(day * DAY_MS));

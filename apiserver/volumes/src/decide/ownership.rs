@@ -5,15 +5,17 @@ use std::path::Path;
 
 use minipod_proto::{
     Resource,
-    volume_data::{Role, Spare},
     claims::{self, Directory},
     v1::{PersistentVolumeClaim as Claim, VolumeDirectory, volume_directory::Form},
+    volume_data::{DataRecord, Role, Spare},
 };
 
 use super::group::is_ephemeral;
 
 /// The purpose of a copy whose PVC has no known directory.
 pub const POSSIBLY_ONLY_COPY: &str = "possibly the only copy of its claim";
+/// The purpose of every copy whose PVC has an unreadable record. Any of them may be the one that its pods use.
+const RECORD_UNREADABLE: &str = "copy of a PVC whose record is unreadable";
 
 /// What a copy is needed for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,12 +52,12 @@ pub fn ownership(copy: &VolumeDirectory, claim: Option<&Claim>, path_users: &[Pa
     user.map_or(Ownership::Orphan, |user| Ownership::Kept(format!("data of {}", user.object)))
 }
 
-/// Whether this is the directory that the PVC's pods get.
+/// Whether this is known to be the directory that the PVC's pods get.
 pub fn is_current(copy: &VolumeDirectory, claim: &Claim) -> bool {
     copy.form() == Form::Directory
         && copy.uid == claim.uid()
         && claim.node() == Some(&copy.node)
-        && copy.epoch == claim.data().epoch
+        && claim.data().is_ok_and(|data| data.epoch == copy.epoch)
 }
 
 /// Whether this may be the image with the PVC's data, whose link has disappeared before the PVC is marked `Lost`.
@@ -67,7 +69,7 @@ pub fn may_have_lost_link(copy: &VolumeDirectory, claim: &Claim, current: &[Volu
 }
 
 fn purpose_for(copy: &VolumeDirectory, claim: &Claim) -> Option<&'static str> {
-    let data = claim.data();
+    let Ok(data) = claim.data() else { return Some(RECORD_UNREADABLE) };
     let has_standby_here = data.standby.as_ref().is_some_and(|standby| standby.node == copy.node);
     if copy.form() == Form::Image && has_standby_here && copy.epoch == data.epoch {
         return Some("standby copy");
@@ -105,9 +107,12 @@ fn is_recorded_by(copy: &VolumeDirectory, spare: &Spare) -> bool {
 
 /// The path to record in the PVC for `node`: that of an orphan which the PVC's owner may have expected to get.
 /// `orphans` are all orphans on that node.
-pub fn earlier_data<'a>(claim: &Claim, node: &str, orphans: &'a [VolumeDirectory]) -> Option<&'a str> {
-    let data = claim.data();
-
+pub fn earlier_data<'a>(
+    claim: &Claim,
+    data: &DataRecord,
+    node: &str,
+    orphans: &'a [VolumeDirectory],
+) -> Option<&'a str> {
     // An import, a restore or a move increments the epoch. After the first two, the PVC has the data that was wanted.
     let has_started_empty = data.epoch == 0 || data.orphans.contains_key(node);
     let is_being_filled = data.awaits_restore || !data.restored_by.is_empty();
@@ -131,7 +136,7 @@ pub fn earlier_data<'a>(claim: &Claim, node: &str, orphans: &'a [VolumeDirectory
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::volume_data::{DataRecord, Standby};
+    use minipod_proto::volume_data::{ANNOTATION, Standby};
 
     use super::*;
 
@@ -142,7 +147,7 @@ mod tests {
         claim.meta_mut().uid = "uid".into();
         claim.bind("a");
         claim.mark_found("/claims/shop_db_uid");
-        claim.change_data(change);
+        claim.change_data(change).expect("readable");
         claim
     }
 
@@ -193,6 +198,19 @@ mod tests {
     }
 
     #[test]
+    fn no_copy_of_a_claim_with_an_unreadable_record_is_an_orphan() {
+        let mut moved = claim(|data| data.epoch = 2);
+        moved.meta_mut().annotations.insert(ANNOTATION.into(), r#"{"epoch":"#.into());
+
+        for (node, form, epoch) in
+            [("a", Form::Directory, 2), ("a", Form::Directory, 0), ("b", Form::Image, 2), ("c", Form::Former, 1)]
+        {
+            let found = ownership(&copy(node, form, epoch), Some(&moved), &[]);
+            assert_eq!(found, Ownership::Kept(RECORD_UNREADABLE.into()), "{node} {form:?} {epoch}");
+        }
+    }
+
+    #[test]
     fn an_image_on_the_claims_node_is_kept_while_the_directory_is_missing() {
         let promoted = claim(|data| data.epoch = 1);
         let current = [copy("a", Form::Directory, 1)];
@@ -219,10 +237,10 @@ mod tests {
             ("awaits an import", claim(|data| data.awaits_restore = true), None),
             ("imported", claim(|data| data.epoch = 1), None),
         ] {
-            assert_eq!(earlier_data(&claim, "b", &orphans), expected, "{case}");
+            assert_eq!(earlier_data(&claim, &claim.data().expect("readable"), "b", &orphans), expected, "{case}");
         }
 
         let leftovers = [copy("b", Form::Image, 0), copy("b", Form::Partial, 0)];
-        assert_eq!(earlier_data(&claim(|_| {}), "b", &leftovers), None);
+        assert_eq!(earlier_data(&claim(|_| {}), &DataRecord::default(), "b", &leftovers), None);
     }
 }

@@ -14,8 +14,7 @@ use super::{
     content::{awaits_data, claims_of, is_wanted},
     retention::{is_complete, is_damaged},
 };
-use crate::compat;
-use crate::error::{JobError, JobErrorKind, mebibytes};
+use crate::jobs::error::{JobError, JobErrorKind, mebibytes};
 
 /// The name prefix of cluster backups. Plan names contain no dot, so a tenant's backup cannot have this prefix.
 pub const CLUSTER_PREFIX: &str = "cluster.";
@@ -75,7 +74,7 @@ pub(super) fn jobs(view: &dyn ClusterView, plan: &BackupPlan, timers: Timers) ->
 /// before the plan's creation. An extra backup at each such boot would displace the older ones.
 fn corrected_due(plan: &BackupPlan, now_ms: i64) -> Option<Time> {
     let status = &plan.status;
-    let due = status.due_at.filter(|_| status.failures == 0 && unfinished(status).is_empty())?;
+    let due = status.due_at.filter(|_| status.failures == 0 && status.unfinished.is_empty())?;
     let known = status.last_backup_at.or(plan.metadata.creation_timestamp);
     next_time(plan, known.filter(|time| due.seconds < time.seconds && time.unix_ms() <= now_ms)?)
 }
@@ -118,22 +117,13 @@ pub fn scheduled(view: &dyn ClusterView, plan: &BackupPlan, now: Time) -> PlanSt
     status
 }
 
-/// The name of the backup that the plan has begun and not completed.
-pub fn unfinished(status: &PlanStatus) -> &str {
-    if status.unfinished.is_empty() {
-        return compat::unfinished_backup(&status.message).unwrap_or_default();
-    }
-
-    &status.unfinished
-}
-
 /// The status at the start of an attempt, with the backup's name in `unfinished`. `all` are the backups in the plan's
 /// own repository.
 ///
 /// Until the next scheduled run, attempts resume the unfinished backup, so that no work is repeated.
 pub fn status_at_start(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanStatus {
     let mut status = PlanStatus { phase: Phase::Copying, ..plan.status.clone() };
-    let name = unfinished(&plan.status);
+    let name = plan.status.unfinished.as_str();
     let stored = all.iter().find(|backup| backup.name == name);
     let began = status.unfinished_at.or(stored.map(|backup| Time::from_unix_ms(backup.time_ms)));
     let is_single = plan.spec.schedule.is_empty();
@@ -142,7 +132,7 @@ pub fn status_at_start(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanSt
         None => !plan.status.phase.is_finished(),
     });
 
-    // Never add to the backup that the cluster was restored from, to a corrupt one, or to one from an older version.
+    // Never add to the backup that the cluster was restored from, to a corrupt one, or to one that was never checked.
     let is_closed = name == status.restored_from || stored.is_some_and(|old| is_damaged(old) || old.sequence == 0);
     if is_current && (!is_closed || stored.is_some_and(is_complete)) {
         status.unfinished = name.to_owned();

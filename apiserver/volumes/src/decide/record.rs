@@ -7,8 +7,9 @@
 
 use minipod_clock::Timers;
 use minipod_proto::{
-    volume_data::{DataRecord, Hold, KEEP_SECONDS, Role, Spare, Standby},
+    annotation_record::RecordError,
     v1::{PersistentVolumeClaim as Claim, Time},
+    volume_data::{DataRecord, Hold, KEEP_SECONDS, Role, Spare, Standby},
 };
 
 use super::health::{forget_standby_health, standby_node};
@@ -72,7 +73,10 @@ pub fn is_for_undo(undo_epochs: &[u64], spare: &Spare) -> bool {
 }
 
 /// Records that a restore or an undo replaces the PVC's data. Call it right before [`commit`].
-pub fn record_restore(claim: &mut Claim, hold: &Hold) {
+///
+/// # Errors
+/// If the record is unreadable.
+pub fn record_restore(claim: &mut Claim, hold: &Hold) -> Result<(), RecordError> {
     let has_data = claim.node().is_some() && !claim.is_lost();
     claim.change_data(|data| {
         if data.undo_epochs.contains(&hold.epoch) {
@@ -81,7 +85,7 @@ pub fn record_restore(claim: &mut Claim, hold: &Hold) {
         data.awaits_restore = false;
         data.restored_by = if has_data { hold.by.clone() } else { String::new() };
         data.undo_epochs = Vec::from_iter(has_data.then_some(data.epoch));
-    });
+    })
 }
 
 /// The spare copies to delete before a change. `target` is the node that gets a new copy; an undo has none.
@@ -113,20 +117,20 @@ pub fn surplus_of_replaced(data: &DataRecord) -> Vec<Spare> {
 
 /// When a spare copy next needs [`count_down`]; 0 if it has expired, `None` if it never expires.
 pub fn next_step_ms(spare: &Spare, timers: Timers) -> Option<i64> {
-    let until = spare.until?;
-    let step_end_ms = |seconds: i64| timers.end_ms(until.plus_seconds(-seconds).unix_ms(), seconds.min(STEP_SECONDS));
-    Some(spare.remaining_seconds.filter(|seconds| *seconds > 0).map_or(0, step_end_ms))
+    let seconds = spare.remaining_seconds?;
+    let step_start = spare.until?.plus_seconds(-seconds);
+
+    Some(if seconds > 0 { timers.end_ms(step_start.unix_ms(), seconds.min(STEP_SECONDS)) } else { 0 })
 }
 
-/// Subtracts an elapsed step from each spare copy's retention time. Starts the countdown for copies from older
-/// versions.
+/// Subtracts an elapsed step from each spare copy's retention time.
 pub fn count_down(data: &mut DataRecord, timers: Timers) {
     let now = Time::from_unix_ms(timers.now_ms);
     for spare in data.spares.iter_mut().filter(|spare| !is_expired(spare)) {
-        if next_step_ms(spare, timers).is_some_and(|step_ms| step_ms <= timers.now_ms) {
-            let by_clock = spare.until.map_or(0, |until| until.seconds - now.seconds);
-            let seconds = spare.remaining_seconds.map_or(by_clock, |seconds| seconds - STEP_SECONDS);
-            spare.keep_for(seconds.clamp(0, KEEP_SECONDS), now);
+        if let Some(seconds) = spare.remaining_seconds
+            && next_step_ms(spare, timers).is_some_and(|step_ms| step_ms <= timers.now_ms)
+        {
+            spare.keep_for((seconds - STEP_SECONDS).clamp(0, KEEP_SECONDS), now);
         }
     }
 }
@@ -171,7 +175,10 @@ pub fn withdraw_standby(data: &mut DataRecord, node: &str, now: Time) {
 }
 
 /// Switches the PVC to its new directory.
-pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
+///
+/// # Errors
+/// If the record is unreadable. The PVC then stays as it is.
+pub fn commit(claim: &mut Claim, commit: &Commit<'_>) -> Result<(), RecordError> {
     let Commit { hold, path, former, takes_standby, now } = *commit;
     let former_node = claim.node().map(str::to_owned);
     claim.change_data(|data| {
@@ -207,9 +214,11 @@ pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
         data.standby_idle = false;
         data.clear_standby_problem();
         data.no_failover.clear();
-    });
+    })?;
+
     claim.place(Some(&hold.node));
     claim.mark_found(path);
+    Ok(())
 }
 
 /// Whether a spare copy used to be the live directory, and must still be renamed (*retired*) so that no pod can mount

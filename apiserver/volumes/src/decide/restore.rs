@@ -1,17 +1,17 @@
 //! Locates the data for a VolumeRestore: in a backup, or on a node for an undo. Error messages are meant for users.
 //!
-//! A restore keeps the directory that it replaces as a *spare* copy. The PVC's replication state (`claim.data()`)
+//! A restore keeps the directory that it replaces as a *spare* copy. The PVC's replication state (`DataRecord`)
 //! identifies that copy by its *epoch*, a generation number.
 
 use minipod_api_types::ClusterView;
 use minipod_backup::{ClaimCopy, Manifest};
-use minipod_proto::{
-    Kind, Resource, volume_data::ceiling, volume_work::CopyName, data_kinds::RestoreSpec,
-    v1::PersistentVolumeClaim as Claim,
-};
+use minipod_proto::{Kind, Resource, data_kinds::RestoreSpec, volume_data::ceiling, volume_work::CopyName};
 
 use super::{record, retention::copies_of};
-use crate::error::{JobError, JobResult, mebibytes};
+use crate::{
+    RecordedClaim,
+    jobs::error::{JobError, JobResult, mebibytes},
+};
 
 /// The copy of the PVC `source` in a backup, if it is intact and fits `into`. `all` is in repository order.
 pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &CopyName) -> JobResult<ClaimCopy> {
@@ -28,7 +28,7 @@ pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &Copy
         return Err(JobError::fail(format!("claim {source} is damaged in backup {name}: {damage}; {advice}")));
     }
 
-    // Older versions recorded only apparent file sizes, which ignore sparse files and hard links.
+    // The apparent file sizes ignore sparse files and hard links, so they say nothing about the space needed.
     let Some((size_bytes, needed_bytes)) = into.disk_bytes.zip(found.disk_bytes) else { return Ok(found.clone()) };
 
     // A fast writer can exceed its PVC's size. Its backup must still be restorable into that PVC.
@@ -49,17 +49,26 @@ fn advice(all: &[Manifest], claim: &str) -> String {
 }
 
 /// The given PVCs, which share a namespace, and all others of their nodes whose data the same restores replaced.
-pub fn replaced_together(view: &dyn ClusterView, mut named: Vec<Claim>) -> Vec<Claim> {
+///
+/// # Errors
+/// If a PVC on one of these nodes has an unreadable record. Undoing only a part of a restore would mix two states.
+pub fn replaced_together(view: &dyn ClusterView, mut named: Vec<RecordedClaim>) -> JobResult<Vec<RecordedClaim>> {
     let restores: Vec<RestoreOnNode> = named.iter().filter_map(RestoreOnNode::of).collect();
-    let all = view.list(Kind::PersistentVolumeClaim, named.first().map_or("", Resource::namespace));
+    let all = view.list(Kind::PersistentVolumeClaim, named.first().map_or("", |claim| claim.namespace()));
 
-    for claim in all.iter().filter_map(|object| object.as_claim()) {
-        let is_member = RestoreOnNode::of(claim).is_some_and(|own| restores.iter().any(|other| own.is_with(other)));
-        if is_member && named.iter().all(|other| other.name() != claim.name()) {
-            named.push(claim.clone());
+    for stored in all.iter().filter_map(|object| object.as_claim()) {
+        let is_named = named.iter().any(|other| other.name() == stored.name());
+        if is_named || restores.iter().all(|restore| restore.node.as_deref() != stored.node()) {
+            continue;
+        }
+
+        let claim = RecordedClaim::read(stored)?;
+        if RestoreOnNode::of(&claim).is_some_and(|own| restores.iter().any(|other| own.is_with(other))) {
+            named.push(claim);
         }
     }
-    named
+
+    Ok(named)
 }
 
 /// The last restore of a PVC. A set of restores may span nodes, and each node's part has an undo of its own.
@@ -71,8 +80,8 @@ struct RestoreOnNode {
 }
 
 impl RestoreOnNode {
-    fn of(claim: &Claim) -> Option<Self> {
-        let id = Some(claim.data().restored_by).filter(|id| !id.is_empty())?;
+    fn of(claim: &RecordedClaim) -> Option<Self> {
+        let id = Some(claim.record().restored_by.clone()).filter(|id| !id.is_empty())?;
         Some(Self { id, node: claim.node().map(str::to_owned), former_node: node_of_replaced(claim).ok() })
     }
 
@@ -83,15 +92,15 @@ impl RestoreOnNode {
 }
 
 /// The node that has the replaced data of all these PVCs.
-pub fn node_for_undo(claims: &[Claim]) -> JobResult<String> {
+pub fn node_for_undo(claims: &[RecordedClaim]) -> JobResult<String> {
     let mut nodes = claims.iter().map(node_of_replaced).collect::<JobResult<Vec<String>>>()?;
     nodes.dedup();
     let apart = || JobError::fail("the replaced data is on several nodes: undo each restore apart".to_owned());
     nodes.pop().filter(|_| nodes.is_empty()).ok_or_else(apart)
 }
 
-fn node_of_replaced(claim: &Claim) -> JobResult<String> {
-    let data = claim.data();
+fn node_of_replaced(claim: &RecordedClaim) -> JobResult<String> {
+    let data = claim.record();
     let why = match data.spares.iter().find(|spare| record::is_for_undo(&data.undo_epochs, spare)) {
         Some(spare) => return Ok(spare.node.clone()),
         None if data.restored_by.is_empty() => "has no record of a restore that has replaced its data",

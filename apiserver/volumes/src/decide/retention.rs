@@ -10,6 +10,7 @@ use minipod_backup::{ClaimCopy, Manifest};
 use minipod_decisions::timetable;
 use minipod_proto::{
     Resource,
+    annotation_record::{AnnotationRecord, RecordError},
     data_kinds::{BackupPlan, DEFAULT_KEEP, PlanSpec},
     v1::{PersistentVolumeClaim as Claim, Time},
 };
@@ -19,10 +20,12 @@ use super::content::awaits_data;
 /// The names of a plan's expired backups in one repository. `all` is sorted oldest first. `claims` are the PVCs in the
 /// repository's namespace. The `pinned` backups are always kept.
 pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &BTreeSet<String>) -> Vec<String> {
-    if !has_retention(plan) {
-        return Vec::new();
-    }
-    let Some(purpose) = BackupPurpose::of(&plan.metadata) else { return beyond_counts(plan, all, claims, pinned) };
+    let purpose = match BackupPurpose::read(&plan.metadata) {
+        Ok(Some(purpose)) => purpose,
+        Ok(None) if !plan.spec.schedule.is_empty() => return beyond_counts(plan, all, claims, pinned),
+        // An unreadable record may protect any backup.
+        Ok(None) | Err(_) => return Vec::new(),
+    };
 
     let mut counted = plan.clone();
     counted.spec.keep = Some(KEPT_BACKUPS.into());
@@ -30,8 +33,11 @@ pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &B
 }
 
 /// Whether a plan deletes its old backups: it has a schedule, or runs before each automatic image update.
-pub fn has_retention(plan: &BackupPlan) -> bool {
-    !plan.spec.schedule.is_empty() || BackupPurpose::of(&plan.metadata).is_some()
+///
+/// # Errors
+/// If the plan's record of its purpose is unreadable.
+pub fn has_retention(plan: &BackupPlan) -> Result<bool, RecordError> {
+    Ok(BackupPurpose::read(&plan.metadata)?.is_some() || !plan.spec.schedule.is_empty())
 }
 
 fn beyond_counts(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &BTreeSet<String>) -> Vec<String> {

@@ -9,13 +9,12 @@ use minipod_apiserver_recovery::placement::backup_nodes;
 use minipod_apiserver_storage::ledger::{self, Ledger, NodeFitError};
 use minipod_decisions::{consumers, volumes};
 use minipod_proto::{
-    Kind, Resource,
-    volume_data::Role,
-    volume_work::{CopyName, Inspection, disk_file_bytes},
-    claims, features, images,
+    Kind, Resource, claims, images,
     rules::{Rules, Term},
     scheduling, templates,
     v1::{Node, Object, PersistentVolumeClaim as Claim, Pod},
+    volume_data::Role,
+    volume_work::{CopyName, Inspection, disk_file_bytes},
 };
 use minipod_volume_binding::{Host, Inventory};
 
@@ -23,7 +22,7 @@ use super::{
     group::{ClaimGroup, is_template},
     images::wanted_by,
 };
-use crate::error::mebibytes;
+use crate::{RecordedClaim, jobs::error::mebibytes};
 
 /// Maximum number of nodes listed in a message.
 const NAMED_NODES: usize = 5;
@@ -106,7 +105,7 @@ impl NodeSearch<'_> {
         }
 
         let preference = |name: &str| self.preferred.iter().position(|it| *it == name).unwrap_or(usize::MAX);
-        let mut avoided = backup_nodes(self.view, &self.group.claims);
+        let mut avoided = backup_nodes(self.view, &self.group.stored_claims());
         avoided.retain(|node, _| !self.is_tied_to(node));
         ranking.nodes.sort_by_key(|name| {
             (avoided.contains_key(name), preference(name), lacking.get(name).copied(), counts.get(name).copied())
@@ -128,8 +127,8 @@ impl NodeSearch<'_> {
             return Err("it is not ready".to_owned());
         } else if node.spec().unschedulable {
             return Err("it is cordoned".to_owned());
-        } else if !node.declares(features::CLAIM_WORK) {
-            return Err("its agent is too old, and needs an upgrade".to_owned());
+        } else if !node.has_agent() {
+            return Err("no agent has registered it".to_owned());
         }
 
         // Even without a pod that tolerates the node's taints, data may stay where it is, as in an in-place restore.
@@ -199,8 +198,8 @@ impl NodeSearch<'_> {
 }
 
 /// Whether a node has a PVC's data or its standby copy, which may still be incomplete (listed in `spares`).
-fn has_data_on(claim: &Claim, node: &str) -> bool {
-    let data = claim.data();
+fn has_data_on(claim: &RecordedClaim, node: &str) -> bool {
+    let data = claim.record();
     let has_standby = data.standby.as_ref().is_some_and(|copy| copy.node == node)
         || data.spares.iter().any(|spare| spare.role == Role::Standby && spare.node == node);
 

@@ -4,20 +4,20 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_runtime::writes::write_unless_changed;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{
     Kind, Resource,
     claims::{self, Directory},
     references::Reference,
-    v1::{ClaimDirectoriesRequest, PersistentVolumeClaim, open_stream::Request, tunnel_frame::Frame},
+    v1::{ClaimDirectoriesRequest, PersistentVolumeClaim},
 };
 
 use super::{
     DirectoryController,
     decide::{ClaimUsers, DirectoryFinding, next_state},
 };
-use crate::tasks::writes::write_unless_changed;
 
 /// Timeout for a node's response.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +27,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum NodeAvailability {
     /// The Node object does not exist.
     Gone,
-    /// The node is unreachable, or its agent is too old to list directories.
+    /// The node is unreachable, or has no agent.
     CannotTell,
     /// The agent is connected to this server and can be queried.
     Ask,
@@ -53,9 +53,11 @@ impl DirectoryController {
             let finding = match reach {
                 NodeAvailability::Gone => DirectoryFinding::NodeGone,
                 NodeAvailability::CannotTell => DirectoryFinding::CannotTell,
-                NodeAvailability::Ask => paths
-                    .get(&claim.copy_id())
-                    .map_or(DirectoryFinding::Missing, |path| DirectoryFinding::Present(path)),
+                NodeAvailability::Ask => match claim.copy_id() {
+                    Ok(id) => paths.get(&id).map_or(DirectoryFinding::Missing, |path| DirectoryFinding::Present(path)),
+                    // Any of the node's directories with its uid may be the right one.
+                    Err(_) => continue,
+                },
             };
 
             // The node may just have removed the directory as part of the deletion.
@@ -99,19 +101,11 @@ impl DirectoryController {
 
     /// The paths of the node's directories, by name suffix: see [`PersistentVolumeClaim::copy_id`].
     pub(super) async fn query_directories(&self, node: &str) -> Result<BTreeMap<String, String>, ApiError> {
-        let late = |_| ApiError::Unavailable(format!("node {node} has not listed its claims' directories in time"));
-        tokio::time::timeout(NODE_TIMEOUT, self.list(node)).await.map_err(late)?
-    }
+        let response = self.tunnels.call(node, ClaimDirectoriesRequest {}, NODE_TIMEOUT).await;
+        let mut paths = response.map_err(|status| ApiError::Relayed(Box::new(status)))?.paths;
 
-    async fn list(&self, node: &str) -> Result<BTreeMap<String, String>, ApiError> {
-        let mut tunnel = self.tunnels.open(node, Request::ClaimDirectories(ClaimDirectoriesRequest {}), "").await?;
-        while let Some(frame) = tunnel.next().await.map_err(|status| ApiError::Relayed(Box::new(status)))? {
-            if let Frame::ClaimDirectories(mut response) = frame {
-                response.paths.retain(|uid, path| claims::is_path_for(path, uid));
-                return Ok(response.paths);
-            }
-        }
-        Err(ApiError::Unavailable(format!("node {node} has not listed its claims' directories")))
+        paths.retain(|uid, path| claims::is_path_for(path, uid));
+        Ok(paths)
     }
 
     /// Replaces the state `seen` with `next`, unless the PVC has changed since.

@@ -6,9 +6,10 @@
 
 use minipod_proto::{
     Resource,
-    volume_data::{Role, Spare, split_copy_id},
+    annotation_record::RecordError,
     claims::Directory,
     v1::{ContainerStatus, PersistentVolumeClaim, Pod},
+    volume_data::{Role, Spare, split_copy_id},
 };
 
 /// Limits that keep a bad response from a node from exhausting a PVC's epochs or bloating its record.
@@ -20,7 +21,7 @@ const MAX_SPARES: usize = 32;
 pub enum DirectoryFinding<'a> {
     /// The Node object does not exist.
     NodeGone,
-    /// The node is unreachable, or its agent is too old to list directories.
+    /// The node is unreachable, or has no agent.
     CannotTell,
     /// The node has the directory at this path.
     Present(&'a str),
@@ -90,9 +91,9 @@ pub fn with_newer_copy(
     node: &str,
     id: &str,
     path: &str,
-) -> Option<PersistentVolumeClaim> {
+) -> Result<Option<PersistentVolumeClaim>, RecordError> {
     let (uid, epoch) = split_copy_id(id);
-    let data = claim.data();
+    let data = claim.data()?;
 
     // Recording an even newer copy has already raised `last_epoch`.
     let is_covered = data.spares.iter().any(|it| it.role == Role::SetAside && it.epoch >= epoch);
@@ -102,15 +103,15 @@ pub fn with_newer_copy(
 
     // Deleting the PVC would delete the copy too.
     if uid != claim.uid() || !is_newer || is_known || !fits || claim.meta().deletion_timestamp.is_some() {
-        return None;
+        return Ok(None);
     }
 
     let mut next = claim.clone();
     next.change_data(|data| {
         data.last_epoch = data.last_epoch.max(epoch);
         data.add_spare(Spare { node: node.into(), epoch, role: Role::SetAside, path: path.into(), ..Spare::default() });
-    });
-    Some(next)
+    })?;
+    Ok(Some(next))
 }
 
 #[cfg(test)]
@@ -123,8 +124,8 @@ mod tests {
     fn only_a_copy_from_a_forgotten_change_is_set_aside() {
         let mut moved = PersistentVolumeClaim::default();
         moved.meta_mut().uid = "uid".into();
-        moved.change_data(|data| (data.epoch, data.last_epoch) = (1, 2));
-        let warned = with_newer_copy(&moved, "c", "5.uid", PATH).expect("newer");
+        moved.change_data(|data| (data.epoch, data.last_epoch) = (1, 2)).expect("readable");
+        let warned = with_newer_copy(&moved, "c", "5.uid", PATH).expect("readable").expect("newer");
         let mut deleted = moved.clone();
         deleted.meta_mut().deletion_timestamp = Some(minipod_proto::v1::Time::default());
 
@@ -138,13 +139,13 @@ mod tests {
             ("a deleted claim", &deleted, "3.uid", None),
             ("the last of all epochs", &moved, "18446744073709551615.uid", None),
         ] {
-            let next = with_newer_copy(claim, "b", id, PATH);
-            assert_eq!(next.as_ref().map(|it| it.data().last_epoch), last_epoch, "{case}");
+            let next = with_newer_copy(claim, "b", id, PATH).expect("readable");
+            assert_eq!(next.as_ref().map(|it| it.data().expect("readable").last_epoch), last_epoch, "{case}");
             let Some(next) = next else { continue };
-            let spare = next.data().spares.pop().expect("an entry");
+            let spare = next.data().expect("readable").spares.pop().expect("an entry");
             assert_eq!((&*spare.node, spare.role, spare.until, &*spare.path), ("b", Role::SetAside, None, PATH));
             assert_eq!(next.copy_id(), claim.copy_id(), "{case}");
-            assert_eq!(with_newer_copy(&next, "b", id, PATH), None, "a second write: {case}");
+            assert_eq!(with_newer_copy(&next, "b", id, PATH).expect("readable"), None, "a second write: {case}");
         }
     }
 

@@ -5,11 +5,13 @@
 //! Only the API server that a node is connected to queries it. Every server handles the PVCs of deleted and unreachable
 //! nodes. This file schedules the checks, `check` runs them, and `decide` has the rules. `newer` finds directories that
 //! a restored datastore does not know about, and `orphans` those of earlier PVCs with the name of a new one.
+//! `survey` lists all copies on a node with their owners.
 
 mod check;
 mod decide;
 mod newer;
 mod orphans;
+pub(crate) mod survey;
 
 use std::{
     collections::BTreeSet,
@@ -23,6 +25,7 @@ use futures_util::{
 };
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_nodes::duplicates::AGENT;
+use minipod_apiserver_runtime::{Controller, ObjectChange, Runtime, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::{
     Tunnels,
@@ -30,14 +33,11 @@ use minipod_apiserver_tunnels::{
 };
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::lock;
-use minipod_proto::{
-    Kind, Resource, claims::Directory, features, node_loss::is_marked_silent, v1::PersistentVolumeClaim,
-};
+use minipod_proto::{Kind, Resource, claims::Directory, node_loss::is_marked_silent, v1::PersistentVolumeClaim};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::check::NodeAvailability;
-use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Changes within this window are batched into one check of their node.
 const DEBOUNCE: Duration = Duration::from_millis(500);
@@ -50,13 +50,25 @@ const CONCURRENT_CHECKS: usize = 32;
 
 /// Reconciles one node at a time. `sessions` tracks the connected node agents, and `tunnels` sends requests to them.
 pub(crate) struct DirectoryController {
-    pub chain: Arc<WriteChain>,
-    pub tunnels: Arc<Tunnels>,
-    pub sessions: Arc<Sessions>,
+    chain: Arc<WriteChain>,
+    tunnels: Arc<Tunnels>,
+    sessions: Arc<Sessions>,
     /// The nodes whose agents have just connected to this server. [`Controller::signals`] takes the receiver.
-    pub begun_sessions: Mutex<Option<mpsc::Receiver<String>>>,
+    begun_sessions: Mutex<Option<mpsc::Receiver<String>>>,
     /// The nodes that may have more than their PVCs' current directories. Only these are searched for a new PVC.
-    pub nodes_with_copies: Mutex<BTreeSet<String>>,
+    nodes_with_copies: Mutex<BTreeSet<String>>,
+}
+
+impl DirectoryController {
+    pub fn new(runtime: &Runtime, begun_sessions: mpsc::Receiver<String>) -> DirectoryController {
+        DirectoryController {
+            chain: Arc::clone(&runtime.chain),
+            tunnels: Arc::clone(&runtime.tunnels),
+            sessions: Arc::clone(&runtime.sessions),
+            begun_sessions: Mutex::new(Some(begun_sessions)),
+            nodes_with_copies: Mutex::default(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -75,8 +87,7 @@ struct NodeState {
     /// Changes with every start of an agent, and so with every new disk.
     agent: Option<String>,
     is_unreachable: bool,
-    lists_directories: bool,
-    lists_orphans: bool,
+    has_agent: bool,
 }
 
 impl NodeState {
@@ -86,8 +97,7 @@ impl NodeState {
         Some(NodeState {
             agent: node.meta().annotations.get(AGENT).cloned(),
             is_unreachable: is_marked_silent(node),
-            lists_directories: node.declares(features::CLAIM_DIRECTORIES),
-            lists_orphans: node.declares(features::VOLUME_SURVEY),
+            has_agent: node.has_agent(),
         })
     }
 }
@@ -140,12 +150,12 @@ impl Controller for DirectoryController {
         if matches!(task, DirectoryTask::Orphans(_)) {
             return match facts {
                 None => self.forget_orphans(node).await,
-                Some(facts) if is_here && facts.lists_orphans => self.search_orphans(node).await,
+                Some(facts) if is_here && facts.has_agent => self.search_orphans(node).await,
                 Some(_) => Ok(TaskOutcome::DONE),
             };
         }
         if matches!(task, DirectoryTask::Search(_)) {
-            if is_here && facts.is_some_and(|facts| facts.lists_directories) {
+            if is_here && facts.is_some_and(|facts| facts.has_agent) {
                 self.search_newer_copies(node).await?;
             }
             return Ok(TaskOutcome::DONE);
@@ -157,7 +167,7 @@ impl Controller for DirectoryController {
             None => NodeAvailability::Gone,
             Some(facts) if facts.is_unreachable => NodeAvailability::CannotTell,
             Some(_) if !is_here => return Ok(TaskOutcome::DONE),
-            Some(facts) if facts.lists_directories => NodeAvailability::Ask,
+            Some(facts) if facts.has_agent => NodeAvailability::Ask,
             Some(_) => NodeAvailability::CannotTell,
         };
         let is_settled = self.check(node, reach, &claims).await?;
@@ -169,5 +179,6 @@ impl Controller for DirectoryController {
 fn has_only_new_copies((before, after): (&PersistentVolumeClaim, &PersistentVolumeClaim)) -> bool {
     matches!(after.directory(), Directory::At(_))
         && (before.node(), before.directory(), &before.status) == (after.node(), after.directory(), &after.status)
+        && before.data().is_ok()
         && before.data() != after.data()
 }

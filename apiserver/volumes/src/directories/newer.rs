@@ -26,11 +26,14 @@ impl DirectoryController {
         let by_uid: HashMap<&str, _> = claims.iter().map(|entry| (&*entry.summary.uid, entry)).collect();
         for (id, path) in paths {
             let seen = by_uid.get(split_copy_id(&id).0).and_then(|entry| entry.object.as_claim());
-            let Some(seen) = seen.filter(|seen| with_newer_copy(seen, node, &id, &path).is_some()) else { continue };
+            // A PVC with an unreadable record keeps all its copies, and must not stop the search for the others.
+            let Some(seen) = seen.filter(|seen| matches!(with_newer_copy(seen, node, &id, &path), Ok(Some(_)))) else {
+                continue;
+            };
             let key = seen.key();
             let mut is_written = false;
             let written = registry.modify_without_admission(CLAIM, &key, |stored| {
-                let next = stored.as_claim().and_then(|claim| with_newer_copy(claim, node, &id, &path));
+                let next = stored.as_claim().map_or(Ok(None), |claim| with_newer_copy(claim, node, &id, &path))?;
                 is_written = next.is_some();
                 Ok(next.map_or(UpdateDecision::Keep, UpdateDecision::put))
             });

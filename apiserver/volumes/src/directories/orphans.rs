@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use minipod_apiserver_volumes::{decide::ownership::earlier_data, orphans::NodeSurvey};
+use minipod_apiserver_runtime::{ObjectChange, TaskOutcome, TaskQueue, writes::write_unless_changed};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_component_base::lock;
@@ -12,11 +12,8 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim, VolumeDirectory},
 };
 
-use super::{DEBOUNCE, DirectoryController, DirectoryTask};
-use crate::{
-    controller_manager::{ObjectChange, TaskOutcome, TaskQueue},
-    tasks::writes::write_unless_changed,
-};
+use super::{DEBOUNCE, DirectoryController, DirectoryTask, survey::NodeSurvey};
+use crate::decide::ownership::earlier_data;
 
 /// How often to check that a recorded orphan still exists.
 const RECORDED_INTERVAL: Duration = Duration::from_secs(20);
@@ -31,7 +28,7 @@ impl DirectoryController {
         if change.after.is_none() {
             nodes.extend(claim.node().map(str::to_owned));
         } else if before.is_none() {
-            nodes.extend(claim.data().orphans.into_keys());
+            nodes.extend(claim.data().into_iter().flat_map(|data| data.orphans.into_keys()));
         } else if before.is_some_and(|before| (before.uid(), before.directory()) == (claim.uid(), claim.directory())) {
             return;
         }
@@ -75,11 +72,12 @@ impl DirectoryController {
         let mut is_recorded = false;
         for entry in self.chain.registry.cache.all(Kind::PersistentVolumeClaim) {
             let Some(claim) = entry.object.as_claim() else { continue };
-            let recorded = claim.data().orphans.remove(node);
-            let path = earlier_data(claim, node, orphans);
+            let Ok(data) = claim.data() else { continue };
+            let recorded = data.orphans.get(node);
+            let path = earlier_data(claim, &data, node, orphans);
 
             is_recorded |= recorded.is_some() || path.is_some();
-            if recorded.as_deref() != path {
+            if recorded.map(String::as_str) != path {
                 self.record_orphan(claim, node, path).await?;
             }
         }
@@ -97,7 +95,7 @@ impl DirectoryController {
         next.change_data(|data| match path {
             Some(path) => drop(data.orphans.insert(node.to_owned(), path.to_owned())),
             None => drop(data.orphans.remove(node)),
-        });
+        })?;
 
         let is_written = write_unless_changed(&self.chain.registry, next.into(), UpdateDecision::put).await?;
         if is_written && let Some(path) = path {

@@ -14,6 +14,7 @@ use std::{
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_image_replicas::ImageReplicas;
 use minipod_apiserver_members::cluster_keys::KeyManager;
+use minipod_apiserver_runtime::Runtime;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError, injected_bugs, keys};
 use minipod_apiserver_tunnels::{Tunnels, sessions::Sessions};
 use minipod_apiserver_write::{
@@ -23,21 +24,24 @@ use minipod_apiserver_write::{
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
-    volume_data::DataRecord,
-    volume_work::{CopyName, Inspection},
     node_loss::{MOVE_AFTER_GRACE, is_marked_silent},
     unwritable,
     v1::{Node, Object, ObjectMeta, PersistentVolumeClaim as Claim},
+    volume_data::DataRecord,
+    volume_work::{CopyName, Inspection},
 };
 use serde::Serialize;
 
 use crate::{
-    confirmations::Confirmations,
+    RecordedClaim,
     decide::{agenda::has_hanging_disk, author::author_of},
-    error::{JobError, JobResult},
-    named_locks::NamedLocks,
-    node_task::NodeTask,
-    slots::JobSlots,
+    jobs::{
+        error::{JobError, JobResult},
+        named_locks::NamedLocks,
+        node_task::NodeTask,
+        slots::JobSlots,
+    },
+    standby::Confirmations,
 };
 
 /// Poll interval for state that only the cache or another job changes.
@@ -71,22 +75,18 @@ pub(crate) struct NodeState {
 }
 
 impl Cluster {
-    /// `node_grace` is how long a node may go without a heartbeat.
-    #[must_use]
-    pub fn new(
-        chain: &Arc<WriteChain>,
+    pub(crate) fn new(
+        runtime: &Runtime,
         image_replicas: &ImageReplicas,
-        sessions: &Arc<Sessions>,
         key_manager: &Arc<KeyManager>,
-        node_grace: Duration,
     ) -> Arc<Cluster> {
         Arc::new(Cluster {
-            chain: Arc::clone(chain),
-            tunnels: Arc::clone(&image_replicas.tunnels),
-            sessions: Arc::clone(sessions),
+            chain: Arc::clone(&runtime.chain),
+            tunnels: Arc::clone(&runtime.tunnels),
+            sessions: Arc::clone(&runtime.sessions),
             key_manager: Arc::clone(key_manager),
             image_replicas: image_replicas.clone(),
-            node_grace,
+            node_grace: runtime.node_grace,
             slots: JobSlots::default(),
             locks: NamedLocks::default(),
             confirmations: Confirmations::default(),
@@ -105,10 +105,16 @@ impl Cluster {
         self.registry().now().unix_ms()
     }
 
-    pub(crate) fn claim(&self, namespace: &str, name: &str) -> JobResult<Claim> {
-        let entry = self.cache().get(Kind::PersistentVolumeClaim, &format!("{namespace}/{name}"));
+    /// Fails if the PVC does not exist, or if its record is unreadable.
+    pub(crate) fn claim(&self, namespace: &str, name: &str) -> JobResult<RecordedClaim> {
         let missing = || JobError::fail(format!("persistentvolumeclaim {name:?} not found"));
-        entry.and_then(|entry| entry.object.as_claim().cloned()).ok_or_else(missing)
+
+        Ok(RecordedClaim::read(&self.stored_claim(namespace, name).ok_or_else(missing)?)?)
+    }
+
+    /// A PVC whose record has not been read.
+    pub(crate) fn stored_claim(&self, namespace: &str, name: &str) -> Option<Claim> {
+        self.cache().get(Kind::PersistentVolumeClaim, &format!("{namespace}/{name}"))?.object.as_claim().cloned()
     }
 
     /// The user with whose permissions a plan or restore runs.
@@ -192,25 +198,26 @@ impl Cluster {
     }
 
     /// As [`Cluster::change_claims`], but applies the same change to each PVC's replication and backup state.
-    pub(crate) async fn change_records(&self, claims: &[Claim], change: impl Fn(&mut DataRecord)) -> JobResult<()> {
-        let change_claim = |_, claim: &mut Claim| {
-            claim.change_data(&change);
-            Ok(())
-        };
+    pub(crate) async fn change_records(
+        &self,
+        claims: &[RecordedClaim],
+        change: impl Fn(&mut DataRecord),
+    ) -> JobResult<()> {
+        let change_claim = |_, claim: &mut Claim| Ok(claim.change_data(&change)?);
         self.change_claims(claims, &[], change_claim).await
     }
 
     /// Fails if a PVC was deleted, or if its uid, node or epoch (directory generation) differs from `claims`. Writes
     /// nothing.
-    pub(crate) async fn check_same_copies(&self, claims: &[Claim]) -> JobResult<()> {
+    pub(crate) async fn check_same_copies(&self, claims: &[RecordedClaim]) -> JobResult<()> {
         self.change_claims(claims, &[], |_, _| Ok(())).await
     }
 
     /// Updates PVCs in one transaction, and waits for the cache. Fails if a PVC's uid, node or epoch differs from
-    /// `claims`, or if a guarded key has changed.
+    /// `claims`, if its record has become unreadable, or if a guarded key has changed.
     pub(crate) async fn change_claims(
         &self,
-        claims: &[Claim],
+        claims: &[RecordedClaim],
         guards: &[Guard],
         change: impl Fn(usize, &mut Claim) -> JobResult<()>,
     ) -> JobResult<()> {
@@ -222,7 +229,8 @@ impl Cluster {
                 let key = seen.key();
                 let entry = self.cache().get(kind, &key);
                 let stored = entry.as_ref().and_then(|entry| entry.object.as_claim());
-                let stored = stored.filter(|it| it.copy_id() == seen.copy_id() && it.node() == seen.node());
+                let is_same_copy = stored.map(Claim::copy_id).transpose()? == Some(seen.copy_name().id());
+                let stored = stored.filter(|stored| is_same_copy && stored.node() == seen.node());
                 let Some((entry, stored)) = entry.as_ref().zip(stored) else {
                     return Err(JobError::wait(format!("persistentvolumeclaim {:?} has changed", seen.name())));
                 };
@@ -283,13 +291,13 @@ impl Cluster {
 
 /// The uids also serve as lock names. A standby sync round holds these locks, as does a promotion (which needs no
 /// others), and a move or restore from locking pods out of the PVCs (`Hold`) until its commit.
-pub(crate) fn uids(claims: &[Claim]) -> Vec<String> {
+pub(crate) fn uids(claims: &[RecordedClaim]) -> Vec<String> {
     claims.iter().map(|claim| claim.uid().to_owned()).collect()
 }
 
 /// The locks that a move or restore holds for a whole attempt. No other job deletes partial or replaced copies
 /// meanwhile.
-pub(crate) fn change_lock_names(claims: &[Claim]) -> Vec<String> {
+pub(crate) fn change_lock_names(claims: &[RecordedClaim]) -> Vec<String> {
     claims.iter().map(|claim| format!("change {}", claim.uid())).collect()
 }
 
@@ -301,7 +309,7 @@ pub(crate) fn request_lock_name(category: &str, namespace: &str, claim: &str) ->
 
 /// The locks that a backup holds while it reads PVCs. A move or restore holds them during its cutover, unless its pods
 /// terminate slowly.
-pub(crate) fn backup_lock_names(claims: &[Claim]) -> Vec<String> {
+pub(crate) fn backup_lock_names(claims: &[RecordedClaim]) -> Vec<String> {
     claims.iter().map(|claim| format!("read {}", claim.uid())).collect()
 }
 

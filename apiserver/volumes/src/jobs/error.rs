@@ -1,10 +1,11 @@
 //! The error type of volume and backup jobs, which also determines whether they are retried.
 
 use minipod_apiserver_storage::error::ApiError;
-use minipod_proto::error_reason::{self, ErrorReason};
+use minipod_proto::{
+    annotation_record::RecordError,
+    error_reason::{self, ErrorReason},
+};
 use tonic::{Code, Status};
-
-use crate::compat;
 
 /// Why a job attempt failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +76,7 @@ impl JobError {
 
 impl From<Status> for JobError {
     fn from(status: Status) -> JobError {
-        let reason = ErrorReason::of(&status).or_else(|| compat::agent_reason(&status));
+        let reason = ErrorReason::of(&status);
         let kind = match status.code() {
             // A full disk has the same code.
             Code::ResourceExhausted if reason == Some(ErrorReason::TooManyStreams) => JobErrorKind::Wait,
@@ -100,6 +101,12 @@ impl From<ApiError> for JobError {
             | ApiError::NotFound { .. } => JobError::fail(error.to_string()),
             _ => JobError::wait(error.to_string()),
         }
+    }
+}
+
+impl From<RecordError> for JobError {
+    fn from(error: RecordError) -> JobError {
+        JobError::fail(error.to_string())
     }
 }
 
@@ -131,10 +138,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_busy_node_is_told_from_a_full_disk_with_and_without_details() {
+    fn a_busy_node_is_told_from_a_full_disk() {
         for (status, expected) in [
             (ErrorReason::TooManyStreams.attach(Status::resource_exhausted("any words")), JobErrorKind::Wait),
-            (Status::resource_exhausted("the node serves 8 streams already"), JobErrorKind::Wait),
             (Status::resource_exhausted("no space left on device"), JobErrorKind::Fail),
         ] {
             assert_eq!(JobError::from(status).kind, expected);
@@ -143,7 +149,7 @@ mod tests {
 
     #[test]
     fn an_exceeded_pause_keeps_its_reason_under_a_context() {
-        let status = Status::failed_precondition("the pods would be frozen for more than 5 s");
+        let status = ErrorReason::PauseExceeded.attach(Status::failed_precondition("any words"));
 
         assert_eq!(JobError::from(status).context("node a").reason, Some(ErrorReason::PauseExceeded));
     }

@@ -13,13 +13,13 @@ use bytes::Bytes;
 use minipod_apiserver_tunnels::{Tenant, Tunnel, Tunnels, frame};
 use minipod_component_base::blocking_pipe::{Reader, Writer};
 use minipod_proto::{
-    volume_work::{self, CopyName, FRAME_BYTES, HostPathWork, Inspection, Order, Report, Work},
     v1::{TunnelFrame, open_stream::Request, tunnel_frame::Frame},
+    volume_work::{self, CopyName, FRAME_BYTES, HostPathWork, Inspection, Order, Report, Work},
 };
 use tokio::{sync::mpsc, task::JoinSet};
 use tonic::Status;
 
-use crate::error::{JobError, JobResult};
+use crate::jobs::error::{JobError, JobResult};
 
 /// Maximum number of data frames queued for forwarding: 1 MiB, in addition to the connection's flow-control window.
 const QUEUED_FRAMES: usize = 4;
@@ -47,7 +47,8 @@ pub struct NodeTask {
 
 impl NodeTask {
     pub async fn start(tunnels: &Tunnels, node: &str, work: &Work) -> JobResult<NodeTask> {
-        let tunnel = tunnels.open_for(tenant_of(work), node, Request::VolumeWork(volume_work::encode(work)), "").await?;
+        let tunnel =
+            tunnels.open_for(tenant_of(work), node, Request::VolumeWork(volume_work::encode(work)), "").await?;
         let (data_sender, data) = mpsc::channel(QUEUED_FRAMES);
         let (report_sender, reports) = mpsc::channel(QUEUED_REPORTS);
         let progress = Arc::<AtomicU64>::default();

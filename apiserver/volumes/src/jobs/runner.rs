@@ -9,14 +9,16 @@ use std::{
 };
 
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_runtime::LeaderElection;
 use minipod_clock::Timers;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
 use crate::{
-    Cluster, backup, change,
+    Cluster, RecordedClaim, backup, change,
     decide::agenda::{Action, Job, KINDS, ScheduledJob, agenda, is_read_only_check},
-    error::JobResult,
-    health, housekeeping, idle_check, maintenance, standby,
+    housekeeping,
+    jobs::error::{JobError, JobResult},
+    standby::{self, health, idle_check},
 };
 
 /// Changes within this time are handled in a single pass.
@@ -27,14 +29,6 @@ const TICK: Duration = Duration::from_millis(500);
 const MAX_SLEEP: Duration = Duration::from_secs(10);
 /// Delay before retrying a failed job.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-
-/// The leader election that decides which API server runs the controllers.
-pub trait LeaderElection: Send + Sync {
-    /// Whether no other server is the leader.
-    fn may_lead(&self) -> bool;
-    /// Acquires or renews leadership. Returns whether this server is the leader.
-    fn confirm(&self) -> impl Future<Output = bool> + Send;
-}
 
 /// The running and recently finished jobs.
 #[derive(Default)]
@@ -164,23 +158,33 @@ async fn run_in_slot(cluster: &Arc<Cluster>, job: &Job) -> JobResult<Duration> {
 
 async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<CachedObject>) -> JobResult<Duration> {
     let object = &*entry.object;
-    let claim = object.as_claim().cloned().unwrap_or_default();
+    if let Some(claim) = object.as_claim() {
+        return dispatch_for_claim(cluster, job.action, &RecordedClaim::read(claim)?).await;
+    }
+
     match job.action {
         Action::Change => change::run(cluster, object).await?,
         Action::Expire => housekeeping::delete(cluster, job.kind, object.meta()).await?,
-        Action::Schedule => backup::schedule(cluster, object).await?,
-        Action::Backup => backup::run(cluster, object).await?,
-        Action::Care => maintenance::run(cluster, object).await?,
-        Action::ReportOverdue => return Ok(backup::report_overdue(cluster, object)),
-        Action::RenewStandby => return standby::renew(cluster, &claim).await,
-        Action::CheckIdle | Action::EndIdle => return idle_check::check(cluster, &claim).await,
-        Action::CheckHealth => return health::check(cluster, &claim).await,
-        Action::RepairStandby => return change::repair_standby(cluster, &claim).await,
-        Action::TellLosses => return housekeeping::report_lost_writes(cluster, &claim).await.map(|()| Duration::ZERO),
-        Action::Tidy => return housekeeping::clean_up(cluster, &claim).await,
-        Action::FailOver => return housekeeping::fail_over(cluster, &claim).await,
-        Action::Drain => return housekeeping::follow_drain(cluster, &claim).await,
+        Action::Schedule => backup::io::schedule(cluster, object).await?,
+        Action::Backup => backup::io::run(cluster, object).await?,
+        Action::Care => backup::maintenance::run(cluster, object).await?,
+        Action::ReportOverdue => return Ok(backup::io::report_overdue(cluster, object)),
+        action => return Err(JobError::fail(format!("{action:?} is a job of a PVC"))),
     }
 
     Ok(Duration::ZERO)
+}
+
+async fn dispatch_for_claim(cluster: &Cluster, action: Action, claim: &RecordedClaim) -> JobResult<Duration> {
+    match action {
+        Action::RenewStandby => standby::renew(cluster, claim).await,
+        Action::CheckIdle | Action::EndIdle => idle_check::check(cluster, claim).await,
+        Action::CheckHealth => health::check(cluster, claim).await,
+        Action::RepairStandby => change::repair_standby(cluster, claim).await,
+        Action::TellLosses => housekeeping::report_lost_writes(cluster, claim).await.map(|()| Duration::ZERO),
+        Action::Tidy => housekeeping::clean_up(cluster, claim).await,
+        Action::FailOver => housekeeping::fail_over(cluster, claim).await,
+        Action::Drain => housekeeping::follow_drain(cluster, claim).await,
+        action => Err(JobError::fail(format!("{action:?} is no job of a PVC"))),
+    }
 }

@@ -10,20 +10,23 @@ use std::{
 };
 
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_runtime::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, StoreTransaction, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{Registry, UpdateDecision, concerns_storage, encode},
 };
 use minipod_component_base::lock;
-use minipod_controllers::volumes::attachments::{self, AttachmentPlan, AttachmentTask, Detach};
 use minipod_proto::{
     Kind,
     v1::{AttachedVolume, Node, Object},
 };
 
-use super::{deleted_nodes::DeletedNodes, reporter::NoticeReporter};
-use crate::controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
+use super::{
+    deleted_nodes::DeletedNodes,
+    plan::attachments::{self, AttachmentPlan, AttachmentTask, Detach},
+    reporter::NoticeReporter,
+};
 
 /// Attachments within this window are batched into one write of their node's status.
 const STATUS_DEBOUNCE: Duration = Duration::from_millis(100);

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_runtime::{
+    Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue, writes::write_unless_changed,
+};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, registry::UpdateDecision};
-use minipod_controllers::volumes::{self, BindingPlan, BindingStep};
 use minipod_proto::Kind;
 
-use super::reporter::NoticeReporter;
-use crate::{
-    controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue},
-    tasks::writes::write_unless_changed,
+use super::{
+    plan::{self, BindingPlan, BindingStep},
+    reporter::NoticeReporter,
 };
 
 /// Reconciles each PersistentVolume and each PVC.
@@ -31,13 +32,13 @@ impl VolumeBindingController {
     fn plan(&self, (kind, key): &(Kind, String)) -> BindingPlan {
         let registry = &self.chain.registry;
         if *kind == Kind::PersistentVolume {
-            return volumes::plan_volume(key, &*registry.cache, registry.now());
+            return plan::plan_volume(key, &*registry.cache, registry.now());
         }
         let stored = registry.cache.get(*kind, key);
         let Some(claim) = stored.as_ref().and_then(|entry| entry.object.as_claim()) else {
             return BindingPlan::default();
         };
-        volumes::plan_claim(claim, &registry.storage_index(), &*registry.cache)
+        plan::plan_claim(claim, &registry.storage_index(), &*registry.cache)
     }
 }
 
@@ -65,7 +66,7 @@ impl Controller for VolumeBindingController {
             let registry = &self.chain.registry;
             let [old, new] = [change.before, change.after].map(|state| state.map(|entry| entry.object.peek()));
             let states = (old.as_deref(), new.as_deref());
-            queue.extend(volumes::binding_tasks_after(states, &registry.storage_index(), &*registry.cache));
+            queue.extend(plan::binding_tasks_after(states, &registry.storage_index(), &*registry.cache));
         }
     }
 

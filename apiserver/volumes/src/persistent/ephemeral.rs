@@ -3,25 +3,26 @@
 use std::sync::Arc;
 
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_runtime::{
+    Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue, writes::write_unless_changed,
+};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::UpdateDecision,
     request::{Operation, WriteRequest},
 };
-use minipod_controllers::volumes::{
-    StorageNotice,
-    ephemeral::{self, EphemeralStep},
-};
 use minipod_proto::{
     Kind, Resource,
     v1::{Object, Pod},
 };
 
-use super::reporter::NoticeReporter;
-use crate::{
-    controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue},
-    tasks::writes::write_unless_changed,
+use super::{
+    plan::{
+        StorageNotice,
+        ephemeral::{self, EphemeralStep},
+    },
+    reporter::NoticeReporter,
 };
 
 /// Reconciles each pod with ephemeral volumes. `chain` runs the new PVCs through admission and validation.

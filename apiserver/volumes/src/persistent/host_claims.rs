@@ -7,23 +7,22 @@ use std::{
 };
 
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_runtime::{
+    Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue, writes::write_unless_changed,
+};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::UpdateDecision,
     request::{Operation, WriteRequest},
 };
-use minipod_controllers::volumes::host_claims::{self, HostClaimStep};
 use minipod_proto::{Kind, Resource, templates, v1::Pod};
 use minipod_volume_binding::{
     anchor::AUTOMATIC,
     host_claims::{HostClaim, SHARED_HOST_PATHS},
 };
 
-use crate::{
-    controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue},
-    tasks::writes::write_unless_changed,
-};
+use super::plan::host_claims::{self, HostClaimStep};
 
 /// How often to check whether a deleted workload may be forgotten.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);

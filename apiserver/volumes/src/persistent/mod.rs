@@ -1,4 +1,4 @@
-//! The PersistentVolume controllers: they execute the writes that [`minipod_controllers::volumes`] plans. Every API
+//! The PersistentVolume controllers: they execute the writes that [`plan`] computes. Every API
 //! server runs them while the built-in controllers are enabled.
 
 mod attachments;
@@ -6,6 +6,7 @@ mod binder;
 mod deleted_nodes;
 mod ephemeral;
 mod host_claims;
+pub(crate) mod plan;
 mod reporter;
 
 pub(crate) use attachments::AttachmentController;

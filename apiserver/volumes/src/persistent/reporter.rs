@@ -7,8 +7,9 @@ use std::{
 
 use minipod_apiserver_write::events::Recorder;
 use minipod_component_base::lock;
-use minipod_controllers::volumes::StorageNotice;
 use minipod_proto::v1::ObjectMeta;
+
+use super::plan::StorageNotice;
 
 /// Remembers the notices from each task's last reconcile pass, because every pass repeats those that still apply.
 pub(super) struct NoticeReporter<Key>(Mutex<BTreeMap<Key, BTreeSet<StorageNotice>>>);

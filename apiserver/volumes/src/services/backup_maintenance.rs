@@ -1,45 +1,38 @@
-//! The `BackupCare` gRPC service: on-demand backup maintenance (usage, verify, prune). Every API server serves it.
+//! Backup maintenance on request: usage, verify and prune.
 
-use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
     BackupName, DestinationNames, DestinationUsage, PrunedRepository, VerifiedBackups, VerifyBackupsRequest,
-    backup_care_server, destination_usage,
+    destination_usage,
 };
 use tonic::{Request, Response, Status};
 
-use crate::{
-    destination::{DestinationClient, used_bytes},
-    protect,
-    service::ClaimDataApi,
+use super::BackupsApi;
+use crate::backup::{
+    destination::{DestinationClient, in_cluster::ClusterDestination, used_bytes},
+    logic,
 };
 
-grpc_service! {
-    impl backup_care_server::BackupCare for ClaimDataApi {
-        fn destinations(BackupName) -> DestinationNames;
-        fn usage(BackupName) -> DestinationUsage;
-        fn verify(VerifyBackupsRequest) -> VerifiedBackups;
-        fn prune(BackupName) -> PrunedRepository;
-    }
-}
-
-impl ClaimDataApi {
+impl BackupsApi {
     async fn has_repository(&self, request: &BackupName) -> Result<bool, Status> {
         Ok(self.open(request).await?.repository(&request.namespace).await?.is_some())
     }
 
-    async fn destinations(&self, request: Request<BackupName>) -> Result<Response<DestinationNames>, Status> {
+    pub(super) async fn destinations(
+        &self,
+        request: Request<BackupName>,
+    ) -> Result<Response<DestinationNames>, Status> {
         self.0.registry().catch_up().await?;
         Ok(Response::new(DestinationNames {
             names: DestinationClient::names_for(&self.0, &request.get_ref().namespace),
         }))
     }
 
-    async fn usage(&self, request: Request<BackupName>) -> Result<Response<DestinationUsage>, Status> {
+    pub(super) async fn usage(&self, request: Request<BackupName>) -> Result<Response<DestinationUsage>, Status> {
         let request = request.into_inner();
         let destination = self.open(&request).await?;
         let mut namespaces = vec![request.namespace.clone()];
         if request.namespace.is_empty() {
-            namespaces.extend(destination.namespaces(&self.0).await?);
+            namespaces.extend(destination.namespaces().await?);
         }
 
         let mut repositories = Vec::new();
@@ -56,7 +49,10 @@ impl ClaimDataApi {
         Ok(Response::new(DestinationUsage { repositories }))
     }
 
-    async fn verify(&self, request: Request<VerifyBackupsRequest>) -> Result<Response<VerifiedBackups>, Status> {
+    pub(super) async fn verify(
+        &self,
+        request: Request<VerifyBackupsRequest>,
+    ) -> Result<Response<VerifiedBackups>, Status> {
         let VerifyBackupsRequest { repository, percent } = request.into_inner();
         let repository = repository.unwrap_or_default();
         let Ok(percent @ 0..=100) = u8::try_from(percent) else {
@@ -67,22 +63,22 @@ impl ClaimDataApi {
             return Ok(Response::new(VerifiedBackups::default()));
         }
 
-        let destination = self.writable_destination(&repository).await?;
-        let found = protect::verify(&destination, &repository.namespace, percent).await?;
+        let destination = ClusterDestination::new(&self.0, &repository.destination);
+        let found = logic::verify(&destination, &repository.namespace, percent).await?;
         Ok(Response::new(VerifiedBackups {
             read_bytes: found.read_bytes,
             stored_bytes: found.stored_bytes,
             damaged_files: found.damaged_files,
-            backups: protect::summaries(&destination, &repository.namespace).await?,
+            backups: logic::summaries(&destination, &repository.namespace).await?,
         }))
     }
 
-    async fn prune(&self, request: Request<BackupName>) -> Result<Response<PrunedRepository>, Status> {
+    pub(super) async fn prune(&self, request: Request<BackupName>) -> Result<Response<PrunedRepository>, Status> {
         let request = request.into_inner();
         if !self.has_repository(&request).await? {
             return Ok(Response::new(PrunedRepository::default()));
         }
-        let pruned = protect::prune(&self.writable_destination(&request).await?, &request.namespace).await?;
+        let pruned = logic::prune(&ClusterDestination::new(&self.0, &request.destination), &request.namespace).await?;
         let minipod_backup::PruneReport { freed_bytes, used_bytes, held_bytes } = pruned;
         Ok(Response::new(PrunedRepository { freed_bytes, used_bytes, held_bytes }))
     }

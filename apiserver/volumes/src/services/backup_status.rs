@@ -1,5 +1,5 @@
-//! The `Recoverability` gRPC service behind `minictl backup status`. It gathers the facts, and
-//! `minipod_apiserver_recovery` decides. Every API server serves it.
+//! The report behind `minictl backup status`. It gathers the facts, and
+//! `minipod_apiserver_recovery` decides.
 
 use std::{fs, sync::Arc};
 
@@ -7,18 +7,16 @@ use minipod_apiserver_auth::{Caller, permissions::Permission};
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_recovery::{Audience, Datastore, RecoveryFacts, assess, node_of_machine};
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_component_base::{grpc_service, ip};
+use minipod_component_base::ip;
 use minipod_identity::User;
 use minipod_proto::{
     Kind,
-    v1::{AppRecovery, RecoveryReport, RecoveryRequest, recoverability_server},
+    v1::{AppRecovery, RecoveryReport, RecoveryRequest},
 };
 use tonic::{Request, Response, Status};
 
-use crate::{
-    service::ClaimDataApi,
-    survey::{Extent, survey},
-};
+use super::BackupsApi;
+use crate::backup::destination::survey::{Extent, survey};
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -30,14 +28,11 @@ pub fn local_datastore(cache: &Cache) -> Datastore {
     Datastore::Single { node: node_of_machine(&candidates, boot_id.trim(), &ip::interface_addresses()) }
 }
 
-grpc_service! {
-    impl recoverability_server::Recoverability for ClaimDataApi {
-        fn report(RecoveryRequest) -> RecoveryReport;
-    }
-}
-
-impl ClaimDataApi {
-    async fn report(&self, request: Request<RecoveryRequest>) -> Result<Response<RecoveryReport>, Status> {
+impl BackupsApi {
+    pub(super) async fn report_recovery(
+        &self,
+        request: Request<RecoveryRequest>,
+    ) -> Result<Response<RecoveryReport>, Status> {
         let user = Caller::of(&request).user;
         let RecoveryRequest { namespace, reads_destinations } = request.into_inner();
         self.0.registry().catch_up().await?;

@@ -4,38 +4,28 @@
 //! so a failure at any step leaves the data in the trash or recorded in the PVC.
 
 use minipod_apiserver_auth::{Caller, permissions::Permission};
-use minipod_apiserver_cache::Cache;
-use minipod_apiserver_write::registry::Registry;
 use minipod_proto::{
     Kind, Resource,
+    v1::{RecoverVolumeRequest, VolumeDirectory},
     volume_data::DataRecord,
-    volume_work::{CopyName, Work},
-    deleted_volumes::DeletedVolume,
-    v1::{PersistentVolumeClaim as Claim, RecoverVolumeRequest, VolumeDirectory},
+    volume_work::Work,
 };
 use tonic::{Request, Response, Status};
 
+use super::VolumesApi;
 use crate::{
+    RecordedClaim,
     decide::deleted::{self, Viewer},
-    error::{JobErrorKind, JobResult},
-    node_task::{NodeTask, sealed_path},
-    service::ClaimDataApi,
+    housekeeping::namespace_uid,
+    jobs::{
+        error::{JobErrorKind, JobResult},
+        node_task::{NodeTask, sealed_path},
+    },
 };
 
-/// The uid of a namespace. Empty if there is none.
-pub(crate) fn namespace_uid(cache: &Cache, namespace: &str) -> String {
-    cache.get(Kind::Namespace, namespace).map(|entry| entry.summary.uid.to_string()).unwrap_or_default()
-}
-
-/// The record with which a node keeps the data of this deleted PVC. `None` if the data is erased at once.
-#[must_use]
-pub fn deleted_volume_record(registry: &Registry, claim: &Claim) -> Option<DeletedVolume> {
-    deleted::record_for(claim, &namespace_uid(&registry.cache, claim.namespace()), registry.now())
-}
-
-impl ClaimDataApi {
+impl VolumesApi {
     /// The caller of a request about `namespace`. The cache must be up to date.
-    pub(crate) fn viewer(&self, caller: &Caller, verb: &'static str, namespace: &str) -> Viewer {
+    pub(super) fn viewer(&self, caller: &Caller, verb: &'static str, namespace: &str) -> Viewer {
         let on_all_nodes = Permission::new(verb, Kind::VolumeRestore.group(), "volumedirectories");
 
         Viewer {
@@ -46,7 +36,7 @@ impl ClaimDataApi {
     }
 
     /// Others' volumes give the same error as missing ones.
-    pub(crate) async fn find_deleted(
+    pub(super) async fn find_deleted(
         &self,
         viewer: &Viewer,
         node: &str,
@@ -61,7 +51,7 @@ impl ClaimDataApi {
         })
     }
 
-    pub(crate) async fn recover(
+    pub(super) async fn recover(
         &self,
         request: Request<RecoverVolumeRequest>,
     ) -> Result<Response<VolumeDirectory>, Status> {
@@ -81,14 +71,14 @@ impl ClaimDataApi {
     }
 
     /// The PVC records the copy before the node renames it, so that it never is without an owner.
-    async fn attach(&self, claim: &Claim, volume: &VolumeDirectory) -> JobResult<()> {
+    async fn attach(&self, claim: &RecordedClaim, volume: &VolumeDirectory) -> JobResult<()> {
         let cluster = &self.0;
         let own = std::slice::from_ref(claim);
-        let before = claim.data();
-        let spare = deleted::as_replaced_copy(&before, volume, cluster.registry().now());
+        let before = claim.record();
+        let spare = deleted::as_replaced_copy(before, volume, cluster.registry().now());
         cluster.change_claims(own, &[], |_, claim| deleted::record_recovery(claim, volume, &spare)).await?;
 
-        let work = Work::Recover { claim: CopyName::of(claim).at(spare.epoch), path: volume.path.clone() };
+        let work = Work::Recover { claim: claim.copy_name().at(spare.epoch), path: volume.path.clone() };
         match NodeTask::ask(&cluster.tunnels, &volume.node, &work).await {
             Ok(report) => {
                 let path = sealed_path(report, &volume.node)?;
@@ -101,7 +91,7 @@ impl ClaimDataApi {
             }
             // The node has refused. After any other error it may have renamed the directory.
             Err(error) if error.kind == JobErrorKind::Fail => {
-                cluster.change_records(own, |data| deleted::forget_recovery(data, &before, &spare)).await?;
+                cluster.change_records(own, |data| deleted::forget_recovery(data, before, &spare)).await?;
                 Err(error)
             }
             Err(error) => Err(error),

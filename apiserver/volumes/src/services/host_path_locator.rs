@@ -1,5 +1,4 @@
-//! The `HostPathLocator` gRPC service, which finds the nodes on which a path is the caller's own file. Every API server
-//! serves it.
+//! Finds the nodes on which a path is the caller's own file.
 
 use std::time::Duration;
 
@@ -8,19 +7,20 @@ use minipod_api_types::ClusterView;
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::chain::HostPathUse;
-use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind, Resource,
+    v1::{HostPathLocation, LocateHostPathRequest},
     volume_work::{HostPathWork, Report},
-    v1::{HostPathLocation, LocateHostPathRequest, host_path_locator_server},
 };
 use tonic::{Request, Response, Status};
 
+use super::VolumesApi;
 use crate::{
-    error::{JobError, JobResult},
-    host_paths::{ask, check_agent},
-    node_task::unexpected_response,
-    service::ClaimDataApi,
+    host_paths::ask,
+    jobs::{
+        error::{JobError, JobResult},
+        node_task::unexpected_response,
+    },
 };
 
 /// Timeout for a node to look at one path.
@@ -28,14 +28,11 @@ const LOCATE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Linux's limit for a path.
 const MAX_PATH_BYTES: usize = 4096;
 
-grpc_service! {
-    impl host_path_locator_server::HostPathLocator for ClaimDataApi {
-        fn locate(LocateHostPathRequest) -> HostPathLocation;
-    }
-}
-
-impl ClaimDataApi {
-    async fn locate(&self, request: Request<LocateHostPathRequest>) -> Result<Response<HostPathLocation>, Status> {
+impl VolumesApi {
+    pub(super) async fn locate_host_path(
+        &self,
+        request: Request<LocateHostPathRequest>,
+    ) -> Result<Response<HostPathLocation>, Status> {
         let user = Caller::of(&request).user;
         let request = request.into_inner();
         keys::object_key(Kind::Namespace, "", &request.namespace)?;
@@ -85,8 +82,6 @@ impl ClaimDataApi {
     }
 
     async fn has_file(&self, node: &str, request: &LocateHostPathRequest) -> JobResult<bool> {
-        check_agent(&self.0, node)?;
-
         let work = HostPathWork::Locate { path: request.path.clone(), device: request.device, inode: request.inode };
         let late = |_| JobError::wait(format!("node {node} has not responded in {} s", LOCATE_TIMEOUT.as_secs()));
         match tokio::time::timeout(LOCATE_TIMEOUT, ask(&self.0, node, work)).await.map_err(late)?? {

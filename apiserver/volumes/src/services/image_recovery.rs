@@ -1,26 +1,24 @@
-//! The `ImageRecovery` gRPC service, which restores cluster images (from `minictl image load`) from backups. Every API
-//! server serves it.
+//! Restores cluster images (from `minictl image load`) from backups.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use futures_util::{StreamExt, stream, stream::BoxStream};
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
 use minipod_apiserver_image_replicas::ImageReplicas;
 use minipod_backup::FoundBlobs;
 use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion};
-use minipod_component_base::grpc_service;
-use minipod_proto::v1::{BackupName, RestoredImage, image_recovery_server};
+use minipod_proto::v1::{BackupName, RestoredImage};
 use tonic::{Request, Response, Status};
 
-use crate::{cluster::blocking, destination::DestinationClient, protect::read_saved_blob, service::ClaimDataApi};
+use super::BackupsApi;
+use crate::{
+    backup::{destination::DestinationClient, logic::read_saved_blob},
+    jobs::cluster::blocking,
+};
 
-type RestoreImagesStream = BoxStream<'static, Result<RestoredImage, Status>>;
-
-grpc_service! {
-    impl image_recovery_server::ImageRecovery for ClaimDataApi {
-        type RestoreImagesStream;
-        fn restore_images(BackupName) -> RestoreImagesStream;
-    }
-}
+pub(super) type RestoreImagesStream = BoxStream<'static, Result<RestoredImage, Status>>;
 
 struct ImageRestore {
     replicas: ImageReplicas,
@@ -30,8 +28,11 @@ struct ImageRestore {
     _destination: DestinationClient,
 }
 
-impl ClaimDataApi {
-    async fn restore_images(&self, request: Request<BackupName>) -> Result<Response<RestoreImagesStream>, Status> {
+impl BackupsApi {
+    pub(super) async fn restore_images(
+        &self,
+        request: Request<BackupName>,
+    ) -> Result<Response<RestoreImagesStream>, Status> {
         self.0.registry().catch_up().await?;
         let replicas = self.0.image_replicas.clone();
         let images = replicas.images();

@@ -4,10 +4,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_api_types::CSITokenRequest;
-use minipod_apiserver_nodes::volumes::{
-    describe::{DescribedVolume, TOKENS_ATTRIBUTE, describe},
-    drivers, expansion,
+use minipod_apiserver_nodes::{
+    pod_tokens::token_of_pod,
+    volumes::{
+        describe::{DescribedVolume, TOKENS_ATTRIBUTE, describe},
+        drivers, expansion,
+    },
 };
+use minipod_apiserver_pki::SharedPki;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::{chain::WriteChain, registry::UpdateDecision};
 use minipod_component_base::grpc_service;
@@ -22,8 +26,6 @@ use minipod_proto::{
 use minipod_volume_binding::volume::{CsiVolume, Volume};
 use tonic::{Request, Response, Status};
 
-use crate::identities::IdentitiesApi;
-
 /// How long to wait for a volume to be attached. The node is then told why it is not, and retries.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to poll the cache meanwhile.
@@ -33,8 +35,8 @@ const ATTACH_POLL: Duration = Duration::from_millis(100);
 pub struct NodeVolumesApi {
     /// The write chain, which admits, validates and stores writes.
     pub chain: Arc<WriteChain>,
-    /// The service that issues credentials.
-    pub identities: Arc<IdentitiesApi>,
+    /// Has the key that signs the pods' tokens.
+    pub pki: SharedPki,
 }
 
 impl NodeVolumesApi {
@@ -67,7 +69,8 @@ impl NodeVolumesApi {
     async fn tokens(&self, pod: &Pod, requests: Vec<CSITokenRequest>) -> Result<String, Status> {
         let mut tokens = serde_json::Map::new();
         for CSITokenRequest { audience, expiration_seconds, .. } in requests {
-            let made = self.identities.token_of_pod(pod, audience.clone(), expiration_seconds.unwrap_or(0)).await?;
+            let made =
+                token_of_pod(&self.chain, &self.pki, pod, audience.clone(), expiration_seconds.unwrap_or(0)).await?;
             tokens.insert(audience, serde_json::json!({"token": made.token, "expirationTimestamp": made.expires}));
         }
         Ok(serde_json::Value::Object(tokens).to_string())

@@ -5,22 +5,24 @@ use std::time::Duration;
 
 use minipod_proto::{
     Kind, Resource,
-    volume_work::{CopyName, DiskHealth, Report, Work},
-    v1::{PersistentVolumeClaim as Claim, Time},
+    v1::Time,
+    volume_work::{DiskHealth, Report, Work},
 };
 
 use crate::{
-    Cluster,
-    decide::health::{record_standby_health, record_volume_health, reports_health, standby_node},
-    error::JobResult,
-    node_task::NodeTask,
+    Cluster, RecordedClaim,
+    decide::{
+        agenda::has_agent,
+        health::{record_standby_health, record_volume_health, standby_node},
+    },
+    jobs::{error::JobResult, node_task::NodeTask},
 };
 
 /// The agents respond from memory.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Records the latest results. Returns the time until the next check.
-pub async fn check(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
+pub async fn check(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<Duration> {
     check_volume(cluster, claim).await?;
     check_standby(cluster, claim).await?;
 
@@ -28,13 +30,13 @@ pub async fn check(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
 }
 
 /// Records the latest result for the disk that the pods use.
-pub async fn check_volume(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
+pub async fn check_volume(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<()> {
     let node = claim.node().unwrap_or_default();
     let Some(health) = fetch(cluster, claim, node).await else { return Ok(()) };
     cluster.change_records(std::slice::from_ref(claim), |data| record_volume_health(data, &health)).await?;
 
     if let DiskHealth::Damaged { message } = health
-        && claim.data().volume_damage.is_empty()
+        && claim.record().volume_damage.is_empty()
     {
         let advice = format!("see the ways out: minictl why pvc/{} -n {}", claim.name(), claim.namespace());
         let message = format!("on node {node}, {message}; {advice}");
@@ -44,9 +46,9 @@ pub async fn check_volume(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     Ok(())
 }
 
-async fn check_standby(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
-    let data = claim.data();
-    let Some(node) = standby_node(&data) else { return Ok(()) };
+async fn check_standby(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<()> {
+    let data = claim.record();
+    let Some(node) = standby_node(data) else { return Ok(()) };
 
     let intact_at = match fetch(cluster, claim, node).await {
         Some(DiskHealth::Intact { verified_at_ms }) => Some(Time::from_unix_ms(verified_at_ms)),
@@ -57,12 +59,12 @@ async fn check_standby(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
 }
 
 /// Returns `None` if the node does not respond, or has no result. The record then keeps the last one.
-async fn fetch(cluster: &Cluster, claim: &Claim, node: &str) -> Option<DiskHealth> {
-    if !reports_health(cluster.cache(), node) {
+async fn fetch(cluster: &Cluster, claim: &RecordedClaim, node: &str) -> Option<DiskHealth> {
+    if !has_agent(cluster.cache(), node) {
         return None;
     }
 
-    let work = Work::CheckHealth { claim: CopyName::of(claim) };
+    let work = Work::CheckHealth { claim: claim.copy_name() };
     match cluster.while_reachable(&[node], NodeTask::ask(&cluster.tunnels, node, &work)).await {
         Ok(Some(Report::Health(health))) => health,
         _ => None,

@@ -7,17 +7,17 @@
 
 use std::time::{Duration, Instant};
 
-use minipod_proto::{
-    volume_data::{DataRecord, Standby},
-    v1::PersistentVolumeClaim as Claim,
-};
+use minipod_proto::volume_data::{DataRecord, Standby};
 
 use crate::{
-    Cluster,
+    Cluster, RecordedClaim,
     decide::idle::with_latest_time,
-    error::JobResult,
-    idle::{fetch_last_check, is_allowed, is_current},
-    size, standby,
+    jobs::error::JobResult,
+    standby::{
+        self,
+        idle::{fetch_last_check, is_allowed, is_current},
+        size,
+    },
 };
 
 /// How often to repeat a check while the agents connect to a server that has just started.
@@ -26,19 +26,19 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 const RECALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks an idle PVC. Returns the time until the next check.
-pub async fn check(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
-    let data = claim.data();
+pub async fn check(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<Duration> {
+    let data = claim.record();
     if !data.standby_idle {
         return Ok(Duration::ZERO);
     }
-    let Some((policy, copy)) = data.standby_policy().zip(data.standby) else { return Ok(RECONNECT_INTERVAL) };
+    let Some((policy, copy)) = data.standby_policy().zip(data.standby.clone()) else { return Ok(RECONNECT_INTERVAL) };
 
     let started = Instant::now();
     let previous_ms = cluster.confirmations.last_ms(claim, &copy).unwrap_or_else(|| copy.time_ms());
     let timeout = Duration::from_millis(policy.old_after_ms().unsigned_abs());
     let is_confirmed = tokio::time::timeout(timeout, confirm(cluster, claim, &copy)).await.unwrap_or(false);
 
-    if is_confirmed && is_allowed(cluster, claim) && standby::record_fits_pods(cluster, claim)? {
+    if is_confirmed && is_allowed(cluster, claim, data) && standby::record_fits_pods(cluster, claim)? {
         size::warn_if_full(cluster, claim, previous_ms, 0).await;
 
         let interval = Duration::from_secs(policy.max_age_seconds.into()) / 2;
@@ -63,7 +63,7 @@ fn remove_mark(data: &mut DataRecord, checked: &Standby, latest: &Standby) {
 }
 
 /// As [`is_current`], but a server that does not know the time of the last check waits for the standby's agent.
-async fn confirm(cluster: &Cluster, claim: &Claim, copy: &Standby) -> bool {
+async fn confirm(cluster: &Cluster, claim: &RecordedClaim, copy: &Standby) -> bool {
     loop {
         if let Ok(is_current) = is_current(cluster, claim, copy).await {
             return is_current;

@@ -2,8 +2,20 @@
 //! *round* snapshots all of them at one point in time, sends each snapshot to that node, and records them in one
 //! transaction. It skips unchanged (*idle*) PVCs. A *promotion* turns a standby copy into the primary.
 //!
-//! Each PVC's replication state (`claim.data()`, its *record*) also lists incomplete and leftover copies (`spares`),
+//! Each PVC's replication state (`DataRecord`, its *record*) also lists incomplete and leftover copies (`spares`),
 //! and the `hold` that locks pods out during a move or restore.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `idle.rs`, `idle_check.rs`, `confirmations.rs` | check the copies of volumes that do not change |
+//! | `health.rs` | records damage in volumes and their copies |
+//! | `size.rs` | expands their disks |
+
+mod confirmations;
+pub(crate) mod health;
+pub(crate) mod idle;
+pub(crate) mod idle_check;
+mod size;
 
 use std::{
     collections::BTreeSet,
@@ -13,15 +25,14 @@ use std::{
 
 use minipod_proto::{
     Kind, Resource,
-    volume_data::{Role, Standby, StandbyProblem},
-    volume_work::{CopyName, Order, Report, Work},
     error_reason::ErrorReason,
     v1::PersistentVolumeClaim as Claim,
+    volume_data::{Role, Standby, StandbyProblem},
+    volume_work::{CopyName, Order, Report, Work},
 };
 
 use crate::{
-    Cluster,
-    cluster::{POLL, uids},
+    Cluster, RecordedClaim,
     decide::{
         agenda::Action,
         disk::is_standby_old,
@@ -30,11 +41,14 @@ use crate::{
         record,
         target::{NodeRanking, NodeSearch, check_disk},
     },
-    error::{JobError, JobResult},
-    idle,
-    node_task::{NodeTask, unexpected_response},
-    size,
+    jobs::{
+        cluster::{POLL, uids},
+        error::{JobError, JobResult},
+        node_task::{NodeTask, unexpected_response},
+    },
 };
+
+pub(crate) use self::confirmations::Confirmations;
 
 /// How long a standby copy stays assigned to an unreachable node. A reboot should not trigger a full resync.
 const UNREACHABLE_GRACE_MS: i64 = 300_000;
@@ -48,7 +62,7 @@ const DAMAGED_RETRY_DELAY: Duration = Duration::from_mins(1);
 const RETRIED_WITHIN_MS: i64 = 5_000;
 
 /// Runs one round for a PVC and the other PVCs of its pods. Returns the delay until the next attempt.
-pub async fn renew(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
+pub async fn renew(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<Duration> {
     let begun = Instant::now();
     report_if_stale(cluster, claim, begun).await;
     let mut renewal = Box::pin(renew_under_lock(cluster, claim));
@@ -61,18 +75,18 @@ pub async fn renew(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
 }
 
 /// Records an event and a status message, once, if the copy in `seen` is still the PVC's standby and has become stale.
-async fn report_if_stale(cluster: &Cluster, seen: &Claim, begun: Instant) {
-    let before = seen.data();
-    if !is_standby_old(&before, cluster.now_ms(), i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX)) {
+async fn report_if_stale(cluster: &Cluster, seen: &RecordedClaim, begun: Instant) {
+    let before = seen.record();
+    if !is_standby_old(before, cluster.now_ms(), i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX)) {
         return;
     }
 
     let note = |_, claim: &mut Claim| {
-        let data = claim.data();
+        let data = claim.data()?;
         if data.standby != before.standby || !data.standby_problem.is_empty() {
             return Err(JobError::wait("the copy is renewed, or has its event".to_owned()));
         }
-        claim.change_data(|data| data.set_standby_problem(StandbyProblem::Slow, SLOW));
+        claim.change_data(|data| data.set_standby_problem(StandbyProblem::Slow, SLOW))?;
         Ok(())
     };
     if cluster.change_claims(std::slice::from_ref(seen), &[], note).await.is_ok() {
@@ -82,13 +96,13 @@ async fn report_if_stale(cluster: &Cluster, seen: &Claim, begun: Instant) {
     }
 }
 
-/// The current state of the PVCs whose copies are synced together.
-pub fn group_of(cluster: &Cluster, seen: &Claim) -> JobResult<ClaimGroup> {
+/// The current state of the PVCs whose copies are synced together. One with an unreadable record is left out.
+pub fn group_of(cluster: &Cluster, seen: &RecordedClaim) -> JobResult<ClaimGroup> {
     let claim = cluster.claim(seen.namespace(), seen.name())?;
     Ok(ClaimGroup::around(cluster.cache(), &claim, |other| has_standby(other) && !other.is_lost()))
 }
 
-async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
+async fn renew_under_lock(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<Duration> {
     let group = group_of(cluster, claim)?;
     let Some(guard) = cluster.locks.try_take(uids(&group.claims)) else { return Ok(BUSY_RETRY_DELAY) };
     let mut delay = Duration::ZERO;
@@ -102,8 +116,11 @@ async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duratio
     drop(guard);
     let slot = cluster.slots.take(Action::RenewStandby, claim.namespace()).await;
     let present = cluster.claim(claim.namespace(), claim.name())?;
-    let data = present.data();
-    if present.copy_id() != claim.copy_id() || data.standby != claim.data().standby || data.hold.is_some() {
+    let data = present.record();
+    if present.copy_name().id() != claim.copy_name().id()
+        || data.standby != claim.record().standby
+        || data.hold.is_some()
+    {
         return Ok(delay);
     }
 
@@ -118,7 +135,7 @@ async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duratio
 
     drop((guard, slot));
     let previous_ms = match &renewed {
-        Ok(()) => data.standby.map_or(0, |copy| copy.time_ms()),
+        Ok(()) => data.standby.as_ref().map_or(0, |copy| copy.time_ms()),
         Err(error) => {
             report_failure(cluster, &present, &group, error).await?;
             begun_ms - RETRIED_WITHIN_MS
@@ -128,14 +145,19 @@ async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duratio
         size::warn_if_full(cluster, claim, previous_ms, sent_bytes.load(Ordering::Relaxed)).await;
     }
 
-    if renewed.is_err() && group.claims.iter().any(|claim| !claim.data().volume_damage.is_empty()) {
+    if renewed.is_err() && group.claims.iter().any(|claim| !claim.record().volume_damage.is_empty()) {
         return Ok(DAMAGED_RETRY_DELAY);
     }
     renewed.map(|()| delay)
 }
 
-async fn report_failure(cluster: &Cluster, claim: &Claim, group: &ClaimGroup, error: &JobError) -> JobResult<()> {
-    if matches!(claim.data().standby_problem_kind(), None | Some(StandbyProblem::Slow)) {
+async fn report_failure(
+    cluster: &Cluster,
+    claim: &RecordedClaim,
+    group: &ClaimGroup,
+    error: &JobError,
+) -> JobResult<()> {
+    if matches!(claim.record().standby_problem_kind(), None | Some(StandbyProblem::Slow)) {
         let message = format!("the standby copy is not renewed: {}", error.message());
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "StandbyFailed", message);
     }
@@ -145,7 +167,7 @@ async fn report_failure(cluster: &Cluster, claim: &Claim, group: &ClaimGroup, er
 }
 
 async fn choose_node(cluster: &Cluster, group: &ClaimGroup) -> JobResult<String> {
-    let records: Vec<_> = group.claims.iter().map(Claim::data).collect();
+    let records: Vec<_> = group.claims.iter().map(RecordedClaim::record).collect();
     if let Some(copy) = records.iter().find_map(|data| data.standby.as_ref()) {
         let is_recent = records.iter().any(|data| data.standby_idle)
             || (cluster.now_ms() - copy.time_ms()).abs() < UNREACHABLE_GRACE_MS;
@@ -159,7 +181,7 @@ async fn choose_node(cluster: &Cluster, group: &ClaimGroup) -> JobResult<String>
 
     let spares = records.iter().flat_map(|data| &data.spares);
     let begun: Vec<&str> = spares.filter(|it| it.role == Role::Standby).map(|it| it.node.as_str()).collect();
-    let except = group.claims.first().and_then(Claim::node).unwrap_or_default();
+    let except = group.claims.first().and_then(|claim| claim.node()).unwrap_or_default();
     let group = &crate::future_pods::add_to(cluster, group).await;
     let ranking =
         NodeSearch { view: cluster.cache(), group, ledger_of: &|_| None, wanted: "", except, preferred: &begun }.rank();
@@ -175,7 +197,7 @@ pub async fn first_with_space(
 ) -> JobResult<String> {
     /// Timeout for measuring the partial copy from an earlier attempt.
     const MEASURE_MS: u64 = 5_000;
-    let copies: Vec<CopyName> = group.claims.iter().map(CopyName::of).collect();
+    let copies: Vec<CopyName> = group.claims.iter().map(RecordedClaim::copy_name).collect();
     let mut unreachable = None;
     for node in std::mem::take(&mut ranking.nodes) {
         match NodeTask::inspect(&cluster.tunnels, &node, &copies, MEASURE_MS).await {
@@ -192,13 +214,11 @@ pub async fn first_with_space(
 
 /// What a round sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum RoundScope {
+enum RoundScope {
     /// Incremental data for the PVCs that have changed.
     ChangedClaims,
     /// Incremental data for all PVCs, each from a new snapshot.
     AllClaims,
-    /// All data of all PVCs. The new copies share no blocks with the previous ones.
-    AllData,
 }
 
 /// Runs a round for a volume move, without skipping any PVC.
@@ -207,7 +227,7 @@ pub async fn round(cluster: &Cluster, group: &ClaimGroup, target: &str, progress
 }
 
 /// Copies the group's PVCs to `target`, and records the copies. Adds the sent bytes to `progress`.
-pub async fn replicate_to(
+async fn replicate_to(
     cluster: &Cluster,
     group: &ClaimGroup,
     target: &str,
@@ -215,8 +235,8 @@ pub async fn replicate_to(
     progress: &AtomicU64,
 ) -> JobResult<()> {
     let claims = group.claims.iter().map(|seen| cluster.claim(seen.namespace(), seen.name()));
-    let records: Vec<_> = claims.map(|claim| Ok(claim?.data())).collect::<JobResult<_>>()?;
-    let source = group.claims.first().and_then(Claim::node).unwrap_or_default();
+    let records: Vec<_> = claims.map(|claim| Ok(claim?.record().clone())).collect::<JobResult<_>>()?;
+    let source = group.claims.first().and_then(|claim| claim.node()).unwrap_or_default();
     let now = cluster.registry().now();
     if !records.iter().all(|data| record::has_standby_disk(data, target)) {
         cluster.change_records(&group.claims, |data| record::announce_copy(data, target, Role::Standby, now)).await?;
@@ -229,7 +249,7 @@ pub async fn replicate_to(
         members.push(Member { claim, recorded: data.standby.unwrap_or_default(), is_skipped, is_sent_whole: false });
     }
 
-    let mut round = Round { cluster, source, target, scope, progress, members };
+    let mut round = Round { cluster, source, target, progress, members };
     let snapshot = cluster.while_disks_respond(&[source, target], round.copy()).await?;
 
     let no_failover = failover_blocker(cluster, &ClaimGroup::of(cluster.cache(), group.claims.clone()));
@@ -243,7 +263,7 @@ pub async fn replicate_to(
 
 /// Why the group's PVCs must not fail over; empty if they may.
 fn failover_blocker(cluster: &Cluster, group: &ClaimGroup) -> String {
-    let source = group.claims.first().and_then(Claim::node).unwrap_or_default();
+    let source = group.claims.first().and_then(|claim| claim.node()).unwrap_or_default();
     let node = cluster.node_state(source).node;
 
     node.and_then(|node| why_no_failover(cluster.cache(), &node, group)).unwrap_or_default()
@@ -251,10 +271,11 @@ fn failover_blocker(cluster: &Cluster, group: &ClaimGroup) -> String {
 
 /// Whether the PVC's record still matches its pods, so that no round is needed. A new pod can prevent a failover, or
 /// combine PVCs whose copies are on different nodes.
-pub fn record_fits_pods(cluster: &Cluster, claim: &Claim) -> JobResult<bool> {
+pub fn record_fits_pods(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<bool> {
     let group = group_of(cluster, claim)?;
-    let data = claim.data();
-    let nodes: BTreeSet<String> = group.claims.iter().filter_map(|member| Some(member.data().standby?.node)).collect();
+    let data = claim.record();
+    let nodes: BTreeSet<String> =
+        group.claims.iter().filter_map(|member| Some(member.record().standby.as_ref()?.node.clone())).collect();
 
     Ok(nodes.len() == 1 && (!data.fails_over() || data.no_failover == failover_blocker(cluster, &group)))
 }
@@ -269,7 +290,7 @@ pub async fn take_snapshots(cluster: &Cluster, source: &str, claims: Vec<CopyNam
 
 /// A PVC in a round.
 struct Member<'a> {
-    claim: &'a Claim,
+    claim: &'a RecordedClaim,
     /// The copy before the round. Without one, its snapshot is 0.
     recorded: Standby,
     /// Whether that copy is current, as far as the round has checked.
@@ -281,15 +302,15 @@ struct Member<'a> {
 impl Member<'_> {
     /// Writes the result of the round into the stored `claim`.
     fn record(&self, cluster: &Cluster, claim: &mut Claim, of_round: &Standby, no_failover: &str) -> JobResult<()> {
-        let before = claim.data();
+        let before = claim.data()?;
         let mut copy = of_round.clone();
         if self.is_skipped {
-            let Some(stored) = before.standby.filter(|stored| stored.snapshot == self.recorded.snapshot) else {
+            let Some(stored) = before.standby.clone().filter(|stored| stored.snapshot == self.recorded.snapshot) else {
                 return Err(JobError::wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
             };
 
             // A busy PVC in the same group must not cause writes to an idle PVC's record.
-            let stays_idle = before.standby_idle && idle::is_allowed(cluster, claim);
+            let stays_idle = before.standby_idle && idle::is_allowed(cluster, claim, &before);
             copy = if stays_idle { stored } else { Standby { time: copy.time, ..stored } };
         }
 
@@ -299,10 +320,10 @@ impl Member<'_> {
                 data.standby_verified_at = None;
             }
             data.no_failover = if data.fails_over() { no_failover.to_owned() } else { String::new() };
-        });
+        })?;
 
-        if self.is_skipped && idle::is_allowed(cluster, claim) {
-            claim.change_data(|data| data.standby_idle = true);
+        if self.is_skipped && idle::is_allowed(cluster, claim, &claim.data()?) {
+            claim.change_data(|data| data.standby_idle = true)?;
         }
 
         Ok(())
@@ -314,7 +335,6 @@ struct Round<'a> {
     cluster: &'a Cluster,
     source: &'a str,
     target: &'a str,
-    scope: RoundScope,
     progress: &'a AtomicU64,
     members: Vec<Member<'a>>,
 }
@@ -322,7 +342,7 @@ struct Round<'a> {
 impl Round<'_> {
     /// Returns the number of the newest snapshot.
     async fn copy(&mut self) -> JobResult<u64> {
-        let Round { cluster, source, target, scope, progress, .. } = *self;
+        let Round { cluster, source, target, progress, .. } = *self;
         let newest = self.members.iter().map(|member| member.recorded.snapshot).max().unwrap_or(0);
 
         self.include_changed().await?;
@@ -344,13 +364,13 @@ impl Round<'_> {
             // The PVC may have been deleted during an earlier transfer.
             cluster.check_same_copies(std::slice::from_ref(member.claim)).await?;
 
-            let claim = &CopyName::of(member.claim);
+            let claim = &member.claim.copy_name();
             let work = Work::ReceiveSnapshot { claim: claim.clone(), snapshot, recorded: member.recorded.snapshot };
             let receiver = NodeTask::start(&cluster.tunnels, target, &work).await?;
-            let bases = Transfer { cluster, source, claim, snapshot, scope, progress }.run(receiver).await?;
+            let bases = Transfer { cluster, source, claim, snapshot, progress }.run(receiver).await?;
 
             member.is_sent_whole = bases.is_empty();
-            if member.is_sent_whole && member.recorded.node == target && scope != RoundScope::AllData {
+            if member.is_sent_whole && member.recorded.node == target {
                 let message = format!("the standby copy on node {target} was missing and has been sent again");
                 cluster.warn(Kind::PersistentVolumeClaim, member.claim.meta(), "StandbyDamaged", message);
             }
@@ -373,7 +393,7 @@ impl Round<'_> {
     }
 
     fn included(&self) -> Vec<CopyName> {
-        self.members.iter().filter(|member| !member.is_skipped).map(|member| CopyName::of(member.claim)).collect()
+        self.members.iter().filter(|member| !member.is_skipped).map(|member| member.claim.copy_name()).collect()
     }
 }
 
@@ -383,7 +403,6 @@ struct Transfer<'a> {
     source: &'a str,
     claim: &'a CopyName,
     snapshot: u64,
-    scope: RoundScope,
     progress: &'a AtomicU64,
 }
 
@@ -391,7 +410,6 @@ impl Transfer<'_> {
     /// Returns the snapshots that the receiver has offered as a base for the changes.
     async fn run(&self, mut receiver: NodeTask) -> JobResult<Vec<u64>> {
         let Some(Report::Snapshots(bases)) = receiver.next().await? else { return Err(receiver.failure().await) };
-        let bases = if self.scope == RoundScope::AllData { Vec::new() } else { bases };
         let work = Work::SendSnapshot { claim: self.claim.clone(), snapshot: self.snapshot, bases: bases.clone() };
         let mut sender = NodeTask::start(&self.cluster.tunnels, self.source, &work).await?;
         let before = self.progress.load(Ordering::Relaxed);

@@ -1,23 +1,24 @@
 //! Volume expansion and usage warnings for a PVC with a standby copy (a replica on a second
 //! node). Syncs, moves and restores use the actual size of the PVC's disk image, as recorded in its replication state
-//! (`claim.data()`), so a size request that no node can satisfy blocks none of them.
+//! (`DataRecord`), so a size request that no node can satisfy blocks none of them.
 
 use minipod_proto::{
-    Kind, Resource,
-    volume_work::{CopyName, InspectedClaim, Work},
-    claims,
+    Kind, Resource, claims,
     quantity::Quantity,
     v1::PersistentVolumeClaim as Claim,
+    volume_work::{CopyName, InspectedClaim, Work},
 };
 
 use crate::{
-    Cluster,
+    Cluster, RecordedClaim,
     decide::{
         disk::{ResizeFailure, record_size},
         target::check_disk,
     },
-    error::{JobError, JobErrorKind, JobResult, mebibytes},
-    node_task::NodeTask,
+    jobs::{
+        error::{JobError, JobErrorKind, JobResult, mebibytes},
+        node_task::NodeTask,
+    },
 };
 
 /// A PVC that changes slowly gets the event `NearlyFull` this often. Events are kept for an hour.
@@ -25,14 +26,14 @@ const WARN_EVERY_MS: i64 = 600_000;
 /// Timeout for measuring a PVC. Measuring delays the next sync round.
 const MEASURE_MS: u64 = 1_000;
 
-async fn inspect(cluster: &Cluster, claim: &Claim, measure_ms: u64) -> JobResult<InspectedClaim> {
-    let found = cluster.inspect(claim.node().unwrap_or_default(), &[CopyName::of(claim)], measure_ms).await?;
+async fn inspect(cluster: &Cluster, claim: &RecordedClaim, measure_ms: u64) -> JobResult<InspectedClaim> {
+    let found = cluster.inspect(claim.node().unwrap_or_default(), &[claim.copy_name()], measure_ms).await?;
     Ok(found.claims.first().copied().unwrap_or_default())
 }
 
 /// Expands the PVC's disk to the requested size, and records the resulting size.
-pub async fn reconcile(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
-    let data = claim.data();
+pub async fn reconcile(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<()> {
+    let data = claim.record();
     let wanted_bytes = claim.size_bytes();
 
     // A PVC without a standby copy may have received another disk, and a disk may have grown although the agent's
@@ -44,7 +45,7 @@ pub async fn reconcile(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
         None => inspect(cluster, claim, 0).await?.limit_bytes.or(data.disk_bytes),
     };
 
-    // An older agent reports no size, and lets the disk grow with the next snapshot.
+    // The node has no disk for the PVC.
     let Some(mut disk_bytes) = reported else { return Ok(()) };
     let mut failure = None;
 
@@ -58,10 +59,7 @@ pub async fn reconcile(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     }
 
     let now = cluster.registry().now();
-    let record = |_, claim: &mut Claim| {
-        record_size(claim, disk_bytes, failure.as_ref(), now);
-        Ok(())
-    };
+    let record = |_, claim: &mut Claim| Ok(record_size(claim, disk_bytes, failure.as_ref(), now)?);
     cluster.change_claims(std::slice::from_ref(claim), &[], record).await?;
     if let Some(failure) = failure.filter(|_| claim.resize_problem().is_none()) {
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "VolumeResizeFailed", failure.message);
@@ -70,7 +68,7 @@ pub async fn reconcile(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     Ok(())
 }
 
-fn describe(claim: &Claim, disk_bytes: u64, error: &JobError) -> ResizeFailure {
+fn describe(claim: &RecordedClaim, disk_bytes: u64, error: &JobError) -> ResizeFailure {
     let request = claims::size(claim).unwrap_or_default().to_owned();
     let message = format!(
         "the claim cannot grow to {request}: {}; make room, or lower spec.resources.requests.storage to {} or more",
@@ -81,8 +79,8 @@ fn describe(claim: &Claim, disk_bytes: u64, error: &JobError) -> ResizeFailure {
 }
 
 /// Expands the disk on the PVC's node. The standby copy's disk is expanded in the next sync round.
-async fn grow(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
-    let larger = CopyName { disk_bytes: Some(claim.size_bytes()), ..CopyName::of(claim) };
+async fn grow(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<()> {
+    let larger = CopyName { disk_bytes: Some(claim.size_bytes()), ..claim.copy_name() };
     match check_standby_has_space(cluster, claim, &larger).await {
         // A full PVC must be able to grow while its copy is unavailable, but not to a size that has failed before.
         Err(error) if error.kind == JobErrorKind::Wait && claim.resize_problem().is_none() => {}
@@ -95,17 +93,18 @@ async fn grow(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
         .map(drop)
 }
 
-async fn check_standby_has_space(cluster: &Cluster, claim: &Claim, larger: &CopyName) -> JobResult<()> {
-    let node = claim.data().standby.ok_or_else(|| JobError::wait("it has no standby copy".to_owned()))?.node;
+async fn check_standby_has_space(cluster: &Cluster, claim: &RecordedClaim, larger: &CopyName) -> JobResult<()> {
+    let node =
+        &claim.record().standby.as_ref().ok_or_else(|| JobError::wait("it has no standby copy".to_owned()))?.node;
     let copies = std::slice::from_ref(larger);
-    let found = cluster.inspect(&node, copies, 0).await?;
+    let found = cluster.inspect(node, copies, 0).await?;
     check_disk(copies, &[0], &found).map_err(|why| JobError::fail(format!("node {node}: {why}")))
 }
 
 /// Records an event if a PVC is nearly full. The last check was at `previous_ms`, and `changed_bytes` have changed
 /// since.
-pub async fn warn_if_full(cluster: &Cluster, claim: &Claim, previous_ms: i64, changed_bytes: u64) {
-    let size_bytes = claim.capacity_bytes();
+pub async fn warn_if_full(cluster: &Cluster, claim: &RecordedClaim, previous_ms: i64, changed_bytes: u64) {
+    let size_bytes = claim.disk_bytes();
     if changed_bytes < size_bytes / 20 && previous_ms / WARN_EVERY_MS == cluster.now_ms() / WARN_EVERY_MS {
         return;
     }

@@ -7,12 +7,11 @@ use std::slice::from_ref;
 
 use minipod_api_types::ClusterView;
 use minipod_proto::{
-    Kind, Resource,
-    volume_data::{AWAIT_RESTORE, Hold, Role, copy_id},
-    volume_work::CopyName,
-    claims,
+    Kind, Resource, claims,
     v1::{PersistentVolumeClaim as Claim, VolumeTransferReady, VolumeTransferResult},
+    volume_data::{AWAIT_RESTORE, Hold, Role, copy_id},
     volume_transfer::{ClaimContent, NewEntry, TransferReport, TransferWork},
+    volume_work::CopyName,
 };
 
 use super::{
@@ -26,8 +25,8 @@ use crate::{
         record,
         target::NodeSearch,
     },
-    error::{JobError, JobErrorKind, JobResult},
     future_pods,
+    jobs::error::{JobError, JobErrorKind, JobResult},
 };
 
 /// An import with its target node.
@@ -67,10 +66,12 @@ async fn choose_node(transfer: &Transfer<'_>) -> JobResult<String> {
     }
 
     // A pod needs all its PVCs on one node, and the pods of a new PVC may not be known yet.
-    let data = claim.data();
+    let data = claim.record();
     let neighbours = ClusterView::list(cluster.cache(), Kind::PersistentVolumeClaim, &start.namespace);
     let neighbours: Vec<&Claim> = neighbours.iter().filter_map(|object| object.as_claim()).collect();
-    let staged_neighbours: Vec<_> = neighbours.iter().flat_map(|other| other.data().spares).collect();
+    // These only express a preference, so a neighbour with an unreadable record is no obstacle.
+    let staged_neighbours: Vec<_> =
+        neighbours.iter().flat_map(|other| other.data()).flat_map(|data| data.spares).collect();
     let mut preferred = Vec::new();
     preferred.extend(data.spares.iter().rev().map(|spare| spare.node.as_str()));
     preferred.extend(claim.initial_node());
@@ -105,7 +106,7 @@ impl Import<'_> {
         let pod = transfer.user_pod();
         let situation = ImportSituation {
             content: self.examine().await?,
-            is_locked: transfer.claim.data().awaits_restore,
+            is_locked: transfer.claim.record().awaits_restore,
             has_pods: pod.is_some(),
             has_standby: has_standby(&transfer.claim),
             replaces: transfer.start.replaces,
@@ -128,7 +129,7 @@ impl Import<'_> {
     }
 
     fn copy_name(&self) -> CopyName {
-        CopyName::of(&self.transfer.claim)
+        self.transfer.claim.copy_name()
     }
 
     async fn examine(&self) -> JobResult<ClaimContent> {
@@ -155,7 +156,7 @@ impl Import<'_> {
 
         // The cache now shows the lock, and therefore every pod that was bound before it.
         let Some(pod) = self.transfer.user_pod() else { return Ok(()) };
-        self.set_locked(self.transfer.claim.data().awaits_restore).await?;
+        self.set_locked(self.transfer.claim.record().awaits_restore).await?;
         Err(self.transfer.in_use(&pod))
     }
 
@@ -170,7 +171,7 @@ impl Import<'_> {
     }
 
     async fn update(&mut self, client: &mut ClientEnd) -> JobResult<VolumeTransferResult> {
-        let was_locked = self.transfer.claim.data().awaits_restore;
+        let was_locked = self.transfer.claim.record().awaits_restore;
         self.lock().await?;
 
         let origin = self.origin.clone();
@@ -221,7 +222,7 @@ impl Import<'_> {
 
     async fn add_entry(&mut self, client: &mut ClientEnd) -> JobResult<VolumeTransferResult> {
         let Transfer { cluster, start, claim, .. } = self.transfer;
-        if let Some(why) = claim.data().why_held(claim.name()) {
+        if let Some(why) = claim.record().why_held(claim.name()) {
             return Err(JobError::fail(why));
         }
 
@@ -235,7 +236,7 @@ impl Import<'_> {
 
         let present = cluster.claim(claim.namespace(), claim.name())?;
         let entry = NewEntry { path: start.sub_path.clone(), file_name: start.file_name.clone(), merges: start.merges };
-        let work = TransferWork::AddEntry { claim: CopyName::of(&present), entry, is_privileged: self.is_privileged };
+        let work = TransferWork::AddEntry { claim: present.copy_name(), entry, is_privileged: self.is_privileged };
         let mut receiver = self.transfer.open(self.node, &work).await?;
         if !receiver.until_ready().await? {
             return Ok(VolumeTransferResult { is_skipped: true, ..VolumeTransferResult::default() });
@@ -263,7 +264,7 @@ impl Import<'_> {
 
     async fn hold(&self) -> JobResult<Hold> {
         let Transfer { cluster, claim, .. } = self.transfer;
-        let epoch = cluster.claim(claim.namespace(), claim.name())?.data().last_epoch + 1;
+        let epoch = cluster.claim(claim.namespace(), claim.name())?.record().last_epoch + 1;
         let by = format!("import-{}", copy_id(claim.uid(), epoch));
         let hold = Hold { by, object: HOLDER.to_owned(), node: self.node.to_owned(), epoch };
 
@@ -275,12 +276,12 @@ impl Import<'_> {
 
         let now = cluster.registry().now();
         let set = cluster.change_claims(from_ref(claim), &[], |_, claim: &mut Claim| {
-            let data = claim.data();
+            let data = claim.data()?;
             if data.hold.is_some() || data.last_epoch >= epoch || claim.meta().deletion_timestamp.is_some() {
                 return Err(JobError::fail(format!("claim {} has just changed: try again", claim.name())));
             }
 
-            claim.change_data(|data| record::hold(data, &hold, now));
+            claim.change_data(|data| record::hold(data, &hold, now))?;
             Ok(())
         });
         set.await?;
@@ -301,18 +302,18 @@ impl Import<'_> {
         let now = cluster.registry().now();
         let commit = record::Commit { hold, path: &path, former: Role::Replaced, takes_standby: false, now };
         let committed = cluster.change_claims(from_ref(claim), &[], |_, claim: &mut Claim| {
-            if claim.data().hold.as_ref() != Some(hold) {
+            if claim.data()?.hold.as_ref() != Some(hold) {
                 return Err(JobError::fail(format!("claim {} has just changed: try again", claim.name())));
             }
 
             if is_undoable {
-                record::record_restore(claim, hold);
+                record::record_restore(claim, hold)?;
             }
-            record::commit(claim, &commit);
+            record::commit(claim, &commit)?;
             claim.change_data(|data| {
                 data.awaits_restore = false;
                 data.orphans.clear();
-            });
+            })?;
             // A PVC that is created from this one's manifest must not wait for an import.
             claim.meta_mut().annotations.remove(AWAIT_RESTORE);
             Ok(())

@@ -1,4 +1,4 @@
-//! The `VolumeTransfers` gRPC service behind `minictl volume import` and `export`. Every API server serves it, and
+//! `Volumes.Transfer`, the call behind `minictl volume import` and `export`. Every API server serves it, and
 //! forwards the data itself.
 //!
 //! | file | purpose |
@@ -14,14 +14,12 @@ mod request;
 use std::sync::Arc;
 
 use minipod_apiserver_auth::Caller;
-use minipod_component_base::grpc_service;
 use minipod_identity::User;
 use minipod_proto::{
     Resource,
-    volume_work::CopyName,
     v1::{
         VolumeTransferFrame, VolumeTransferReady, VolumeTransferResult, VolumeTransferStart,
-        volume_transfer_frame::Frame, volume_transfers_server,
+        volume_transfer_frame::Frame,
     },
     volume_transfer::TransferWork,
 };
@@ -35,45 +33,36 @@ use self::{
 };
 use crate::{
     Cluster,
-    error::{JobError, JobResult},
-    service::ClaimDataApi,
+    jobs::error::{JobError, JobResult},
 };
 
 /// Maximum number of frames queued for the client: 1 MiB.
 const QUEUED_FRAMES: usize = 4;
 
-type TransferStream = ReceiverStream<Result<VolumeTransferFrame, Status>>;
+pub type TransferStream = ReceiverStream<Result<VolumeTransferFrame, Status>>;
 
-grpc_service! {
-    impl volume_transfers_server::VolumeTransfers for ClaimDataApi {
-        type TransferStream;
-        fn transfer(Streaming<VolumeTransferFrame>) -> TransferStream;
-    }
-}
+/// Reads the first frame, and starts the transfer.
+pub async fn begin(
+    cluster: &Arc<Cluster>,
+    request: Request<Streaming<VolumeTransferFrame>>,
+) -> Result<Response<TransferStream>, Status> {
+    let user = Caller::of(&request).user;
+    let mut incoming = request.into_inner();
+    let Some(VolumeTransferFrame { frame: Some(Frame::Start(start)) }) = incoming.message().await? else {
+        return Err(Status::invalid_argument("the first frame must be start"));
+    };
 
-impl ClaimDataApi {
-    async fn transfer(
-        &self,
-        request: Request<Streaming<VolumeTransferFrame>>,
-    ) -> Result<Response<TransferStream>, Status> {
-        let user = Caller::of(&request).user;
-        let mut incoming = request.into_inner();
-        let Some(VolumeTransferFrame { frame: Some(Frame::Start(start)) }) = incoming.message().await? else {
-            return Err(Status::invalid_argument("the first frame must be start"));
-        };
+    let (outgoing, frames) = mpsc::channel(QUEUED_FRAMES);
+    let cluster = Arc::clone(cluster);
+    // The task outlives its client for a moment, so that a switch that has begun is completed or undone.
+    tokio::spawn(async move {
+        let mut client = ClientEnd { incoming, outgoing };
+        let outcome = Box::pin(run(&cluster, &user, &start, &mut client)).await;
+        let last = outcome.map(|result| VolumeTransferFrame { frame: Some(Frame::Result(result)) });
+        let _ = client.outgoing.send(last.map_err(Status::from)).await;
+    });
 
-        let (outgoing, frames) = mpsc::channel(QUEUED_FRAMES);
-        let cluster = Arc::clone(&self.0);
-        // The task outlives its client for a moment, so that a switch that has begun is completed or undone.
-        tokio::spawn(async move {
-            let mut client = ClientEnd { incoming, outgoing };
-            let outcome = Box::pin(run(&cluster, &user, &start, &mut client)).await;
-            let last = outcome.map(|result| VolumeTransferFrame { frame: Some(Frame::Result(result)) });
-            let _ = client.outgoing.send(last.map_err(Status::from)).await;
-        });
-
-        Ok(Response::new(ReceiverStream::new(frames)))
-    }
+    Ok(Response::new(ReceiverStream::new(frames)))
 }
 
 async fn run(
@@ -89,7 +78,7 @@ async fn run(
 
     let claim = &transfer.claim;
     let node = match claim.node() {
-        Some(node) if !claim.data().awaits_restore => node,
+        Some(node) if !claim.record().awaits_restore => node,
         _ => return Err(JobError::fail(format!("claim {} has no complete data yet", claim.name()))),
     };
     let result = transfer.while_reachable(node, export(&transfer, node, client)).await?;
@@ -106,7 +95,7 @@ async fn export(transfer: &Transfer<'_>, node: &str, client: &mut ClientEnd) -> 
 
     // The sender comes first, because the receiver moves an earlier export away.
     let work = TransferWork::SendClaim {
-        claim: CopyName::of(claim),
+        claim: claim.copy_name(),
         sub_path: start.sub_path.clone(),
         is_live: start.is_live,
         owner: start.owner.map(|owner| (owner.user, owner.group)),

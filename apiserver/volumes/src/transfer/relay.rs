@@ -6,22 +6,23 @@ use std::future::pending;
 use bytes::Bytes;
 use minipod_apiserver_tunnels::{Tenant, Tunnel, frame};
 use minipod_proto::{
-    Kind,
-    volume_work::{self, Order},
-    features,
     v1::{
         VolumeTransferFrame, VolumeTransferReady, VolumeTransferResult, open_stream::Request, tunnel_frame::Frame,
         volume_transfer_frame::Frame as ClientFrame,
     },
     volume_transfer::{ClaimContent, TransferReport, TransferWork},
+    volume_work::{self, Order},
 };
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use crate::{
     Cluster,
-    error::{JobError, JobResult},
-    node_task::unexpected_response,
+    decide::agenda::has_agent,
+    jobs::{
+        error::{JobError, JobResult},
+        node_task::unexpected_response,
+    },
 };
 
 /// The user's stream.
@@ -136,16 +137,14 @@ impl NodeEnd {
     }
 }
 
-/// Checks that a node is reachable, and that its agent can transfer trees.
+/// Checks that a node is reachable, and has an agent.
 pub fn check_agent(cluster: &Cluster, name: &str) -> JobResult<()> {
     cluster.check_node(name).map_err(|error| JobError::fail(error.message().to_owned()))?;
 
-    let entry = cluster.cache().get(Kind::Node, name);
-    let node = entry.as_ref().and_then(|entry| entry.object.as_node());
-    if node.is_some_and(|node| node.declares(features::VOLUME_TRANSFERS)) {
+    if has_agent(cluster.cache(), name) {
         return Ok(());
     }
-    Err(JobError::fail(format!("the agent of node {name} is too old to import or export volumes: upgrade it")))
+    Err(JobError::fail(format!("no agent has registered node {name}")))
 }
 
 /// Copies the tree. The client takes the place of the end that is `None`, and gets `ready` first. Only one side writes

@@ -6,15 +6,15 @@ use minipod_apiserver_write::chain::HostPathUse;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
-    v1::{PersistentVolumeClaim as Claim, VolumeTransferStart},
+    v1::VolumeTransferStart,
     volume_transfer::{TransferWork, is_sub_path},
 };
 
 use super::relay::{NodeEnd, check_agent};
 use crate::{
-    Cluster,
+    Cluster, RecordedClaim,
     decide::group::{ClaimGroup, is_ephemeral},
-    error::{JobError, JobResult},
+    jobs::error::{JobError, JobResult},
 };
 
 /// A checked transfer.
@@ -23,7 +23,7 @@ pub struct Transfer<'a> {
     pub user: &'a User,
     pub start: &'a VolumeTransferStart,
     /// The PersistentVolumeClaim as it was at the start.
-    pub claim: Claim,
+    pub claim: RecordedClaim,
 }
 
 impl<'a> Transfer<'a> {
@@ -112,11 +112,11 @@ fn check_paths(start: &VolumeTransferStart) -> JobResult<()> {
     Ok(())
 }
 
-fn unfit_because(claim: &Claim) -> Option<String> {
-    if let Some(paths) = claim.host_paths() {
+fn unfit_because(claim: &RecordedClaim) -> Option<String> {
+    if let Some(paths) = &claim.record().host_paths {
         return Some(format!("has no data of its own: it stands for paths in {} on its node", paths.root));
     }
-    if let Some(hold) = claim.data().hold {
+    if let Some(hold) = &claim.record().hold {
         return Some(format!("is being changed by {}: try again afterwards", hold.object));
     }
 

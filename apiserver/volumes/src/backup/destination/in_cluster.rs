@@ -16,23 +16,28 @@ use minipod_backup::{Manifest, Repository};
 use minipod_component_base::lock;
 use minipod_proto::{
     Kind, Resource,
+    annotation_record::AnnotationRecord,
+    data_kinds::{BackupDestination, CareRecord, DestinationSpec, RepositoryContents},
+    v1::{Object, Time},
     volume_data::{DataRecord, LastBackup},
     volume_work::{Report, Work},
-    data_kinds::{BackupDestination, CARE, CareRecord, DestinationSpec, RepositoryContents},
-    v1::{Object, PersistentVolumeClaim as Claim, Time},
 };
 use tokio::sync::OnceCell;
 
+use super::lock::RepositoryLock;
 use crate::{
-    Cluster,
-    cluster::blocking,
+    Cluster, RecordedClaim,
+    backup::{
+        destination::DestinationClient,
+        logic::{BackupProblem, Destination, LockedRepository, keep_checks, owner},
+    },
     decide::agenda::Action,
-    destination::DestinationClient,
-    error::{JobError, JobResult},
-    lock::RepositoryLock,
-    node_task::NodeTask,
-    protect::{BackupProblem, Destination, LockedRepository, keep_checks, owner},
-    slots::WHY_WAITING,
+    jobs::{
+        cluster::blocking,
+        error::{JobError, JobResult},
+        node_task::NodeTask,
+        slots::WHY_WAITING,
+    },
 };
 
 const BUSY: &str = "another backup, check or prune uses the repository";
@@ -84,12 +89,12 @@ impl ClusterDestination {
 
         let file_system = self.file_system.get_or_init(|| self.read_file_system()).await;
         let cache = self.cluster.cache();
-        let update = |destination: &BackupDestination| {
-            if destination.spec.address() != self.spec.address() {
-                return destination.care();
+        let update = |spec: &DestinationSpec, record: CareRecord| {
+            if spec.address() != self.spec.address() {
+                return record;
             }
 
-            let mut contents = contents_of(destination);
+            let mut contents = contents_of(spec, &record);
             contents.file_system = file_system.clone().or(contents.file_system);
             for (namespace, mut repository) in seen.clone() {
                 let before = contents.repositories.get(&namespace);
@@ -100,12 +105,12 @@ impl ClusterDestination {
             }
             contents.repositories.retain(|namespace, _| namespace.is_empty() || cache.has(Kind::Namespace, namespace));
 
-            CareRecord { contents: Some(contents), ..destination.care() }
+            CareRecord { contents: Some(contents), ..record }
         };
         let _ = write_record(&self.cluster, &self.name, update).await;
     }
 
-    /// `None` for a bucket, and if the node is unavailable or has an older agent.
+    /// `None` for a bucket, and if the node is unavailable.
     async fn read_file_system(&self) -> Option<String> {
         let directory = self.spec.directory.as_ref()?;
         self.cluster.check_node(&directory.node).ok()?;
@@ -202,7 +207,7 @@ impl Destination for ClusterDestination {
     }
 
     fn namespaces(&self) -> BoxFuture<'_, JobResult<Vec<String>>> {
-        Box::pin(async { DestinationClient::open(&self.cluster, &self.name).await?.namespaces(&self.cluster).await })
+        Box::pin(async { DestinationClient::open(&self.cluster, &self.name).await?.namespaces().await })
     }
 
     fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, JobResult<Vec<Manifest>>> {
@@ -215,7 +220,7 @@ impl Destination for ClusterDestination {
 
     fn record_backup<'a>(
         &'a self,
-        claim: &'a Claim,
+        claim: &'a RecordedClaim,
         backup: Option<LastBackup>,
         problem: BackupProblem,
     ) -> BoxFuture<'a, ()> {
@@ -232,7 +237,7 @@ impl Destination for ClusterDestination {
     fn record_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let Ok(destination) = DestinationClient::find(&self.cluster, &self.name) else { return };
-            if destination.care().damage.get(namespace) == damage.as_ref() {
+            if destination.care().is_ok_and(|record| record.damage.get(namespace) == damage.as_ref()) {
                 return;
             }
             if let Some(sentence) = &damage {
@@ -261,24 +266,25 @@ pub async fn change_record(
     destination: &str,
     change: impl Fn(CareRecord) -> CareRecord + Sync,
 ) -> JobResult<()> {
-    write_record(cluster, destination, |stored| change(stored.care())).await
+    write_record(cluster, destination, |_, record| change(record)).await
 }
 
 async fn write_record(
     cluster: &Cluster,
     destination: &str,
-    next_record: impl Fn(&BackupDestination) -> CareRecord + Sync,
+    next_record: impl Fn(&DestinationSpec, CareRecord) -> CareRecord + Sync,
 ) -> JobResult<()> {
     let write = |stored: &Object| {
-        let before = BackupDestination::read(stored).unwrap_or_default();
-        let record = CareRecord { uid: stored.meta().uid.clone(), ..next_record(&before) };
-        if record == before.care() {
+        let destination = BackupDestination::read(stored).unwrap_or_default();
+        let before = destination.care()?;
+        let record = CareRecord { uid: stored.meta().uid.clone(), ..next_record(&destination.spec, before.clone()) };
+        if record == before {
             return Ok(UpdateDecision::Keep);
         }
 
         let mut next = stored.clone();
         if let Some(meta) = next.meta_mut() {
-            meta.annotations.insert(CARE.to_owned(), serde_json::json!(record).to_string());
+            record.write(meta);
         }
         Ok(UpdateDecision::put(next))
     };

@@ -20,7 +20,7 @@ use minipod_backup::{SharedStorage, Storage};
 use minipod_component_base::lock;
 use tokio::sync::oneshot;
 
-use crate::{Cluster, cluster::POLL};
+use crate::{Cluster, jobs::cluster::POLL};
 
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// The holder may start a repository write only within this time after sending a renewal.

@@ -7,14 +7,17 @@
 //! A user who has lost the cluster may have saved only the passwords of some namespaces. Such a destination is
 //! read-only: it restores those namespaces, and nothing can change its files.
 
+pub(crate) mod in_cluster;
+mod lock;
+pub(crate) mod survey;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
     sync::{Arc, Mutex},
 };
 
 use bytes::Bytes;
-use minipod_apiserver_recovery::record_password_export;
+use minipod_apiserver_recovery::{PasswordExports, record_password_export};
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_backup::{
@@ -24,22 +27,25 @@ use minipod_backup::{
 use minipod_component_base::lock;
 use minipod_proto::{
     Kind, Resource,
-    volume_work::{Password, Work},
+    annotation_record::AnnotationRecord,
     data_kinds::{
-        BackupDestination, DestinationSpec, NAMESPACE_PASSWORDS_KEY, PASSWORD_EXPORTS, PASSWORD_KEY, S3_KEYS,
-        S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE, find_destination, password_secret,
+        BackupDestination, DestinationSpec, NAMESPACE_PASSWORDS_KEY, PASSWORD_KEY, S3_KEYS, S3_TOKEN_KEY, S3Spec,
+        SECRETS_NAMESPACE, find_destination, password_secret,
     },
     error_reason::ErrorReason,
     quantity::Quantity,
     v1::{Object, Secret, object},
+    volume_work::{Password, Work},
 };
 
 use crate::{
     Cluster,
-    cluster::blocking,
     decide::location::{self, USED_LOCATION},
-    error::{JobError, JobResult},
-    node_task::NodeTask,
+    jobs::{
+        cluster::blocking,
+        error::{JobError, JobResult},
+        node_task::NodeTask,
+    },
 };
 
 /// The repositories use a cheap key derivation, so a password must be too long to guess.
@@ -171,7 +177,7 @@ impl DestinationClient {
         let note = |stored: &Object| {
             let mut next = stored.clone();
             if let Some(meta) = next.meta_mut() {
-                record_password_export(cluster.cache(), meta, namespace, now);
+                record_password_export(cluster.cache(), meta, namespace, now)?;
             }
             Ok(UpdateDecision::put(next))
         };
@@ -207,18 +213,11 @@ impl DestinationClient {
     }
 
     /// The namespaces that have a repository, in order.
-    pub async fn namespaces(&self, cluster: &Cluster) -> JobResult<Vec<String>> {
+    pub async fn namespaces(&self) -> JobResult<Vec<String>> {
         let files = Arc::clone(&self.files);
         let listed = blocking(move || Ok(files.directories(namespace_repository("").trim_end_matches('/')))).await?;
-        let names: BTreeSet<String> = match listed {
-            Ok(names) => names.into_iter().collect(),
-            // An older agent cannot list directories.
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                let saved = self.backups("").await?.into_iter().flat_map(|whole| whole.namespaces);
-                saved.chain(cluster.cache().all(Kind::Namespace).iter().map(|entry| entry.key.clone())).collect()
-            }
-            Err(error) => return Err(JobError::retry(format!("list the repositories: {error}"))),
-        };
+        let listed = listed.map_err(|error| JobError::retry(format!("list the repositories: {error}")))?;
+        let names = BTreeSet::from_iter(listed);
 
         let mut found = Vec::new();
         for name in names {
@@ -396,7 +395,8 @@ async fn password(cluster: &Cluster, destination: &str, has_backups: bool) -> Jo
         let mut new = Secret::default();
         new.meta_mut().namespace = SECRETS_NAMESPACE.to_owned();
         new.meta_mut().name.clone_from(&name);
-        new.meta_mut().annotations.insert(PASSWORD_EXPORTS.to_owned(), "{}".to_owned());
+        PasswordExports::default().write(new.meta_mut());
+
         new.data.insert(PASSWORD_KEY.to_owned(), minipod_backup::new_password().into());
         cluster.chain.create_if_missing(new.into()).await?;
         cluster.registry().catch_up().await?;

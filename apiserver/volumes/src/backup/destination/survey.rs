@@ -1,5 +1,5 @@
 //! Lists the backups in all destinations without a lock, and updates the destinations' records of their contents. This
-//! finds backups that have vanished, and those that an earlier release has made.
+//! finds backups that have vanished, and those that another cluster has made.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -14,11 +14,14 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{
     Cluster,
-    cluster::blocking,
-    cluster_destination::ClusterDestination,
-    destination::DestinationClient,
-    error::{JobError, JobErrorKind, JobResult},
-    protect::WantedContents,
+    backup::{
+        destination::{DestinationClient, in_cluster::ClusterDestination},
+        logic::WantedContents,
+    },
+    jobs::{
+        cluster::blocking,
+        error::{JobError, JobErrorKind, JobResult},
+    },
 };
 
 /// The time for a whole survey. A repository that is not read by then keeps its record.
@@ -52,7 +55,9 @@ pub async fn survey(cluster: &Arc<Cluster>, namespaces: &[String], extent: Exten
 
     let mut surveys = Vec::new();
     for destination in objects.iter().filter_map(|object| BackupDestination::read(object)) {
-        let mut recorded = contents_of(&destination).repositories;
+        // An unreadable record is not overwritten, so there is nowhere to put the result.
+        let Ok(record) = destination.care() else { continue };
+        let mut recorded = contents_of(&destination.spec, &record).repositories;
         let mut wanted: Vec<_> = namespaces.iter().cloned().chain([String::new()]).collect();
         if extent == Extent::Unrecorded {
             wanted.retain(|namespace| !recorded.contains_key(namespace));

@@ -1,6 +1,6 @@
 //! Has the node agents back up PVCs into a repository, as of one instant.
 //!
-//! The module `protect` orchestrates backups and decides which PVCs to save. `run.plan` is the BackupPlan object, which
+//! The module `logic` orchestrates backups and decides which PVCs to save. `run.plan` is the BackupPlan object, which
 //! specifies what to back up and when. A `CopyName` or `copy_id` identifies a directory with a PVC's data on a node,
 //! and changes when the PVC moves. A `ClaimCopy` describes the PVC's saved data in a backup.
 
@@ -15,23 +15,24 @@ use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Resource,
     volume_work::{BackupSource, CopyName, InspectedClaim, Order, Report, Work},
-    v1::PersistentVolumeClaim as Claim,
 };
 
 use super::run::BackupRun;
 use crate::{
-    cluster::{backup_lock_names, pause_at_failpoint},
+    RecordedClaim,
+    backup::logic::SaveClaimsRequest,
     decide::{host_paths::SavedPart, plan, retention::copies_of},
-    error::{JobError, JobResult},
     host_paths,
-    node_task::{NodeTask, unexpected_response},
-    protect::SaveClaimsRequest,
+    jobs::{
+        cluster::{backup_lock_names, pause_at_failpoint},
+        error::{JobError, JobResult},
+        node_task::{NodeTask, unexpected_response},
+    },
 };
 
 /// Time budget for measuring a PVC's size, which is only needed for progress reporting.
 const MEASURE_MS: u64 = 2_000;
-/// A node that reads nothing for this long is considered hung. Older agents report no progress during the final pass,
-/// which rereads changed files while the pods are frozen.
+/// A node that reads nothing for this long is considered hung.
 const STALLED: Duration = Duration::from_secs(6 * 3_600);
 /// How often to check the agent's progress, and whether the BackupPlan still exists.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -39,29 +40,32 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The PVCs of a backup that are on one node.
 struct NodePart<'a> {
     node: &'a str,
-    claims: Vec<&'a Claim>,
+    claims: Vec<&'a RecordedClaim>,
     sources: Vec<BackupSource>,
 }
 
 pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<Vec<ClaimCopy>> {
     let cluster = &*run.cluster;
-    let namespace = request.claims.first().map_or("", Resource::namespace);
+    let namespace = request.claims.first().map_or("", |claim| claim.namespace());
     let _progress_message = run.destination.step(namespace, "a move, a restore or another backup uses a claim");
     let _guard = cluster.locks.take(backup_lock_names(request.claims)).await;
     let _progress_message = run.destination.step(namespace, "a node reads claims");
 
     // The PVCs may have moved while earlier groups were saved. If one was deleted, the next attempt skips it.
     let present = request.claims.iter().map(|cached_claim| cluster.claim(namespace, cached_claim.name()));
-    let claims =
-        present.collect::<JobResult<Vec<Claim>>>().map_err(|error| JobError::retry(error.message().to_owned()))?;
+    let claims = present
+        .collect::<JobResult<Vec<RecordedClaim>>>()
+        .map_err(|error| JobError::retry(error.message().to_owned()))?;
     let parts = split_by_node(run, &request, &claims);
     let nodes: Vec<&str> = parts.iter().map(|part| part.node).collect();
     let reports = cluster.while_reachable(&nodes, save_parts(run, &request, &parts)).await?;
 
     // If the PVC has moved, the directory that was read lacks the writes made on the new node.
     cluster.registry().catch_up().await?;
-    let has_stayed = |cached_claim: &Claim| {
-        cluster.claim(namespace, cached_claim.name()).is_ok_and(|now| now.copy_id() == cached_claim.copy_id())
+    let has_stayed = |cached_claim: &RecordedClaim| {
+        cluster
+            .claim(namespace, cached_claim.name())
+            .is_ok_and(|now| now.copy_name().id() == cached_claim.copy_name().id())
     };
     if !claims.iter().all(has_stayed) {
         return Err(JobError::wait("it has moved during its backup".to_owned()));
@@ -77,7 +81,11 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
     Ok(copies.into_iter().map(|copy| ClaimCopy { time_ms, ..copy }).collect())
 }
 
-fn split_by_node<'a>(run: &BackupRun, request: &SaveClaimsRequest<'_>, claims: &'a [Claim]) -> Vec<NodePart<'a>> {
+fn split_by_node<'a>(
+    run: &BackupRun,
+    request: &SaveClaimsRequest<'_>,
+    claims: &'a [RecordedClaim],
+) -> Vec<NodePart<'a>> {
     let mut parts = BTreeMap::new();
     for claim in claims {
         let node = claim.node().unwrap_or_default();
@@ -149,11 +157,6 @@ fn copies_in(NodePart { node, sources, .. }: NodePart<'_>, report: Option<Report
         _ => return Err(unexpected_response(node)),
     };
 
-    // An older agent would have saved the PVC's empty directory.
-    if sources.iter().zip(&snapshots).any(|(source, saved)| source.host_paths.is_some() != saved.host_paths.is_some()) {
-        return Err(JobError::fail(format!("the agent of node {node} has not saved the host paths: upgrade it")));
-    }
-
     let saved = sources.into_iter().zip(snapshots).map(|(source, saved)| ClaimCopy {
         host_root: source.host_paths.map(|paths| paths.root).unwrap_or_default(),
         host_entries: saved.host_paths.map(|paths| paths.entries).unwrap_or_default(),
@@ -166,15 +169,14 @@ fn copies_in(NodePart { node, sources, .. }: NodePart<'_>, report: Option<Report
         bytes: saved.bytes,
         files: saved.files,
         disk_bytes: saved.disk_bytes,
-        // An older agent does not report this size, and does not support exclusions.
-        excluded: if saved.disk_bytes.is_some() { source.exclude } else { Vec::new() },
+        excluded: source.exclude,
         ..ClaimCopy::default()
     });
     Ok(saved.collect())
 }
 
 /// Fails if the data is not there, or if the plan's author may not read it. `directory` describes the PVC's directory.
-async fn size_to_save(run: &BackupRun, claim: &Claim, directory: InspectedClaim) -> JobResult<u64> {
+async fn size_to_save(run: &BackupRun, claim: &RecordedClaim, directory: InspectedClaim) -> JobResult<u64> {
     let node = claim.node().unwrap_or_default();
     match SavedPart::of(run.cluster.cache(), &run.plan.spec, claim).paths {
         Some(paths) => {
@@ -186,8 +188,8 @@ async fn size_to_save(run: &BackupRun, claim: &Claim, directory: InspectedClaim)
     }
 }
 
-fn source(run: &BackupRun, request: &SaveClaimsRequest<'_>, stored: &Claim, node: &str) -> BackupSource {
-    let claim = CopyName::of(stored);
+fn source(run: &BackupRun, request: &SaveClaimsRequest<'_>, stored: &RecordedClaim, node: &str) -> BackupSource {
+    let claim = stored.copy_name();
     let mut earlier = copies_of(request.earlier, &claim.name).into_iter().map(|(_, copy)| copy);
     let parent = earlier.find(|copy| copy.uid == claim.uid && copy.node == node);
     let SavedPart { paths, exclude } = SavedPart::of(run.cluster.cache(), &run.plan.spec, stored);

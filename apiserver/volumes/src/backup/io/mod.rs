@@ -1,5 +1,5 @@
 //! Runs the jobs of a BackupPlan or ClusterBackupPlan against the real cluster. The backup logic is in
-//! [`crate::protect`]; this module supplies its I/O.
+//! [`super::logic`]; this module supplies its I/O.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -21,16 +21,18 @@ use std::{sync::Arc, time::Duration};
 
 use minipod_proto::{data_kinds::BackupPlan, v1::Object};
 
-pub use self::objects::SavedObject;
 use self::run::BackupRun;
 use crate::{
     Cluster,
-    cluster::pause_at_failpoint,
+    backup::{
+        destination::{
+            DestinationClient,
+            survey::{Extent, survey_cluster},
+        },
+        logic,
+    },
     decide::plan::{next_time, scheduled},
-    destination::DestinationClient,
-    error::JobResult,
-    protect,
-    survey::{Extent, survey_cluster},
+    jobs::{cluster::pause_at_failpoint, error::JobResult},
 };
 
 /// How often to write the progress.
@@ -94,7 +96,7 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
         }
     };
     let (status, outcome) = tokio::select! {
-        ended = protect::run_attempt(run.destination.clone(), run.clone(), plan.clone()) => ended,
+        ended = logic::run_attempt(run.destination.clone(), run.clone(), plan.clone()) => ended,
         never = progress => never,
     };
 

@@ -2,38 +2,22 @@
 
 use std::{collections::BTreeSet, io::Cursor};
 
-use minipod_apiserver_auth::permissions::Permission;
 use minipod_backup::Manifest;
 use minipod_identity::User;
 use minipod_proto::{Kind, data_kinds::OBJECTS_FILE};
-use serde::{Deserialize, Serialize};
 
 use super::run::BackupRun;
-use crate::{cluster::pause_at_failpoint, error::JobResult, protect::LockedRepository};
-
-/// One line of a backup's objects file. The group and resource determine which permission a reader needs.
-#[derive(Serialize, Deserialize)]
-pub struct SavedObject {
-    pub group: String,
-    pub resource: String,
-    pub object: serde_json::Value,
-}
-
-impl SavedObject {
-    /// The permission needed to read this object in a namespace.
-    pub fn permission(&self, namespace: &str) -> Permission {
-        read_permission(&self.group, &self.resource, namespace)
-    }
-}
-
-pub fn read_permission(group: &str, resource: &str, namespace: &str) -> Permission {
-    let is_namespace = group.is_empty() && resource == Kind::Namespace.plural();
-    let (verb, name) = if is_namespace { ("get", namespace) } else { ("list", "") };
-    Permission { namespace: namespace.to_owned(), name: name.to_owned(), ..Permission::new(verb, group, resource) }
-}
+use crate::{
+    backup::{
+        logic::LockedRepository,
+        saved_objects::{SavedObject, read_permission},
+    },
+    jobs::{cluster::pause_at_failpoint, error::JobResult},
+};
 
 pub async fn save(run: &BackupRun, into: &LockedRepository, mut manifest: Manifest) -> JobResult<Manifest> {
     pause_at_failpoint("saved", &run.plan.metadata.name).await;
+    manifest.objects_format = minipod_apiserver_migrate::FORMAT;
     let lines = Cursor::new(objects(run, &run.author()?, &mut manifest));
     into.call(move |repository| repository.finish(&manifest, vec![(OBJECTS_FILE.to_owned(), Box::new(lines))])).await
 }

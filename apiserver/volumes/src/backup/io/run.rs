@@ -17,20 +17,21 @@ use minipod_component_base::lock;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
-    volume_work::CopyName,
     data_kinds::{BackupPlan, Hook, Phase, PlanStatus},
-    v1::{PersistentVolumeClaim as Claim, Pod},
+    v1::Pod,
 };
 
 use super::{claims, exec, objects, store, wake};
 use crate::{
-    Cluster,
-    cluster_destination::ClusterDestination,
+    Cluster, RecordedClaim,
+    backup::{
+        destination::{DestinationClient, in_cluster::ClusterDestination},
+        logic::{BackupEnvironment, Destination, LockedRepository, SaveClaimsRequest, WakeOutcome},
+        saved_objects::read_permission,
+    },
     decide::{host_paths::SavedPart, location},
-    destination::DestinationClient,
-    error::{JobError, JobResult},
     host_paths,
-    protect::{BackupEnvironment, Destination, LockedRepository, SaveClaimsRequest, WakeOutcome},
+    jobs::error::{JobError, JobResult},
 };
 
 /// Timeout for asking a node whether it has a PVC's directory.
@@ -96,7 +97,6 @@ impl BackupRun {
         let mut status = written.clone();
 
         if status.phase == Phase::Copying {
-            status.unfinished = crate::decide::plan::unfinished(&written).to_owned();
             words.insert(0, format!("backup {} is being made", status.unfinished));
             (status.done_bytes, status.total_bytes) = self.progress();
         } else if words.is_empty() {
@@ -114,9 +114,9 @@ impl BackupRun {
 }
 
 impl BackupEnvironment for BackupRun {
-    fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool> {
+    fn has_data<'a>(&'a self, claim: &'a RecordedClaim) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            let copies = [CopyName::of(claim)];
+            let copies = [claim.copy_name()];
             let asked = self.cluster.inspect(claim.node().unwrap_or_default(), &copies, 0);
             let response = tokio::time::timeout(PROBE_TIMEOUT, asked).await;
             matches!(response, Ok(Ok(found)) if found.claims.iter().all(|claim| claim.exists))
@@ -132,7 +132,7 @@ impl BackupEnvironment for BackupRun {
             permissions.push(Permission::new("create", kind.group(), "stores"));
             permissions.push(Permission::new("export", kind.group(), "clusterkeys"));
         } else {
-            permissions.push(objects::read_permission("", Kind::PersistentVolumeClaim.plural(), namespace));
+            permissions.push(read_permission("", Kind::PersistentVolumeClaim.plural(), namespace));
         }
 
         let allowed = self.cluster.chain.access.check(&self.author()?, &permissions);
@@ -164,7 +164,7 @@ impl BackupEnvironment for BackupRun {
         })
     }
 
-    fn check_host_paths<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, JobResult<()>> {
+    fn check_host_paths<'a>(&'a self, claim: &'a RecordedClaim) -> BoxFuture<'a, JobResult<()>> {
         Box::pin(async move {
             let saved = SavedPart::of(self.cluster.cache(), &self.plan.spec, claim);
             let Some((node, paths)) = claim.node().zip(saved.paths) else { return Ok(()) };

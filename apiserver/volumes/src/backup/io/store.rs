@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 
 use super::run::BackupRun;
 use crate::{
-    error::{JobError, JobResult},
-    protect::LockedRepository,
+    backup::logic::LockedRepository,
+    jobs::error::{JobError, JobResult},
 };
 
 /// Maximum number of datastore snapshot chunks queued for saving.

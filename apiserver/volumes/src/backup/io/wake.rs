@@ -17,8 +17,8 @@ use tokio::{task::JoinSet, time::Instant};
 use super::{exec::permit_exec, run::BackupRun};
 use crate::{
     Cluster,
-    error::{JobError, JobResult},
-    protect::WakeOutcome,
+    backup::logic::WakeOutcome,
+    jobs::error::{JobError, JobResult},
 };
 
 /// A third of the keep-awake period, so that the workload stays awake across a leader change.

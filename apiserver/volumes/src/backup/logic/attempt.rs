@@ -12,10 +12,13 @@ use minipod_proto::{
 use minipod_volume_binding::removal::is_scratch;
 
 use super::{BackupEnvironment, Destination, JobResult, UNLIMITED, cluster_backup, expiry, namespace_backup, unknown};
-use crate::decide::{
-    content::{awaits_data, claims_of, is_wanted},
-    plan::{self, AttemptOutcome},
-    retention::{is_complete, plan_id},
+use crate::{
+    RecordedClaim,
+    decide::{
+        content::{awaits_data, claims_of, is_wanted},
+        plan::{self, AttemptOutcome},
+        retention::{is_complete, plan_id},
+    },
 };
 
 /// Maximum number of PVCs that are probed concurrently.
@@ -28,6 +31,8 @@ pub(super) struct BackupAttempt {
     pub environment: Arc<dyn BackupEnvironment>,
     /// The plan, with its status as of the start of the attempt.
     pub plan: BackupPlan,
+    /// The name of the plan's author.
+    pub author: String,
     /// Whether the previous attempt was interrupted before it had a result.
     pub was_interrupted: bool,
 }
@@ -45,7 +50,7 @@ impl BackupAttempt {
             name: self.name().to_owned(),
             plan: plan_id(plan),
             namespace: namespace.to_owned(),
-            author: plan.author().unwrap_or_default().name,
+            author: self.author.clone(),
             time_ms: plan.status.unfinished_at.unwrap_or_default().unix_ms(),
             ..Manifest::default()
         }
@@ -66,17 +71,17 @@ pub fn run_attempt(
 ) -> BoxFuture<'static, (PlanStatus, Option<AttemptOutcome>)> {
     Box::pin(async move {
         let was_interrupted = plan.status.phase == Phase::Copying;
-        plan.status.unfinished = plan::unfinished(&plan.status).to_owned();
         if must_suspend(&*destination, &*environment, &mut plan).await {
             return (PlanStatus { phase: Phase::Waiting, message: SUSPENDED.to_owned(), ..plan.status }, None);
         }
 
         let outcome = match begin(&*destination, &*environment, &mut plan).await {
-            Ok(all) => {
+            Ok((author, all)) => {
                 let attempt = BackupAttempt {
                     destination: Arc::clone(&destination),
                     environment,
                     plan: plan.clone(),
+                    author,
                     was_interrupted,
                 };
                 save(Arc::new(attempt), &all).await
@@ -87,20 +92,21 @@ pub fn run_attempt(
     })
 }
 
-/// Names the backup. Returns the backups in the plan's own repository.
+/// Names the backup. Returns the name of its author, and the backups in the plan's own repository.
 async fn begin(
     destination: &dyn Destination,
     environment: &dyn BackupEnvironment,
     plan: &mut BackupPlan,
-) -> JobResult<Vec<Manifest>> {
+) -> JobResult<(String, Vec<Manifest>)> {
     environment.permit(&plan.metadata.namespace)?;
+    let author = plan.author()?.map(|author| author.name).unwrap_or_default();
     let all = destination.lock(&plan.metadata.namespace, UNLIMITED).await?.call(Repository::backups).await?;
     plan.status.unknown_claims = unknown::claims(destination, plan, &all).await?;
     plan.status = plan::status_at_start(plan, &all, destination.now());
     if !plan.status.awaits_claims {
         plan.status.restored_from.clear();
     }
-    environment.begin(plan.status.clone()).await.map(|()| all)
+    environment.begin(plan.status.clone()).await.map(|()| (author, all))
 }
 
 async fn save(attempt: Arc<BackupAttempt>, all: &[Manifest]) -> AttemptOutcome {
@@ -144,7 +150,12 @@ async fn must_suspend(
     for claim in claims_of(destination.view(), &plan.metadata.namespace) {
         let had_data = awaits_data(&claim) || matches!(claim.directory(), Directory::At(_) | Directory::Made);
         if had_data && !is_scratch(&claim) && is_wanted(&plan.spec, &claim) {
-            probes.push(async move { !awaits_data(&claim) && environment.has_data(&claim).await });
+            probes.push(async move {
+                match RecordedClaim::read(&claim) {
+                    Ok(claim) => !awaits_data(&claim) && environment.has_data(&claim).await,
+                    Err(_) => false,
+                }
+            });
         }
     }
 

@@ -22,7 +22,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Deletes the backups that a schedule no longer keeps. It runs after each attempt, even after a failed one.
 pub(super) async fn apply(attempt: &BackupAttempt) -> JobResult<()> {
     let plan = &attempt.plan;
-    if !has_retention(plan) {
+    if !has_retention(plan)? {
         return Ok(());
     }
 

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use minipod_backup::{PruneReport, Repository, VerifyReport};
-use minipod_proto::data_kinds::{BackupDestination, CareRecord};
+use minipod_proto::data_kinds::{CareRecord, DestinationSpec};
 
 use super::{Destination, JobResult, LockedRepository, UNLIMITED, report};
 
@@ -57,8 +57,7 @@ async fn sweep(locked: &LockedRepository) -> JobResult<PruneReport> {
 
 /// Maintains all repositories, including those of deleted namespaces. Returns the next maintenance record. Its `damage`
 /// and `contents` are outdated, because [`Destination::record_damage`] and [`Destination::record_contents`] own them.
-pub async fn maintain(destination: &dyn Destination, object: &BackupDestination) -> CareRecord {
-    let mut record = object.care();
+pub async fn maintain(destination: &dyn Destination, spec: &DestinationSpec, mut record: CareRecord) -> CareRecord {
     let began = destination.now();
     let namespaces = match destination.namespaces().await {
         Ok(namespaces) => namespaces,
@@ -66,7 +65,7 @@ pub async fn maintain(destination: &dyn Destination, object: &BackupDestination)
     };
 
     let mut due = None;
-    if object.spec.verify == Some(true) {
+    if spec.verify == Some(true) {
         // Catch up on days when maintenance did not run.
         let passed = record.verified_at.map(|last| began.seconds - last.seconds).filter(|seconds| *seconds > 0);
         let count = (passed.unwrap_or(86_400) / PART_SECONDS + 1).min(PARTS.into()) as u16;

@@ -44,11 +44,13 @@ use minipod_apiserver_image_replicas::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest, Repository, SharedStorage};
 use minipod_cluster_images::ImageBlob;
 use minipod_proto::{
+    data_kinds::{Hook, PlanStatus, RepositoryContents},
+    v1::{Pod, Time},
     volume_data::LastBackup,
     volume_work::Password,
-    data_kinds::{Hook, PlanStatus, RepositoryContents},
-    v1::{PersistentVolumeClaim as Claim, Pod, Time},
 };
+
+use crate::{RecordedClaim, backup::destination::used_bytes, jobs::cluster::blocking};
 
 pub use self::{
     attempt::run_attempt,
@@ -58,8 +60,7 @@ pub use self::{
     maintenance::{maintain, prune, verify, verify_parts},
     report::{summaries, summary},
 };
-pub use crate::error::{JobError, JobErrorKind, JobResult};
-use crate::{cluster::blocking, destination::used_bytes};
+pub use crate::jobs::error::{JobError, JobErrorKind, JobResult};
 pub use report::BackupProblem;
 pub(crate) use report::owner;
 
@@ -82,7 +83,7 @@ pub trait Destination: Send + Sync {
     /// Records a PVC's newest good backup and its backup error on the PVC.
     fn record_backup<'a>(
         &'a self,
-        claim: &'a Claim,
+        claim: &'a RecordedClaim,
         backup: Option<LastBackup>,
         problem: BackupProblem,
     ) -> BoxFuture<'a, ()>;
@@ -95,7 +96,7 @@ pub trait Destination: Send + Sync {
 /// Access to nodes, pods and the datastore, with the permissions of a plan's author.
 pub trait BackupEnvironment: Send + Sync {
     /// Whether the PVC's node responds, and has the PVC's directory.
-    fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool>;
+    fn has_data<'a>(&'a self, claim: &'a RecordedClaim) -> BoxFuture<'a, bool>;
     /// Checks that the plan may save a namespace.
     ///
     /// # Errors
@@ -108,7 +109,7 @@ pub trait BackupEnvironment: Send + Sync {
     /// Runs a hook in a pod.
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>>;
     /// Checks that the host paths which a PVC stands for can be saved. Succeeds for any other PVC.
-    fn check_host_paths<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, JobResult<()>>;
+    fn check_host_paths<'a>(&'a self, claim: &'a RecordedClaim) -> BoxFuture<'a, JobResult<()>>;
     /// Backs up PVCs at a single point in time, also if they are on several nodes.
     fn save_claims<'a>(&'a self, request: SaveClaimsRequest<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>>;
     /// Reads a cluster image blob from a node that has a replica.
@@ -133,7 +134,7 @@ pub struct SaveClaimsRequest<'a> {
     /// The backup's name.
     pub backup: &'a str,
     /// The PVCs.
-    pub claims: &'a [Claim],
+    pub claims: &'a [RecordedClaim],
     /// How long their pods may be frozen.
     pub max_pause_seconds: u32,
     /// The backups in the repository, the oldest first.

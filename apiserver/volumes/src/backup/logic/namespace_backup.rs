@@ -8,18 +8,19 @@ use std::{
 };
 
 use minipod_backup::{ClaimCopy, Manifest, Repository};
-use minipod_proto::{Kind, Resource, error_reason::ErrorReason, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{Kind, Resource, error_reason::ErrorReason};
 
 use super::{
     BackupProblem, JobError, JobErrorKind, JobResult, LockedRepository, SaveClaimsRequest, attempt::BackupAttempt,
     hooks::Hooks, report,
 };
 use crate::{
+    RecordedClaim,
     decide::{
         content::BackupContent, group::ClaimGroup, lost_data::shrinkage_note, plan::AttemptOutcome,
         retention::is_damaged,
     },
-    error::mebibytes,
+    jobs::error::mebibytes,
 };
 
 const STILL_TOO_SLOW: &str = "its pods were frozen for longer than spec.maxPauseSeconds, so the backups of the next \
@@ -116,7 +117,7 @@ impl NamespaceBackup<'_> {
         // A retry would not help, so the backup ends, and its plan has a problem.
         self.outcome.tolerated.extend(content.unsupported.iter().cloned().map(JobError::fail));
 
-        let is_too_slow = |claim: &Claim| plan.status.too_slow.contains(&claim.key());
+        let is_too_slow = |claim: &RecordedClaim| plan.status.too_slow.contains(&claim.key());
         for group in content.groups.extract_if(.., |group| group.claims.iter().any(is_too_slow)) {
             self.fail(&group, JobError::fail(STILL_TOO_SLOW.to_owned()), true);
         }
@@ -151,12 +152,12 @@ impl NamespaceBackup<'_> {
         for group in groups {
             // A PVC that stands for host paths may have no directory.
             let first = &group.claims[0];
-            let is_present = first.host_paths().is_some() || environment.has_data(first).await;
+            let is_present = first.record().host_paths.is_some() || environment.has_data(first).await;
             if is_present { &mut present } else { &mut absent }.push(group);
         }
 
         if present.len() > 1 {
-            let claims: Vec<Claim> = present.iter().flat_map(|group| group.claims.clone()).collect();
+            let claims: Vec<RecordedClaim> = present.iter().flat_map(|group| group.claims.clone()).collect();
             let max_pause_seconds = self.max_pause_seconds().min(MAX_APP_PAUSE_SECONDS);
             let backup = self.attempt.name();
 
@@ -207,7 +208,7 @@ impl NamespaceBackup<'_> {
             Ok(saved) => self.record_saved(group, &saved),
             Err(error) => {
                 if error.reason == Some(ErrorReason::PauseExceeded) {
-                    self.outcome.too_slow.extend(group.claims.iter().map(Resource::key));
+                    self.outcome.too_slow.extend(group.claims.iter().map(|claim| claim.key()));
                 }
                 let is_caused_by_claim = error.kind == JobErrorKind::Fail;
                 self.fail(group, error, is_caused_by_claim);
@@ -222,7 +223,7 @@ impl NamespaceBackup<'_> {
         for claim in &group.claims {
             match self.attempt.environment.check_host_paths(claim).await {
                 Err(error) if error.kind == JobErrorKind::Fail => {
-                    self.fail(&ClaimGroup { claims: vec![claim.clone()], pods: Vec::new() }, error, true);
+                    self.fail(&ClaimGroup::without_pods(vec![claim.clone()]), error, true);
                 }
                 // Saving the group checks again.
                 _ => usable.claims.push(claim.clone()),
@@ -255,10 +256,14 @@ impl NamespaceBackup<'_> {
             content.retain_missing(stored);
         }
 
-        let claims: Vec<Claim> = content.groups.into_iter().flat_map(|group| group.claims).collect();
+        let claims: Vec<RecordedClaim> = content.groups.into_iter().flat_map(|group| group.claims).collect();
         for claim in claims {
             destination
-                .record_backup(&claim, claim.data().backup, BackupProblem::failure(error.message().to_owned()))
+                .record_backup(
+                    &claim,
+                    claim.record().backup.clone(),
+                    BackupProblem::failure(error.message().to_owned()),
+                )
                 .await;
         }
         self.count(error, self.is_over_limit);

@@ -7,19 +7,22 @@ use futures_util::{StreamExt, stream};
 use minipod_backup::{Manifest, VerifyReport};
 use minipod_proto::{
     Resource,
+    v1::{BackupSummary, Time, backup_summary},
     volume_data::{DataRecord, LastBackup},
-    v1::{BackupSummary, PersistentVolumeClaim as Claim, Time, backup_summary},
 };
 
 use super::{
     Destination, JobErrorKind, JobResult, LockedRepository,
     contents::{WantedContents, note_check},
 };
-use crate::decide::{
-    content::claims_of,
-    host_paths::saved_in,
-    lost_data::Shrinkage,
-    retention::{copies_of, is_damaged, plan_of},
+use crate::{
+    RecordedClaim,
+    decide::{
+        content::readable_claims_of,
+        host_paths::saved_in,
+        lost_data::Shrinkage,
+        retention::{copies_of, is_damaged, plan_of},
+    },
 };
 
 /// Maximum number of backups listed in a corruption message.
@@ -71,7 +74,7 @@ pub(crate) fn owner(namespace: &str) -> String {
     if namespace.is_empty() { "the cluster".to_owned() } else { format!("namespace {namespace}") }
 }
 
-/// Updates the backup state recorded on a destination and on a namespace's PVCs (`claim.data()`). `results` lists the
+/// Updates the backup state recorded on a destination and on a namespace's PVCs (`DataRecord`). `results` lists the
 /// PVCs that an attempt has just processed, each with its error message or an empty string.
 pub(super) async fn refresh(
     destination: &dyn Destination,
@@ -108,11 +111,11 @@ async fn refresh_after(
     destination.record_damage(namespace, damage(namespace, &all)).await;
     destination.record_contents(namespace, contents).await;
 
-    let claims = if namespace.is_empty() { Vec::new() } else { claims_of(destination.view(), namespace) };
+    let claims = if namespace.is_empty() { Vec::new() } else { readable_claims_of(destination.view(), namespace) };
     for claim in claims {
         let (backup, problem) = protection(&claim, destination.name(), &all, results.get(claim.name()));
-        let record = claim.data();
-        if backup != record.backup || problem != BackupProblem::of(&record) {
+        let record = claim.record();
+        if backup != record.backup || problem != BackupProblem::of(record) {
             destination.record_backup(&claim, backup, problem).await;
         }
     }
@@ -122,8 +125,8 @@ async fn refresh_after(
 
 /// Updates the PVCs whose last backup was in a repository that no longer exists.
 pub(super) async fn record_missing_repositories(destination: &dyn Destination, namespaces: &[String]) {
-    for claim in claims_of(destination.view(), "") {
-        let was_here = claim.data().backup.is_some_and(|last| last.destination == destination.name());
+    for claim in readable_claims_of(destination.view(), "") {
+        let was_here = claim.record().backup.as_ref().is_some_and(|last| last.destination == destination.name());
         // The namespace's first backup may have completed since the list was read.
         if was_here
             && namespaces.iter().all(|name| name != claim.namespace())
@@ -144,16 +147,16 @@ fn damage(namespace: &str, all: &[Manifest]) -> Option<String> {
 
 /// A PVC's newest good backup, and its backup error message.
 fn protection(
-    claim: &Claim,
+    claim: &RecordedClaim,
     destination: &str,
     all: &[Manifest],
     result: Option<&String>,
 ) -> (Option<LastBackup>, BackupProblem) {
-    let record = claim.data();
-    let mut problem = result.cloned().map_or_else(|| BackupProblem::of(&record), BackupProblem::failure);
+    let record = claim.record();
+    let mut problem = result.cloned().map_or_else(|| BackupProblem::of(record), BackupProblem::failure);
     let is_elsewhere = record.backup.as_ref().is_some_and(|last| last.destination != destination);
     if is_elsewhere && !result.is_some_and(String::is_empty) {
-        return (record.backup, problem);
+        return (record.backup.clone(), problem);
     }
 
     let mut copies = copies_of(all, claim.name());

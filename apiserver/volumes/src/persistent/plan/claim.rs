@@ -1,11 +1,11 @@
 //! Reconciles a PVC that is not backed by a node directory of the built-in provisioner: finds
 //! its PersistentVolume, and tracks that volume's state.
 
+use minipod_api_types::ClusterView;
 use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim as Claim};
 use minipod_volume_binding::{StorageIndex, volume::Volume};
 
 use super::{BindingStep, get_class, reserved_volumes, to_object, volume_by_name};
-use crate::ClusterView;
 
 /// Marks a PVC that has been bound. If its volume disappears, it becomes `Lost` rather than `Pending`.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";

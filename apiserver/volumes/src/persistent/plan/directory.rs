@@ -1,7 +1,7 @@
 //! Creates a PersistentVolume for each PVC that the built-in provisioner backs with a directory on a node. The volume
 //! shows the node and path. Pods do not depend on it; only its reclaim policy has an effect.
 
-use minipod_api_types::{LocalVolumeSource, ReclaimPolicy, StorageClassReclaimPolicy, VolumeNodeAffinity};
+use minipod_api_types::{ClusterView, LocalVolumeSource, ReclaimPolicy, StorageClassReclaimPolicy, VolumeNodeAffinity};
 use minipod_proto::{
     claims::{self, Directory},
     v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim as Claim},
@@ -12,13 +12,14 @@ use minipod_volume_binding::{
 };
 
 use super::{BindingStep, get_class, to_object, volume_by_name};
-use crate::ClusterView;
+use crate::RecordedClaim;
 
-pub(super) fn next_step(claim: &Claim, view: &dyn ClusterView) -> Option<BindingStep> {
+pub(super) fn next_step(claim: &RecordedClaim, view: &dyn ClusterView) -> Option<BindingStep> {
     let Directory::At(path) = claim.directory() else { return None };
     let stored = volume_by_name(view, &claim.own_volume_name());
     let mut volume = stored.clone().or_else(|| new_volume(claim, view))?;
-    volume.spec.capacity = [(claims::STORAGE.to_owned(), claim.capacity()?)].into();
+    let Ok(Some(capacity)) = claim.capacity() else { return None };
+    volume.spec.capacity = [(claims::STORAGE.to_owned(), capacity)].into();
     (volume.spec.csi, volume.spec.host_path, volume.spec.nfs) = (None, None, None);
     volume.spec.local = Some(LocalVolumeSource { path: path.to_string(), ..LocalVolumeSource::default() });
     volume.spec.node_affinity = Some(affinity_to(claim.node()?));
@@ -33,9 +34,9 @@ pub(super) fn next_step(claim: &Claim, view: &dyn ClusterView) -> Option<Binding
         return Some(BindingStep::Put(to_object(&volume)));
     }
 
-    let mut next = claim.clone();
+    let mut next = claim.stored().clone();
     next.spec.get_or_insert_default().volume_name = stored.meta.name;
-    (next != *claim).then(|| BindingStep::Put(next.into()))
+    (next != *claim.stored()).then(|| BindingStep::Put(next.into()))
 }
 
 /// Assigns a pending PVC to the built-in provisioner, if its StorageClass uses that provisioner and was created after
@@ -46,8 +47,8 @@ pub(super) fn adopt(claim: &Claim, view: &dyn ClusterView) -> Option<BindingStep
     }
     let policy = directory_policy(&view.get_typed(claim.class())?)?;
     let mut next = claim.clone();
-    next.change_data(|data| data.policy = data.policy.or(Some(policy)));
-    next.is_directory().then(|| BindingStep::Put(next.into()))
+    let recorded = next.change_data(|data| data.policy = data.policy.or(Some(policy)));
+    (recorded.is_ok() && next.is_directory()).then(|| BindingStep::Put(next.into()))
 }
 
 /// The reclaim policy for a directory that has no PersistentVolume. If a user force-deleted the volume, its policy is
@@ -71,7 +72,7 @@ fn affinity_to(node: &str) -> VolumeNodeAffinity {
     VolumeNodeAffinity { required: Some(NodeSelector { node_selector_terms }), ..VolumeNodeAffinity::default() }
 }
 
-fn new_volume(claim: &Claim, view: &dyn ClusterView) -> Option<Volume> {
+fn new_volume(claim: &RecordedClaim, view: &dyn ClusterView) -> Option<Volume> {
     let mut volume = Volume::default();
     volume.meta.name = claim.own_volume_name();
     volume.meta.annotations.insert(PROVISIONED_BY.to_owned(), claims::PROVISIONER.to_owned());
@@ -79,7 +80,7 @@ fn new_volume(claim: &Claim, view: &dyn ClusterView) -> Option<Volume> {
     volume.spec.claim_ref = Some(reference_to(claim));
     volume.spec.persistent_volume_reclaim_policy = first_policy(claim, view);
 
-    let class = if claim.data().policy.is_some() { claim.class() } else { claims::CLASS };
+    let class = if claim.record().policy.is_some() { claim.class() } else { claims::CLASS };
     class.clone_into(&mut volume.spec.storage_class_name);
     volume.spec.volume_mode = Some(claims::FILESYSTEM.to_owned());
     Some(volume)

@@ -1,12 +1,12 @@
 //! Creates the PersistentVolumeClaims for a pod's generic ephemeral volumes. The pod owns them, so the garbage
 //! collector deletes them with it.
 
+use minipod_api_types::ClusterView;
+use minipod_decisions::owner::reference_to;
 use minipod_proto::{
     Kind, Resource, claims,
     v1::{ObjectMeta, PersistentVolumeClaim as Claim, PersistentVolumeClaimTemplate, Pod},
 };
-
-use crate::{ClusterView, owner::reference_to};
 
 /// The next step for one ephemeral volume.
 #[derive(Debug, Clone, PartialEq)]

@@ -4,8 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minipod_api_types::ClusterView;
+use minipod_decisions::owner::name_with_suffix;
 use minipod_proto::{
     Kind, Phase, Resource,
+    annotation_record::AnnotationRecord,
     claims::{self, CLASS},
     host_paths::{ANNOTATION, HostPaths, INITIAL_NODE, MAX_ENTRIES, is_within},
     templates,
@@ -14,13 +17,11 @@ use minipod_proto::{
 use minipod_volume_binding::{
     anchor::AUTOMATIC,
     host_claims::{
-        HostClaim, LocalVolume, PathUser, PathUsers, PathWorkload, USERS, is_still_needed_by, referenced_by, user_key,
-        volumes_without_node,
+        HostClaim, LocalVolume, PathUser, PathUsers, PathUsersRecord, PathWorkload, is_still_needed_by, referenced_by,
+        user_key, volumes_without_node,
     },
 };
 use serde_json::json;
-
-use crate::{ClusterView, owner::name_with_suffix};
 
 /// How long a claim remembers a deleted workload: as long as a node keeps a deleted volume.
 const KEEP_DELETED_S: i64 = 7 * 24 * 3_600;
@@ -254,7 +255,12 @@ fn new_claim(namespace: &str, node: &str, view: &dyn ClusterView) -> HostClaim {
         "spec": {"storageClassName": CLASS, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {claims::STORAGE: "1Mi"}}},
     });
     let claim = serde_json::from_value(manifest).unwrap_or_default();
-    HostClaim { claim, paths: HostPaths { root: "/".to_owned(), entries: Vec::new() }, users: PathUsers::new() }
+    HostClaim {
+        claim,
+        paths: HostPaths { root: "/".to_owned(), entries: Vec::new() },
+        users: PathUsers::new(),
+        unreadable: None,
+    }
 }
 
 fn next_step(own: &HostClaim) -> Option<HostClaimStep> {
@@ -270,15 +276,14 @@ fn next_step(own: &HostClaim) -> Option<HostClaimStep> {
     let paths = if present.validate().is_ok() { present } else { own.paths.clone() };
 
     let mut next = own.claim.clone();
-    let annotations = &mut next.meta_mut().annotations;
-    annotations.insert(USERS.to_owned(), json!(own.users).to_string());
-    annotations.insert(ANNOTATION.to_owned(), paths.to_annotation());
+    PathUsersRecord(own.users.clone()).write(next.meta_mut());
+    next.meta_mut().annotations.insert(ANNOTATION.to_owned(), paths.to_annotation());
     if is_new {
         return Some(HostClaimStep::Create(next));
     }
 
-    next.change_data(|data| data.host_paths = Some(paths));
-    (next != own.claim).then_some(HostClaimStep::Put(next))
+    let recorded = next.change_data(|data| data.host_paths = Some(paths));
+    (recorded.is_ok() && next != own.claim).then_some(HostClaimStep::Put(next))
 }
 
 /// Whether an unscheduled pod refers to a host claim that no longer holds it. Its controller creates a better one.
@@ -291,6 +296,10 @@ fn is_stranded(pod: &Pod, claims: &[HostClaim], view: &dyn ClusterView) -> bool 
     let Some(own) = claims.iter().find(|own| own.claim.name() == name) else {
         return view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace())).is_none();
     };
+    if own.unreadable.is_some() {
+        return false;
+    }
+
     let workload = PathWorkload::of(pod, view);
     let may_be_pinned = workload.is_pinned || !volumes_without_node(pod, view).is_empty();
     let is_released = may_be_pinned && !own.users.contains_key(&workload.key) && !is_still_needed_by(pod, view);

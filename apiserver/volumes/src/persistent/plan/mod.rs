@@ -16,17 +16,17 @@ mod tests;
 mod triggers;
 mod volume;
 
-use minipod_api_types::ReclaimPolicy;
-pub use minipod_decisions::volumes::*;
+use minipod_api_types::{ClusterView, ReclaimPolicy};
+use minipod_decisions::volumes::*;
 use minipod_proto::{
     Resource,
     v1::{Object, PersistentVolumeClaim, Time},
 };
 use minipod_volume_binding::{StorageIndex, volume::BOUND_BY_CONTROLLER};
-pub use minipod_volume_binding::{StorageQuery, removal::keeps_claim};
+
+use crate::RecordedClaim;
 
 pub use self::{notices::StorageNotice, triggers::binding_tasks_after};
-use crate::ClusterView;
 
 /// One write of the binder.
 #[derive(Debug, Clone, PartialEq)]
@@ -51,7 +51,7 @@ pub struct BindingPlan {
 /// The plan for the volume with this name.
 #[must_use]
 pub fn plan_volume(name: &str, view: &dyn ClusterView, now: Time) -> BindingPlan {
-    let Some(volume) = get_stored_volume(view, name) else { return BindingPlan::default() };
+    let Some(volume) = volume_by_name(view, name) else { return BindingPlan::default() };
     BindingPlan { step: volume::next_step(&volume, view, now), notice: notices::of_volume(&volume) }
 }
 
@@ -61,7 +61,8 @@ pub fn plan_volume(name: &str, view: &dyn ClusterView, now: Time) -> BindingPlan
 pub fn plan_claim(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn ClusterView) -> BindingPlan {
     // A terminating PVC's directory gets a PersistentVolume too, so that a user can still retain the data.
     let step = if claim.node().is_some() {
-        directory::next_step(claim, view)
+        // While the record is unreadable, the volume stays as it is.
+        RecordedClaim::read(claim).map_or(None, |claim| directory::next_step(&claim, view))
     } else if claim.meta().deletion_timestamp.is_some() {
         None
     } else {

@@ -1,14 +1,13 @@
 //! Finds the states of PersistentVolumeClaims and PersistentVolumes that are reported to users in events.
 
-use minipod_api_types::PersistentVolumePhase;
+use minipod_api_types::{ClusterView, PersistentVolumePhase};
 use minipod_proto::{
     Kind, Resource,
     v1::{ObjectMeta, PersistentVolumeClaim as Claim},
 };
 use minipod_volume_binding::{Inventory, StorageIndex, StorageQuery, VolumeWaitReason, volume::Volume};
 
-use super::{claim::best_free, get_stored_volume, reserved_volumes};
-use crate::ClusterView;
+use super::{claim::best_free, reserved_volumes, volume_by_name};
 
 /// A state of an object. An event is emitted when the object enters it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,8 +40,7 @@ impl StorageNotice {
 
 /// The notice for a failed volume.
 pub(super) fn of_volume(volume: &Volume) -> Option<StorageNotice> {
-    let message = (volume.status.phase == PersistentVolumePhase::Failed && !volume.is_inactive())
-        .then_some(&volume.status.message)?;
+    let message = (volume.status.phase == PersistentVolumePhase::Failed).then_some(&volume.status.message)?;
     Some(StorageNotice::warning(Kind::PersistentVolume, &volume.meta, "VolumeFailedDelete", message.clone()))
 }
 
@@ -69,7 +67,7 @@ pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn ClusterVi
 pub(super) fn relevant_inventory(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Inventory {
     let mut inventory = Inventory::default();
     if !claim.volume_name().is_empty() {
-        inventory.set_volume(claim.volume_name(), get_stored_volume(view, claim.volume_name()));
+        inventory.set_volume(claim.volume_name(), volume_by_name(view, claim.volume_name()));
         return inventory;
     }
 
@@ -82,7 +80,7 @@ pub(super) fn relevant_inventory(claim: &Claim, index: &StorageIndex, view: &dyn
     // The message names the first volume of the class that is not bound, and says why it does not fit.
     if matches!(inventory.volume_wait_reason(claim), Some(VolumeWaitReason::NoVolume(_))) {
         let unbound = index.keys(StorageQuery::UnboundVolumes, claim.class());
-        let mut unbound = unbound.filter_map(|name| get_stored_volume(view, name));
+        let mut unbound = unbound.filter_map(|name| volume_by_name(view, name));
         if let Some(volume) = unbound.find(|volume| volume.refusal(claim).is_some()) {
             inventory.set_volume(&volume.meta.name.clone(), Some(volume));
         }

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use minipod_api_types::PersistentVolumePhase;
+use minipod_api_types::{ClusterView, PersistentVolumePhase};
 use minipod_proto::{Kind, v1::Object};
 use minipod_volume_binding::{StorageIndex, StorageQuery};
 
 use super::{get_class, read};
-use crate::ClusterView;
 
 /// The volumes and PVCs to reconcile after a change, by kind and key. `after` is `None` for a removed object.
 #[must_use]

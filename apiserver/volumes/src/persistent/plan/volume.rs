@@ -1,11 +1,10 @@
 //! Decides the next phase of a PersistentVolume from the PersistentVolumeClaim in its `claimRef`.
 
-use minipod_api_types::{PersistentVolumePhase as Phase, PersistentVolumeStatus, ReclaimPolicy};
+use minipod_api_types::{ClusterView, PersistentVolumePhase as Phase, PersistentVolumeStatus, ReclaimPolicy};
 use minipod_proto::{Kind, Resource, claims, v1::Time};
 use minipod_volume_binding::volume::{PROTECTION, PROVISIONED_BY, Volume};
 
 use super::{BOUND_BY_CONTROLLER, BindingStep, to_object};
-use crate::ClusterView;
 
 const NOT_RECLAIMED: &str = "minipod deletes no data of this volume, whatever its reclaim policy. Remove the data \
     yourself, and then delete the PersistentVolume";
@@ -39,7 +38,7 @@ fn holder(volume: &Volume, view: &dyn ClusterView) -> ClaimRefState {
 }
 
 pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> Option<BindingStep> {
-    let holder = if volume.is_inactive() { ClaimRefState::Nobody } else { holder(volume, view) };
+    let holder = holder(volume, view);
     let mut next = volume.clone();
     let is_free = !matches!(holder, ClaimRefState::Bound | ClaimRefState::Undecided);
     if volume.meta.deletion_timestamp.is_some() && is_free {
@@ -51,7 +50,6 @@ pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> O
 
     let is_provisioned = volume.meta.annotations.contains_key(PROVISIONED_BY);
     match holder {
-        _ if volume.is_inactive() => {}
         ClaimRefState::Nobody => set_phase(&mut next, Phase::Available, now),
         ClaimRefState::Undecided => {}
         ClaimRefState::Bound => set_phase(&mut next, Phase::Bound, now),

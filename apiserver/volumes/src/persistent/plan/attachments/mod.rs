@@ -5,7 +5,8 @@ mod triggers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_api_types::{CSIDriver, VolumeAttachment, VolumeAttachmentStatus};
+use minipod_api_types::{CSIDriver, ClusterView, SharedObject, VolumeAttachment, VolumeAttachmentStatus};
+use minipod_decisions::owner::document;
 use minipod_proto::{
     Kind, Resource, claims, node_loss,
     v1::{AttachedVolume, Node, Object, ObjectMeta, Pod},
@@ -16,9 +17,9 @@ use minipod_volume_binding::{
 };
 use serde_json::json;
 
-pub use self::triggers::{AttachmentTask, attachment_tasks_after};
 use super::{StorageNotice, attachment_name, is_out_of_service, volume_by_name};
-use crate::{ClusterView, SharedObject, owner::document};
+
+pub use self::triggers::{AttachmentTask, attachment_tasks_after};
 
 /// The prefix of a CSI volume's name in the status of a node.
 const PREFIX: &str = "kubernetes.io/csi/";

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use minipod_api_types::ClusterView;
+use minipod_decisions::volumes::read;
 use minipod_proto::{
     Kind, Resource, claims,
     v1::{Node, Object, Pod},
@@ -9,7 +11,6 @@ use minipod_proto::{
 use minipod_volume_binding::{HANDLE, StorageIndex, StorageQuery, volume::Volume};
 
 use super::{is_out_of_service, read_attachment, volume_by_name};
-use crate::{ClusterView, volumes::read};
 
 /// What to reconcile.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -1,10 +1,10 @@
 //! Runs the workload controllers and the plan for host claims together. The test is the scheduler.
 
+use minipod_controllers::fake::{Cluster, node};
 use minipod_decisions::{ControllerPlan, ObjectRef, PlannedWrite, Propagation};
 use minipod_volume_binding::host_claims::admit;
 
 use super::*;
-use crate::fake::{Cluster, node};
 
 const DAY_S: i64 = 24 * 3_600;
 
@@ -47,7 +47,7 @@ fn write_for(step: HostClaimStep, view: &dyn ClusterView) -> PlannedWrite {
             let node = claim.initial_node().expect("a node").to_owned();
             claim.meta_mut().uid = format!("PersistentVolumeClaim-{}", claim.name());
             claim.bind(&node);
-            claim.change_data(|data| data.host_paths = Some(paths));
+            claim.change_data(|data| data.host_paths = Some(paths)).expect("a new record");
             PlannedWrite::Create(claim.into())
         }
         HostClaimStep::Put(claim) => PlannedWrite::Update(claim.into()),
@@ -166,8 +166,23 @@ fn neither_a_template_nor_an_annotation_adds_a_path() {
         "Deployment db",
         "spec: {replicas: 0, template: {spec: {volumes: [{name: v, hostPath: {path: /root}}]}}}",
     );
-    let forged = json!({"metadata": {"annotations": {USERS: r#"{"Deployment/db": {"paths": ["/root", "/srv/db"]}}"#}}});
+    let forged = json!({"metadata": {"annotations": {PathUsersRecord::KEY: r#"{"Deployment/db": {"paths": ["/root", "/srv/db"]}}"#}}});
     reconcile(cluster.patch("PersistentVolumeClaim host-paths-a", &forged.to_string()));
 
     assert_eq!(summary(&cluster), ["a: /srv/db for Deployment/db"]);
+}
+
+#[test]
+fn a_claim_with_an_unreadable_record_stays_and_keeps_its_workload() {
+    for key in [PathUsersRecord::KEY, minipod_proto::volume_data::ANNOTATION] {
+        let mut cluster = database();
+        let damage = json!({"metadata": {"annotations": {key: "{"}}});
+        cluster.patch("PersistentVolumeClaim host-paths-a", &damage.to_string());
+
+        let pods = cluster.pods();
+        let context = cluster.context();
+        assert_eq!(plan("default", &Vec::from_iter(&pods), context.view, context.now).steps, [], "{key}");
+        assert_eq!(plan("default", &[], context.view, context.now).steps, [], "{key}");
+        assert_eq!(next_pod_gets(&cluster).as_deref(), Some("host-paths-a"), "{key}");
+    }
 }

@@ -9,7 +9,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use minipod_api_types::inactive::ENFORCED;
+use minipod_api_types::SharedObject;
 use minipod_proto::{Kind, manifest, selector::LabelSelector};
 use minipod_volume_binding::volume::PROTECTION;
 
@@ -17,7 +17,6 @@ use super::{
     attachments::{AttachmentTask, attached_volumes, attachment_tasks_after, plan as plan_attachments},
     *,
 };
-use crate::SharedObject;
 
 #[derive(Default)]
 struct Cluster {
@@ -51,10 +50,6 @@ impl ClusterView for Cluster {
     fn dependents(&self, _: &str) -> Vec<SharedObject> {
         Vec::new()
     }
-
-    fn obeys_owners(&self, _: &str) -> bool {
-        true
-    }
 }
 
 impl Cluster {
@@ -85,7 +80,6 @@ impl Cluster {
     fn create(&mut self, mut object: Object) {
         if let Some(document) = object.as_document_mut() {
             minipod_kube_schema::defaults::apply(document);
-            document.meta_mut().annotations.insert(ENFORCED.into(), "true".into());
             document.meta_mut().finalizers.push(PROTECTION.into());
         }
         self.put(object);
@@ -289,7 +283,7 @@ fn the_volume_of_a_user_is_never_deleted() {
 }
 
 #[test]
-fn a_volume_of_an_earlier_version_has_no_effect() {
+fn a_volume_is_reserved_for_the_claim_that_it_names() {
     let mut cluster = Cluster::default();
     cluster.add(Kind::PersistentVolume, "v", "claimRef: {namespace: default, name: c}");
     cluster.add(Kind::PersistentVolumeClaim, "c", "");
@@ -297,14 +291,6 @@ fn a_volume_of_an_earlier_version_has_no_effect() {
     let claim = claim.as_claim().expect("a claim");
     cluster.note_changes();
     assert_eq!(reserved_for(claim, &cluster.index, &cluster).as_deref(), Some("v"));
-
-    cluster.volume("v").meta_mut().expect("metadata").annotations.clear();
-    cluster.note_changes();
-    assert_eq!(reserved_for(claim, &cluster.index, &cluster), None);
-
-    let before = cluster.objects.clone();
-    cluster.run();
-    assert_eq!(cluster.objects, before);
 }
 
 #[test]
@@ -439,7 +425,7 @@ fn a_waiting_claim_follows_the_changes_of_its_class_its_node_and_other_volumes()
     cluster.add(Kind::PersistentVolume, "small", "storageClassName: a, capacity: {storage: 1Mi}");
     expect(&mut cluster, "is too small");
     cluster.add(Kind::PersistentVolume, "other", "storageClassName: a, claimRef: {namespace: default, name: other}");
-    expect(&mut cluster, "has another or a former claim");
+    expect(&mut cluster, "has another or a former PVC");
     cluster.add_text(&class("p"));
     expect(&mut cluster, "with its first pod");
     cluster.add_text("{apiVersion: v1, kind: Node, metadata: {name: a}}");
