@@ -35,6 +35,7 @@ mod listing;
 mod locked;
 mod node_identity;
 mod pending_writes;
+mod previous_release;
 mod records;
 pub mod reflector;
 mod routine_filter;
@@ -82,7 +83,7 @@ pub use records::{ReplicaSummary, ServerFailure, SessionRecord};
 pub use routine_filter::RoutineChangeFilter;
 use state::{CacheState, key_prefix};
 pub use subscription::Subscription;
-pub use view::{ObservedLeader, uid_digest};
+pub use view::ObservedLeader;
 pub use watcher::{Delivery, WatchTermination};
 
 use crate::{
@@ -103,7 +104,7 @@ pub struct ObservedReplica {
     pub address: String,
     /// The nodes whose agents are connected to it.
     pub nodes: Arc<[String]>,
-    /// The address at which other API servers call it; empty for a version 0.1.0 server.
+    /// The address at which other API servers call it.
     pub relay: String,
     /// The secret that other API servers must send with their calls to it.
     pub key: String,
@@ -113,15 +114,6 @@ pub struct ObservedReplica {
     pub second: String,
     /// Its command-line flags that should match on all servers, see [`ReplicaSummary::flags`].
     pub flags: Vec<String>,
-    /// Whether it preserves the internal pod field `spec.additions`, see [`ReplicaSummary::knows_additions`].
-    pub knows_additions: bool,
-    /// Whether it supports node-to-node encryption, see [`ReplicaSummary::knows_encryption`].
-    pub knows_encryption: bool,
-    /// Whether it knows that an idle volume's standby replica is newer than its timestamp, see
-    /// [`ReplicaSummary::knows_idle_standby`].
-    pub knows_idle_standby: bool,
-    /// Whether it restricts where Services are published, see [`ReplicaSummary::knows_publishing`].
-    pub knows_publishing: bool,
     /// When it wrote the record, see [`ReplicaSummary::written_ms`].
     pub written_ms: i64,
     /// Why its scheduled datastore snapshots fail, see [`ReplicaSummary::snapshot_failure`].
@@ -130,7 +122,7 @@ pub struct ObservedReplica {
     pub renewal_failure: Option<ServerFailure>,
     /// What its scrubber has found in its files.
     pub scrub: Option<minipod_proto::v1::DiskReport>,
-    /// Its release; empty if that predates levels.
+    /// Its release.
     pub version: String,
     /// The cluster levels that it supports.
     pub levels: Levels,

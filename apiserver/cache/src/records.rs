@@ -24,7 +24,8 @@ use crate::{
     rules::registered_rules::{CONFLICT_KEYS, RegisteredRules},
 };
 
-/// The heartbeat record that each API server replica periodically writes to the datastore.
+/// The heartbeat record that each API server replica periodically writes to the datastore. Encode it with
+/// [`ReplicaSummary::to_stored`].
 #[derive(Clone, PartialEq, Message)]
 pub struct ReplicaSummary {
     /// The address at which clients reach it.
@@ -33,7 +34,7 @@ pub struct ReplicaSummary {
     /// Nodes whose sessions it holds, sorted.
     #[prost(string, repeated, tag = "2")]
     pub nodes: Vec<String>,
-    /// The address at which other API servers call it, as in [`SessionRecord`]. Version 0.1.0 writes none.
+    /// The address at which other API servers call it, as in [`SessionRecord`].
     #[prost(string, tag = "3")]
     pub relay: String,
     /// The secret that authenticates these calls.
@@ -42,21 +43,13 @@ pub struct ReplicaSummary {
     /// The address of its secure port, `HOST:PORT`; empty if it has none.
     #[prost(string, tag = "5")]
     pub secure: String,
-    /// Its command-line flags that should match on all servers, each as `--NAME=VALUE`. Version 0.1.1 writes none.
+    /// Its command-line flags that should match on all servers, each as `--NAME=VALUE`.
     #[prost(string, repeated, tag = "6")]
     pub flags: Vec<String>,
     /// The address of its secure port in the other IP family, `HOST:PORT`; empty if it has none.
     #[prost(string, tag = "7")]
     pub second: String,
-    /// Whether it preserves `spec.additions` (the internal record of what the API server added to a new pod) when it
-    /// writes pods. Version 0.1.1 drops that field.
-    #[prost(bool, tag = "20")]
-    pub knows_additions: bool,
-    /// Whether it preserves nodes' `status.network`, and sends the rollout stage of node-to-node encryption. Version
-    /// 0.1.1 does neither.
-    #[prost(bool, tag = "21")]
-    pub knows_encryption: bool,
-    /// When it wrote this record, by its own clock, in milliseconds since the Unix epoch. Earlier releases omit this.
+    /// When it wrote this record, by its own clock, in milliseconds since the Unix epoch.
     #[prost(int64, tag = "30")]
     pub written_ms: i64,
     /// Why it cannot save its scheduled datastore snapshots.
@@ -65,17 +58,10 @@ pub struct ReplicaSummary {
     /// Why it cannot renew its certificate or the kubeconfig files that it writes.
     #[prost(message, optional, tag = "32")]
     pub renewal_failure: Option<ServerFailure>,
-    /// Whether the server knows that the standby copy (replica) of an idle volume is more recent than its stored
-    /// timestamp.
-    #[prost(bool, tag = "33")]
-    pub knows_idle_standby: bool,
-    /// Whether the server tells nodes where a Service may be published. Version 0.1.2 publishes it everywhere.
-    #[prost(bool, tag = "40")]
-    pub knows_publishing: bool,
     /// What its scrubber has found in its files.
     #[prost(message, optional, boxed, tag = "45")]
     pub scrub: Option<Box<minipod_proto::v1::DiskReport>>,
-    /// Its release. Releases that predate levels write none.
+    /// Its release.
     #[prost(string, tag = "50")]
     pub version: String,
     /// The cluster levels that it supports.

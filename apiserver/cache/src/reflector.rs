@@ -3,7 +3,7 @@
 //! A *locked* Secret is one that this server cannot decrypt. Only a full list updates the set of locked Secrets, so the
 //! reflector relists when such a Secret changes, or when a key arrives that may decrypt it.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
 use minipod_apiserver_storage::{PREFIX, Storage, StoreError, keys, timelines::Continuity};
 use minipod_component_base::{backoff::Backoff, shutdown::Shutdown};
@@ -23,8 +23,17 @@ const BOOKMARK: Duration = Duration::from_secs(10);
 /// A client's watch is paused after one to two of these intervals without a read, see [`Cache::pause_stalled_watches`].
 const STALL_CHECK: Duration = Duration::from_secs(2);
 
+/// Makes the datastore fit to be served, as the migration does. It must be cancel safe.
+pub type PrepareStore = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), StoreError>> + Send>> + Send + Sync>;
+
 /// Keeps the cache in sync with the datastore until shutdown.
 pub async fn sync_with_store(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
+    sync_with_prepared_store(cache, storage, Box::new(|| Box::pin(async { Ok(()) })), shutdown).await;
+}
+
+/// Like [`sync_with_store`]. Calls `prepare` whenever the cache may be about to show data that it has not seen: at
+/// startup, after a loss of contact, and when a key for locked Secrets has arrived.
+pub async fn sync_with_prepared_store(cache: Arc<Cache>, storage: Storage, prepare: PrepareStore, shutdown: Shutdown) {
     let bookmarks = async {
         let mut tick = tokio::time::interval(BOOKMARK);
         loop {
@@ -35,7 +44,7 @@ pub async fn sync_with_store(cache: Arc<Cache>, storage: Storage, shutdown: Shut
 
     // `run` is cancel safe, because every cache update happens under the cache's lock.
     tokio::select! {
-        () = run(&cache, &storage) => {}
+        () = run(&cache, &storage, &prepare) => {}
         () = bookmarks => {}
         () = pause_stalled_watches(&cache) => {}
         () = shutdown.requested() => {}
@@ -52,14 +61,14 @@ async fn pause_stalled_watches(cache: &Cache) {
     }
 }
 
-async fn run(cache: &Cache, storage: &Storage) {
+async fn run(cache: &Cache, storage: &Storage, prepare: &PrepareStore) {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
     let mut needs_list = true;
     let mut was_out_of_contact = true;
     let mut keys = storage.keys().subscribe();
     loop {
         let done = if was_out_of_contact {
-            match resume_contact(cache, storage).await {
+            match resume_contact(cache, storage, prepare).await {
                 Ok(is_cache_valid) => {
                     was_out_of_contact = false;
                     needs_list |= !is_cache_valid;
@@ -69,7 +78,7 @@ async fn run(cache: &Cache, storage: &Storage) {
             }
         } else if needs_list {
             keys.mark_unchanged();
-            list(cache, storage).await
+            list(cache, storage, prepare).await
         } else {
             // Cancelling `watch` is safe, because the list that follows replaces the whole cache.
             tokio::select! {
@@ -105,7 +114,8 @@ async fn run(cache: &Cache, storage: &Storage) {
 
 /// Begins a new timeline, because the datastore may have been exchanged while this server did not watch it. Returns
 /// whether the datastore still has everything that is in the cache.
-async fn resume_contact(cache: &Cache, storage: &Storage) -> Result<bool, StoreError> {
+async fn resume_contact(cache: &Cache, storage: &Storage, prepare: &PrepareStore) -> Result<bool, StoreError> {
+    prepare().await?;
     storage.cluster().await?;
     storage.level().await?;
     let history = storage.history().await?;
@@ -114,7 +124,11 @@ async fn resume_contact(cache: &Cache, storage: &Storage) -> Result<bool, StoreE
     Ok(cache.position().is_none_or(|cached| history.continuity(&cached) == Continuity::Continues))
 }
 
-async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
+async fn list(cache: &Cache, storage: &Storage, prepare: &PrepareStore) -> Result<(), StoreError> {
+    if !cache.locked().is_empty() {
+        prepare().await?;
+    }
+
     // Fails if the datastore belongs to a different cluster than before. An empty datastore would empty the cache, and
     // every node agent would stop its pods.
     storage.cluster().await?;

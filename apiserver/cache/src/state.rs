@@ -91,9 +91,6 @@ pub(super) struct CacheState {
     /// The revision of the last namespace label change.
     pub namespaces_relabelled: i64,
     pub locked: LockedSecrets,
-    /// Uid hashes of the objects whose `ownerReferences` predate the garbage collector and are ignored, see
-    /// [`Cache::set_old_dependents`].
-    pub old_dependents: Option<HashSet<[u8; 8]>>,
     pub leader: Option<ObservedLeader>,
     pub encryption_stage: StoredStage,
     pub level: minipod_apiserver_storage::level::StoredLevel,
@@ -303,7 +300,6 @@ impl CacheState {
             namespaces_relabelled: revision,
             identities: std::mem::take(&mut self.identities),
             locked: self.locked.clone(),
-            old_dependents: self.old_dependents.take(),
             listeners: std::mem::take(&mut self.listeners),
             replayed_until: self.replayed_until,
             next_watcher: self.next_watcher,
@@ -562,10 +558,6 @@ impl CacheState {
                     secure: summary.secure,
                     second: summary.second,
                     flags: summary.flags,
-                    knows_additions: summary.knows_additions,
-                    knows_encryption: summary.knows_encryption,
-                    knows_idle_standby: summary.knows_idle_standby,
-                    knows_publishing: summary.knows_publishing,
                     written_ms: summary.written_ms,
                     snapshot_failure: summary.snapshot_failure,
                     renewal_failure: summary.renewal_failure,

@@ -1,7 +1,7 @@
 //! The controllers' read-only view of the watch cache, like client-go's listers. Most lookups use a secondary index, in
 //! which a *group* is the objects that share an index key.
 
-use std::{collections::HashSet, sync::Arc, time::Instant};
+use std::{sync::Arc, time::Instant};
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_proto::{
@@ -10,7 +10,6 @@ use minipod_proto::{
     selector::LabelSelector,
     v1::{Object, PodDisruptionBudget},
 };
-use sha2::{Digest, Sha256};
 
 use crate::{Cache, entry::CachedObject, secondary_index::IndexKey, state::key_prefix};
 
@@ -23,11 +22,6 @@ pub struct ObservedLeader {
     pub revision: i64,
     /// When the record reached this server.
     pub at: Instant,
-}
-
-/// A short hash of a uid, for the list of legacy objects whose `ownerReferences` are ignored.
-pub fn uid_digest(uid: &str) -> [u8; 8] {
-    Sha256::digest(uid).first_chunk().copied().unwrap_or_default()
 }
 
 fn shared<'a>(entries: impl Iterator<Item = &'a Arc<CachedObject>>) -> Vec<SharedObject> {
@@ -55,19 +49,12 @@ impl Cache {
         self.read().leader.clone()
     }
 
-    /// Sets the *old dependents*: legacy objects whose `ownerReferences` are ignored, because they predate the garbage
-    /// collector. Until this is called, all `ownerReferences` are ignored.
-    pub fn set_old_dependents(&self, digests: HashSet<[u8; 8]>) {
-        self.write().old_dependents = Some(digests);
-    }
-
     /// The objects that have an owner and match a predicate. For a pod, the predicate sees only the metadata, phase and
-    /// IP address. `None` until `set_old_dependents` has been called.
-    pub fn owned_where(&self, is_wanted: impl Fn(&Object) -> bool) -> Option<Vec<Arc<CachedObject>>> {
-        self.read().old_dependents.as_ref()?;
+    /// IP address.
+    pub fn owned_where(&self, is_wanted: impl Fn(&Object) -> bool) -> Vec<Arc<CachedObject>> {
         let all = self.in_namespace("").into_iter().flat_map(|(_, entries)| entries);
         let owned = all.filter(|entry| entry.summary.has_owners);
-        Some(owned.filter(|entry| is_wanted(&entry.object.peek_metadata())).collect())
+        owned.filter(|entry| is_wanted(&entry.object.peek_metadata())).collect()
     }
 }
 
@@ -124,9 +111,5 @@ impl ClusterView for Cache {
     // A locked Secret is one that this server cannot decrypt.
     fn is_locked_secret(&self, key: &str) -> bool {
         self.read().locked.contains(key)
-    }
-
-    fn obeys_owners(&self, uid: &str) -> bool {
-        self.read().old_dependents.as_ref().is_some_and(|old| old.is_empty() || !old.contains(&uid_digest(uid)))
     }
 }

@@ -4,17 +4,19 @@
 
 use minipod_api_types::{
     revision_record::{self, DESIRED, PINS, REQUEST, RevisionRequest, SERVED, SUPERSEDED},
-    rollout_sources::{self, COPIES, PINNED_IMAGES},
+    rollout_sources::{self, COPIES},
 };
 use minipod_cluster_images::is_digest;
 use minipod_proto::{
-    Kind, names,
-    problem::{Problem, near},
+    Kind,
+    annotation_record::AnnotationRecord,
     guarded_rollouts::{self, IGNORES, READY_LIMIT, RECORD, RELEASE, ReleaseSettings, SETTINGS},
+    names,
+    problem::{Problem, near},
 };
 use minipod_volume_binding::{host_claims::SHARED_HOST_PATHS, writers::ALLOW_OVERLAP};
 
-use crate::{Generation, KindProperties, MetadataField, ObjectDraft, WriteContext, shared::sleep, strategy::Strategy};
+use crate::{Generation, KindProperties, MetadataField, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct DeploymentStrategy;
 
@@ -26,24 +28,13 @@ impl Strategy for DeploymentStrategy {
         immutable: &["spec.selector"],
         status_metadata: &[MetadataField::Annotations, MetadataField::Finalizers],
         // `kubectl rollout undo` sends the server-managed annotations of a ReplicaSet too.
-        server_annotations: &[RECORD, READY_LIMIT, COPIES, DESIRED, PINS, SERVED, PINNED_IMAGES],
+        server_annotations: &[RECORD, READY_LIMIT, COPIES, DESIRED, PINS, SERVED],
         ..KindProperties::DEFAULT
     };
 
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
-        sleep::enforce(new, context);
         crate::shared::image_updates::set_author(old, new, context);
         prepare_revision_request(old, new);
-
-        // Only a client's write activates the annotation: an earlier minipod version may have stored it without effect,
-        // and an upgrade must not change a rollout.
-        if context.client.is_some() {
-            let meta = new.meta_mut();
-            meta.annotations.remove(guarded_rollouts::ENFORCED);
-            if guarded_rollouts::asks_for_guard(meta) {
-                meta.annotations.insert(guarded_rollouts::ENFORCED.to_owned(), "true".to_owned());
-            }
-        }
     }
 }
 
@@ -67,11 +58,11 @@ fn prepare_revision_request(old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
         new.meta_mut().annotations.remove(REQUEST);
     }
 
-    // An older minictl sends no request. An older API server may have stored the mark of an earlier undo.
+    // `kubectl rollout undo` sends no request. A mark that is already stored selects no revision.
     if let Some(set) = marked_set
         && old.is_some_and(|old| !revision_record::is_superseded(template_of(old)))
     {
-        RevisionRequest::Revision(set).write_to(new.meta_mut());
+        RevisionRequest::Revision(set).write(new.meta_mut());
     }
 }
 
@@ -110,7 +101,10 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
         Some(Kind::Deployment) => {}
         // The owner of such a workload would rely on a safeguard that does not exist.
         Some(Kind::StatefulSet | Kind::DaemonSet) if meta.annotations.contains_key(RELEASE) => {
-            return vec![Problem::forbidden(guarded_rollouts::path_of(RELEASE), "only Deployments have guarded rollouts")];
+            return vec![Problem::forbidden(
+                guarded_rollouts::path_of(RELEASE),
+                "only Deployments have guarded rollouts",
+            )];
         }
         _ => return Vec::new(),
     }

@@ -16,7 +16,6 @@
 mod alarm_target;
 mod api_service;
 mod certificate_signing_request;
-mod volume_data;
 mod cluster_image;
 mod component_status;
 mod controller_revision;
@@ -32,7 +31,6 @@ mod event;
 mod flow_schema;
 #[cfg(test)]
 mod hand_written_tests;
-mod horizontal_pod_autoscaler;
 mod ingress;
 mod ingress_class;
 mod ip_address;
@@ -55,7 +53,6 @@ mod replica_set;
 mod replication_controller;
 mod resource_quota;
 mod runtime_class;
-mod secret;
 mod service;
 mod service_account;
 mod service_cidr;
@@ -69,6 +66,7 @@ mod test_support;
 #[cfg(test)]
 mod tests;
 mod validating_admission_policy;
+mod volume_data;
 mod webhook_configuration;
 #[cfg(test)]
 mod workload_tests;
@@ -102,8 +100,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::Node => &node::NodeStrategy,
         Kind::Namespace => &namespace::NamespaceStrategy,
         Kind::Event => &event::PROPERTIES,
-        Kind::ConfigMap => &KindProperties::DEFAULT,
-        Kind::Secret => &secret::SecretStrategy,
+        Kind::ConfigMap | Kind::Secret | Kind::HorizontalPodAutoscaler => &KindProperties::DEFAULT,
         Kind::PriorityClass => &priority_class::PriorityClassStrategy,
         Kind::PodDisruptionBudget => &pod_disruption_budget::BudgetStrategy,
         Kind::PersistentVolumeClaim => &persistent_volume_claim::ClaimStrategy,
@@ -124,20 +121,19 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::StatefulSet => &stateful_set::StatefulSetStrategy,
         Kind::ControllerRevision => &controller_revision::PROPERTIES,
         Kind::ReplicationController => &replication_controller::PROPERTIES,
-        Kind::HorizontalPodAutoscaler => &horizontal_pod_autoscaler::HorizontalPodAutoscalerStrategy,
         Kind::CronJob => &cron_job::CronJobStrategy,
         Kind::Job => &job::JobStrategy,
         Kind::PodTemplate => &pod_template::PROPERTIES,
         Kind::ComponentStatus => &component_status::PROPERTIES,
         Kind::Endpoints => &endpoints::PROPERTIES,
-        Kind::EndpointSlice => &endpoint_slice::EndpointSliceStrategy,
+        Kind::EndpointSlice => &endpoint_slice::PROPERTIES,
         Kind::Ingress => &ingress::PROPERTIES,
         Kind::IngressClass => &ingress_class::PROPERTIES,
         Kind::IPAddress => &ip_address::PROPERTIES,
         Kind::NetworkPolicy => &network_policy::PROPERTIES,
-        Kind::ServiceCIDR => &service_cidr::ServiceCidrStrategy,
+        Kind::ServiceCIDR => &service_cidr::PROPERTIES,
         Kind::LimitRange => &limit_range::PROPERTIES,
-        Kind::ResourceQuota => &resource_quota::ResourceQuotaStrategy,
+        Kind::ResourceQuota => &resource_quota::PROPERTIES,
         Kind::PersistentVolume => &storage::persistent_volume::VolumeStrategy,
         Kind::CSIDriver => &storage::csi_driver::STRATEGY,
         Kind::CSINode => &storage::csi_node::STRATEGY,

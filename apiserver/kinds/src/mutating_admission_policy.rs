@@ -1,5 +1,4 @@
-//! The write rules (strategy) for MutatingAdmissionPolicies and their bindings. Unlike validating policies, they need
-//! no marker annotation to take effect, because no release stored them without effect.
+//! The write rules (strategy) for MutatingAdmissionPolicies and their bindings.
 
 use minipod_apiserver_policies as policies;
 use minipod_proto::problem::Problem;

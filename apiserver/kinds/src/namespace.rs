@@ -1,6 +1,6 @@
 //! The write rules (strategy) for namespaces.
 
-use minipod_api_types::inactive::{NAMESPACE_CONTENTS, enforce_finalizers, has_inactive_finalizers};
+use minipod_api_types::namespace::NAMESPACE_CONTENTS;
 use minipod_kube_schema::RuleError;
 use minipod_proto::{
     Resource,
@@ -42,19 +42,12 @@ impl Strategy for NamespaceStrategy {
         if !finalizers.iter().any(|name| name == NAMESPACE_CONTENTS) {
             finalizers.push(NAMESPACE_CONTENTS.to_owned());
         }
-        enforce_finalizers(namespace);
     }
 
-    fn prepare_update(&self, old: &Namespace, new: &mut Namespace, context: &WriteContext) {
+    fn prepare_update(&self, old: &Namespace, new: &mut Namespace, _: &WriteContext) {
         new.status.clone_from(&old.status);
-        // The spec has only the finalizers, which the subresource `finalize` changes. Those that an earlier release
-        // stored without effect may be dropped by the write that would activate them.
-        if !has_inactive_finalizers(old) {
-            new.spec.clone_from(&old.spec);
-        }
-        if context.client.is_some() {
-            enforce_finalizers(new);
-        }
+        // The spec has only the finalizers, which the subresource `finalize` changes.
+        new.spec.clone_from(&old.spec);
     }
 
     fn prepare_subresource(&self, write: SubresourceWrite<Namespace>, new: &mut Namespace) -> Result<(), RuleError> {
@@ -63,7 +56,6 @@ impl Strategy for NamespaceStrategy {
         } else {
             new.spec.clone_from(&write.sent.spec);
         }
-        enforce_finalizers(new);
         Ok(())
     }
 
@@ -83,7 +75,7 @@ impl Strategy for NamespaceStrategy {
             problems.push(Problem::invalid("status.phase", phase(new), why));
         }
 
-        // An earlier release may have stored an invalid value, which must not block other updates.
+        // A stored invalid value must not block other updates.
         if old.and_then(source_ranges) != source_ranges(new) {
             problems.extend(AllowedSources::of(new.meta()).problems);
         }

@@ -2,7 +2,7 @@
 //! *directory* that the built-in provisioner creates on a node.
 
 use minipod_kube_schema::RuleError;
-use minipod_proto::{Resource, volume_data, claims, problem::Problem, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{Resource, claims, problem::Problem, v1::PersistentVolumeClaim as Claim, volume_data};
 use minipod_volume_binding::{SELECTED_FOR, removal::UNPROTECTED};
 
 use crate::{
@@ -31,7 +31,10 @@ impl Strategy for ClaimStrategy {
         // Only a pod binding may set this annotation, which reserves node capacity for the pod. A controller would have
         // copied it from a user's template.
         claim.meta_mut().annotations.remove(SELECTED_FOR);
-        claim.adopt_data();
+        // Admission has replaced the record that the client sent. An unreadable one belongs to no data yet.
+        if claim.adopt_data().is_err() {
+            claim.meta_mut().annotations.remove(volume_data::ANNOTATION);
+        }
         claim.status = None;
         claim.place(None);
         claim.take_annotated_class();

@@ -28,8 +28,7 @@ pub struct KindProperties {
     pub is_created_by_update: bool,
     /// The verbs in Kubernetes' HTTP API, separated by spaces.
     pub verbs: &'static str,
-    /// Whether a PUT must specify the object's resourceVersion. gRPC has no such rule, because older gRPC clients
-    /// replace these objects without one.
+    /// Whether a PUT must specify the object's resourceVersion. gRPC has no such rule.
     pub put_needs_version: bool,
     /// Whether the HTTP API returns the object instead of a `Status` for a completed deletion. gRPC always does.
     pub returns_deleted_object: bool,

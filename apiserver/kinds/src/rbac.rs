@@ -1,37 +1,24 @@
 //! The write rules (strategy) for roles and their bindings. The crate minipod-identity has their types and rules.
 
-use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding, policy::impersonation, validate};
+use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding, validate};
 use minipod_proto::problem::Problem;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{KindProperties, ObjectDraft, WriteContext, strategy::Strategy};
 
-pub const ROLE: RbacStrategy<Role> = RbacStrategy {
-    set_defaults: |_| {},
-    validate: |_, role| validate::role(role),
-    is_dormant: |role| impersonation::has_inactive_verbs(&role.metadata, &role.rules),
-};
-pub const CLUSTER_ROLE: RbacStrategy<ClusterRole> = RbacStrategy {
-    set_defaults: |_| {},
-    validate: |_, role| validate::cluster_role(role),
-    is_dormant: |role| impersonation::has_inactive_verbs(&role.metadata, role.own_rules()),
-};
+pub const ROLE: RbacStrategy<Role> = RbacStrategy { set_defaults: |_| {}, validate: |_, role| validate::role(role) };
+pub const CLUSTER_ROLE: RbacStrategy<ClusterRole> =
+    RbacStrategy { set_defaults: |_| {}, validate: |_, role| validate::cluster_role(role) };
 pub const ROLE_BINDING: RbacStrategy<RoleBinding> =
-    RbacStrategy { set_defaults: RoleBinding::set_defaults, validate: validate::role_binding, is_dormant: |_| false };
-pub const CLUSTER_ROLE_BINDING: RbacStrategy<ClusterRoleBinding> = RbacStrategy {
-    set_defaults: ClusterRoleBinding::set_defaults,
-    validate: validate::cluster_role_binding,
-    is_dormant: |_| false,
-};
+    RbacStrategy { set_defaults: RoleBinding::set_defaults, validate: validate::role_binding };
+pub const CLUSTER_ROLE_BINDING: RbacStrategy<ClusterRoleBinding> =
+    RbacStrategy { set_defaults: ClusterRoleBinding::set_defaults, validate: validate::cluster_role_binding };
 
 /// The rules of a role or a binding of the type `T`.
 pub struct RbacStrategy<T> {
     set_defaults: fn(&mut T),
     /// Receives the stored object (for an update) and the new one.
     validate: fn(Option<&T>, &T) -> Vec<Problem>,
-    /// Whether the object has verbs that an earlier release stored without effect. They stay inactive until a client
-    /// writes the object.
-    is_dormant: fn(&T) -> bool,
 }
 
 impl<T: Serialize + DeserializeOwned> Strategy for RbacStrategy<T> {
@@ -42,12 +29,6 @@ impl<T: Serialize + DeserializeOwned> Strategy for RbacStrategy<T> {
         let Ok(mut typed) = document.read::<T>() else { return };
         (self.set_defaults)(&mut typed);
         document.set_unsorted_content(serde_json::to_value(typed).unwrap_or_default());
-    }
-
-    fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
-        if context.client.is_some() && new.read::<T>().is_ok_and(|typed| (self.is_dormant)(&typed)) {
-            new.meta_mut().annotations.insert(impersonation::ENABLE_ANNOTATION.to_owned(), "true".to_owned());
-        }
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {

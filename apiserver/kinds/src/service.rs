@@ -4,10 +4,10 @@
 //! The changes are made in JSON, because a value of the wrong type must stay until validation rejects it.
 
 use minipod_api_types::{
-    Service, ServiceType, inactive,
+    Service, ServiceType,
     service_traffic::{self, HEALTH_PORT, SOURCE_RANGES},
 };
-use minipod_decisions::exposure::{ADDED_AT, sharing_key};
+use minipod_decisions::exposure::ADDED_AT;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{Kind, problem::Problem};
 use serde_json::{Map, Value as Json};
@@ -48,20 +48,14 @@ impl Strategy for ServiceStrategy {
         });
     }
 
-    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
-        mark_sharing(new, context);
-        mark_traffic(None, new, context);
-    }
-
     /// Keeps the addresses that the new manifest leaves out, and drops the fields that the new type cannot have.
-    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        mark_sharing(new, context);
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, _: &WriteContext) {
         if let Some(record) = old.meta().annotations.get(ADDED_AT) {
             new.meta_mut().annotations.insert(ADDED_AT.to_owned(), record.clone());
         }
 
         let old_spec = &old.content()["spec"];
-        let has_health_port = service_traffic::has_traffic_marker(old.meta()) && !old_spec[HEALTH_PORT].is_null();
+        let has_health_port = !old_spec[HEALTH_PORT].is_null();
         new.edit_content(|content| {
             if let Some(spec) = content["spec"].as_object_mut() {
                 keep_cluster_ip(old_spec, spec);
@@ -72,12 +66,11 @@ impl Strategy for ServiceStrategy {
                 drop_fields_of_old_type(old_spec, spec);
             }
         });
-        mark_traffic(Some(old), new, context);
     }
 
     /// External load balancers keep probing the health check port that they saw first.
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-        let Some(old) = old.filter(|old| service_traffic::has_traffic_marker(old.meta())) else { return Vec::new() };
+        let Some(old) = old else { return Vec::new() };
         let [stored, sent] = [old, new].map(|service| service.typed::<Service>().spec.health_check_node_port);
         let rule = "field is immutable: keep the port, or leave the field out";
         let has_changed = stored != 0 && sent != 0 && stored != sent;
@@ -106,40 +99,6 @@ pub(crate) fn annotation_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) 
     let wrong = ranges.into_iter().filter(|range| !service_traffic::is_range(range));
     let rule = "must be a valid CIDR value, such as 192.0.2.0/24";
     wrong.map(|range| Problem::invalid(&field, range, rule)).collect()
-}
-
-/// Activates a request to share an address. Earlier releases stored such requests without effect, and an upgrade must
-/// not open any port.
-fn mark_sharing(new: &mut ObjectDraft, context: &WriteContext) {
-    if context.client.is_some() && sharing_key(new.meta()).is_some() {
-        inactive::enforce(new.meta_mut());
-    }
-}
-
-/// Sets or removes [`service_traffic::TRAFFIC_MARKER`], without which the Service's traffic settings have no effect.
-///
-/// The API server itself writes the Service of a Gateway. Such a write counts if it changes the traffic settings,
-/// because then a user has changed the Gateway. The health check port is an exception: it comes and goes with the
-/// cluster's virtual IP pool.
-fn mark_traffic(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
-    let content = new.typed_with_faults::<Service>();
-    let settings = service_traffic::rules_needing_marker(new.meta(), &content);
-    let is_of_user = |setting: &&&str| **setting != HEALTH_PORT;
-    let changes_settings = |old: &ObjectDraft| {
-        let stored = old.typed_with_faults::<Service>();
-        let old_settings = service_traffic::rules_needing_marker(old.meta(), &stored);
-        !old_settings.iter().filter(is_of_user).eq(settings.iter().filter(is_of_user))
-            || service_traffic::source_ranges(old.meta(), &stored)
-                != service_traffic::source_ranges(new.meta(), &content)
-    };
-    let counts = context.client.is_some()
-        || old.is_none_or(|old| service_traffic::has_traffic_marker(old.meta()) || changes_settings(old));
-    let annotations = &mut new.meta_mut().annotations;
-    if counts && !settings.is_empty() {
-        annotations.insert(service_traffic::TRAFFIC_MARKER.to_owned(), "true".to_owned());
-    } else {
-        annotations.remove(service_traffic::TRAFFIC_MARKER);
-    }
 }
 
 /// A patch that changes the type keeps the other fields, and most of them are defaults that the user has never seen. A
@@ -207,7 +166,6 @@ mod tests {
     use crate::test_support;
 
     const LOCAL: &str = "type: LoadBalancer, externalTrafficPolicy: Local";
-    const MARKED: &str = "annotations: {minipod.dev/enforced-traffic: 'true'}";
 
     /// `meta` and `spec` are YAML in flow style, without braces.
     fn service(meta: &str, spec: &str) -> Object {
@@ -234,67 +192,20 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_setting_takes_effect_only_when_a_client_writes_the_whole_service() {
-        let user = User::default();
-        for (meta, spec, has_setting) in [
-            ("", "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24]", true),
-            (&annotated("wrong"), "type: LoadBalancer", true),
-            ("", LOCAL, true),
-            ("", "trafficDistribution: PreferClose", true),
-            ("", "sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 60}}", true),
-            ("", "sessionAffinity: ClientIP", false),
-            ("labels: {service.kubernetes.io/service-proxy-name: other}", "", true),
-            ("labels: {service.kubernetes.io/headless: ''}", "", true),
-            ("labels: {service.kubernetes.io/headless: ''}", "clusterIP: None", false),
-            ("", "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24, 0.0.0.0/0]", false),
-            (&annotated(" "), "type: LoadBalancer", false),
-            (&annotated("192.0.2.0/24"), "type: NodePort, externalTrafficPolicy: Local", false),
-        ] {
-            let stored = service(meta, spec);
-            let mut forged = stored.clone();
-            forged
-                .meta_mut()
-                .expect("metadata")
-                .annotations
-                .insert(service_traffic::TRAFFIC_MARKER.into(), "true".into());
-
-            let mut created = forged.clone();
-            test_support::prepare_create(&mut created, &WriteContext::default()).expect("prepared");
-            let written = [
-                update(&stored, forged.clone(), Subresource::None, None),
-                update(&stored, forged, Subresource::Status, Some(&user)),
-                update(&stored, stored.clone(), Subresource::None, Some(&user)),
-                update(&created, stored.clone(), Subresource::None, None),
-                created,
-            ];
-            let marks = written.map(|service| service_traffic::has_traffic_marker(service.meta()));
-            assert_eq!(marks, [false, false, has_setting, has_setting, has_setting], "{meta} {spec}");
-        }
-
-        let [old, new] = ["192.0.2.0/24", "192.0.2.0/25"].map(|ranges| service(&annotated(ranges), LOCAL));
-        assert!(service_traffic::has_traffic_marker(update(&old, new, Subresource::None, None).meta()));
-        let [old, new] =
-            ["type: ClusterIP", LOCAL].map(|spec| service("labels: {service.kubernetes.io/headless: ''}", spec));
-        assert!(!service_traffic::has_traffic_marker(update(&old, new, Subresource::None, None).meta()));
-    }
-
-    #[test]
     fn a_health_port_stays_as_long_as_the_service_needs_it() {
         let with_port = |port: u16| format!("{LOCAL}, healthCheckNodePort: {port}");
-        for (meta, sent, want) in [
-            (MARKED, LOCAL, Ok(Some(31_000))),
-            (MARKED, &with_port(31_001), Err(true)),
-            (MARKED, "type: LoadBalancer", Ok(None)),
-            (MARKED, "type: NodePort, externalTrafficPolicy: Local, healthCheckNodePort: 31000", Ok(None)),
-            ("", LOCAL, Ok(None)),
-            ("", &with_port(31_001), Ok(Some(31_001))),
+        for (sent, want) in [
+            (LOCAL, Ok(Some(31_000))),
+            (&with_port(31_001), Err(true)),
+            ("type: LoadBalancer", Ok(None)),
+            ("type: NodePort, externalTrafficPolicy: Local, healthCheckNodePort: 31000", Ok(None)),
         ] {
-            let old = service(meta, &with_port(31_000));
+            let old = service("", &with_port(31_000));
             let new = update(&old, service("", sent), Subresource::None, Some(&User::default()));
             let checked = test_support::validate(Some(&old), &new, Subresource::None);
             let port = new.to_json()["spec"][HEALTH_PORT].as_u64();
             let found = checked.map(|()| port).map_err(|error| error.to_string().contains("field is immutable"));
-            assert_eq!(found, want, "{meta} {sent}");
+            assert_eq!(found, want, "{sent}");
         }
     }
 

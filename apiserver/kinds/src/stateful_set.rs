@@ -1,5 +1,4 @@
-//! The write rules (strategy) for StatefulSets. A client's write also activates the `sleep` annotations, which pause an
-//! idle workload or scale it to zero.
+//! The write rules (strategy) for StatefulSets.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::{claim_class, problem::Problem};
@@ -7,7 +6,6 @@ use serde_json::Value as Json;
 
 use crate::{
     Generation, KindProperties, ObjectDraft, WriteContext,
-    shared::sleep,
     strategy::{Strategy, SubresourceWrite},
 };
 
@@ -44,16 +42,14 @@ impl Strategy for StatefulSetStrategy {
         });
     }
 
-    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, _: &WriteContext) {
         let mut marked = new.meta().clone();
         claim_class::mark_new_set(&mut marked, new.content());
         *new.meta_mut() = marked;
-        sleep::enforce(new, context);
     }
 
-    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, _: &WriteContext) {
         claim_class::mark_set(Some(old.maybe_without_text()), new.maybe_without_text_mut());
-        sleep::enforce(new, context);
     }
 
     fn prepare_subresource(

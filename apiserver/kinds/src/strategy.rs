@@ -7,9 +7,7 @@ use minipod_identity::User;
 use minipod_kube_schema::{RuleError, rules::at};
 use minipod_proto::{
     problem::Problem,
-    v1::{
-        Namespace, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Secret, Time, object,
-    },
+    v1::{Namespace, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Time, object},
 };
 use serde_json::Value as Json;
 
@@ -150,7 +148,7 @@ macro_rules! object_variants {
     )*};
 }
 
-object_variants! { Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Secret }
+object_variants! { Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass }
 
 /// A [`Strategy`] that takes an [`ObjectDraft`] of any kind, so that one table can hold the strategies of all kinds.
 pub trait AnyStrategy: Sync {

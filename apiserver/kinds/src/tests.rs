@@ -1,8 +1,5 @@
-//! Tests of the per-kind write rules. A *legacy* object or setting is one that an earlier version stored without
-//! effect; it stays inactive until a client writes it, which marks it as `enforced`. The `release` annotations
-//! configure rollouts with automatic rollback, and the `sleep` annotations pause an idle workload or scale it to zero.
+//! Tests of the per-kind write rules.
 
-use minipod_api_types::inactive::{self, InactiveFeature};
 use minipod_identity::User;
 use minipod_proto::{manifest, v1::Document};
 
@@ -54,47 +51,6 @@ fn invalid_content_is_a_problem() {
     }
 }
 
-#[test]
-fn only_a_client_write_activates_a_legacy_object() {
-    let is_dormant = |object: &Object| InactiveFeature::of(object).is_some();
-    for stored in [
-        object(Kind::ValidatingAdmissionPolicyBinding, "spec: {policyName: a, validationActions: [Deny]}"),
-        object(Kind::Namespace, "spec: {finalizers: [example.com/a]}"),
-    ] {
-        assert!(is_dormant(&updated(&stored, stored.clone(), None).expect("valid")));
-        assert!(!is_dormant(&updated(&stored, stored.clone(), Some(&User::default())).expect("valid")));
-    }
-}
-
-#[test]
-fn only_a_client_write_activates_constrained_impersonation_verbs() {
-    use minipod_identity::rbac::policy::impersonation::ENABLE_ANNOTATION;
-
-    let client = User::default();
-    for kind in [Kind::Role, Kind::ClusterRole] {
-        for (verb, client, want) in [
-            ("impersonate:user-info", Some(&client), true),
-            ("impersonate:user-info", None, false),
-            ("*", Some(&client), false),
-        ] {
-            let stored = object(kind, &format!("rules: [{{verbs: ['{verb}'], apiGroups: [a], resources: [users]}}]"));
-            let written = updated(&stored, stored.clone(), client).expect("valid");
-            assert_eq!(written.meta().annotations.contains_key(ENABLE_ANNOTATION), want, "{kind} {verb}");
-        }
-    }
-}
-
-#[test]
-fn an_update_removes_only_inactive_legacy_finalizers_of_a_namespace() {
-    let client = User::default();
-    let dormant = object(Kind::Namespace, "spec: {finalizers: [example.com/a]}");
-    let enforced = updated(&dormant, dormant.clone(), Some(&client)).expect("valid");
-    for (stored, waits) in [(dormant, false), (enforced, true)] {
-        let new = updated(&stored, object(Kind::Namespace, ""), Some(&client)).expect("valid");
-        assert_eq!(inactive::waits_for_finalizers(&new), waits);
-    }
-}
-
 fn cron_job(spec: &str) -> Object {
     let pod = "{spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}";
     object(Kind::CronJob, &format!("spec: {{{spec}, jobTemplate: {{spec: {{template: {pod}}}}}}}"))
@@ -123,14 +79,14 @@ fn a_stored_cron_job_with_a_wrong_schedule_can_be_suspended() {
 }
 
 #[test]
-fn ignored_traffic_is_checked_and_takes_effect_with_a_write_of_a_client() {
+fn ignored_traffic_is_checked() {
     use minipod_proto::sleep_ignore::{CLIENTS, Ignored, PATHS, PORTS};
 
     let workload = |name: &str, value: &str| {
         let template = "{metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}";
         let spec = format!("spec: {{selector: {{matchLabels: {{a: b}}}}, template: {template}}}");
         let mut workload = object(Kind::Deployment, &spec);
-        for (name, value) in [("minipod.dev/sleep-after", "1m"), ("minipod.dev/enforced", "true"), (name, value)] {
+        for (name, value) in [("minipod.dev/sleep-after", "1m"), (name, value)] {
             workload.meta_mut().expect("metadata").annotations.insert(name.to_owned(), value.to_owned());
         }
         workload
@@ -142,7 +98,6 @@ fn ignored_traffic_is_checked_and_takes_effect_with_a_write_of_a_client() {
         (CLIENTS, "192.0.2.7,2001:db8::/32,a/*,a/example.org/app=b", "prometheus|192.0.2.0/33|192.0.2/24|a/b|a/b!=c"),
     ] {
         let stored = workload(name, valid);
-        assert!(Ignored::of(updated(&stored, stored.clone(), None).expect(valid).meta()).is_empty());
         assert!(!Ignored::of(updated(&stored, stored.clone(), Some(&user)).expect(valid).meta()).is_empty());
 
         updated(&stored, workload(name, &[valid; 400].join(",")), None).expect_err("too long");
@@ -150,14 +105,14 @@ fn ignored_traffic_is_checked_and_takes_effect_with_a_write_of_a_client() {
             let new = workload(name, &format!("{valid},{entry}"));
             let error = updated(&stored, new.clone(), Some(&user)).expect_err(entry).to_string();
             assert!(error.contains(name) && error.contains(&format!("{entry:?}: want")), "{error}");
-            let kept = updated(&new, new.clone(), Some(&user)).expect("an earlier release has stored it");
+            let kept = updated(&new, new.clone(), Some(&user)).expect("it is stored already");
             assert!(Ignored::of(kept.meta()).is_empty());
         }
     }
 }
 
 #[test]
-fn rollout_annotations_are_validated_and_activated_by_a_client_write() {
+fn rollout_annotations_are_validated() {
     use minipod_proto::guarded_rollouts::{BACK_WITH_CLAIMS, GUARDED, IGNORES, RECORD, RELEASE, WATCH, is_guarded};
 
     let workload = |kind: Kind, name: &str, value: &str| {
@@ -169,7 +124,6 @@ fn rollout_annotations_are_validated_and_activated_by_a_client_write() {
     };
     let user = User::default();
     let stored = workload(Kind::Deployment, RELEASE, GUARDED);
-    assert!(!is_guarded(updated(&stored, stored.clone(), None).expect("valid").meta()));
     assert!(is_guarded(updated(&stored, stored.clone(), Some(&user)).expect("valid").meta()));
     let forged = updated(&stored, workload(Kind::Deployment, RECORD, "{}"), Some(&user)).expect("valid");
     assert!(!forged.meta().annotations.contains_key(RECORD));
@@ -186,7 +140,7 @@ fn rollout_annotations_are_validated_and_activated_by_a_client_write() {
             let new = workload(Kind::Deployment, name, value);
             let error = updated(&stored, new.clone(), Some(&user)).expect_err(value).to_string();
             assert!(error.contains(name) && error.contains(&format!("{value:?}")), "{error}");
-            updated(&new, new.clone(), Some(&user)).expect("an earlier release has stored it");
+            updated(&new, new.clone(), Some(&user)).expect("it is stored already");
         }
     }
 }
@@ -223,8 +177,7 @@ fn deployment_with_request(request: &str, pod_metadata: &str) -> Object {
 }
 
 #[test]
-fn the_annotations_for_sleep_are_checked_and_take_effect_with_a_write_of_a_client() {
-    use minipod_api_types::inactive::is_enforced;
+fn the_annotations_for_sleep_are_checked() {
     use minipod_proto::sleep::AFTER;
 
     for kind in [Kind::Deployment, Kind::StatefulSet] {
@@ -238,14 +191,13 @@ fn the_annotations_for_sleep_are_checked_and_take_effect_with_a_write_of_a_clien
             workload
         };
         let stored = workload("10m", "");
-        assert!(!is_enforced(updated(&stored, stored.clone(), None).expect("valid").meta()));
-        assert!(is_enforced(updated(&stored, stored.clone(), Some(&User::default())).expect("valid").meta()));
+        validate(None, &stored, Subresource::None).expect("valid");
 
         let in_template = format!("{AFTER}: 1m");
         for (wrong, want) in [(workload("soon", ""), "want a duration"), (workload("10m", &in_template), "move it")] {
             let error = updated(&stored, wrong.clone(), None).expect_err(want).to_string();
             assert!(error.contains(AFTER) && error.contains(want), "{error}");
-            updated(&wrong, wrong.clone(), None).expect("an earlier release has stored it");
+            updated(&wrong, wrong.clone(), None).expect("it is stored already");
         }
     }
 }
@@ -297,11 +249,36 @@ fn no_client_writes_a_record_of_the_server() {
             }
         }
     }
+}
 
-    let quota = |value| with_entries(Kind::ResourceQuota, &[("minipod.dev/counts-custom-resources", value)]);
-    let mut new = quota("");
-    prepare_update(&quota("true"), &mut new, Subresource::Status, &by_client).expect("prepared");
-    assert_eq!(new.meta().annotations, quota("true").meta().annotations);
+#[test]
+fn only_an_administrator_who_names_a_record_repairs_it() {
+    const REPAIR: &str = "minipod.dev/repair";
+    let admin = User { groups: vec![minipod_identity::user::MASTERS.to_owned()], ..User::default() };
+    let editor = User::default();
+
+    for (kind, key) in
+        [(Kind::PersistentVolumeClaim, "minipod.dev/data"), (Kind::Deployment, "minipod.dev/desired-revision")]
+    {
+        let stored = with_entries(kind, &[(key, "{")]);
+
+        for (user, named, sent, want) in [
+            (&admin, key, "{}", Ok(Some("{}"))),
+            (&admin, key, "", Ok(None)),
+            (&admin, "", "{}", Ok(Some("{"))),
+            (&admin, "", "", Ok(Some("{"))),
+            (&admin, "minipod.dev/absent", "", Err(())),
+            (&editor, key, "{}", Err(())),
+        ] {
+            let mut new = with_entries(kind, &[(REPAIR, named), (key, sent)]);
+            let context = WriteContext { client: Some(user), ..WriteContext::default() };
+            let prepared = prepare_update(&stored, &mut new, Subresource::None, &context).map_err(drop);
+
+            let annotations = &new.meta().annotations;
+            assert_eq!(prepared.map(|()| annotations.get(key).map(String::as_str)), want, "{kind} {named} {sent}");
+            assert!(!annotations.contains_key(REPAIR));
+        }
+    }
 }
 
 #[test]

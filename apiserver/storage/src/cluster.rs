@@ -49,7 +49,7 @@ impl Storage {
         let id = uuid::Uuid::new_v4().to_string();
         let mut writes = vec![KeyWrite::Put(key(), id.clone().into_bytes())];
 
-        // The data of version 0.1.0 has no id either, and keeps its level.
+        // Data without an id keeps its level.
         let is_empty = self.page(PREFIX, prefix_end(PREFIX), 1, 0).await?.items.is_empty();
         if !is_empty {
             self.level().await?;

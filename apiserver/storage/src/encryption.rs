@@ -20,7 +20,7 @@ const DEFAULT_NAMESPACE: &str = "/minipod/namespaces/default";
 /// How long a Secret write waits for the encryption key, which a starting server may still be creating or fetching.
 const KEY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The stored encryption configuration for Secrets. A version 0.1.0 cluster has none, and stores them in plaintext.
+/// The stored encryption configuration for Secrets. A cluster without one stores them in plaintext.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Encryption {
     /// The id of the key for all writes; `None`: plaintext.

@@ -4,6 +4,7 @@ use minipod_apiserver_pki::{FilesError, PkiError};
 use minipod_kube_schema::RuleError;
 use minipod_proto::{
     Kind,
+    annotation_record::RecordError,
     error_reason::{self, ErrorReason},
     problem::{Problem, Problems, Subtype},
 };
@@ -255,6 +256,12 @@ impl From<RuleError> for ApiError {
             RuleError::Forbidden(message) => ApiError::Forbidden(message),
             RuleError::NamespaceProtected(namespace) => ApiError::NamespaceProtected { namespace },
         }
+    }
+}
+
+impl From<RecordError> for ApiError {
+    fn from(error: RecordError) -> ApiError {
+        ApiError::Precondition(error.to_string())
     }
 }
 

@@ -18,12 +18,17 @@ const CORE: &str = "core";
 /// Key of the cluster's settings, see `minipod_apiserver_write::settings`.
 pub const SETTINGS: &str = "/minipod/settings";
 
-/// Key that records how far node-to-node encryption has been rolled out. It is separate from [`SETTINGS`], because
-/// older API servers would drop it from that record.
+/// Key that records how far node-to-node encryption has been rolled out.
 pub const ENCRYPTION_STAGE: &str = "/minipod/network/stage";
 
 /// Key of the cluster's level, see [`crate::level`]. Absent at the first level.
 pub const LEVEL: &str = "/minipod/upgrades/level";
+
+/// Key of the format that the stored objects have, see `minipod_apiserver_migrate`.
+pub const FORMAT: &str = "/minipod/upgrades/format";
+
+/// Prefix of the objects and fields that a migration has set aside.
+pub const SET_ASIDE: &str = "/minipod/upgrades/set-aside/";
 
 /// Exists while all API servers support a higher level than the cluster's. Its value is that level, a space, and since
 /// when, in seconds since the Unix epoch.
@@ -173,23 +178,6 @@ pub fn conflict_key(number: usize) -> Vec<u8> {
 /// Key of the leader election record.
 pub fn leader() -> Vec<u8> {
     format!("{PREFIX}controllers/leader").into_bytes()
-}
-
-/// Key of the list of objects that had `ownerReferences` before the cluster got a garbage collector. The garbage
-/// collector ignores their owners.
-pub fn old_dependents() -> Vec<u8> {
-    format!("{PREFIX}controllers/old-dependents").into_bytes()
-}
-
-/// Migration marker: exists once `externalIPs` requires a permission, and an upgraded cluster has granted it to all
-/// users.
-pub fn external_ips_decided() -> Vec<u8> {
-    format!("{PREFIX}upgrades/external-ips").into_bytes()
-}
-
-/// Migration marker: exists once all pre-existing namespaces have been annotated with `minipod.dev/service-links`.
-pub fn service_links_decided() -> Vec<u8> {
-    format!("{PREFIX}upgrades/service-links").into_bytes()
 }
 
 /// Lock key that an API server holds while it modifies a backup repository. `place` is the address of the backup

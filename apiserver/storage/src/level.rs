@@ -101,6 +101,17 @@ impl Storage {
         }
     }
 
+    /// The levels at which this server writes; `None` if it writes at any.
+    pub fn supported_levels(&self) -> Option<Levels> {
+        self.level_gate.as_ref().map(|gate| gate.supported)
+    }
+
+    /// The same datastore without the check of the level. Only for the migration, which guards the level's key itself.
+    #[must_use]
+    pub fn at_any_level(&self) -> Storage {
+        Storage { level_gate: None, ..self.clone() }
+    }
+
     pub(crate) fn level_of_new_cluster(&self) -> i32 {
         self.level_gate.as_ref().map_or(FIRST_LEVEL, |gate| gate.supported.highest)
     }

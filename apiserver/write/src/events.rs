@@ -153,8 +153,7 @@ impl Recorder {
     /// Records that a pod was bound.
     pub fn scheduled(&self, item: &Item, scheduler: &str) {
         let binding = format!("{}/{} to {}", item.namespace, item.pod, item.node);
-        // Clients read Kubernetes' wording, and scripts for earlier releases read ours.
-        let what = ("Normal", "Scheduled", format!("Successfully assigned {binding} - bound {binding}"));
+        let what = ("Normal", "Scheduled", format!("Successfully assigned {binding}"));
         let event = PendingEvent::of_scheduler((&item.namespace, &item.pod, &item.uid), scheduler, what);
         self.record(PendingEvent { precedes_start: true, ..event });
     }
@@ -206,7 +205,7 @@ mod tests {
 
         for want in [
             ["kubelet", "n", ""],
-            ["default-scheduler", "", "Successfully assigned ns/p to n - bound ns/p to n"],
+            ["default-scheduler", "", "Successfully assigned ns/p to n"],
             ["theirs", "", ""],
             ["node-controller", "", ""],
             ["kubelet", "a", ""],

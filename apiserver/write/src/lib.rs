@@ -11,6 +11,7 @@
 //! | [`pod_security`] | the rules of the Pod Security Standards |
 //! | [`settings`] | the settings of the whole cluster |
 //! | [`events`] | queues the events that the server records |
+//! | `previous_release` | the markers without which the previous release ignores an object |
 #![forbid(unsafe_code)]
 
 mod admission;
@@ -18,9 +19,10 @@ pub mod chain;
 pub mod events;
 pub mod extensions;
 pub mod pod_security;
+mod previous_release;
 pub mod registry;
 pub mod request;
 pub mod resource;
 pub mod settings;
 
-pub use admission::{editors, ingress_class::built_in_ingress_class, levels, service_links::mark_old_namespaces};
+pub use admission::{editors, ingress_class::built_in_ingress_class, levels};

@@ -111,7 +111,7 @@ fn conflict_keys_are_used_evenly_and_never_change() {
             .for_each(|conflict_key| used[conflict_key] += 1);
     }
     assert!(used.iter().all(|count| (50..200).contains(count)), "{used:?}");
-    // All servers, including older versions, must compute the same key.
+    // All servers, of any release, must compute the same key.
     assert_eq!(numbers(one(&["default"], "app=web").conflict_key()).collect::<Vec<_>>(), [CONFLICT_KEY_OF_WEB]);
 }
 

@@ -4,8 +4,8 @@ use minipod_api_types::image_updates::{AUTHOR, KINDS, MIN_AGE, RECORD, SCHEDULE,
 use minipod_decisions::timetable::Timetable;
 use minipod_proto::{
     Kind,
-    problem::{Problem, near},
     guarded_rollouts::{self, GUARDED, RELEASE, path_of},
+    problem::{Problem, near},
     v1::ObjectMeta,
 };
 
@@ -71,7 +71,7 @@ fn all_problems(object: &ObjectDraft) -> Vec<Problem> {
         Some(Kind::StatefulSet | Kind::DaemonSet | Kind::CronJob) if has_schedule => {
             return forbidden("only guarded Deployments and Sidecars have automatic updates");
         }
-        Some(Kind::Deployment) if has_schedule && !guarded_rollouts::asks_for_guard(meta) => {
+        Some(Kind::Deployment) if has_schedule && !guarded_rollouts::is_guarded(meta) => {
             return forbidden(&format!("want {RELEASE}: {GUARDED} beside it, so that a failed update is noticed"));
         }
         Some(kind) if KINDS.contains(&kind) => {}

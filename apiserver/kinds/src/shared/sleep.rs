@@ -1,35 +1,15 @@
-//! Validates and activates the annotations for sleep, which pauses an idle workload or scales it to zero.
+//! Validates the annotations for sleep, which pauses an idle workload or scales it to zero.
 
-use minipod_api_types::inactive;
 use minipod_proto::{
     problem::{Problem, near},
     sleep::{AFTER, DEPTH, Settings, WAKE_TIMEOUT},
-    sleep_ignore::{self, CLIENTS, Ignored, PATHS, PORTS},
+    sleep_ignore::{CLIENTS, Ignored, PATHS, PORTS},
     templates::SLEEPING_KINDS,
 };
 
-use crate::{ObjectDraft, WriteContext};
+use crate::ObjectDraft;
 
 const ANNOTATIONS: [&str; 6] = [AFTER, DEPTH, WAKE_TIMEOUT, PORTS, PATHS, CLIENTS];
-
-/// A client's write activates the annotations. An earlier release may have stored them without effect, and an upgrade
-/// must not stop a pod.
-pub(crate) fn enforce(new: &mut ObjectDraft, context: &WriteContext) {
-    if context.client.is_none() {
-        return;
-    }
-
-    let meta = new.meta_mut();
-    meta.annotations.remove(sleep_ignore::ENFORCED);
-    if meta.annotations.contains_key(AFTER) {
-        inactive::enforce(meta);
-        // A release that already supported sleep may have stored these without effect, so they need a marker of their
-        // own.
-        if [PORTS, PATHS, CLIENTS].into_iter().any(|name| meta.annotations.contains_key(name)) {
-            meta.annotations.insert(sleep_ignore::ENFORCED.to_owned(), "true".to_owned());
-        }
-    }
-}
 
 /// A warning for each annotation of a workload that looks like a misspelled sleep annotation.
 #[must_use]

@@ -31,9 +31,13 @@ pub fn prepare_update(
     }
 
     if subresource.writes_whole_object() {
+        let repair = server_metadata::Repair::take(old.meta(), new.meta_mut(), context)?;
         server_metadata::keep(kind, old.meta(), new.meta_mut(), subresource, context);
         document::copy_status(old, new);
         strategy_of(kind).prepare_update(old, new, context);
+        if let Some(repair) = repair {
+            repair.apply(new.meta_mut());
+        }
     } else {
         let sent = std::mem::replace(new, old.parsed_copy());
         for field in subresource.writable_metadata(kind) {

@@ -1,6 +1,6 @@
 //! The write rules (strategy) for PersistentVolumes.
 
-use minipod_api_types::{OtherFields, PersistentVolume, PersistentVolumeSpec, ReclaimPolicy, inactive};
+use minipod_api_types::{OtherFields, PersistentVolume, PersistentVolumeSpec, ReclaimPolicy};
 use minipod_proto::{claims::STORAGE, names::dns_subdomain, problem::Problem, quantity::Quantity, validate};
 use minipod_volume_binding::volume::PROTECTION;
 use serde_json::json;
@@ -13,7 +13,7 @@ pub struct VolumeStrategy;
 impl Strategy for VolumeStrategy {
     type Resource = ObjectDraft;
     const PROPERTIES: KindProperties = KindProperties {
-        // An annotation marks a volume as active, and a finalizer protects it while it is bound.
+        // A finalizer protects a volume while it is bound.
         status_metadata: &[MetadataField::Labels],
         returns_deleted_object: true,
         ..KindProperties::DEFAULT
@@ -21,15 +21,10 @@ impl Strategy for VolumeStrategy {
 
     fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         new.set_status(json!({"phase": "Pending", "lastPhaseTransitionTime": context.now}));
-        enforce(new);
     }
 
-    /// A controller's write does not activate a volume that an earlier release stored without effect, because nobody
-    /// has reviewed it.
-    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        if context.client.is_some() || inactive::is_enforced(old.meta()) {
-            enforce(new);
-        }
+    fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, _: &WriteContext) {
+        protect(new.meta_mut(), PROTECTION);
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
@@ -48,11 +43,6 @@ impl Strategy for VolumeStrategy {
 
         found
     }
-}
-
-fn enforce(volume: &mut ObjectDraft) {
-    inactive::enforce(volume.meta_mut());
-    protect(volume.meta_mut(), PROTECTION);
 }
 
 fn readable_spec(draft: &ObjectDraft) -> Option<PersistentVolumeSpec> {

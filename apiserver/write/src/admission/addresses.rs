@@ -14,7 +14,7 @@ use minipod_decisions::{
     exposure::{ADDED_AT, ExposedAt, Exposure},
     service_ranges::additional_ranges,
 };
-use minipod_proto::{Kind, problem::Problem, v1::ObjectMeta};
+use minipod_proto::{Kind, problem::Problem};
 use serde_json::Value as Json;
 
 use super::{exposure, publishing};
@@ -35,23 +35,19 @@ pub async fn assign(
     registry: &Registry,
     old: Option<&ObjectDraft>,
     new: &mut ObjectDraft,
+    is_edited_by_client: bool,
 ) -> Result<AddressChange, ApiError> {
-    let mut content = new.typed_with_faults::<Service>();
-    let spec = &mut content.value.spec;
-    let mut exposure = Exposure::with_spec(new.maybe_without_text(), spec);
+    let content = new.typed_with_faults::<Service>();
+    let exposure = Exposure::with_spec(new.maybe_without_text(), &content.value.spec);
     let mut old_exposure = Exposure::default();
     let mut before = BTreeSet::new();
+    let mut lacks_health_port = false;
 
     if let Some(old) = old {
         let stored = old.typed::<Service>().spec;
         old_exposure = Exposure::with_spec(old.maybe_without_text(), &stored);
-        before = addresses_of(old.meta(), &stored);
-        let port = stored.health_check_node_port;
-        let is_unchecked = port != 0 && !service_traffic::has_traffic_marker(old.meta());
-        if is_unchecked && spec.health_check_node_port == port && gets_health_port(new.meta(), spec) {
-            drop_unusable_health_port(registry, spec, &exposure, &before).await?;
-            exposure = Exposure::with_spec(new.maybe_without_text(), spec);
-        }
+        before = addresses_of(&stored);
+        lacks_health_port = service_traffic::needs_health_port(&stored) && stored.health_check_node_port == 0;
     }
 
     notes::add(|notes| notes.warnings.extend(service_traffic::warnings(new.meta(), &content)));
@@ -65,7 +61,10 @@ pub async fn assign(
         None => addresses_of_stored(registry.read(Kind::Service, &exposure.key).await?.as_ref()),
     };
     spec.cluster_ip = cluster_ip(registry, &exposure.key, &spec, &own).await?;
-    assign_ports(registry, &exposure, new.meta(), &mut spec, &own).await?;
+
+    // A status update must not open a port that the Service has done without.
+    let gets_health_port = service_traffic::needs_health_port(&spec) && (is_edited_by_client || !lacks_health_port);
+    assign_ports(registry, &exposure, gets_health_port, &mut spec, &own).await?;
     new.edit_content(|content| copy_addresses(&spec, &mut content["spec"]));
 
     // A Service that moves to other nodes or addresses must not take the port of one that is there already.
@@ -78,32 +77,7 @@ pub async fn assign(
     let annotations = &mut new.meta_mut().annotations;
     annotations.remove(ADDED_AT);
     annotations.extend(added_at.map(|record| (ADDED_AT.to_owned(), record)));
-    Ok(AddressChange { before, after: addresses_of(new.meta(), &spec) })
-}
-
-/// An earlier release stored `healthCheckNodePort` without validation. If the Service cannot have that port, it gets
-/// another one, because a rejection would block even a change of the metadata.
-async fn drop_unusable_health_port(
-    registry: &Registry,
-    spec: &mut ServiceSpec,
-    exposure: &Exposure,
-    own: &BTreeSet<String>,
-) -> Result<(), ApiError> {
-    let port = spec.health_check_node_port;
-    let why = match check_health_port(registry, spec, own).await {
-        Err(ApiError::Invalid(why)) => why.to_string(),
-        Ok(()) if exposure::is_exposed(registry, exposure, port.unsigned_abs()) => {
-            format!("spec.{HEALTH_PORT}: a Service has {port} as its own port")
-        }
-        checked => return checked,
-    };
-    notes::add(|notes| notes.warnings.push(format!("{why}; the Service gets another port")));
-    spec.health_check_node_port = 0;
-    Ok(())
-}
-
-fn gets_health_port(service: &ObjectMeta, spec: &ServiceSpec) -> bool {
-    service_traffic::has_traffic_marker(service) && service_traffic::needs_health_port(spec)
+    Ok(AddressChange { before, after: addresses_of(&spec) })
 }
 
 /// The cluster IP of a Service; empty for an ExternalName Service. `own` has the addresses that are reserved for the
@@ -217,13 +191,13 @@ async fn check_cluster_ip(registry: &Registry, settings: Settings, requested: &s
 async fn assign_ports(
     registry: &Registry,
     exposure: &Exposure,
-    meta: &ObjectMeta,
+    gets_health_port: bool,
     spec: &mut ServiceSpec,
     own: &BTreeSet<String>,
 ) -> Result<(), ApiError> {
     let is_external = matches!(spec.r#type, ServiceType::NodePort | ServiceType::LoadBalancer);
     let needs_ports = is_external && spec.allocate_load_balancer_node_ports != Some(false);
-    let mut taken = addresses_of(meta, spec);
+    let mut taken = addresses_of(spec);
     for (index, port) in spec.ports.iter_mut().enumerate() {
         let field = format!("spec.ports[{index}].nodePort");
         match port.node_port {
@@ -235,7 +209,7 @@ async fn assign_ports(
     }
 
     match spec.health_check_node_port {
-        _ if !gets_health_port(meta, spec) => {}
+        _ if !gets_health_port => {}
         0 => spec.health_check_node_port = choose_node_port(registry, exposure, &mut taken).await?,
         _ => check_health_port(registry, spec, own).await?,
     }

@@ -1,6 +1,7 @@
 //! Acts on the annotations that say where a PersistentVolumeClaim's (PVC's) data is: its initial node, and the host
 //! paths that it stands for. No I/O.
 
+use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
     Resource, claims,
     host_paths::{ANNOTATION, HostPaths, INITIAL_NODE},
@@ -13,27 +14,32 @@ use minipod_proto::{
 ///
 /// # Errors
 /// When an annotation is invalid, or does not suit the PVC.
-pub fn admit_new(claim: &mut Claim, has_node: impl Fn(&str) -> bool) -> Result<Option<HostPaths>, Problem> {
-    let paths = claim.meta().annotations.get(ANNOTATION).map(|json| HostPaths::parse(json)).transpose()?;
-    if paths.is_some() && (!claim.is_directory() || claim.data().standby_policy().is_some()) {
+pub fn admit_new(claim: &mut Claim, has_node: impl Fn(&str) -> bool) -> Result<Option<HostPaths>, ApiError> {
+    let paths =
+        claim.meta().annotations.get(ANNOTATION).map(|json| HostPaths::parse(json)).transpose().map_err(invalid)?;
+    if paths.is_some() && (!claim.is_directory() || claim.data()?.standby_policy().is_some()) {
         let wanted = format!("a class of node directories without a standby copy, such as {}", claims::CLASS);
-        return Err(Problem::found("spec.storageClassName", claim.class(), format!("{wanted}, beside {ANNOTATION}")));
+        return Err(invalid(Problem::found(
+            "spec.storageClassName",
+            claim.class(),
+            format!("{wanted}, beside {ANNOTATION}"),
+        )));
     }
 
     // A restore chooses the node, because the PVC may come from another cluster.
-    if claim.is_directory() && !claim.data().awaits_restore {
+    if claim.is_directory() && !claim.data()?.awaits_restore {
         match claim.initial_node().map(str::to_owned) {
             Some(node) if has_node(&node) => claim.bind(&node),
-            Some(node) => return Err(Problem::found(field(INITIAL_NODE), node, "the name of a node")),
+            Some(node) => return Err(invalid(Problem::found(field(INITIAL_NODE), node, "the name of a node"))),
             None if paths.is_some() => {
-                return Err(Problem::missing(field(INITIAL_NODE), "name the node with the paths"));
+                return Err(invalid(Problem::missing(field(INITIAL_NODE), "name the node with the paths")));
             }
             None => {}
         }
     }
 
     if paths.is_some() {
-        claim.change_data(|data| data.host_paths.clone_from(&paths));
+        claim.change_data(|data| data.host_paths.clone_from(&paths))?;
     }
     Ok(paths)
 }
@@ -42,34 +48,46 @@ pub fn admit_new(claim: &mut Claim, has_node: impl Fn(&str) -> bool) -> Result<O
 ///
 /// # Errors
 /// When the annotation is invalid, or is new on a PVC that has data of its own.
-pub fn admit_change(old: &Claim, new: &mut Claim) -> Result<Option<HostPaths>, Problem> {
+pub fn admit_change(old: &Claim, new: &mut Claim) -> Result<Option<HostPaths>, ApiError> {
     let sent = new.meta().annotations.get(ANNOTATION).cloned();
-    let Some(stored) = old.host_paths() else {
+    let stored = match old.host_paths() {
+        // An unreadable record must not block the write that repairs it.
+        Err(_) if sent.is_none() || sent.as_ref() == old.meta().annotations.get(ANNOTATION) => {
+            keep(old, new);
+            return Ok(None);
+        }
+        stored => stored?,
+    };
+    let Some(stored) = stored else {
         let is_new = sent.is_some() && sent.as_ref() != old.meta().annotations.get(ANNOTATION);
-        let rule = "only a new claim can stand for host paths, because backups would leave out this one's own data";
-        return if is_new { Err(Problem::forbidden(field(ANNOTATION), rule)) } else { Ok(None) };
+        let rule = "only a new PVC can stand for host paths, because backups would leave out this one's own data";
+        return if is_new { Err(invalid(Problem::forbidden(field(ANNOTATION), rule))) } else { Ok(None) };
     };
 
     let Some(sent) = sent else {
         keep(old, new);
         return Ok(None);
     };
-    let paths = HostPaths::parse(&sent)?;
+    let paths = HostPaths::parse(&sent).map_err(invalid)?;
     if paths == stored {
         return Ok(None);
     }
 
-    new.change_data(|data| data.host_paths = Some(paths.clone()));
+    new.change_data(|data| data.host_paths = Some(paths.clone()))?;
     Ok(Some(paths))
 }
 
 /// Preserves the host paths, whatever the write says.
 pub fn keep(old: &Claim, new: &mut Claim) {
-    if old.host_paths().is_some()
+    if !matches!(old.host_paths(), Ok(None))
         && let Some(stored) = old.meta().annotations.get(ANNOTATION)
     {
         new.meta_mut().annotations.insert(ANNOTATION.to_owned(), stored.clone());
     }
+}
+
+fn invalid(problem: Problem) -> ApiError {
+    ApiError::invalid([problem])
 }
 
 fn field(annotation: &str) -> String {
@@ -93,13 +111,16 @@ mod tests {
     }
 
     fn admitted(mut claim: Claim) -> Result<Claim, Problem> {
-        admit_new(&mut claim, |node| node == "a").map(|_| claim)
+        admit_new(&mut claim, |node| node == "a").map(|_| claim).map_err(|error| match error {
+            ApiError::Invalid(mut problems) => problems.list.remove(0),
+            other => panic!("{other}"),
+        })
     }
 
     #[test]
     fn a_new_claim_is_bound_to_an_existing_initial_node() {
         let bound = admitted(claim(&[(INITIAL_NODE, "a")])).expect("admitted");
-        assert_eq!((bound.node(), bound.directory(), bound.host_paths()), (Some("a"), Directory::NotMade, None));
+        assert_eq!((bound.node(), bound.directory(), bound.host_paths()), (Some("a"), Directory::NotMade, Ok(None)));
 
         for annotations in [&[(INITIAL_NODE, "gone")][..], &[(ANNOTATION, DATA)]] {
             assert_eq!(admitted(claim(annotations)).expect_err("no node").path, field(INITIAL_NODE));
@@ -109,10 +130,10 @@ mod tests {
     #[test]
     fn a_claim_that_awaits_its_restore_gets_no_node() {
         let mut waiting = claim(&[(INITIAL_NODE, "gone"), (ANNOTATION, DATA)]);
-        waiting.change_data(|data| data.awaits_restore = true);
+        waiting.change_data(|data| data.awaits_restore = true).expect("no record yet");
 
         let waiting = admitted(waiting).expect("admitted");
-        assert!(waiting.node().is_none() && waiting.host_paths().is_some());
+        assert!(waiting.node().is_none() && waiting.host_paths().expect("readable").is_some());
     }
 
     #[test]
@@ -133,7 +154,7 @@ mod tests {
             new.meta_mut().annotations.extend(sent.map(|json| (ANNOTATION.to_owned(), json.to_owned())));
 
             assert_eq!(admit_change(&stored, &mut new).expect("admitted").is_some(), is_checked, "{sent:?}");
-            assert_eq!(new.host_paths().map(|paths| paths.to_annotation()).as_deref(), Some(kept));
+            assert_eq!(new.host_paths().expect("readable").map(|paths| paths.to_annotation()).as_deref(), Some(kept));
             assert_eq!(new.meta().annotations[ANNOTATION], kept);
         }
     }

@@ -1,15 +1,15 @@
-//! Admission step that marks an Ingress as written by a client, and warns about everything that the gateway (the
+//! Admission step that warns about everything that the gateway (the
 //! built-in ingress proxy) will not serve as specified.
 
 use std::collections::BTreeMap;
 
 use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_http::notes;
 use minipod_apiserver_gateway_rules::{
     ingress::{self, Ingress},
     preview,
 };
+use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_clock::Timers;
 use minipod_decisions::restrictions::mistakes_in;
@@ -21,9 +21,8 @@ use minipod_routing::class::Classes;
 const NEIGHBOURS: usize = 32;
 
 /// A dry run also warns about missing objects. In a real write, they often come later in the same manifest.
-pub fn admit(cache: &Cache, new: &mut ObjectDraft, is_dry_run: bool) {
+pub fn admit(cache: &Cache, new: &ObjectDraft, is_dry_run: bool) {
     let content = new.typed_with_faults::<minipod_api_types::Ingress>();
-    ingress::enforce(new.meta_mut(), &content.value.spec);
     let classes = ingress::classes_in(cache);
     if !classes.serves(content.value.spec.class(new.meta())) {
         return;

@@ -4,8 +4,6 @@
 //! As in Kubernetes, that happens twice: mutating webhooks rely on the default tolerations and the token's mount, and
 //! the containers that webhooks add need that mount too.
 
-use std::time::Duration;
-
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
@@ -16,15 +14,6 @@ use minipod_proto::{
 use super::{runtime_class, service_account, service_links};
 use crate::registry::Registry;
 
-/// An API server whose last status summary is older than this is considered stopped.
-const MAX_SUMMARY_AGE: Duration = Duration::from_secs(20);
-
-/// Whether an API server from an earlier release is running. It would drop `spec.additions` on its next write of the
-/// pod, and then the tolerations would have an effect. So pods get no defaults until the last such server is upgraded.
-fn has_older_server(cache: &Cache) -> bool {
-    cache.has_replica(|seen| !seen.knows_additions && seen.at.elapsed() < MAX_SUMMARY_AGE)
-}
-
 /// Discards the `spec.additions` record that the pod was sent with, because only the server may write it. If webhooks
 /// follow, it makes the additions that they rely on, and returns the record: a webhook's patch goes through JSON, which
 /// lacks it.
@@ -32,7 +21,7 @@ pub fn before_webhooks(cache: &Cache, pod: &mut Pod, has_webhooks: bool) -> Opti
     // A copy of another pod must not treat that pod's default tolerations as explicitly set.
     default_tolerations::remove(pod.spec_mut());
     pod.spec_mut().additions = None;
-    if !has_webhooks || has_older_server(cache) {
+    if !has_webhooks {
         return None;
     }
 
@@ -56,9 +45,6 @@ pub async fn after_webhooks(
     let spec = pod.spec_mut();
     spec.additions = earlier;
     runtime_class::resolve(registry, spec, is_from_client).await?;
-    if has_older_server(&registry.cache) {
-        return Ok(());
-    }
     default_tolerations::add(spec);
     token_volume::settle(spec);
     service_links::resolve(registry, pod).await

@@ -1,6 +1,4 @@
 //! Admission for the annotations and node labels that say where a Service is [published](minipod_proto::publishing).
-//!
-//! An older API server or agent would not obey a restriction, so a new one is refused until all have been upgraded.
 
 use std::net::Ipv4Addr;
 
@@ -9,11 +7,9 @@ use minipod_apiserver_cache::Cache;
 use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_tunnels::servers::without_publishing;
 use minipod_decisions::{exposure::Exposure, restrictions};
 use minipod_proto::{
     Kind, Resource,
-    features::RESTRICTED_PUBLISHING,
     network_names::ALSO_AT_LOOPBACK,
     problem::Problem,
     publishing::{self, ADDRESS_ANNOTATION, NODES_ANNOTATION, POLICY_LABEL, PUBLIC_LABEL, Publication, SITE_LABEL},
@@ -21,17 +17,15 @@ use minipod_proto::{
     v1::{Node, ObjectMeta},
 };
 
-use super::pod_security::enforced_level;
+use super::pod_security::{enforced_level, template_of};
 use crate::{pod_security::Level, registry::Registry};
 
 const ANNOTATIONS: [&str; 2] = [NODES_ANNOTATION, ADDRESS_ANNOTATION];
-/// Maximum number of API servers and agents that an error names.
-const MAX_NAMED: usize = 5;
 
 /// Checks what a write changes in a Service's annotations.
 ///
 /// # Errors
-/// When an annotation is invalid, not allowed in the namespace, or unknown to a part of the cluster.
+/// When an annotation is invalid, or not allowed in the namespace.
 pub(super) async fn check_service(
     registry: &Registry,
     old: Option<&ObjectMeta>,
@@ -48,14 +42,7 @@ pub(super) async fn check_service(
     if publication.is_loopback() && !is_unchanged(&ADDRESS_ANNOTATION) {
         check_loopback(enforced_level(registry, &new.namespace).await?)?;
     }
-    if old.is_some_and(Publication::is_chosen_by) {
-        return Ok(());
-    }
-
-    let entries = registry.cache.all(Kind::Node);
-    let nodes = entries.iter().filter_map(|entry| entry.object.as_node());
-    let key = if publication.nodes.is_some() { NODES_ANNOTATION } else { ADDRESS_ANNOTATION };
-    refuse_if_outdated(format!("metadata.annotations[{key}]"), &without_publishing(&registry.cache), nodes)
+    Ok(())
 }
 
 /// Removes the request to also open a Service's ports at 127.0.0.1, if its namespace may not. The ports are open
@@ -101,7 +88,7 @@ fn host_port_problem(object: &ObjectDraft) -> Option<Problem> {
     match object.as_pod() {
         Some(pod) => restrictions::host_port_problem(pod),
         None if templates::KINDS.contains(&object.kind_of()?) => {
-            let mut pod = templates::pod_of(&object.to_object())?;
+            let mut pod = template_of(object)?;
 
             // On the workload itself, they would not hold either.
             let own = object.meta().annotations.iter().filter(|(key, _)| ANNOTATIONS.contains(&key.as_str()));
@@ -130,8 +117,8 @@ pub(crate) fn default_policy(cache: &Cache, node: &mut Node) {
 /// Checks what a write changes in a node's labels.
 ///
 /// # Errors
-/// When a label is invalid, or restricts the node although its agent or an API server would ignore that.
-pub(crate) fn check_node(cache: &Cache, old: Option<&ObjectMeta>, new: &Node) -> Result<(), ApiError> {
+/// When a label is invalid.
+pub(crate) fn check_node(old: Option<&ObjectMeta>, new: &Node) -> Result<(), ApiError> {
     for key in
         [POLICY_LABEL, PUBLIC_LABEL, SITE_LABEL].into_iter().filter(|key| new.meta().annotations.contains_key(*key))
     {
@@ -140,34 +127,7 @@ pub(crate) fn check_node(cache: &Cache, old: Option<&ObjectMeta>, new: &Node) ->
 
     let mut changed = new.meta().labels.clone();
     changed.retain(|key, value| old.and_then(|old| old.labels.get(key)) != Some(&*value));
-    ApiError::unless_valid(publishing::label_problems(&changed))?;
-
-    // A new agent that registers with the label obeys it with any API server.
-    if old.is_some() && publishing::publishes_only_requested(&changed) {
-        return refuse_if_outdated(format!("metadata.labels[{POLICY_LABEL}]"), &without_publishing(cache), [new]);
-    }
-    Ok(())
-}
-
-fn refuse_if_outdated<'a>(
-    field: String,
-    old_servers: &[String],
-    nodes: impl IntoIterator<Item = &'a Node>,
-) -> Result<(), ApiError> {
-    let has_old_agent = |node: &&Node| node.status().node_info.is_some() && !node.declares(RESTRICTED_PUBLISHING);
-    let servers = old_servers.iter().map(|server| format!("the API server at {server}"));
-    let agents = nodes.into_iter().filter(has_old_agent).map(|node| format!("the agent of node {}", node.name()));
-    let outdated: Vec<String> = servers.chain(agents).collect();
-    if outdated.is_empty() {
-        return Ok(());
-    }
-
-    let mut named = outdated[..outdated.len().min(MAX_NAMED)].join(", ");
-    if outdated.len() > MAX_NAMED {
-        named = format!("{named} and {} more", outdated.len() - MAX_NAMED);
-    }
-    let rule = format!("a part of the cluster is too old for this restriction: upgrade or remove {named}");
-    Err(ApiError::invalid([Problem::forbidden(field, rule)]))
+    ApiError::unless_valid(publishing::label_problems(&changed))
 }
 
 /// Whether a write publishes a Service on a node or at an address where it was not published before.
@@ -207,27 +167,6 @@ mod tests {
     use minipod_proto::{manifest, v1::Object};
 
     use super::*;
-
-    fn node(name: &str, has_agent: bool, is_upgraded: bool) -> Node {
-        let mut node = Node::default();
-        name.clone_into(&mut node.meta_mut().name);
-        node.status_mut().node_info = has_agent.then(Default::default);
-        node.status_mut().declared_features.extend(is_upgraded.then(|| RESTRICTED_PUBLISHING.to_owned()));
-        node
-    }
-
-    #[test]
-    fn a_restriction_waits_for_all_api_servers_and_agents() {
-        let upgraded = [node("new", true, true), node("placeholder", false, false)];
-        assert!(refuse_if_outdated(String::new(), &[], &upgraded).is_ok());
-
-        let refusal = |servers: &[String], nodes: &[Node]| {
-            refuse_if_outdated(String::new(), servers, nodes).expect_err("a refusal").to_string()
-        };
-        assert!(refusal(&["192.0.2.1:6443".into()], &upgraded).contains("remove the API server at 192.0.2.1:6443"));
-        assert!(refusal(&[], &[node("old", true, false)]).contains("remove the agent of node old"));
-        assert!(refusal(&[], &vec![node("old", true, false); 8]).contains("node old and 3 more"));
-    }
 
     #[test]
     fn a_restriction_without_effect_is_pointed_out() {

@@ -3,9 +3,9 @@
 
 use minipod_apiserver_storage::error::{ApiError, Denial};
 use minipod_proto::{
-    Kind, Resource, features, resize,
+    Kind, Resource, resize,
     resources::{self, CPU, MEMORY},
-    v1::{Node, Object, Pod, PodSpec},
+    v1::{Node, Object, Pod},
 };
 use serde_json::json;
 
@@ -14,38 +14,13 @@ use crate::registry::Registry;
 /// Checks a write of the subresource `resize` against the pod's node.
 ///
 /// # Errors
-/// When the node is too small or its agent is too old, or the datastore fails.
+/// When the node is too small, or the datastore fails.
 pub(crate) async fn check(registry: &Registry, old: &Pod, new: &Pod) -> Result<(), ApiError> {
     let Some(name) = old.node_name().filter(|_| old.spec != new.spec) else { return Ok(()) };
-    // The cache may not have seen the upgrade of the agent yet.
     let stored = registry.read(Kind::Node, name).await?;
     let node = stored.as_ref().and_then(|entry| Object::as_node(&entry.object));
     let node = node.ok_or_else(|| ApiError::Forbidden(format!("node {name:?} not found")))?;
-    check_features(old.spec(), new.spec(), node)?;
     check_size(old, new, node)
-}
-
-/// An older agent would apply new pod-level resources before they are granted, and would not report them.
-fn check_features(old: &PodSpec, new: &PodSpec, node: &Node) -> Result<(), ApiError> {
-    let mut init_containers = old.init_containers.iter().zip(&new.init_containers);
-    let changes_init_container = init_containers.any(|(old, new)| {
-        !old.is_sidecar() && old.resources.clone().unwrap_or_default() != new.resources.clone().unwrap_or_default()
-    });
-    let needs = [
-        (features::POD_LEVEL_RESIZE, old.resources != new.resources),
-        (features::INIT_CONTAINER_RESIZE, changes_init_container),
-    ];
-    let missing = needs.into_iter().filter(|(feature, is_needed)| *is_needed && !node.declares(feature));
-    let missing: Vec<&str> = missing.map(|(feature, _)| feature).collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-
-    Err(ApiError::Forbidden(format!(
-        "pod update requires features {} which are not available on node {:?}: upgrade the node's agent",
-        missing.join(", "),
-        node.name()
-    )))
 }
 
 /// A pod may keep or lower a request that is too large, for example after its node has become smaller.
@@ -102,26 +77,9 @@ mod tests {
         serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": spec})).expect("a pod")
     }
 
-    fn node(features: &[&str]) -> Node {
-        let status = json!({"allocatable": {"cpu": "4", "memory": "1Gi"}, "declaredFeatures": features});
+    fn node() -> Node {
+        let status = json!({"allocatable": {"cpu": "4", "memory": "1Gi"}});
         serde_json::from_value(json!({"metadata": {"name": "n"}, "status": status})).expect("a node")
-    }
-
-    #[test]
-    fn an_older_agent_resizes_only_apps_and_sidecars() {
-        let old = pod(["3", "1", "1", "1"]);
-        let both = [features::POD_LEVEL_RESIZE, features::INIT_CONTAINER_RESIZE];
-        for (new, missing) in [
-            (["3", "1", "500m", "2"], None),
-            (["4", "1", "1", "1"], Some(both[0])),
-            (["3", "2", "1", "1"], Some(both[1])),
-        ] {
-            let new = pod(new);
-            let refusal = check_features(old.spec(), new.spec(), &node(&[])).err().map(|error| error.to_string());
-            let named = refusal.as_deref().and_then(|refusal| both.into_iter().find(|name| refusal.contains(name)));
-            assert_eq!((refusal.is_some(), named), (missing.is_some(), missing));
-            assert!(check_features(old.spec(), new.spec(), &node(&both)).is_ok());
-        }
     }
 
     #[test]
@@ -133,10 +91,10 @@ mod tests {
             (["2", "", "", "1"], ["5", "", "", "1"], false),
             (["", "", "", "8"], ["", "", "", "6"], true),
         ] {
-            assert_eq!(check_size(&pod(old), &pod(new), &node(&[])).is_ok(), fits, "{old:?} to {new:?}");
+            assert_eq!(check_size(&pod(old), &pod(new), &node()).is_ok(), fits, "{old:?} to {new:?}");
         }
 
-        let refused = check_size(&pod(["", "", "", "1"]), &pod(["", "", "", "5"]), &node(&[]));
+        let refused = check_size(&pod(["", "", "", "1"]), &pod(["", "", "", "5"]), &node());
         let Err(ApiError::Denied(denial)) = refused else { panic!("{refused:?}") };
         assert_eq!(
             denial.message,

@@ -1,6 +1,6 @@
 //! Checks the permissions `approve` and `sign` on the signer of a CertificateSigningRequest.
 
-use minipod_api_types::{CertificateSigningRequest, inactive};
+use minipod_api_types::CertificateSigningRequest;
 use minipod_apiserver_auth::{AccessControl, permissions::Permission};
 use minipod_apiserver_kinds::{ObjectDraft, Subresource};
 use minipod_apiserver_storage::error::ApiError;
@@ -8,14 +8,12 @@ use minipod_identity::{User, user::MASTERS};
 
 use crate::request::WriteRequest;
 
-/// Refuses a write of the approval or the status without the matching permission. Also sets the annotation without
-/// which minipod signs nothing: earlier releases accepted approvals without this check, so only a user with the
-/// permission can add it.
+/// Refuses a write of the approval or the status without the matching permission.
 pub fn admit(
     access: &AccessControl,
     request: &WriteRequest,
     old: Option<&ObjectDraft>,
-    new: &mut ObjectDraft,
+    new: &ObjectDraft,
 ) -> Result<(), ApiError> {
     let signer = old.unwrap_or(new).typed::<CertificateSigningRequest>().spec.signer_name;
     let may = |verb| check(access, request.user, verb, &signer);
@@ -25,14 +23,6 @@ pub fn admit(
         && old.is_some_and(|old| old.content()["status"] != new.content()["status"])
     {
         may("sign")?;
-    }
-
-    let is_enforced = old.is_some_and(|old| inactive::is_enforced(old.meta()))
-        || (new.typed_with_faults::<CertificateSigningRequest>().awaits_built_in_signer() && may("approve").is_ok());
-    if is_enforced {
-        inactive::enforce(new.meta_mut());
-    } else {
-        new.meta_mut().annotations.remove(inactive::ENFORCED);
     }
 
     Ok(())

@@ -2,16 +2,17 @@
 
 use std::cmp::Reverse;
 
-use minipod_api_types::{ClusterView, StorageClass, TypedObject, inactive};
+use minipod_api_types::{ClusterView, StorageClass, TypedObject};
 use minipod_apiserver_recovery::placement::backup_nodes_of_new;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::volumes::get_class;
 use minipod_proto::{
     Resource,
-    volume_data::{self, DataRecord, Policy},
+    annotation_record::RecordError,
     claims,
     quantity::Quantity,
     v1::{Object, PersistentVolumeClaim as Claim, object},
+    volume_data::{self, DataRecord, Policy},
 };
 use minipod_volume_binding::class::directory_policy;
 
@@ -29,26 +30,28 @@ pub async fn set_default(registry: &Registry, new: &mut Object) -> Result<(), Ap
     let classes = view.list_typed::<StorageClass>("");
     choose(claim, classes.iter());
     let own_class = classes.iter().find(|class| class.name() == claim.class());
-    record_policy(claim, own_class.and_then(directory_policy));
-    record_backup_nodes(claim, view);
+    record_policy(claim, own_class.and_then(directory_policy))?;
+    record_backup_nodes(claim, view)?;
     Ok(())
 }
 
 /// Copies the class's current parameters into the PVC's data record, the annotation with its replication and backup
 /// state.
-fn record_policy(claim: &mut Claim, policy: Option<Policy>) {
+fn record_policy(claim: &mut Claim, policy: Option<Policy>) -> Result<(), RecordError> {
     let awaits_restore = claim.meta().annotations.contains_key(volume_data::AWAIT_RESTORE);
     if (policy.is_some() || awaits_restore) && !claim.is_barred_from_directory() {
-        claim.change_data(|data| *data = DataRecord { policy, awaits_restore, ..DataRecord::default() });
+        claim.change_data(|data| *data = DataRecord { policy, awaits_restore, ..DataRecord::default() })?;
     }
+    Ok(())
 }
 
 /// Tells the scheduler which nodes the PVC's first pod should avoid.
-fn record_backup_nodes(claim: &mut Claim, view: &dyn ClusterView) {
+fn record_backup_nodes(claim: &mut Claim, view: &dyn ClusterView) -> Result<(), RecordError> {
     let nodes = if claim.is_directory() { backup_nodes_of_new(view, claim) } else { Vec::new() };
     if !nodes.is_empty() {
-        claim.change_data(|data| data.backup_nodes = nodes);
+        claim.change_data(|data| data.backup_nodes = nodes)?;
     }
+    Ok(())
 }
 
 /// Any other default class wins over the built-in one. Among several, the newest wins, with ties broken by name.
@@ -62,7 +65,7 @@ fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a TypedObject<S
 
     let stated = &mut claim.spec.get_or_insert_default().storage_class_name;
     let chosen = classes
-        .filter(|class| inactive::is_enforced(class.meta()) && class.displaces_built_in(class.meta()))
+        .filter(|class| class.displaces_built_in(class.meta()))
         .filter(|class| stated.is_empty() || class.name() == claims::CLASS)
         .min_by_key(|class| {
             let meta = class.meta();
@@ -106,32 +109,31 @@ pub async fn check_expansion(registry: &Registry, old: &Object, new: &Object) ->
 
 #[cfg(test)]
 mod tests {
-    use minipod_api_types::inactive::ENFORCED;
     use minipod_proto::v1::Document;
     use serde_json::json;
 
     use super::*;
 
     #[test]
-    fn only_a_class_that_a_client_has_written_displaces_the_directories() {
-        let class = |name: &str, provisioner: &str, mark: &str| {
-            let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true", mark: "true"});
+    fn another_default_class_displaces_the_directories() {
+        let class = |name: &str, provisioner: &str, is_default: &str| {
+            let annotations = json!({"storageclass.kubernetes.io/is-default-class": is_default});
             let metadata = json!({"name": name, "annotations": annotations});
             let json = json!({"kind": "StorageClass", "metadata": metadata, "provisioner": provisioner});
             let object = Object::from(Document::from_json(json).expect("a document"));
             TypedObject::<StorageClass>::of(object.into()).expect("a class")
         };
-        let built_in = class(claims::CLASS, claims::PROVISIONER, ENFORCED);
-        let replaced = class(claims::CLASS, "rancher.io/local-path", ENFORCED);
-        let nas = class("nas", "nfs", ENFORCED);
-        let earlier = class("earlier", "nfs", "other");
+        let built_in = class(claims::CLASS, claims::PROVISIONER, "true");
+        let replaced = class(claims::CLASS, "rancher.io/local-path", "true");
+        let nas = class("nas", "nfs", "true");
+        let other = class("other", "nfs", "false");
 
         for (classes, stated, want, is_directory) in [
-            ([&built_in, &earlier], "", claims::CLASS, true),
+            ([&built_in, &other], "", claims::CLASS, true),
             ([&built_in, &nas], "", "nas", false),
             ([&built_in, &nas], claims::CLASS, claims::CLASS, true),
             ([&built_in, &nas], "fast", "fast", false),
-            ([&replaced, &earlier], "", claims::CLASS, false),
+            ([&replaced, &other], "", claims::CLASS, false),
             ([&replaced, &nas], "", "nas", false),
             ([&replaced, &nas], claims::CLASS, claims::CLASS, false),
         ] {

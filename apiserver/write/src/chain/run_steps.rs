@@ -23,10 +23,11 @@ use super::{
 use crate::{
     admission::{
         addresses, claim_placement, editors, escalation, exposure, ingress, ingress_class, levels, limit_range,
-        pod_additions, pod_security, priority, publishing, quota, resize, service_account, service_links, sidecars,
-        signers, silences, storage_class,
+        pod_additions, pod_security, priority, publishing, quota, resize, service_account, sidecars, signers, silences,
+        storage_class,
     },
     extensions::{Payload, validate_custom},
+    previous_release,
     registry::{OBJECT_LIMIT_BYTES, addresses::AddressChange},
     request::{Origin, WriteRequest},
 };
@@ -121,7 +122,6 @@ impl<'a> Admission<'a> {
                 Step::EarlyAdditions if let Some(pod) = new.as_pod_mut() => {
                     additions = pod_additions::before_webhooks(&registry.cache, pod, self.has_admission_rules);
                 }
-                Step::EarlyAdditions if kind == Kind::Namespace => service_links::mark_old_namespaces(registry).await?,
                 Step::Mutation if self.has_admission_rules => Box::pin(self.mutate(old, new)).await?,
                 Step::StorageClass if let Some(object) = new.as_protobuf_mut() => {
                     storage_class::set_default(registry, object).await?;
@@ -142,7 +142,10 @@ impl<'a> Admission<'a> {
                 Step::HostClaim if let Some(pod) = new.as_pod_mut() => host_claims::admit(pod, &*registry.cache),
                 Step::Prepare => match old {
                     None => kinds::prepare_create(new, &context)?,
-                    Some(old) => kinds::prepare_update(old, new, subresource, &context)?,
+                    Some(old) => {
+                        previous_release::keep_markers(registry.cache.level().level, old, new);
+                        kinds::prepare_update(old, new, subresource, &context)?;
+                    }
                 },
                 _ => self.run_late_step(step, old, new).await?,
             }
@@ -177,10 +180,11 @@ impl<'a> Admission<'a> {
             }
             // A no-op update allocates no address.
             Step::Addresses if kind == Kind::Service && old != Some(&*new) => {
-                self.addresses = Box::pin(addresses::assign(registry, old, new)).await?;
+                let is_edited_by_client = request.origin == Origin::Client && subresource == Subresource::None;
+                self.addresses = Box::pin(addresses::assign(registry, old, new, is_edited_by_client)).await?;
             }
             Step::Addresses if let Some(node) = new.maybe_without_text().as_node() => {
-                publishing::check_node(&registry.cache, old.map(ObjectDraft::meta), node)?;
+                publishing::check_node(old.map(ObjectDraft::meta), node)?;
                 if old.is_none() {
                     let mut node = node.clone();
                     publishing::default_policy(&registry.cache, &mut node);
@@ -190,6 +194,7 @@ impl<'a> Admission<'a> {
             Step::Addresses if kind == Kind::Namespace => {
                 exposure::check_balancer_switch(old.map(ObjectDraft::meta), new.meta())?;
             }
+            Step::Markers => previous_release::set_markers(registry.cache.level().level, request, new),
             Step::LimitBounds if let Some((old, new)) = old.zip(new.as_protobuf_mut()) => {
                 limit_range::check_update(&registry.cache, old.maybe_without_text(), new)?;
             }
@@ -285,7 +290,7 @@ impl<'a> Admission<'a> {
             Some(old) => claim_placement::admit_change(old, claim),
             None => claim_placement::admit_new(claim, |node| self.chain.registry.cache.has(Kind::Node, node)),
         };
-        let Some(paths) = admitted.map_err(|problem| ApiError::invalid(vec![problem]))? else { return Ok(()) };
+        let Some(paths) = admitted? else { return Ok(()) };
         if is_host_claim {
             return Ok(());
         }

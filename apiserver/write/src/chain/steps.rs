@@ -59,6 +59,8 @@ pub enum Step {
     Signers,
     /// Checks the addresses and ports of a Service, and chooses the missing ones.
     Addresses,
+    /// Adds the markers that the previous release needs.
+    Markers,
     /// Checks changed amounts against the LimitRanges.
     LimitBounds,
     /// Rejects a PVC expansion unless its class allows it.
@@ -71,8 +73,7 @@ pub enum Step {
     PodSecurity,
     /// Writes CEL type-checking warnings into a ValidatingAdmissionPolicy's status.
     TypeChecking,
-    /// Marks an Ingress as written by a client, and warns about anything in it or in an IngressClass that the gateway
-    /// (built-in ingress proxy) does not support.
+    /// Warns about anything in an Ingress or an IngressClass that the gateway does not support.
     IngressAnnotations,
     /// Warns about a misspelled annotation for rollouts or for sleep (pausing or scaling to zero when idle).
     WorkloadAnnotations,
@@ -136,6 +137,8 @@ const STEPS: &[Row] = &[
     Row { step: Step::ParamPermissions, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Signers, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Addresses, operations: &[Create, Update], skipped_by: NOBODY },
+    // After the addresses, because a health check port needs a marker.
+    Row { step: Step::Markers, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::Expansion, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::Resize, operations: &[Update], skipped_by: NOBODY },

@@ -6,7 +6,7 @@ use minipod_api_types::ReinvocationPolicy;
 use minipod_apiserver_kinds::{self as kinds, ObjectDraft, Subresource, WriteContext};
 use minipod_apiserver_policies::Webhook;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_kube_schema::go_compat::AddedMembers;
+use minipod_kube_schema::go_empty_members::AddedMembers;
 use serde_json::Value as Json;
 
 use super::{

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use minipod_api_types::{
-    MutatingAdmissionPolicySpec, ParamKind, ParameterNotFoundAction, ValidatingAdmissionPolicySpec, inactive,
+    MutatingAdmissionPolicySpec, ParamKind, ParameterNotFoundAction, ValidatingAdmissionPolicySpec,
 };
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_cel::{AccessRequest, Decision, on_large_stack};
@@ -14,10 +14,7 @@ use minipod_apiserver_policies::{
 };
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_identity::{User, rbac, user};
-use minipod_proto::{
-    Kind,
-    v1::{Object, ObjectMeta},
-};
+use minipod_proto::{Kind, v1::Object};
 use serde_json::Value as Json;
 
 use super::{
@@ -41,9 +38,6 @@ pub(super) trait PolicySpec: Sized {
     fn read(object: &Json) -> Option<Policy<Self>>;
 
     fn kind_of_params(&self) -> Option<&ParamKind>;
-
-    /// Whether a stored policy or binding is in effect.
-    fn is_in_effect(meta: &ObjectMeta) -> bool;
 }
 
 impl PolicySpec for ValidatingAdmissionPolicySpec {
@@ -56,10 +50,6 @@ impl PolicySpec for ValidatingAdmissionPolicySpec {
 
     fn kind_of_params(&self) -> Option<&ParamKind> {
         self.param_kind.as_ref()
-    }
-
-    fn is_in_effect(meta: &ObjectMeta) -> bool {
-        inactive::is_enforced(meta)
     }
 }
 
@@ -74,10 +64,6 @@ impl PolicySpec for MutatingAdmissionPolicySpec {
     fn kind_of_params(&self) -> Option<&ParamKind> {
         self.param_kind.as_ref()
     }
-
-    fn is_in_effect(_: &ObjectMeta) -> bool {
-        true
-    }
 }
 
 /// The parsed forms of the policies of one kind, and of their bindings.
@@ -91,16 +77,12 @@ impl<Spec: PolicySpec> Policies<Spec> {
     /// The bindings whose rules match a request, ordered by the names of their policies and then by their own. `name`
     /// is the name of the object, if it is known.
     pub fn bound(&self, registry: &Registry, request: &WriteRequest, name: Option<&str>) -> Vec<BoundPolicy<Spec>> {
-        let mut bindings = registry.cache.all(Spec::BINDING_KIND);
+        let bindings = registry.cache.all(Spec::BINDING_KIND);
         if bindings.is_empty() || is_exempt(request.resource.kind()) {
             return Vec::new();
         }
 
-        let mut policies = registry.cache.all(Spec::KIND);
-        for entries in [&mut bindings, &mut policies] {
-            entries.retain(|entry| Spec::is_in_effect(entry.object.meta()));
-        }
-
+        let policies = registry.cache.all(Spec::KIND);
         let bindings = self.bindings.of_all(&bindings, |json| Binding::read(json).ok());
         let mut all = Vec::new();
         for policy in self.policies.of_all(&policies, Spec::read) {

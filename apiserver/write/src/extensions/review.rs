@@ -7,7 +7,7 @@ use minipod_apiserver_policies::Labels;
 use minipod_apiserver_storage::error::{ApiError, Denial};
 use minipod_decisions::Propagation;
 use minipod_kube_schema::{
-    go_compat::{AddedMembers, add_empty_members},
+    go_empty_members::{AddedMembers, add_empty_members},
     text,
 };
 use minipod_proto::Kind;

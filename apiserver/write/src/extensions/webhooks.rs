@@ -10,7 +10,7 @@ use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_policies::{Input, Webhook};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::User;
-use minipod_kube_schema::{go_compat::AddedMembers, text};
+use minipod_kube_schema::{go_empty_members::AddedMembers, text};
 use serde_json::Value as Json;
 
 use super::{

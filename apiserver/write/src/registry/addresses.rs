@@ -6,13 +6,10 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
-use minipod_api_types::{Service, ServiceSpec, service_traffic};
+use minipod_api_types::{Service, ServiceSpec};
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, StoreTransaction, error::ApiError, keys};
-use minipod_proto::{
-    Kind,
-    v1::{Object, ObjectMeta},
-};
+use minipod_proto::{Kind, v1::Object};
 
 use super::Registry;
 
@@ -21,19 +18,17 @@ pub const API_SERVICE: &str = "default/kubernetes";
 /// The NodePort range, as in Kubernetes.
 pub(crate) const NODE_PORTS: Range<u32> = 30_000..32_768;
 
-/// The addresses that a Service has: its cluster IP, and the numbers of its node ports. Earlier releases stored a
-/// `healthCheckNodePort` without a key, so that port counts only in a Service with the marker annotation that activates
-/// it.
-pub(crate) fn addresses_of(service: &ObjectMeta, spec: &ServiceSpec) -> BTreeSet<String> {
-    let health_port = service_traffic::has_traffic_marker(service).then_some(spec.health_check_node_port);
-    let ports = spec.ports.iter().map(|port| port.node_port).chain(health_port).filter(|number| *number > 0);
+/// The addresses that a Service has: its cluster IP, and the numbers of its node ports.
+pub(crate) fn addresses_of(spec: &ServiceSpec) -> BTreeSet<String> {
+    let ports =
+        spec.ports.iter().map(|port| port.node_port).chain([spec.health_check_node_port]).filter(|number| *number > 0);
     let cluster_ip = (!spec.cluster_ip.is_empty() && !spec.is_headless()).then(|| spec.cluster_ip.clone());
     ports.map(|number| number.to_string()).chain(cluster_ip).collect()
 }
 
 /// Same as [`addresses_of`]; empty without a Service.
 pub(crate) fn addresses_of_stored(service: Option<&CachedObject>) -> BTreeSet<String> {
-    let addresses = |entry: &CachedObject| Some(addresses_of(entry.object.meta(), &entry.typed::<Service>()?.spec));
+    let addresses = |entry: &CachedObject| Some(addresses_of(&entry.typed::<Service>()?.spec));
     service.and_then(addresses).unwrap_or_default()
 }
 
@@ -48,7 +43,7 @@ impl AddressChange {
     /// Computes the change for a write that bypassed admission. Admission already knows the change, without another
     /// parse.
     pub(super) fn between(old: Option<&CachedObject>, new: Option<&Object>) -> AddressChange {
-        let after = new.map(|new| addresses_of(new.meta(), &Service::of(new).spec));
+        let after = new.map(|new| addresses_of(&Service::of(new).spec));
         AddressChange { before: addresses_of_stored(old), after: after.unwrap_or_default() }
     }
 

@@ -146,8 +146,6 @@ pub struct Registry {
     pub settings: SettingsSlot,
     /// What may be stored only from some cluster level on.
     pub gated_features: &'static [GatedFeature],
-    /// See [`crate::admission::service_links::mark_old_namespaces`].
-    pub(crate) old_namespaces_marked: tokio::sync::OnceCell<()>,
     conflicts: Arc<minipod_component_base::metrics::Counter>,
 }
 
@@ -165,7 +163,6 @@ impl Registry {
             space: Arc::default(),
             settings: SettingsSlot::default(),
             gated_features: GATED_FEATURES,
-            old_namespaces_marked: tokio::sync::OnceCell::new(),
         }
     }
 

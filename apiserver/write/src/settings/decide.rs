@@ -46,8 +46,8 @@ impl NodeSubnet {
     }
 }
 
-/// The cluster's settings after the start of a server with the command line `own`. `stored` is `None` in a new cluster,
-/// and in one that has only had servers of version 0.1.1 or older.
+/// The cluster's settings after the start of a server with the command line `own`. `stored` is `None` if the cluster
+/// has stored none.
 #[must_use]
 pub fn decide(
     stored: Option<&ConfiguredSettings>,
