@@ -13,7 +13,7 @@ use super::files;
 
 /// A pod with retained logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct RetainedPod<'a> {
+pub(super) struct IndexedPod<'a> {
     pub uid: &'a str,
     pub name: &'a str,
     pub namespace_uid: &'a str,
@@ -26,7 +26,7 @@ pub(super) struct RetainedPod<'a> {
     record: &'a [u8],
 }
 
-impl RetainedPod<'_> {
+impl IndexedPod<'_> {
     pub(super) fn decoded(self) -> RetainedPod {
         RetainedPod::decode(self.record).unwrap_or_default()
     }
@@ -40,7 +40,7 @@ pub(super) struct Index {
     records: Vec<u8>,
 }
 
-/// A [`RetainedPod`], with ranges of [`Index::text`] and [`Index::records`] in place of its references.
+/// An [`IndexedPod`], with ranges of [`Index::text`] and [`Index::records`] in place of its references.
 #[derive(Debug)]
 struct Entry {
     uid: Range<usize>,
@@ -55,7 +55,7 @@ struct Entry {
 
 impl Index {
     pub(super) fn add(&mut self, pod: &RetainedPod) {
-        self.push(RetainedPod {
+        self.push(IndexedPod {
             uid: &pod.uid,
             name: &pod.name,
             namespace_uid: &pod.namespace_uid,
@@ -67,8 +67,8 @@ impl Index {
         });
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = RetainedPod<'_>> {
-        self.entries.iter().map(|entry| RetainedPod {
+    pub(super) fn iter(&self) -> impl Iterator<Item = IndexedPod<'_>> {
+        self.entries.iter().map(|entry| IndexedPod {
             uid: &self.text[entry.uid.clone()],
             name: &self.text[entry.name.clone()],
             namespace_uid: &self.text[entry.namespace_uid.clone()],
@@ -101,7 +101,7 @@ impl Index {
     }
 
     /// An index of these pods. The records, which are most of its size, get their room at once.
-    pub(super) fn of(pods: &[RetainedPod]) -> Self {
+    pub(super) fn of(pods: &[IndexedPod]) -> Self {
         let records = Vec::with_capacity(pods.iter().map(|pod| pod.record.len()).sum());
         let mut index = Self { records, ..Self::default() };
         for pod in pods {
@@ -110,7 +110,7 @@ impl Index {
         index
     }
 
-    fn push(&mut self, pod: RetainedPod) {
+    fn push(&mut self, pod: IndexedPod) {
         let record_start = self.records.len();
         self.records.extend_from_slice(pod.record);
 
@@ -159,7 +159,7 @@ mod tests {
 
         let keys: Vec<_> = index.iter().map(|pod| [pod.uid, pod.namespace_uid, pod.workload]).collect();
         assert_eq!(keys, [["uid-7", "namespace-7", "Job/7"], ["uid-500", "namespace-500", "Job/500"]]);
-        assert_eq!(index.iter().map(RetainedPod::decoded).collect::<Vec<_>>(), [pod(7), pod(500)]);
+        assert_eq!(index.iter().map(IndexedPod::decoded).collect::<Vec<_>>(), [pod(7), pod(500)]);
 
         let bytes = index.entries.capacity() * size_of::<Entry>() + index.text.capacity() + index.records.capacity();
         assert!(bytes < 1_000, "{bytes} bytes for two pods");

@@ -22,11 +22,11 @@ use std::sync::{Mutex, Once};
 use minipod_clock::Timers;
 use minipod_component_base::lock;
 use minipod_proto::v1::{
-    FindRetainedPodsRequest, RetainedPod, RetainedPodList, LogsRequest, PodOrigins, Time, pod_origins::Origin,
+    FindRetainedPodsRequest, LogsRequest, PodOrigins, RetainedPod, RetainedPodList, Time, pod_origins::Origin,
 };
 
 use eviction::PodUsage;
-use index::{Index, RetainedPod};
+use index::{Index, IndexedPod};
 
 /// All runs of a pod together retain at most this many times [`RetentionLimits::run_bytes`]. This bounds the work of a
 /// pod's teardown.
@@ -82,7 +82,7 @@ impl RetentionState {
 
     /// Removes the pods that must be evicted to meet `limit`, and returns their uids. `amount_of` returns how much of
     /// the limit a pod uses.
-    fn take_excess(&mut self, limit: u64, amount_of: fn(RetainedPod) -> u64) -> Vec<String> {
+    fn take_excess(&mut self, limit: u64, amount_of: fn(IndexedPod) -> u64) -> Vec<String> {
         if self.pods.iter().map(amount_of).sum::<u64>() <= limit {
             return Vec::new();
         }
@@ -98,7 +98,7 @@ impl RetentionState {
     }
 
     /// Removes the pods that `is_selected` picks, and returns their uids.
-    fn take_where(&mut self, is_selected: impl Fn(&Self, RetainedPod) -> bool) -> Vec<String> {
+    fn take_where(&mut self, is_selected: impl Fn(&Self, IndexedPod) -> bool) -> Vec<String> {
         let selected = self.pods.iter().enumerate().filter(|(_, pod)| is_selected(self, *pod));
         let positions = selected.map(|(position, _)| position).collect();
         self.pods.remove(&positions)
@@ -247,7 +247,7 @@ impl RetainedLogs {
     /// Deletes expired logs, and those of deleted namespaces. `timers` is the current wall clock reading.
     pub fn prune(&self, timers: Timers) {
         self.load(timers);
-        let is_over = |state: &RetentionState, pod: RetainedPod| {
+        let is_over = |state: &RetentionState, pod: IndexedPod| {
             timers.has_ended(pod.removed_ms, self.limits.seconds) || state.is_namespace_deleted(pod.namespace_uid)
         };
         self.change(|state| state.take_where(is_over));
@@ -277,7 +277,7 @@ impl RetainedLogs {
             .pods
             .iter()
             .filter(|pod| pod.namespace_uid == namespace_uid && (request.pod.is_empty() || pod.name == request.pod))
-            .map(RetainedPod::decoded)
+            .map(IndexedPod::decoded)
             .filter(|pod| request.selects(pod))
             .collect();
         let mut list = RetainedPodList { pods, ..RetainedPodList::default() };
@@ -335,10 +335,10 @@ impl RetainedLogs {
 
             *lock(&self.copied_early) = None;
             // A timestamp in the future comes from a clock that was ahead, and counts as the oldest.
-            let mut sorted: Vec<RetainedPod> = earlier.iter().collect();
+            let mut sorted: Vec<IndexedPod> = earlier.iter().collect();
             sorted.sort_by_key(|pod| (!timers.is_ahead(pod.removed_ms), pod.removed_ms));
             self.change(|state| {
-                let all: Vec<RetainedPod> = sorted.into_iter().chain(state.pods.iter()).collect();
+                let all: Vec<IndexedPod> = sorted.into_iter().chain(state.pods.iter()).collect();
                 state.pods = Index::of(&all);
                 state.take_beyond(&self.limits)
             });
