@@ -8,6 +8,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_api_types::{ClusterView, SharedObject};
+use minipod_apiserver_recovery::placement::shared_node_warning;
+use minipod_apiserver_storage::ledger::Ledger;
+use minipod_apiserver_volumes::RecordedClaim;
 use minipod_apiserver_volumes::decide::{
     agenda::{Action, agenda, has_hanging_disk, has_intact_directory},
     author::author_of,
@@ -20,22 +23,19 @@ use minipod_apiserver_volumes::decide::{
     restore::{node_for_undo, replaced_together, saved_copy},
     target::{NodeSearch, check_disk},
 };
-use minipod_apiserver_recovery::placement::shared_node_warning;
-use minipod_apiserver_storage::ledger::Ledger;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_clock::Timers;
 use minipod_decisions::consumers::{ImageUsage, idle_templates};
 use minipod_proto::{
     Kind, Resource,
-    volume_data::{Hold, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
-    volume_work::{CopyName, InspectedClaim, Inspection},
     data_kinds::{AUTHOR, Exclusion, PlanSpec},
-    features,
     host_paths::HostPaths,
     manifest, node_loss,
     selector::LabelSelector,
     v1::unwritable_disk::{Content, Failure},
     v1::{ContainerImage, Node, Object, ObjectMeta, PersistentVolumeClaim as Claim, Taint, Time, UnwritableDisk},
+    volume_data::{self, Hold, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
+    volume_work::{CopyName, InspectedClaim, Inspection},
 };
 
 const AUTOMATIC: StandbyPolicy = StandbyPolicy { max_age_seconds: 10, is_automatic: true, max_loss_seconds: 60 };
@@ -55,10 +55,6 @@ impl ClusterView for World {
     fn dependents(&self, _: &str) -> Vec<SharedObject> {
         Vec::new()
     }
-
-    fn obeys_owners(&self, _: &str) -> bool {
-        true
-    }
 }
 
 fn parse(text: &str) -> Object {
@@ -75,7 +71,7 @@ fn node(name: &str) -> Node {
     node.meta_mut().labels.insert("host".into(), name.into());
     node.status_mut().set_condition("Ready", "True", "", "", at(0));
     let status = node.status_mut();
-    status.declared_features = vec![features::CLAIM_WORK.into(), node_loss::DEADLINES.into()];
+    status.levels.get_or_insert_default();
     status.allocatable =
         [("cpu", "1"), ("memory", "1Gi"), ("pods", "9")].map(|(it, amount)| (it.into(), amount.into())).into();
     node
@@ -111,11 +107,26 @@ fn claim(name: &str, node: &str) -> Claim {
     claim
 }
 
+fn read(claim: &Claim) -> RecordedClaim {
+    RecordedClaim::read(claim).expect("a readable record")
+}
+
+fn recorded(name: &str, node: &str) -> RecordedClaim {
+    read(&claim(name, node))
+}
+
+fn with_unreadable_record(mut claim: Claim) -> Claim {
+    claim.meta_mut().annotations.insert(volume_data::ANNOTATION.into(), r#"{"epoch":"#.into());
+    claim
+}
+
 fn with_standby(mut claim: Claim, copied_at: i64) -> Claim {
-    claim.change_data(|data| {
-        data.policy = Some(Policy { move_on_drain: false, standby: Some(AUTOMATIC) });
-        data.standby = Some(Standby { node: "b".into(), snapshot: 1, time: at(copied_at).into() });
-    });
+    claim
+        .change_data(|data| {
+            data.policy = Some(Policy { move_on_drain: false, standby: Some(AUTOMATIC) });
+            data.standby = Some(Standby { node: "b".into(), snapshot: 1, time: at(copied_at).into() });
+        })
+        .expect("a readable record");
     claim
 }
 
@@ -149,7 +160,7 @@ fn a_group_has_the_claims_of_all_its_pods_on_its_node() {
         world.put(claim(name, node));
     }
     world.pod("p", "two three", "").pod("q", "one two far", "").pod("r", "alone", "");
-    let group = ClaimGroup::around(&world, &claim("one", "a"), |_| true);
+    let group = ClaimGroup::around(&world, &recorded("one", "a"), |_| true);
     assert_eq!((group.names().join(" "), group.pods.len()), ("one three two".to_owned(), 2));
 }
 
@@ -168,7 +179,7 @@ fn a_target_must_fit_every_pod() {
         let mut world = World::default();
         world.put(node("a")).put(node("b")).put(claim("data", "a"));
         world.pod("p", "data", own).pod("q", "data", own).pod("other", "", &format!("nodeName: b, {neighbour}"));
-        let group = ClaimGroup::around(&world, &claim("data", "a"), |_| true);
+        let group = ClaimGroup::around(&world, &recorded("data", "a"), |_| true);
         let ledger_of = |name: &str| Ledger::of_node(&node(name)).ok().map(Arc::new);
         let ranking =
             NodeSearch { view: &world, group: &group, ledger_of: &ledger_of, wanted: "", except: "a", preferred: &[] }
@@ -196,7 +207,7 @@ fn world_with_backups_on_b() -> World {
 }
 
 fn ranked(world: &World, claim: &Claim, preferred: &[&str]) -> String {
-    let group = ClaimGroup::of(world, vec![claim.clone()]);
+    let group = ClaimGroup::of(world, vec![read(claim)]);
     let search = NodeSearch { view: world, group: &group, ledger_of: &|_| None, wanted: "", except: "", preferred };
     search.rank().nodes.join(" ")
 }
@@ -235,7 +246,7 @@ fn the_node_with_the_backups_stays_preferred_only_for_its_data() {
         ("a host path", claim("data", "a"), "hostPath: {path: /srv}", "b c"),
     ] {
         let backup = LastBackup { name: "manual".into(), destination: "nas".into(), time: at(0) };
-        claim.change_data(|data| data.backup = Some(backup));
+        claim.change_data(|data| data.backup = Some(backup)).expect("a readable record");
         let volumes = format!("[{{name: data, persistentVolumeClaim: {{claimName: data}}}}, {{name: v, {volume}}}]");
         let mut world = world_with_backups_on_b();
         world.put(data_object(Kind::Pod, "p", &format!("spec: {{volumes: {volumes}}}")));
@@ -259,7 +270,7 @@ fn a_partial_copy_counts_as_available_space() {
 fn only_an_agent_a_lease_or_an_administrator_confirms_pod_termination() {
     let group = |claim: Claim, is_leased: bool| {
         let mut world = World::default();
-        let mut group = ClaimGroup::of(world.pod("p", "data", "nodeName: a"), vec![claim]);
+        let mut group = ClaimGroup::of(world.pod("p", "data", "nodeName: a"), vec![read(&claim)]);
         if is_leased {
             node_loss::require_lease(&mut group.pods[0], at(0));
         }
@@ -267,10 +278,11 @@ fn only_an_agent_a_lease_or_an_administrator_confirms_pod_termination() {
     };
     let leased = group(with_standby(claim("data", "a"), 0), true);
     let unleased = group(with_standby(claim("data", "a"), 0), false);
-    let mut deleted_by_force = ClaimGroup { pods: Vec::new(), ..unleased.clone() };
-    deleted_by_force.claims[0].change_data(|data| data.no_failover = "pod p runs without a lease".into());
+    let mut remembering = with_standby(claim("data", "a"), 0);
+    remembering.change_data(|data| data.no_failover = "pod p runs without a lease".into()).expect("a readable record");
+    let deleted_by_force = ClaimGroup::without_pods(vec![read(&remembering)]);
 
-    let manual = ClaimGroup { pods: Vec::new(), claims: vec![claim("data", "a")] };
+    let manual = ClaimGroup::without_pods(vec![recorded("data", "a")]);
     let without_pods = ClaimGroup { pods: Vec::new(), ..leased.clone() };
     let read_only = |content| Some(unwritable(node("a"), content, Failure::ReadOnly));
     for (node, has_lease_ended, group, want) in [
@@ -295,7 +307,7 @@ fn only_an_agent_a_lease_or_an_administrator_confirms_pod_termination() {
 
 #[test]
 fn the_age_of_a_copy_counts_to_the_last_possible_write() {
-    let group = ClaimGroup { pods: Vec::new(), claims: vec![claim("data", "a")] };
+    let group = ClaimGroup::without_pods(vec![recorded("data", "a")]);
     for (content, failure, copied_at, is_promoted) in [
         (Content::Volumes, Failure::ReadOnly, 440, true),
         (Content::Volumes, Failure::ReadOnly, 439, false),
@@ -317,9 +329,9 @@ fn the_age_of_a_copy_counts_to_the_last_possible_write() {
 #[test]
 fn a_claim_fails_over_from_a_failed_disk_and_is_copied_while_its_own_disk_works() {
     for (content, expected) in [
-        (Content::DataDirectory, &[Action::RenewStandby, Action::FailOver][..]),
-        (Content::Volumes, &[Action::FailOver]),
-        (Content::OneVolume, &[Action::FailOver]),
+        (Content::DataDirectory, &[Action::CheckHealth, Action::RenewStandby, Action::FailOver][..]),
+        (Content::Volumes, &[Action::CheckHealth, Action::FailOver]),
+        (Content::OneVolume, &[Action::CheckHealth, Action::FailOver]),
     ] {
         let mut world = World::default();
         world.put(unwritable(node("a"), content, Failure::ReadOnly)).put(node("b"));
@@ -353,11 +365,11 @@ fn a_failed_or_damaged_volume_needs_its_spare_copies() {
         (unwritable(node("a"), Content::DataDirectory, Failure::ReadOnly), "", true),
     ] {
         let mut claim = claim("data", "a");
-        claim.change_data(|data| data.volume_damage = damage.into());
+        claim.change_data(|data| data.volume_damage = damage.into()).expect("a readable record");
         let mut world = World::default();
         world.put(source.clone());
 
-        assert_eq!(has_intact_directory(&world, &claim), is_intact, "{damage:?} on {source:?}");
+        assert_eq!(has_intact_directory(&world, &claim, read(&claim).record()), is_intact, "{damage:?} on {source:?}");
     }
 }
 
@@ -374,10 +386,12 @@ fn the_age_of_a_copy_counts_from_the_last_heartbeat() {
 #[test]
 fn each_server_finds_a_loss_that_has_no_event_yet() {
     let mut promoted = claim("data", "a");
-    promoted.change_data(|data| {
-        data.policy = Some(Policy::default());
-        data.untold_losses.push("writes are missing".into());
-    });
+    promoted
+        .change_data(|data| {
+            data.policy = Some(Policy::default());
+            data.untold_losses.push("writes are missing".into());
+        })
+        .expect("a readable record");
     assert_eq!(World::default().put(silent("a")).put(promoted).actions(), [(Action::TellLosses, 0)]);
 }
 
@@ -386,10 +400,12 @@ fn a_former_copy_is_deleted_only_while_the_new_one_is_there() {
     for (former, counted_at) in [(Role::Replaced, Some(3_700)), (Role::SetAside, None)] {
         let mut moved = claim("data", "a");
         let hold = Hold { by: "move".into(), node: "b".into(), epoch: 1, ..Hold::default() };
-        moved.change_data(|data| {
-            record::announce_copy(data, "b", Role::Partial, at(0));
-            record::hold(data, &hold, at(0));
-        });
+        moved
+            .change_data(|data| {
+                record::announce_copy(data, "b", Role::Partial, at(0));
+                record::hold(data, &hold, at(0));
+            })
+            .expect("a readable record");
 
         let mut world = World::default();
         assert_eq!(
@@ -401,12 +417,22 @@ fn a_former_copy_is_deleted_only_while_the_new_one_is_there() {
         record::commit(
             &mut moved,
             &Commit { hold: &hold, path: "/n_data_1.data", former, takes_standby: false, now: at(100) },
+        )
+        .expect("a readable record");
+        let spares: Vec<_> = moved
+            .data()
+            .expect("a readable record")
+            .spares
+            .into_iter()
+            .map(|it| (it.node, it.epoch, it.role))
+            .collect();
+        assert_eq!(
+            (moved.node(), moved.data().expect("a readable record").hold, spares),
+            (Some("b"), None, vec![("a".to_owned(), 0, former)])
         );
-        let spares: Vec<_> = moved.data().spares.into_iter().map(|it| (it.node, it.epoch, it.role)).collect();
-        assert_eq!((moved.node(), moved.data().hold, spares), (Some("b"), None, vec![("a".to_owned(), 0, former)]));
         assert_eq!(world.put(moved.clone()).actions(), [(Action::Tidy, 0)], "it is retired at once");
 
-        moved.change_data(|data| data.spares[0].path = "/.former".into());
+        moved.change_data(|data| data.spares[0].path = "/.former".into()).expect("a readable record");
         assert_eq!(world.put(moved.clone()).actions(), Vec::from_iter(counted_at.map(|at| (Action::Tidy, at))));
         assert_eq!(world.put(silent("b")).actions(), []);
 
@@ -416,13 +442,16 @@ fn a_former_copy_is_deleted_only_while_the_new_one_is_there() {
 }
 
 #[test]
-fn legacy_claims_need_no_action() {
+fn a_claim_without_a_policy_needs_no_action() {
     let mut cordoned = node("a");
     cordoned.spec_mut().unschedulable = true;
     let mut world = World::default();
     assert_eq!(world.put(cordoned).put(claim("data", "a")).actions(), []);
-    assert_eq!(world.put(with_standby(claim("data", "a"), 50)).actions(), [(Action::RenewStandby, 55)]);
-    assert_eq!(world.put(silent("a")).actions(), [(Action::FailOver, 0)]);
+    assert_eq!(
+        world.put(with_standby(claim("data", "a"), 50)).actions(),
+        [(Action::CheckHealth, 0), (Action::RenewStandby, 55)]
+    );
+    assert_eq!(world.put(silent("a")).actions(), [(Action::CheckHealth, 0), (Action::FailOver, 0)]);
 }
 
 #[test]
@@ -449,8 +478,8 @@ const SCALED_DOWN: &str = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {n
 fn the_claims_of_a_workload_without_pods_move_together() {
     let mut world = World::default();
     world.put(parse(SCALED_DOWN)).put(claim("data-db-0", "a")).put(claim("data-db-1", "a"));
-    assert_eq!(ClaimGroup::moving(&world, &claim("log-db-1", "a")).names(), ["data-db-1", "log-db-1"]);
-    assert_eq!(ClaimGroup::moving(world.pod("p", "data-db-1", ""), &claim("log-db-1", "a")).names(), ["log-db-1"]);
+    assert_eq!(ClaimGroup::moving(&world, &recorded("log-db-1", "a")).names(), ["data-db-1", "log-db-1"]);
+    assert_eq!(ClaimGroup::moving(world.pod("p", "data-db-1", ""), &recorded("log-db-1", "a")).names(), ["log-db-1"]);
 }
 
 /// A stopped StatefulSet with two pods, which have the PVCs `data-db-N` and `log-db-N`.
@@ -470,12 +499,12 @@ fn the_claims_of_a_stopped_workload_stay_together() {
     let mut world = World::default();
     let data = with_standby(claim("data-db-1", "a"), 0);
     world.put(stopped_set("nodeName: a")).put(data.clone()).put(claim("log-db-1", "a")).put(claim("log-db-0", "a"));
-    let why = |world: &World| why_no_failover(world, &node("a"), &ClaimGroup::of(world, vec![data.clone()]));
-    assert_eq!(why(&world).as_deref(), Some("pod db-1 also has the claim log-db-1, which does not fail over"));
+    let why = |world: &World| why_no_failover(world, &node("a"), &ClaimGroup::of(world, vec![read(&data)]));
+    assert_eq!(why(&world).as_deref(), Some("pod db-1 also has the PVC log-db-1, which does not fail over"));
     assert_eq!(why(world.put(with_standby(claim("log-db-1", "a"), 0))), None);
 
     world.put(claim("dumps", "a")).pod("reader", "data-db-1 dumps", "nodeName: a");
-    let group = ClaimGroup::moving(&world, &claim("dumps", "a"));
+    let group = ClaimGroup::moving(&world, &recorded("dumps", "a"));
     assert_eq!(group.names(), ["data-db-1", "dumps", "log-db-1"]);
     assert_eq!(Vec::from_iter(group.bound_pods().map(Resource::name)), ["reader"]);
 }
@@ -488,7 +517,7 @@ fn a_stopped_workload_moves_only_to_a_node_on_which_it_can_wake() {
     for (pod_spec, want) in [("", "c b"), (apart, "c"), (large, "")] {
         let mut world = World::default();
         world.put(node("b")).put(node("c")).put(stopped_set(pod_spec)).put(claim("data-db-1", "b"));
-        let group = ClaimGroup::moving(&world, &claim("data-db-0", "a"));
+        let group = ClaimGroup::moving(&world, &recorded("data-db-0", "a"));
         let ledger_of = |name: &str| Ledger::of_node(&node(name)).ok().map(Arc::new);
         let search =
             NodeSearch { view: &world, group: &group, ledger_of: &ledger_of, wanted: "", except: "a", preferred: &[] };
@@ -509,8 +538,8 @@ fn a_node_needs_a_pod_that_tolerates_it_and_comes_first_with_the_images() {
 
     world.put(parse(SCALED_DOWN));
     for (name, want) in [("data-db-x", "a b"), ("data-db-1", "c a b")] {
-        let mut group = ClaimGroup::of(&world, vec![claim(name, "a")]);
-        group.pods = idle_templates(&world, &group.claims);
+        let mut group = ClaimGroup::of(&world, vec![recorded(name, "a")]);
+        group.pods = idle_templates(&world, &group.stored_claims());
         let search =
             NodeSearch { view: &world, group: &group, ledger_of: &|_| None, wanted: "", except: "", preferred: &[] };
         assert_eq!(search.rank().nodes.join(" "), want, "{name}");
@@ -527,7 +556,7 @@ fn a_node_gets_only_the_registry_credentials_of_the_pods_secrets() {
         "containers: [{name: c, image: app, imagePullPolicy: Always}], imagePullSecrets: [{name: s}, {name: gone}]";
     world.pod("p", "data", spec).pod("q", "data", spec);
 
-    let wanted = wanted_by(&world, &ClaimGroup::of(&world, vec![claim("data", "a")]).pods);
+    let wanted = wanted_by(&world, &ClaimGroup::of(&world, vec![recorded("data", "a")]).pods);
     let want = serde_json::json!([{"reference": "app", "policy": "Always", "secrets": [{".dockercfg": "{}"}]}]);
     assert_eq!(serde_json::json!(wanted), want);
 }
@@ -554,24 +583,23 @@ fn pods_templates_and_sidecars_name_images() {
 /// Updates the PVC's record of its copies as a complete "move", "restore" or "undo" does. A "failed undo" stops after
 /// locking the PVC.
 fn change(claim: &mut Claim, sort: &str, node: &str) {
-    let epoch = claim.data().last_epoch + 1;
+    let epoch = claim.data().expect("a readable record").last_epoch + 1;
     let hold = Hold { by: format!("{sort} {epoch}"), node: node.into(), epoch, ..Hold::default() };
     let is_undo = sort.ends_with("undo");
-    claim.change_data(
-        |data| {
-            if is_undo { record::lock_for_undo(data, &hold) } else { record::hold(data, &hold, at(0)) }
-        },
-    );
+    claim
+        .change_data(|data| if is_undo { record::lock_for_undo(data, &hold) } else { record::hold(data, &hold, at(0)) })
+        .expect("a readable record");
     match sort {
         "failed undo" => return,
         "move" => {}
-        _ => record::record_restore(claim, &hold),
+        _ => record::record_restore(claim, &hold).expect("a readable record"),
     }
 
     record::commit(
         claim,
         &Commit { hold: &hold, path: "/new", former: Role::Replaced, takes_standby: false, now: at(0) },
-    );
+    )
+    .expect("a readable record");
 }
 
 #[test]
@@ -589,18 +617,18 @@ fn a_claim_keeps_two_replaced_copies_and_that_for_the_undo_is_one_of_them() {
         ("move", "a", &[4, 7], Some("b")),
     ] {
         change(&mut claim, sort, node);
-        claim.change_data(|data| data.spares.retain(|spare| spare.until != Some(at(0))));
-        let spares = claim.data().spares;
+        claim.change_data(|data| data.spares.retain(|spare| spare.until != Some(at(0)))).expect("a readable record");
+        let spares = claim.data().expect("a readable record").spares;
         assert_eq!(Vec::from_iter(spares.iter().map(|spare| spare.epoch)), epochs, "{sort} to {node}");
         assert!(spares.iter().all(|spare| spare.role == Role::Replaced && spare.until == Some(at(86_400))));
-        assert_eq!(node_for_undo(std::slice::from_ref(&claim)).ok().as_deref(), undo_on, "{sort} to {node}");
+        assert_eq!(node_for_undo(&[read(&claim)]).ok().as_deref(), undo_on, "{sort} to {node}");
     }
 }
 
 #[test]
-fn no_limit_deletes_a_copy_that_may_be_the_last_or_is_of_an_earlier_release() {
+fn no_limit_deletes_a_copy_that_may_be_the_last_or_is_of_unknown_origin() {
     use Role::{Partial, Replaced, SetAside, Standby, Unused};
-    let mut data = claim("data", "a").data();
+    let mut data = claim("data", "a").data().expect("a readable record");
     let roles = [Replaced, Replaced, Replaced, SetAside, Unused, Standby, Partial];
     data.spares.extend((1..).zip(roles).map(|(epoch, role)| Spare {
         node: "b".into(),
@@ -620,7 +648,9 @@ fn no_limit_deletes_a_copy_that_may_be_the_last_or_is_of_an_earlier_release() {
 #[test]
 fn a_copy_whose_time_lies_far_ahead_gets_a_new_one() {
     let mut moved = claim("data", "a");
-    moved.change_data(|data| record::announce_copy(data, "b", Role::Partial, at(400 * 86_400)));
+    moved
+        .change_data(|data| record::announce_copy(data, "b", Role::Partial, at(400 * 86_400)))
+        .expect("a readable record");
     assert_eq!(World::default().put(node("a")).put(node("b")).put(moved).actions(), [(Action::Tidy, 3_600)]);
 }
 
@@ -629,7 +659,7 @@ fn a_spare_copy_stays_for_a_day_of_running_time() {
     const HOUR_MS: i64 = 3_600_000;
     // The clock jumps after every 8 hours. A jump of 16 hours is a night in which the cluster is off.
     for jump_hours in [0, 16, 24, -24, 20_000, -20_000] {
-        let mut data = claim("data", "a").data();
+        let mut data = claim("data", "a").data().expect("a readable record");
         let mut timers = Timers::steady(500_000 * HOUR_MS);
         record::announce_copy(&mut data, "b", Role::Partial, Time::from_unix_ms(timers.now_ms));
         for hour in 0..24 {
@@ -644,26 +674,23 @@ fn a_spare_copy_stays_for_a_day_of_running_time() {
 }
 
 #[test]
-fn a_legacy_spare_copy_keeps_its_expiry() {
-    for (until_s, remaining) in
-        [(None, None), (Some(900), Some(0)), (Some(1_500), Some(500)), (Some(99_000_000), Some(86_400))]
-    {
-        let mut data = claim("data", "a").data();
-        data.spares.push(Spare { until: until_s.map(at), ..Spare::default() });
-        record::count_down(&mut data, Timers::steady(1_000_000));
-        assert_eq!(data.spares[0].remaining_seconds, remaining, "{until_s:?}");
-    }
-}
-
-#[test]
 fn an_undo_takes_all_claims_of_the_restore_or_none() {
     let [mut db, mut log, other] = ["db", "log", "other"].map(|name| claim(name, "a"));
     change(&mut db, "restore", "a");
     change(&mut log, "restore", "a");
-    let mut together = replaced_together(World::default().put(db.clone()).put(log).put(other), vec![db]);
-    assert_eq!(Vec::from_iter(together.iter().map(Resource::name)), ["db", "log"]);
-    together[1].change_data(|data| data.spares.clear());
-    assert!(node_for_undo(&together).expect_err("discarded").message().contains("claim log no longer has"));
+    let mut world = World::default();
+    world.put(db.clone()).put(log.clone()).put(other.clone());
+    let together = replaced_together(&world, vec![read(&db)]).expect("readable records");
+    assert_eq!(Vec::from_iter(together.iter().map(|claim| claim.name())), ["db", "log"]);
+
+    world.put(with_unreadable_record(claim("far", "b")));
+    assert_eq!(replaced_together(&world, vec![read(&db)]), Ok(together));
+    world.put(with_unreadable_record(other));
+    assert!(replaced_together(&world, vec![read(&db)]).is_err(), "it may be of the same restore");
+
+    log.change_data(|data| data.spares.clear()).expect("a readable record");
+    let error = node_for_undo(&[read(&db), read(&log)]).expect_err("discarded");
+    assert!(error.message().contains("PVC log no longer has"));
 }
 
 #[test]
@@ -696,7 +723,7 @@ fn a_deleted_or_recreated_service_account_is_not_a_valid_author() {
     for (name, uid, is_author) in [
         ("system:serviceaccount:shop:ci", "second", true),
         ("system:serviceaccount:shop:ci", "first", false),
-        // Earlier releases stored no uid.
+        // Not every authenticator knows a uid.
         ("system:serviceaccount:shop:ci", "", true),
         ("system:serviceaccount:bank:ci", "", false),
         ("alice", "", true),
@@ -727,33 +754,27 @@ fn a_namespace_keeps_only_its_newest_finished_requests() {
 #[test]
 fn an_idle_volume_is_only_checked_while_both_agents_can_confirm_it() {
     let mut idle = with_standby(claim("data", "a"), 50);
-    idle.change_data(|data| data.standby_idle = true);
+    idle.change_data(|data| data.standby_idle = true).expect("a readable record");
     let mut lost = idle.clone();
     lost.mark_lost();
     let mut deleted = idle.clone();
     deleted.meta_mut().deletion_timestamp = Some(at(900));
 
-    let cases: [(&str, Object, &[Action]); 7] = [
-        ("idle", idle.clone().into(), &[Action::CheckIdle]),
-        ("an older agent", node("b").into(), &[Action::EndIdle]),
-        ("an unreachable standby", with_checks(silent("b")).into(), &[Action::EndIdle]),
-        ("an unreachable source", with_checks(silent("a")).into(), &[Action::EndIdle, Action::FailOver]),
-        ("lost", lost.into(), &[Action::EndIdle, Action::FailOver]),
+    let cases: [(&str, Object, &[Action]); 6] = [
+        ("idle", idle.clone().into(), &[Action::CheckIdle, Action::CheckHealth]),
+        ("an unreachable standby", silent("b").into(), &[Action::EndIdle, Action::CheckHealth]),
+        ("an unreachable source", silent("a").into(), &[Action::EndIdle, Action::CheckHealth, Action::FailOver]),
+        ("lost", lost.into(), &[Action::EndIdle, Action::CheckHealth, Action::FailOver]),
         ("deleted", deleted.into(), &[Action::EndIdle]),
-        ("dated by a wrong clock", with_standby(idle.clone(), 5_000).into(), &[Action::EndIdle]),
+        ("dated by a wrong clock", with_standby(idle.clone(), 5_000).into(), &[Action::EndIdle, Action::CheckHealth]),
     ];
     for (case, changed, expected) in cases {
         let mut world = World::default();
-        world.put(with_checks(node("a"))).put(with_checks(node("b"))).put(idle.clone()).put(changed);
+        world.put(node("a")).put(node("b")).put(idle.clone()).put(changed);
 
         let actions: Vec<Action> = world.actions().into_iter().map(|(action, _)| action).collect();
         assert_eq!(actions, expected, "{case}");
     }
-}
-
-fn with_checks(mut node: Node) -> Node {
-    node.status_mut().declared_features.push(features::STANDBY_CHECKS.into());
-    node
 }
 
 fn paths(entries: &str) -> HostPaths {
@@ -762,7 +783,7 @@ fn paths(entries: &str) -> HostPaths {
 
 fn standing_for(name: &str, entries: &str) -> Claim {
     let mut claim = claim(name, "a");
-    claim.change_data(|data| data.host_paths = Some(paths(entries)));
+    claim.change_data(|data| data.host_paths = Some(paths(entries))).expect("a readable record");
     claim
 }
 
@@ -817,13 +838,13 @@ fn a_restore_replaces_only_paths_that_both_the_claim_and_the_backup_have() {
         (".", "config data", Some("config data")),
         ("data", "data2", None),
     ] {
-        let found = to_restore(&standing_for("paths", present), &copy(saved), true);
+        let found = to_restore(&read(&standing_for("paths", present)), &copy(saved), true);
         assert_eq!(found.ok(), replaced.map(|entries| Some(paths(entries))), "{present} from {saved}");
     }
 
-    assert_eq!(to_restore(&claim("plain", "a"), &copy("data"), false), Ok(None));
-    assert!(to_restore(&standing_for("paths", "data"), &copy("data"), false).is_err(), "another namespace");
-    assert!(to_restore(&standing_for("renamed", "data"), &copy("data"), true).is_err(), "another name");
+    assert_eq!(to_restore(&recorded("plain", "a"), &copy("data"), false), Ok(None));
+    assert!(to_restore(&read(&standing_for("paths", "data")), &copy("data"), false).is_err(), "another namespace");
+    assert!(to_restore(&read(&standing_for("renamed", "data")), &copy("data"), true).is_err(), "another name");
 }
 
 #[test]
@@ -833,7 +854,7 @@ fn host_paths_pin_their_group_and_are_not_restored_under_other_pods() {
     world.put(node("a")).put(node("b")).put(own.clone()).put(with_standby(claim("db", "a"), 0));
     world.put(standing_for("shared", "data/photos")).pod("web", "paths db", "nodeName: a");
 
-    let group = ClaimGroup::moving(&world, &claim("db", "a"));
+    let group = ClaimGroup::moving(&world, &recorded("db", "a"));
     assert!(group.anchor().is_some_and(|anchor| !anchor.allows("b") && anchor.explanation().contains("/srv/data")));
     assert!(group.host_path_blocker("b").is_some());
     assert_eq!(check_unshared(&world, &group, &paths("data"), "a"), Ok(()));
@@ -841,4 +862,42 @@ fn host_paths_pin_their_group_and_are_not_restored_under_other_pods() {
     world.pod("viewer", "shared", "nodeName: a");
     assert!(check_unshared(&world, &group, &paths("data"), "a").is_err());
     assert_eq!(check_unshared(&world, &group, &paths("data"), "b"), Ok(()));
+
+    world.put(with_unreadable_record(standing_for("shared", "data/photos")));
+    let error = check_unshared(&world, &group, &paths("data"), "a").expect_err("its paths are unknown");
+    assert!(error.message().contains("unreadable"), "{error:?}");
+}
+
+#[test]
+fn an_unreadable_record_stops_what_must_include_its_claim_and_nothing_else() {
+    let [db, log, alone] = ["db", "log", "alone"].map(|name| with_standby(claim(name, "a"), 50));
+    let mut world = World::default();
+    world.put(node("a")).put(node("b")).put(db.clone()).put(alone.clone()).put(with_unreadable_record(log));
+    world.pod("p", "db log", "").pod("q", "alone", "");
+
+    let jobs = agenda(&world, Timers::steady(1_000_000));
+    let renewed = jobs.iter().filter(|(job, _)| job.action == Action::RenewStandby);
+    assert_eq!(Vec::from_iter(renewed.map(|(job, _)| job.key.as_str())), ["n/alone", "n/db"]);
+    assert!(jobs.iter().all(|(job, _)| job.key != "n/log"), "{jobs:?}");
+
+    // Moving or promoting only `db` would leave the pod with volumes on two nodes.
+    let group = ClaimGroup::moving(&world, &read(&db));
+    assert!(why_no_failover(&world, &node("a"), &group).is_some());
+    assert_eq!(group.complete().expect_err("a PVC of its pod is unreadable").object, "n/log");
+    assert!(ClaimGroup::moving(&world, &read(&alone)).complete().is_ok());
+
+    let content = BackupContent::of(&world, &PlanSpec::default(), "n");
+    assert_eq!(Vec::from_iter(content.groups.iter().flat_map(ClaimGroup::names)), ["alone", "db"]);
+    assert_eq!(Vec::from_iter(content.absent.keys()), ["log"]);
+}
+
+#[test]
+fn no_switch_overwrites_an_unreadable_record() {
+    let damaged = with_unreadable_record(claim("data", "a"));
+    let hold = Hold { node: "b".into(), epoch: 1, ..Hold::default() };
+    let commit = Commit { hold: &hold, path: "/new", former: Role::Replaced, takes_standby: false, now: at(0) };
+
+    let mut next = damaged.clone();
+    assert!(record::record_restore(&mut next, &hold).is_err() && record::commit(&mut next, &commit).is_err());
+    assert_eq!(next, damaged);
 }

@@ -3,7 +3,10 @@
 use std::iter::from_fn;
 
 use futures_util::FutureExt;
-use minipod_apiserver_volumes::{decide::agenda::Action, named_locks::NamedLocks, slots::JobSlots};
+use minipod_apiserver_volumes::{
+    decide::agenda::Action,
+    jobs::{named_locks::NamedLocks, slots::JobSlots},
+};
 
 #[test]
 fn a_namespace_can_use_up_only_its_own_share() {

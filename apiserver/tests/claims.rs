@@ -4,15 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use minipod_apiserver_storage::keys::{self, ParsedKey};
+use minipod_apiserver_storage::{
+    KeyWrite, Storage,
+    keys::{self, ParsedKey},
+};
 use minipod_proto::{
     Kind, Resource, claim_class, claims,
     v1::{
-        BindBatchRequest, Event, LabelSelector, PatchRequest, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource,
-        Pod, PodAffinityTerm, UpdateRequest, Volume,
+        BindBatchRequest, DiscardCopiesRequest, Event, LabelSelector, Object, PatchRequest, PersistentVolumeClaim,
+        PersistentVolumeClaimVolumeSource, Pod, PodAffinityTerm, UpdateRequest, Volume,
         bind_batch_request::{Item, Mode},
         bind_result::Code,
+        volumes_client::VolumesClient,
     },
+    volume_data,
 };
 use tonic::Code as Grpc;
 
@@ -437,9 +442,15 @@ async fn a_reserved_volume_is_bound_and_stays_until_its_claim_is_gone() {
     server.objects().await.list(list("PersistentVolume")).await.expect("the cache has the volume");
     server.objects().await.create(create(claim("data"))).await.expect("created");
 
+    // Whether or not the volume is bound yet, the pod's node must not give the PVC a directory.
     let user = create_pod(server, user_of("user", &["data".into()])).await;
     let (code, why) = bind(server, vec![item(&user, "a")], Mode::Each).await.remove(0);
-    assert!(code == Code::NoFit && (why.contains("not bound") || why.contains("too old")), "{code:?}: {why}");
+    assert!(code == Code::Bound || (code == Code::NoFit && why.contains("not bound")), "{code:?}: {why}");
+    assert_eq!(read(server, "data").await.expect("there").node(), None);
+
+    let mut force = delete("Pod", "default", "user");
+    force.grace_period_seconds = Some(0);
+    server.objects().await.delete(force).await.expect("gone");
 
     eventually("the binding", || async {
         let status = read(server, "data").await.expect("there").status.unwrap_or_default();
@@ -451,4 +462,43 @@ async fn a_reserved_volume_is_bound_and_stays_until_its_claim_is_gone() {
     assert!(!deleted.into_inner().gone);
     server.objects().await.delete(delete("PersistentVolumeClaim", "default", "data")).await.expect("marked");
     until_deleted(server, "PersistentVolume", "", "nas").await;
+}
+
+/// Replaces the stored PVC's data record, which no client could do.
+async fn store_record(cluster: &Cluster, name: &str, json: &str) {
+    let mut stored = read(&cluster.server, name).await.expect("there");
+    stored.meta_mut().resource_version.clear();
+    stored.meta_mut().annotations.insert(volume_data::ANNOTATION.to_owned(), json.to_owned());
+
+    let key = keys::object(Kind::PersistentVolumeClaim, &stored.key());
+    let storage = Storage::connect(&[cluster.etcd.address()], &Default::default(), 128).expect("the datastore");
+    storage.put(vec![KeyWrite::Put(key, Object::from(stored).encode_inner())]).await.expect("written");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_claim_stays_while_its_record_is_unreadable() {
+    const DAMAGED: &str = r#"{"epoch":2,"spares":[{"node":"#;
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    for name in ["damaged", "other"] {
+        server.objects().await.create(create(claim(name))).await.expect("created");
+    }
+    store_record(&cluster, "damaged", DAMAGED).await;
+    server.objects().await.list(list("PersistentVolumeClaim")).await.expect("the cache has the record");
+
+    let request = DiscardCopiesRequest { namespace: "default".into(), claim: "damaged".into() };
+    let refusal =
+        VolumesClient::new(server.channel().await).discard(request).await.expect_err("its copies are unknown");
+    assert!(refusal.code() == Grpc::FailedPrecondition && refusal.message().contains("unreadable"), "{refusal}");
+
+    // The controller takes the PVCs in the order of their deletion.
+    for name in ["damaged", "other"] {
+        server.objects().await.delete(delete("PersistentVolumeClaim", "default", name)).await.expect("marked");
+    }
+    until_deleted(server, "PersistentVolumeClaim", "default", "other").await;
+    let kept = read(server, "damaged").await.expect("nothing else knows of its copies");
+    assert_eq!(kept.meta().annotations[volume_data::ANNOTATION], DAMAGED);
+
+    store_record(&cluster, "damaged", "{}").await;
+    until_deleted(server, "PersistentVolumeClaim", "default", "damaged").await;
 }

@@ -1,7 +1,7 @@
 //! Tests of PersistentVolumes in the control plane. The tests simulate the scheduler, the agents and the CSI sidecars.
 
 use minipod_proto::{
-    Resource, claims, features, manifest, node_loss,
+    Resource, claims, manifest, node_loss,
     v1::{Object, PatchRequest, Pod, bind_batch_request::Mode, bind_result::Code},
 };
 use serde_json::{Value as Json, json};
@@ -20,7 +20,6 @@ async fn start() -> Cluster {
     for name in ["a", "b"] {
         let mut node = node(name, "4", "4Gi", "50");
         node.meta_mut().labels.insert("zone".into(), name.into());
-        node.status_mut().declared_features.push(features::PERSISTENT_VOLUMES.into());
         register(&cluster.server, node).await;
     }
     add(&cluster.server, "StorageClass", "late", "provisioner: d, volumeBindingMode: WaitForFirstConsumer").await;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, sync::Arc};
 
-use minipod_apiserver_volumes::{decide::content::claims_of, protect::Destination};
+use minipod_apiserver_volumes::{backup::logic::Destination, decide::content::claims_of};
 use minipod_proto::{
     Resource,
     data_kinds::{OBJECTS_FILE, Phase, newest_good_copy},
@@ -89,7 +89,7 @@ impl InvariantChecker {
             || plan.status.awaits_claims
             || plan.is_overdue(world.now())
             || claim.is_lost()
-            || !claim.data().backup_problem.is_empty();
+            || !claim.data().expect("a readable record").backup_problem.is_empty();
 
         let excused_at = self.excused_at.entry(key.clone()).or_insert(now);
         if is_reported {

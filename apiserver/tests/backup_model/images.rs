@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures_util::TryStreamExt;
-use minipod_apiserver_volumes::protect::{self, read_saved_blob};
+use minipod_apiserver_volumes::backup::logic::{self, read_saved_blob};
 use minipod_cluster_images::{ClusterImage, ImageBlob, ImageLayer, ImageVersion};
 use minipod_proto::{
     Resource,
@@ -135,7 +135,7 @@ async fn the_next_backup_heals_a_layer_that_a_check_has_found_damaged() {
         let largest = disk.packs(&dir_of("")).into_iter().max_by_key(|pack| disk.files[pack].len()).unwrap();
         disk.flip_first_bit(&largest);
     }
-    assert_eq!(protect::verify(&*world, "", 100).await.unwrap().damaged_files, 1);
+    assert_eq!(logic::verify(&*world, "", 100).await.unwrap().damaged_files, 1);
     assert_eq!(restorable(&world).await, [0; 0]);
 
     world.advance_days(1).await;

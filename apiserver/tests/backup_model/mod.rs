@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use futures_util::{StreamExt, stream};
-use minipod_apiserver_volumes::protect::{self, Destination, JobError};
+use minipod_apiserver_volumes::backup::logic::{self, Destination, JobError};
 use minipod_proto::{Kind, error_reason::ErrorReason};
 
 use self::{
@@ -105,11 +105,11 @@ impl History {
             "rot" => self.corrupt_pack(namespace, number),
             "verify" => {
                 for (namespace, until) in &mut self.checker.corrupt_until {
-                    protect::verify(&*world, namespace, 100).await.unwrap();
+                    logic::verify(&*world, namespace, 100).await.unwrap();
                     *until = 0;
                 }
             }
-            "prune" => assert_eq!(protect::prune(&*world, namespace).await.err(), None),
+            "prune" => assert_eq!(logic::prune(&*world, namespace).await.err(), None),
             "restore" => {
                 if let Some(backup) = world.listed("").await.iter().rfind(|backup| backup.damage.is_empty()) {
                     world.restore_store(&backup.name);
@@ -124,7 +124,7 @@ impl History {
     async fn delete(&mut self, namespace: &str, number: usize) {
         let all = self.world.backups(namespace).await.unwrap();
         if let Some(backup) = all.get(number % all.len().max(1)) {
-            protect::delete(&*self.world, namespace, backup).await.unwrap();
+            logic::delete(&*self.world, namespace, backup).await.unwrap();
             self.checker.exempt(namespace);
         }
     }

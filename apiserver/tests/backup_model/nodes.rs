@@ -9,18 +9,21 @@ use futures_util::{
     stream,
 };
 use minipod_api_types::ClusterView;
-use minipod_apiserver_volumes::protect::{
-    BackupEnvironment, BackupProblem, Destination, JobError, JobErrorKind, JobResult, LockedRepository,
-    SaveClaimsRequest, WakeOutcome, keep_checks,
-};
 use minipod_apiserver_image_replicas::BlobStream;
+use minipod_apiserver_volumes::{
+    RecordedClaim,
+    backup::logic::{
+        BackupEnvironment, BackupProblem, Destination, JobError, JobErrorKind, JobResult, LockedRepository,
+        SaveClaimsRequest, WakeOutcome, keep_checks,
+    },
+};
 use minipod_backup::{ClaimCopy, Manifest, Repository, SourceVolume};
 use minipod_cluster_images::ImageBlob;
 use minipod_proto::{
     Kind, Resource,
-    volume_data::LastBackup,
     data_kinds::{Hook, OBJECTS_FILE, PlanStatus, RepositoryContents},
     v1::{PersistentVolumeClaim as Claim, Pod, Time},
+    volume_data::LastBackup,
 };
 use minipod_tree_copy::SyncPoint;
 use tempfile::TempDir;
@@ -110,18 +113,18 @@ impl Destination for World {
 
     fn record_backup<'a>(
         &'a self,
-        claim: &'a Claim,
+        claim: &'a RecordedClaim,
         backup: Option<LastBackup>,
         problem: BackupProblem,
     ) -> BoxFuture<'a, ()> {
-        let mut claim = claim.clone();
-        claim.change_data(|data| problem.store(backup, data));
+        let mut claim = claim.stored().clone();
+        claim.change_data(|data| problem.store(backup, data)).expect("a readable record");
         self.put(claim);
         Box::pin(ready(()))
     }
 
     fn record_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()> {
-        let mut record = self.destination().care();
+        let mut record = self.destination().care().expect("a readable record");
         record.damage.remove(namespace);
         record.damage.extend(damage.map(|sentence| (namespace.to_owned(), sentence)));
         self.set_maintenance(&record);
@@ -129,7 +132,7 @@ impl Destination for World {
     }
 
     fn record_contents<'a>(&'a self, namespace: &'a str, mut seen: RepositoryContents) -> BoxFuture<'a, ()> {
-        let mut record = self.destination().care();
+        let mut record = self.destination().care().expect("a readable record");
         let repository = record.contents.get_or_insert_default().repositories.entry(namespace.to_owned()).or_default();
         keep_checks(&mut seen, repository);
         *repository = seen;
@@ -207,7 +210,7 @@ impl Drop for WokenPod {
 }
 
 impl BackupEnvironment for ModelEnvironment {
-    fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool> {
+    fn has_data<'a>(&'a self, claim: &'a RecordedClaim) -> BoxFuture<'a, bool> {
         Box::pin(ready(!matches!(
             self.world.state().failures.get(&claim.key()),
             Some(JobError { kind: JobErrorKind::Wait, .. })
@@ -218,7 +221,7 @@ impl BackupEnvironment for ModelEnvironment {
         Ok(())
     }
 
-    fn check_host_paths<'a>(&'a self, _: &'a Claim) -> BoxFuture<'a, JobResult<()>> {
+    fn check_host_paths<'a>(&'a self, _: &'a RecordedClaim) -> BoxFuture<'a, JobResult<()>> {
         Box::pin(ready(Ok(())))
     }
 

@@ -5,8 +5,8 @@
 //! wake a workload that is sleeping (scaled to zero).
 
 use minipod_apiserver_volumes::{
+    backup::logic::{self, Destination, JobError},
     decide::retention::expired,
-    protect::{self, Destination, JobError},
 };
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_proto::{
@@ -14,6 +14,7 @@ use minipod_proto::{
     data_kinds::{Phase, PlanStatus, newest_good_copy},
     error_reason::ErrorReason,
     v1::{BackupSummary, Time},
+    volume_data,
 };
 
 use super::{
@@ -47,8 +48,11 @@ async fn a_dead_node_costs_only_its_claim_and_a_retry_repeats_nothing() {
     world.kill_node_of("shop/db");
     world.advance_days(3).await;
     assert_eq!(shown(&world, "shop").await, ["0106 db files", "0109! files"]);
-    assert_eq!(world.plan("").status.message, "namespace shop: claim db: its node is unreachable");
-    assert_eq!(world.claim("shop/db").unwrap().data().backup_problem, "its node is unreachable");
+    assert_eq!(world.plan("").status.message, "namespace shop: PVC db: its node is unreachable");
+    assert_eq!(
+        world.claim("shop/db").unwrap().data().expect("a readable record").backup_problem,
+        "its node is unreachable"
+    );
 
     journal(&world);
     world.pass(HOUR).await;
@@ -59,7 +63,32 @@ async fn a_dead_node_costs_only_its_claim_and_a_retry_repeats_nothing() {
     assert_eq!(shown(&world, "").await, ["0109"]);
     let warning = "the volumes of namespace shop are not from one instant, but up to 7200 s apart";
     assert_eq!(world.listed("shop").await[0].left_out, [format!("{warning}: some could be read only later")]);
-    assert_eq!(world.claim("shop/db").unwrap().data().backup_problem, "");
+    assert_eq!(world.claim("shop/db").unwrap().data().expect("a readable record").backup_problem, "");
+}
+
+#[tokio::test]
+async fn an_unreadable_record_costs_only_its_claim_and_keeps_all_its_backups() {
+    let world = World::new();
+    world.add_plan("", "'0 3 * * *', keep: 2").await;
+    world.advance_days(2).await;
+
+    let intact = world.claim("shop/db").unwrap();
+    let mut damaged = intact.clone();
+    damaged.meta_mut().annotations.insert(volume_data::ANNOTATION.into(), r#"{"epoch":"#.into());
+    world.put(damaged.clone());
+    journal(&world);
+    world.advance_days(3).await;
+
+    assert!(!journal(&world).contains(&"shop/db".to_owned()));
+    assert_eq!(shown(&world, "shop").await, ["0106 db files", "0107 db files", "0109! files", "0110! files"]);
+    assert_eq!(world.listed("").await.pop().unwrap().missing, ["shop/db"]);
+    let status = world.plan("").status;
+    assert!(status.failures > 0 && status.last_failure.contains("unreadable"), "{status:?}");
+    assert_eq!(world.claim("shop/db"), Some(damaged), "nothing overwrites the record");
+
+    world.put(intact);
+    world.advance_days(1).await;
+    assert_eq!(shown(&world, "shop").await.pop().unwrap(), "0111 db files");
 }
 
 #[tokio::test]
@@ -113,8 +142,8 @@ async fn maintenance_marks_the_claims_of_a_vanished_repository() {
     world.advance_days(1).await;
     world.state().repositories.remove("shop");
     world.disk.state().files.retain(|name, _| !name.starts_with(&dir_of("shop")));
-    protect::maintain(&*world, &world.destination()).await;
-    let records = CLAIMS.map(|key| world.claim(key).unwrap().data());
+    world.maintain().await;
+    let records = CLAIMS.map(|key| world.claim(key).unwrap().data().expect("a readable record"));
     let gone = (false, "its repository in destination nas is gone");
     assert_eq!(records.each_ref().map(|it| (it.backup.is_some(), &*it.backup_problem)), [(true, ""), gone, gone]);
 }
@@ -180,7 +209,7 @@ async fn a_schedule_goes_on_after_a_clock_was_ahead() {
     world.advance_days(1).await;
     assert_eq!(shown(&world, "blog").await, ["0205 posts", "0106 posts"]);
     assert_eq!(describe(newest_good_copy(&world.listed("blog").await, "posts").unwrap().0), "0106 posts");
-    assert_eq!(world.destination().care().cared_at, Some(world.now()));
+    assert_eq!(world.destination().care().expect("a readable record").cared_at, Some(world.now()));
 }
 
 #[tokio::test]
@@ -230,7 +259,10 @@ async fn a_namespace_that_hangs_delays_neither_the_others_nor_the_store() {
     assert_eq!(shown(&world, "shop").await, ["0107 db files"]);
     assert_eq!(world.listed("").await[0].missing, ["blog/"]);
     assert!(world.plan("").status.message.starts_with("namespace blog: "));
-    assert_eq!(Vec::from_iter(world.destination().care().unread_parts.into_keys()), ["blog"]);
+    assert_eq!(
+        Vec::from_iter(world.destination().care().expect("a readable record").unread_parts.into_keys()),
+        ["blog"]
+    );
 }
 
 #[tokio::test]
@@ -283,7 +315,7 @@ async fn hooks_keep_their_workloads_awake_and_one_that_does_not_wake_costs_only_
     world.advance_days(1).await;
     let first = ["wake db", "wake files", "lock in files", "shop/files", "free in files", "db sleeps", "files sleeps"];
     assert_eq!(journal(&world), first);
-    let problem = world.claim("shop/db").unwrap().data().backup_problem;
+    let problem = world.claim("shop/db").unwrap().data().expect("a readable record").backup_problem;
     assert!(problem.ends_with("spec.hooks[0]: deployment/db has not woken from its sleep: no image"), "{problem}");
 
     stop("db", "app");
@@ -303,8 +335,11 @@ async fn maintenance_finds_corruption_within_a_month_and_the_next_backup_repairs
     }
     world.advance_days(27).await;
     assert_eq!(shown(&world, "blog").await, ["0106! posts"]);
-    assert!(world.destination().care().damage["blog"].ends_with("damaged: auto-20260106-120000"));
-    let record = world.claim("blog/posts").unwrap().data();
+    assert!(
+        world.destination().care().expect("a readable record").damage["blog"]
+            .ends_with("damaged: auto-20260106-120000")
+    );
+    let record = world.claim("blog/posts").unwrap().data().expect("a readable record");
     assert!(record.backup.is_none() && record.backup_problem.contains("damaged"), "{record:?}");
 
     world.advance_days(4).await;
@@ -324,10 +359,13 @@ async fn a_deletion_frees_space_in_a_full_destination() {
     assert_eq!(world.plan("blog").status.phase, Phase::Failed);
 
     for backup in world.backups("blog").await.unwrap() {
-        protect::delete(&*world, "blog", &backup).await.unwrap();
+        logic::delete(&*world, "blog", &backup).await.unwrap();
     }
 
-    assert_eq!((world.disk.state().used_bytes(), world.claim("blog/posts").unwrap().data().backup), (0, None));
+    assert_eq!(
+        (world.disk.state().used_bytes(), world.claim("blog/posts").unwrap().data().expect("a readable record").backup),
+        (0, None)
+    );
     world.pass(HOUR).await;
     assert_eq!(shown(&world, "blog").await, ["0108 posts"]);
 }
@@ -372,7 +410,7 @@ async fn a_deletion_spares_the_backup_of_the_same_name_in_another_namespace() {
     assert_eq!(of_blog.len(), 2);
     assert_eq!(of_blog[0].name, of_shop[0].name);
 
-    protect::delete(&*world, "blog", &of_blog[0]).await.unwrap();
+    logic::delete(&*world, "blog", &of_blog[0]).await.unwrap();
 
     assert_eq!(world.backups("blog").await.unwrap(), of_blog[1..]);
     assert_eq!(world.backups("shop").await.unwrap(), of_shop);
@@ -394,4 +432,9 @@ fn image_updates_delete_only_their_own_old_backups_and_none_from_before_a_failur
 
     plan.metadata.annotations.insert("minipod.dev/before-update".into(), r#"{"protected": ["2"]}"#.into());
     assert_eq!(expired(&plan, &all, &[], &[].into()), ["3", "1"]);
+
+    plan.metadata.annotations.insert("minipod.dev/before-update".into(), r#"{"protected": ["2"#.into());
+    plan.spec.schedule = "@daily".into();
+    plan.spec.keep = Some(1);
+    assert_eq!(expired(&plan, &all, &[], &[].into()), [""; 0], "an unreadable record may protect any of them");
 }

@@ -8,12 +8,12 @@ use std::{
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_volumes::{
+    backup::logic::{self, Destination, JobError},
     decide::{
         agenda::{Action, Job, agenda},
         content::claims_of,
         plan,
     },
-    protect::{self, Destination, JobError},
 };
 use minipod_backup::Repository;
 use minipod_proto::{
@@ -95,10 +95,6 @@ impl ClusterView for World {
 
     fn dependents(&self, _: &str) -> Vec<SharedObject> {
         Vec::new()
-    }
-
-    fn obeys_owners(&self, _: &str) -> bool {
-        true
     }
 }
 
@@ -218,7 +214,13 @@ impl World {
     }
 
     pub async fn listed(&self, namespace: &str) -> Vec<BackupSummary> {
-        protect::summaries(self, namespace).await.unwrap()
+        logic::summaries(self, namespace).await.unwrap()
+    }
+
+    /// Runs the daily maintenance, and returns its record.
+    pub async fn maintain(&self) -> CareRecord {
+        let destination = self.destination();
+        logic::maintain(self, &destination.spec, destination.care().expect("a readable record")).await
     }
 
     /// Lets time pass, and then runs each job that is due once.
@@ -251,15 +253,15 @@ impl World {
             }
             Action::Backup => {
                 let origin = Arc::new(ModelEnvironment { world: Arc::clone(self), namespace: namespace.to_owned() });
-                let (status, _) = protect::run_attempt(self.clone(), origin, self.plan(namespace)).await;
+                let (status, _) = logic::run_attempt(self.clone(), origin, self.plan(namespace)).await;
                 if self.has_survived() {
                     self.set_status(namespace, &status);
                 }
             }
             _ => {
-                let record = protect::maintain(&**self, &self.destination()).await;
+                let record = self.maintain().await;
                 if self.has_survived() {
-                    let CareRecord { damage, contents, .. } = self.destination().care();
+                    let CareRecord { damage, contents, .. } = self.destination().care().expect("a readable record");
                     self.set_maintenance(&CareRecord { damage, contents, ..record });
                 }
             }

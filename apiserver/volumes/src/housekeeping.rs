@@ -140,7 +140,7 @@ pub(crate) async fn remove_surplus_replaced_copies(cluster: &Cluster, claims: &[
         for spare in surplus_of_replaced(claim.record()) {
             let Spare { node, epoch, .. } = &spare;
             let message =
-                format!("the claim has too many replaced copies, so it gives up that of epoch {epoch} on node {node}");
+                format!("the PVC has too many replaced copies, so it gives up that of epoch {epoch} on node {node}");
             cluster.normal(Kind::PersistentVolumeClaim, claim.meta(), "CopyDiscarded", message);
             let _ = remove(cluster, &claim, &spare).await;
         }
@@ -166,7 +166,7 @@ async fn remove(cluster: &Cluster, claim: &RecordedClaim, spare: &Spare) -> JobR
             let node = claim.node().unwrap_or_default();
             let inspection = cluster.inspect(node, std::slice::from_ref(&present), 0).await?;
             if inspection.claims.iter().any(|found| !found.exists) {
-                return Err(JobError::wait("the claim's own directory is gone".to_owned()));
+                return Err(JobError::wait("the PVC's own directory is gone".to_owned()));
             }
         }
 

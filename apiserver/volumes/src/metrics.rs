@@ -48,7 +48,7 @@ pub fn add(registry: &Registry, view: &dyn ClusterView, now: Time) {
         let data = claim.data();
         let labels = [("namespace", claim.namespace()), ("claim", claim.name())];
         if !data.as_ref().is_ok_and(|data| data.backup_problem.is_empty()) {
-            let help = "1 if the claim's last backup has failed or is damaged.";
+            let help = "1 if the PVC's last backup has failed or is damaged.";
             registry.gauge("minipod_backup_claim_problem", &labels, help).set(1);
         }
 
@@ -56,7 +56,7 @@ pub fn add(registry: &Registry, view: &dyn ClusterView, now: Time) {
         if data.standby_policy().is_some() && claim.node().is_some() {
             let since_ms =
                 data.standby.map(|copy| copy.time_ms()).or(claim.meta().creation_timestamp.map(|it| it.unix_ms()));
-            let help = "The age of the claim's standby copy; without a copy, the age of the claim.";
+            let help = "The age of the PVC's standby copy; without a copy, the age of the PVC.";
             let age_ms = if data.standby_idle { 0 } else { now.unix_ms() - since_ms.unwrap_or(0) };
             registry.gauge("minipod_standby_age_seconds", &labels, help).set(age_ms / 1_000);
         }

@@ -98,7 +98,7 @@ async fn a_namespace_is_saved_and_restored() {
     // node.
     let backup_node = user.ok("get backupdestination default -o jsonpath={.spec.directory.node}");
     let moved = both(&user.run("volume move web"));
-    assert_has(&moved, &["claim web moved", "warning: claim web and its backups in destination default are both on"]);
+    assert_has(&moved, &["claim web moved", "warning: PVC web and its backups in destination default are both on"]);
     web.running(cluster).await;
 
     a_deleted_claim_is_saved_while_its_pod_runs(&shop);

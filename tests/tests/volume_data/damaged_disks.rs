@@ -60,7 +60,7 @@ async fn a_scrub_repairs_the_copy_from_the_volume_and_a_promotion_the_volume_fro
     let remedy = "minictl volume promote files -n default";
     let scrubbed = app.admin.run("scrub");
     assert!(!scrubbed.status.success());
-    assert_has(&both(&scrubbed), &[&original.to_string_lossy(), "claim default/files", "\"table\"", remedy]);
+    assert_has(&both(&scrubbed), &[&original.to_string_lossy(), "PVC default/files", "\"table\"", remedy]);
 
     // The command must work at once, and keep a write that no round has sent yet.
     app.pod.write(&cluster, "latest").await;
@@ -165,7 +165,7 @@ mod long {
 
         cluster.local.power_off(&source).expect("switched off");
         damage(&disk_on(&cluster, other_node(&source)).await, "PRECIOUS");
-        app.admin.until_says("events --for pvc/files", &["FailoverHeld", "claim files is damaged"]).await;
+        app.admin.until_says("events --for pvc/files", &["FailoverHeld", "PVC files is damaged"]).await;
         assert_eq!(node_of(&cluster, "files").await, source);
         assert_has(&app.admin.ok("volume list"), &["(damaged)"]);
 

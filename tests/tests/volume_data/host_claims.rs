@@ -250,7 +250,7 @@ async fn the_paths_of_a_removed_node_are_restored_although_one_app_is_tied_to_it
 
     // The other path does not hide that one has become empty.
     fs::remove_file(rows.join("note")).expect("removed");
-    assert_has(&both(&user.run("backup create")), &[&format!("the path {} of claim", rows.display())]);
+    assert_has(&both(&user.run("backup create")), &[&format!("the path {} of PVC", rows.display())]);
 
     cluster.local.power_off("node-a").expect("turned off");
     user.ok("delete node/node-a");

@@ -105,7 +105,7 @@ async fn a_damaged_copy_stays_if_the_original_is_damaged_too() {
     damage(&disk_on(&cluster, &source).await, "FIRST-DATA");
     damage(&copy, "SECOND-DATA");
 
-    admin.refused("volume move files", "the damaged standby copy of claim files is kept");
+    admin.refused("volume move files", "the damaged standby copy of PVC files is kept");
     assert_eq!(app.running(&cluster).await.uid(), pod.uid());
 
     let snapshot = claim(&cluster, "files").await.data().expect("a readable record").standby.expect("a copy").snapshot;

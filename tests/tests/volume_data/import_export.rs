@@ -79,8 +79,8 @@ async fn imports_and_exports_are_repeatable_and_lose_nothing() {
     // What a pod has written is replaced only on request, and comes back.
     shell.output_of("minictl apply -f pod.yaml; minictl wait pod/app --for=condition=Ready");
     shell.output_of("minictl exec app -- sh -c 'echo four >>/data/rows'");
-    assert_refused("import data --from source --replace", "pod app uses claim data");
-    assert_refused("export data --to copy", "pod app uses claim data");
+    assert_refused("import data --from source --replace", "pod app uses PVC data");
+    assert_refused("export data --to copy", "pod app uses PVC data");
     shell.output_of("minictl delete pod app");
     assert_refused("import data --from source", "--replace");
     assert!(volume("import data --from a:$PWD/source --replace").contains("minictl volume undo data"));
@@ -140,8 +140,8 @@ async fn compose_imports_dockers_volumes_and_shares_no_data_with_its_containers(
     shell.output_of(&format!("{early_pass} --engine $PWD/engine"));
 
     shell.output_of("echo [] >containers.json; echo late >>volume/rows");
-    assert_says("up", false, "the claim db lacks its data");
-    assert_says("up --import-volumes", true, "shop_db imported into the claim db");
+    assert_says("up", false, "the PVC db lacks its data");
+    assert_says("up --import-volumes", true, "shop_db imported into the PVC db");
     assert_says("exec -T db sh -c 'touch /files/new; cat /db/rows'", true, "early\nlate\n");
     shell.output_of("test -e files/new");
     assert_says("up --import-volumes", true, "the volume db exists already");

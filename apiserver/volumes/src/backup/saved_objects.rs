@@ -80,3 +80,46 @@ fn migrate(format: u32, saved: &mut Vec<SavedObject>) -> Vec<String> {
 
     warnings
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
+
+    /// The Secret has the type of a token, which had no effect when it was stored.
+    fn saved_objects() -> Vec<SavedObject> {
+        let meta =
+            json!({"namespace": "shop", "name": "token", "annotations": {"kubernetes.io/service-account.name": "ci"}});
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": meta, "type": TOKEN_TYPE});
+        let custom = json!({"apiVersion": "example.com/v1", "kind": "Secret", "metadata": meta, "spec": {"a": 1}});
+
+        [("", secret), ("example.com", custom)]
+            .map(|(group, object)| SavedObject { group: group.into(), resource: "secrets".into(), object })
+            .into()
+    }
+
+    #[test]
+    fn only_objects_of_an_earlier_format_are_migrated_and_the_user_is_told() {
+        let stored = Vec::from_iter(saved_objects().iter().map(|saved| saved.object.to_string()));
+
+        let current = for_restore(FORMAT, saved_objects(), |_| true);
+        assert_eq!(Vec::from_iter(current.iter().map(|message| message.json.clone())), stored);
+        assert!(current[0].warnings.is_empty());
+
+        let migrated = for_restore(1, saved_objects(), |_| true);
+        assert!(migrated.iter().all(|message| !message.json.contains(TOKEN_TYPE)), "{migrated:?}");
+        assert_eq!(migrated.last().map(|message| &message.json), stored.last());
+        assert_eq!(migrated[0].warnings.len(), 1, "{migrated:?}");
+    }
+
+    #[test]
+    fn no_warning_names_a_withheld_object() {
+        let messages = for_restore(1, saved_objects(), |saved| !saved.group.is_empty());
+
+        assert_eq!(Vec::from_iter(messages.iter().map(|message| message.withheld.as_str())), ["", "secrets"]);
+        assert!(messages.iter().all(|message| message.warnings.is_empty()), "{messages:?}");
+    }
+}

@@ -101,9 +101,7 @@ impl ChangeRequest {
             let claim = cluster.claim(&status.meta.namespace, name)?;
             if let Some(own) = HostClaim::of_local_claim(&HostClaim::list(cluster.cache(), claim.namespace()), &claim) {
                 let own = own.claim.name();
-                return Err(JobError::fail(format!(
-                    "the files of persistentvolumeclaim {name:?} belong to claim {own}"
-                )));
+                return Err(JobError::fail(format!("the files of persistentvolumeclaim {name:?} belong to PVC {own}")));
             }
             if !claim.is_directory() {
                 let why = "is no directory of a node, so minipod neither moves nor restores its data";
@@ -137,7 +135,7 @@ impl ChangeRequest {
         if group.claims.len() > MAX_CLAIMS {
             let count = group.claims.len();
             return Err(JobError::fail(format!(
-                "{count} claims would have to change at once: want at most {MAX_CLAIMS}"
+                "{count} PVCs would have to change at once: want at most {MAX_CLAIMS}"
             )));
         }
 
@@ -247,10 +245,10 @@ impl ChangePlanner<'_> {
             if claim.directory() == Directory::NotMade && self.group.bound_pods().next().is_none() {
                 let advice = "delete it, and create it again for the other node";
                 return Err(JobError::fail(format!(
-                    "claim {name} has no data yet, because no pod has used it: {advice}"
+                    "PVC {name} has no data yet, because no pod has used it: {advice}"
                 )));
             }
-            return Err(JobError::retry(format!("node {from} has no directory for claim {name}")));
+            return Err(JobError::retry(format!("node {from} has no directory for PVC {name}")));
         }
 
         let data_bytes: Vec<u64> = found.claims.iter().map(|it| it.bytes).collect();
@@ -331,7 +329,7 @@ impl ChangePlanner<'_> {
         status.change(|progress| progress.data_time = Some(since));
 
         let message = format!(
-            "the standby copy on node {} is now the claim's data: writes on node {from} since {since} are missing{warning}",
+            "the standby copy on node {} is now the PVC's data: writes on node {from} since {since} are missing{warning}",
             copy.node
         );
 
@@ -370,7 +368,7 @@ impl ChangePlanner<'_> {
     pub fn fence(&self) -> JobResult<Option<Vec<Guard>>> {
         let Some(node) = self.group.claims.iter().find_map(|claim| claim.node()) else { return Ok(None) };
         if self.group.claims.iter().filter_map(|claim| claim.node()).any(|other| other != node) {
-            return Err(JobError::fail("the claims are on several nodes: restore those of each node apart".to_owned()));
+            return Err(JobError::fail("the PVCs are on several nodes: restore those of each node apart".to_owned()));
         }
 
         let state = self.cluster.node_state(node);

@@ -73,7 +73,7 @@ async fn finish_claim(cluster: &Cluster, status: &ChangeStatus, claim: &Recorded
     let node = claim.node().unwrap_or_default();
     loop {
         if cluster.claim(claim.namespace(), claim.name())?.record().changed_by != status.meta.uid {
-            return Err(JobError::fail(format!("a later restore has replaced the data of claim {}", claim.name())));
+            return Err(JobError::fail(format!("a later restore has replaced the data of PVC {}", claim.name())));
         }
 
         match ask(cluster, node, HostPathWork::Finish { claim: claim.copy_name() }).await {
@@ -83,7 +83,7 @@ async fn finish_claim(cluster: &Cluster, status: &ChangeStatus, claim: &Recorded
             Ok(_) => return Err(unexpected_response(node)),
             Err(error) if error.kind == JobErrorKind::Wait => status.set(Phase::Switching, error.message().to_owned()),
             Err(error) => {
-                return Err(error.context("the pods cannot start until this is fixed, or the claim is restored again"));
+                return Err(error.context("the pods cannot start until this is fixed, or the PVC is restored again"));
             }
         }
         tokio::time::sleep(super::RETRY_DELAY).await;

@@ -143,7 +143,7 @@ async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeSta
             Ok(AttemptOutcome::Unnecessary) => return Ok(None),
             Err(error) => error,
         };
-        tracing::info!(name = status.meta.name, reason = error.message(), "an attempt to change claims has failed");
+        tracing::info!(name = status.meta.name, reason = error.message(), "an attempt to change PVCs has failed");
         failures += u32::from(error.kind == JobErrorKind::Retry || status.get().phase == Phase::Switching);
 
         // The transaction may have succeeded although its response was lost. The next attempt finds that out.
@@ -189,7 +189,7 @@ async fn attempt(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStat
 
         let group = request.group(cluster, status)?;
         if uids(&group.claims) != uids(&wanted.claims) {
-            return Err(JobError::wait("the pods of the claim have changed".to_owned()));
+            return Err(JobError::wait("the pods of the PVC have changed".to_owned()));
         }
 
         switch::release(cluster, &group, request.is_promotion()).await?;
@@ -270,7 +270,7 @@ async fn until_started(
         tokio::time::sleep(POLL.max(begun.elapsed() / 20)).await;
     }
 
-    format!("{done}, but a pod of claim {} does not run yet: ask minictl why", first.name())
+    format!("{done}, but a pod of PVC {} does not run yet: ask minictl why", first.name())
 }
 
 fn lacks_image(pod: &Pod) -> bool {

@@ -42,7 +42,7 @@ impl ChangePlanner<'_> {
         status.change(|progress| progress.newer_standby = None);
         let has_data = |claim: &&RecordedClaim| !claim.record().awaits_restore && !claim.is_lost();
         if let Some(used) = self.group.claims.iter().find(has_data).filter(|_| !spec.overwrite) {
-            let advice = "restore into a new claim, or say overwrite to replace its data";
+            let advice = "restore into a new PVC, or say overwrite to replace its data";
             return Err(JobError::fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
         }
 
@@ -112,9 +112,7 @@ impl ChangePlanner<'_> {
         }
 
         if let Some(other) = self.node_of_siblings()?.filter(|other| *other != target) {
-            return Err(refusal(format!(
-                "the pods have other claims on node {other}: first move them all to {target}"
-            )));
+            return Err(refusal(format!("the pods have other PVCs on node {other}: first move them all to {target}")));
         }
 
         let ended = self.fence()?;
@@ -248,7 +246,7 @@ impl ChangePlanner<'_> {
             let name = claim.name();
             self.status.change(|progress| progress.newer_standby = Some(name.to_owned()));
             return Err(JobError::fail(format!(
-                "node {} has a standby copy of claim {name} that is newer than the backup: run minictl volume promote \
+                "node {} has a standby copy of PVC {name} that is newer than the backup: run minictl volume promote \
                  {name}, or say overwrite",
                 copy.node
             )));

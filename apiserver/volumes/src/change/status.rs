@@ -77,7 +77,7 @@ impl ChangeStatus {
         if let Some(guard) = cluster.locks.try_take(names.clone()) {
             return guard;
         }
-        self.set(Phase::Waiting, format!("it waits for {other} of the claim"));
+        self.set(Phase::Waiting, format!("it waits for {other} of the PVC"));
         cluster.locks.take(names).await
     }
 

@@ -247,7 +247,7 @@ impl Switch<'_> {
             return Err(JobError::fail(format!("all pods of the app must stop at once: {refusal}")));
         }
 
-        self.status.set(Phase::Waiting, refusal.unwrap_or_else(|| "a backup of the claim is running".to_owned()));
+        self.status.set(Phase::Waiting, refusal.unwrap_or_else(|| "a backup of the PVC is running".to_owned()));
         Ok(None)
     }
 
@@ -308,7 +308,7 @@ impl Switch<'_> {
                 && change.source.takes_standby(&group.claims[position])
                 && data.is_standby_damaged()
             {
-                return Err(JobError::wait(format!("the standby copy of claim {} is damaged", claim.name())));
+                return Err(JobError::wait(format!("the standby copy of PVC {} is damaged", claim.name())));
             }
             if data.hold.is_some() || data.last_epoch >= hold.epoch || claim.meta().deletion_timestamp.is_some() {
                 return Err(JobError::wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
@@ -327,7 +327,7 @@ impl Switch<'_> {
             for claim in &group.claims {
                 let tied = ClaimGroup::tied_to(cluster.cache(), claim).complete()?;
                 if uids(&tied.claims).iter().any(|uid| !moving.contains(uid)) {
-                    return Err(JobError::wait("the pods of the claim have changed".to_owned()));
+                    return Err(JobError::wait("the pods of the PVC have changed".to_owned()));
                 }
             }
         }
@@ -355,7 +355,7 @@ impl Switch<'_> {
             // A disruption budget that allows evicting each pod individually, but not all together, would fail every
             // attempt here.
             self.evict(pod, false).await.map_err(|error| match error {
-                ApiError::Budget { .. } => JobError::fail(format!("all pods of the claims must end at once: {error}")),
+                ApiError::Budget { .. } => JobError::fail(format!("all pods of the PVCs must end at once: {error}")),
                 other => other.into(),
             })?;
         }
@@ -403,7 +403,7 @@ impl Switch<'_> {
         let after = records().collect::<JobResult<Vec<_>>>()?;
         *source = Source::Standby(after.into_iter().map(|data| data.standby.unwrap_or_default().snapshot).collect());
         *former = Role::Replaced;
-        *event = ("Moved", format!("the standby copy on node {target} is now the claim's data: no write is missing"));
+        *event = ("Moved", format!("the standby copy on node {target} is now the PVC's data: no write is missing"));
         self.status.change(|progress| progress.data_time = None);
 
         Ok(())

@@ -117,7 +117,7 @@ impl Verification<'_> {
             cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "StandbyDamaged", message);
 
             // If both sides are damaged, each may have files that the other has lost.
-            let context = format!("the damaged standby copy of claim {} is kept: read the original", claim.name());
+            let context = format!("the damaged standby copy of PVC {} is kept: read the original", claim.name());
             self.read_original(claim).await.map_err(|error| error.context(&context))?;
         }
 
@@ -139,7 +139,7 @@ impl Verification<'_> {
         match self.find_damaged().await?.first() {
             None => Ok(()),
             Some(claim) => Err(JobError::fail(format!(
-                "the new copy of claim {} on node {target} is damaged too: check its disk, or choose another node",
+                "the new copy of PVC {} on node {target} is damaged too: check its disk, or choose another node",
                 claim.name()
             ))),
         }

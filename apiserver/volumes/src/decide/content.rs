@@ -82,7 +82,7 @@ impl BackupContent {
         let mut content = BackupContent::default();
         let claims = claims_of(view, namespace);
         for name in spec.claims.iter().filter(|name| claims.iter().all(|claim| claim.name() != *name)) {
-            content.absent.insert(name.clone(), format!("claim {namespace}/{name} not found"));
+            content.absent.insert(name.clone(), format!("PVC {namespace}/{name} not found"));
         }
 
         let mut taken = BTreeSet::new();
@@ -111,7 +111,7 @@ impl BackupContent {
             }
 
             if let Some(reason) = why_no_data(view, claim) {
-                let sentence = format!("claim {} {reason}, so the backup lacks its data", claim.key());
+                let sentence = format!("PVC {} {reason}, so the backup lacks its data", claim.key());
                 if awaits_data(claim) || !spec.claims.is_empty() {
                     content.absent.insert(claim.name().to_owned(), sentence);
                 } else if !is_scratch(claim) {
@@ -169,7 +169,7 @@ impl BackupContent {
         let reasons: BTreeSet<&String> = earlier.reasons.values().collect();
         self.notes = earlier.left_out.iter().filter(|sentence| !reasons.contains(sentence)).cloned().collect();
         for name in earlier.missing.iter().filter(|name| !pending.contains(*name)) {
-            let sentence = format!("claim {}/{name} was not saved, and has changed since", earlier.namespace);
+            let sentence = format!("PVC {}/{name} was not saved, and has changed since", earlier.namespace);
             self.absent.entry(name.clone()).or_insert(sentence);
         }
     }

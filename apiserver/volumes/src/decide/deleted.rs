@@ -76,7 +76,7 @@ pub fn check_recovery(claim: &RecordedClaim, volume: &VolumeDirectory) -> JobRes
         return Ok(());
     };
 
-    Err(JobError::fail(format!("claim {} {obstacle}: delete it, and the undo creates it as it was", claim.name())))
+    Err(JobError::fail(format!("PVC {} {obstacle}: delete it, and the undo creates it as it was", claim.name())))
 }
 
 /// The entry for `volume` among the spare copies of a PVC with this record.
@@ -98,7 +98,7 @@ pub fn as_replaced_copy(data: &DataRecord, volume: &VolumeDirectory, now: Time) 
 pub fn record_recovery(claim: &mut Claim, volume: &VolumeDirectory, spare: &Spare) -> JobResult<()> {
     let data = claim.data()?;
     if data.hold.is_some() || data.last_epoch >= spare.epoch || claim.meta().deletion_timestamp.is_some() {
-        return Err(JobError::retry(format!("claim {} is being changed or deleted: try again", claim.name())));
+        return Err(JobError::retry(format!("PVC {} is being changed or deleted: try again", claim.name())));
     }
 
     // Otherwise the undo would also revert the other PVCs of an unrelated restore.

@@ -55,7 +55,7 @@ pub fn fencing_proof(node: Option<&Node>, has_lease_ended: bool, group: &ClaimGr
 pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &ClaimGroup) -> Option<String> {
     if let Some(pod) = pod_without_lease(node, group).map(Resource::name) {
         return Some(format!(
-            "pod {pod} runs without a lease, because it has a claim that does not fail over, or is older"
+            "pod {pod} runs without a lease, because it has a PVC that does not fail over, or is older"
         ));
     }
 
@@ -68,7 +68,7 @@ pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &ClaimGroup) 
                 claim.node() == Some(node.name()) && !claim.data().is_ok_and(|data| data.fails_over())
             })
         })?;
-        Some(format!("pod {} also has the claim {staying}, which does not fail over", pod.name()))
+        Some(format!("pod {} also has the PVC {staying}, which does not fail over", pod.name()))
     })
 }
 

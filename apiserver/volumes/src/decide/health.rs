@@ -57,7 +57,7 @@ pub fn why_unfit_for_failover(claims: &[RecordedClaim]) -> Option<String> {
     let claim = claims.iter().find(|claim| claim.record().is_standby_damaged())?;
 
     Some(format!(
-        "no automatic failover: the standby copy of claim {0} is damaged; wait for node {1}, restore a backup, or \
+        "no automatic failover: the standby copy of PVC {0} is damaged; wait for node {1}, restore a backup, or \
          accept unreadable files with: minictl volume promote {0} -n {2}",
         claim.name(),
         claim.node().unwrap_or_default(),

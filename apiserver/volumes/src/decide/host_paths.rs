@@ -86,7 +86,7 @@ pub fn check_unprotected(view: &dyn ClusterView, paths: &HostPaths, node: &str) 
         if let Some(path) = paths.absolute().iter().find(|path| overlap(path, &protected)) {
             return Err(JobError::fail(format!(
                 "a restore of {path} would replace {protected}, which has backups or minipod's own files: restore into \
-                 a new claim with --claim and --into"
+                 a new PVC with --claim and --into"
             )));
         }
     }
@@ -108,7 +108,7 @@ pub fn to_restore(claim: &RecordedClaim, copy: &ClaimCopy, is_own_namespace: boo
     let is_original = is_own_namespace && copy.name == name;
     if !is_original && let Some(path) = saved.as_ref().and_then(|saved| shared_path(&present, saved)) {
         return Err(JobError::fail(format!(
-            "claim {name} stands for {path}, which belongs to the claim that was saved: restore into an ordinary claim"
+            "PVC {name} stands for {path}, which belongs to the PVC that was saved: restore into an ordinary PVC"
         )));
     }
 
@@ -124,7 +124,7 @@ pub fn to_restore(claim: &RecordedClaim, copy: &ClaimCopy, is_own_namespace: boo
 
     if entries.is_empty() {
         return Err(JobError::fail(format!(
-            "claim {name} stands for {}, but the backup has only {}: restore it into a new claim",
+            "PVC {name} stands for {}, but the backup has only {}: restore it into a new PVC",
             present.absolute().join(", "),
             saved_entries.join(", ")
         )));
@@ -146,7 +146,7 @@ pub fn check_unshared(view: &dyn ClusterView, group: &ClaimGroup, paths: &HostPa
 
         if bound.any(|pod| group.pods.iter().all(|own| own.uid() != pod.uid())) {
             let path = path?;
-            return Err(JobError::fail(format!("pods of claim {} also use {path}: stop them first", other.key())));
+            return Err(JobError::fail(format!("pods of PVC {} also use {path}: stop them first", other.key())));
         }
     }
 

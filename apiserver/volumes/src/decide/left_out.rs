@@ -81,7 +81,7 @@ fn lacks_path(namespace: &str, kind: &str, path: &str, why: &str) -> String {
 
 fn lacks_claim(claim: &Claim) -> String {
     format!(
-        "claim {} is no directory of a node, so the backup lacks its data. Protect it with other tools, and add \
+        "PVC {} is no directory of a node, so the backup lacks its data. Protect it with other tools, and add \
          --exclude-claim {}",
         claim.key(),
         claim.name()

@@ -138,7 +138,7 @@ impl<'a> Shrinkage<'a> {
     /// The sentence for users.
     pub fn message(&self, claim: &Claim) -> String {
         format!(
-            "{}claim {} has shrunk from {} to {}: check that its disk is mounted. Schedules keep backup {} until you \
+            "{}PVC {} has shrunk from {} to {}: check that its disk is mounted. Schedules keep backup {} until you \
              delete it",
             self.path.as_ref().map(|path| format!("the path {path} of ")).unwrap_or_default(),
             claim.key(),
@@ -249,7 +249,7 @@ mod tests {
 
         assert_eq!(kept(&all, &present), ["0", "2"]);
         let message = Shrinkage::find(&present, &all).expect("two have shrunk").message(&present);
-        assert!(message.starts_with("the path /b of claim shop/db has shrunk"), "{message}");
+        assert!(message.starts_with("the path /b of PVC shop/db has shrunk"), "{message}");
 
         all[3].claims[0].excluded = vec!["/b".into()];
         assert_eq!(kept(&all, &present), ["0"]);

@@ -13,7 +13,7 @@ use minipod_proto::{
 use super::group::is_ephemeral;
 
 /// The purpose of a copy whose PVC has no known directory.
-pub const POSSIBLY_ONLY_COPY: &str = "possibly the only copy of its claim";
+pub const POSSIBLY_ONLY_COPY: &str = "possibly the only copy of its PVC";
 /// The purpose of every copy whose PVC has an unreadable record. Any of them may be the one that its pods use.
 const RECORD_UNREADABLE: &str = "copy of a PVC whose record is unreadable";
 
@@ -85,7 +85,7 @@ fn purpose_for(copy: &VolumeDirectory, claim: &Claim) -> Option<&'static str> {
     }
 
     if data.hold.is_some() {
-        Some("copy of a claim that is being changed")
+        Some("copy of a PVC that is being changed")
     } else if claim.is_lost() || !matches!(claim.directory(), Directory::At(_)) {
         Some(POSSIBLY_ONLY_COPY)
     } else {
@@ -181,7 +181,7 @@ mod tests {
             ("a", Form::Directory, 2, None, Ownership::Orphan),
             ("a", Form::Directory, 0, Some(&moved), Ownership::Orphan),
             ("b", Form::Directory, 2, Some(&moved), Ownership::Orphan),
-            ("b", Form::Directory, 2, Some(&lost), kept("possibly the only copy of its claim")),
+            ("b", Form::Directory, 2, Some(&lost), kept("possibly the only copy of its PVC")),
             ("b", Form::Image, 2, Some(&moved), kept("standby copy")),
             ("c", Form::Image, 2, Some(&moved), Ownership::Orphan),
             ("c", Form::Former, 1, Some(&moved), kept("replaced copy")),

@@ -214,7 +214,7 @@ pub fn status_at_end(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> 
         };
 
         status.phase = Phase::Succeeded;
-        status.message = format!("backup {} {state}; claims: {claims}, data: {}", manifest.name, mebibytes(bytes));
+        status.message = format!("backup {} {state}; PVCs: {claims}, data: {}", manifest.name, mebibytes(bytes));
 
         // A late attempt may finish after the next scheduled run, when the other PVCs are due for another backup.
         let began = status.unfinished_at.filter(|began| status.failures > 0 && began.seconds < now.seconds);

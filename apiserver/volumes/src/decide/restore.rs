@@ -17,15 +17,12 @@ use crate::{
 pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &CopyName) -> JobResult<ClaimCopy> {
     let name = &backup.name;
     let Some(found) = backup.claims.iter().find(|copy| copy.name == source) else {
-        return Err(JobError::fail(format!(
-            "backup {name} has no data of a claim {source:?}: {}",
-            advice(all, source)
-        )));
+        return Err(JobError::fail(format!("backup {name} has no data of a PVC {source:?}: {}", advice(all, source))));
     };
 
     if let Some(damage) = &found.damage {
         let advice = advice(all, source);
-        return Err(JobError::fail(format!("claim {source} is damaged in backup {name}: {damage}; {advice}")));
+        return Err(JobError::fail(format!("PVC {source} is damaged in backup {name}: {damage}; {advice}")));
     }
 
     // The apparent file sizes ignore sparse files and hard links, so they say nothing about the space needed.
@@ -35,7 +32,7 @@ pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &Copy
     let room_bytes = if found.name == into.name { ceiling(size_bytes) } else { size_bytes };
     if found.uid != into.uid && needed_bytes > room_bytes {
         let needed = mebibytes(needed_bytes);
-        return Err(JobError::fail(format!("claim {} is too small for {needed} of data: raise its size", into.name)));
+        return Err(JobError::fail(format!("PVC {} is too small for {needed} of data: raise its size", into.name)));
     }
 
     Ok(found.clone())
@@ -106,7 +103,7 @@ fn node_of_replaced(claim: &RecordedClaim) -> JobResult<String> {
         None if data.restored_by.is_empty() => "has no record of a restore that has replaced its data",
         None => "no longer has the data that its last restore has replaced",
     };
-    Err(JobError::fail(format!("there is nothing to undo, because claim {} {why}", claim.name())))
+    Err(JobError::fail(format!("there is nothing to undo, because PVC {} {why}", claim.name())))
 }
 
 /// The namespace that the backup belongs to. `own` is the VolumeRestore's namespace.

@@ -137,7 +137,7 @@ impl NodeSearch<'_> {
             && !is_home
             && let Some(taint) = scheduling::untolerated(&node.spec().taints, &[])
         {
-            return Err(format!("the claim has no pod that tolerates its taint {}:{}", taint.key, taint.effect));
+            return Err(format!("the PVC has no pod that tolerates its taint {}:{}", taint.key, taint.effect));
         }
 
         let mut node_ledger = (self.ledger_of)(node.name()).map(|ledger| Ledger::clone(&ledger));

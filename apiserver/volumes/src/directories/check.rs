@@ -121,7 +121,7 @@ impl DirectoryController {
         }
 
         let node = seen.node().unwrap_or_default();
-        let advice = "pods with this claim wait. If the disk cannot come back, delete the claim and restore its data";
+        let advice = "pods with this PVC wait. If the disk cannot come back, delete the PVC and restore its data";
         let what = match finding {
             DirectoryFinding::Present(path) => {
                 ("Normal", "ClaimFound", format!("node {node} has the directory {path} again"))
@@ -130,7 +130,7 @@ impl DirectoryController {
                 ("Warning", "ClaimLost", format!("node {node}, which had the data, is gone: {advice}"))
             }
             DirectoryFinding::Missing | DirectoryFinding::CannotTell => {
-                ("Warning", "ClaimLost", format!("node {node} no longer has the claim's directory: {advice}"))
+                ("Warning", "ClaimLost", format!("node {node} no longer has the PVC's directory: {advice}"))
             }
         };
         self.chain.recorder.of_controlled(Kind::PersistentVolumeClaim, seen.meta(), what);

@@ -41,7 +41,7 @@ impl DirectoryController {
 
             if is_written {
                 let message = format!(
-                    "node {node} has newer data of this claim in {path}, from a move, promotion or restore that the \
+                    "node {node} has newer data of this PVC in {path}, from a move, promotion or restore that the \
                      restored datastore does not know. No pod gets it. Copy the files that you need, and then: minictl \
                      volume discard {} -n {}",
                     seen.name(),

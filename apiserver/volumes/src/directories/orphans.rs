@@ -100,7 +100,7 @@ impl DirectoryController {
         let is_written = write_unless_changed(&self.chain.registry, next.into(), UpdateDecision::put).await?;
         if is_written && let Some(path) = path {
             let message = format!(
-                "this claim starts empty, but node {node} has the data of an earlier claim with its name in {path}. To \
+                "this PVC starts empty, but node {node} has the data of an earlier PVC with its name in {path}. To \
                  use that data, stop the pods and run: minictl volume import {} -n {} --from {node}:{path} --replace",
                 claim.name(),
                 claim.namespace()

@@ -252,14 +252,14 @@ impl Cluster {
                 CommitOutcome::Conflict { present } => {
                     let revisions = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
                     if guards.iter().zip(revisions).any(|(guard, revision)| guard.revision != revision) {
-                        return Err(JobError::wait("the claim's node has changed".to_owned()));
+                        return Err(JobError::wait("the PVC's node has changed".to_owned()));
                     }
                     self.registry().catch_up().await?;
                 }
             }
         }
 
-        Err(JobError::wait("others keep changing the claims".to_owned()))
+        Err(JobError::wait("others keep changing the PVCs".to_owned()))
     }
 
     /// Replaces an object's status, unless the object was deleted. Waits until the cache reflects the change.

@@ -112,5 +112,5 @@ impl Controller for EphemeralClaimController {
 }
 
 fn failure(pod: &Pod, why: &str) -> StorageNotice {
-    StorageNotice::warning(Kind::Pod, pod.meta(), "FailedBinding", format!("an ephemeral volume gets no claim: {why}"))
+    StorageNotice::warning(Kind::Pod, pod.meta(), "FailedBinding", format!("an ephemeral volume gets no PVC: {why}"))
 }

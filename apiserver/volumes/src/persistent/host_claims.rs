@@ -96,7 +96,7 @@ impl Controller for HostClaimController {
     type Key = String;
 
     const NAME: &'static str = "host_claims";
-    const WARNING: Option<&'static str> = Some("the claim for a namespace's host paths is not written");
+    const WARNING: Option<&'static str> = Some("the PVC for a namespace's host paths is not written");
 
     fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::Pod | Kind::PersistentVolumeClaim) || templates::KINDS.contains(&kind)

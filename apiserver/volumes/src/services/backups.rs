@@ -7,10 +7,22 @@ use minipod_apiserver_auth::{Caller, permissions::Permission};
 use minipod_apiserver_storage::keys;
 use minipod_backup::Manifest;
 use minipod_identity::User;
-use minipod_proto::{Kind, data_kinds::OBJECTS_FILE, v1::{BackupList, BackupName, BackupObject, BackupPassword}};
+use minipod_proto::{
+    Kind,
+    data_kinds::OBJECTS_FILE,
+    v1::{BackupList, BackupName, BackupObject, BackupPassword},
+};
 use tonic::{Request, Response, Status};
 
-use crate::{backup::{saved_objects::{SavedObject, for_restore}, destination::{in_cluster::ClusterDestination, DestinationClient}, logic}, jobs::cluster::blocking, decide::plan::CLUSTER_PREFIX};
+use crate::{
+    backup::{
+        destination::{DestinationClient, in_cluster::ClusterDestination},
+        logic,
+        saved_objects::{SavedObject, for_restore},
+    },
+    decide::plan::CLUSTER_PREFIX,
+    jobs::cluster::blocking,
+};
 
 /// Timeout for recording that a user has a backup password.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,7 +35,9 @@ fn check_namespace(request: &BackupName) -> Result<(), Status> {
         keys::object_key(Kind::Namespace, "", &request.namespace)?;
     }
     Ok(())
+}
 
+impl BackupsApi {
     pub(super) async fn open(&self, request: &BackupName) -> Result<DestinationClient, Status> {
         check_namespace(request)?;
         Ok(DestinationClient::open(&self.0, &request.destination).await?)
@@ -40,7 +54,6 @@ fn check_namespace(request: &BackupName) -> Result<(), Status> {
         let BackupName { destination, name, .. } = request;
         found.ok_or_else(|| Status::not_found(format!("backup {name:?} not found in destination {destination}")))
     }
-
 
     pub(super) async fn list_backups(&self, request: Request<BackupName>) -> Result<Response<BackupList>, Status> {
         let user = Caller::of(&request).user;
@@ -113,5 +126,4 @@ fn check_namespace(request: &BackupName) -> Result<(), Status> {
 
         Ok(Response::new(BackupPassword { password: password.0 }))
     }
-
 }

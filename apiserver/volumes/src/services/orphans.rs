@@ -111,7 +111,7 @@ impl VolumesApi {
 
         survey.remove(&path).await?;
         if let Some(entry) = self.0.cache().get(Kind::Node, &node) {
-            let message = format!("{} has deleted {path}, which no claim owned", user.name);
+            let message = format!("{} has deleted {path}, which no PVC owned", user.name);
             self.0.chain.recorder.of_node(entry.object.meta(), ("Normal", "OrphanRemoved", message));
         }
 

@@ -78,7 +78,7 @@ impl VolumesApi {
         self.0.registry().get_by_key(Kind::PersistentVolumeClaim, &key).await?;
         let claim = self.0.claim(&namespace, &name)?;
         if claim.is_lost() {
-            return Err(Status::failed_precondition(format!("claim {name} is Lost, so these copies may be its last")));
+            return Err(Status::failed_precondition(format!("PVC {name} is Lost, so these copies may be its last")));
         }
 
         let mut discarded = claim.record().spares.clone();

@@ -60,7 +60,7 @@ pub async fn copies_to_promote(cluster: &Cluster, claims: &[RecordedClaim]) -> J
     let mut available = Vec::new();
     for claim in claims {
         let stored = cluster.claim(claim.namespace(), claim.name())?.record().standby.clone();
-        let copy = stored.ok_or_else(|| JobError::wait(format!("claim {} has no standby copy now", claim.name())))?;
+        let copy = stored.ok_or_else(|| JobError::wait(format!("PVC {} has no standby copy now", claim.name())))?;
 
         let state = ask_standby(cluster, claim, &copy, None).await?;
         copies.push(with_last_check(cluster, claim, &copy, &state));

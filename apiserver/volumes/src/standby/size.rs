@@ -71,7 +71,7 @@ pub async fn reconcile(cluster: &Cluster, claim: &RecordedClaim) -> JobResult<()
 fn describe(claim: &RecordedClaim, disk_bytes: u64, error: &JobError) -> ResizeFailure {
     let request = claims::size(claim).unwrap_or_default().to_owned();
     let message = format!(
-        "the claim cannot grow to {request}: {}; make room, or lower spec.resources.requests.storage to {} or more",
+        "the PVC cannot grow to {request}: {}; make room, or lower spec.resources.requests.storage to {} or more",
         error.message(),
         Quantity::from_size(disk_bytes)
     );
@@ -110,7 +110,7 @@ pub async fn warn_if_full(cluster: &Cluster, claim: &RecordedClaim, previous_ms:
     }
     if inspect(cluster, claim, MEASURE_MS).await.is_ok_and(|found| found.bytes >= size_bytes / 10 * 9) {
         let size = mebibytes(size_bytes);
-        let message = format!("over 90% of {size} are used, and writes beyond that size fail: raise the claim's size");
+        let message = format!("over 90% of {size} are used, and writes beyond that size fail: raise the PVC's size");
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "NearlyFull", message);
     }
 }

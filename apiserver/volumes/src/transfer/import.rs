@@ -60,9 +60,7 @@ async fn choose_node(transfer: &Transfer<'_>) -> JobResult<String> {
             return Ok(node.to_owned());
         }
         let name = claim.name();
-        return Err(JobError::fail(format!(
-            "claim {name} is on node {node}: minictl volume move takes it to {wanted}"
-        )));
+        return Err(JobError::fail(format!("PVC {name} is on node {node}: minictl volume move takes it to {wanted}")));
     }
 
     // A pod needs all its PVCs on one node, and the pods of a new PVC may not be known yet.
@@ -121,8 +119,8 @@ impl Import<'_> {
             Ok(ImportWay::Stage { is_undoable }) => self.stage(client, is_undoable).await,
             Err(ImportRefusal::InUse) => Err(transfer.in_use(&pod.unwrap_or_default())),
             Err(ImportRefusal::OtherData) => Err(JobError::fail(format!(
-                "claim {} has data that did not come from this source: pass --replace to set it aside for a week, or \
-                 import into a new claim",
+                "PVC {} has data that did not come from this source: pass --replace to set it aside for a week, or \
+                 import into a new PVC",
                 transfer.claim.name()
             ))),
         }
@@ -278,7 +276,7 @@ impl Import<'_> {
         let set = cluster.change_claims(from_ref(claim), &[], |_, claim: &mut Claim| {
             let data = claim.data()?;
             if data.hold.is_some() || data.last_epoch >= epoch || claim.meta().deletion_timestamp.is_some() {
-                return Err(JobError::fail(format!("claim {} has just changed: try again", claim.name())));
+                return Err(JobError::fail(format!("PVC {} has just changed: try again", claim.name())));
             }
 
             claim.change_data(|data| record::hold(data, &hold, now))?;
@@ -303,7 +301,7 @@ impl Import<'_> {
         let commit = record::Commit { hold, path: &path, former: Role::Replaced, takes_standby: false, now };
         let committed = cluster.change_claims(from_ref(claim), &[], |_, claim: &mut Claim| {
             if claim.data()?.hold.as_ref() != Some(hold) {
-                return Err(JobError::fail(format!("claim {} has just changed: try again", claim.name())));
+                return Err(JobError::fail(format!("PVC {} has just changed: try again", claim.name())));
             }
 
             if is_undoable {

@@ -79,7 +79,7 @@ async fn run(
     let claim = &transfer.claim;
     let node = match claim.node() {
         Some(node) if !claim.record().awaits_restore => node,
-        _ => return Err(JobError::fail(format!("claim {} has no complete data yet", claim.name()))),
+        _ => return Err(JobError::fail(format!("PVC {} has no complete data yet", claim.name()))),
     };
     let result = transfer.while_reachable(node, export(&transfer, node, client)).await?;
     Ok(VolumeTransferResult { node: node.to_owned(), ..result })
@@ -101,6 +101,7 @@ async fn export(transfer: &Transfer<'_>, node: &str, client: &mut ClientEnd) -> 
         owner: start.owner.map(|owner| (owner.user, owner.group)),
     };
     let mut sender = transfer.open(node, &work).await?;
+    // Nodes store this text to recognize an earlier export.
     let mut origin = format!("claim {} {}", claim.uid(), start.sub_path);
     sender.until_measured(client, &mut origin).await?;
 

@@ -41,7 +41,7 @@ impl<'a> Transfer<'a> {
 
         let claim = cluster.claim(&start.namespace, &start.claim)?;
         match unfit_because(&claim) {
-            Some(why) => Err(JobError::fail(format!("claim {} {why}", claim.name()))),
+            Some(why) => Err(JobError::fail(format!("PVC {} {why}", claim.name()))),
             None => Ok(Transfer { cluster, user, start, claim }),
         }
     }
@@ -70,7 +70,7 @@ impl<'a> Transfer<'a> {
 
     pub fn in_use(&self, pod: &str) -> JobError {
         JobError::fail(format!(
-            "pod {pod} uses claim {}: stop it first (minictl compose stop, or scale its workload to 0), or pass --live \
+            "pod {pod} uses PVC {}: stop it first (minictl compose stop, or scale its workload to 0), or pass --live \
              for an early pass",
             self.claim.name()
         ))
@@ -107,7 +107,7 @@ fn check_paths(start: &VolumeTransferStart) -> JobResult<()> {
         return Err(JobError::fail(format!("subPath: found {sub_path:?}: want a relative path, such as data/db")));
     }
     if !sub_path.is_empty() && !start.is_export && !start.adds_entry {
-        return Err(JobError::fail("subPath: an import without addsEntry fills the whole claim".to_owned()));
+        return Err(JobError::fail("subPath: an import without addsEntry fills the whole PVC".to_owned()));
     }
     Ok(())
 }
@@ -127,7 +127,7 @@ fn unfit_because(claim: &RecordedClaim) -> Option<String> {
     } else if claim.meta().deletion_timestamp.is_some() {
         "is being deleted"
     } else if claim.is_lost() {
-        "is Lost: restore a backup, or delete the claim and import into a new one"
+        "is Lost: restore a backup, or delete the PVC and import into a new one"
     } else {
         return None;
     };

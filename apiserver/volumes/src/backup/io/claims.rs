@@ -47,9 +47,9 @@ struct NodePart<'a> {
 pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<Vec<ClaimCopy>> {
     let cluster = &*run.cluster;
     let namespace = request.claims.first().map_or("", |claim| claim.namespace());
-    let _progress_message = run.destination.step(namespace, "a move, a restore or another backup uses a claim");
+    let _progress_message = run.destination.step(namespace, "a move, a restore or another backup uses a PVC");
     let _guard = cluster.locks.take(backup_lock_names(request.claims)).await;
-    let _progress_message = run.destination.step(namespace, "a node reads claims");
+    let _progress_message = run.destination.step(namespace, "a node reads PVCs");
 
     // The PVCs may have moved while earlier groups were saved. If one was deleted, the next attempt skips it.
     let present = request.claims.iter().map(|cached_claim| cluster.claim(namespace, cached_claim.name()));
@@ -184,7 +184,7 @@ async fn size_to_save(run: &BackupRun, claim: &RecordedClaim, directory: Inspect
             Ok(host_paths::inspect(&run.cluster, claim, paths, MEASURE_MS).await?.bytes)
         }
         None if directory.exists => Ok(directory.bytes),
-        None => Err(JobError::retry(format!("node {node} does not have the claim's directory"))),
+        None => Err(JobError::retry(format!("node {node} does not have the PVC's directory"))),
     }
 }
 

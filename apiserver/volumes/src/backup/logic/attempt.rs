@@ -23,7 +23,7 @@ use crate::{
 
 /// Maximum number of PVCs that are probed concurrently.
 const CONCURRENT_PROBES: usize = 8;
-const SUSPENDED: &str = "the plan rests until its claims have their data again: start their nodes, or restore them";
+const SUSPENDED: &str = "the plan rests until its PVCs have their data again: start their nodes, or restore them";
 
 /// A backup attempt in progress.
 pub(super) struct BackupAttempt {

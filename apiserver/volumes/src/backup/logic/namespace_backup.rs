@@ -245,7 +245,7 @@ impl NamespaceBackup<'_> {
     fn fail(&mut self, group: &ClaimGroup, error: JobError, is_caused_by_claim: bool) {
         let names = group.names();
         self.results.extend(names.iter().map(|name| (name.clone(), error.message().to_owned())));
-        self.count(error.context(&format!("claim {}", names.join(", "))), is_caused_by_claim);
+        self.count(error.context(&format!("PVC {}", names.join(", "))), is_caused_by_claim);
     }
 
     /// Records the failure on each unsaved PVC, because its tenant may not be able to read the plan.
@@ -274,7 +274,7 @@ impl NamespaceBackup<'_> {
         content.note_instants(self.namespace, &self.copies, self.why_apart.as_deref());
         let mut lacks = content.absent;
         for (name, problem) in self.results.iter().filter(|(_, problem)| !problem.is_empty()) {
-            lacks.insert(name.clone(), format!("claim {}/{name} is not saved: {problem}", self.namespace));
+            lacks.insert(name.clone(), format!("PVC {}/{name} is not saved: {problem}", self.namespace));
         }
 
         // The remains of a terminating namespace must not be mistaken for its newest complete backup.
@@ -307,7 +307,7 @@ impl NamespaceBackup<'_> {
         for name in written.missing.iter().filter(|name| !expected.contains(name)) {
             let problem = "its snapshot names blocks that the repository lacks: run minictl backup verify";
             self.results.insert(name.clone(), problem.to_owned());
-            self.outcome.failures.push(JobError::retry(format!("claim {name}: {problem}")));
+            self.outcome.failures.push(JobError::retry(format!("PVC {name}: {problem}")));
         }
 
         self.outcome.manifest = Some(written);

@@ -57,7 +57,7 @@ pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn ClusterVi
         Some(VolumeWaitReason::NoVolume(why)) => Some(warning("FailedBinding", why)),
         Some(VolumeWaitReason::Lost(why)) => Some(warning("ClaimLost", why)),
         None if inventory.needs_node(claim) => {
-            Some(warning("WaitForFirstConsumer", "the claim gets its volume with its first pod".to_owned()).normal())
+            Some(warning("WaitForFirstConsumer", "the PVC gets its volume with its first pod".to_owned()).normal())
         }
         Some(VolumeWaitReason::Binding(_)) | None => None,
     }
