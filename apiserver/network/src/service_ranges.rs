@@ -82,10 +82,8 @@ impl Controller for ServiceRangeController {
 
 #[cfg(test)]
 mod tests {
-    use minipod_apiserver_runtime::{
-        QueueMetrics, runner,
-        test_chain::{TestChain, until},
-    };
+    use minipod_apiserver_runtime::{QueueMetrics, runner};
+    use minipod_apiserver_test_chain::{TestChain, until};
     use minipod_apiserver_write::request::{Operation, WriteRequest};
     use minipod_component_base::metrics::Registry as Metrics;
     use minipod_identity::User;

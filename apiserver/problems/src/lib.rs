@@ -53,7 +53,7 @@ pub struct ProblemInputs {
     pub gateway: GatewayTables,
     /// Whether a scheduler is connected.
     pub scheduler: watch::Receiver<SchedulerLink>,
-    /// The `RECORDS` of each crate that has some.
+    /// The `RECORDS` of each crate that has some, except for this feature's own rules.
     pub records: &'static [&'static [RecordType]],
     /// This server's peer certificate file, if the datastore has a static member list.
     pub member_certificate: Option<PathBuf>,

@@ -168,7 +168,7 @@ impl ProblemSources {
     }
 
     fn record_types(&self) -> impl Iterator<Item = RecordType> {
-        self.records.iter().copied().flatten().copied()
+        self.records.iter().copied().flatten().chain(minipod_apiserver_problem_rules::RECORDS).copied()
     }
 
     /// Has the tracker check the records of the objects that have changed since a revision.

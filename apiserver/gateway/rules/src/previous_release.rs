@@ -1,4 +1,4 @@
-//! What the previous release needs from this one, during an upgrade and after `minictl upgrade undo`.
+//! What the previous release, 0.1.3, needs during an upgrade and after `minictl upgrade undo`.
 
 use minipod_api_types::IngressSpec;
 use minipod_proto::v1::ObjectMeta;

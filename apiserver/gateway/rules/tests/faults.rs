@@ -267,7 +267,7 @@ fn a_canary_has_a_fault_only_if_requests_can_reach_it() {
 }
 
 const SLEEPING_WIKI: &str = "
-metadata: {annotations: {minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: Stop, minipod.dev/enforced: 'true'}}
+metadata: {annotations: {minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: Stop}}
 spec: {replicas: 1, template: {metadata: {labels: {app: wiki}}, spec: {containers: [{name: c}]}}}
 status: {conditions: [{type: Sleeping, status: 'True', reason: Stopped, lastTransitionTime: '2027-01-01T00:00:00Z'}]}";
 

@@ -32,10 +32,6 @@ impl ClusterView for Finished<'_> {
         self.0.dependents(uid)
     }
 
-    fn obeys_owners(&self, uid: &str) -> bool {
-        self.0.obeys_owners(uid)
-    }
-
     fn is_closed_by_default(&self) -> bool {
         true
     }

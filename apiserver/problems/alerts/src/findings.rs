@@ -1,12 +1,11 @@
-//! Selects the problems (the cluster's lasting bad states) that one alert target (`AlarmTarget`) is notified about. The
-//! API type of an alert is `Alarm`.
+//! Selects the problems (the cluster's lasting bad states) that one alert target (`AlarmTarget`) is notified about.
 
 use std::collections::{HashMap, HashSet};
 
 use minipod_component_base::hash::fnv1a;
 use minipod_proto::{
     Kind,
-    alerts::{Alarm, AlertFormat, AlarmTarget, MinSeverity},
+    alerts::{Alarm, AlarmTarget, AlertFormat, MinSeverity},
     v1::{Problem, Time},
 };
 

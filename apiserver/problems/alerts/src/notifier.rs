@@ -2,7 +2,7 @@
 //!
 //! Only one API server, the target's *sender*, stores and sends alerts. It stores a message's alerts before sending,
 //! and marks them as announced afterwards, so a new sender loses no message and repeats at most one. Each server
-//! periodically writes a *summary* record to the datastore, which serves as its liveness heartbeat. Alerts (`Alarm`)
+//! periodically writes a *summary* record to the datastore, which serves as its liveness heartbeat. Alerts
 //! are about *problems*, the cluster's lasting bad states.
 //!
 //! A server that cannot reach the datastore cannot know whether it is the sender. It alerts only about that outage.

@@ -1,4 +1,4 @@
-//! Tracks the alerts (`Alarm` in the API) of one alert target: which are firing or resolved, and when the next message
+//! Tracks the alerts of one alert target: which are firing or resolved, and when the next message
 //! is due. Each alert is about a *problem*, a lasting bad state in the cluster.
 //!
 //! The alerts are stored in the target's status. The timers exist only in memory, so they restart when another API

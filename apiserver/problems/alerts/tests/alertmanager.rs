@@ -1,4 +1,4 @@
-//! Posts the alerts (`Alarm` in the API) from our webhook messages to Debian's Alertmanager, and compares the messages
+//! Posts the alerts from our webhook messages to Debian's Alertmanager, and compares the messages
 //! that it sends with ours.
 
 use std::{process::Stdio, time::Duration};

@@ -1,10 +1,10 @@
-//! Tests alert delivery to well-behaved and misbehaving receivers. The API calls an alert an `Alarm`.
+//! Tests alert delivery to well-behaved and misbehaving receivers.
 
 use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_alerts::{AlertMessage, Delivery, Receiver};
 use minipod_proto::{
-    alerts::{AlertFormat, AlarmTarget},
+    alerts::{AlarmTarget, AlertFormat},
     v1::Time,
 };
 use tokio::{

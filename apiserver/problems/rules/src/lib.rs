@@ -27,6 +27,7 @@
 //! | `unwritable.rs` | the rule for a node that cannot write to a disk |
 //! | `node_services.rs` | the rule for a node's DNS server, gateway and other daemons |
 //! | `records.rs` | the rule for records in annotations that cannot be read |
+//! | `compose_records.rs` | the records that only minictl reads |
 //! | `silences` | marks the problems that must not alert |
 //! | `notices.rs` | the successful image updates that alert targets are told about |
 //! | `routes.rs` | the rules for Ingresses, Gateway API routes and Services |
@@ -38,6 +39,7 @@
 mod availability;
 mod blocked_ports;
 mod cases;
+mod compose_records;
 mod conditions;
 pub mod data;
 mod dependencies;
@@ -64,6 +66,7 @@ mod tracker;
 mod unwritable;
 mod warnings;
 
+pub use compose_records::RECORDS;
 pub use evaluation::ClusterFacts;
 pub use fault_starts::FaultStarts;
 pub use kinds::{ProblemKind, Severity, TimeScale};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use minipod_proto::{Kind, annotation_record::RecordType, v1::ObjectMeta};
 
-use crate::{Problem, ProblemId, ProblemKind, ProblemObject, evaluation::Evaluation};
+use crate::{Problem, ProblemId, ProblemKind, ProblemObject, compose_records, evaluation::Evaluation};
 
 /// The kinds whose rules read a record of their object.
 const DEPEND_ON_RECORDS: [ProblemKind; 9] = [
@@ -69,13 +69,23 @@ fn keep_open(evaluation: &mut Evaluation, object: &ProblemObject) {
 
 /// The parser's error is left out, because it may quote the value, and alerts leave the cluster.
 fn problem(object: ProblemObject, record: &RecordType, count: usize) -> Problem {
-    let cause = format!("its annotation {} is unreadable, so {}", record.key, consequence(record.kind));
-    let remedy = format!(
-        "an administrator can put back a valid value, such as the one in a snapshot of the datastore: {} --overwrite \
-         minipod.dev/repair={key} {key}=JSON",
-        object.command("annotate"),
-        key = record.key
-    );
+    let key = record.key;
+    let annotate = object.command("annotate");
+    let (consequence, remedy) = if key.starts_with(compose_records::PREFIX) {
+        (
+            "the parts of its Compose project that depend on it do not work",
+            format!("correct it, or remove it with {annotate} {key}- and then run minictl compose up"),
+        )
+    } else {
+        (
+            consequence(record.kind),
+            format!(
+                "an administrator can put back a valid value, such as the one in a snapshot of the datastore: \
+                 {annotate} --overwrite minipod.dev/repair={key} {key}=JSON"
+            ),
+        )
+    };
+    let cause = format!("its annotation {key} is unreadable, so {consequence}");
 
     let command = object.command("describe");
     let count = u32::try_from(count).unwrap_or(u32::MAX);

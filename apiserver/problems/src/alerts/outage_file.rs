@@ -1,4 +1,4 @@
-//! Persists the alert (`Alarm`) about a datastore outage in a local file, since it cannot be written to the datastore.
+//! Persists the alert about a datastore outage in a local file, since it cannot be written to the datastore.
 //!
 //! Administrators often restart the server to fix an outage. With the file, the new process does not repeat the alert,
 //! and sends the resolved notification. The disk may be what has failed, so there is a copy in a file system in memory.

@@ -1,4 +1,4 @@
-//! Formats alerts (`Alarm` in the API) as the body of an Alertmanager webhook, version 4.
+//! Formats alerts as the body of an Alertmanager webhook, version 4.
 //!
 //! All of a cluster's alerts form one *group*. As in Alertmanager, each message contains every firing alert of the
 //! group, and is `resolved` only if none is firing. Receivers close their whole incident on that status.
@@ -22,7 +22,7 @@ type Pairs = BTreeMap<&'static str, String>;
 struct Notification<'a> {
     receiver: &'a str,
     status: &'static str,
-    alerts: &'a [Alert],
+    alerts: &'a [WebhookAlert],
     group_labels: &'a Pairs,
     common_labels: Pairs,
     common_annotations: Pairs,
@@ -35,7 +35,7 @@ struct Notification<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Alert {
+struct WebhookAlert {
     status: &'static str,
     labels: Pairs,
     annotations: Pairs,
@@ -55,7 +55,7 @@ fn pairs<const N: usize>(all: [(&'static str, String); N]) -> Pairs {
     all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
-fn alert(message: &AlertMessage, alert: &Alarm) -> Alert {
+fn alert(message: &AlertMessage, alert: &Alarm) -> WebhookAlert {
     let Alarm { kind, severity, namespace, object, cause, remedy, command, since, ended_at, .. } = alert.clone();
     let cluster = message.cluster.clone();
     let labels = pairs([
@@ -82,7 +82,7 @@ fn alert(message: &AlertMessage, alert: &Alarm) -> Alert {
 
     // Alertmanager rejects an end before the start, which a clock jump could produce.
     let end = ended_at.map(|end| if end.seconds < since.seconds { since } else { end });
-    Alert {
+    WebhookAlert {
         status: status(end.is_none()),
         labels,
         annotations,
@@ -93,7 +93,7 @@ fn alert(message: &AlertMessage, alert: &Alarm) -> Alert {
     }
 }
 
-fn common(alerts: &[Alert], part: fn(&Alert) -> &Pairs) -> Pairs {
+fn common(alerts: &[WebhookAlert], part: fn(&WebhookAlert) -> &Pairs) -> Pairs {
     let mut shared = alerts.first().map(part).cloned().unwrap_or_default();
     shared.retain(|name, value| alerts.iter().all(|alert| part(alert).get(name) == Some(value)));
     shared

@@ -1,5 +1,5 @@
 //! Renders an alert message as an HTTP request or an e-mail, in its target's format.
-//! The API calls an alert an `Alarm`. Each alert is about a *problem*, a lasting bad state in the cluster.
+//! Each alert is about a *problem*, a lasting bad state in the cluster.
 
 mod alertmanager;
 mod log;

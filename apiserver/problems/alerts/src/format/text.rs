@@ -1,4 +1,4 @@
-//! Renders an alert message as text, for people. The API calls an alert an `Alarm`. It is
+//! Renders an alert message as text, for people. It is
 //! `announced` once the receiver has been told that it is firing.
 
 use std::collections::HashMap;

@@ -1,5 +1,4 @@
-//! Tests alert delivery when the receiver, the sending API server or the datastore (`store`) fails. The API calls an
-//! alert an `Alarm`.
+//! Tests alert delivery when the receiver, the sending API server or the datastore (`store`) fails.
 
 use super::*;
 
@@ -234,7 +233,7 @@ fn a_new_annotation_ends_the_backoff_after_a_failure() {
 }
 
 #[test]
-fn a_sender_that_is_too_old_for_a_new_format_is_replaced() {
+fn a_sender_whose_level_lacks_a_new_format_is_replaced() {
     let mut world = World::new(3);
     world.run(20);
     let old = world.sender();

@@ -1,5 +1,5 @@
 //! Tests the request of each alert format. `tests/alertmanager.rs` compares the webhook format with a real
-//! Alertmanager. The API calls an alert an `Alarm`.
+//! Alertmanager.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value as Json, json};

@@ -1,4 +1,4 @@
-//! Tests which messages an alert target gets when delivery works. Each alert (`Alarm` in the API) is about a *problem*,
+//! Tests which messages an alert target gets when delivery works. Each alert is about a *problem*,
 //! a lasting bad state. One *overflow* alert (`further`) covers the problems beyond a per-kind limit.
 
 use minipod_proto::alerts::MinSeverity;

@@ -1,5 +1,5 @@
 //! Alerting tests in virtual time. A [`World`] has API servers with their notifiers, the stored alert target, and a
-//! receiver. The API calls an alert an `Alarm`. The *sender* is the one server that delivers a target's alerts, and a
+//! receiver. The *sender* is the one server that delivers a target's alerts, and a
 //! *summary* is the record that each server writes periodically to show that it is alive.
 
 mod escalation;
@@ -13,7 +13,7 @@ mod silences;
 use std::time::Duration;
 
 use minipod_proto::{
-    alerts::{AlertFormat, AlarmTarget},
+    alerts::{AlarmTarget, AlertFormat},
     v1::{Problem, Time},
 };
 

@@ -1,5 +1,4 @@
-//! Tests problems end to end, from the scenarios in `testdata` to the alerts that a receiver gets. The API calls an
-//! alert an `Alarm`.
+//! Tests problems end to end, from the scenarios in `testdata` to the alerts that a receiver gets.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -7,7 +6,7 @@ use minipod_apiserver_alerts::{
     Moment, Notifier, NotifierInputs, NotifierStep, ProblemSnapshot, SaveOutcome, TargetProblems,
 };
 use minipod_proto::{
-    alerts::{AlertFormat, AlarmTarget},
+    alerts::{AlarmTarget, AlertFormat},
     v1::Time,
 };
 use serde_json::Value as Json;

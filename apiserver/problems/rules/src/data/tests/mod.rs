@@ -90,7 +90,7 @@ impl Fixture {
 
     fn put(&mut self, object: Object) -> &mut Fixture {
         let kind = object.kind_of().expect("a kind");
-        for record in minipod_proto::RECORDS.iter().filter(|record| record.kind == kind) {
+        for record in minipod_proto::RECORDS.iter().chain(crate::RECORDS).filter(|record| record.kind == kind) {
             self.tracker.note_record(*record, &object.key(), object.meta());
         }
         self.objects.0.insert((kind, object.key()), object.into());

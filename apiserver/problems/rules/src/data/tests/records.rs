@@ -41,3 +41,19 @@ fn an_unreadable_record_neither_resolves_a_problem_nor_hides_a_loss() {
     let kinds: Vec<ProblemKind> = problems.iter().map(|problem| problem.id.kind).collect();
     assert_eq!(kinds, [ProblemKind::ClaimLost, ProblemKind::RecordUnreadable]);
 }
+
+#[test]
+fn the_owner_of_a_compose_project_can_repair_its_records() {
+    let with_origin = |value: &str| {
+        let mut claim = claim("a", |_| {});
+        let annotations = &mut claim.meta_mut().expect("metadata").annotations;
+        annotations.insert("compose.minipod.dev/origin".to_owned(), value.to_owned());
+        claim
+    };
+
+    let mut fixture = Fixture::new([with_origin(r#"{"project": "#)]);
+    let problem = fixture.lists("RecordUnreadable*Compose project").report().problems.remove(0);
+    assert!(problem.remedy.contains("compose.minipod.dev/origin- and then"), "{problem:?}");
+
+    fixture.put(with_origin(r#"{"project": "shop"}"#)).lists("");
+}
