@@ -1,12 +1,13 @@
 //! An in-memory API server for testing clients. It keeps objects, revisions and a history, and supports fault
-//! injection. Submodules add the other services, such as `Alarms` (alerts), `BackupCare` (backup maintenance) and
-//! `KeptLogs` (logs of deleted, or *gone*, pods).
+//! injection. Submodules add the services.
 //!
 //! It is meant for testing connection handling, so it barely validates objects.
 
 mod access;
 mod backups;
 mod cluster_images;
+mod http_lists;
+mod introspection;
 mod network;
 mod objects;
 mod problems;
@@ -22,12 +23,15 @@ use bytes::Bytes;
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_proto::Kind;
 use minipod_proto::v1::backups_server::BackupsServer;
+use minipod_proto::v1::identities_server::IdentitiesServer;
 use minipod_proto::v1::images_server::ImagesServer;
+use minipod_proto::v1::inspections_server::InspectionsServer;
 use minipod_proto::v1::network_server::NetworkServer;
 use minipod_proto::v1::objects_server::ObjectsServer;
 use minipod_proto::v1::pod_access_server::PodAccessServer;
 use minipod_proto::v1::problems_server::ProblemsServer;
 use minipod_proto::v1::scheduling_server::SchedulingServer;
+use minipod_proto::v1::versions_server::VersionsServer;
 use minipod_proto::v1::volumes_server::VolumesServer;
 use minipod_proto::v1::{
     ImageLoadStart, LogsRequest, Object, OpenPortList, ProblemList, RetainedPodList, Time, copy_frame, watch_event,
@@ -38,6 +42,7 @@ use tokio::sync::watch;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Code, Response, Status};
 
+use self::http_lists::HttpLists;
 use crate::client::Client;
 use crate::options::Options;
 
@@ -137,7 +142,12 @@ impl Fake {
             .add_service(BackupsServer::new(shared.clone()))
             .add_service(ProblemsServer::new(shared.clone()))
             .add_service(NetworkServer::new(shared.clone()))
-            .add_service(ImagesServer::new(shared.clone()));
+            .add_service(ImagesServer::new(shared.clone()))
+            .add_service(VersionsServer::new(shared.clone()))
+            .add_service(IdentitiesServer::new(shared.clone()))
+            .add_service(InspectionsServer::new(shared.clone()))
+            .add_service(HttpLists::<true>(shared.clone()))
+            .add_service(HttpLists::<false>(shared.clone()));
 
         // If the server fails, the test's next call shows it.
         runtime.spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
