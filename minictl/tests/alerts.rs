@@ -1,8 +1,8 @@
-//! Tests of `minictl alarms`, which manages alert receivers (`AlarmTarget`), against a fake API server.
+//! Tests of `minictl alerts`, which manages alert receivers (`AlarmTarget`), against a fake API server.
 
 use minipod_client::fake::Fake;
 use minipod_proto::Kind;
-use minipod_proto::alerts::{AlertFormat, AlarmTarget};
+use minipod_proto::alerts::{AlarmTarget, AlertFormat};
 use minipod_proto::v1::{AlertTestResult, Document, ObjectMeta, Secret};
 use serde_json::json;
 
@@ -31,22 +31,22 @@ fn secret(fake: &Fake) -> Option<String> {
 async fn a_target_is_stored_only_after_it_accepts_a_test_alert() {
     let fake = fake().await;
     let dir = tempfile::tempdir().expect("a directory");
-    fake.answer_alarm_tests(taken());
+    fake.answer_alert_tests(taken());
     let token = file(dir.path(), "token", "tk_hidden\n");
-    let words = ["alarms", "add", "phone", "-", "--token-file", &token, "--namespaces", "shop", "--with-logs"];
+    let words = ["alerts", "add", "phone", "-", "--token-file", &token, "--namespaces", "shop", "--with-logs"];
     let added = minictl_with_input(&fake, &words, format!("{URL}\r\n").as_bytes()).await;
     let wanted = "alarmtarget/phone created: it has taken the test, and gets all problems of shop, with logs\n";
     assert_eq!(ok(&added), wanted);
     let first = stored(&fake, "phone").expect("the target");
     assert_eq!((first.spec.format, first.spec.cluster_name.as_str()), (AlertFormat::Ntfy, "node-a"));
     assert_eq!(secret(&fake), Some(format!("token=tk_hidden url={URL}")));
-    assert_eq!(fake.alarm_tests()[0].secret["url"], URL);
+    assert_eq!(fake.alert_tests()[0].secret["url"], URL);
     assert!(!format!("{first:?}").contains("hidden"));
 
     let failure = "the receiver answers with 403".into();
     let advice = "check the token".into();
-    fake.answer_alarm_tests(AlertTestResult { failure, advice, status: 403, answer: "no\u{1b}[2J".into() });
-    let refused = minictl(&fake, &["alarms", "add", "phone", OTHER_URL]).await;
+    fake.answer_alert_tests(AlertTestResult { failure, advice, status: 403, answer: "no\u{1b}[2J".into() });
+    let refused = minictl(&fake, &["alerts", "add", "phone", OTHER_URL]).await;
     assert_eq!(refused.code, Some(1));
     assert!(refused.stderr.contains("is not saved: the receiver answers with 403: no"), "{}", refused.stderr);
     assert!(refused.stderr.contains("check the token") && !refused.stderr.contains('\u{1b}'), "{}", refused.stderr);
@@ -54,23 +54,23 @@ async fn a_target_is_stored_only_after_it_accepts_a_test_alert() {
         (stored(&fake, "phone"), secret(&fake)),
         (Some(first.clone()), Some(format!("token=tk_hidden url={URL}")))
     );
-    assert_eq!(minictl(&fake, &["alarms", "test", "phone"]).await.code, Some(1));
+    assert_eq!(minictl(&fake, &["alerts", "test", "phone"]).await.code, Some(1));
 
-    fake.answer_alarm_tests(taken());
+    fake.answer_alert_tests(taken());
     assert_eq!(
-        ok(&minictl(&fake, &["alarms", "test", "phone"]).await),
+        ok(&minictl(&fake, &["alerts", "test", "phone"]).await),
         "alarmtarget/phone has taken the test: 200 ok\n"
     );
-    ok(&minictl(&fake, &["alarms", "add", "phone", URL, "--no-test"]).await);
+    ok(&minictl(&fake, &["alerts", "add", "phone", URL, "--no-test"]).await);
     let same = stored(&fake, "phone").expect("the target");
     assert!(same.metadata.uid == first.metadata.uid && !same.spec.with_logs, "the receiver keeps its record");
-    assert_eq!((secret(&fake), fake.alarm_tests().len()), (Some(format!("url={URL}")), 4));
+    assert_eq!((secret(&fake), fake.alert_tests().len()), (Some(format!("url={URL}")), 4));
     assert_eq!(fake.calls("patch"), 0);
-    ok(&minictl(&fake, &["alarms", "add", "phone", OTHER_URL]).await);
+    ok(&minictl(&fake, &["alerts", "add", "phone", OTHER_URL]).await);
     assert_eq!((secret(&fake), fake.calls("patch")), (Some(format!("url={OTHER_URL}")), 1), "the record is cleared");
     assert_eq!(fake.calls("delete"), 0, "the cluster is never without its target");
 
-    assert_eq!(ok(&minictl(&fake, &["alarms", "remove", "phone"]).await), "alarmtarget/phone deleted\n");
+    assert_eq!(ok(&minictl(&fake, &["alerts", "remove", "phone"]).await), "alarmtarget/phone deleted\n");
     assert_eq!((stored(&fake, "phone"), secret(&fake)), (None, None));
 }
 
@@ -87,10 +87,9 @@ async fn mistakes_are_refused_without_showing_the_url() {
         (&["add", "phone", URL, "--format", "ntfy", "--every", "1m"], "only a heartbeat"),
         (&["add", "phone", URL, "--group-wait", "1500ms"], "want whole seconds"),
         (&["add", "phone", "-"], "is empty"),
-        (&["add", "phone", URL], "too old for alerts"),
         (&["remove", "phone"], "there is none yet"),
     ] {
-        let ran = minictl(&fake, &[&["alarms"][..], words].concat()).await;
+        let ran = minictl(&fake, &[&["alerts"][..], words].concat()).await;
         assert!(ran.code != Some(0) && ran.stderr.contains(wanted), "{words:?}: {}", ran.stderr);
         assert!(!ran.stderr.contains("hidden") && ran.stdout.is_empty(), "{words:?}: {}", ran.stderr);
     }
@@ -112,7 +111,7 @@ async fn a_failing_target_is_listed_tested_and_removed() {
         document.metadata = Some(ObjectMeta { name: name.into(), ..ObjectMeta::default() });
         fake.put(document);
     }
-    let listed = minictl(&fake, &["alarms", "list"]).await;
+    let listed = minictl(&fake, &["alerts", "list"]).await;
     let rows: Vec<String> =
         ok(&listed).lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     assert_eq!(rows[..2], ["NAME FORMAT GETS OPEN STATE", "alive heartbeat a call every 60s 0 nothing sent yet"]);
@@ -121,13 +120,13 @@ async fn a_failing_target_is_listed_tested_and_removed() {
     );
     assert!(listed.stderr.contains("chat: it is away; try minictl alerts test chat"), "{}", listed.stderr);
 
-    fake.answer_alarm_tests(taken());
+    fake.answer_alert_tests(taken());
     for (name, is_repeated) in [("alive", false), ("chat", true)] {
-        assert_eq!(ok(&minictl(&fake, &["alarms", "test", name]).await).contains("repeats"), is_repeated);
+        assert_eq!(ok(&minictl(&fake, &["alerts", "test", name]).await).contains("repeats"), is_repeated);
         let annotations = stored(&fake, name).expect("the target").metadata.annotations;
         assert_eq!(annotations.contains_key("minipod.dev/tested-at"), is_repeated);
     }
-    let removed = minictl(&fake, &["alarms", "remove", "alive"]).await;
+    let removed = minictl(&fake, &["alerts", "remove", "alive"]).await;
     assert_eq!(ok(&removed), "alarmtarget/alive deleted\n", "its Secret has never existed");
 }
 
@@ -139,7 +138,7 @@ async fn targets_and_failed_tests_are_reported_as_json() {
     let listed = minictl(&fake, &["alerts", "list", "-o", "json"]).await;
     assert!(parsed(ok(&listed))["items"][0]["format"] == "Email" && !listed.stdout.contains("hidden"));
 
-    fake.answer_alarm_tests(AlertTestResult { failure: "no".into(), status: 535, ..AlertTestResult::default() });
+    fake.answer_alert_tests(AlertTestResult { failure: "no".into(), status: 535, ..AlertTestResult::default() });
     let tested = minictl(&fake, &["alerts", "test", "phone", "-o", "json"]).await;
     let report = parsed(&tested.stdout);
     assert!(tested.code == Some(1) && report["accepted"] == false && report["status"] == 535, "{report}");

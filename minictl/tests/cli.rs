@@ -115,16 +115,6 @@ async fn pods_of_one_file_are_created_in_one_batch() {
     assert_eq!(read.len(), 2, "{}", printed.stdout);
     assert_eq!(fake.stored(Kind::Pod, "default/g"), None);
     assert_eq!(ok(&minictl(&fake, &["create", "-o", "name", "-f", &path]).await), "pod/g\npod/h\n");
-    // Older servers cannot create many objects in one call. minictl then creates them one by one.
-    for (verb, names) in [("apply", ["i", "j"]), ("create", ["k", "l"])] {
-        fake.fail_next(&[Code::Unimplemented]);
-        let path = file(dir.path(), "m.yaml", &some(&names));
-        let [first, second] = names;
-        assert_eq!(
-            ok(&minictl(&fake, &[verb, "-f", &path]).await),
-            format!("pod/{first} created\npod/{second} created\n")
-        );
-    }
 }
 
 #[tokio::test]
@@ -560,7 +550,19 @@ async fn images_are_loaded_and_listed() {
     let path = file(dir.path(), "image.tar", &"z".repeat(1 << 20));
     let loaded = minictl(
         &fake,
-        &["image", "load", &path, "--name", "minipod.local/x:1", "--entrypoint", "/x", "--entrypoint", "-v"],
+        &[
+            "image",
+            "load",
+            &path,
+            "--node",
+            "node-a",
+            "--name",
+            "minipod.local/x:1",
+            "--entrypoint",
+            "/x",
+            "--entrypoint",
+            "-v",
+        ],
     )
     .await;
     assert!(ok(&loaded).contains("node-a   minipod.local/x:1"), "{}", loaded.stdout);
@@ -569,7 +571,7 @@ async fn images_are_loaded_and_listed() {
     assert_eq!((start.entrypoint, bytes.len()), (vec!["/x".to_owned(), "-v".to_owned()], 1 << 20));
     assert!(ok(&minictl(&fake, &["image", "ls"]).await).contains("1.0MiB"));
 
-    let piped = minictl_with_input(&fake, &["image", "load", "-"], b"abc").await;
+    let piped = minictl_with_input(&fake, &["image", "load", "-", "--node", "node-a"], b"abc").await;
     assert!(ok(&piped).contains("3B"), "{}", piped.stdout);
     let missing = minictl(&fake, &["image", "load", "/does/not/exist"]).await;
     assert!(missing.code == Some(1) && missing.stderr.contains("/does/not/exist"), "{}", missing.stderr);

@@ -1,4 +1,4 @@
-//! Tests of the `minictl ui` dashboard against a fake API server. The browser tests are in `tests/tests/dashboard`. The
+//! Tests of the `minictl dashboard` dashboard against a fake API server. The browser tests are in `tests/tests/dashboard`. The
 //! dashboard URL contains a single-use *key*, which is exchanged for a session token. A *team* is a user with access to
 //! only one namespace.
 
@@ -9,7 +9,9 @@ use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use minipod_client::fake::Fake;
-use minipod_proto::v1::{RetainedContainer, RetainedPod, RetainedPodList, OpenPort, OpenPortList, Problem, ProblemList};
+use minipod_proto::v1::{
+    OpenPort, OpenPortList, Problem, ProblemList, RetainedContainer, RetainedPod, RetainedPodList,
+};
 use minipod_proto::{Kind, Resource, manifest};
 
 use crate::support::{Running, WAIT_TIMEOUT, command, fake, minictl, running};
@@ -56,7 +58,7 @@ spec:
       http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}
 ";
 
-/// A running `minictl ui`.
+/// A running `minictl dashboard`.
 struct RunningDashboard {
     process: Running,
     addresses: BufReader<ChildStdout>,
@@ -66,7 +68,7 @@ struct RunningDashboard {
 
 impl RunningDashboard {
     fn start(fake: &Fake, variables: &[(&str, &str)]) -> RunningDashboard {
-        RunningDashboard::start_with(fake, &["ui"], variables)
+        RunningDashboard::start_with(fake, &["dashboard"], variables)
     }
 
     fn start_with(fake: &Fake, arguments: &[&str], variables: &[(&str, &str)]) -> RunningDashboard {
@@ -169,7 +171,7 @@ async fn a_key_works_once_and_only_the_dashboard_itself_gets_data() {
     page.read_address();
     assert_eq!(status(&page.get("/view/", &page.token())), "200");
 
-    let ran = minictl(&fake, &["ui", "--port", &page.port.to_string()]).await;
+    let ran = minictl(&fake, &["dashboard", "--port", &page.port.to_string()]).await;
     assert!(ran.code == Some(1) && ran.stdout.is_empty() && ran.stderr.contains("another --port"), "{}", ran.stderr);
 }
 
@@ -225,9 +227,9 @@ async fn the_views_are_read_only_and_escape_text() {
     fake.put(running("successor"));
     assert!(!page.until_shown(&token, "/", &["successor"]).contains("newcomer"));
 
-    let reading = "Objects/Get Objects/List Objects/Watch Identities/WhoAmI Problems/List Usage/Nodes Usage/Pods \
-                   Timelines/Get Gateway/Explain PodAccess/Logs KeptLogs/Find KeptLogs/Logs Traffic/History \
-                   OpenPorts/List Recoverability/Report";
+    let reading = "Objects/Get Objects/List Objects/Watch Identities/WhoAmI Problems/List Inspections/NodeUsage \
+                   Inspections/PodUsage Inspections/PodTimeline Gateway/Explain Gateway/Traffic PodAccess/Logs \
+                   PodAccess/FindDeletedPods PodAccess/DeletedPodLogs Network/ListOpenPorts Backups/ReportRecovery";
     let mut others = fake.called_paths();
     others.retain(|path| reading.split(' ').all(|call| *path != format!("/minipod.v1.{call}")));
     assert_eq!(Vec::from_iter(others), ["/apis/gateway.networking.k8s.io/v1/namespaces/default/httproutes/"]);
@@ -254,8 +256,8 @@ async fn a_pending_route_problem_marks_its_site_its_app_and_the_title() {
         "correct the port",
         "failing\"><span>RouteFailing (pending)",
         "failing\"><span>0 of 1 ready",
-        // Like an older API server, the fake has no traffic history.
-        "could not read the request history: it needs a newer API server",
+        // The fake has no traffic history.
+        "could not read the request history: ",
     ];
     for view in ["/", APP, "/?q=WEB"] {
         assert!(!page.until_shown(&token, view, &parts).contains("all-well"), "{view}");
@@ -283,7 +285,7 @@ async fn a_team_sees_its_namespace_and_learns_what_is_hidden() {
 
     // This user has no permissions in its context's namespace. Its empty list says nothing about the cluster.
     fake.put_problems(ProblemList { is_partial: true, ..ProblemList::default() });
-    let page = RunningDashboard::start_with(&fake, &["ui", "-n", "other", "--server", &fake.url()], &[]);
+    let page = RunningDashboard::start_with(&fake, &["dashboard", "-n", "other", "--server", &fake.url()], &[]);
     let flags = format!("Add --server {} to each command", fake.url());
     let parts = ["may not see all problems", "may not read ingresses", "may not read cronjobs", &flags];
     assert!(!page.until_shown(&page.token(), "/", &parts).contains("all-well"));

@@ -1,4 +1,4 @@
-//! Tests that commands that delete or overwrite objects leave similar, unrelated objects alone. They include `alarms`,
+//! Tests that commands that delete or overwrite objects leave similar, unrelated objects alone. They include `alerts`,
 //! which manages alert receivers, and `backup destination`, which configures backup storage.
 
 use std::io::Write as _;
@@ -13,8 +13,8 @@ use minipod_proto::{Kind, Resource, manifest};
 use crate::support::{WAIT_TIMEOUT, command, fake, fake_pod, minictl, ok, pod, ran};
 
 /// The fake API server sends nothing to this URL.
-const ADD_ALARM: [&str; 7] = ["alarms", "add", "phone", "https://alerts.invalid/new", "--format", "ntfy", "--no-test"];
-const ALARM_SECRET: &str = "kube-system/alarm-phone";
+const ADD_ALERT: [&str; 7] = ["alerts", "add", "phone", "https://alerts.invalid/new", "--format", "ntfy", "--no-test"];
+const ALERT_SECRET: &str = "kube-system/alarm-phone";
 
 fn put(fake: &Fake, kind: Kind, key: &str, fields: &str) {
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
@@ -221,44 +221,44 @@ async fn alarms_add_keeps_an_unmanaged_secret_of_the_same_name() {
         ("url: eA==", "other", true),
     ] {
         let fake = fake().await;
-        put(&fake, Kind::Secret, ALARM_SECRET, &format!("data: {{{data}}}"));
+        put(&fake, Kind::Secret, ALERT_SECRET, &format!("data: {{{data}}}"));
         put(&fake, Kind::AlarmTarget, "chat", &format!("spec: {{format: Slack, secretName: {other_targets_secret}}}"));
-        let before = fake.stored(Kind::Secret, ALARM_SECRET);
+        let before = fake.stored(Kind::Secret, ALERT_SECRET);
 
-        let added = minictl(&fake, &ADD_ALARM).await;
+        let added = minictl(&fake, &ADD_ALERT).await;
 
         assert_eq!(added.code == Some(0), is_replaced, "{data}: {}", added.stderr);
-        assert_eq!(fake.stored(Kind::Secret, ALARM_SECRET) != before, is_replaced, "{data}");
+        assert_eq!(fake.stored(Kind::Secret, ALERT_SECRET) != before, is_replaced, "{data}");
     }
 }
 
 #[tokio::test]
 async fn alarms_remove_spares_a_secret_with_other_keys() {
     let fake = fake().await;
-    put(&fake, Kind::Secret, ALARM_SECRET, "data: {url: eA==, password: eA==}");
+    put(&fake, Kind::Secret, ALERT_SECRET, "data: {url: eA==, password: eA==}");
     put(&fake, Kind::AlarmTarget, "phone", "spec: {format: Slack, secretName: alarm-phone}");
 
-    ok(&minictl(&fake, &ADD_ALARM).await);
-    let removed = minictl(&fake, &["alarms", "remove", "phone"]).await;
+    ok(&minictl(&fake, &ADD_ALERT).await);
+    let removed = minictl(&fake, &["alerts", "remove", "phone"]).await;
 
-    assert_eq!(ok(&removed), format!("alarmtarget/phone deleted; the Secret {ALARM_SECRET} stays\n"));
-    let secret = Secret::try_from(fake.stored(Kind::Secret, ALARM_SECRET).expect("it stays")).expect("a Secret");
+    assert_eq!(ok(&removed), format!("alarmtarget/phone deleted; the Secret {ALERT_SECRET} stays\n"));
+    let secret = Secret::try_from(fake.stored(Kind::Secret, ALERT_SECRET).expect("it stays")).expect("a Secret");
     assert_eq!(&secret.data["password"][..], b"x");
 }
 
 #[tokio::test]
 async fn alarms_remove_spares_a_shared_secret() {
     let fake = fake().await;
-    put(&fake, Kind::Secret, ALARM_SECRET, "data: {url: eA==}");
+    put(&fake, Kind::Secret, ALERT_SECRET, "data: {url: eA==}");
     for name in ["phone", "phone-2"] {
         put(&fake, Kind::AlarmTarget, name, "spec: {format: Slack, secretName: alarm-phone}");
     }
 
-    ok(&minictl(&fake, &["alarms", "remove", "phone"]).await);
+    ok(&minictl(&fake, &["alerts", "remove", "phone"]).await);
 
     assert!(fake.stored(Kind::AlarmTarget, "phone").is_none());
     assert!(fake.stored(Kind::AlarmTarget, "phone-2").is_some());
-    assert!(fake.stored(Kind::Secret, ALARM_SECRET).is_some());
+    assert!(fake.stored(Kind::Secret, ALERT_SECRET).is_some());
 }
 
 #[tokio::test]

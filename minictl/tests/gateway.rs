@@ -1,5 +1,5 @@
 //! Tests of `expose --host`, `gateway` (which manages the built-in ingress proxy) and Ingress diagnostics against a
-//! fake API server. Like an older server, the fake lacks the `Gateway` gRPC service.
+//! fake API server.
 
 use minipod_client::fake::Fake;
 use minipod_proto::v1::{ConfigMap, Object};
@@ -116,11 +116,8 @@ async fn expose_writes_nothing_for_invalid_arguments() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_old_api_server_and_wrong_options_get_clear_errors() {
+async fn wrong_options_get_clear_errors() {
     let fake = fake().await;
-    for line in ["why http://shop.localhost/", "why ing/shop", "logs ingress/shop"] {
-        refused(&fake, line, "this API server is too old").await;
-    }
     refused(&fake, "why ftp://shop.localhost/", "is not a URL of HTTP").await;
     refused(&fake, "logs ingress/shop --previous", "--previous works only for the logs of pods").await;
     refused(&fake, "gateway ca", "no CA yet").await;

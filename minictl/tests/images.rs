@@ -22,14 +22,13 @@ fn saved(top: &str) -> Vec<u8> {
     tar.into_inner().unwrap()
 }
 
-fn summary(older_nodes: &[&str]) -> ClusterImageLoadSummary {
+fn summary() -> ClusterImageLoadSummary {
     let name = "web:1".to_owned();
     let keepers = vec!["node-a".to_owned()];
     let images = vec![ImageInfo { names: vec![name.clone()], ..Default::default() }];
     ClusterImageLoadSummary {
         images: vec![cluster_image_load_summary::Image { name, keepers, ..Default::default() }],
         nodes: vec![image_load_summary::PerNode { node: "node-a".into(), images, error: String::new() }],
-        older_nodes: older_nodes.iter().map(|node| (*node).to_owned()).collect(),
         warnings: vec!["there is one copy".into()],
     }
 }
@@ -46,7 +45,7 @@ async fn fake_with_image() -> Fake {
 #[tokio::test]
 async fn a_second_load_sends_only_the_changed_layer() {
     let fake = fake().await;
-    fake.keep_images(summary(&[]));
+    fake.keep_images(summary());
     let first = minictl_with_input(&fake, &["image", "load", "-"], &saved("one")).await;
     assert!(ok(&first).starts_with("NODE ") && first.stdout.contains("node-a   web:1"), "{}", first.stdout);
     assert!(first.stderr.contains("warning: there is one copy"), "{}", first.stderr);
@@ -57,16 +56,13 @@ async fn a_second_load_sends_only_the_changed_layer() {
 }
 
 #[tokio::test]
-async fn older_and_named_nodes_get_the_whole_archive() {
+async fn a_named_node_gets_the_whole_archive() {
     let fake = fake().await;
-    fake.keep_images(summary(&["an-old"]));
-    let loaded = minictl_with_input(&fake, &["image", "load", "-"], &saved("one")).await;
-    let nodes = Vec::from_iter(ok(&loaded).lines().filter_map(|line| line.split(' ').next()));
-    assert_eq!(nodes, ["NODE", "an-old", "node-a"]);
     ok(&minictl_with_input(&fake, &["image", "load", "-", "--node", "node-a"], &saved("two")).await);
+
     let whole = Vec::from_iter(fake.images().into_iter().map(|(start, bytes)| (start.nodes.join(" "), bytes)));
-    assert!(whole == [("an-old".to_owned(), saved("one")), ("node-a".to_owned(), saved("two"))]);
-    assert_eq!(fake.cluster_loads().len(), 1);
+    assert!(whole == [("node-a".to_owned(), saved("two"))]);
+    assert_eq!(fake.cluster_loads().len(), 0);
 }
 
 #[tokio::test]

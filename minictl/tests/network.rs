@@ -19,19 +19,9 @@ fn put_node(fake: &Fake, name: &str, ready: &str, other: &str) {
     let status = node.status_mut();
     status.set_condition("Ready", ready, "", "", Time::from_unix(1, 0));
     status.addresses = vec![NodeAddress { r#type: "InternalIP".into(), address: "192.0.2.1".into() }];
+    status.levels = Some(Default::default());
     status.network = Some(Box::new(network));
     fake.put(node);
-}
-
-#[tokio::test]
-async fn an_old_api_server_has_no_encryption_stage() {
-    let fake = fake().await;
-    let status = minictl(&fake, &["network", "status"]).await;
-    let page = ok(&status);
-    assert!(page.starts_with("encryption: unknown") && page.contains("<old agent>"), "{page}");
-    assert!(status.stderr.contains("the cluster's stage is not known"), "{}", status.stderr);
-    let encrypt = minictl(&fake, &["network", "encrypt"]).await;
-    assert!(encrypt.code == Some(1) && encrypt.stderr.contains("minictl version"), "{}", encrypt.stderr);
 }
 
 #[tokio::test]
@@ -63,9 +53,6 @@ async fn a_lost_node_is_explained_with_its_workloads() {
 #[tokio::test]
 async fn open_ports_are_listed_with_their_owner_and_the_firewall() {
     let fake = fake().await;
-    let old = minictl(&fake, &["network", "ports"]).await;
-    assert!(old.code == Some(1) && old.stderr.contains("too old to list the open ports"), "{}", old.stderr);
-
     let database = OpenPort {
         node: "node-a".into(),
         address: "203.0.113.5".into(),

@@ -64,9 +64,6 @@ The list leaves out 7 more. With -n it shows one namespace.
 #[tokio::test]
 async fn no_problems_is_said_only_when_that_is_known() {
     let fake = fake().await;
-    let old = minictl(&fake, &["problems"]).await;
-    assert!(old.code == Some(1) && old.stderr.contains("too old to list problems"), "{}", old.stderr);
-
     let doubtful = ProblemList { doubts: vec!["the datastore is away".into()], ..ProblemList::default() };
     let partial = ProblemList { is_partial: true, ..ProblemList::default() };
     for (list, end, code) in [

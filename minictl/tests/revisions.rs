@@ -3,11 +3,12 @@
 
 use minipod_api_types::image_pins::{ImagePin, ImagePins};
 use minipod_api_types::revision_record::{DESIRED, NUMBER, PINS, RevisionRequest, SERVED};
-use minipod_api_types::rollout_sources::{COPIES, COPY_OF, COPY_OF_VERSION, PINNED_IMAGES, SourceTable};
+use minipod_api_types::rollout_sources::{COPIES, COPY_OF, COPY_OF_VERSION, SourceTable};
 use minipod_client::fake::Fake;
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::Kind;
-use minipod_proto::guarded_rollouts::{ENFORCED, GUARDED, RECORD, RELEASE};
+use minipod_proto::annotation_record::AnnotationRecord;
+use minipod_proto::guarded_rollouts::{GUARDED, RECORD, RELEASE};
 use minipod_proto::v1::{BackupObject, BackupSummary, Object};
 use serde_json::{Value as Json, json};
 
@@ -45,7 +46,7 @@ fn template(version: &str) -> Json {
 
 /// It has no replicas, so that a restore waits for no pod.
 fn deployment(name: &str, version: &str, verdict: &Json) -> Object {
-    let annotations = json!({RELEASE: GUARDED, ENFORCED: "true", RECORD: verdict.to_string(), DESIRED: "{}"});
+    let annotations = json!({RELEASE: GUARDED, RECORD: verdict.to_string(), DESIRED: "{}"});
     let spec = json!({"replicas": 0, "selector": {"matchLabels": {"app": "a"}}, "template": template(version)});
     object(Kind::Deployment, name, json!({"metadata": {"annotations": annotations}, "spec": spec}))
 }
@@ -76,9 +77,10 @@ fn source(kind: Kind) -> [Object; 3] {
     ]
 }
 
-/// Makes a ReplicaSet pin a loaded version, in the form of minipod 0.1.2.
+/// Makes a ReplicaSet pin a loaded version.
 fn pin_load(set: &mut Object, number: u8) {
-    patch(set, &json!({"metadata": {"annotations": {PINS: null, PINNED_IMAGES: format!("app:1={}", digest(number))}}}));
+    let pins = json!({"app:1": {"ids": {"": digest(number)}}});
+    patch(set, &json!({"metadata": {"annotations": {PINS: pins.to_string()}}}));
 }
 
 /// The tag's last load is version 2, and the cluster still has version 1.
@@ -103,7 +105,10 @@ fn stored(fake: &Fake, kind: Kind, name: &str) -> Object {
 /// A Deployment's template and request.
 fn wanted(fake: &Fake, name: &str) -> (Json, Option<RevisionRequest>) {
     let deployment = stored(fake, Kind::Deployment, name);
-    (deployment.to_json()["spec"]["template"].take(), RevisionRequest::of(deployment.meta()))
+    (
+        deployment.to_json()["spec"]["template"].take(),
+        RevisionRequest::read(deployment.meta()).expect("a readable request"),
+    )
 }
 
 async fn run(fake: &Fake, words: &str) -> CommandOutput {
@@ -157,14 +162,6 @@ async fn undo_refuses_a_revision_that_cannot_return_exactly() {
 
     let forced = run(&fake, "rollout undo deploy/a --to-revision 2").await;
     assert!(forced.code == Some(0) && forced.stderr.contains("does not return exactly"), "{}", forced.stderr);
-
-    // An older server has deleted the revision before the last one.
-    let mut older = deployment("a", "v2", &json!({"phase": "Released", "set": "a-4", "stable": "a-4"}));
-    patch(&mut older, &json!({"metadata": {"annotations": {DESIRED: null}}}));
-    fake.put(older);
-    fake.remove(Kind::ReplicaSet, "default/a-3");
-    let refused = run(&fake, "rollout undo deploy/a").await;
-    assert!(refused.code == Some(1) && refused.stderr.contains("no longer in the history"), "{}", refused.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -242,17 +239,9 @@ async fn why_names_an_image_that_was_loaded_after_the_failure() {
     assert!(why.contains(line), "{why}");
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
-enum Server {
-    Current,
-    Older,
-}
-
-async fn restore(server: Server, saved: &[Object]) -> Fake {
+async fn restore(saved: &[Object]) -> Fake {
     let fake = fake().await;
-    if server == Server::Current {
-        fake.put_image_tag("app:1", &digest(9));
-    }
+    fake.put_image_tag("app:1", &digest(9));
     load_twice(&fake);
 
     fake.put(object(Kind::BackupDestination, "nas", json!({"spec": {"directory": {"node": "node-a", "path": "/b"}}})));
@@ -294,7 +283,7 @@ async fn a_restore_gives_each_deployment_its_own_revision_of_shared_sources() {
     ];
     let mut saved = [source(Kind::ConfigMap), source(Kind::Secret)].concat();
     saved.extend(cases.into_iter().flat_map(|(name, phase, has_claim, _)| rollout(name, phase, has_claim)));
-    let fake = restore(Server::Current, &saved).await;
+    let fake = restore(&saved).await;
 
     for (name, _, _, number) in cases {
         let copies = SourceTable::parse(if number == 1 { "ConfigMap/m=old,Secret/m=old" } else { "" });
@@ -322,30 +311,24 @@ async fn a_restore_of_an_older_backup_pins_the_digest_that_its_pods_ran() {
     pod["status"] = json!({"phase": "Running", "containerStatuses": [status]});
     saved.push(object(Kind::Pod, "a-2-x", pod));
 
-    assert_eq!(wanted(&restore(Server::Current, &saved).await, "a").1, Some(RevisionRequest::for_pins(pins(5))));
+    assert_eq!(wanted(&restore(&saved).await, "a").1, Some(RevisionRequest::for_pins(pins(5))));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_keeps_the_version_of_a_tag_that_was_loaded_again() {
     // The cluster lacks version 3.
-    for (server, load, has_claim, pinned_in) in [
-        (Server::Current, 1, true, "request"),
-        (Server::Current, 3, true, "template"),
-        (Server::Current, 3, false, "neither"),
-        (Server::Older, 1, false, "template"),
-        (Server::Older, 2, false, "neither"),
-    ] {
+    for (load, has_claim, pinned_in) in [(1, true, "request"), (3, true, "template"), (3, false, "neither")] {
         let mut saved = rollout("a", "RolledBack", has_claim);
         pin_load(&mut saved[1], load);
         saved.extend(source(Kind::ConfigMap));
-        let fake = restore(server, &saved).await;
+        let fake = restore(&saved).await;
 
         let (template, request) = wanted(&fake, "a");
         for (place, json) in [("template", template), ("request", json!(request))] {
-            assert_eq!(json.to_string().contains(&digest(load)), place == pinned_in, "{server:?} {load}: {json}");
+            assert_eq!(json.to_string().contains(&digest(load)), place == pinned_in, "{load}: {json}");
         }
 
         let original = stored(&fake, Kind::ConfigMap, "m").to_json();
-        assert_eq!(original["data"]["key"], if server == Server::Older { "good" } else { "late" });
+        assert_eq!(original["data"]["key"], "late");
     }
 }

@@ -22,7 +22,7 @@ fn template(image: &str) -> Json {
 fn put_deployment(fake: &Fake, image: &str, phase: &str, settled: (&str, i64)) {
     let record = json!({"phase": phase, "set": "a-3", "stable": "a-1"}).to_string();
     let annotations = json!({
-        "minipod.dev/release": "Guarded", "minipod.dev/release-enforced": "true", "minipod.dev/release-record": record,
+        "minipod.dev/release": "Guarded", "minipod.dev/release-record": record,
     });
 
     let conditions = json!([
@@ -100,7 +100,7 @@ async fn why_points_to_the_retained_log_of_the_pod_that_failed_a_rollout() {
     fake.log(&format!("default/a-3-x/{}", minipod_proto::guarded_rollouts::LAST_LINES), "panic\n");
     let record = json!({"phase": "RolledBack", "failedPod": {"name": "a-3-x", "container": "c"}}).to_string();
     let annotations = json!({
-        "minipod.dev/release": "Guarded", "minipod.dev/release-enforced": "true", "minipod.dev/release-record": record,
+        "minipod.dev/release": "Guarded", "minipod.dev/release-record": record,
     });
 
     let spec = json!({"replicas": 1, "selector": {"matchLabels": {"app": "a"}}, "template": template("i")});

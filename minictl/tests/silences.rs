@@ -10,7 +10,7 @@ use crate::support::*;
 /// Sets the server's clock to some hours after 2027-01-15T08:00:00Z.
 fn set_clock(fake: &Fake, hours: i64) {
     let now = Some(Time::from_unix(1_800_000_000 + hours * 3_600, 0));
-    fake.put_problems(ProblemList { now, supports_silences: true, ..ProblemList::default() });
+    fake.put_problems(ProblemList { now, ..ProblemList::default() });
 }
 
 async fn silence(fake: &Fake, words: &str) -> CommandOutput {
@@ -61,9 +61,6 @@ async fn a_silence_that_would_have_no_effect_or_no_end_is_refused() {
     fake.put(owned);
     fake.put(pod("solo"));
 
-    fake.put_problems(ProblemList::default());
-    assert!(silence(&fake, "add node/node-a --for 1h").await.stderr.contains("too old"));
-
     set_clock(&fake, 0);
     for (words, wanted) in [
         ("add node/node-a", "needs an end time"),
@@ -94,7 +91,7 @@ async fn a_silence_on_an_object_that_is_only_affected_names_the_right_one() {
         related: vec![ProblemSubject { kind: "Pod".into(), namespace: "default".into(), name: "web".into() }],
         ..Problem::default()
     };
-    fake.put_problems(ProblemList { problems: vec![problem], supports_silences: true, ..ProblemList::default() });
+    fake.put_problems(ProblemList { problems: vec![problem], ..ProblemList::default() });
 
     let refused = silence(&fake, "add pod/web --kind RouteFailing").await;
     assert!(refused.stderr.contains("a problem of ingress/shop, not of pod/web"), "{}", refused.stderr);

@@ -1,4 +1,4 @@
-//! Tests that `minictl upgrade` explains a wrong argument, and an API server that is too old for it.
+//! Tests that `minictl upgrade` explains a wrong argument.
 
 use std::fs;
 
@@ -21,7 +21,6 @@ async fn each_mistake_is_named_before_anything_changes() {
         ("--dry-run finish", "put it first"),
         ("FOLDER --timeout=0s", "want at least 1s"),
         ("FOLDER", "has no SHA256SUMS"),
-        ("status", "run the new release's install.sh"),
     ] {
         let error = refusal(words).await;
         assert!(error.contains(expected), "{words}: {error}");
@@ -31,7 +30,7 @@ async fn each_mistake_is_named_before_anything_changes() {
         ("SHA256SUMS", "<html>", "FOLDER", "line 1"),
         ("SHA256SUMS", "# version 0.2.0\n# levels 1 1\n", "FOLDER", "only signed releases"),
         ("minipod.tar.gz", "", "FOLDER/minipod.tar.gz", "only signed releases"),
-        ("SHA256SUMS.sig", "", "FOLDER", "older than 0.1.3"),
+        ("SHA256SUMS.sig", "", "FOLDER", "the cluster's level"),
     ] {
         fs::write(dir.path().join(file), content).expect("written");
         let error = refusal(words).await;

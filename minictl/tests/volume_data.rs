@@ -7,7 +7,7 @@ use std::time::Duration;
 use minipod_client::fake::Fake;
 use minipod_proto::data_kinds::VolumeRestore;
 use minipod_proto::v1::{BackupObject, BackupSummary, Node, Object, Pod, backup_summary};
-use minipod_proto::{Kind, Resource, volume_data, features, manifest};
+use minipod_proto::{Kind, Resource, features, manifest, volume_data};
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -26,7 +26,7 @@ fn object(kind: Kind, name: &str, fields: &str) -> Object {
 async fn cluster() -> Fake {
     let fake = fake().await;
     let mut node = Node::try_from(fake.stored(Kind::Node, "node-a").unwrap()).unwrap();
-    node.status_mut().declared_features.push(features::CLAIM_WORK.into());
+    node.status_mut().levels = Some(Default::default());
     fake.put(node);
     let mut claim = object(Kind::PersistentVolumeClaim, "data", "").as_claim().unwrap().clone();
     claim.bind("node-a");
@@ -88,7 +88,7 @@ async fn a_move_is_watched_until_it_completes() {
 
     let done = json!({"phase": "Succeeded", "fromNode": "node-a", "toNode": "node-b"});
     let (ran, ()) = tokio::join!(minictl(&fake, &words), end(&fake, Kind::VolumeMove, key, done));
-    assert_eq!(ok(&ran), "claim data moved from node-a to node-b\n");
+    assert_eq!(ok(&ran), "PVC data moved from node-a to node-b\n");
 
     let status = "spec: {claim: data}, status: {phase: Copying, doneBytes: 1024, totalBytes: 4096}";
     fake.put(object(Kind::VolumeMove, "by-the-server", status));
@@ -111,7 +111,7 @@ async fn errors_for_unknown_names_list_the_valid_ones() {
         ("backup create --to other", "want one of: nas"),
         ("backup create --claim nothing", "minictl get persistentvolumeclaims"),
         ("backup restore nightly-2", "want one of: nightly-1"),
-        ("backup restore latest --claim data", "there is no backup with the claim"),
+        ("backup restore latest --claim data", "there is no backup with the PVC"),
         ("backup destination new --bandwidth 1Mi", "needs a place"),
         ("backup destination nas --host-style", "is a directory"),
         ("backup destination nas --namespace-limit 5GB", "such as 10Mi"),
@@ -291,7 +291,7 @@ async fn a_backup_that_lacks_claims_is_never_called_complete() {
         let server = end(&fake, Kind::ClusterBackupPlan, "manual", status);
         let (ran, ()) = tokio::join!(run(&fake, "backup create --cluster"), server);
         let output = ran.stdout + &ran.stderr;
-        assert!(output.contains("has 3 claims, and lacks claim shop/db, namespace bank"), "{output}");
+        assert!(output.contains("has 3 PVCs, and lacks PVC shop/db, namespace bank"), "{output}");
         assert_eq!(ran.code, Some(1));
     }
 

@@ -70,7 +70,7 @@ async fn each_kind_begins_with_its_problems() {
         ("web-1", 2, ["it crashes", "low on disk"]),
         ("deploy/web", 2, ["it crashes", "are ready; 2 problems affect it"]),
         ("node/node-a", 1, ["(pending)", "node node-a is ready; 1 problem affects it"]),
-        ("pvc/data", 1, ["it is full", "claim data: "]),
+        ("pvc/data", 1, ["it is full", "PVC data: "]),
         ("backupplan/nightly", 1, ["it is late", "silenced"]),
         ("configmap/web", 0, ["no problem is known", "minictl describe configmap/web -n default"]),
     ] {
@@ -88,12 +88,11 @@ async fn each_kind_begins_with_its_problems() {
 }
 
 #[tokio::test]
-async fn pods_are_diagnosed_without_a_problem_list() {
+async fn pods_are_diagnosed_without_a_listed_problem() {
     let fake = shop().await;
     for object in ["web-1", "deploy/web"] {
         let output = minictl(&fake, &["why", object]).await;
         assert!(ok(&output).contains("the ConfigMap colours does not exist"), "{}", output.stdout);
-        assert!(output.stderr.contains("too old to list problems"), "{}", output.stderr);
         assert_eq!(json(&fake, object).await["pods"][0]["reason"], "ConfigMapMissing");
     }
 

@@ -81,7 +81,7 @@ pub async fn collect_stderr<T>(work: impl Future<Output = T>) -> (T, Vec<String>
 }
 
 /// Moves the cursor to the beginning of its line, and erases the line (ECMA-48, EL).
-pub const ERASE_LINE: &str = "\r\x1b[K";
+pub(crate) const ERASE_LINE: &str = "\r\x1b[K";
 
 /// A progress line on standard error that is updated in place, and shown only on a terminal. Write errors are ignored,
 /// because the work must continue.
@@ -168,7 +168,7 @@ pub fn print_table_or(table: &Table, if_empty: &str) -> Result<(), CliError> {
 }
 
 /// Prints one object. With a table format (wide or custom columns), prints only the object's name.
-pub fn print_object(format: &Format, object: &Object) -> Result<(), CliError> {
+pub(crate) fn print_object(format: &Format, object: &Object) -> Result<(), CliError> {
     match format {
         Format::Simple(SimpleFormat::Json) => print(&manifest::to_json(object)),
         Format::Simple(SimpleFormat::Yaml) => print(&manifest::to_yaml(object)),
@@ -181,7 +181,7 @@ pub fn print_object(format: &Format, object: &Object) -> Result<(), CliError> {
 
 /// Prints objects as one `List`, or by their names. With `is_single`, the user has asked for exactly one object, which
 /// is printed by itself.
-pub fn print_objects(format: &Format, found: &[Object], is_single: bool) -> Result<(), CliError> {
+pub(crate) fn print_objects(format: &Format, found: &[Object], is_single: bool) -> Result<(), CliError> {
     match format {
         Format::Simple(SimpleFormat::Json) if !is_single => print(&format!("{:#}\n", objects::json_list(found))),
         Format::Simple(SimpleFormat::Yaml) if !is_single => print(&manifest::value_to_yaml(objects::json_list(found))),

@@ -13,10 +13,12 @@ pub fn status_of<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStatu
     statuses(pod).find(|status| status.name == container)
 }
 
+/// Whether the container runs now.
 pub fn is_running(status: &ContainerStatus) -> bool {
     status.state.as_ref().is_some_and(|state| state.running.is_some())
 }
 
+/// Why the container has not started, if it is waiting.
 pub fn waiting_state(status: &ContainerStatus) -> Option<&ContainerStateWaiting> {
     status.state.as_ref()?.waiting.as_ref()
 }

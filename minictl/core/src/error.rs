@@ -115,6 +115,9 @@ pub enum CliError {
     /// A backup repository cannot be read.
     #[error(transparent)]
     Backup(#[from] minipod_backup::Error),
+    /// The command depends on a record that is unreadable.
+    #[error(transparent)]
+    Record(#[from] minipod_proto::annotation_record::RecordError),
     /// A command in a container exited with this code. minictl exits with the same code.
     #[error("the command ended with exit code {0}")]
     Exit(i32),

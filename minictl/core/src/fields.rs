@@ -5,7 +5,7 @@ use minipod_proto::selector::LabelSelector;
 use minipod_proto::v1::{self, Object};
 
 /// The pod selector of a workload or a Service. `None` if it is missing, empty or invalid.
-pub fn pod_selector(object: &Object) -> Option<LabelSelector> {
+pub(crate) fn pod_selector(object: &Object) -> Option<LabelSelector> {
     let decoded = DecodedObject::from(object.clone());
     let selector = match decoded.content::<Service>() {
         Some(service) => {

@@ -25,7 +25,7 @@ pub fn sync_name(path: &Path) -> Result<(), FileError> {
 }
 
 /// Flushes a file, or a directory with everything in it.
-pub fn sync_tree(path: &Path) -> Result<(), FileError> {
+pub(crate) fn sync_tree(path: &Path) -> Result<(), FileError> {
     let synced = if path.is_dir() {
         sync_file_system(path)
     } else if path.is_file() {

@@ -19,13 +19,13 @@ pub fn json(object: &Object) -> Value {
 
 /// Converts a value to an [`Object`] through its JSON form. This is for kinds that the API stores as JSON (a
 /// `Document`), such as roles.
-pub fn document(value: &impl serde::Serialize) -> Result<Object, CliError> {
+pub(crate) fn document(value: &impl serde::Serialize) -> Result<Object, CliError> {
     Document::of(value).map(Object::from).map_err(unreadable)
 }
 
 /// Reads a Sidecar or ClusterSidecar, the kinds that inject a container into pods. `None` for an object of another
 /// kind.
-pub fn sidecar(object: &Object) -> Result<Option<Sidecar>, CliError> {
+pub(crate) fn sidecar(object: &Object) -> Result<Option<Sidecar>, CliError> {
     let is_sidecar = object.kind_of().is_some_and(|kind| sidecars::KINDS.contains(&kind));
     object.as_document().filter(|_| is_sidecar).map(Document::read).transpose().map_err(unreadable)
 }
@@ -41,7 +41,7 @@ pub fn content<T: KindContent>(object: &Object) -> Result<T, CliError> {
 }
 
 /// Several objects as one `List`.
-pub fn json_list(objects: &[Object]) -> Value {
+pub(crate) fn json_list(objects: &[Object]) -> Value {
     json!({"apiVersion": "v1", "kind": "List", "items": objects.iter().map(json).collect::<Vec<Value>>()})
 }
 
@@ -55,13 +55,13 @@ pub fn name(object: &Object) -> String {
 }
 
 /// Applies a strategic merge patch to the JSON of an object.
-pub fn strategic_patch(kind: Kind, json: Value, patch: Value) -> Result<Value, String> {
+pub(crate) fn strategic_patch(kind: Kind, json: Value, patch: Value) -> Result<Value, String> {
     let message = Message::of(kind).ok_or_else(|| format!("a {kind} takes no strategic patch"))?;
     strategic::apply(message, json, patch)
 }
 
 /// The merge patch (RFC 7386) that turns `before` into `after`. `None` if they are equal.
-pub fn merge_patch(before: &Value, after: &Value) -> Option<Value> {
+pub(crate) fn merge_patch(before: &Value, after: &Value) -> Option<Value> {
     let patch = three_way::patch(None, three_way::MergeInputs { last_applied: before, manifest: after, live: before });
     (!patch.is_empty()).then(|| patch.into())
 }

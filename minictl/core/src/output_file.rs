@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::error::CliError;
 
 /// Whether `path` exists and must not be replaced by a rename, such as a device, a pipe or the link `/dev/stdout`.
-pub fn is_special(path: &Path) -> bool {
+pub(crate) fn is_special(path: &Path) -> bool {
     let is_device_link = path.starts_with("/dev") && path.is_symlink();
 
     is_device_link || path.metadata().is_ok_and(|metadata| !metadata.is_file())

@@ -18,7 +18,7 @@ use crate::targets::{self, OneObjectArgs};
 use crate::{fields, objects};
 
 /// The kinds whose objects select pods, and Pod itself for the hint about a wrong kind.
-pub const KINDS: [Kind; 8] = [
+pub(crate) const KINDS: [Kind; 8] = [
     Kind::Pod,
     Kind::Deployment,
     Kind::StatefulSet,
@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What the pod is needed for, which determines the ranking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PodPurpose {
+pub(crate) enum PodPurpose {
     /// A terminated pod is acceptable, and one with many restarts has the most informative log.
     Logs,
     /// The pod must be running, and should be stable.
@@ -42,7 +42,7 @@ pub enum PodPurpose {
 
 /// A workload or a Service, with its pods.
 #[derive(Debug)]
-pub struct PodSelection {
+pub(crate) struct PodSelection {
     /// The object that the user specified.
     pub object: Object,
     /// The best pod.
@@ -60,7 +60,7 @@ pub async fn name(connection: &Connection, word: &str, timeout: Option<Duration>
 }
 
 /// The pods of the workload or Service `KIND/NAME`. With a `timeout` it waits that long for a pod that has started.
-pub async fn select(
+pub(crate) async fn select(
     connection: &Connection,
     word: &str,
     purpose: PodPurpose,
@@ -97,12 +97,12 @@ pub async fn select(
 }
 
 /// Reads the workload or Service `KIND/NAME`.
-pub async fn selecting(connection: &Connection, word: &str) -> Result<Object, CliError> {
+pub(crate) async fn selecting(connection: &Connection, word: &str) -> Result<Object, CliError> {
     Ok(OneObjectArgs { object: vec![word.to_owned()] }.get(connection, &KINDS).await?.1)
 }
 
 /// The current pods of a workload or a Service.
-pub async fn pods_of(connection: &Connection, object: &Object) -> Result<Vec<Pod>, CliError> {
+pub(crate) async fn pods_of(connection: &Connection, object: &Object) -> Result<Vec<Pod>, CliError> {
     let kind = object.kind_of().unwrap_or(Kind::Custom);
     let name = objects::name(object);
     let selector = fields::pod_selector(object);

@@ -2,11 +2,10 @@
 //! for custom resources and for server-side apply.
 
 use minipod_client::{ClientError, HttpRequest, Operation};
-use minipod_kube_schema::{elements, openapi::prefix, text};
-use minipod_proto::{
-    Kind,
-    v1::{Document, Object},
-};
+use minipod_kube_schema::openapi::prefix;
+use minipod_kube_schema::{elements, text};
+use minipod_proto::Kind;
+use minipod_proto::v1::{Document, Object};
 use serde_json::Value as Json;
 
 use crate::connection::Connection;
@@ -20,19 +19,23 @@ const AGGREGATED_DISCOVERY: &str = "application/json;g=apidiscovery.k8s.io;v=v2;
 /// One version of a resource, such as `deployments` in `apps/v1`.
 #[derive(Debug, Clone, Default)]
 pub struct HttpResource {
+    /// The group and the version, such as `apps/v1`.
     pub api_version: String,
+    /// The name in paths, such as `deployments`.
     pub plural: String,
+    /// The kind of its objects, such as `Deployment`.
     pub kind: String,
-    pub short_names: Vec<String>,
+    pub(crate) short_names: Vec<String>,
+    /// Whether its objects are in namespaces.
     pub is_namespaced: bool,
-    pub verbs: Vec<String>,
+    pub(crate) verbs: Vec<String>,
     /// Whether this is the preferred version of the resource: the first version in the server's list for the API group
     /// that has this resource.
-    pub is_preferred: bool,
+    pub(crate) is_preferred: bool,
 }
 
 /// Lists all resources that the server supports.
-pub async fn discover(connection: &Connection) -> Result<Vec<HttpResource>, CliError> {
+pub(crate) async fn discover(connection: &Connection) -> Result<Vec<HttpResource>, CliError> {
     let mut all: Vec<HttpResource> = Vec::new();
     for path in ["/api", "/apis"] {
         let request = HttpRequest { media_type: AGGREGATED_DISCOVERY, ..HttpRequest::get(path) };
@@ -103,7 +106,7 @@ impl ResourceCatalog {
 
 /// Resolves `KIND NAME…` or `KIND/NAME…` to a custom resource and the object names. `None` if the first argument is a
 /// built-in kind or not a kind at all, if the arguments mix kinds, or if API discovery fails.
-pub async fn custom(connection: &Connection, words: &[String]) -> Option<(HttpResource, Vec<String>)> {
+pub(crate) async fn custom(connection: &Connection, words: &[String]) -> Option<(HttpResource, Vec<String>)> {
     let (first, rest) = words.split_first()?;
     let word = first.split('/').next().filter(|word| crate::targets::parse(&[(*word).to_owned()]).is_err())?;
     let names = match first.contains('/') {
@@ -124,7 +127,7 @@ impl HttpResource {
     }
 
     /// Whether a name such as `widgets`, `Widget` or `widgets.example.com` refers to this resource.
-    pub fn matches_name(&self, word: &str) -> bool {
+    pub(crate) fn matches_name(&self, word: &str) -> bool {
         let (name, group) = word.split_once('.').unwrap_or((word, ""));
         let is_name =
             [&self.plural, &self.kind].into_iter().chain(&self.short_names).any(|own| own.eq_ignore_ascii_case(name));
@@ -138,7 +141,13 @@ impl HttpResource {
     }
 
     /// Like [`HttpResource::path`], for a subresource. `suffix` is, for example, `/scale`.
-    pub fn path_with_suffix(&self, namespace: &str, name: &str, suffix: &str, parameters: &[(&str, &str)]) -> String {
+    pub(crate) fn path_with_suffix(
+        &self,
+        namespace: &str,
+        name: &str,
+        suffix: &str,
+        parameters: &[(&str, &str)],
+    ) -> String {
         let escaped =
             |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20");
         let namespace = if self.is_namespaced && !namespace.is_empty() {

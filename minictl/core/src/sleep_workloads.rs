@@ -21,11 +21,14 @@ const WAKE_FAILURE_DELAY: Duration = Duration::from_secs(3);
 /// A Deployment or a StatefulSet that has the condition `Sleeping`.
 #[derive(Debug)]
 pub struct SleepWorkload {
+    /// Deployment or StatefulSet.
     pub kind: Kind,
+    /// The workload, as it was read.
     pub object: Object,
-    pub sleeping: Sleeping,
+    pub(crate) sleeping: Sleeping,
     /// Why it has no ready pod, if sleep is not the only reason.
-    pub cannot_wake: Option<CannotWake>,
+    pub(crate) cannot_wake: Option<CannotWake>,
+    /// How many pods it has while it is awake.
     pub replicas: u32,
 }
 
@@ -56,23 +59,23 @@ impl SleepWorkload {
     }
 
     /// Whether it sleeps by scaling to zero ("stopping") rather than by freezing.
-    pub fn can_stop(&self) -> bool {
+    pub(crate) fn can_stop(&self) -> bool {
         self.settings().is_some_and(|settings| settings.depth == Depth::Stop)
     }
 
     /// Whether its pods are about to be deleted, are deleted, or are not ready again yet.
-    pub fn lacks_pods(&self) -> bool {
+    pub(crate) fn lacks_pods(&self) -> bool {
         templates::stopped_state(&self.object).is_some()
     }
 
     /// How long a wake-up may take until all pods are ready. A StatefulSet starts them one after the other.
-    pub fn time_to_wake(&self) -> Duration {
+    pub(crate) fn time_to_wake(&self) -> Duration {
         let each = Duration::from_secs(self.settings().map_or(0, |settings| settings.wake_timeout_s.into()));
         WAKE_FAILURE_DELAY + each * if self.kind == Kind::StatefulSet { self.replicas } else { 1 }
     }
 
     /// The error for a command that finds no pod and does not wake the workload. `None` if sleep is not the cause.
-    pub fn no_pods_error(&self) -> Option<CliError> {
+    pub(crate) fn no_pods_error(&self) -> Option<CliError> {
         let name = self.name();
         let argument = self.argument();
         match &self.cannot_wake {
@@ -90,7 +93,7 @@ impl SleepWorkload {
 }
 
 /// The sleep-enabled workloads in a namespace, or in all namespaces if the name is empty.
-pub async fn all(connection: &Connection, namespace: &str) -> Vec<SleepWorkload> {
+pub(crate) async fn all(connection: &Connection, namespace: &str) -> Vec<SleepWorkload> {
     let mut found = Vec::new();
     for kind in templates::SLEEPING_KINDS {
         let listed = connection.client.list_objects(kind, &Query::namespace(namespace)).await;
@@ -101,7 +104,7 @@ pub async fn all(connection: &Connection, namespace: &str) -> Vec<SleepWorkload>
 
 /// The sleep-enabled workloads behind an object: the object itself, a ReplicaSet's Deployment, or a Service's
 /// workloads.
-pub async fn behind(connection: &Connection, object: &Object) -> Vec<SleepWorkload> {
+pub(crate) async fn behind(connection: &Connection, object: &Object) -> Vec<SleepWorkload> {
     let meta = object.meta();
     match (object.kind_of(), meta.controller()) {
         (Some(Kind::Service), _) => {
@@ -126,14 +129,14 @@ pub async fn behind(connection: &Connection, object: &Object) -> Vec<SleepWorklo
 }
 
 /// The StatefulSet that has a pod of this name while it is awake.
-pub async fn stateful_set_of(connection: &Connection, namespace: &str, pod: &str) -> Option<SleepWorkload> {
+pub(crate) async fn stateful_set_of(connection: &Connection, namespace: &str, pod: &str) -> Option<SleepWorkload> {
     let (name, _) = pod.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok())?;
     let set = SleepWorkload::of(connection.client.get_object(Kind::StatefulSet, namespace, name).await.ok()?)?;
     (set.replicas > 0 && templates::pods_of(&set.object).iter().any(|own| own.name() == pod)).then_some(set)
 }
 
 /// Replaces the error for a pod that is missing because its StatefulSet is scaled to zero.
-pub async fn explain_missing(connection: &Connection, pod: &str, error: CliError) -> CliError {
+pub(crate) async fn explain_missing(connection: &Connection, pod: &str, error: CliError) -> CliError {
     if !matches!(&error, CliError::Client(error) if error.is_not_found()) {
         return error;
     }
@@ -142,7 +145,7 @@ pub async fn explain_missing(connection: &Connection, pod: &str, error: CliError
 }
 
 /// The pods that a namespace's scaled-to-zero workloads would have, in addition to the real `pods`.
-pub async fn placeholder_pods(connection: &Connection, namespace: &str, pods: &[Pod]) -> Vec<Pod> {
+pub(crate) async fn placeholder_pods(connection: &Connection, namespace: &str, pods: &[Pod]) -> Vec<Pod> {
     let sleep_workloads = all(connection, namespace).await;
     templates::stand_ins(sleep_workloads.iter().map(|sleep_workload| &sleep_workload.object), &Vec::from_iter(pods))
 }

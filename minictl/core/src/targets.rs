@@ -20,7 +20,7 @@ pub struct SelectArgs {
     pub selector: String,
     /// Field selector, such as spec.nodeName=node-a or status.phase=Pending.
     #[arg(long, value_name = "SELECTOR", default_value = "", hide_default_value = true)]
-    pub field_selector: String,
+    pub(crate) field_selector: String,
 }
 
 impl SelectArgs {
@@ -31,11 +31,13 @@ impl SelectArgs {
     }
 }
 
+/// The arguments that name or select objects.
 #[derive(Debug, Default, Args)]
 pub struct TargetArgs {
     /// KIND, KIND NAME…, KIND/NAME…, or KIND,KIND.
     #[arg(required = true, value_name = "KIND [NAME]")]
     pub targets: Vec<String>,
+    /// The flags that select objects.
     #[command(flatten)]
     pub select: SelectArgs,
 }
@@ -51,7 +53,7 @@ pub struct Target {
 
 impl Target {
     /// Warns if minipod does not act on objects of this kind.
-    pub fn warn_if_idle(&self) {
+    pub(crate) fn warn_if_idle(&self) {
         if let Some(warning) = self.kind.idle_warning() {
             print_warning!("{warning}");
         }
@@ -102,7 +104,7 @@ fn kind_of(word: &str) -> Result<Kind, CliError> {
 
 /// An object that a command uses.
 #[derive(Debug, Clone)]
-pub struct ChosenObject {
+pub(crate) struct ChosenObject {
     /// The kind of the object.
     pub kind: Kind,
     /// The namespace of the object. Empty for cluster-scoped kinds.
@@ -134,7 +136,7 @@ impl ChosenObject {
 }
 
 /// Checks that the user has either named objects or selected them (with a selector or `--all`), but not both.
-pub fn check_choice(plural: &str, names: &[String], select: &SelectArgs, all: bool) -> Result<(), CliError> {
+pub(crate) fn check_choice(plural: &str, names: &[String], select: &SelectArgs, all: bool) -> Result<(), CliError> {
     // A blank selector, as from unset shell variables, would match every object.
     let has_selector = [&select.selector, &select.field_selector]
         .into_iter()
@@ -152,7 +154,7 @@ pub fn check_choice(plural: &str, names: &[String], select: &SelectArgs, all: bo
 }
 
 /// The objects given by name or by selector. All objects of a kind are chosen only with `all`.
-pub async fn choose(
+pub(crate) async fn choose(
     connection: &Connection,
     words: &[String],
     select: &SelectArgs,
@@ -173,6 +175,7 @@ pub async fn choose(
     Ok(chosen)
 }
 
+/// The arguments that name one object.
 #[derive(Debug, Args)]
 pub struct OneObjectArgs {
     /// The object, such as deployment/web or deployment web.
@@ -197,7 +200,7 @@ impl OneObjectArgs {
 }
 
 /// The objects of a kind that have `owner` among their owner references.
-pub async fn owned(connection: &Connection, owner: &Object, kind: Kind) -> Result<Vec<Object>, CliError> {
+pub(crate) async fn owned(connection: &Connection, owner: &Object, kind: Kind) -> Result<Vec<Object>, CliError> {
     let mut all = connection.client.list_objects(kind, &Query::namespace(&owner.meta().namespace)).await?.items;
     all.retain(|object| object.meta().owner_references.iter().any(|its| its.uid == owner.meta().uid));
     Ok(all)
@@ -205,7 +208,7 @@ pub async fn owned(connection: &Connection, owner: &Object, kind: Kind) -> Resul
 
 /// Lists objects that are optional for the output. A user who may not list them gets none, and a warning that refers to
 /// them as `what`.
-pub async fn list_if_allowed<K: Resource>(
+pub(crate) async fn list_if_allowed<K: Resource>(
     connection: &Connection,
     query: &Query,
     what: &str,
@@ -220,7 +223,7 @@ pub async fn list_if_allowed<K: Resource>(
 }
 
 /// The name of a pod from `NAME` or `pod/NAME`.
-pub fn pod_name(word: &str) -> Result<&str, CliError> {
+pub(crate) fn pod_name(word: &str) -> Result<&str, CliError> {
     name_of(Kind::Pod, word)
 }
 

@@ -63,6 +63,7 @@ pub async fn until<T>(
 /// The objects that a query selects in one namespace.
 #[derive(Clone, Default)]
 pub struct WatchedObjects {
+    /// The latest state of each object.
     pub by_name: BTreeMap<String, Arc<Object>>,
     /// The objects have all changes up to this datastore revision.
     pub revision: i64,
@@ -168,7 +169,7 @@ pub async fn for_deletion(
 
 /// Returns the pod. With a `timeout` it first waits until the container has started, or until the pod runs if
 /// `container` is empty. It does not wait for a pod that has terminated.
-pub async fn for_start(
+pub(crate) async fn for_start(
     connection: &Connection,
     (namespace, name): (&str, &str),
     container: &str,

@@ -73,7 +73,7 @@ impl WakeOptions {
     }
 
     /// Like [`WakeOptions::wake`], for a pod name. Only StatefulSet pods come back under the same name.
-    pub async fn wake_pod(
+    pub(crate) async fn wake_pod(
         self,
         connection: &Connection,
         namespace: &str,
@@ -105,7 +105,7 @@ impl WakeOptions {
             match request(connection, workload, KEEP_AWAKE, self.command).await {
                 // The pods still run, and the command's stream keeps them awake.
                 Err(_) if workload.sleeping.state == State::FallingAsleep => return Ok(()),
-                Err(error @ (ClientError::Denied { .. } | ClientError::Unsupported { .. })) => {
+                Err(error @ ClientError::Denied { .. }) => {
                     let message = format!("{} has no pod, because it sleeps: {error}", workload.name());
                     return Err(CliError::failed(message, "a connection to its Service wakes it too"));
                 }
@@ -121,7 +121,7 @@ impl WakeOptions {
 }
 
 /// Asks the API server to wake the workload, and to keep it awake for `hold`.
-pub async fn request(
+pub(crate) async fn request(
     connection: &Connection,
     workload: &SleepWorkload,
     hold: Duration,

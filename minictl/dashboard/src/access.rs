@@ -1,4 +1,4 @@
-//! Access control for the `minictl dashboard` dashboard: decides which local users, origins and `Host` headers are served.
+//! Access control for the dashboard: decides which local users, origins and `Host` headers are served.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};

@@ -172,7 +172,7 @@ pub async fn http_routes(connection: Connection) -> Result<Vec<HostRoutes>, CliE
         ..HttpResource::default()
     };
     match resource.objects(&connection, &[], &SelectArgs::default()).await {
-        Err(CliError::Client(ClientError::NotFound { .. } | ClientError::Unsupported { .. })) => Ok(Vec::new()),
+        Err(CliError::Client(ClientError::NotFound { .. })) => Ok(Vec::new()),
         found => Ok(found?.iter().map(read_http_route).collect()),
     }
 }
@@ -198,7 +198,7 @@ fn read_http_route(object: &Object) -> HostRoutes {
 pub async fn certificate(connection: Connection, url: String) -> Result<StateText, CliError> {
     let request =
         ExplainRouteRequest { namespace: connection.namespace.clone(), url, ..ExplainRouteRequest::default() };
-    let steps = connection.client.explain_route(request).await.map_err(sites::call_error)?.steps;
+    let steps = connection.client.explain_route(request).await?.steps;
     let states = steps.into_iter().filter(|step| step.name == "certificate").map(|step| match step {
         _ if step.is_wrong => StateText::new(Health::Failing, step.text),
         _ if step.is_warning => StateText::new(Health::Warning, step.text),

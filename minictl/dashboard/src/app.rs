@@ -1,5 +1,5 @@
-//! Collects the data for the `minictl dashboard` dashboard view of one app (a top-level workload): its pods, deleted ("gone")
-//! pods, addresses, rollout (`release`), injected sidecars (`helpers`), PVCs and sleep setting (pausing or scaling to
+//! Collects the data for the dashboard's view of one app (a top-level workload): its pods, deleted ("gone")
+//! pods, addresses, rollout, injected sidecars, PVCs and sleep setting (pausing or scaling to
 //! zero when idle).
 
 use std::collections::BTreeMap;
@@ -32,8 +32,15 @@ const MAX_DETAILS: usize = 10;
 /// `why` lists the app's pods, so each pod lengthens its refresh interval by this much.
 const INTERVAL_PER_POD_MS: u64 = 10;
 /// The titles in `volume_data::facts` that need the user's attention.
-const CLAIM_WARNINGS: [&str; 6] =
-    ["Nearly full", "Size problem", "Held", "Standby problem", "No failover", "Backup problem"];
+const CLAIM_WARNINGS: [&str; 7] = [
+    volume_data::UNREADABLE_RECORD,
+    "Nearly full",
+    "Size problem",
+    "Held",
+    "Standby problem",
+    "No failover",
+    "Backup problem",
+];
 
 pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, PageNotice> {
     let subject = format!("{} {}/{}", name.kind, name.namespace, name.name);
@@ -94,8 +101,8 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
         sites,
         why,
         addresses: map_part(&services, |_| addresses),
-        release: ViewPart::Shown(rollout::facts(&app.object, apps.revisions_of(name))),
-        helpers: map_part(&pods, |pods| helpers(pods)),
+        rollout: ViewPart::Shown(rollout::facts(&app.object, apps.revisions_of(name))),
+        sidecars: map_part(&pods, |pods| sidecars(pods)),
         sleep: ViewPart::Shown(why::view::sleep::of_workload(&app.object.to_json()["status"], context.now)),
         claims: map_part(&claims, |claims| with_problems(claims, &name.namespace, &problem_index)),
         recovery: map_part(&recovery, |report| recovery::items(report, name, context.now)),
@@ -153,9 +160,9 @@ async fn add_certificate(context: &ViewContext<'_>, connection: &Connection, add
 }
 
 /// One entry for each revision of each injected sidecar.
-fn helpers(pods: &[Rc<PodSummary>]) -> Vec<LabeledValue> {
+fn sidecars(pods: &[Rc<PodSummary>]) -> Vec<LabeledValue> {
     let mut versions = BTreeMap::<(&str, &str), Vec<Option<&str>>>::new();
-    for sidecar in pods.iter().flat_map(|pod| &pod.helpers) {
+    for sidecar in pods.iter().flat_map(|pod| &pod.sidecars) {
         versions.entry((&sidecar.name, &sidecar.origin)).or_default().push(sidecar.problem.as_deref());
     }
 
@@ -233,7 +240,8 @@ async fn claim_details(
         name: claim.name().to_owned(),
         state,
         used_bytes: measured.map(|size| size.bytes),
-        size_bytes: claim.capacity_bytes(),
+        // The facts say if the record is unreadable.
+        size_bytes: claim.capacity_bytes().unwrap_or_else(|_| claim.size_bytes()),
         facts: facts.map(|(title, text)| LabeledValue::new(title, health(title), text)).collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! Collects the data for the cluster overview of the `minictl dashboard` dashboard: nodes, pods, problems (diagnosed failures,
+//! Collects the data for the cluster overview of the dashboard: nodes, pods, problems (diagnosed failures,
 //! which can trigger alerts or "alarms"), and apps (top-level workloads, which may *sleep*, that is, pause or scale to
 //! zero when idle).
 
@@ -108,7 +108,7 @@ fn problem_report(list: &ProblemList, problems: &ProblemIndex, is_whole_cluster:
         rows: problems.rows.clone(),
         left_out: list.left_out as usize,
         caveats,
-        lacks_alarm_target: list.lacks_alarm_target,
+        lacks_alert_target: list.lacks_alarm_target,
     }
 }
 

@@ -1,4 +1,4 @@
-//! The compact pod and node summaries that the `minictl dashboard` dashboard caches. A pod's *app* is its top-level workload,
+//! The compact pod and node summaries that the dashboard caches. A pod's *app* is its top-level workload,
 //! and a *sleeping* pod is one that is paused while idle.
 
 use std::cell::RefCell;
@@ -33,10 +33,10 @@ pub struct PodSummary {
     created: Option<Time>,
     /// The resources that the pod holds on its node.
     pub requests: NodeAmounts,
-    pub helpers: Vec<SidecarSummary>,
+    pub sidecars: Vec<SidecarSummary>,
 }
 
-/// An injected sidecar (a "helper" in the API) of a running pod.
+/// An injected sidecar of a running pod.
 pub struct SidecarSummary {
     pub name: String,
     pub origin: String,
@@ -67,7 +67,7 @@ impl PodSummary {
     pub fn new(pod: &Pod) -> PodSummary {
         let columns = pod_status::summary(pod);
         let requests = NodeAmounts::from(resources::pod_requests(pod.spec()).unwrap_or_default());
-        let helpers = pod.spec().current_helpers().filter(|_| !pod.is_terminal()).map(|sidecar| SidecarSummary {
+        let sidecars = pod.spec().current_helpers().filter(|_| !pod.is_terminal()).map(|sidecar| SidecarSummary {
             name: sidecar.name().to_owned(),
             origin: injected_sidecars::origin(sidecar),
             problem: injected_sidecars::problem(pod, sidecar),
@@ -85,7 +85,7 @@ impl PodSummary {
             owner: WorkloadName::owner_of(pod.meta()),
             created: pod.meta().creation_timestamp,
             requests: if pod.is_terminal() { NodeAmounts::default() } else { requests },
-            helpers: helpers.collect(),
+            sidecars: sidecars.collect(),
         }
     }
 

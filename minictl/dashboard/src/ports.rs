@@ -22,9 +22,6 @@ pub async fn list(context: &ViewContext<'_>, route: &PageRoute) -> ViewPart<Port
     let call = async move {
         match client.open_ports(&request).await {
             Err(ClientError::NotFound { .. }) => Ok(OpenPortList::default()),
-            Err(ClientError::Unsupported { .. }) => {
-                Err(CliError::FailedWithoutHint("it needs a newer API server".to_owned()))
-            }
             response => response.map_err(CliError::from),
         }
     };

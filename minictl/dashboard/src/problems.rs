@@ -22,7 +22,7 @@ impl ProblemIndex {
     pub fn new(list: &ProblemList, links: &AppLinks) -> ProblemIndex {
         let now = list.now.unwrap_or_default();
         let mut index = ProblemIndex::default();
-        for (problems, is_pending) in [(list.problems.as_slice(), false), (pending(list), true)] {
+        for (problems, is_pending) in [(list.problems.as_slice(), false), (list.pending.as_slice(), true)] {
             for problem in problems {
                 let objects = concerned_objects(problem);
                 let apps = links.apps_concerned(&objects);
@@ -64,16 +64,11 @@ impl ProblemIndex {
     }
 }
 
-/// The problems that do not alert yet. Older API servers send some of them in `young`.
-pub fn pending(list: &ProblemList) -> &[Problem] {
-    if list.pending.is_empty() { &list.young } else { &list.pending }
-}
-
 /// The count for the tab's title.
 pub fn count(list: &ProblemList) -> ProblemCount {
     let unsilenced = |problems: &[Problem]| problems.iter().filter(|problem| problem.silence.is_none()).count();
     let lasting = unsilenced(&list.problems) + list.left_out as usize;
-    let pending = unsilenced(pending(list));
+    let pending = unsilenced(&list.pending);
     if lasting + pending == 0 && !list.doubts.is_empty() {
         return ProblemCount::Unknown;
     }

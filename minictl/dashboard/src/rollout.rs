@@ -1,5 +1,5 @@
-//! Rollout details for the `minictl dashboard` dashboard: the revisions that the pods of an app (a top-level workload) run,
-//! and the desired revision. A *guarded* rollout (a "release" in the API) rolls back automatically if its new pods
+//! Rollout details for the dashboard: the revisions that the pods of an app (a top-level workload) run,
+//! and the desired revision. A *guarded* rollout rolls back automatically if its new pods
 //! fail.
 
 use minictl_core::rollouts::view::guarded_rollout;
@@ -9,6 +9,7 @@ use minipod_api_types::ReplicaSet;
 use minipod_api_types::image_pins::ImagePins;
 use minipod_api_types::revision_record::{NUMBER as REVISION, pins_of};
 use minipod_dashboard_html::{Health, LabeledValue};
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
@@ -23,7 +24,7 @@ pub struct RevisionSummary {
     /// The name and the image of each container.
     images: Vec<(String, String)>,
     /// The versions of a ReplicaSet's images.
-    pins: ImagePins,
+    pins: Result<ImagePins, RecordError>,
     /// A ReplicaSet's pod count.
     pods: i64,
 }
@@ -43,7 +44,11 @@ impl RevisionSummary {
     }
 
     fn with_version(&self, image: &str) -> String {
-        self.pins.get(image).map_or(image.to_owned(), |pin| format!("{image}@{}", guarded_rollout::version(pin)))
+        match self.pins.as_ref().map(|pins| pins.get(image)) {
+            Ok(Some(pin)) => format!("{image}@{}", guarded_rollout::version(pin)),
+            Ok(None) => image.to_owned(),
+            Err(_) => format!("{image}, whose pinned version is unreadable"),
+        }
     }
 
     fn facts(&self, title: &str, image_title: &str, remark: &str) -> Vec<LabeledValue> {
@@ -62,7 +67,10 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledV
         newest.pins.clone_from(&set.pins);
     }
 
-    let verdict = ReleaseVerdict::of(app.meta());
+    let (verdict, record_error) = match ReleaseVerdict::of(app.meta()) {
+        Ok(verdict) => (verdict, None),
+        Err(error) => (None, Some(error)),
+    };
     let failure = verdict.as_ref().filter(|verdict| verdict.phase.has_failed());
     let progress = app.kind_of().filter(|kind| ROLLING_KINDS.contains(kind)).map(|_| progress::of(app));
     // The last good revision of an app that is scaled to zero has no pods.
@@ -96,6 +104,7 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledV
 
     let problems = verdict.iter().flat_map(guarded_rollout::problems);
     facts.extend(problems.map(|(title, text)| LabeledValue::new(title, Health::Warning, text)));
+    facts.extend(record_error.map(|error| LabeledValue::new("Unreadable record", Health::Warning, error.to_string())));
     facts
 }
 
@@ -103,7 +112,7 @@ fn failure_words(phase: ReleasePhase) -> &'static str {
     match phase {
         ReleasePhase::GoingBack => "failed, and rolls back",
         ReleasePhase::RolledBack => "failed, and has rolled back",
-        ReleasePhase::Held => "failed, and stays because of its claims",
+        ReleasePhase::Held => "failed, and stays because of its PVCs",
         ReleasePhase::Waiting => "failed, and cannot roll back yet",
         ReleasePhase::Failed | ReleasePhase::Watching | ReleasePhase::Released => "failed",
     }
@@ -111,7 +120,7 @@ fn failure_words(phase: ReleasePhase) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::guarded_rollouts::{ENFORCED, GUARDED, RECORD, RELEASE};
+    use minipod_proto::guarded_rollouts::{GUARDED, RECORD, RELEASE};
     use serde_json::json;
 
     use super::*;
@@ -120,7 +129,7 @@ mod tests {
         let mut annotations = json!({REVISION: revision.to_string()});
         if let Some(phase) = verdict {
             let record = json!({"phase": phase, "stable": "web-1"}).to_string();
-            json_patch::merge(&mut annotations, &json!({RELEASE: GUARDED, ENFORCED: "true", RECORD: record}));
+            json_patch::merge(&mut annotations, &json!({RELEASE: GUARDED, RECORD: record}));
         }
 
         let containers = json!([{"name": "web", "image": format!("web:{revision}")}]);

@@ -26,12 +26,7 @@ pub async fn traffic(context: &ViewContext<'_>, namespace: &str) -> ViewPart<Rc<
 
     let client = context.sources.connection.client.clone();
     let request = TrafficRequest { namespace: namespace.to_owned(), ..TrafficRequest::default() };
-    let call = async move {
-        client.traffic(request).await.map_err(|error| match error {
-            ClientError::Unsupported { .. } => CliError::FailedWithoutHint("it needs a newer API server".to_owned()),
-            other => CliError::from(other),
-        })
-    };
+    let call = async move { client.traffic(request).await.map_err(CliError::from) };
     context.part(context.caches.traffic.fetch(namespace.to_owned(), policy, call).await)
 }
 

@@ -102,11 +102,7 @@ impl ObjectSummary for PersistentVolumeClaim {
 
 /// The authenticated username. Any valid credentials may request it, so a denial means that they are no longer valid.
 async fn user_name(client: &Client) -> Result<String, CliError> {
-    match client.who_am_i().await {
-        Ok(who) => Ok(who.user),
-        Err(ClientError::Unsupported { .. }) => Ok(String::new()),
-        Err(error) => Err(error.into()),
-    }
+    Ok(client.who_am_i().await?.user)
 }
 
 impl DashboardSources {
@@ -209,7 +205,7 @@ impl DashboardSources {
         let readable = self.readable.borrow();
         let troubled = problems
             .into_iter()
-            .flat_map(|list| list.problems.iter().chain(problems::pending(list)))
+            .flat_map(|list| list.problems.iter().chain(&list.pending))
             .map(|problem| &problem.namespace);
         for namespace in std::iter::once(&self.connection.namespace).chain(readable.iter()).chain(troubled) {
             if namespaces.len() <= MAX_NAMESPACES && !namespace.is_empty() && !namespaces.contains(namespace) {

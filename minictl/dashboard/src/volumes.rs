@@ -60,7 +60,8 @@ pub fn rows(
             app: links.apps_of(&name).into_iter().next(),
             state: problems.state_of(&name, &StateText::default()),
             used_bytes: used_bytes.get(&name).copied(),
-            size_bytes: claim.capacity_bytes(),
+            // An unreadable record is a problem, which the state shows.
+            size_bytes: claim.capacity_bytes().unwrap_or_else(|_| claim.size_bytes()),
         }
     });
     rows.collect()

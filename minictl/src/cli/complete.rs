@@ -55,8 +55,8 @@ fn values_of(command: &str, id: &str) -> Option<CompletionSource> {
             CompletionSource::Names(Kind::PersistentVolumeClaim)
         }
         ("backup", "destination" | "name") => CompletionSource::Destinations,
-        ("alarms", "target") => CompletionSource::Names(Kind::AlarmTarget),
-        ("alarms", "namespaces") => CompletionSource::Names(Kind::Namespace),
+        ("alerts", "target") => CompletionSource::Names(Kind::AlarmTarget),
+        ("alerts", "namespaces") => CompletionSource::Names(Kind::Namespace),
         ("backup", "plan") => CompletionSource::BackupPlans,
         ("backup", "namespaces" | "exclude_namespace" | "into_namespace") => CompletionSource::Names(Kind::Namespace),
         (_, "namespace") | ("gateway", "owner") => CompletionSource::Names(Kind::Namespace),

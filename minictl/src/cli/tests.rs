@@ -210,10 +210,10 @@ fn a_command_that_accepts_one_synonym_accepts_them_all() {
 #[test]
 fn each_command_of_an_upgrade_note_is_accepted() {
     let commands: Vec<String> = page::parse(page::PAGE).into_iter().flat_map(|note| note.commands).collect();
-    assert!(commands.len() > 20);
+    assert!(commands.len() > 5);
 
     let mut minictl = command();
-    for command in commands {
+    for command in commands.iter().flat_map(|line| line.split(" | ")) {
         let parsed = minictl.try_get_matches_from_mut(command.split(' '));
         assert!(parsed.is_ok(), "{command}: {}", parsed.expect_err("rejected"));
     }

@@ -31,7 +31,7 @@ pub enum DryRun {
 
 impl DryRun {
     /// Whether the command must store nothing.
-    pub fn is_on(self) -> bool {
+    pub(crate) fn is_on(self) -> bool {
         self != Self::Off
     }
 }

@@ -12,7 +12,7 @@ pub fn duration_or_unlimited(text: &str) -> Result<Duration, String> {
 }
 
 /// Same as [`duration`], but a negative duration means a week, as in kubectl.
-pub fn duration_or_week(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration_or_week(text: &str) -> Result<Duration, String> {
     match text.strip_prefix('-') {
         Some(below) => duration(below).map(|below| if below.is_zero() { below } else { WEEK }),
         None => duration(text),
@@ -20,7 +20,7 @@ pub fn duration_or_week(text: &str) -> Result<Duration, String> {
 }
 
 /// The duration in seconds, rounded up.
-pub fn seconds(duration: Duration) -> i64 {
+pub(crate) fn seconds(duration: Duration) -> i64 {
     let more = u64::from(duration.subsec_nanos() > 0);
     i64::try_from(duration.as_secs().saturating_add(more)).unwrap_or(i64::MAX)
 }

@@ -3,7 +3,6 @@
 use std::str::FromStr;
 
 use clap::{Args, ValueEnum};
-
 use minipod_columns::jsonpath::{Path, Template};
 
 /// The error for an unknown format.
@@ -59,6 +58,7 @@ pub enum JsonFormat {
 }
 
 // The `-o` flag of commands whose only alternative format is JSON. A doc comment would become their help text.
+/// The option `-o json`.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct JsonArgs {
     /// Output format [default: text].
@@ -67,6 +67,7 @@ pub struct JsonArgs {
 }
 
 impl JsonArgs {
+    /// Whether the user has asked for JSON.
     pub fn is_json(self) -> bool {
         self.output.is_some()
     }

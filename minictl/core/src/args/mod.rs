@@ -1,16 +1,19 @@
 //! Flag values and output formats that several minictl commands share.
 
 mod dry_run;
-mod duration;
+pub mod duration;
 mod environment;
 mod format;
 mod resource;
 
-pub use dry_run::{DryRun, dry_run, dry_run_note};
-pub use duration::{duration, duration_or_unlimited, duration_or_week, seconds};
-pub use environment::environment;
-pub use format::{ExplanationFormat, Format, JsonArgs, JsonFormat, SimpleFormat, WideFormat};
-pub use resource::ResourceName;
+pub use dry_run::DryRun;
+pub(crate) use dry_run::{dry_run, dry_run_note};
+pub use duration::duration_or_unlimited;
+pub(crate) use duration::{duration, duration_or_week, seconds};
+pub(crate) use environment::environment;
+pub(crate) use format::{ExplanationFormat, Format, JsonFormat, SimpleFormat};
+pub use format::{JsonArgs, WideFormat};
+pub(crate) use resource::ResourceName;
 
 /// Test helper that parses one command's arguments from a string.
 #[cfg(test)]

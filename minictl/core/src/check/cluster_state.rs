@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use minipod_proto::Kind;
 use minipod_proto::v1::{
-    AppRecovery, MembersInspection, Node, NodeInspection, Object, Pod, ProblemList, ServerFlags, StoredLedger,
+    AppRecovery, MembersInspection, Node, NodeInspection, Object, Pod, ProblemList, ServerFlags, SetAsideEntry,
+    StoredLedger,
 };
 
 use super::params::{MissingParams, ParamRequirement};
@@ -19,6 +20,8 @@ pub struct ClusterState {
     pub problems: Option<Result<ProblemList, SourceError>>,
     /// The admission policy bindings whose parameters are missing.
     pub missing_params: Vec<(ParamRequirement, MissingParams)>,
+    /// What migrations have set aside. `None` if the user may not list it.
+    pub set_aside: Option<Result<Vec<SetAsideEntry>, SourceError>>,
     /// Whether each app would survive the loss of a machine. Empty if the API server cannot tell.
     pub recovery: Vec<AppRecovery>,
     /// The pods and nodes that each known API server lists, by the server's address.
@@ -49,7 +52,7 @@ pub struct StoreSnapshot {
     pub nodes: BTreeMap<String, Node>,
     pub pods: Vec<Pod>,
     pub ledgers: BTreeMap<String, StoredLedger>,
-    /// The cluster settings, each as `--NAME=VALUE`. Empty if the API server is version 0.1.1.
+    /// The cluster settings, each as `--NAME=VALUE`.
     pub settings: Vec<String>,
     /// The running API servers.
     pub servers: Vec<ServerFlags>,

@@ -7,27 +7,14 @@ use minipod_proto::Kind;
 pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::Service, &[Invariant::Network]),
     (Kind::ServiceCIDR, &[]),
-    (Kind::Namespace, &[]),
-    (Kind::Secret, &[]),
     (Kind::Event, &[]),
-    (Kind::CertificateSigningRequest, &[]),
-    (Kind::HorizontalPodAutoscaler, &[]),
-    (Kind::Ingress, &[]),
-    (Kind::IngressClass, &[]),
-    (Kind::ResourceQuota, &[]),
-    (Kind::Role, &[]),
-    (Kind::ClusterRole, &[]),
     (Kind::MutatingAdmissionPolicy, &[]),
     (Kind::MutatingAdmissionPolicyBinding, &[]),
     (Kind::ValidatingAdmissionPolicy, &[]),
     (Kind::ValidatingAdmissionPolicyBinding, &[]),
     (Kind::PersistentVolumeClaim, &[Invariant::Volumes]),
-    (Kind::PersistentVolume, &[]),
-    (Kind::StorageClass, &[]),
-    (Kind::BackupDestination, &[]),
     (Kind::BackupPlan, &[]),
     (Kind::ClusterBackupPlan, &[]),
-    (Kind::Deployment, &[]),
 ];
 
 /// A statement that holds in every healthy cluster.
@@ -74,7 +61,7 @@ impl Invariant {
             Self::Bounded => ('B', "memory, descriptors and disks are within their bounds"),
             Self::Resources => ('R', "the resources of nodes add up, and nothing is given twice or overcommitted"),
             Self::Network => ('N', "nodes and Services have addresses that work"),
-            Self::Volumes => ('V', "no volume claim has lost its data"),
+            Self::Volumes => ('V', "no PVC has lost its data"),
             Self::Settings => ('E', "all API servers work with equal settings"),
         }
     }
@@ -86,8 +73,8 @@ impl Invariant {
 pub enum Source {
     /// The lists that the API servers serve from their caches.
     Lists,
-    /// The objects of the kinds in [`LISTED_KINDS`]. Every pass reads them, but events and roles only until they have
-    /// been listed once.
+    /// The objects of the kinds in [`LISTED_KINDS`]. Every pass reads them, but events only until they have been
+    /// listed once.
     Objects,
     /// The datastore members.
     Members,

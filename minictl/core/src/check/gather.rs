@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use minipod_api_types::inactive::TOKEN_SECRET;
 use minipod_client::{Client, ClientError, Query};
 use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::{Node, NodeInspection, Object, Pod, ProblemList, StoredObject};
@@ -18,9 +17,6 @@ use super::params;
 /// The number of nodes that minictl inspects concurrently. Each request costs the API server a new TLS connection. The
 /// server also limits pending node requests to 1,024 across all users.
 const NODES_AT_ONCE: usize = 64;
-
-/// These lists can be long and produce only warnings, so they are read once per check.
-const LISTED_ONCE: [Kind; 3] = [Kind::Event, Kind::Role, Kind::ClusterRole];
 
 /// Updates `cluster_state`: reads the datastore, and then the sources in `only`, or all sources if `only` is `None`.
 pub async fn refresh(
@@ -44,23 +40,15 @@ pub async fn refresh(
 
     let read_objects = async {
         for &(kind, _) in LISTED_KINDS {
-            if LISTED_ONCE.contains(&kind) && matches!(objects.get(&kind), Some(Ok(_))) {
+            // The list of events can be long and produces only warnings, so it is read once per check.
+            if kind == Kind::Event && matches!(objects.get(&kind), Some(Ok(_))) {
                 continue;
             }
 
-            // No rule needs the other Secrets, or the events of pods.
-            let fields = match kind {
-                Kind::Secret => format!("type={TOKEN_SECRET}"),
-                Kind::Event => "involvedObject.kind!=Pod".to_owned(),
-                _ => String::new(),
-            };
+            // No rule needs the events of pods.
+            let fields = if kind == Kind::Event { "involvedObject.kind!=Pod".to_owned() } else { String::new() };
             let list = client.list_objects(kind, &Query { fields, ..Query::all() }).await;
-            let items = match list {
-                // Older API servers do not know these kinds.
-                Err(ClientError::Invalid { .. }) if is_recent(kind) => Ok(Vec::new()),
-                list => list.map(|list| list.items).map_err(source_error),
-            };
-            objects.insert(kind, items);
+            objects.insert(kind, list.map(|list| list.items).map_err(source_error));
         }
     };
 
@@ -74,11 +62,15 @@ pub async fn refresh(
     let requests: Vec<_> = nodes.map(|node| named_kernel(client, node)).collect();
     let read_kernels = futures_util::stream::iter(requests).buffer_unordered(NODES_AT_ONCE).collect::<Vec<_>>();
     let ((), (), (), responses, problems) =
-        tokio::join!(read_objects, read_lists, read_members, read_kernels, problems(client));
+        tokio::join!(read_objects, read_lists, read_members, read_kernels, client.problems(""));
     kernels.extend(responses);
-    cluster_state.problems = Some(problems);
+    cluster_state.problems = Some(problems.map_err(source_error));
     if only.is_none() {
         cluster_state.recovery = client.recovery_report("", false).await.unwrap_or_default().apps;
+        cluster_state.set_aside = match client.list_set_aside().await {
+            Err(ClientError::Denied { .. }) => None,
+            entries => Some(entries.map_err(source_error)),
+        };
     }
 
     // Missing parameters only cause warnings, so they are looked up again only if listing the policies failed.
@@ -87,20 +79,6 @@ pub async fn refresh(
         cluster_state.missing_params = params::missing(client, needs).await;
     }
     Ok(())
-}
-
-async fn problems(client: &Client) -> Result<ProblemList, SourceError> {
-    client.problems("").await.map_err(|error| match error {
-        ClientError::Unsupported { .. } => {
-            SourceError { reason: "the API server is too old to list them; upgrade it".to_owned(), is_transient: false }
-        }
-        error => source_error(error),
-    })
-}
-
-fn is_recent(kind: Kind) -> bool {
-    kind.group() == Kind::BackupPlan.group()
-        || matches!(kind, Kind::MutatingAdmissionPolicy | Kind::MutatingAdmissionPolicyBinding)
 }
 
 async fn stored(client: &Client) -> Result<StoreSnapshot, ClientError> {
@@ -157,8 +135,8 @@ async fn named_kernel(client: &Client, node: &Node) -> (String, Result<NodeInspe
     let not_asked = |reason: &str| Err(SourceError { reason: reason.to_owned(), is_transient: false });
     let response = if is_marked_silent(node) {
         not_asked("it is unreachable")
-    } else if !node.declares(features::INSPECTION) {
-        not_asked("its agent is too old to tell what the kernel has")
+    } else if !node.has_agent() {
+        not_asked("it has no agent")
     } else {
         client.inspect_node(node.name()).await.map_err(source_error)
     };
@@ -166,6 +144,6 @@ async fn named_kernel(client: &Client, node: &Node) -> (String, Result<NodeInspe
 }
 
 fn source_error(error: ClientError) -> SourceError {
-    let is_transient = !matches!(error, ClientError::Unsupported { .. } | ClientError::Denied { .. });
+    let is_transient = !matches!(error, ClientError::Denied { .. });
     SourceError { reason: error.to_string(), is_transient }
 }

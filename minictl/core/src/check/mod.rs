@@ -28,7 +28,6 @@ use minipod_client::{Client, ClientError};
 
 use self::cluster_state::ClusterState;
 pub use self::report::Report;
-pub(crate) use self::rules::inactive_objects::inactive_feature;
 use self::suspects::FindingTracker;
 use crate::network::public_ports;
 
@@ -36,8 +35,8 @@ use crate::network::public_ports;
 /// most about 45 s more.
 ///
 /// # Errors
-/// If no API server can read the datastore, the user lacks a permission, or the API server is version 0.1.0. It is not
-/// an error if a node or a datastore member does not respond: the report lists it.
+/// If no API server can read the datastore, or the user lacks a permission. It is not an error if a node or a
+/// datastore member does not respond: the report lists it.
 pub async fn run(client: &Client) -> Result<Report, ClientError> {
     let mut cluster_state = ClusterState::default();
     let mut suspects = FindingTracker::default();

@@ -5,12 +5,15 @@ use std::collections::HashMap;
 
 use minipod_api_types::{
     FailurePolicy, MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamKind, ParamRef,
-    ParameterNotFoundAction, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, inactive,
+    ParameterNotFoundAction, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
 };
 use minipod_client::{Client, HttpRequest, Operation};
 use minipod_kube_schema::openapi::prefix;
-use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
-use serde::{Deserialize, de::IgnoredAny};
+use minipod_proto::Kind;
+use minipod_proto::selector::LabelSelector;
+use minipod_proto::v1::Object;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::cluster_state::ClusterState;
 use crate::resources::HttpResource;
@@ -75,9 +78,8 @@ pub fn requirements(cluster_state: &ClusterState) -> Vec<ParamRequirement> {
     let mut all = Vec::new();
     for (policy_kind, binding_kind) in POLICY_KINDS {
         let is_mutating = policy_kind == Kind::MutatingAdmissionPolicy;
-        let has_effect = |object: &&Object| is_mutating || inactive::is_enforced(object.meta());
         let mut kinds: HashMap<&str, ParamKind> = HashMap::new();
-        for object in cluster_state.objects_of(policy_kind).iter().filter(has_effect) {
+        for object in cluster_state.objects_of(policy_kind) {
             let (on_failure, kind) = if is_mutating {
                 let spec = MutatingAdmissionPolicy::of(object).spec;
                 (spec.failure_policy, spec.param_kind)
@@ -90,7 +92,7 @@ pub fn requirements(cluster_state: &ClusterState) -> Vec<ParamRequirement> {
             }
         }
 
-        for object in cluster_state.objects_of(binding_kind).iter().filter(has_effect) {
+        for object in cluster_state.objects_of(binding_kind) {
             let (policy, reference) = if is_mutating {
                 let spec = MutatingAdmissionPolicyBinding::of(object).spec;
                 (spec.policy_name, spec.param_ref)
@@ -197,7 +199,7 @@ mod tests {
 
     use super::*;
 
-    fn needs_of(policy_kind: Kind, is_marked: bool, on_failure: &str, reference: &str) -> Vec<ParamRequirement> {
+    fn needs_of(policy_kind: Kind, on_failure: &str, reference: &str) -> Vec<ParamRequirement> {
         let binding_kind = Kind::from_name(&format!("{policy_kind}Binding")).expect("a kind");
         let mut cluster_state = ClusterState::default();
         for (kind, spec) in [
@@ -205,10 +207,7 @@ mod tests {
             (binding_kind, format!("policyName: a, paramRef: {{{reference}}}")),
         ] {
             let json = manifest::parse_value(&format!("{{kind: {kind}, metadata: {{name: a}}, spec: {{{spec}}}}}"));
-            let mut object = Object::from_json(kind, json.expect("YAML")).expect("an object");
-            if is_marked {
-                inactive::enforce(object.meta_mut().expect("metadata"));
-            }
+            let object = Object::from_json(kind, json.expect("YAML")).expect("an object");
             cluster_state.objects.insert(kind, Ok(vec![object]));
         }
 
@@ -217,14 +216,13 @@ mod tests {
 
     #[test]
     fn only_a_policy_that_can_refuse_needs_its_parameters() {
-        for (kind, is_marked, on_failure, count) in [
-            (Kind::MutatingAdmissionPolicy, false, "Fail", 1),
-            (Kind::MutatingAdmissionPolicy, false, "Ignore", 0),
-            (Kind::ValidatingAdmissionPolicy, true, "Fail", 1),
-            (Kind::ValidatingAdmissionPolicy, true, "Ignore", 0),
-            (Kind::ValidatingAdmissionPolicy, false, "Fail", 0),
+        for (kind, on_failure, count) in [
+            (Kind::MutatingAdmissionPolicy, "Fail", 1),
+            (Kind::MutatingAdmissionPolicy, "Ignore", 0),
+            (Kind::ValidatingAdmissionPolicy, "Fail", 1),
+            (Kind::ValidatingAdmissionPolicy, "Ignore", 0),
         ] {
-            assert_eq!(needs_of(kind, is_marked, on_failure, "name: p").len(), count, "{kind} {on_failure}");
+            assert_eq!(needs_of(kind, on_failure, "name: p").len(), count, "{kind} {on_failure}");
         }
     }
 
@@ -240,7 +238,7 @@ mod tests {
             (allowing.as_str(), "Other", true, "the cluster has no kind ConfigMap in v1"),
             (named, "ConfigMap", false, "remove paramRef.namespace"),
         ] {
-            let need = needs_of(Kind::MutatingAdmissionPolicy, false, "Fail", reference).remove(0);
+            let need = needs_of(Kind::MutatingAdmissionPolicy, "Fail", reference).remove(0);
             let served =
                 json!({"resources": [{"name": "configmaps", "kind": served_kind, "namespaced": is_namespaced}]});
             let served: ResourceList = serde_json::from_value(served).expect("a list of resources");

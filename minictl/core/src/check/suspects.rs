@@ -126,7 +126,7 @@ mod tests {
             ("outlasts a probe", "Pa|Pa|Pa|Pa|Pa|Pa|Pa|Pa|Pa", "a"),
             ("a busy cluster has other suspects each time", "La|Lb", ""),
             ("a proven finding stays", "2a Lb|2a Lb|", "a"),
-            ("an old agent is not waited for", "!a", ""),
+            ("a node without an agent is not waited for", "!a", ""),
             ("a node that stays away", "?a|?a|?a|?a", ""),
             ("a late node's suspects get their whole time", "?a|La|La|La|La", "a"),
             ("a suspect's node is away in between", "La|?a|La|La|La|La", "a"),

@@ -9,11 +9,12 @@ use crate::error::CliError;
 use crate::resources::{self, HttpResource};
 use crate::view::table::Table;
 
+/// The arguments of `minictl api-resources`.
 #[derive(Debug, Args)]
 pub struct ApiResourcesArgs {
     /// Limit to resources in this API group; '' is the core group.
     #[arg(long, value_name = "GROUP")]
-    pub api_group: Option<String>,
+    pub(crate) api_group: Option<String>,
     /// Limit to namespaced resources (true) or cluster-scoped resources (false).
     #[arg(long, value_name = "BOOL")]
     pub namespaced: Option<bool>,
@@ -22,7 +23,7 @@ pub struct ApiResourcesArgs {
     pub output: Option<String>,
     /// Don't print headers.
     #[arg(long)]
-    pub no_headers: bool,
+    pub(crate) no_headers: bool,
 }
 
 #[derive(Serialize)]

@@ -9,6 +9,7 @@ use crate::containers::{self, ContainerArgs};
 use crate::error::CliError;
 use crate::waking::WakeOptions;
 
+/// The arguments of `minictl attach`.
 #[derive(Debug, Args)]
 pub struct AttachArgs {
     /// Pod name, or a workload or Service to pick a pod from, such as deploy/web.

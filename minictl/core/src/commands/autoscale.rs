@@ -11,6 +11,7 @@ use crate::error::CliError;
 use crate::objects;
 use crate::targets::OneObjectArgs;
 
+/// The arguments of `minictl autoscale`.
 #[derive(Debug, Args)]
 pub struct AutoscaleArgs {
     #[command(flatten)]
@@ -23,7 +24,7 @@ pub struct AutoscaleArgs {
     pub max: u32,
     /// Target average CPU utilization, as a percentage of the pods' requests.
     #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = clap::value_parser!(i32).range(1..))]
-    pub cpu_percent: i32,
+    pub(crate) cpu_percent: i32,
 }
 
 /// Creates the autoscaler with the workload's name.

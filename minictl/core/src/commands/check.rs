@@ -6,6 +6,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_escaped};
 use crate::error::CliError;
 
+/// The arguments of `minictl check`.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
     /// Output format [default: one line per invariant].

@@ -11,6 +11,7 @@ use crate::error::CliError;
 use crate::targets;
 use crate::view::text;
 
+/// The nodes that a command acts on.
 #[derive(Debug, Default, Args)]
 pub struct NodesArgs {
     /// Node names.
@@ -27,7 +28,7 @@ pub async fn run(connection: &Connection, options: &NodesArgs, cordoned: bool) -
 }
 
 /// The names of the nodes given by name or by selector.
-pub async fn chosen_nodes(connection: &Connection, options: &NodesArgs) -> Result<Vec<String>, CliError> {
+pub(crate) async fn chosen_nodes(connection: &Connection, options: &NodesArgs) -> Result<Vec<String>, CliError> {
     let Some(selector) = &options.selector else {
         let name = |word: &String| targets::name_of(Kind::Node, word).map(str::to_owned);
         return options.nodes.iter().map(name).collect();
@@ -46,7 +47,7 @@ pub async fn chosen_nodes(connection: &Connection, options: &NodesArgs) -> Resul
 }
 
 /// Cordons or uncordons nodes by name.
-pub async fn set_cordoned(connection: &Connection, nodes: &[String], cordoned: bool) -> Result<(), CliError> {
+pub(crate) async fn set_cordoned(connection: &Connection, nodes: &[String], cordoned: bool) -> Result<(), CliError> {
     for name in nodes {
         let node: Node = connection.client.get("", name).await?;
         let word = if cordoned { "cordoned" } else { "uncordoned" };

@@ -28,6 +28,7 @@ const FRAMES: usize = 4;
 /// Delay before an interrupted copy is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The arguments of `minictl cp`.
 #[derive(Debug, Args)]
 pub struct CopyArgs {
     /// Source: a local path, [NAMESPACE/]POD:PATH, or KIND/NAME:PATH to pick a pod of a workload or Service. A relative
@@ -43,11 +44,11 @@ pub struct CopyArgs {
     pub container: String,
     /// Number of retries after a lost connection; -1 retries forever.
     #[arg(long, value_name = "NUMBER", default_value_t = 0, allow_hyphen_values = true)]
-    pub retries: i64,
+    pub(crate) retries: i64,
     /// Don't preserve ownership and permissions. The copies are owned and writable only by you, or by the container's
     /// user.
     #[arg(long)]
-    pub no_preserve: bool,
+    pub(crate) no_preserve: bool,
     /// Upload the initial contents of a volume to a pod in AwaitingUpload. FROM is a local directory, and TO is
     /// [NAMESPACE/]POD:VOLUME. A volume that is already populated is left unchanged.
     #[arg(long, conflicts_with_all = ["container", "no_preserve"])]

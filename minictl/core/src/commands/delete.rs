@@ -21,6 +21,7 @@ use crate::{manifests, waiting};
 /// Polling interval for a deleted custom resource that still has finalizers.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The arguments of `minictl delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
     /// Resources to delete: KIND NAME…, KIND/NAME…, or KIND with -l or --all.
@@ -34,7 +35,7 @@ pub struct DeleteArgs {
     pub selector: Option<String>,
     /// Field selector, such as spec.nodeName=node-a or status.phase=Pending.
     #[arg(long, value_name = "SELECTOR")]
-    pub field_selector: Option<String>,
+    pub(crate) field_selector: Option<String>,
     /// Delete the resources in a manifest file, a directory, or - for stdin. -l filters them.
     #[arg(short, long = "filename", value_name = "FILE", conflicts_with = "targets")]
     pub files: Vec<String>,
@@ -56,7 +57,7 @@ pub struct DeleteArgs {
     /// Cascading deletion strategy for dependents, such as the pods of a Deployment.
     #[arg(long, value_enum, value_name = "STRATEGY", num_args = 0..=1, require_equals = true,
         default_value = "background", default_missing_value = "background")]
-    pub cascade: Cascade,
+    pub(crate) cascade: Cascade,
     /// Wait until the resources are gone.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
         default_missing_value = "true", value_name = "BOOL")]
@@ -66,7 +67,7 @@ pub struct DeleteArgs {
     pub timeout: Duration,
     /// Treat a missing resource as success.
     #[arg(long)]
-    pub ignore_not_found: bool,
+    pub(crate) ignore_not_found: bool,
     /// Only print what would be deleted.
     #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
@@ -95,7 +96,7 @@ impl DeleteArgs {
 
 /// Kubernetes' `propagationPolicy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Cascade {
+pub(crate) enum Cascade {
     /// Delete dependents after their owner.
     #[value(alias = "true")]
     Background,

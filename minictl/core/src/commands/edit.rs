@@ -20,6 +20,7 @@ use crate::objects;
 use crate::targets::{self, ChosenObject, SelectArgs};
 use crate::view::injected_sidecars;
 
+/// The arguments of `minictl edit`.
 #[derive(Debug, Args)]
 pub struct EditArgs {
     /// Resources to edit: KIND NAME… or KIND/NAME….
@@ -138,7 +139,7 @@ mod tests {
 
     #[test]
     fn an_edit_of_an_injected_sidecar_is_noticed() {
-        let live = injected_sidecars::tests::pod_with_overlapping_sidecars();
+        let live = injected_sidecars::fixture::pod_with_overlapping_sidecars();
         let mut edited = live.clone();
         edited.spec_mut().containers[0].image = "other".into();
         assert_eq!(edited_sidecars(&live, &edited).count(), 0);

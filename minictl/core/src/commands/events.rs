@@ -11,6 +11,7 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::targets::{self, SelectArgs, Target, TargetArgs};
 
+/// The arguments of `minictl events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
     /// Show only the events of this resource.
@@ -18,7 +19,7 @@ pub struct EventsArgs {
     pub about: Option<String>,
     /// Show only events of this type: Normal or Warning.
     #[arg(long, value_name = "TYPE", value_delimiter = ',', value_parser = event_type)]
-    pub types: Vec<String>,
+    pub(crate) types: Vec<String>,
     /// List events across all namespaces.
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,
@@ -30,7 +31,7 @@ pub struct EventsArgs {
     pub watch: bool,
     /// Don't print headers.
     #[arg(long)]
-    pub no_headers: bool,
+    pub(crate) no_headers: bool,
 }
 
 /// Parses an event type in upper or lower case.

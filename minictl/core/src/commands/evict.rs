@@ -10,6 +10,7 @@ use crate::error::CliError;
 use crate::targets;
 use crate::view::text;
 
+/// The arguments of `minictl evict`.
 #[derive(Debug, Args)]
 pub struct EvictArgs {
     /// Pods to evict.

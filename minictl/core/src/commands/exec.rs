@@ -13,6 +13,7 @@ use crate::error::CliError;
 use crate::manifests;
 use crate::waking::WakeOptions;
 
+/// The arguments of `minictl exec`.
 #[derive(Debug, Args)]
 pub struct ExecArgs {
     /// Pod name, or a workload or Service to pick a pod from, such as deploy/web.

@@ -2,8 +2,10 @@
 
 use clap::Args;
 use minipod_client::HttpRequest;
-use minipod_kube_schema::{elements, openapi::prefix, text};
-use minipod_proto::{Kind, problem::near};
+use minipod_kube_schema::openapi::prefix;
+use minipod_kube_schema::{elements, text};
+use minipod_proto::Kind;
+use minipod_proto::problem::near;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -16,6 +18,7 @@ use crate::resources;
 /// The width at which descriptions are wrapped.
 const WIDTH: usize = 100;
 
+/// The arguments of `minictl explain`.
 #[derive(Debug, Args)]
 pub struct ExplainArgs {
     /// Resource type with an optional field path, such as pods.spec.containers.

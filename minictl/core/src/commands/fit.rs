@@ -11,6 +11,7 @@ use crate::error::CliError;
 use crate::manifests;
 use crate::view::explanation;
 
+/// The arguments of `minictl fit`.
 #[derive(Debug, Args)]
 pub struct FitArgs {
     /// Manifest file with pods, directory of manifests, or - for stdin. Can be repeated.

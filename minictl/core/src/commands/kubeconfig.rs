@@ -11,6 +11,7 @@ use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::{files, output_file};
 
+/// The arguments of `minictl kubeconfig`.
 #[derive(Debug, Args)]
 pub struct KubeconfigArgs {
     /// File to write, such as ~/.kube/config. It is readable only by you [default: stdout].

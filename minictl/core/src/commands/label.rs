@@ -17,6 +17,7 @@ use crate::resources::HttpResource;
 use crate::targets::{self, SelectArgs};
 use crate::view::text;
 
+/// The arguments of `minictl label` and `annotate`.
 #[derive(Debug, Args)]
 pub struct LabelArgs {
     /// KIND NAME… or KIND/NAME…, then KEY=VALUE to set, KEY- to remove.

@@ -1,6 +1,6 @@
-//! The minictl commands. Each has a file of the same name with its arguments and its `run` function; large commands
-//! have a directory. `annotate` is in `label.rs`, and `uncordon` is in `cordon.rs`. `machine` defines the commands that
-//! the crate `minictl-machine` implements.
+//! kubectl's verbs, and the commands that administer the cluster. Each has a file of the same name with its arguments
+//! and its `run` function; large commands have a directory. `annotate` is in `label.rs`, and `uncordon` is in
+//! `cordon.rs`. `machine` defines the commands that the crate `minictl-machine` implements.
 
 pub mod api_resources;
 pub mod apply;

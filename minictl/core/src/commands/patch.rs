@@ -17,6 +17,7 @@ use crate::manifests::encoding;
 use crate::targets::{self, Target};
 use crate::{objects, waiting};
 
+/// The arguments of `minictl patch`.
 #[derive(Debug, Args)]
 pub struct PatchArgs {
     /// Resource to patch: KIND NAME or KIND/NAME.
@@ -27,7 +28,7 @@ pub struct PatchArgs {
     pub patch: Option<String>,
     /// Read the patch from a file; - for stdin.
     #[arg(long, value_name = "FILE", conflicts_with = "patch")]
-    pub patch_file: Option<String>,
+    pub(crate) patch_file: Option<String>,
     /// Patch type.
     #[arg(long = "type", value_enum, default_value_t = PatchType::Strategic)]
     pub kind: PatchType,

@@ -11,6 +11,7 @@ use crate::error::CliError;
 use crate::view::text;
 use crate::{manifests, objects, waiting};
 
+/// The arguments of `minictl replace`.
 #[derive(Debug, Args)]
 pub struct ReplaceArgs {
     /// Manifest file, directory of manifests, or - for stdin. Can be repeated.

@@ -14,6 +14,7 @@ use crate::error::CliError;
 use crate::targets;
 use crate::view::text;
 
+/// The arguments of `minictl resize`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("amounts").required(true).multiple(true)))]
 pub struct ResizeArgs {
@@ -24,10 +25,10 @@ pub struct ResizeArgs {
     pub container: String,
     /// Resize the pod-level resources (spec.resources) instead of a container's.
     #[arg(long, conflicts_with = "container")]
-    pub whole_pod: bool,
+    pub(crate) whole_pod: bool,
     /// CPU as REQUEST, REQUEST:LIMIT or :LIMIT, such as 500m or 500m:2. A limit that equaled the request follows it.
     #[arg(long, value_name = "CPU", group = "amounts")]
-    pub cpu: Option<Amounts>,
+    pub(crate) cpu: Option<Amounts>,
     /// Memory as REQUEST, REQUEST:LIMIT or :LIMIT, such as 256Mi or 256Mi:1Gi.
     #[arg(long, value_name = "MEMORY", group = "amounts")]
     pub memory: Option<Amounts>,

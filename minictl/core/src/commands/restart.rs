@@ -18,6 +18,7 @@ use crate::{targets, waiting};
 /// The default time for the new container to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The arguments of `minictl restart`.
 #[derive(Debug, Args)]
 pub struct RestartArgs {
     /// Pod name.

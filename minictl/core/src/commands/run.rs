@@ -17,6 +17,7 @@ use crate::error::CliError;
 use crate::volumes::operations;
 use crate::{objects, waiting};
 
+/// The arguments of `minictl run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
     /// Name of the pod and its container.
@@ -56,7 +57,7 @@ pub struct RunArgs {
     pub quiet: bool,
     /// With -i or --attach, how long to wait for the container to be running.
     #[arg(long, value_parser = duration, value_name = "DURATION", default_value = "1m")]
-    pub pod_running_timeout: Duration,
+    pub(crate) pod_running_timeout: Duration,
     /// With client, only print the pod without sending it. With server, validate it without persisting it.
     #[arg(long, value_enum, value_name = "MODE", num_args = 0..=1, require_equals = true, 
         default_value = "none", default_missing_value = "client", hide_default_value = true)]

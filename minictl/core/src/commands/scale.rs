@@ -2,7 +2,8 @@
 
 use clap::Args;
 use minipod_client::HttpRequest;
-use minipod_proto::{Kind, v1::CanIRequest};
+use minipod_proto::Kind;
+use minipod_proto::v1::CanIRequest;
 use serde_json::json;
 
 use crate::connection::Connection;
@@ -13,8 +14,10 @@ use crate::resources::HttpResource;
 use crate::targets::OneObjectArgs;
 
 /// The kinds that have a replica count.
-pub const SCALABLE: [Kind; 4] = [Kind::Deployment, Kind::StatefulSet, Kind::ReplicaSet, Kind::ReplicationController];
+pub(crate) const SCALABLE: [Kind; 4] =
+    [Kind::Deployment, Kind::StatefulSet, Kind::ReplicaSet, Kind::ReplicationController];
 
+/// The arguments of `minictl scale`.
 #[derive(Debug, Args)]
 pub struct ScaleArgs {
     #[command(flatten)]

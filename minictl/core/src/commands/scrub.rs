@@ -20,6 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The most daemons that are called at a time.
 const MAX_CALLS: usize = 32;
 
+/// The arguments of `minictl scrub`.
 #[derive(Debug, Args)]
 pub struct ScrubArgs {
     /// Only the files of this node's agent. Can be repeated.
@@ -124,9 +125,6 @@ async fn call(client: &Client, daemon: Daemon, action: Action) -> Result<DaemonS
     let (status, error) = match client.scrub(&daemon, action).await {
         Ok(status) => (status, None),
         Err(error @ ClientError::Denied { .. }) => return Err(error),
-        Err(ClientError::Unsupported { .. }) => {
-            (ScrubStatus::default(), Some("its release has no scrubber; upgrade it".to_owned()))
-        }
         Err(ClientError::Refused { message, .. }) => (ScrubStatus::default(), Some(message)),
         Err(error) => (ScrubStatus::default(), Some(CliError::from(error).message_with_causes())),
     };

@@ -8,11 +8,12 @@ use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::view::text;
 
+/// The subcommands of `minictl secrets`.
 #[derive(Debug, Subcommand)]
 pub enum SecretsCommand {
     /// Re-encrypt all Secrets with a new key, and purge their old values from the datastore.
     ///
-    /// On a cluster created with version 0.1.0, this enables encryption. Upgrade all API servers first.
+    /// If the cluster stores Secrets unencrypted, this enables encryption.
     RotateKey {
         /// Recover from permanently lost keys: delete the Secrets that no API server can decrypt, and generate a new CA
         /// if its key is lost too.

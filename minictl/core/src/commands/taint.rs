@@ -16,6 +16,7 @@ use crate::waiting;
 
 const FORMS: &str = "KEY=VALUE:EFFECT or KEY:EFFECT sets a taint, KEY:EFFECT- or KEY- removes it";
 
+/// The arguments of `minictl taint`.
 #[derive(Debug, Args)]
 pub struct TaintArgs {
     /// node NAME… or node/NAME…, then KEY=VALUE:EFFECT or KEY:EFFECT to set, KEY:EFFECT- or KEY- to remove. EFFECT is

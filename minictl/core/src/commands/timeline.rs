@@ -1,7 +1,6 @@
 //! `timeline`: shows how long each stage of a pod's startup took.
 
 use clap::Args;
-use minipod_client::ClientError;
 use minipod_proto::Resource;
 use minipod_proto::v1::{Pod, Timeline, TimelineRequest};
 
@@ -12,6 +11,7 @@ use crate::error::CliError;
 use crate::targets;
 use crate::view::timeline;
 
+/// The arguments of `minictl timeline`.
 #[derive(Debug, Args)]
 pub struct TimelineArgs {
     /// Pod name.
@@ -40,10 +40,5 @@ pub async fn run(connection: &Connection, options: &TimelineArgs) -> Result<(), 
 /// The times that the API server and the pod's node have recorded.
 pub async fn recorded(connection: &Connection, pod: &Pod) -> Result<Timeline, CliError> {
     let request = TimelineRequest { namespace: pod.namespace().into(), pod: pod.name().into(), uid: pod.uid().into() };
-    match connection.client.timeline(request).await {
-        Err(ClientError::Unsupported { .. }) => {
-            Ok(Timeline { node_problem: "the API server is too old to ask the node".into(), ..Timeline::default() })
-        }
-        answer => Ok(answer?),
-    }
+    Ok(connection.client.timeline(request).await?)
 }

@@ -19,6 +19,7 @@ use crate::view::usage::{self, Layout, Order};
 /// The delay between measurements with `--watch`. A measurement itself takes half a second.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(1_500);
 
+/// The subcommands of `minictl top`.
 #[derive(Debug, Subcommand)]
 pub enum TopCommand {
     /// Display pod usage: CPU over half a second, and working set memory.
@@ -33,6 +34,7 @@ pub enum TopCommand {
         /// Show the usage of each container.
         #[arg(long)]
         containers: bool,
+        /// The selector and the output.
         #[command(flatten)]
         options: TopArgs,
     },
@@ -42,11 +44,13 @@ pub enum TopCommand {
         /// Show only this node.
         #[arg(conflicts_with = "selector")]
         node: Option<String>,
+        /// The selector and the output.
         #[command(flatten)]
         options: TopArgs,
     },
 }
 
+/// The options that both subcommands of `minictl top` have.
 #[derive(Debug, Args)]
 pub struct TopArgs {
     /// Label selector, such as app=web.

@@ -13,6 +13,7 @@ use crate::console::{print, print_json};
 use crate::error::CliError;
 use crate::view::{columns, text};
 
+/// The arguments of `minictl version`.
 #[derive(Debug, Args)]
 pub struct VersionArgs {
     /// Print only the client version, without contacting a server.
@@ -62,11 +63,8 @@ async fn collect(args: &ConnectionArgs, options: &VersionArgs, versions: &mut Ve
     print_text(&format!("server:  {servers}\n"))?;
     versions.servers = servers.split(',').map(|server| server.trim().to_owned()).collect();
 
-    let (of_server, remark) = match connection.client.server_version().await {
-        Err(ClientError::Unsupported { .. }) => ("0.1.0".to_owned(), ", which does not tell its version"),
-        answer => (answer?, ""),
-    };
-    print_text(&format!("apiserver: {}{remark}\n", text::line(&of_server)))?;
+    let of_server = connection.client.server_version().await?;
+    print_text(&format!("apiserver: {}\n", text::line(&of_server)))?;
     versions.server_version = Some(of_server);
 
     let nodes = match connection.client.list::<Node>(&Query::all()).await {

@@ -4,6 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
+use minipod_columns::jsonpath::{Path, join};
 use serde_json::Value;
 
 use crate::args::duration_or_week;
@@ -13,8 +14,8 @@ use crate::error::CliError;
 use crate::targets::{self, ChosenObject, SelectArgs};
 use crate::view::text;
 use crate::{objects, waiting};
-use minipod_columns::jsonpath::{Path, join};
 
+/// The arguments of `minictl wait`.
 #[derive(Debug, Args)]
 pub struct WaitArgs {
     /// Resources to wait for: KIND NAME…, KIND/NAME…, or KIND with -l or --all.

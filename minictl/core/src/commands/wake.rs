@@ -21,6 +21,7 @@ use crate::waking::{self, AwaitedPods};
 /// The number of workloads that are woken concurrently. Each polls the API server several times a second.
 const MAX_CONCURRENT_WAKES: usize = 8;
 
+/// The arguments of `minictl wake`.
 #[derive(Debug, Args)]
 pub struct WakeArgs {
     #[command(flatten)]

@@ -73,7 +73,7 @@ impl ConfigFile {
 
     /// Same as [`ConfigFile::load`], but fails if the file given with `--config` does not exist. Otherwise the command
     /// would miss that file's contexts, and silently talk to another cluster.
-    pub fn load_for_connection(flag: Option<&Path>) -> Result<ConfigFile, CliError> {
+    pub(crate) fn load_for_connection(flag: Option<&Path>) -> Result<ConfigFile, CliError> {
         match flag {
             Some(path) if !path.exists() => Err(CliError::usage(
                 format!("there is no configuration file {}", path.display()),
@@ -120,7 +120,7 @@ impl ConfigFile {
     }
 
     /// The name of the context in use.
-    pub fn current_name(&self) -> Result<&str, CliError> {
+    pub(crate) fn current_name(&self) -> Result<&str, CliError> {
         if !self.current.is_empty() {
             return Ok(&self.current);
         }

@@ -18,10 +18,12 @@ use minipod_client::{
     Options, ResolvedContext, SERVER_VARIABLE, find_context, local_servers,
 };
 use minipod_component_base::trace;
+use minipod_identity::Certificate;
 use minipod_identity::credentials::Secret;
 use minipod_identity::kubeconfig::CredentialPlugin;
-use minipod_identity::{Certificate, user::MASTERS};
-use minipod_proto::{Kind, v1::Object};
+use minipod_identity::user::MASTERS;
+use minipod_proto::Kind;
+use minipod_proto::v1::Object;
 use minipod_scrub::protected::ProtectedFile;
 
 use crate::console::print_stderr;
@@ -54,13 +56,13 @@ pub struct ConnectionArgs {
     pub config: Option<PathBuf>,
     /// Authenticate with this bearer token instead of the kubeconfig's credentials.
     #[arg(long = "token", global = true, value_name = "TOKEN")]
-    pub bearer_token: Option<String>,
+    pub(crate) bearer_token: Option<String>,
     /// User to impersonate. For a ServiceAccount, use system:serviceaccount:NAMESPACE:NAME.
     #[arg(long = "as", global = true, value_name = "USER")]
-    pub as_user: Option<String>,
+    pub(crate) as_user: Option<String>,
     /// Group to impersonate, together with --as. Can be repeated.
     #[arg(long = "as-group", global = true, value_name = "GROUP")]
-    pub as_groups: Vec<String>,
+    pub(crate) as_groups: Vec<String>,
     /// Enables the cache of API servers. Only the user's own command line has it, because commands that administer
     /// this machine rely on the order of the servers in its kubeconfig files.
     #[arg(skip)]
@@ -75,7 +77,7 @@ pub struct Connection {
     /// The default namespace for objects that do not specify one.
     pub namespace: String,
     /// Whether the namespace comes from `--namespace`.
-    pub has_namespace_flag: bool,
+    pub(crate) has_namespace_flag: bool,
     options: Options,
     /// The kubeconfig context selected by a flag, an environment variable or minictl's own context.
     chosen: Option<ResolvedContext>,
@@ -269,12 +271,12 @@ impl Connection {
     }
 
     /// Whether the credentials come from a credential plugin.
-    pub fn uses_plugin(&self) -> bool {
+    pub(crate) fn uses_plugin(&self) -> bool {
         self.options.token_source.is_some()
     }
 
     /// Updates the remembered API servers now, after the command has changed them.
-    pub async fn remember_servers(&self) {
+    pub(crate) async fn remember_servers(&self) {
         if let Some(cache) = &self.server_cache {
             cache.refresh(&self.client).await;
         }
@@ -286,7 +288,7 @@ impl Connection {
     ///
     /// # Errors
     /// When the cluster reports an invalid address.
-    pub async fn client_of_expected_servers(&self) -> Result<Client, ClientError> {
+    pub(crate) async fn client_of_expected_servers(&self) -> Result<Client, ClientError> {
         let named = self.chosen.as_ref().map(ResolvedContext::servers).unwrap_or_default();
         if self.server_cache.is_none() || named == self.options.servers {
             return Ok(self.client.clone());
@@ -320,7 +322,7 @@ impl Connection {
     ///
     /// # Errors
     /// When the name has control characters.
-    pub fn with_field_manager(&self, name: &str) -> Result<Connection, ClientError> {
+    pub(crate) fn with_field_manager(&self, name: &str) -> Result<Connection, ClientError> {
         let options = Options { field_manager: Some(name.to_owned()), ..self.options.clone() };
         Ok(Connection { client: Client::new(&options)?, options, ..self.clone() })
     }
@@ -330,7 +332,7 @@ impl Connection {
     ///
     /// # Errors
     /// When the address is invalid.
-    pub fn client_of_server(&self, address: &str) -> Result<Client, ClientError> {
+    pub(crate) fn client_of_server(&self, address: &str) -> Result<Client, ClientError> {
         let servers = self.client.servers();
         let scheme = servers.split("://").next().unwrap_or("http");
         Client::new(&Options { servers: vec![format!("{scheme}://{address}")], ..self.options.clone() })

@@ -28,13 +28,17 @@ pub struct ContainerArgs {
     pub quiet: bool,
     /// How long to wait for the container to start [default: wait only for a workload that is waking up].
     #[arg(long, value_parser = duration, value_name = "DURATION")]
-    pub pod_running_timeout: Option<Duration>,
+    pub(crate) pod_running_timeout: Option<Duration>,
 }
 
 /// Returns the name of the container that a command uses. `pod` is the pod's namespace and name. If the user specified
 /// no container and the pod has several, prints a note saying which one was chosen. With `choice.pod_running_timeout`,
 /// also waits until the container has started.
-pub async fn choose(connection: &Connection, pod: (&str, &str), choice: &ContainerArgs) -> Result<String, CliError> {
+pub(crate) async fn choose(
+    connection: &Connection,
+    pod: (&str, &str),
+    choice: &ContainerArgs,
+) -> Result<String, CliError> {
     let (namespace, name) = pod;
     let chosen = if choice.container.is_empty() {
         let pod: Pod = connection.client.get(namespace, name).await?;

@@ -23,7 +23,7 @@ const QUEUED_READS: usize = 2;
 
 /// How a command attaches to a container.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct AttachOptions {
+pub(crate) struct AttachOptions {
     /// Whether the user wants to send standard input.
     pub stdin: bool,
     /// Whether the user expects a terminal.
@@ -36,7 +36,7 @@ pub struct AttachOptions {
 
 /// Connects the user to the main process of a container until the process exits. The spec in `pod` decides whether the
 /// container takes input and has a terminal.
-pub async fn attach(
+pub(crate) async fn attach(
     connection: &Connection,
     pod: &Pod,
     container: &str,

@@ -19,7 +19,7 @@ static HOOK: Once = Once::new();
 
 /// Raw mode: the terminal passes every key on unchanged. Dropping this value restores the terminal.
 #[derive(Debug)]
-pub struct RawMode(());
+pub(crate) struct RawMode(());
 
 impl RawMode {
     /// Starts raw mode on standard input.
@@ -109,7 +109,7 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 /// Output that replaces the content of the terminal. It is truncated to the terminal's height, because more lines would
 /// push the first ones, which matter most, off the screen.
-pub fn fit_to_screen(text: &str) -> String {
+pub(crate) fn fit_to_screen(text: &str) -> String {
     let height = usize::try_from(size().rows).ok().filter(|rows| *rows > 2).unwrap_or(usize::MAX);
     std::iter::once(CLEAR_SCREEN).chain(text.split_inclusive('\n').take(height - 2)).collect()
 }

@@ -23,6 +23,7 @@ use crate::error::{CliError, if_found};
 use crate::volumes::operations;
 use settings::Change;
 
+/// The subcommands of `minictl gateway`.
 #[derive(Debug, Subcommand)]
 pub enum GatewayCommand {
     /// Print the CA certificate for private hostnames, such as shop.localhost and shop.internal.

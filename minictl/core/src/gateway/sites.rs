@@ -2,14 +2,13 @@
 
 use std::net::IpAddr;
 
-use minipod_client::ClientError;
 use minipod_proto::names;
 
 use crate::error::CliError;
 use crate::local_clusters::SitePorts;
 
 /// An Ingress, Gateway or route that the gateway (the built-in ingress proxy) serves.
-pub struct RouteObject<'a> {
+pub(crate) struct RouteObject<'a> {
     /// Empty for an Ingress.
     pub kind: &'static str,
     pub name: &'a str,
@@ -29,7 +28,7 @@ impl RouteObject<'_> {
 }
 
 /// Parses an Ingress host: a lower-case name, which may begin with `*.`.
-pub fn host(text: &str) -> Result<String, String> {
+pub(crate) fn host(text: &str) -> Result<String, String> {
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let bare = rest.split(['/', ':', '?']).next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
     let name = bare.strip_prefix("*.").unwrap_or(&bare);
@@ -49,7 +48,7 @@ pub fn host(text: &str) -> Result<String, String> {
 }
 
 /// Whether browsers resolve this name to loopback (RFC 6761).
-pub fn is_localhost(host: &str) -> bool {
+pub(crate) fn is_localhost(host: &str) -> bool {
     host == "localhost" || host.ends_with(".localhost")
 }
 
@@ -60,17 +59,6 @@ pub fn url(host: &str, path: &str, ports: Option<SitePorts>) -> String {
         _ if !is_localhost(host) => format!("https://{host}{path}"),
         Some(ports) => format!("http://{host}:{}{path}", ports.http),
         None => format!("http://{host}{path}"),
-    }
-}
-
-/// Converts the error of a gateway query, which older API servers do not support.
-pub fn call_error(error: ClientError) -> CliError {
-    match error {
-        ClientError::Unsupported { .. } => CliError::failed(
-            "this API server is too old: it has no gateway, and knows nothing about the requests for an Ingress",
-            "upgrade the cluster; `minictl version` shows the versions",
-        ),
-        other => other.into(),
     }
 }
 

@@ -16,7 +16,7 @@ pub fn steps(steps: &[Step]) -> String {
 }
 
 /// One line for each step, without a verdict.
-pub fn step_lines(steps: &[Step]) -> String {
+pub(crate) fn step_lines(steps: &[Step]) -> String {
     let mut lines = String::new();
     for step in steps {
         let verdict = match step {

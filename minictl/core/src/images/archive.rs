@@ -31,6 +31,7 @@ pub enum ArchiveSource {
     Pipe {
         /// The pipe's name in messages, such as `standard input`.
         name: String,
+        /// The archive's bytes.
         reader: Box<dyn Read + Send>,
     },
 }
@@ -38,8 +39,6 @@ pub enum ArchiveSource {
 /// An archive whose files are hashed.
 pub struct ListedArchive {
     pub files: Vec<ListedFile>,
-    /// The unmodified archive and its length.
-    original: (Arc<File>, u64),
     /// The file that has the blobs: the original, or its decompressed copy.
     content: Arc<File>,
     /// The byte range of each blob in `content`, by its digest.
@@ -78,7 +77,7 @@ impl ListedArchive {
             blobs.insert(digest, range);
         }
 
-        Ok(ListedArchive { files, original: (original, original_bytes), content, blobs })
+        Ok(ListedArchive { files, content, blobs })
     }
 
     /// The size of all blobs.
@@ -97,12 +96,6 @@ impl ListedArchive {
         let ranges = ranges.collect::<Result<Vec<_>, _>>()?;
         let bytes = ranges.iter().map(|range| range.end - range.start).sum();
         Ok((chunks(Arc::clone(&self.content), ranges), bytes))
-    }
-
-    /// Streams the unmodified archive. Also returns its size.
-    pub fn whole(&self) -> (impl Stream<Item = io::Result<Bytes>> + Send + use<>, u64) {
-        let (file, bytes) = &self.original;
-        (chunks(Arc::clone(file), Vec::from_iter(std::iter::once(0..*bytes))), *bytes)
     }
 }
 

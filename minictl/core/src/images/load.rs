@@ -23,6 +23,7 @@ use crate::error::CliError;
 use crate::images::loaded;
 use crate::view::text::{self, size};
 
+/// The arguments of `minictl image load`.
 #[derive(Debug, Args)]
 pub struct LoadArgs {
     /// Image archive, or - for stdin.
@@ -42,7 +43,7 @@ pub struct LoadArgs {
     pub repositories: Vec<String>,
     /// Remove the loaded tags once nothing has used them for this long, such as 72h [default: never].
     #[arg(long, value_name = "DURATION", value_parser = expiry_seconds, conflicts_with = "nodes")]
-    pub expire_after: Option<u32>,
+    pub(crate) expire_after: Option<u32>,
 }
 
 fn expiry_seconds(text: &str) -> Result<u32, String> {
@@ -55,7 +56,9 @@ fn expiry_seconds(text: &str) -> Result<u32, String> {
 
 /// The result of [`load_on_demand`].
 pub struct LoadedImages {
+    /// Each name in the archive, with its image's id.
     pub images: Vec<LoadedImage>,
+    /// How much of the archive the cluster lacked.
     pub sent_bytes: u64,
 }
 
@@ -69,7 +72,7 @@ pub struct LoadedImage {
 }
 
 struct ClusterLoad {
-    /// Includes nodes that run older versions. Has no images if the cluster cannot store any.
+    /// Has no images if the cluster cannot store any.
     summary: ClusterImageLoadSummary,
     sent_bytes: u64,
     /// How much of the archive the cluster already had.
@@ -77,7 +80,7 @@ struct ClusterLoad {
 }
 
 /// Loads the archive, and prints the images that the nodes received.
-pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliError> {
+pub(crate) async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliError> {
     let LoadArgs { file, nodes, name, entrypoint, repositories, expire_after } = options;
     let name = name.clone();
     let entrypoint = entrypoint.clone();
@@ -100,7 +103,7 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
         for image in &loaded.summary.images {
             print_stderr!("{}", text::line(&format!("{} is kept by {}", image.name, image.keepers.join(", "))));
         }
-        print_effects(&loaded.summary, expire_after.is_some());
+        print_effects(&loaded.summary);
         loaded.summary.nodes
     } else {
         let start = ImageLoadStart { nodes: nodes.clone(), name, entrypoint };
@@ -130,7 +133,7 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
 }
 
 /// Says whose image a load has changed, and what else the table of nodes does not show.
-fn print_effects(summary: &ClusterImageLoadSummary, wants_expiry: bool) {
+fn print_effects(summary: &ClusterImageLoadSummary) {
     let mut reported = BTreeSet::new();
     for image in &summary.images {
         if let Some(users) = &image.users
@@ -141,9 +144,6 @@ fn print_effects(summary: &ClusterImageLoadSummary, wants_expiry: bool) {
         }
     }
 
-    if wants_expiry && !summary.images.iter().any(|image| image.expires) {
-        print_warning!("the cluster has an earlier release, so the image does not expire");
-    }
     if !summary.images.is_empty() && summary.nodes.iter().any(|node| !node.error.is_empty()) {
         print_note!("the cluster has recorded the load; the nodes that failed try again when a pod needs the image");
     }
@@ -183,7 +183,7 @@ fn no_node_is_ready(what: &str) -> CliError {
     CliError::usage(format!("{what} was loaded into no node: none is ready"), "see: minictl get nodes")
 }
 
-/// Sends the blobs that the cluster lacks. Older nodes and API servers get the whole archive.
+/// Sends the blobs that the cluster lacks.
 async fn load_for_cluster(
     client: &Client,
     source: ArchiveSource,
@@ -191,36 +191,12 @@ async fn load_for_cluster(
 ) -> Result<ClusterLoad, CliError> {
     let listing = tokio::task::spawn_blocking(|| ListedArchive::read(source)).await;
     let archive = listing.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
-    let to_nodes = ImageLoadStart { nodes: Vec::new(), name: start.name.clone(), entrypoint: start.entrypoint.clone() };
-    // A direct load into nodes cannot be limited to repositories.
-    let is_limited = !start.repositories.is_empty();
-    let (whole, whole_bytes) = archive.whole();
-    let whole = with_progress(whole, whole_bytes);
-    let load = match client.begin_image_load(ClusterImageLoadStart { files: archive.files.clone(), ..start }).await {
-        Err(ClientError::Unsupported { .. }) if !is_limited => {
-            let nodes = client.load_image(to_nodes, whole).await?.nodes;
-            if !nodes.is_empty() {
-                print_note!("the cluster has an earlier release, so only the nodes that are ready now get the image");
-            }
-            let summary = ClusterImageLoadSummary { nodes, ..Default::default() };
-            return Ok(ClusterLoad { summary, sent_bytes: whole_bytes, had_bytes: 0 });
-        }
-        begun => begun?,
-    };
-    let (blobs, mut sent_bytes) = archive.blobs(&load.wanted)?;
+    let load = client.begin_image_load(ClusterImageLoadStart { files: archive.files.clone(), ..start }).await?;
+    let (blobs, sent_bytes) = archive.blobs(&load.wanted)?;
     let had_bytes = archive.bytes().saturating_sub(sent_bytes);
-    let mut summary = load.finish(with_progress(blobs, sent_bytes).boxed()).await?;
+    let summary = load.finish(with_progress(blobs, sent_bytes).boxed()).await?;
     for warning in &summary.warnings {
         print_warning!("{warning}");
-    }
-
-    if is_limited && !summary.older_nodes.is_empty() {
-        print_warning!("these nodes get the image only after their upgrade: {}", summary.older_nodes.join(", "));
-    } else if !summary.older_nodes.is_empty() {
-        let older = ImageLoadStart { nodes: summary.older_nodes.clone(), ..to_nodes };
-        summary.nodes.extend(client.load_image(older, whole).await?.nodes);
-        summary.nodes.sort_by(|first, second| first.node.cmp(&second.node));
-        sent_bytes += whole_bytes;
     }
 
     Ok(ClusterLoad { summary, sent_bytes, had_bytes })
@@ -228,7 +204,7 @@ async fn load_for_cluster(
 
 /// Loads an archive directly into nodes, without storing cluster replicas. If `progress` is true, shows the progress on
 /// a terminal.
-pub async fn load(
+pub(crate) async fn load(
     client: &Client,
     file: &Path,
     start: ImageLoadStart,

@@ -12,7 +12,7 @@ use minipod_proto::{Kind, Resource};
 use crate::console::print_warning;
 use crate::images::view;
 
-/// Lists the cluster images. Empty if the user may not list them, or the API server is too old.
+/// Lists the cluster images. Empty if the user may not list them.
 pub async fn visible(client: &Client) -> Vec<ClusterImage> {
     let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await.map(|list| list.items);
     listed.unwrap_or_default().iter().filter_map(ClusterImage::read).collect()
@@ -27,7 +27,7 @@ pub async fn cluster_id_of(client: &Client, name: &str, digest: &str) -> Option<
 }
 
 /// Whether the cluster has the loaded image `name`, but no longer the pinned version.
-pub async fn is_replaced(client: &Client, name: &str, pin: &ImagePin) -> bool {
+pub(crate) async fn is_replaced(client: &Client, name: &str, pin: &ImagePin) -> bool {
     if !pin.digest.is_empty() || pin.is_empty() {
         return false;
     }
@@ -37,7 +37,7 @@ pub async fn is_replaced(client: &Client, name: &str, pin: &ImagePin) -> bool {
 }
 
 /// What uses these node images and the cluster images. `None` if the API server does not tell.
-pub async fn users(client: &Client, mut images: Vec<ImageInfo>) -> Option<ImageUsersResponse> {
+pub(crate) async fn users(client: &Client, mut images: Vec<ImageInfo>) -> Option<ImageUsersResponse> {
     // Most nodes have the same images.
     let mut seen = BTreeSet::new();
     images.retain(|image| seen.insert((image.digest.clone(), image.names.clone(), image.manifests.clone())));
@@ -45,7 +45,7 @@ pub async fn users(client: &Client, mut images: Vec<ImageInfo>) -> Option<ImageU
 }
 
 /// Those of the tags that something uses, each with its users. Empty if the API server does not tell.
-pub async fn used_tags(client: &Client, tags: BTreeSet<&str>) -> Vec<(String, ImageUsers)> {
+pub(crate) async fn used_tags(client: &Client, tags: BTreeSet<&str>) -> Vec<(String, ImageUsers)> {
     if tags.is_empty() {
         return Vec::new();
     }
@@ -60,23 +60,22 @@ async fn nodes(client: &Client) -> Vec<Node> {
 }
 
 /// The names of the nodes that are not ready.
-pub async fn unready_nodes(client: &Client) -> Vec<String> {
+pub(crate) async fn unready_nodes(client: &Client) -> Vec<String> {
     nodes(client).await.iter().filter(|node| !node.is_ready()).map(|node| node.name().to_owned()).collect()
 }
 
 /// The `minictl why` lines about the cluster images that these pods are waiting for.
-pub async fn explain_waits(client: &Client, pods: &[Pod]) -> Vec<String> {
+pub(crate) async fn explain_waits(client: &Client, pods: &[Pod]) -> Vec<String> {
     if pods.iter().all(|pod| view::failed_pulls(pod).is_empty()) {
         return Vec::new();
     }
-    let (kept, nodes) = tokio::join!(visible(client), nodes(client));
-    let node_of = |pod: &Pod| nodes.iter().find(|node| Some(node.name()) == pod.node_name());
-    let lines = BTreeSet::from_iter(pods.iter().flat_map(|pod| view::waits(pod, node_of(pod), &kept)));
+    let kept = visible(client).await;
+    let lines = BTreeSet::from_iter(pods.iter().flat_map(|pod| view::waits(pod, &kept)));
     Vec::from_iter(lines)
 }
 
 /// Warns if these nodes have the last copy of an image.
-pub async fn warn_of_last_copies(client: &Client, leaving: &[String]) {
+pub(crate) async fn warn_of_last_copies(client: &Client, leaving: &[String]) {
     let kept = visible(client).await;
     if !kept.is_empty()
         && let Some(sentence) = view::last_copies(&kept, leaving, &nodes(client).await)

@@ -2,7 +2,7 @@
 
 mod archive;
 mod list;
-mod load;
+pub mod load;
 pub mod loaded;
 mod pull;
 mod references;
@@ -12,7 +12,8 @@ mod table;
 pub mod view;
 
 pub use archive::ArchiveSource;
-pub use load::{LoadedImages, load, load_on_demand};
+pub(crate) use load::load;
+pub use load::{LoadedImages, load_on_demand};
 
 pub use loaded::cluster_id_of;
 
@@ -26,6 +27,7 @@ use pull::PullArgs;
 use remove::{PruneArgs, RemoveArgs};
 use save::SaveArgs;
 
+/// The subcommands of `minictl image`.
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand {
     /// Load a tar archive (OCI layout, docker save, or a bare root filesystem) into the cluster. Only missing layers

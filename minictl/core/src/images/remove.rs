@@ -9,7 +9,6 @@ use minipod_proto::v1::{ImageListSummary, ImagePruneRequest, ImageRemoveRequest,
 
 use super::references::with_whole_digests;
 use super::table::print_images;
-use crate::compat;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
@@ -43,7 +42,7 @@ pub struct PruneArgs {
     pub force: bool,
     /// Instead, remove the images loaded into the cluster that nothing uses, with their replicas.
     #[arg(long, conflicts_with_all = ["nodes", "all", "force"])]
-    pub unused_tags: bool,
+    pub(crate) unused_tags: bool,
     /// With --unused-tags, only list them.
     #[arg(long, requires = "unused_tags", conflicts_with_all = ["nodes", "all", "force"])]
     pub dry_run: bool,
@@ -64,12 +63,11 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
         ));
     }
 
-    let is_in_use = |node: &PerNode| !node.image_in_use.is_empty() || compat::is_image_in_use(&node.error);
     let errors: BTreeSet<&str> =
         removed.nodes.iter().map(|node| node.error.as_str()).filter(|error| !error.is_empty()).collect();
     if errors.len() == 1
         && removed.nodes.iter().all(|node| node.images.is_empty())
-        && let Some(refusal) = removed.nodes.iter().find(|node| is_in_use(node))
+        && let Some(refusal) = removed.nodes.iter().find(|node| !node.image_in_use.is_empty())
     {
         let hint = "delete the workload first, or give it another image; --force removes an image that no pod runs";
         return Err(CliError::failed(text::line(&refusal.error).into_owned(), hint));
@@ -94,7 +92,7 @@ pub async fn prune(connection: &Connection, options: &PruneArgs) -> Result<(), C
         print_stderr!("{}", text::line(&line));
     }
 
-    // This is only advice, and an older API server cannot give it.
+    // This is only advice, so an error does not matter.
     let unused = connection.client.remove_unused_tags(true).await.unwrap_or_default();
     if !unused.tags.is_empty() {
         print_stderr!("the cluster keeps {}; {FREE_SPACE_HINT}", counted(unused.tags.len() as u64, "unused tag"));

@@ -1,7 +1,7 @@
 //! Reads the manifests for `minictl apply -f` and similar commands from files, directories and standard input. All of
 //! them are parsed and validated before anything is sent.
 
-pub mod encoding;
+pub(crate) mod encoding;
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ struct ManifestText {
 
 /// Reads the objects of all files, in order. A file can also be a directory, or `-` for standard input. `recursive`
 /// includes subdirectories. Objects without a namespace get the connection's namespace. A custom resource is an error.
-pub fn read(connection: &Connection, files: &[String], recursive: bool) -> Result<Vec<Object>, CliError> {
+pub(crate) fn read(connection: &Connection, files: &[String], recursive: bool) -> Result<Vec<Object>, CliError> {
     let objects = read_with_custom(connection, files, recursive)?;
 
     if let Some(custom) = objects.iter().find(|object| object.kind_of().is_none()) {
@@ -44,7 +44,11 @@ pub fn read(connection: &Connection, files: &[String], recursive: bool) -> Resul
 
 /// Same as [`read`], and also reads custom resources. minictl does not know their kinds, so this function gives them no
 /// default namespace.
-pub fn read_with_custom(connection: &Connection, files: &[String], recursive: bool) -> Result<Vec<Object>, CliError> {
+pub(crate) fn read_with_custom(
+    connection: &Connection,
+    files: &[String],
+    recursive: bool,
+) -> Result<Vec<Object>, CliError> {
     read_in_namespace(files, recursive, &connection.namespace, connection.has_namespace_flag)
 }
 
@@ -62,7 +66,7 @@ pub fn read_in_namespace(
 
 /// Same as [`read_with_custom`], but the manifest of an existing object need not be valid by itself. It may have only a
 /// few fields, and the server checks the merged object.
-pub async fn read_for_apply(
+pub(crate) async fn read_for_apply(
     connection: &Connection,
     files: &[String],
     recursive: bool,
@@ -170,7 +174,7 @@ fn prepare_for_validation(object: &Object) -> Option<Document> {
 /// Splits objects into groups, without changing their order. The objects of a group can be created in one call.
 /// Consecutive pods form a group, because no pod depends on the existence of another pod. Every other object is a group
 /// of its own.
-pub fn creation_groups(objects: Vec<Object>) -> Vec<Vec<Object>> {
+pub(crate) fn creation_groups(objects: Vec<Object>) -> Vec<Vec<Object>> {
     let are_pods = |first: &Object, second: &Object| first.as_pod().is_some() && second.as_pod().is_some();
     objects.chunk_by(are_pods).map(<[Object]>::to_vec).collect()
 }
@@ -274,7 +278,7 @@ fn read_text(name: &str, path: &Path, input: impl Read) -> Result<String, CliErr
 }
 
 /// Warns about things in a manifest that the server accepts but that are probably mistakes.
-pub fn warn(object: &Object) {
+pub(crate) fn warn(object: &Object) {
     for problem in validate::warnings(object) {
         print_stderr!("warning: {}: {problem}", objects::name(object));
     }

@@ -27,6 +27,7 @@ use crate::waiting;
 /// The value that removes a setting.
 const NONE: &str = "none";
 
+/// The subcommands of `minictl address`.
 #[derive(Debug, Subcommand)]
 pub enum AddressCommand {
     /// List the virtual IPs and the node that owns each.
@@ -36,6 +37,7 @@ pub enum AddressCommand {
     Set(SetArgs),
 }
 
+/// The arguments of `minictl address set`.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct SetArgs {
@@ -73,16 +75,6 @@ pub async fn run(connection: &Connection, command: &AddressCommand) -> Result<()
 /// Reads the cluster's VIP configuration.
 pub async fn read_pool(client: &Client) -> Result<Pool, ClientError> {
     Ok(stored(client).await?.map(|stored| Pool::read(&stored.data)).unwrap_or_default())
-}
-
-/// Whether the API server knows sites and restricted Services. An older one would store such settings, and ignore them.
-pub async fn supports_publishing(client: &Client) -> Result<bool, ClientError> {
-    // The release that added them added this call too.
-    match client.open_ports(&ListOpenPortsRequest { only_public: true, ..ListOpenPortsRequest::default() }).await {
-        Ok(_) | Err(ClientError::Denied { .. }) => Ok(true),
-        Err(ClientError::Unsupported { .. }) => Ok(false),
-        Err(error) => Err(error),
-    }
 }
 
 /// The site in which the VIPs stay.
@@ -181,9 +173,6 @@ async fn set(client: &Client, options: &SetArgs, nodes: &[Node]) -> Result<(), C
     if let Some(site) = options.site.as_deref().filter(|site| *site != NONE) {
         check_site(site, nodes)
             .map_err(|problem| CliError::usage(text::line(&problem), "see: minictl why node/NAME"))?;
-        if !supports_publishing(client).await? {
-            return Err(CliError::failed("the API server is too old for --site", "upgrade all API servers first"));
-        }
     }
 
     // The API servers write the same ConfigMap.

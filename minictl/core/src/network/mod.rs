@@ -11,7 +11,7 @@
 pub mod address;
 mod own_node;
 mod ports;
-pub mod public_ports;
+pub(crate) mod public_ports;
 mod steps;
 mod transition;
 pub mod view;
@@ -40,6 +40,7 @@ use view::{NetworkFinding, Severity, allowed_sources, ipv6, status, status_json}
 const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(30);
 const NAMESPACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The subcommands of `minictl network`.
 #[derive(Debug, Subcommand)]
 pub enum NetworkCommand {
     /// Encrypt all pod traffic between nodes with WireGuard, without dropping connections.
@@ -52,6 +53,7 @@ pub enum NetworkCommand {
     /// Also records that choice in a cluster that is unencrypted already. Then `upgrade finish` does not encrypt it,
     /// and public nodes may join.
     Decrypt {
+        /// The options that `encrypt` has too.
         #[command(flatten)]
         change: ChangeArgs,
         /// Continue even if some nodes depend on the encrypted network (behind NAT, relayed or IPv6-only).
@@ -70,6 +72,7 @@ pub enum NetworkCommand {
     Ports(ports::PortsArgs),
 }
 
+/// The options of `minictl network encrypt` and `decrypt`.
 #[derive(Debug, Args)]
 pub struct ChangeArgs {
     /// Continue without unreachable nodes. Their pods lose connectivity until their node agents reconnect.
@@ -101,10 +104,6 @@ pub async fn run(connection: &Connection, command: &NetworkCommand) -> Result<()
 
 async fn status(client: &Client, output: JsonArgs) -> Result<(), CliError> {
     let stage = match client.encryption_stage().await {
-        Err(ClientError::Unsupported { .. }) => {
-            print_note!("the API server is too old for encryption, so the cluster's stage is not known");
-            EncryptionStage::Unspecified
-        }
         Err(ClientError::Denied { .. }) => EncryptionStage::Unspecified,
         stage => stage?,
     };
@@ -158,7 +157,7 @@ pub async fn warn_if_unencrypted(client: &Client) {
 
 /// All nodes in the cluster, if the network findings for any of `nodes` depend on other nodes. Empty otherwise, or if
 /// the user may not list nodes.
-pub async fn list_nodes_for_findings(client: &Client, nodes: &[&Node]) -> Vec<Node> {
+pub(crate) async fn list_nodes_for_findings(client: &Client, nodes: &[&Node]) -> Vec<Node> {
     if nodes.iter().all(|node| view::NetworkReports::default().findings_for(node).is_empty()) {
         return Vec::new();
     }

@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn join_waits_only_for_a_path_that_is_missing() {
         let waits = |notation| nodes(notation).iter().map(is_probing).collect::<Vec<_>>();
-        assert_eq!(waits("a old; a Off cut-off; a Off nat; a On; a On b@hub c<1200; a On !b"), [false; 6]);
+        assert_eq!(waits("a agentless; a Off cut-off; a Off nat; a On; a On b@hub c<1200; a On !b"), [false; 6]);
         assert_eq!(waits("a Off nat cut-off; a On ?b; a On !b cut-off"), [true; 3]);
     }
 }

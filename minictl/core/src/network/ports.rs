@@ -24,13 +24,7 @@ pub struct PortsArgs {
 
 pub async fn run(client: &Client, options: &PortsArgs) -> Result<(), CliError> {
     let request = ListOpenPortsRequest { node: options.node.clone().unwrap_or_default(), only_public: options.public };
-    let list = client.open_ports(&request).await.map_err(|error| match error {
-        ClientError::Unsupported { .. } => CliError::failed(
-            "the API server is too old to list the open ports",
-            "upgrade it to version 0.1.3; until then, see: minictl get services -A",
-        ),
-        error => error.into(),
-    })?;
+    let list = client.open_ports(&request).await?;
     if options.output.is_json() {
         return print_json(&ports::report(&list));
     }

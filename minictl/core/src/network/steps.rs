@@ -113,9 +113,9 @@ fn permanent_blockers(
         ));
     }
 
-    let old = network_reports.names(|node| !node.can_encrypt());
-    if request.goal == On && !old.is_empty() {
-        lines.push(view::old_agents(&old));
+    let without_agent = network_reports.names(|node| !node.has_agent());
+    if request.goal == On && !without_agent.is_empty() {
+        lines.push(view::missing_agents(&without_agent));
     }
     if request.goal == Off && stage.sends_encrypted() && !request.is_forced {
         lines.extend(connectivity_losses(nodes, network_reports));
@@ -234,14 +234,14 @@ mod tests {
             ("", Off, "a Off; b Off nat", "set Prepared"),
             ("", Off, "a Off; b unreported", "set Prepared"),
             ("", Prepared, "a Prepared; b unreported", "wait Slow: the stage Prepared is not reached on node b"),
-            ("", Off, "a Off; b old", "fail Lasting: the agent of node b is too old"),
+            ("", Off, "a Off; b agentless", "fail Lasting: no agent has registered node b"),
             ("", Off, "a Off; b Off absent", "fail Lasting: the cluster has no contact with node b"),
             ("ignore", Off, "a Off; b Off absent", "set Prepared"),
             ("", Prepared, "a Prepared; b Off", "wait Slow: the stage Prepared is not reached on node b"),
             ("late", Prepared, "a Prepared; b Off", "retreat Slow: the stage Prepared is not reached on node b"),
             ("", Prepared, "a Off no-wireguard; b Off", "wait Slow: the stage Prepared is not reached on node b"),
             ("", Prepared, "a Off no-wireguard; b Prepared !a", "retreat Lasting: node a cannot encrypt: install"),
-            ("", Prepared, "a Prepared; b old", "retreat Lasting: the agent of node b is too old"),
+            ("", Prepared, "a Prepared; b agentless", "retreat Lasting: no agent has registered node b"),
             ("", Prepared, "a Prepared ?b; b Prepared", "wait Slow: node a has no response yet from node b"),
             ("", Prepared, "a Prepared; b Prepared !a", "wait Slow: node a has no working path to node b"),
             ("late", Prepared, "a Prepared; b Prepared !a", "retreat Slow: node a has no working path to node b"),
@@ -268,7 +268,7 @@ mod tests {
         let rows = [
             ("", On, "", "set Off"),
             ("", On, "a On nat ipv6", "set Sending"),
-            ("", On, "a On !b; b Off no-wireguard unready; c old", "set Sending"),
+            ("", On, "a On !b; b Off no-wireguard unready; c agentless", "set Sending"),
             ("", On, "a On; b On nat", "fail Lasting: an unencrypted network cannot reach node b behind NAT; the pods"),
             (
                 "ignore",
@@ -285,7 +285,7 @@ mod tests {
             ("", Prepared, "a Prepared nat; b Off no-wireguard; c Prepared absent", "set Off"),
             ("", Off, "a Off; b Prepared", "wait Slow: the stage Off is not reached on node b"),
             ("", Off, "a Off no-wireguard", "wait Slow: the stage Off is not reached on node a"),
-            ("", Off, "a Off nat; b old; c On absent", "done"),
+            ("", Off, "a Off nat; b agentless; c On absent", "done"),
         ];
         check(Off, &rows);
     }

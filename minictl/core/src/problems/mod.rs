@@ -1,9 +1,9 @@
 //! `minictl problems`: lists the cluster's problems, lasting and pending, each with a cause and a suggested fix.
 
 pub mod alerts;
-pub mod logs;
+pub(crate) mod logs;
 pub mod silence;
-pub mod view;
+pub(crate) mod view;
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -22,6 +22,7 @@ use view::{LogLines, PrintedList, is_all_clear, render};
 /// The polling interval with `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The arguments of `minictl problems`.
 #[derive(Debug, Args)]
 pub struct ProblemsArgs {
     /// List problems in all namespaces that you can access. This is the default; -n selects one namespace.
@@ -47,12 +48,12 @@ enum ProblemsFormat {
     Yaml,
 }
 
-/// Prints the list once, or after each change with `--watch`. Suggests adding an alert receiver ("alarm target") if
+/// Prints the list once, or after each change with `--watch`. Suggests adding an alert target if
 /// there is none.
 pub async fn run(connection: &Connection, options: &ProblemsArgs) -> Result<(), CliError> {
     // The context's namespace is ignored, because it would hide problems without the user having asked for a filter.
     let namespace = connection.scope(options.all_namespaces || !connection.has_namespace_flag);
-    let list = connection.client.problems(namespace).await.map_err(explain_old_server)?;
+    let list = connection.client.problems(namespace).await?;
     if options.watch {
         return watch(connection, namespace, options.output, list).await;
     }
@@ -70,16 +71,6 @@ pub async fn run(connection: &Connection, options: &ProblemsArgs) -> Result<(), 
     }
 
     Ok(())
-}
-
-fn explain_old_server(error: ClientError) -> CliError {
-    match error {
-        ClientError::Unsupported { .. } => CliError::failed(
-            "this API server is too old to list problems",
-            "upgrade it; until then try `minictl get pods -A` and `minictl check`",
-        ),
-        other => other.into(),
-    }
 }
 
 fn print_list(list: &ProblemList, namespace: &str, format: Option<ProblemsFormat>) -> Result<(), CliError> {
@@ -102,7 +93,7 @@ async fn watch(
     let mut shown = None;
     let mut is_answering = true;
     loop {
-        let content = Some(ProblemList { now: None, young: Vec::new(), ..list.clone() });
+        let content = Some(ProblemList { now: None, ..list.clone() });
         if is_redrawn {
             print(&fit_to_screen(&render(&list, namespace, &LogLines::new())))?;
         } else if content != shown {
@@ -116,7 +107,7 @@ async fn watch(
         tokio::time::sleep(POLL_INTERVAL).await;
         match connection.client.problems(namespace).await {
             Ok(newest) => (list, is_answering) = (newest, true),
-            Err(error) if !error.is_transient() => return Err(explain_old_server(error)),
+            Err(error) if !error.is_transient() => return Err(error.into()),
             Err(error) if std::mem::take(&mut is_answering) => {
                 print_warning!("{error}");
                 list.doubts = vec!["no API server responds".to_owned()];

@@ -198,8 +198,7 @@ impl PrintedProblem<'_> {
             affected_pods: &problem.affected_pods,
             pod: &problem.pod,
             container: &problem.container,
-            // An older API server sends no reason.
-            reason: if problem.reason.is_empty() { &problem.kind } else { &problem.reason },
+            reason: &problem.reason,
             remedy: &problem.remedy,
             related: problem.related.iter().map(PrintedSubject::of).collect(),
             silence: problem.silence.as_ref().map(PrintedSilence::of),

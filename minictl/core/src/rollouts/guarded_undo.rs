@@ -54,7 +54,7 @@ async fn request(
 
     let argument = in_namespace(&format!("deployment/{name}"), &stored.meta().namespace);
     let sets = targets::owned(connection, &stored, Kind::ReplicaSet).await?;
-    let Some(UndoPlan { target, mut deployment }) = plan_undo(&stored, &sets, number) else {
+    let Some(UndoPlan { target, mut deployment }) = plan_undo(&stored, &sets, number)? else {
         let what = number.map_or("earlier revision that has served".to_owned(), |number| format!("revision {number}"));
         let hint = format!("see: minictl rollout history {argument}");
         return Err(CliError::usage(format!("deployment/{name} has no {what}"), hint));

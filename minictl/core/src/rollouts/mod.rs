@@ -30,10 +30,12 @@ pub const KINDS: [Kind; 5] =
 const CAUSE: &str = "kubernetes.io/change-cause";
 const PAUSABLE: [Kind; 3] = [Kind::Deployment, Kind::Sidecar, Kind::ClusterSidecar];
 
+/// The subcommands of `minictl rollout`.
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
     /// Wait until all pods are updated and available, or the rollout fails.
     Status {
+        /// The workload.
         #[command(flatten)]
         workload: OneObjectArgs,
         /// Watch the rollout until it is done; --watch=false only prints its status.
@@ -43,18 +45,22 @@ pub enum RolloutCommand {
         /// Maximum time to wait, such as 30s or 2m; 0 waits forever.
         #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
         timeout: Duration,
+        /// The output format.
         #[command(flatten)]
         output: JsonArgs,
     },
     /// List the revisions that `undo` can roll back to.
     History {
+        /// The workload.
         #[command(flatten)]
         workload: OneObjectArgs,
+        /// The output format.
         #[command(flatten)]
         output: JsonArgs,
     },
     /// Roll back to a previous revision.
     Undo {
+        /// The workload.
         #[command(flatten)]
         workload: OneObjectArgs,
         /// Revision from `rollout history` [default: the previous one; for a guarded Deployment or a Sidecar, the last

@@ -3,11 +3,11 @@
 
 use minipod_api_types::image_pins::ImagePins;
 use minipod_api_types::image_updates::{SIDECAR_UNDO, UpdateRecord};
-use minipod_api_types::revision_record::{FAILED_AS, NUMBER, accepts_requests, has_served, pins_of, set_superseded};
+use minipod_api_types::revision_record::{FAILED_AS, NUMBER, has_served, pins_of, set_superseded};
 use minipod_api_types::{ControllerRevision, DecodedObject, ReplicaSet};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict, is_guarded};
+use minipod_proto::guarded_rollouts::{ReleaseVerdict, is_guarded};
 use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::{Object, ObjectMeta, Time};
 use serde::Serialize;
@@ -80,19 +80,19 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs, output: 
         return print(&sidecar::history(&sidecar.status, minipod_clock::now().into()).render(true));
     }
 
-    let verdict = ReleaseVerdict::of(object.meta());
+    let verdict = ReleaseVerdict::of(object.meta())?;
     let mut entries = Vec::new();
     let mut previous = ObjectMeta::default();
     for Revision { number, template, cause, holder } in list(connection, kind, &object).await? {
         let containers = elements(&template["spec"]["containers"]).iter();
-        let pins = pins_of(&holder);
+        let pins = pins_of(&holder)?;
         entries.push(HistoryEntry {
             revision: number,
             images: containers.map(|container| pinned_image(text(&container["image"]), &pins, output)).collect(),
             change_cause: cause,
             created_at: holder.creation_timestamp,
             status: verdict.as_ref().and_then(|verdict| rollout_status(verdict, &holder)),
-            changed_sources: if verdict.is_some() { changed_sources(&previous, &holder) } else { Vec::new() },
+            changed_sources: if verdict.is_some() { changed_sources(&previous, &holder)? } else { Vec::new() },
             pins,
         });
         previous = holder;
@@ -150,14 +150,13 @@ fn rollout_status(verdict: &ReleaseVerdict, set: &ObjectMeta) -> Option<String> 
     }
 }
 
-fn changed_sources(previous: &ObjectMeta, set: &ObjectMeta) -> Vec<String> {
+fn changed_sources(previous: &ObjectMeta, set: &ObjectMeta) -> Result<Vec<String>, CliError> {
     let sources = guarded_rollout::changed_sources(previous, set).into_iter().map(|(source, _)| source.to_string());
-    let images = guarded_rollout::changed_images(previous, set).into_iter().map(|(image, _)| format!("Image/{image}"));
-    sources.chain(images).collect()
+    let images = guarded_rollout::changed_images(previous, set)?.into_iter().map(|(image, _)| format!("Image/{image}"));
+    Ok(sources.chain(images).collect())
 }
 
-/// The revision whose template `undo` restores. A guarded Deployment gets here only on an older API server, which
-/// cannot return to earlier ConfigMaps and Secrets.
+/// The revision whose template `undo` restores. `guarded_undo` handles guarded Deployments.
 async fn workload_target(
     connection: &Connection,
     kind: Kind,
@@ -168,39 +167,11 @@ async fn workload_target(
     check_not_paused(workload)?;
     let decoded = DecodedObject::from(workload.clone());
     let present = decoded.workload().map(|fields| fields.template);
-    let verdict = ReleaseVerdict::of(workload.meta()).unwrap_or_default();
-    let of_set = |name: &str| all.iter().find(|revision| revision.holder.name == name);
-    let newest = of_set(&verdict.set);
 
-    // The revisions between the last good one and an unfinished one have failed too.
-    let last_good = of_set(&verdict.stable).filter(|_| verdict.stable != verdict.set);
-    let is_unfinished =
-        newest.is_some_and(|newest| Some(&newest.template) == present) && verdict.phase != ReleasePhase::Released;
     let target = match wanted {
         Some(number) => all.iter().find(|revision| revision.number == number),
-        None => last_good
-            .filter(|_| is_unfinished)
-            .or_else(|| all.iter().rfind(|revision| Some(&revision.template) != present)),
+        None => all.iter().rfind(|revision| Some(&revision.template) != present),
     };
-
-    if let Some((target, newest)) = target.zip(newest) {
-        let changed = guarded_rollout::changed_sources(&target.holder, &newest.holder);
-        let places = guarded_rollout::earlier_contents(&changed);
-        if !changed.is_empty() && Some(&target.template) == present {
-            let what =
-                format!("revision {} has the present template, and undo changes no ConfigMap or Secret", target.number);
-            return Err(CliError::failed(what, format!("apply their earlier content: {places}")));
-        } else if !changed.is_empty() && wanted.is_none() && !is_unfinished && target.number + 1 < newest.number {
-            // Such a server deletes a revision when a change of only a ConfigMap or a Secret has replaced it.
-            let what = format!("revision {} is no longer in the history", newest.number - 1);
-            let hint =
-                "apply the earlier content of the ConfigMaps and Secrets, or choose a template with --to-revision";
-            return Err(CliError::failed(what, hint));
-        } else if !changed.is_empty() {
-            print_note!("undo changes no ConfigMap or Secret: {places}");
-        }
-    }
-
     Ok(target.cloned())
 }
 
@@ -217,7 +188,7 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
     let name = objects::name(&object);
     let sidecar = objects::sidecar(&object)?;
     let wanted = wanted.filter(|number| *number != 0);
-    if kind == Kind::Deployment && is_guarded(object.meta()) && accepts_requests(object.meta()) {
+    if kind == Kind::Deployment && is_guarded(object.meta()) {
         return guarded_undo::run(connection, &object.meta().name, wanted).await;
     }
 
@@ -232,6 +203,8 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
         CliError::usage(format!("{name} has no {what}"), format!("see: minictl rollout history {argument}"))
     })?;
 
+    let is_updated_automatically = sidecar.is_some() && UpdateRecord::of(object.meta())?.is_some();
+
     // The controller may write the status at the same time.
     let update = async || {
         let mut json = objects::json(&workload.get(connection, &KINDS).await?.1);
@@ -239,7 +212,7 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
             Some(_) => set_sidecar_template(&mut json["spec"], &found.template),
             None => json["spec"]["template"] = found.template.clone(),
         }
-        if sidecar.is_some() && UpdateRecord::of(object.meta()).is_some() {
+        if is_updated_automatically {
             json["metadata"]["annotations"][SIDECAR_UNDO] = found.number.to_string().into();
         }
         objects::remove_field(&mut json, &["metadata", "annotations", CAUSE]);

@@ -1,6 +1,5 @@
-//! Tracks a Deployment's rollout, and fetches the logs that explain a failure. A *guarded* rollout (a "release" in the
-//! API) rolls back automatically on failure, and also versions its *sources*: the ConfigMaps and Secrets that its pods
-//! use.
+//! Tracks a Deployment's rollout, and fetches the logs that explain a failure. A *guarded* rollout rolls back
+//! automatically on failure, and also versions its *sources*: the ConfigMaps and Secrets that its pods use.
 
 use minipod_api_types::rollout_sources::SourceTable;
 use minipod_proto::Kind;
@@ -13,7 +12,7 @@ use crate::rollouts::view::progress::{self, UpdateProgress};
 use crate::view::text;
 
 /// Detects a status that predates a ConfigMap or Secret change, which does not increment the workload's generation.
-pub struct OutdatedStatus(Option<SourceTable>);
+pub(crate) struct OutdatedStatus(Option<SourceTable>);
 
 impl OutdatedStatus {
     /// Compares the ConfigMap and Secret versions in a workload's status with the current ones. Skips those that the
@@ -50,8 +49,9 @@ impl OutdatedStatus {
 /// A heading and the last log lines of the pod that caused a rollout to fail, escaped for a terminal. Empty if there
 /// are none, or if the user may not read them.
 pub async fn last_lines(connection: &Connection, deployment: &Object) -> Vec<String> {
-    let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed());
-    let Some(pod) = verdict.and_then(|verdict| verdict.failed_pod) else { return Vec::new() };
+    // The caller's message about the failure says if the record is unreadable.
+    let Ok(Some(verdict)) = ReleaseVerdict::of(deployment.meta()) else { return Vec::new() };
+    let Some(pod) = verdict.failed_pod.filter(|_| verdict.phase.has_failed()) else { return Vec::new() };
     quoted_log(connection, pod.last_lines_request(&deployment.meta().namespace), &pod.container).await
 }
 

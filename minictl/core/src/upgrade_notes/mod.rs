@@ -4,8 +4,8 @@
 //! |---|---|
 //! | `page.rs` | reads the notes from `docs/reference/upgrade-notes.md`, the only source of their text |
 //! | `checks.rs` | the table that says which objects a note is about |
-//! | `release.rs` | tells the earlier releases apart by their versions |
-//! | `facts.rs` | reads the cluster, with calls that every release has; the only file with I/O |
+//! | `release.rs` | finds the release that a version belongs to |
+//! | `facts.rs` | reads the cluster, with calls that the previous release has too; the only file with I/O |
 //! | `report.rs` | selects and formats the notes |
 
 mod checks;
@@ -30,7 +30,7 @@ use crate::error::CliError;
 const EXIT_PREVENTED: i32 = 3;
 
 #[derive(Debug, Default, Args)]
-pub struct NotesArgs {
+pub(crate) struct NotesArgs {
     /// Show the notes for an upgrade from this version [default: that of the oldest daemon].
     #[arg(long, value_name = "VERSION")]
     pub from: Option<Version>,
@@ -43,12 +43,12 @@ pub struct NotesArgs {
 }
 
 /// Prints the notes. For a downgrade, fails unless the cluster is known to have no obstacle.
-pub async fn run(connection: &Connection, args: &NotesArgs) -> Result<(), CliError> {
+pub(crate) async fn run(connection: &Connection, args: &NotesArgs) -> Result<(), CliError> {
     let client = &connection.client;
     let direction = match (&args.downgrade, &args.from) {
-        (Some(version), _) => Direction::DowngradeTo(Release::named(version)),
-        (None, Some(version)) => Direction::UpgradeFrom(Release::named(version)),
-        (None, None) => Direction::UpgradeFrom(facts::oldest_release(client).await?),
+        (Some(version), _) => Direction::DowngradeTo(Release::of_version(version.as_str())),
+        (None, Some(version)) => Direction::UpgradeFrom(Release::of_version(version.as_str()).max(Release::PREVIOUS)),
+        (None, None) => Direction::UpgradeFrom(facts::oldest_release(client).await?.max(Release::PREVIOUS)),
     };
 
     let notes = direction.notes();

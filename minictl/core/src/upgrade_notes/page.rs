@@ -1,10 +1,10 @@
 //! Reads the notes from their reference page. The page is ordinary Markdown with this structure:
 //!
 //! ```text
-//! ## From version 0.1.2        a section
+//! ## From version 0.1.3        a section
 //! ### Before the upgrade       a stage
 //! #### A title                 a note
-//! <!-- check: webhooks -->     its row in `checks.rs`
+//! <!-- check: always -->       its row in `checks.rs`
 //! ```
 //!
 //! Paragraphs, list items, and a code block with commands follow. A note has no tables.
@@ -13,7 +13,8 @@ use serde::Serialize;
 
 use super::release::Release;
 
-pub const PAGE: &str = include_str!("../../../docs/reference/upgrade-notes.md");
+/// The reference page with all notes.
+pub const PAGE: &str = include_str!("../../../../docs/reference/upgrade-notes.md");
 
 /// The change of version that a note is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,8 +28,11 @@ pub enum Section {
 /// When the user has to act, in the order of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Stage {
+    /// Before the upgrade starts.
     Before,
+    /// While the machines run different releases.
     During,
+    /// Once all machines run the new release.
     After,
     /// The note prevents a downgrade.
     Obstacle,
@@ -36,15 +40,21 @@ pub enum Stage {
     Consequence,
 }
 
+/// A caveat of an upgrade or a downgrade.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Note {
+    /// The change of version that it is about.
     #[serde(skip)]
     pub section: Section,
+    /// When the user has to act.
     pub stage: Stage,
+    /// Its heading.
     pub title: String,
+    /// The name of the check that decides whether it concerns a cluster.
     pub check: String,
     /// Paragraphs and list items, each as one line without link targets.
     pub text: Vec<String>,
+    /// The lines of its code block.
     pub commands: Vec<String>,
     /// The link targets, as paths from the repository's root.
     pub links: Vec<String>,
@@ -81,13 +91,9 @@ pub fn parse(page: &str) -> Vec<Note> {
 
 fn section_of(title: &[&str]) -> Option<Section> {
     match title {
-        ["From", "version", "0.1.0"] => Some(Section::UpgradeFrom(Release::V010)),
-        ["From", "version", "0.1.1"] => Some(Section::UpgradeFrom(Release::Early012)),
-        ["From", "version", "0.1.2"] => Some(Section::UpgradeFrom(Release::V012)),
         ["From", "version", "0.1.3"] => Some(Section::UpgradeFrom(Release::V013)),
         ["Downgrade", "to", "0.1.3"] => Some(Section::DowngradeTo(Release::V013)),
-        ["Downgrade", "to", "0.1.2"] => Some(Section::DowngradeTo(Release::V012)),
-        ["Downgrade", "to", "earlier", "releases"] => Some(Section::DowngradeTo(Release::Early012)),
+        ["Downgrade", "to", "earlier", "releases"] => Some(Section::DowngradeTo(Release::Unsupported)),
         _ => None,
     }
 }
@@ -137,7 +143,7 @@ impl Note {
 }
 
 /// Whether the word begins a list item: `-`, or a digit and a dot.
-pub fn is_list_marker(word: &str) -> bool {
+pub(crate) fn is_list_marker(word: &str) -> bool {
     matches!(word.as_bytes(), [b'-'] | [b'1'..=b'9', b'.'])
 }
 

@@ -1,7 +1,5 @@
 //! Selects the notes that concern a cluster, and formats them. No I/O.
 
-use std::collections::BTreeSet;
-
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use serde::Serialize;
@@ -78,8 +76,7 @@ impl Report {
         let items: Vec<Finding> = notes.into_iter().filter_map(|note| evaluate(note, facts)).collect();
         let prevented = items.iter().any(|item| item.note.stage == Stage::Obstacle && !item.unchecked);
 
-        let unread_kinds = facts.objects.values().filter_map(|objects| objects.as_ref().err());
-        let unread = unread_kinds.chain(facts.members.as_ref().err()).cloned().collect();
+        let unread = facts.objects.values().filter_map(|objects| objects.as_ref().err()).cloned().collect();
 
         let (from, downgrade_to) = match direction {
             Direction::UpgradeFrom(release) => (Some(release.name()), None),
@@ -154,10 +151,6 @@ fn evaluate(note: Note, facts: &Facts) -> Option<Finding> {
                 }
             }
         }
-        Check::DuplicateMembers => match &facts.members {
-            Ok(names) => objects = duplicates(names),
-            Err(_) => has_gap = true,
-        },
     }
 
     let unchecked = objects.is_empty();
@@ -166,13 +159,6 @@ fn evaluate(note: Note, facts: &Facts) -> Option<Finding> {
 
 fn name(kind: Kind, object: &Object) -> String {
     format!("{} {}", kind.name().to_ascii_lowercase(), object.key())
-}
-
-/// A member has no name until it has started.
-fn duplicates(names: &[String]) -> Vec<String> {
-    let mut seen = BTreeSet::new();
-    let repeated: BTreeSet<&String> = names.iter().filter(|name| !name.is_empty() && !seen.insert(*name)).collect();
-    repeated.into_iter().map(|name| format!("member {name}")).collect()
 }
 
 fn heading(stage: Stage) -> &'static str {

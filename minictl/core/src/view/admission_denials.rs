@@ -29,10 +29,8 @@ pub fn lines<'a>(events: impl IntoIterator<Item = &'a Event>, now_ms: i64) -> Ve
 }
 
 fn is_refusal(event: &Event) -> bool {
-    let is_denied = match event.metadata.as_ref().and_then(|meta| meta.annotations.get(EVENT_REASON)) {
-        Some(reason) => reason == ErrorReason::AdmissionDenied.name(),
-        None => crate::compat::is_admission_denial(&event.message),
-    };
+    let reason = event.metadata.as_ref().and_then(|meta| meta.annotations.get(EVENT_REASON));
+    let is_denied = reason.is_some_and(|reason| reason == ErrorReason::AdmissionDenied.name());
 
     matches!(event.reason.as_str(), "FailedCreate" | "FailedUpdate" | "FailedRescale") && is_denied
 }
@@ -61,7 +59,12 @@ mod tests {
                 "reason": reason, "message": message, "lastTimestamp": Time::from_unix(second, 0)});
             serde_json::from_str(&json.to_string()).expect("an event")
         };
-        let refusal = |second| event("FailedCreate", "policy 'p' denied request", second);
+        let refusal = |second| {
+            let mut refusal = event("FailedCreate", "policy 'p' denied request", second);
+            let reason = ErrorReason::AdmissionDenied.name();
+            refusal.metadata.get_or_insert_default().annotations.insert(EVENT_REASON.into(), reason.into());
+            refusal
+        };
 
         for (events, count) in [
             (vec![event("SuccessfulCreate", "", 800), refusal(900)], 1),

@@ -107,7 +107,7 @@ fn limits(list: &RetainedPodList) -> String {
                  only while its disk has room";
     match list.nodes_without_keeping {
         0 => usual.to_owned(),
-        count => format!("{count} of the nodes keep none, because of --kept-logs-time=0s or an older agent; {usual}"),
+        count => format!("{count} of the nodes keep none, because of --kept-logs-time=0s; {usual}"),
     }
 }
 
@@ -127,8 +127,12 @@ mod tests {
             (false, 3, &pods, "", "no node keeps logs of pods for a that have ended since then", "leave out --since"),
         ] {
             let silent_nodes = is_silent.then(|| ("node-b".to_owned(), String::new())).into_iter().collect();
-            let said =
-                no_results(&RetainedPodList { silent_nodes, omitted, ..RetainedPodList::default() }, others, " for a", uid);
+            let said = no_results(
+                &RetainedPodList { silent_nodes, omitted, ..RetainedPodList::default() },
+                others,
+                " for a",
+                uid,
+            );
             assert!(said.0.contains(sentence) && said.1.contains(hint), "{said:?}");
         }
     }

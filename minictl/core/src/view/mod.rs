@@ -1,17 +1,19 @@
-//! Formats objects for minictl's output. These are pure functions of the objects and the current time, without I/O.
+//! Formats objects for several commands. These are pure functions of the objects and the current time, without I/O. A
+//! feature's folder has a `view` of its own.
 
-pub mod admission_denials;
+pub(crate) mod admission_denials;
 pub mod columns;
-pub mod deleted_pods;
-pub mod explanation;
+pub(crate) mod deleted_pods;
+pub(crate) mod explanation;
 pub mod injected_sidecars;
 pub mod json;
-pub mod placement;
+pub(crate) mod placement;
 pub mod pod_problem;
-pub mod scrub;
+pub(crate) mod scrub;
+pub(crate) mod set_aside;
 pub mod table;
 pub mod text;
 pub mod timeline;
-pub mod usage;
+pub(crate) mod usage;
 
 pub use minipod_columns::{age, pod_status};

@@ -17,21 +17,22 @@ fn lost_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> String {
     let node = claim.node().unwrap_or_default();
     let directory = directory(claim);
     let delete = format!("minictl delete -n {} pvc/{} pod/{}", claim.namespace(), claim.name(), pod.name());
-    let data = claim.data();
 
     // Deleting the PVC would also delete its standby copy (its replica on another node).
-    let otherwise = if data.standby.is_some() || data.backup.is_some() {
-        "if not, go on with its standby copy or its backup; the commands are below\n".to_owned()
-    } else {
-        format!(
-            "if not, delete the claim, create it again, and restore the data from your backup\n  {delete}\n  \
+    let otherwise = match claim.data() {
+        Err(error) => format!("if not, do not delete the PVC, which may have copies: {error}\n"),
+        Ok(data) if data.standby.is_some() || data.backup.is_some() => {
+            "if not, go on with its standby copy or its backup; the commands are below\n".to_owned()
+        }
+        Ok(_) => format!(
+            "if not, delete the PVC, create it again, and restore the data from your backup\n  {delete}\n  \
              a StatefulSet creates both again by itself, with an empty directory\n"
-        )
+        ),
     };
     [
         claims::lost(claim.name(), node),
-        format!("can the disk of {node} come back? Then the claim is Bound again, with its data"),
-        format!("  it needs a node named {node}, with an agent of 0.1.2 or later, that has {directory}"),
+        format!("can the disk of {node} come back? Then the PVC is Bound again, with its data"),
+        format!("  it needs a node named {node} that has {directory}"),
         otherwise,
     ]
     .join("\n")
@@ -39,9 +40,10 @@ fn lost_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> String {
 
 /// The path of a bound PVC's directory. Until the node has reported it, the path begins with `DATA-DIR`.
 pub fn directory(claim: &PersistentVolumeClaim) -> String {
-    match claim.directory() {
-        Directory::At(path) => path.to_owned(),
-        _ => format!("DATA-DIR/claims/{}", claims::directory_name(claim.namespace(), claim.name(), &claim.copy_id())),
+    match (claim.directory(), claim.copy_id()) {
+        (Directory::At(path), _) => path.to_owned(),
+        (_, Ok(id)) => format!("DATA-DIR/claims/{}", claims::directory_name(claim.namespace(), claim.name(), &id)),
+        (_, Err(_)) => "a directory that its unreadable record names".to_owned(),
     }
 }
 
@@ -83,7 +85,7 @@ pub fn one_node<'a>(pods: &[&Pod], nodes: impl IntoIterator<Item = &'a Node>) ->
     let remedy = if claims::of_pod(first).is_empty() {
         "delete one of the pods, and the scheduler places its replacement anew"
     } else {
-        "the data of their volume claims keeps them there, until minictl volume move takes one away"
+        "the data of their PVCs keeps them there, until minictl volume move takes one away"
     };
     Some(format!(
         "all {} replicas run on node {name} and fail with it, although {} is ready too: {remedy}",

@@ -21,7 +21,7 @@ impl Table {
 
     /// Returns a table without rows that has one more column on the left. This column is at least `width` characters
     /// wide.
-    pub fn with_first_column(&self, title: &str, width: usize) -> Table {
+    pub(crate) fn with_first_column(&self, title: &str, width: usize) -> Table {
         let header: Vec<&str> = std::iter::once(title).chain(self.header.iter().map(String::as_str)).collect();
         let mut table = Table::new(&header);
         table.widths.iter_mut().take(1).for_each(|first| *first = width.max(*first));
@@ -48,7 +48,7 @@ impl Table {
     }
 
     /// Removes the rows and returns them as lines. The widths stay, so that later rows line up with them.
-    pub fn take_rows(&mut self) -> Vec<String> {
+    pub(crate) fn take_rows(&mut self) -> Vec<String> {
         let rows = std::mem::take(&mut self.rows);
         rows.iter().map(|row| self.line(row)).collect()
     }

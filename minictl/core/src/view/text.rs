@@ -16,7 +16,7 @@ pub fn block(text: &str) -> Cow<'_, str> {
 }
 
 /// Escapes the characters in serialized JSON that JSON allows, but that a terminal would act on. The value is the same.
-pub fn json(serialized: &str) -> String {
+pub(crate) fn json(serialized: &str) -> String {
     let mut escaped = String::with_capacity(serialized.len());
     for character in serialized.chars() {
         if character != '\n' && is_dangerous(character) {
@@ -60,7 +60,7 @@ const MAX_PARAMETERS: usize = 32;
 /// Filters a log for a terminal. Colours (SGR, `ESC [ … m`), line breaks, tabs and carriage returns pass, and all other
 /// control characters are escaped. The log may arrive in chunks of any size. Invalid UTF-8 passes unchanged.
 #[derive(Debug, Default)]
-pub struct LogFilter {
+pub(crate) struct LogFilter {
     /// The beginning of a sequence that the next chunk may complete.
     pending: Vec<u8>,
 }
@@ -144,7 +144,7 @@ fn colour(text: &[u8]) -> Colour {
 }
 
 /// Adds the flag `-n` to a name, except for the default namespace.
-pub fn in_namespace(name: &str, namespace: &str) -> String {
+pub(crate) fn in_namespace(name: &str, namespace: &str) -> String {
     match namespace {
         "" | "default" => name.to_owned(),
         _ => format!("{name} -n {namespace}"),

@@ -196,7 +196,7 @@ fn milliseconds(from: Option<Time>, to: Option<Time>) -> Option<f64> {
 }
 
 /// The table of the stages, with a heading. The duration of a running stage is the time from its beginning until `now`.
-pub fn table(pod: &Pod, rows: &[Row], now: Time) -> String {
+pub(crate) fn table(pod: &Pod, rows: &[Row], now: Time) -> String {
     let accepted = pod.meta().creation_timestamp;
     let shown = |ms: Option<f64>| ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1} ms"));
     let at = |row: &Row| shown(milliseconds(accepted, row.ended));
@@ -243,7 +243,7 @@ pub fn stages(pod: &Pod, rows: Vec<Row>, now: Time) -> Vec<StartStage> {
 }
 
 /// The stages as JSON. Values that are not known are null.
-pub fn json(pod: &Pod, rows: &[Row]) -> String {
+pub(crate) fn json(pod: &Pod, rows: &[Row]) -> String {
     let time = |time: Option<Time>| time.map(|time| MicroTime::from(time).to_string());
     let stage = |row: &Row| {
         json!({
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn a_later_sidecar_version_has_no_stages() {
-        let mut pod = crate::view::injected_sidecars::tests::pod_with_overlapping_sidecars();
+        let mut pod = crate::view::injected_sidecars::fixture::pod_with_overlapping_sidecars();
         let stages = |pod: &Pod| rows(pod, &Timeline::default()).iter().filter(|row| row.container == "proxy").count();
         assert_eq!(stages(&pod), 0);
         pod.spec_mut().helpers.pop();
@@ -367,7 +367,7 @@ mod tests {
             "containerStatuses": [{"name": "main", "imageID": "i", "containerID": "c", "state": {"running":
                 {"startedAt": "1970-01-01T00:16:40.055Z"}}}]}"#;
         let pod = pod("a", status);
-        let recorded = Timeline { node_problem: "too old".into(), ..Timeline::default() };
+        let recorded = Timeline { node_problem: "no response".into(), ..Timeline::default() };
         let want = [
             "committed - - the API server does not know the time",
             "bound 5.0 ms 5.0 ms to a",
@@ -381,6 +381,6 @@ mod tests {
             "ready 90.0 ms -",
         ];
         assert_eq!(shown(&pod, &recorded)[1..], want);
-        assert!(note(&pod, &recorded).is_some_and(|note| note.starts_with("too old; ")));
+        assert!(note(&pod, &recorded).is_some_and(|note| note.starts_with("no response; ")));
     }
 }

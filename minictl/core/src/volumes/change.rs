@@ -72,7 +72,7 @@ pub async fn move_claim(connection: &Connection, options: &MoveArgs) -> Result<(
 fn outcome(claim: &str, status: &Progress) -> String {
     let Progress { from_node, to_node, .. } = status;
     if from_node == to_node || from_node.is_empty() {
-        return format!("claim {claim} is on node {to_node} already\n");
+        return format!("PVC {claim} is on node {to_node} already\n");
     }
 
     let others: Vec<&str> = status.claims.iter().map(String::as_str).filter(|name| *name != claim).collect();
@@ -81,14 +81,14 @@ fn outcome(claim: &str, status: &Progress) -> String {
         0 => String::new(),
         ms => format!("; its pods paused for {:.1} s", Duration::from_millis(ms).as_secs_f64()),
     };
-    format!("claim {claim} moved from {from_node} to {to_node}{others}{pause}\n")
+    format!("PVC {claim} moved from {from_node} to {to_node}{others}{pause}\n")
 }
 
 /// Promotes a PVC's standby copy, and waits until its pods run again.
 pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(), CliError> {
     let claim = operations::directory_claim(connection, &options.claim).await?;
     let name = claim.name();
-    let Some(mut standby) = claim.data().standby else {
+    let Some(mut standby) = claim.data()?.standby else {
         let hint = format!("see its copies and backups: minictl why pvc/{name} -n {}", claim.namespace());
         return Err(CliError::failed(format!("persistentvolumeclaim {name:?} has no standby copy"), hint));
     };
@@ -97,14 +97,14 @@ pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(
     let status = perform(connection, &spec, options.timeout).await?;
 
     let promoted = operations::directory_claim(connection, name).await?;
-    if let Some(damage) = volume_damage(&promoted) {
+    if let Some(damage) = volume_damage(&promoted, &promoted.data()?) {
         print_warning!("{damage}");
     }
 
     // A damaged volume that could still send its last writes is replaced, and not set aside.
-    let former_epoch = claim.data().epoch;
-    if promoted.data().spares.iter().any(|spare| spare.epoch == former_epoch && spare.role == Role::Replaced) {
-        return print_escaped(&format!("claim {name} promoted on node {}; no write is missing\n", status.to_node));
+    let former_epoch = claim.data()?.epoch;
+    if promoted.data()?.spares.iter().any(|spare| spare.epoch == former_epoch && spare.role == Role::Replaced) {
+        return print_escaped(&format!("PVC {name} promoted on node {}; no write is missing\n", status.to_node));
     }
 
     // An idle volume's standby copy is more current than the time recorded on the PVC.
@@ -114,7 +114,7 @@ pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(
     let age = standby_age(&standby, requested_at);
 
     print_escaped(&format!(
-        "claim {name} promoted on node {}; the writes since {} ({age} before the promotion) are missing\n",
+        "PVC {name} promoted on node {}; the writes since {} ({age} before the promotion) are missing\n",
         status.to_node,
         Time::from_unix_ms(standby.time_ms()),
     ))
@@ -131,8 +131,8 @@ async fn perform(connection: &Connection, spec: &MoveSpec, timeout: Duration) ->
         let name = &running.metadata.name;
         let aim = match &running.spec {
             MoveSpec { promote: true, .. } => "promotes the standby copy".to_owned(),
-            MoveSpec { node, .. } if node.is_empty() => "moves the claim to a node of its own choice".to_owned(),
-            MoveSpec { node, .. } => format!("moves the claim to node {node}"),
+            MoveSpec { node, .. } if node.is_empty() => "moves the PVC to a node of its own choice".to_owned(),
+            MoveSpec { node, .. } => format!("moves the PVC to node {node}"),
         };
         let message = format!("volumemove/{name} is not finished, and has another aim: it {aim}");
         let cancel = format!("minictl volume move {} --cancel -n {}", running.spec.claim, connection.namespace);
@@ -164,7 +164,7 @@ fn fulfils(running: &VolumeMove, wanted: &MoveSpec) -> bool {
 async fn cancel(connection: &Connection, claim: &str) -> Result<(), CliError> {
     let moves = operations::moves_of(connection, &connection.namespace, claim).await?;
     if moves.is_empty() {
-        return print(&format!("claim {claim} has no running move\n"));
+        return print(&format!("PVC {claim} has no running move\n"));
     }
 
     for running in moves {
@@ -172,7 +172,7 @@ async fn cancel(connection: &Connection, claim: &str) -> Result<(), CliError> {
             let Progress { from_node, to_node, .. } = running.status;
             let hint =
                 format!("move it back: minictl volume move {claim} --to {from_node} -n {}", connection.namespace);
-            return Err(CliError::failed(format!("the data of claim {claim} is on node {to_node} already"), hint));
+            return Err(CliError::failed(format!("the data of PVC {claim} is on node {to_node} already"), hint));
         }
         operations::delete(connection, Kind::VolumeMove, &running.metadata).await?;
         print_escaped(&format!("volumemove/{} cancelled\n", running.metadata.name))?;

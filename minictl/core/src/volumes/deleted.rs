@@ -97,12 +97,12 @@ pub async fn recreate_claim(connection: &Connection, volume: &VolumeDirectory) -
     let name = deleted_name(volume);
     let saved = volume.deleted_volume().and_then(|record| record.claim()).ok_or_else(|| {
         CliError::failed(
-            format!("node {} has the data of claim {name}, but not its manifest", volume.node),
-            format!("create the claim, and then run: minictl volume undo {name}@{}", volume.id()),
+            format!("node {} has the data of PVC {name}, but not its manifest", volume.node),
+            format!("create the PVC, and then run: minictl volume undo {name}@{}", volume.id()),
         )
     })?;
 
-    let mut claim = recreation::claim(&saved, &name, true);
+    let mut claim = recreation::claim(&saved, &name, true)?;
     // Whoever would remove these may be gone.
     claim.meta_mut().finalizers.clear();
 
@@ -118,7 +118,7 @@ pub async fn warn_of_lost_secrets(connection: &Connection, volume: &VolumeDirect
     let listed = match connection.client.list_objects(Kind::Secret, &Query::namespace(&connection.namespace)).await {
         Err(ClientError::Denied { .. }) => {
             print_warning!(
-                "claim {name} was used with the Secrets {}, which you may not list",
+                "PVC {name} was used with the Secrets {}, which you may not list",
                 record.secrets.join(", ")
             );
             return Ok(());
@@ -128,7 +128,7 @@ pub async fn warn_of_lost_secrets(connection: &Connection, volume: &VolumeDirect
 
     let present = Vec::from_iter(listed.iter().map(Object::meta));
     for loss in lost_secrets(&record, &present) {
-        print_warning!("claim {name} was used with {loss}. The data may need the passwords or keys that it had");
+        print_warning!("PVC {name} was used with {loss}. The data may need the passwords or keys that it had");
     }
     Ok(())
 }

@@ -25,10 +25,11 @@ pub async fn run(connection: &Connection, options: &DiscardArgs) -> Result<(), C
 
     let claim = operations::directory_claim(connection, name.claim).await?;
     let name = claim.name();
+    let has_earlier_epochs = claim.data()?.epoch > 0;
     let nodes = connection.client.discard_copies(&connection.namespace, name).await?;
 
     // The deleted volumes of earlier PVCs with this name stay.
-    let mut overwritten = if claim.data().epoch > 0 { deleted::list(connection).await? } else { Vec::new() };
+    let mut overwritten = if has_earlier_epochs { deleted::list(connection).await? } else { Vec::new() };
     overwritten.retain(|volume| volume.uid == claim.uid());
     for volume in &overwritten {
         erase(connection, volume).await?;
@@ -36,9 +37,9 @@ pub async fn run(connection: &Connection, options: &DiscardArgs) -> Result<(), C
 
     if !nodes.is_empty() {
         let nodes = nodes.join(", ");
-        print_escaped(&format!("the old copies of claim {name} are discarded; these nodes delete them: {nodes}\n"))?;
+        print_escaped(&format!("the old copies of PVC {name} are discarded; these nodes delete them: {nodes}\n"))?;
     } else if overwritten.is_empty() {
-        print_escaped(&format!("claim {name} has no copy that was replaced or set aside\n"))?;
+        print_escaped(&format!("PVC {name} has no copy that was replaced or set aside\n"))?;
     }
     Ok(())
 }

@@ -28,6 +28,7 @@ pub struct VolumeEngine {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EngineVolume {
+    /// The volume's name in the engine.
     pub name: String,
     driver: String,
     mountpoint: PathBuf,
@@ -83,6 +84,7 @@ pub struct EngineMount {
     pub source: PathBuf,
     /// The path in the container.
     pub destination: String,
+    /// Whether the container may write there.
     #[serde(rename = "RW")]
     pub is_writable: bool,
 }
@@ -99,15 +101,17 @@ impl VolumeEngine {
         ["docker", "podman"].into_iter().find_map(in_path).map(|program| VolumeEngine { program })
     }
 
+    /// Lists all volumes of the engine.
     pub fn volumes(&self) -> Result<Vec<EngineVolume>, CliError> {
         self.inspect_all("volume", &["--quiet"])
     }
 
+    /// Lists all containers of the engine, including stopped ones.
     pub fn containers(&self) -> Result<Vec<EngineContainer>, CliError> {
         self.inspect_all("container", &["--quiet", "--all"])
     }
 
-    pub fn create_volume(&self, name: &str) -> Result<(), CliError> {
+    pub(crate) fn create_volume(&self, name: &str) -> Result<(), CliError> {
         self.output(&["volume", "create", "--", name]).map(drop)
     }
 
@@ -229,6 +233,7 @@ pub async fn on_this_node(
 }
 
 impl EngineContainer {
+    /// The container's name, as the engine's commands accept it.
     pub fn name(&self) -> &str {
         self.name.trim_start_matches('/')
     }
@@ -243,6 +248,7 @@ impl EngineContainer {
         &self.config.image
     }
 
+    /// Whether the container may write to its mounts now.
     pub fn is_running(&self) -> bool {
         self.state.running
     }
@@ -268,11 +274,12 @@ impl EngineContainer {
         label.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
+    /// The container's volumes and bind mounts.
     pub fn mounts(&self) -> &[EngineMount] {
         self.mounts.as_deref().unwrap_or_default()
     }
 
-    pub fn mount_of(&self, volume: &str) -> Option<&EngineMount> {
+    pub(crate) fn mount_of(&self, volume: &str) -> Option<&EngineMount> {
         self.mounts().iter().find(|mount| mount.name == volume)
     }
 }

@@ -161,7 +161,7 @@ pub async fn import(connection: &Connection, options: &ImportArgs) -> Result<(),
     let totals = transfer::totals(&result);
     if options.live {
         return print_escaped(&format!(
-            "early pass for claim {name} to node {}: {totals}\n\
+            "early pass for PVC {name} to node {}: {totals}\n\
              no pod gets this data yet: within a day, stop the source's users and run the command without --live\n",
             result.node
         ));
@@ -170,7 +170,7 @@ pub async fn import(connection: &Connection, options: &ImportArgs) -> Result<(),
     if result.has_replaced {
         print_note!("the replaced data stays for a week: minictl volume undo {name} -n {namespace}");
     }
-    print_escaped(&format!("claim {name} imported to node {}: {totals}\n", result.node))
+    print_escaped(&format!("PVC {name} imported to node {}: {totals}\n", result.node))
 }
 
 /// Whether the volume is the project's own, rather than an external one that it uses.
@@ -237,12 +237,13 @@ pub async fn export(
         );
     }
     warn_of_failed_disk(connection, &claim).await;
-    print_escaped(&format!("claim {} exported to {target}: {}\n", claim.name(), transfer::totals(&result)))
+    print_escaped(&format!("PVC {} exported to {target}: {}\n", claim.name(), transfer::totals(&result)))
 }
 
 /// A btrfs image that cannot be written is readable only as of its last commit.
 async fn warn_of_failed_disk(connection: &Connection, claim: &PersistentVolumeClaim) {
-    if claim.data().standby_policy().is_some()
+    // A PVC whose record is unreadable may have such an image.
+    if !claim.data().is_ok_and(|data| data.standby_policy().is_none())
         && let Ok(node) = connection.client.get::<Node>("", claim.node().unwrap_or_default()).await
         && let Some(disk) = unwritable::of_claim(&node, claim)
     {

@@ -32,6 +32,7 @@ use undo::UndoArgs;
 use view::list_json;
 use view::volume_data::{self, Layout};
 
+/// The subcommands of `minictl volume`.
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
     /// List PVCs with their node, data size, and the age of their standby copy and last backup.
@@ -55,6 +56,7 @@ pub enum VolumeCommand {
     RemoveOrphan(RemoveOrphanArgs),
 }
 
+/// The arguments of `minictl volume list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
     /// List PVCs across all namespaces.
@@ -92,7 +94,7 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
     let claims = connection.client.list::<PersistentVolumeClaim>(&Query::namespace(namespace)).await?.items;
     let is_json = options.output == Some(WideFormat::Json);
     if claims.is_empty() && !is_json {
-        print_stderr!("no claims found");
+        print_stderr!("no PVCs found");
         return Ok(());
     }
 

@@ -80,7 +80,11 @@ pub async fn start(connection: &Connection, kind: Kind, object: &Object) -> Resu
 }
 
 /// The unfinished moves that include a PVC.
-pub async fn moves_of(connection: &Connection, namespace: &str, claim: &str) -> Result<Vec<VolumeMove>, ClientError> {
+pub(crate) async fn moves_of(
+    connection: &Connection,
+    namespace: &str,
+    claim: &str,
+) -> Result<Vec<VolumeMove>, ClientError> {
     let all = connection.client.list_objects(Kind::VolumeMove, &Query::namespace(namespace)).await?.items;
     let has_claim = |it: &VolumeMove| it.spec.claim == claim || it.status.claims.iter().any(|name| name == claim);
     Ok(all.iter().filter_map(VolumeMove::read).filter(|it| !it.status.phase.is_finished() && has_claim(it)).collect())
@@ -148,14 +152,14 @@ pub async fn follow(
 
 /// Warns about the writes that a move could not read from a failed disk, and about the node on which a move or a
 /// restore has left the data.
-pub fn print_warnings(operation: &Object) {
+pub(crate) fn print_warnings(operation: &Object) {
     if operation.kind_of() == Some(Kind::VolumeMove)
         && let Some(VolumeMove { spec, status, .. }) = VolumeMove::read(operation)
         && let Some(time) = status.data_time
         && !spec.promote
     {
         print_warning!(
-            "the disk of node {} has failed, so writes to claim {} since {time} may be missing. That node keeps its copy",
+            "the disk of node {} has failed, so writes to PVC {} since {time} may be missing. That node keeps its copy",
             status.from_node,
             spec.claim
         );
@@ -183,6 +187,7 @@ pub struct TimeLimit {
 }
 
 impl TimeLimit {
+    /// A limit that expires after `timeout`. Zero means no limit.
     pub fn from_now(timeout: Duration) -> TimeLimit {
         TimeLimit { timeout, deadline: waiting::deadline(timeout) }
     }
@@ -194,7 +199,7 @@ impl TimeLimit {
 }
 
 /// Prints the progress of one operation on standard error.
-pub struct ProgressMeter {
+pub(crate) struct ProgressMeter {
     name: String,
     /// Whether each progress line overwrites the previous one.
     overwrites: bool,
@@ -258,7 +263,7 @@ pub async fn directory_claim(connection: &Connection, word: &str) -> Result<Pers
     }
     Err(CliError::failed(
         format!("persistentvolumeclaim {name:?} is no directory of a node: its class is {:?}", claim.class()),
-        "want a claim of a class with the provisioner minipod.dev/local-path; use the tools of the volume's driver",
+        "want a PVC of a class with the provisioner minipod.dev/local-path; use the tools of the volume's driver",
     ))
 }
 

@@ -1,5 +1,6 @@
 //! Strips the server-assigned fields from a saved PVC, so that `volume undo` and `backup restore` can create it again.
 
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::v1::{ObjectMeta, PersistentVolumeClaim};
 use minipod_proto::{Resource, claims, data_kinds, host_paths, volume_data};
 
@@ -20,13 +21,17 @@ const SERVERS_ANNOTATIONS: [&str; 12] = [
 ];
 
 /// The PVC without its node placement and volume binding. With `awaits_restore`, no empty directory is provisioned.
-pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) -> PersistentVolumeClaim {
+pub fn claim(
+    saved: &PersistentVolumeClaim,
+    name: &str,
+    awaits_restore: bool,
+) -> Result<PersistentVolumeClaim, RecordError> {
     let mut claim = PersistentVolumeClaim { status: None, ..saved.clone() };
     let spec = claim.spec.get_or_insert_default();
     spec.volume_name.clear();
 
     // The saved PVC may have requested a size that its volume never reached.
-    if let Some((resources, capacity)) = spec.resources.as_mut().zip(saved.capacity()) {
+    if let Some((resources, capacity)) = spec.resources.as_mut().zip(saved.capacity()?) {
         resources.requests.insert(claims::STORAGE.to_owned(), capacity);
     }
 
@@ -41,7 +46,7 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
         meta.annotations.insert(volume_data::AWAIT_RESTORE.to_owned(), "true".to_owned());
     }
 
-    claim
+    Ok(claim)
 }
 
 /// Keeps only the metadata that a user writes.

@@ -1,14 +1,15 @@
 //! `minictl volume undo`: brings back deleted volumes, or the data that the last restore of a PVC
 //! overwrote. A deleted volume first becomes a replaced copy of its PVC, so both end in the same VolumeRestore.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
 use minipod_client::Query;
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::data_kinds::{Progress, RestoreSet, RestoreSpec, RestoredClaim, VolumeRestore, new_object};
 use minipod_proto::v1::{ObjectMeta, PersistentVolumeClaim, VolumeDirectory};
-use minipod_proto::volume_data::{Role, Spare};
+use minipod_proto::volume_data::{DataRecord, Role, Spare};
 use minipod_proto::{Kind, Resource};
 
 use super::deleted::{self, VolumeName};
@@ -42,11 +43,11 @@ pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliE
     let limit = TimeLimit::from_now(options.timeout);
     let names = options.claims.iter().map(|word| VolumeName::parse(word)).collect::<Result<Vec<_>, _>>()?;
     let claims = list_claims(connection).await?;
-    let is_simple = |name: &VolumeName<'_>| {
-        let claim = claims.iter().find(|claim| claim.name() == name.claim);
-        name.id.is_none() && claim.is_some_and(|claim| restored_with(claim, &claims).all(has_copy_for_undo))
-    };
-    let volumes = if names.iter().all(is_simple) { Vec::new() } else { deleted::list(connection).await? };
+    let mut needs_deleted_volumes = false;
+    for name in &names {
+        needs_deleted_volumes |= !has_all_copies(name, &claims)?;
+    }
+    let volumes = if needs_deleted_volumes { deleted::list(connection).await? } else { Vec::new() };
 
     // Nothing changes before all arguments are understood.
     let mut undone: Vec<UndoneClaim<'_>> = Vec::new();
@@ -62,19 +63,26 @@ pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliE
     for claim in &undone {
         recover(connection, claim).await?;
     }
-    let is_of_deletion = |name: &String| {
-        claims.iter().all(|claim| claim.name() != name || claim.data().restored_by.is_empty())
-            || names.iter().any(|named| named.claim == name && named.id.is_some())
-    };
+
+    let mut restored = BTreeSet::new();
+    let mut with_host_paths = BTreeSet::new();
+    for claim in claims.iter().filter(|claim| undone.iter().any(|undone| undone.name == claim.name())) {
+        let is_replaced = names.iter().any(|named| named.claim == claim.name() && named.id.is_some());
+        if !is_replaced && !claim.data()?.restored_by.is_empty() {
+            restored.insert(claim.name());
+        }
+        if claim.host_paths()?.is_some() {
+            with_host_paths.insert(claim.name());
+        }
+    }
 
     for undo in start_all(connection, &undone).await? {
         let ended = operations::follow(connection, Kind::VolumeRestore, &undo, limit).await?;
-        let has_host_paths = |name: &String| claims.iter().any(|it| it.name() == name && it.host_paths().is_some());
         let Progress { claims, message, .. } = operations::progress(&ended);
-        let period = if claims.iter().any(has_host_paths) { "a day" } else { "a week" };
+        let period = if claims.iter().any(|name| with_host_paths.contains(name.as_str())) { "a day" } else { "a week" };
         let list = claims.join(", ");
 
-        print_escaped(&if claims.iter().all(is_of_deletion) {
+        print_escaped(&if claims.iter().all(|name| !restored.contains(name.as_str())) {
             format!("the deleted data of {list} is back: {message}\n")
         } else {
             format!(
@@ -91,24 +99,40 @@ async fn list_claims(connection: &Connection) -> Result<Vec<PersistentVolumeClai
 }
 
 /// The spare copy to which the PVC's next undo switches.
-fn copy_for_undo(claim: &PersistentVolumeClaim) -> Option<Spare> {
-    let data = claim.data();
+fn copy_for_undo(data: &DataRecord) -> Option<&Spare> {
     let mut replaced = data.spares.iter().filter(|spare| matches!(spare.role, Role::Replaced | Role::SetAside));
-    replaced.find(|spare| data.undo_epochs.contains(&spare.epoch)).cloned()
+    replaced.find(|spare| data.undo_epochs.contains(&spare.epoch))
 }
 
-fn has_copy_for_undo(claim: &PersistentVolumeClaim) -> bool {
-    copy_for_undo(claim).is_some()
+/// Whether the argument names a PVC whose undo needs only spare copies, and no deleted volume.
+fn has_all_copies(name: &VolumeName<'_>, claims: &[PersistentVolumeClaim]) -> Result<bool, RecordError> {
+    let Some(claim) = claims.iter().find(|claim| name.id.is_none() && claim.name() == name.claim) else {
+        return Ok(false);
+    };
+
+    for member in restored_with(claim, claims)? {
+        if copy_for_undo(&member.data()?).is_none() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
-/// `claim`, and the other PVCs that its last restore has overwritten.
+/// `claim`, and the other PVCs that its last restore has overwritten. A PVC with an unreadable record may be one of
+/// them, so that is an error.
 fn restored_with<'a>(
     claim: &'a PersistentVolumeClaim,
     all: &'a [PersistentVolumeClaim],
-) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
-    let restore = claim.data().restored_by;
-    all.iter()
-        .filter(move |other| other.uid() == claim.uid() || (!restore.is_empty() && other.data().restored_by == restore))
+) -> Result<Vec<&'a PersistentVolumeClaim>, RecordError> {
+    let restore = claim.data()?.restored_by;
+
+    let mut members = Vec::new();
+    for other in all {
+        if other.uid() == claim.uid() || (!restore.is_empty() && other.data()?.restored_by == restore) {
+            members.push(other);
+        }
+    }
+    Ok(members)
 }
 
 /// The PVCs that an argument stands for.
@@ -118,13 +142,16 @@ fn resolve<'a>(
     volumes: &'a [VolumeDirectory],
 ) -> Result<Vec<UndoneClaim<'a>>, CliError> {
     let existing = claims.iter().find(|claim| claim.name() == name.claim);
-    if let Some(claim) = existing.filter(|claim| name.id.is_none() && !claim.data().awaits_restore) {
-        return restored_with(claim, claims).map(|member| resolve_restore(member, volumes)).collect();
+    let data = existing.map(PersistentVolumeClaim::data).transpose()?;
+    if let Some((claim, data)) = existing.zip(data.as_ref())
+        && name.id.is_none()
+        && !data.awaits_restore
+    {
+        return restored_with(claim, claims)?.into_iter().map(|member| resolve_restore(member, volumes)).collect();
     }
 
     // An interrupted run may have given the volume to the PVC, without the switch to it.
-    let is_recovered =
-        existing.is_some_and(|claim| copy_for_undo(claim).is_some_and(|copy| copy.epoch > claim.data().epoch));
+    let is_recovered = data.is_some_and(|data| copy_for_undo(&data).is_some_and(|copy| copy.epoch > data.epoch));
     let volume = match name.choose_last(volumes) {
         _ if is_recovered && name.id.is_none() => None,
         Err(_) if is_recovered => None,
@@ -139,15 +166,15 @@ fn resolve_restore<'a>(
     volumes: &'a [VolumeDirectory],
 ) -> Result<UndoneClaim<'a>, CliError> {
     let name = claim.name().to_owned();
-    if has_copy_for_undo(claim) {
+    let data = claim.data()?;
+    if copy_for_undo(&data).is_some() {
         return Ok(UndoneClaim { name, exists: true, volume: None });
     }
 
-    let undo_epochs = claim.data().undo_epochs;
-    let volume = volumes.iter().find(|volume| volume.uid == claim.uid() && undo_epochs.contains(&volume.epoch));
+    let volume = volumes.iter().find(|volume| volume.uid == claim.uid() && data.undo_epochs.contains(&volume.epoch));
     let namesakes = Vec::from_iter(volumes.iter().filter(|volume| deleted_name(volume) == name));
     if volume.is_none() && !namesakes.is_empty() {
-        let message = format!("claim {name} exists, and has no restore to undo");
+        let message = format!("PVC {name} exists, and has no restore to undo");
         return Err(CliError::usage(message, format!("to replace its data, {}", deleted::choices(&namesakes))));
     }
 
@@ -179,7 +206,7 @@ async fn start_all(connection: &Connection, undone: &[UndoneClaim<'_>]) -> Resul
     let claims = list_claims(connection).await?;
     let mut by_nodes = BTreeMap::new();
     for claim in claims.iter().filter(|claim| undone.iter().any(|undone| undone.name == claim.name())) {
-        let nodes = (claim.node(), copy_for_undo(claim).map(|copy| copy.node));
+        let nodes = (claim.node(), copy_for_undo(&claim.data()?).map(|copy| copy.node.clone()));
         let spec = by_nodes.entry(nodes).or_insert_with(|| RestoreSpec { undo: true, ..RestoreSpec::default() });
         spec.claims.push(RestoredClaim { name: claim.name().to_owned(), from: String::new() });
     }

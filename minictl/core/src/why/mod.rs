@@ -2,14 +2,14 @@
 //! Sidecar (which injects a container into pods) is not ready, where a PersistentVolumeClaim's (PVC's) data is, or
 //! where a request fails. Also covers workloads that *sleep*, that is, pause or scale to zero while idle.
 
-pub mod nodes;
-pub mod placement;
-pub mod pods;
-pub mod problems;
-pub mod publishing;
-pub mod rollout;
-pub mod route;
-pub mod sleep;
+pub(crate) mod nodes;
+pub(crate) mod placement;
+pub(crate) mod pods;
+pub(crate) mod problems;
+pub(crate) mod publishing;
+pub(crate) mod rollout;
+pub(crate) mod route;
+pub(crate) mod sleep;
 pub mod view;
 pub mod volumes;
 
@@ -40,6 +40,7 @@ use view::{eviction_forecast, image_updates};
 /// Maximum number of nodes that are read for a workload or a Service.
 const NODES: usize = 20;
 
+/// The arguments of `minictl why`.
 #[derive(Debug, Args)]
 pub struct WhyArgs {
     /// Pod name, URL, or KIND/NAME, such as deployment/web, service/web, ingress/web, httproute/web, pvc/data or

@@ -14,6 +14,8 @@ use crate::why::view;
 
 /// The maximum number of nodes that are read and described.
 const MAX_NODES: usize = 5;
+/// The kind of the scheduler's verdict on a node that is not ready.
+const NOT_READY: &str = "not ready";
 /// The maximum number of workloads listed per node.
 const MAX_WORKLOADS: usize = 10;
 
@@ -44,7 +46,7 @@ pub fn state_of_ready_node(node: &Node) -> Vec<String> {
 pub async fn not_ready_reasons(connection: &Connection, answer: Option<&Explanation>) -> String {
     let verdicts = answer.map_or(&[][..], |answer| &answer.nodes);
     let mut lines = String::new();
-    for verdict in verdicts.iter().filter(|verdict| crate::compat::is_node_not_ready(&verdict.reason)).take(MAX_NODES) {
+    for verdict in verdicts.iter().filter(|verdict| verdict.kind == NOT_READY).take(MAX_NODES) {
         if let Ok(node) = connection.client.get::<Node>("", &verdict.node).await
             && node.condition("Ready").is_some_and(|ready| ready.status != "True")
         {

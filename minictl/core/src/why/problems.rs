@@ -35,7 +35,6 @@ pub async fn of_subjects(connection: &Connection, subjects: Vec<ProblemSubject>)
 async fn read(connection: &Connection, scope: &ProblemScope, owners: &[ProblemSubject]) -> ProblemList {
     let caveat = match tokio::time::timeout(TIMEOUT, candidates(connection, scope, owners)).await {
         Ok(Ok(list)) => return scope.select(list),
-        Ok(Err(ClientError::Unsupported { .. })) => "this API server is too old to list problems".to_owned(),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("the API server did not list the problems within {} s", TIMEOUT.as_secs()),
     };

@@ -1,5 +1,5 @@
-//! The part of `minictl why` for a Deployment with guarded rollouts (automatic rollback; "releases" in the API): the
-//! last log lines of a failed pod, and the pods that run with outdated per-revision copies of ConfigMaps and Secrets.
+//! The part of `minictl why` for a Deployment with guarded rollouts (automatic rollback): the last log lines of a failed
+//! pod, and the pods that run with outdated per-revision copies of ConfigMaps and Secrets.
 
 use std::collections::BTreeSet;
 
@@ -25,9 +25,12 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
         return;
     }
 
+    // The first line of the explanation says if the record is unreadable.
+    let Ok(verdict) = ReleaseVerdict::of(deployment.meta()) else { return };
+    let verdict = verdict.unwrap_or_default();
+
     let mut more = tracking::last_lines(connection, deployment).await;
     let sets = targets::owned(connection, deployment, Kind::ReplicaSet).await.unwrap_or_default();
-    let verdict = ReleaseVerdict::of(deployment.meta()).unwrap_or_default();
     let is_gone = |name: &str| verdict.phase.has_failed() && pods.iter().all(|pod| pod.name() != name);
     let lacks_logs = matches!(
         verdict.cause_kind,
@@ -45,13 +48,18 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     if let Some((stable, newest)) = stable.zip(newest).filter(|_| verdict.phase.has_failed()) {
         let changed = guarded_rollout::changed_sources(stable.meta(), newest.meta());
         more.extend(earlier_contents(connection, &deployment.meta().namespace, &verdict, changed).await);
-        more.extend(
-            guarded_rollout::changed_images(stable.meta(), newest.meta()).into_iter().map(|(_, sentence)| sentence),
-        );
+        match guarded_rollout::changed_images(stable.meta(), newest.meta()) {
+            Ok(changed) => more.extend(changed.into_iter().map(|(_, sentence)| sentence)),
+            Err(error) => more.push(error.to_string()),
+        }
     }
 
     more.extend(guarded_rollout::no_way_back(deployment.meta()));
-    if let Some(newest) = newest.map(RevisionRecord::of) {
+    let record = newest.map(RevisionRecord::of);
+    if let Some(Err(error)) = &record {
+        more.push(error.to_string());
+    }
+    if let Some(Ok(newest)) = record {
         more.extend(newer_loads(connection, deployment, &newest).await);
         if verdict.phase == ReleasePhase::RolledBack && verdict.cause_kind == Some(FailureKind::ImageRejected) {
             more.extend(late_loads(connection, deployment, &newest).await);
@@ -89,6 +97,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
         }
     }
 
+    more.dedup();
     lines.extend(more.iter().map(|line| format!("  {}", text::line(line))));
 }
 

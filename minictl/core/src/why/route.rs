@@ -103,7 +103,7 @@ async fn request_explanation(
     request: ExplainRouteRequest,
 ) -> Result<RouteExplanation, CliError> {
     let request = ExplainRouteRequest { namespace: connection.namespace.clone(), ..request };
-    connection.client.explain_route(request).await.map_err(sites::call_error)
+    Ok(connection.client.explain_route(request).await?)
 }
 
 /// Resolves a hostname. Empty if the lookup fails.

@@ -49,7 +49,7 @@ pub async fn clients(connection: &Connection, pods: &[Pod]) -> Vec<String> {
     let rests = |pod: &Pod| Depth::Freeze.is_reached_by(pod) || Depth::Stop.is_reached_by(pod);
     let is_awake = |pod: &&Pod| pod.condition_true("Ready") && !pod.is_terminating() && !rests(pod);
     let mut requests = Vec::new();
-    for pod in pods.iter().filter(is_awake).filter(|pod| PodSleep::of(pod).is_some()).take(PODS) {
+    for pod in pods.iter().filter(is_awake).filter(|pod| !matches!(PodSleep::of(pod), Ok(None))).take(PODS) {
         let request = PodUseRequest { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned() };
         requests.push(async move {
             let answer = tokio::time::timeout(NODE_TIMEOUT, connection.client.pod_use(request)).await;

@@ -35,7 +35,7 @@ pub async fn measure(connection: &Connection, claim: &PersistentVolumeClaim) -> 
 }
 
 /// The output lines for one PVC.
-pub async fn of_claim(connection: &Connection, claim: &PersistentVolumeClaim) -> Vec<String> {
+pub(crate) async fn of_claim(connection: &Connection, claim: &PersistentVolumeClaim) -> Vec<String> {
     let now = minipod_clock::now().into();
     let (state, measured, operations) =
         tokio::join!(node_state(connection, claim), measure(connection, claim), operations(connection, claim));
@@ -52,7 +52,7 @@ async fn operations(connection: &Connection, claim: &PersistentVolumeClaim) -> V
 }
 
 /// The output lines for a pod's persistent volumes.
-pub async fn of_pod(connection: &Connection, pod: &Pod) -> Vec<String> {
+pub(crate) async fn of_pod(connection: &Connection, pod: &Pod) -> Vec<String> {
     let each = claims::of_pod(pod).into_iter().map(|name| async move {
         match connection.client.get::<PersistentVolumeClaim>(pod.namespace(), name).await {
             Ok(claim) if claim.is_directory() => of_claim(connection, &claim).await,

@@ -1,6 +1,6 @@
 //! The dashboard view of an app, which is a workload that no other workload owns.
 //!
-//! Among its sections, "Release" shows the rollout, "Helpers" the injected sidecars, "Sleep" whether the app is paused
+//! Among its sections, "Sleep" shows whether the app is paused
 //! or scaled to zero when idle, "Data" its PersistentVolumeClaims (`claims`), and "Recovery" what would remain of it
 //! after the loss of a machine.
 
@@ -47,8 +47,8 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
                 }))
             }
             div {
-                (optional("release", "Release", &history, &view.release, facts_card))
-                (optional("helpers", "Helpers", &sidecars, &view.helpers, facts_card))
+                (optional("rollout", "Rollout", &history, &view.rollout, facts_card))
+                (optional("sidecars", "Sidecars", &sidecars, &view.sidecars, facts_card))
                 (optional("sleep", "Sleep", &format!("minictl why {target}"), &view.sleep, sentences))
                 (optional("claims", "Data", &format!("minictl volume list -n {namespace}"), &view.claims, claims))
                 (optional("recovery", "Recovery", &format!("minictl backup status {target}"), &view.recovery, recovery))
@@ -116,7 +116,7 @@ fn claims(claims: &[AppClaim]) -> Html {
                     }
                 }
             }
-            (more(claims.len(), MAX_ITEMS, "claim"))
+            (more(claims.len(), MAX_ITEMS, "volume"))
         }
     }
 }

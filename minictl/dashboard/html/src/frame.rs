@@ -32,17 +32,17 @@ pub fn shell() -> String {
             body {
                 a.skip href="#main" { "Skip to the content" }
                 div.banner id="notice-ended" role="alert" hidden {
-                    (state(Health::Warning, "minictl ui does not respond, so this page shows old data."))
-                    p { "Start " code { "minictl ui" } " again, and open the address that it prints." }
+                    (state(Health::Warning, "minictl dashboard does not respond, so this page shows old data."))
+                    p { "Start " code { "minictl dashboard" } " again, and open the address that it prints." }
                 }
                 div.door id="notice-key" role="alert" hidden {
                     h1 { "This address works only once" }
                     p { "A browser has used its key already, or the key has expired." }
-                    p { "Press Enter in the terminal of " code { "minictl ui" } " to get a new address." }
+                    p { "Press Enter in the terminal of " code { "minictl dashboard" } " to get a new address." }
                 }
                 div.door id="notice-locked" role="alert" hidden {
                     h1 { "This browser has no key" }
-                    p { "Open the address that " code { "minictl ui" } " has printed." }
+                    p { "Open the address that " code { "minictl dashboard" } " has printed." }
                     p { "Press Enter in its terminal to get a new address." }
                 }
                 noscript { p.door { "This page needs JavaScript to load and update its data." } }

@@ -1,4 +1,4 @@
-//! Renders the HTML of the `minictl ui` dashboard. This crate does no I/O, reads no clock and uses no API types.
+//! Renders the HTML of the dashboard. This crate does no I/O, reads no clock and uses no API types.
 //!
 //! `minictl` fills a [`ClusterView`], an [`AppView`] or a [`PodView`], and this crate renders it as the children of
 //! `#view` in the [`shell`]. The [`SCRIPT`] polls for that HTML and updates the DOM.

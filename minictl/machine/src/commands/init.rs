@@ -3,8 +3,10 @@
 use std::path::Path;
 
 use minictl_core::commands::machine::{Address, InitArgs, MachineArgs};
+use minictl_core::commands::{store, upgrade};
 use minictl_core::console::{print, print_stderr, print_warning};
 use minictl_core::error::CliError;
+use minictl_core::network::{self, EncryptOutcome};
 use minipod_client::daemon::JoinError;
 use minipod_client::{Client, Query};
 use minipod_identity::join::{JoinToken, TokenError};
@@ -15,8 +17,7 @@ use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
 use super::join::{agent_options, join_as_node, node_name};
 use super::membership::{self, TargetCluster};
-use super::network::{self, EncryptOutcome};
-use super::{join_publishing, store, store_restore, upgrade};
+use super::store_restore;
 use crate::preflight::{self, Plan, Purpose};
 use crate::services::clients::own_server;
 use crate::services::options::OptionsFile;
@@ -95,7 +96,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     }
 
     let own_keys = Installation::of_this_machine().keys();
-    upgrade::set_first_keys(&client, &own_keys).await.inspect_err(|_| remind_of_encryption())?;
+    upgrade::keys::set_first_keys(&client, &own_keys).await.inspect_err(|_| remind_of_encryption())?;
 
     if new_cluster::is_encryption_pending() {
         encrypt_new_cluster(&client).await.inspect_err(|_| remind_of_encryption())?;
@@ -214,7 +215,6 @@ pub async fn join_own_node(client: &Client, machine: &MachineArgs) -> Result<Str
     let request = CreateJoinTokenRequest { valid_seconds: TOKEN_SECONDS, ..CreateJoinTokenRequest::default() };
     let token = client.create_join_token(&request).await?.token;
     let token: JoinToken = token.parse().map_err(|error: TokenError| JoinError::Refused(error.to_string()))?;
-    join_publishing::require_support(&token, machine).await?;
     let name = join_as_node(&token, machine).await?;
     client.delete_join_token(&token.bootstrap.id).await?;
     Ok(name)
@@ -231,11 +231,11 @@ pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), 
 
     // A corrupt snapshot must not take down a working server.
     minipod_store::admin::verify_snapshot(snapshot)?;
-    store::verify_keys(snapshot)?;
+    store::keys::verify(snapshot)?;
     Service::ApiServer.stop()?;
     new_cluster::clear_encryption_pending()?;
     let dir = StoreDir::of(server_options);
-    dir.set_aside(store::has_keys(snapshot))?;
+    dir.set_aside(store::keys::has_keys(snapshot))?;
     store_restore::restore_single_member(snapshot, &dir.0)?;
     server_options.remove("MINIPOD_APISERVER_JOIN");
     server_options.save()

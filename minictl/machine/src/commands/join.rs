@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use minictl_core::commands::machine::{Address, JoinArgs, MachineArgs, PublishPolicy, machine_name};
 use minictl_core::console::{print, print_warning};
 use minictl_core::error::CliError;
+use minictl_core::network;
 use minipod_client::daemon::{self, DaemonLogin};
 use minipod_identity::join::JoinToken;
 use minipod_proto::node_pages::KUBELET_PORT;
@@ -14,7 +15,7 @@ use minipod_store::members::host_and_port;
 
 use super::join_server::{join_as_machine, join_as_server, refuse_other_cluster};
 use super::membership::{self, TargetCluster};
-use super::{join_publishing, join_renamed, network};
+use super::{join_publishing, join_renamed};
 use crate::preflight::{self, JoinPlan, Plan, Purpose};
 use crate::services::clients::{client_at, node_kubeconfig};
 use crate::services::options::OptionsFile;

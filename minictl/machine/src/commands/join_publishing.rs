@@ -33,7 +33,6 @@ pub async fn choose(token: &JoinToken, machine: &MachineArgs) -> Result<MachineA
     let options = OptionsFile::read(Service::Agent)?;
     let saved = options.flag("--publish").or_else(|| options.get(POLICY_VARIABLE));
     if is_settled(machine.publish, saved.as_deref()) {
-        require_support(token, machine).await?;
         return Ok(machine.clone());
     }
 
@@ -42,23 +41,18 @@ pub async fn choose(token: &JoinToken, machine: &MachineArgs) -> Result<MachineA
     let joining = with_labels(describe_machine(machine)?, &name, &options.flags());
     let Some(address) = public_address(&joining) else { return Ok(machine.clone()) };
 
-    let mut preview = daemon::preview(token, joining.clone()).await?;
-    if let Some(preview) = &mut preview {
-        preview.ports.extend(machine.kubelet_port.then(kubelet_port));
-    }
-    print_preview(address, preview.as_ref());
+    let mut ports = open_ports(token, joining.clone()).await?;
+    ports.extend(machine.kubelet_port.then(kubelet_port));
+    print_preview(address, &ports);
 
-    let obstacle = restriction_obstacle(preview.as_ref());
     if !(stdin().is_terminal() && stderr().is_terminal()) {
         print_stderr!("The node will publish future Services too. With --publish=all, join omits this warning.");
-        if obstacle.is_none() {
-            print_stderr!("To publish only the Services that ask for it, join with --publish=requested, or run:");
-            print_stderr!("  minictl label node {name} --overwrite {POLICY_LABEL}={POLICY_REQUESTED}");
-        }
+        print_stderr!("To publish only the Services that ask for it, join with --publish=requested, or run:");
+        print_stderr!("  minictl label node {name} --overwrite {POLICY_LABEL}={POLICY_REQUESTED}");
         return Ok(machine.clone());
     }
 
-    let Some(policy) = ask(&mut stdin().lock(), obstacle.as_deref()) else {
+    let Some(policy) = ask(&mut stdin().lock()) else {
         return Err(CliError::failed("this machine has not joined", "the token is unused, so you can try again"));
     };
     if policy == PublishPolicy::Requested {
@@ -77,25 +71,10 @@ fn is_settled(given: Option<PublishPolicy>, saved: Option<&str>) -> bool {
 pub async fn warn(token: &JoinToken, name: &str) -> Result<(), CliError> {
     let joining = with_labels(daemon::this_machine(), name, &[]);
     if let Some(address) = public_address(&joining) {
-        print_preview(address, daemon::preview(token, joining).await?.as_ref());
+        print_preview(address, &open_ports(token, joining).await?);
         print_stderr!("To publish only the Services that ask for this node, start its agent with --publish=requested.");
     }
     Ok(())
-}
-
-/// Fails if `machine` asks for a restriction that the cluster would not enforce.
-pub async fn require_support(token: &JoinToken, machine: &MachineArgs) -> Result<(), CliError> {
-    if machine.publish != Some(PublishPolicy::Requested) {
-        return Ok(());
-    }
-
-    match restriction_obstacle(daemon::examine(token).await?.preview.as_ref()) {
-        Some(obstacle) => Err(CliError::failed(
-            format!("--publish=requested: {obstacle}"),
-            "upgrade all API servers to version 0.1.3 first",
-        )),
-        None => Ok(()),
-    }
 }
 
 /// Warns if the Node's label contradicts the user's choice. Only an administrator can change a label that exists.
@@ -136,15 +115,6 @@ fn public_address(joining: &JoiningMachine) -> Option<Ipv4Addr> {
     addresses.find(|address| publishing::is_public_address((*address).into()))
 }
 
-/// Why the node cannot be set to publish only on request.
-fn restriction_obstacle(preview: Option<&JoinPreview>) -> Option<String> {
-    match preview {
-        None => Some("the API server is too old for that".to_owned()),
-        Some(preview) if preview.no_restriction_reason.is_empty() => None,
-        Some(preview) => Some(preview.no_restriction_reason.clone()),
-    }
-}
-
 fn kubelet_port() -> OpenPort {
     OpenPort {
         protocol: "TCP".to_owned(),
@@ -156,18 +126,15 @@ fn kubelet_port() -> OpenPort {
     }
 }
 
-fn print_preview(address: Ipv4Addr, preview: Option<&JoinPreview>) {
-    let Some(preview) = preview else {
-        print_warning!(
-            "this machine has the public address {address}. As a node, it opens the ports of all LoadBalancer and \
-             NodePort Services there, and they bypass the host firewall. The API server is too old to list them"
-        );
-        return;
-    };
+/// The ports that the machine would open as a node.
+async fn open_ports(token: &JoinToken, joining: JoiningMachine) -> Result<Vec<OpenPort>, CliError> {
+    Ok(daemon::preview(token, joining).await?.unwrap_or_default().ports)
+}
 
+fn print_preview(address: Ipv4Addr, ports: &[OpenPort]) {
     print_warning!("this machine has the public address {address}. As a node, it opens these ports:");
-    print_table(&preview.ports);
-    if preview.ports.iter().any(|port| !port.host_firewall_applies) {
+    print_table(ports);
+    if ports.iter().any(|port| !port.host_firewall_applies) {
         print_stderr!(
             "LoadBalancers, node ports and hostPorts bypass the host firewall until `minictl upgrade finish`."
         );
@@ -176,7 +143,7 @@ fn print_preview(address: Ipv4Addr, preview: Option<&JoinPreview>) {
 
 async fn print_remaining_ports(token: &JoinToken, mut joining: JoiningMachine) -> Result<(), CliError> {
     joining.node_labels.insert(POLICY_LABEL.to_owned(), POLICY_REQUESTED.to_owned());
-    let mut remaining = daemon::preview(token, joining).await?.unwrap_or_default().ports;
+    let mut remaining = open_ports(token, joining).await?;
     remaining.retain(|port| !port.host_firewall_applies);
 
     if !remaining.is_empty() {
@@ -192,19 +159,12 @@ fn print_table(open: &[OpenPort]) {
     }
 }
 
-/// Asks until the user gives a valid answer. `None`: the user aborts, or the input ends. `obstacle` is the reason why
-/// the node cannot be restricted.
-fn ask(input: &mut impl BufRead, obstacle: Option<&str>) -> Option<PublishPolicy> {
-    if let Some(obstacle) = obstacle {
-        print_warning!("this node cannot be set to publish only the Services that ask for it: {obstacle}");
-    }
-
+/// Asks until the user gives a valid answer. `None`: the user aborts, or the input ends.
+fn ask(input: &mut impl BufRead) -> Option<PublishPolicy> {
     loop {
         print_stderr!("Which Services should this node publish, now and later?");
         print_stderr!("  all        every Service that is not restricted to other nodes");
-        if obstacle.is_none() {
-            print_stderr!("  requested  only those that ask for this node");
-        }
+        print_stderr!("  requested  only those that ask for this node");
         print_stderr!("  abort      do not join");
 
         let mut answer = String::new();
@@ -213,7 +173,7 @@ fn ask(input: &mut impl BufRead, obstacle: Option<&str>) -> Option<PublishPolicy
         }
         match answer.trim().to_lowercase().as_str() {
             POLICY_ALL => return Some(PublishPolicy::All),
-            POLICY_REQUESTED if obstacle.is_none() => return Some(PublishPolicy::Requested),
+            POLICY_REQUESTED => return Some(PublishPolicy::Requested),
             "abort" => return None,
             _ => {}
         }
@@ -226,16 +186,14 @@ mod tests {
 
     #[test]
     fn only_an_explicit_answer_publishes_anything() {
-        for (input, obstacle, want) in [
-            ("all\n", None, Some(PublishPolicy::All)),
-            (" Requested \n", None, Some(PublishPolicy::Requested)),
-            ("\ny\na\nrequested\n", None, Some(PublishPolicy::Requested)),
-            ("abort\nall\n", None, None),
-            ("\n", None, None),
-            ("requested\n", Some("too old"), None),
-            ("requested\nall\n", Some("too old"), Some(PublishPolicy::All)),
+        for (input, want) in [
+            ("all\n", Some(PublishPolicy::All)),
+            (" Requested \n", Some(PublishPolicy::Requested)),
+            ("\ny\na\nrequested\n", Some(PublishPolicy::Requested)),
+            ("abort\nall\n", None),
+            ("\n", None),
         ] {
-            assert_eq!(ask(&mut input.as_bytes(), obstacle), want, "{input:?}");
+            assert_eq!(ask(&mut input.as_bytes()), want, "{input:?}");
         }
     }
 
@@ -260,14 +218,6 @@ mod tests {
             let joining = JoiningMachine { hosts: hosts.split(' ').map(str::to_owned).collect(), ..Default::default() };
             assert_eq!(public_address(&joining), want, "{hosts}");
         }
-    }
-
-    #[test]
-    fn a_restriction_needs_the_consent_of_the_api_server() {
-        let mixed = JoinPreview { no_restriction_reason: "one is old".into(), ..JoinPreview::default() };
-        assert_eq!(restriction_obstacle(Some(&JoinPreview::default())), None);
-        assert_eq!(restriction_obstacle(Some(&mixed)).as_deref(), Some("one is old"));
-        assert!(restriction_obstacle(None).is_some());
     }
 
     #[test]

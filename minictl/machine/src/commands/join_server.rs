@@ -213,7 +213,7 @@ fn server_address(
             return Err(CliError::usage(message, hint));
         }
 
-        // Older versions accepted this, and a network may apply NAT in one direction only.
+        // A network may apply NAT in one direction only.
         print_warning!("{message}; {hint}");
     }
 

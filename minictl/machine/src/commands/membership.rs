@@ -4,12 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use minictl_core::commands::machine::MachineArgs;
+use minictl_core::commands::store;
 use minictl_core::error::CliError;
 use minipod_identity::join::JoinToken;
 use minipod_identity::tls::{Trust, fingerprint};
 
 use super::join_renamed::saved_login;
-use super::store;
 use crate::services::Service;
 use crate::services::clients::node_kubeconfig;
 use crate::services::options::OptionsFile;
@@ -30,7 +30,7 @@ impl TargetCluster<'_> {
         let own = fingerprint(ca).ok();
         match self {
             TargetCluster::Token(token) => Ok(own != Some(token.authority)),
-            TargetCluster::Snapshot(snapshot) => store::is_of_other_cluster(snapshot, ca),
+            TargetCluster::Snapshot(snapshot) => store::keys::is_of_other_cluster(snapshot, ca),
             TargetCluster::Kubeconfig(path) => {
                 Ok(own != saved_cluster(path).and_then(|saved| fingerprint(&saved.ca).ok()))
             }

@@ -15,7 +15,3 @@ pub mod release;
 pub mod store_restore;
 pub mod uninstall;
 pub mod up;
-
-use minictl_backup as backup;
-use minictl_core::commands::{alarms, expose, store, upgrade};
-use minictl_core::{images as image, network};

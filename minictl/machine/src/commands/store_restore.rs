@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use minictl_core::commands::machine::{DEFAULT_REVISION_BUMP, StoreRestoreArgs};
+use minictl_core::commands::store;
 use minictl_core::console::{print, print_stderr};
 use minictl_core::error::CliError;
 use minipod_store::admin;
 use minipod_store::service::Cluster;
 
-use super::store;
 use crate::services::Service;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
@@ -28,7 +28,7 @@ pub fn run(options: &StoreRestoreArgs) -> Result<(), CliError> {
         None => Cluster::SingleMember { peer_urls: Vec::new() },
     };
 
-    store::verify_keys(snapshot)?;
+    store::keys::verify(snapshot)?;
     if *set_aside && data_dir.exists() {
         set_store_aside(snapshot, data_dir)?;
     }
@@ -62,7 +62,7 @@ fn set_store_aside(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
 
     let dir = StoreDir(data_dir.to_owned());
     let _lock = dir.lock()?;
-    dir.set_aside(store::has_keys(snapshot))
+    dir.set_aside(store::keys::has_keys(snapshot))
 }
 
 /// Creates the data directory of a single-member datastore.
@@ -73,7 +73,7 @@ pub fn restore_single_member(snapshot: &Path, data_dir: &Path) -> Result<(), Cli
 fn restore(snapshot: &Path, data_dir: &Path, name: &str, cluster: &Cluster, bump: u32) -> Result<(), CliError> {
     let revision = admin::restore(snapshot, data_dir, name, cluster, bump)?;
     print(&format!("restored {} at revision {revision}\n", data_dir.display()))?;
-    store::restore_keys(snapshot, data_dir)
+    store::keys::restore(snapshot, data_dir)
 }
 
 /// Whether the API server service on this machine uses the directory.

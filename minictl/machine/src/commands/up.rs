@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use minictl_core::acceptance;
 use minictl_core::commands::machine::UpArgs;
 use minictl_core::console::{print, print_note, print_stderr, print_warning};
 use minictl_core::error::{CliError, KUBECTL_VARIABLE};
+use minictl_core::{acceptance, images, network};
 use minipod_client::{Client, KUBECONFIG_VARIABLE, SERVER_VARIABLE};
 use minipod_identity::rbac::shell_quote;
 use minipod_installation::{Installation, Link};
@@ -14,7 +14,6 @@ use minipod_proto::encryption::EncryptionChoice;
 use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::ImageLoadStart;
 
-use super::image;
 use crate::built_in;
 use crate::local::{self, LocalCluster, NodeOptions, Options, SitePorts, Store};
 
@@ -60,7 +59,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     cluster.warnings().iter().for_each(|warning| print_stderr!("warning: {warning}"));
     // The nodes' traffic never leaves this machine.
     if cluster.client().encryption_choice().await?.is_none() {
-        super::network::record_choice(cluster.client(), EncryptionChoice::Off).await?;
+        network::record_choice(cluster.client(), EncryptionChoice::Off).await?;
     }
 
     let waiting = acceptance::waiting_nodes(cluster.client()).await?;
@@ -125,7 +124,7 @@ pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>
     }
 
     lines.push("minictl get nodes".to_owned());
-    lines.push("minictl ui   # shows the cluster in your browser".to_owned());
+    lines.push("minictl dashboard   # shows the cluster in your browser".to_owned());
     if images.iter().any(|image| image.starts_with("minipod.local/busybox")) {
         let example = lasting_path(&built_in::examples(programs).join("helloworld.yaml"));
         lines.push(format!("minictl apply -f {}   # needs no registry", example.display()));
@@ -200,7 +199,7 @@ pub fn archives_in(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
 pub async fn load_images(client: &Client, archives: &[PathBuf]) -> Result<Vec<String>, CliError> {
     let mut names = Vec::new();
     for archive in archives {
-        let summary = image::load(client, archive, ImageLoadStart::default(), false).await?;
+        let summary = images::load(client, archive, ImageLoadStart::default(), false).await?;
         if summary.nodes.is_empty() {
             return Err(CliError::usage(
                 format!("{} was loaded into no node", archive.display()),

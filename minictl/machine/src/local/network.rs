@@ -79,19 +79,14 @@ fn delete_netns(name: &str) -> Result<(), LocalError> {
 pub(super) fn remove(slot: &ClusterSlot) -> Vec<String> {
     let mut leftovers = Vec::new();
     // This deletes the links before the namespaces. Otherwise the kernel would remove the links some time after their
-    // namespace, and the next cluster with this number may need the links' names before then. Links such as `mp1h0`,
-    // with a number at the end, were created by earlier versions.
+    // namespace, and the next cluster with this number may need the links' names before then.
     let host = slot.host_link();
-    let port = format!("{}h", slot.host_link());
-
-    for entry in std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if (name == host || is_numbered(&name, &port))
-            && let Err(error) = ip(&["link", "delete", &name])
-            && entry.path().exists()
-        {
-            leftovers.push(error.to_string());
-        }
+    let link = std::path::Path::new("/sys/class/net").join(&host);
+    if link.exists()
+        && let Err(error) = ip(&["link", "delete", &host])
+        && link.exists()
+    {
+        leftovers.push(error.to_string());
     }
 
     let switch = slot.switch_netns();

@@ -42,7 +42,7 @@ pub struct OwnNode {
 }
 
 impl OwnNode {
-    /// `None` for an agent without credentials, as in version 0.1.0.
+    /// `None` for an agent without credentials.
     async fn find() -> Option<OwnNode> {
         let options = OptionsFile::read(Service::Agent).ok()?;
         let path = node_kubeconfig(&options);

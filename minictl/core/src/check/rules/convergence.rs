@@ -70,7 +70,7 @@ fn problem_of(pod: &Pod, store: &StoreSnapshot) -> Option<String> {
         Some(node) if node.is_ready() && pod.status().start_time.is_none() => {
             Some(format!("is bound to the ready node {name}, which has not taken it up"))
         }
-        Some(node) if node.is_ready() && node.declares(features::HELPERS) => {
+        Some(node) if node.is_ready() && node.has_agent() => {
             pod.spec().helpers.iter().find_map(|sidecar| sidecar_problem(pod, sidecar, store.now_ms))
         }
         Some(_) => None,

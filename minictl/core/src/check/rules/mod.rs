@@ -4,8 +4,6 @@
 mod consistency;
 mod convergence;
 mod duplicates;
-pub(super) mod inactive_objects;
-mod ingresses;
 mod init_order;
 mod kernel;
 mod ledgers;
@@ -14,6 +12,7 @@ mod placement;
 mod problems;
 mod protection;
 mod services;
+mod set_aside;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -55,8 +54,7 @@ pub fn evaluate(cluster_state: &ClusterState) -> Evaluation {
     services::evaluate(cluster_state, &mut out);
     convergence::evaluate(&cluster_state.store, &mut out.findings);
     init_order::evaluate(cluster_state, &pods, &mut out.findings);
-    inactive_objects::evaluate(cluster_state, &mut out);
-    ingresses::evaluate(cluster_state, &mut out);
+    set_aside::evaluate(cluster_state, &mut out);
     protection::evaluate(cluster_state, &mut out);
     kernel::evaluate(cluster_state, &pods, &mut out.findings);
     duplicates::evaluate(cluster_state, &pods, &mut out.findings);

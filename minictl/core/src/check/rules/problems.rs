@@ -38,8 +38,7 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
 /// The critical problems come first, and silenced ones last.
 fn warnings(list: &ProblemList) -> Vec<String> {
     let pending_ids = BTreeSet::from_iter(list.pending.iter().map(|problem| &problem.id));
-    let young = list.young.iter().filter(|problem| !pending_ids.contains(&problem.id));
-    let mut problems = Vec::from_iter(list.problems.iter().chain(&list.pending).chain(young));
+    let mut problems = Vec::from_iter(list.problems.iter().chain(&list.pending));
     problems.sort_by_key(|problem| (problem.silence.is_some(), problem.severity != "critical"));
     problems.into_iter().map(|problem| warning(problem, pending_ids.contains(&problem.id))).collect()
 }
@@ -77,8 +76,7 @@ mod tests {
             ..Problem::default()
         };
         let problems = vec![Problem { silence: Some(Default::default()), ..problem("a") }];
-        let list =
-            ProblemList { problems, pending: vec![problem("b")], young: vec![problem("b")], ..Default::default() };
+        let list = ProblemList { problems, pending: vec![problem("b")], ..Default::default() };
         let wanted = ["node b: it is off (pending). See: why", "node a: it is off (silenced). See: why"];
         assert_eq!(evaluated(Ok(list)).warnings, wanted);
     }
@@ -93,9 +91,8 @@ mod tests {
             command: "minictl why".into(),
             ..Problem::default()
         };
-        let young = vec![problem.clone()];
         let critical = Problem { severity: "critical".into(), ..problem.clone() };
-        let mixed = evaluated(Ok(ProblemList { problems: young.clone(), young: vec![critical], ..Default::default() }));
+        let mixed = evaluated(Ok(ProblemList { problems: vec![problem.clone(), critical], ..Default::default() }));
         assert!(mixed.warnings[0].starts_with("CRITICAL deployment shop/web: "), "{mixed:?}");
 
         let list =
@@ -103,10 +100,9 @@ mod tests {
         let out = evaluated(Ok(list));
         assert_eq!(out.warnings[0], "deployment shop/web: it cannot wake. See: minictl why");
         assert!(out.warnings[1].contains("7 more") && out.notes[0].ends_with(": young"), "{out:?}");
-        assert_eq!(evaluated(Ok(ProblemList { young, ..Default::default() })).warnings, out.warnings[..1]);
         assert!(evaluated(Ok(ProblemList::default())).warnings.is_empty());
 
-        let out = evaluated(Err(SourceError { reason: "too old".into(), is_transient: false }));
-        assert!(out.warnings[0].ends_with("are missing here: too old") && !out.gaps[0].is_transient, "{out:?}");
+        let out = evaluated(Err(SourceError { reason: "denied".into(), is_transient: false }));
+        assert!(out.warnings[0].ends_with("are missing here: denied") && !out.gaps[0].is_transient, "{out:?}");
     }
 }

@@ -20,7 +20,7 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
     }
 
     for claim in cluster_state.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
-        let size = claim.resize_problem().map(|why| format!("claim {} cannot get its size: {why}", claim.key()));
+        let size = claim.resize_problem().map(|why| format!("PVC {} cannot get its size: {why}", claim.key()));
         out.warnings.extend(size);
     }
 

@@ -53,7 +53,6 @@ fn range_of_setting(cluster_state: &ClusterState, prefix: &str) -> Option<Ipv4Ne
 
 #[cfg(test)]
 mod tests {
-    use minipod_api_types::inactive;
     use minipod_proto::v1::Document;
     use serde_json::json;
 
@@ -82,7 +81,7 @@ mod tests {
 
     #[test]
     fn an_address_outside_of_all_ranges_is_a_warning() {
-        let meta = json!({"name": "sub", "annotations": {(inactive::ENFORCED): "true"}});
+        let meta = json!({"name": "sub"});
         for (further, address, count) in [
             ("10.44.0.0/24", "10.43.0.5", 0),
             ("10.44.0.0/24", "10.44.0.5", 0),

@@ -30,16 +30,8 @@ fn check_servers(store: &StoreSnapshot, out: &mut Evaluation) {
     }
 
     let setting_for = |flag: &str| store.settings.iter().find(|setting| name_of(setting) == name_of(flag));
-    let (old, new): (Vec<&ServerFlags>, Vec<_>) = store.servers.iter().partition(|server| server.flags.is_empty());
-    for ServerFlags { address, .. } in old {
-        out.warnings.push(format!(
-            "the API server at {address} is older than version 0.1.2, and works with its own flags instead of the \
-             cluster's settings: upgrade it"
-        ));
-    }
-
     let mut own_flags = BTreeSet::new();
-    for ServerFlags { address, flags } in &new {
+    for ServerFlags { address, flags } in &store.servers {
         for flag in flags {
             match setting_for(flag) {
                 Some(setting) if setting != flag => {
@@ -58,7 +50,7 @@ fn check_servers(store: &StoreSnapshot, out: &mut Evaluation) {
     }
 
     for flag in own_flags {
-        let without = new.iter().filter(|server| !server.flags.contains(flag));
+        let without = store.servers.iter().filter(|server| !server.flags.contains(flag));
         let without: Vec<&str> = without.map(|server| server.address.as_str()).collect();
         if !without.is_empty() {
             out.warnings.push(format!("some API servers have {flag}, but not {}", without.join(" and ")));
@@ -136,7 +128,6 @@ mod tests {
                 &["E the API server at b was started with --cluster-cidr=10.42.0.0/16, and the cluster has"],
             ),
             ("--node-grace=15s --oidc-issuer=x", &["w some API servers have --oidc-issuer=x, but not a"]),
-            ("", &["w the API server at b is older"]),
         ] {
             let server = |address: &str, flags| ServerFlags { address: address.into(), flags: words(flags) };
             let servers = vec![server("a", "--cluster-cidr=10.99.0.0/16 --node-grace=15s"), server("b", second)];

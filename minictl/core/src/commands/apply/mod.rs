@@ -37,6 +37,7 @@ use transport::{Api, Transport};
 const CONFLICT_RETRIES: usize = 3;
 const FIELD_MANAGER: &str = "minictl";
 
+/// The arguments of `minictl apply`.
 #[derive(Debug, Args)]
 pub struct ApplyArgs {
     /// Manifest file, directory of manifests (*.yaml, *.yml, *.json), or - for stdin. Can be repeated.
@@ -51,13 +52,13 @@ pub struct ApplyArgs {
     pub dry_run: bool,
     /// Use server-side apply, which rejects changes to fields owned by another field manager.
     #[arg(long)]
-    pub server_side: bool,
+    pub(crate) server_side: bool,
     /// With --server-side, force the changes despite conflicts.
     #[arg(long, requires = "server_side")]
-    pub force_conflicts: bool,
+    pub(crate) force_conflicts: bool,
     /// Name of the manager used to track field ownership.
     #[arg(long, value_name = "NAME", default_value = FIELD_MANAGER)]
-    pub field_manager: String,
+    pub(crate) field_manager: String,
     /// Output format for the resulting objects: json, yaml, name or jsonpath=TEMPLATE [default: one line each].
     #[arg(short, long, value_name = "FORMAT", value_parser = parse_output_format)]
     pub output: Option<Format>,
@@ -82,6 +83,7 @@ pub struct Applied {
 }
 
 impl Applied {
+    /// Whether the object was created or changed.
     pub fn has_changed(&self) -> bool {
         self.outcome != "unchanged"
     }
@@ -90,6 +92,7 @@ impl Applied {
 /// The options of [`apply_built_in`].
 #[derive(Clone, Copy)]
 pub struct ApplyOptions {
+    /// Whether the API server only validates the write.
     pub dry_run: bool,
     /// Whether an existing workload keeps its replica count, whatever the manifest says.
     pub keeps_replicas: bool,
@@ -100,7 +103,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
     let connection = &connection.with_field_manager(&options.field_manager)?;
     let objects = manifests::read_for_apply(connection, &options.files, options.recursive).await?;
     let objects: Vec<Object> =
-        objects.into_iter().map(manifests::for_creation).map(without_injected_sidecars).collect();
+        objects.into_iter().map(manifests::for_creation).map(without_injected_sidecars).collect::<Result<_, _>>()?;
     let total = objects.len();
 
     // A dry run does not persist ServiceAccounts, so the server rejects a pod whose ServiceAccount is new in the same
@@ -184,11 +187,11 @@ fn can_create_in_batch(group: &[Object], options: &ApplyArgs) -> bool {
 
 /// Removes the injected sidecars (`helpers` in the API) from an exported pod. Otherwise `apply` would merge an old
 /// version of a sidecar with the current one, and the result might be invalid.
-fn without_injected_sidecars(mut object: Object) -> Object {
+fn without_injected_sidecars(mut object: Object) -> Result<Object, CliError> {
     if let Some(pod) = object.as_pod_mut() {
-        injected_sidecars::hide(pod);
+        injected_sidecars::hide(pod)?;
     }
-    object
+    Ok(object)
 }
 
 /// `namespace/name` of a pod's service account, if the error says that this account does not exist.
@@ -356,7 +359,7 @@ async fn with_hint(connection: &Connection, object: &Object, error: CliError) ->
                     "replace it: minictl delete {name}{namespace_flag}, then apply again; files outside of its persistent volumes are lost"
                 ),
                 None if object.as_claim().is_some() => format!(
-                    "write the present values into the manifest: minictl get {name}{namespace_flag} -o yaml. A claim with \
+                    "write the present values into the manifest: minictl get {name}{namespace_flag} -o yaml. A PVC with \
                      another name would start empty"
                 ),
                 None => "give the object in the manifest another name: the present one keeps its data".to_owned(),

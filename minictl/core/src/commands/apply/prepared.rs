@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use minipod_kube_schema::managed_fields::ManagedFields;
 use minipod_kube_schema::three_way::{self, MergeInputs};
-use minipod_kube_schema::{Message, Schema, managed_fields::ManagedFields};
-use minipod_proto::{manifest, v1::Object};
+use minipod_kube_schema::{Message, Schema};
+use minipod_proto::manifest;
+use minipod_proto::v1::Object;
 use serde_json::{Value, json};
 
 use super::last_applied::{self, LAST_APPLIED};
@@ -99,7 +101,7 @@ impl PreparedManifest {
         manifest
     }
 
-    /// The fields set by the last server-side apply. minictl 0.1.1 applied most kinds that way, without the annotation.
+    /// The fields set by the last server-side apply, which writes no annotation.
     fn applied_server_side(&self, live: &Value, field_manager: &str) -> Option<Value> {
         let owners = ManagedFields::parse(&live["metadata"]["managedFields"].to_string())?;
         owners.applied_by(field_manager, self.message.map_or(Schema::Any, Schema::Message), live)

@@ -119,7 +119,7 @@ impl Transport<'_> {
         }
 
         let client = &self.connection.client;
-        // Servers before version 0.1.2 ignore the dry-run option on a patch, but honour it on an update.
+        // `patch_object` has no dry run.
         let updated = if self.dry_run {
             client.update_object(object, true).await?
         } else {

@@ -6,14 +6,13 @@ use clap::{Args, Subcommand};
 use minipod_proto::v1::CanIRequest;
 use serde::Serialize;
 
-use crate::args::JsonArgs;
-use crate::args::ResourceName;
+use crate::args::{JsonArgs, ResourceName};
 use crate::connection::Connection;
 use crate::console::{print, print_json, print_stderr};
 use crate::error::CliError;
-use crate::view::json;
-use crate::view::text;
+use crate::view::{json, text};
 
+/// The subcommands of `minictl auth`.
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
     /// Print your username and groups.
@@ -24,6 +23,7 @@ pub enum AuthCommand {
     Reconcile(reconcile::ReconcileArgs),
 }
 
+/// The arguments of `minictl auth can-i`.
 #[derive(Debug, Args)]
 pub struct CanIArgs {
     /// API verb: get, list, watch, create, update, patch or delete.

@@ -14,6 +14,7 @@ use crate::error::CliError;
 use crate::view::table::Table;
 use set_context::SetContextArgs;
 
+/// The subcommands of `minictl config`.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
     /// Print the configuration file.

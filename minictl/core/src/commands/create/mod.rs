@@ -22,6 +22,7 @@ use deployment::DeploymentArgs;
 use object::NewObject;
 use roles::RbacCommand;
 
+/// The arguments of `minictl create`.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
 pub struct CreateArgs {

@@ -64,13 +64,13 @@ pub struct ValuesArgs {
     pub name: String,
     /// Key and literal value to add. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
-    pub from_literal: Vec<String>,
+    pub(crate) from_literal: Vec<String>,
     /// File to add under KEY or its own name, or a directory whose files are all added. Can be repeated.
     #[arg(long, value_name = "[KEY=]FILE")]
-    pub from_file: Vec<String>,
+    pub(crate) from_file: Vec<String>,
     /// File of KEY=VALUE lines. A line with only KEY takes its value from that environment variable. Can be repeated.
     #[arg(long, value_name = "FILE")]
-    pub from_env_file: Vec<PathBuf>,
+    pub(crate) from_env_file: Vec<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -82,13 +82,13 @@ pub struct RegistryArgs {
     pub registry: String,
     /// Registry username.
     #[arg(long = "docker-username", value_name = "NAME")]
-    pub username: String,
+    pub(crate) username: String,
     /// Registry password or token.
     #[arg(long = "docker-password", value_name = "PASSWORD")]
     pub password: String,
     /// Email address, for registries that require one.
     #[arg(long = "docker-email", value_name = "ADDRESS")]
-    pub email: Option<String>,
+    pub(crate) email: Option<String>,
 }
 
 /// Values by key.

@@ -2,6 +2,7 @@
 
 use clap::{ArgAction, Args, ValueEnum};
 
+/// The arguments of `minictl debug`.
 #[derive(Debug, Args)]
 pub struct DebugArgs {
     /// Pod to debug, or node/NAME to create a pod with access to the node's processes, network and files (at /host).
@@ -16,11 +17,11 @@ pub struct DebugArgs {
     pub image_pull_policy: String,
     /// Debug a copy of the pod with this name instead of the original. The copy has no labels, annotations or probes.
     #[arg(long, value_name = "NAME", help_heading = "Pod copy options")]
-    pub copy_to: Option<String>,
+    pub(crate) copy_to: Option<String>,
     /// Share the process namespace between the containers of the copy.
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set, num_args = 0..=1,
         require_equals = true, default_missing_value = "true", help_heading = "Pod copy options")]
-    pub share_processes: bool,
+    pub(crate) share_processes: bool,
     /// Change container images in the copy, such as app=app:debug; *=IMAGE changes all.
     #[arg(
         long = "set-image",
@@ -29,10 +30,10 @@ pub struct DebugArgs {
         requires = "copy_to",
         help_heading = "Pod copy options"
     )]
-    pub set_images: Vec<String>,
+    pub(crate) set_images: Vec<String>,
     /// Schedule the copy on the same node as the original.
     #[arg(long, requires = "copy_to", help_heading = "Pod copy options")]
-    pub same_node: bool,
+    pub(crate) same_node: bool,
     /// Delete the original pod.
     #[arg(long, requires = "copy_to", help_heading = "Pod copy options")]
     pub replace: bool,
@@ -57,7 +58,7 @@ pub struct DebugArgs {
     pub env: Vec<String>,
     /// Security profile of the debug container.
     #[arg(long, value_enum, default_value_t = Profile::General)]
-    pub profile: Profile,
+    pub(crate) profile: Profile,
     /// Print only the container's output.
     #[arg(short, long)]
     pub quiet: bool,
@@ -74,28 +75,28 @@ pub struct DebugArgs {
 pub struct KeepArgs {
     /// Keep the labels. Selectors, such as those of PodDisruptionBudgets, then match the copy too.
     #[arg(long, requires = "copy_to")]
-    pub keep_labels: bool,
+    pub(crate) keep_labels: bool,
     /// Keep the annotations.
     #[arg(long, requires = "copy_to")]
-    pub keep_annotations: bool,
+    pub(crate) keep_annotations: bool,
     /// Keep the liveness probes.
     #[arg(long, requires = "copy_to")]
-    pub keep_liveness: bool,
+    pub(crate) keep_liveness: bool,
     /// Keep the readiness probes.
     #[arg(long, requires = "copy_to")]
-    pub keep_readiness: bool,
+    pub(crate) keep_readiness: bool,
     /// Keep the startup probes.
     #[arg(long, requires = "copy_to")]
-    pub keep_startup: bool,
+    pub(crate) keep_startup: bool,
     /// Run the init containers.
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set, num_args = 0..=1,
         require_equals = true, default_missing_value = "true")]
-    pub keep_init_containers: bool,
+    pub(crate) keep_init_containers: bool,
 }
 
 impl DebugArgs {
     /// The node's name, if the target is a node.
-    pub fn target_node(&self) -> Option<&str> {
+    pub(crate) fn target_node(&self) -> Option<&str> {
         let (kind, name) = self.pod.split_once('/')?;
         (minipod_proto::Kind::parse(kind) == Some(minipod_proto::Kind::Node)).then_some(name)
     }

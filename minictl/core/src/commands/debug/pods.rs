@@ -292,7 +292,7 @@ status: {phase: Running}
 
     #[test]
     fn a_copy_has_no_injected_sidecars() {
-        let pod = crate::view::injected_sidecars::tests::pod_with_overlapping_sidecars();
+        let pod = crate::view::injected_sidecars::fixture::pod_with_overlapping_sidecars();
         let (made, _) = copy(&pod, "copy", &options("web --copy-to copy --keep-annotations"), "new").expect("made");
         let spec = made.spec();
         assert!(spec.helpers.is_empty() && spec.init_containers.is_empty() && spec.volumes.is_empty(), "{spec:?}");

@@ -1,8 +1,8 @@
 //! `minictl describe`: shows objects in detail, with their events. A PVC's users include placeholder pods, which
 //! represent sleeping (scaled-to-zero) workloads.
 
-pub mod json;
-pub mod view;
+pub(crate) mod json;
+pub(crate) mod view;
 
 use clap::Args;
 use minipod_client::Query;
@@ -20,6 +20,7 @@ use crate::why::view::problems::subject_of;
 use crate::{resources, sleep_workloads};
 use json::Description;
 
+/// The arguments of `minictl describe`.
 #[derive(Debug, Args)]
 pub struct DescribeArgs {
     #[command(flatten)]

@@ -2,8 +2,8 @@
 //! lists the remaining pods and tries to evict them. A pod with a PVC is evicted by the
 //! VolumeMove that migrates its data.
 
-pub mod sleep;
-pub mod volumes;
+pub(crate) mod sleep;
+pub(crate) mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,6 +30,7 @@ use crate::waiting;
 /// Delay before `drain` lists the pods again and retries the evictions that a PodDisruptionBudget blocked.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The arguments of `minictl drain`.
 #[derive(Debug, Default, Args)]
 pub struct DrainArgs {
     #[command(flatten)]
@@ -43,16 +44,16 @@ pub struct DrainArgs {
     pub grace_period: Option<i64>,
     /// Also evict pods with emptyDir volumes, whose data is deleted.
     #[arg(long)]
-    pub delete_emptydir_data: bool,
+    pub(crate) delete_emptydir_data: bool,
     /// Don't move the pods' PVCs to other nodes. Those pods then stay pending until their node is back.
     #[arg(long)]
-    pub leave_claims: bool,
+    pub(crate) leave_claims: bool,
     /// Maximum time to wait, such as 30s or 2m; 0 waits forever.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     pub timeout: Duration,
     /// Accepted for kubectl compatibility: DaemonSet pods are always ignored.
     #[arg(long, hide = true)]
-    pub ignore_daemonsets: bool,
+    pub(crate) ignore_daemonsets: bool,
     /// Also evict pods without a controller. Nothing recreates them, unless their PVCs move.
     #[arg(long)]
     pub force: bool,
@@ -240,13 +241,8 @@ impl Drain<'_> {
         let daemon_set =
             |pod: &Pod| pod.meta().controller().filter(|it| it.kind == "DaemonSet").map(|it| it.uid.clone());
         if pods.iter().any(|pod| daemon_set(pod).is_some()) {
-            // A cluster from version 0.1.0 can have pods whose DaemonSet does not exist. Such pods are evicted.
-            let sets = match self.connection.client.list_objects(Kind::DaemonSet, &Query::all()).await {
-                Ok(list) => list.items,
-                // A 0.1.0 server does not know the kind.
-                Err(ClientError::Invalid { .. }) => Vec::new(),
-                Err(error) => return Err(error.into()),
-            };
+            // As in kubectl, a pod whose DaemonSet does not exist counts as one without a controller.
+            let sets = self.connection.client.list_objects(Kind::DaemonSet, &Query::all()).await?.items;
             pods.retain(|pod| daemon_set(pod).is_none_or(|uid| sets.iter().all(|set| set.meta().uid != uid)));
         }
 
@@ -290,7 +286,7 @@ mod tests {
     use minipod_proto::v1::Volume;
 
     use super::*;
-    use crate::view::injected_sidecars::tests::pod_with_overlapping_sidecars;
+    use crate::view::injected_sidecars::fixture::pod_with_overlapping_sidecars;
 
     #[test]
     fn only_the_pods_own_volumes_count_as_data() {

@@ -50,7 +50,7 @@ pub async fn wake_owners_of_claims(
         // A workload that is awake gets the wake request too. Otherwise it could scale to zero while the others start.
         if (is_dry_run || wake(connection, &owner).await?) && owner.lacks_pods() {
             let verb = if is_dry_run { "would wake" } else { "wakes" };
-            print_escaped(&format!("{} {verb}, so that its claims move\n", owner.argument()))?;
+            print_escaped(&format!("{} {verb}, so that its PVCs move\n", owner.argument()))?;
             woken.extend((!is_dry_run).then_some(owner));
         }
     }
@@ -69,21 +69,21 @@ pub async fn wake_owners_of_claims(
 /// Returns whether the workload wakes.
 async fn wake(connection: &Connection, owner: &SleepWorkload) -> Result<bool, CliError> {
     let result = match waking::request(connection, owner, WAKE_TIMEOUT, PURPOSE).await {
-        Err(ClientError::Denied { .. } | ClientError::Unsupported { .. }) => wake_by_status(connection, owner).await,
+        Err(ClientError::Denied { .. }) => wake_by_status(connection, owner).await,
         result => result,
     };
     match result {
         Ok(()) => Ok(true),
         Err(ClientError::NotFound { .. }) => Ok(false),
         Err(error @ ClientError::Denied { .. }) => {
-            print_warning!("{} sleeps on, so only its claims with moveOnDrain move: {error}", owner.argument());
+            print_warning!("{} sleeps on, so only its PVCs with moveOnDrain move: {error}", owner.argument());
             Ok(false)
         }
         Err(error) => Err(error.into()),
     }
 }
 
-/// Fallback for a role that may only patch the status, and for an API server without the `Wake` RPC.
+/// Fallback for a role that may only patch the status.
 async fn wake_by_status(
     connection: &Connection,
     SleepWorkload { kind, object, .. }: &SleepWorkload,

@@ -40,7 +40,7 @@ impl ClaimGroup {
 
     fn names(&self) -> String {
         let keys: Vec<String> = self.claims.iter().map(|name| format!("\"{}/{name}\"", self.namespace)).collect();
-        format!("claim{} {}", if keys.len() == 1 { "" } else { "s" }, keys.join(", "))
+        format!("PVC{} {}", if keys.len() == 1 { "" } else { "s" }, keys.join(", "))
     }
 }
 
@@ -70,8 +70,7 @@ fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<ClaimGroup> {
     groups
 }
 
-/// Why host paths prevent the move. The API server checks this too, but not in version 0.1.2, and a dry run does not
-/// reach it.
+/// Why host paths prevent the move. The API server checks this too, but a dry run does not reach it.
 fn host_path_blocker(group: &ClaimGroup, pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Option<String> {
     let members = all.iter().filter(|claim| group.contains(claim));
     let users: Vec<Pod> = pods.iter().copied().filter(|pod| group.is_used_by(pod)).cloned().collect();
@@ -214,10 +213,10 @@ impl<'a> VolumeMoves<'a> {
             }
 
             if let Some(anchor) = HostPathAnchor::among([claim], &[]).filter(|anchor| anchor.copied_to().is_none()) {
-                print_note!("claim {key:?} stays on {node}: {}", anchor.explanation());
+                print_note!("PVC {key:?} stays on {node}: {}", anchor.explanation());
             } else {
                 let command = format!("minictl volume move {} -n {}", claim.name(), claim.namespace());
-                print_note!("claim {key:?} stays on {node}, because no drained pod uses it; to move it: {command}");
+                print_note!("PVC {key:?} stays on {node}, because no drained pod uses it; to move it: {command}");
             }
         }
 
@@ -252,7 +251,7 @@ impl<'a> VolumeMoves<'a> {
         match self.connection.client.list(&Query::all()).await {
             Err(error @ (ClientError::Denied { .. } | ClientError::Invalid { .. })) => {
                 if !self.leaves_claims {
-                    print_warning!("all claims stay on their nodes: {error}");
+                    print_warning!("all PVCs stay on their nodes: {error}");
                 }
                 Ok(Vec::new())
             }
@@ -272,8 +271,7 @@ impl<'a> VolumeMoves<'a> {
         if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) {
             return Ok(Some("the node does not respond".to_owned()));
         }
-        let can_send = node.declares(features::CLAIM_WORK);
-        Ok((!can_send).then(|| "the node's agent is too old to move data".to_owned()))
+        Ok((!node.has_agent()).then(|| "the node has no agent".to_owned()))
     }
 
     async fn start(&mut self, group: ClaimGroup) -> Result<(), CliError> {

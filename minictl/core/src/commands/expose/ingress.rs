@@ -11,7 +11,7 @@ use crate::gateway::sites;
 use crate::objects;
 
 /// Parses a rule's path. The built-in ingress proxy matches it against the normalized request path.
-pub fn path(text: &str) -> Result<String, String> {
+pub(crate) fn path(text: &str) -> Result<String, String> {
     if !text.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#*".contains(&byte)) {
         return Err("want a path such as /api, in ASCII, without a space, ?, # or *".to_owned());
     }
@@ -48,7 +48,7 @@ impl Routes<'_> {
     }
 
     /// The Ingress with these routes added; `None` if it already has them all.
-    pub fn add_to(&self, stored: &Object) -> Result<Option<Object>, CliError> {
+    pub(crate) fn add_to(&self, stored: &Object) -> Result<Option<Object>, CliError> {
         let name = &stored.meta().name;
         let mut json = objects::json(stored);
         let mut spec = objects::content::<Ingress>(stored)?.spec;

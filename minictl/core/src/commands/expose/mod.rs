@@ -19,6 +19,7 @@ use crate::objects;
 use crate::targets::OneObjectArgs;
 use ingress::Routes;
 
+/// The arguments of `minictl expose`.
 #[derive(Debug, Args)]
 pub struct ExposeArgs {
     #[command(flatten)]

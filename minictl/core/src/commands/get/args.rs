@@ -1,13 +1,14 @@
 //! The flags of `minictl get`.
 
 use clap::Args;
+use minipod_columns::jsonpath::Path;
 
 use crate::args::{Format, SimpleFormat};
 use crate::error::CliError;
 use crate::targets::TargetArgs;
 use crate::view::columns::Columns;
-use minipod_columns::jsonpath::Path;
 
+/// The arguments of `minictl get`.
 #[derive(Debug, Default, Args)]
 pub struct GetArgs {
     #[command(flatten)]
@@ -20,30 +21,30 @@ pub struct GetArgs {
     pub watch: bool,
     /// Watch for changes without listing first.
     #[arg(long)]
-    pub watch_only: bool,
+    pub(crate) watch_only: bool,
     /// With -w, include the event type (ADDED, MODIFIED or DELETED), as a column or as {"type": …, "object": …}.
     #[arg(long)]
-    pub output_watch_events: bool,
+    pub(crate) output_watch_events: bool,
     /// Sort by this JSONPath expression, such as .metadata.creationTimestamp.
     #[arg(long, value_name = "PATH", value_parser = Path::parse)]
     pub sort_by: Option<Path>,
     /// Treat a missing resource as success.
     #[arg(long)]
-    pub ignore_not_found: bool,
+    pub(crate) ignore_not_found: bool,
     /// Don't print headers.
     #[arg(long)]
-    pub no_headers: bool,
+    pub(crate) no_headers: bool,
     /// Labels to show as columns, such as app,tier.
     #[arg(short = 'L', long, value_name = "LABEL", value_delimiter = ',')]
-    pub label_columns: Vec<String>,
+    pub(crate) label_columns: Vec<String>,
     /// Show all labels as the last column.
     #[arg(long)]
-    pub show_labels: bool,
+    pub(crate) show_labels: bool,
 }
 
 impl GetArgs {
     /// Fails if the command line has `-A`, `-l` or `--field-selector`. Call it when objects are specified by name.
-    pub fn check_names_only(&self) -> Result<(), CliError> {
+    pub(crate) fn check_names_only(&self) -> Result<(), CliError> {
         let select = &self.target.select;
         if select.all_namespaces || !select.selector.is_empty() || !select.field_selector.is_empty() {
             return Err(CliError::usage(
@@ -56,7 +57,7 @@ impl GetArgs {
 
     /// Whether the word `all` has kubectl's meaning: pods, Services and workloads. It has that meaning only for the
     /// built-in tables. Elsewhere it means pods, because scripts written for earlier versions rely on that.
-    pub fn shows_all_kinds(&self) -> bool {
+    pub(crate) fn shows_all_kinds(&self) -> bool {
         let is_table = matches!(self.output, None | Some(Format::Simple(SimpleFormat::Wide)));
         let has_all = |kinds: &str| kinds.split(',').any(|kind| kind.eq_ignore_ascii_case("all"));
         is_table

@@ -51,7 +51,7 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
             match connection.client.list_objects(target.kind, &query).await {
                 Ok(list) => found.extend(list.items),
                 // A kind that is only included through `all` does not fail the command: the user may lack permission,
-                // the kind may not support the field selector, or the server may be version 0.1.0 and lack the kind.
+                // or the kind may not support the field selector.
                 Err(error @ (ClientError::Denied { .. } | ClientError::Invalid { .. })) if !named.contains(target) => {
                     print_warning!("{} are left out: {error}", target.kind.plural());
                 }

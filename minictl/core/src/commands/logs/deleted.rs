@@ -14,8 +14,7 @@ use super::{LogOutput, print_log};
 use crate::connection::Connection;
 use crate::console::{print_json, print_note, print_table_or, print_warning};
 use crate::error::CliError;
-use crate::view::deleted_pods;
-use crate::view::json;
+use crate::view::{deleted_pods, json};
 use crate::{sleep_workloads, targets};
 
 /// Lists or prints the logs of deleted pods, according to `--gone`, `--list` and `--uid`.
@@ -133,9 +132,10 @@ fn search(connection: &Connection, word: Option<&str>) -> Result<FindRetainedPod
     }
 
     match targets::parse(&[word.to_owned()])?.as_slice() {
-        [target] if templates::KINDS.contains(&target.kind) && target.names.len() == 1 => {
-            Ok(FindRetainedPodsRequest { workload: retained_logs::workload(target.kind.name(), &target.names[0]), ..all })
-        }
+        [target] if templates::KINDS.contains(&target.kind) && target.names.len() == 1 => Ok(FindRetainedPodsRequest {
+            workload: retained_logs::workload(target.kind.name(), &target.names[0]),
+            ..all
+        }),
         _ => Err(CliError::usage(
             format!("the deleted pods of {word:?} cannot be found"),
             "want a pod or a workload, such as deploy/web or cronjob/backup; without one, --gone lists all",
@@ -145,13 +145,7 @@ fn search(connection: &Connection, word: Option<&str>) -> Result<FindRetainedPod
 
 /// Queries the nodes, and warns about unreachable ones.
 async fn find(connection: &Connection, request: FindRetainedPodsRequest) -> Result<RetainedPodList, CliError> {
-    let list = match connection.client.find_gone_pods(request).await {
-        Err(ClientError::Unsupported { .. }) => {
-            let message = "the API server is of an earlier release, in which no node keeps the logs of deleted pods";
-            return Err(CliError::failed(message, "upgrade the API servers and the nodes"));
-        }
-        found => found?,
-    };
+    let list = connection.client.find_gone_pods(request).await?;
     if let Some(warning) = deleted_pods::unreachable_nodes(&list) {
         print_warning!("{warning}");
     }

@@ -38,7 +38,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Rou
 
     let mut reported = BTreeMap::new();
     loop {
-        let response = connection.client.access_log(request.clone()).await.map_err(sites::call_error)?;
+        let response = connection.client.access_log(request.clone()).await?;
         for (node, problem) in response.problems.iter().filter(|(node, problem)| reported.get(*node) != Some(*problem))
         {
             print_warning!("the log lacks requests of node {node}: {problem}");

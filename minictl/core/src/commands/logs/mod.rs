@@ -174,6 +174,7 @@ impl LogOutput {
         LogOutput { filter: (std::io::stdout().is_terminal() && !is_raw).then(LogFilter::default) }
     }
 
+    /// Prints a part of a log.
     pub fn print(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         match &mut self.filter {
             Some(filter) => print_bytes(&filter.push(bytes)),
@@ -181,6 +182,7 @@ impl LogOutput {
         }
     }
 
+    /// Prints what is still buffered.
     pub fn finish(self) -> Result<(), CliError> {
         self.filter.map_or(Ok(()), |mut filter| print_bytes(&filter.finish()))
     }

@@ -9,8 +9,7 @@ use minipod_proto::v1::{LogsRequest, Pod, Time};
 use minipod_proto::{Kind, Phase, Resource, templates};
 use tokio::time::{Instant, sleep};
 
-use crate::args::JsonFormat;
-use crate::args::{duration, seconds};
+use crate::args::{JsonFormat, duration, seconds};
 use crate::connection::Connection;
 use crate::console::{print_note, print_stderr};
 use crate::containers::{self, ContainerArgs};
@@ -26,6 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Flags that do not apply to deleted pods: their records have no labels, and they never start.
 const NOT_FOR_DELETED_PODS: [&str; 2] = ["selector", "pod_running_timeout"];
 
+/// The arguments of `minictl logs`.
 #[derive(Debug, Args)]
 pub struct LogsArgs {
     /// Pod name, a workload or Service to pick a pod from (such as deploy/web), or ingress/NAME for its access log.
@@ -57,13 +57,13 @@ pub struct LogsArgs {
     pub prefix: bool,
     /// Maximum number of logs to follow concurrently.
     #[arg(long, value_name = "NUMBER", default_value_t = 5)]
-    pub max_log_requests: usize,
+    pub(crate) max_log_requests: usize,
     /// Warn about logs that cannot be read, and continue with the others.
     #[arg(long)]
     pub ignore_errors: bool,
     /// How long to wait for the container, or one of the selected pods, to start [default: don't wait].
     #[arg(long, value_parser = duration, value_name = "DURATION")]
-    pub pod_running_timeout: Option<Duration>,
+    pub(crate) pod_running_timeout: Option<Duration>,
     /// Container name [default: from the kubectl.kubernetes.io/default-container annotation, or else the first].
     #[arg(short, long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub container: String,
@@ -90,7 +90,7 @@ pub struct LogsArgs {
     pub limit_bytes: Option<i64>,
     /// Don't escape control characters. By default, all but color codes are escaped on a terminal.
     #[arg(long)]
-    pub raw: bool,
+    pub(crate) raw: bool,
     /// Output format for the requests of an Ingress or route, and for the list of deleted pods.
     #[arg(short, long, value_enum, value_name = "FORMAT")]
     pub output: Option<JsonFormat>,

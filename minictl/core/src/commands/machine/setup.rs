@@ -36,13 +36,14 @@ pub struct InitArgs {
     /// Skip the checks of `minictl preflight`, which otherwise run before anything changes.
     #[arg(long)]
     pub skip_preflight: bool,
+    /// The options that set up another machine.
     #[command(flatten)]
-    pub(crate) ssh: SshArgs,
+    pub ssh: SshArgs,
 }
 
 impl InitArgs {
     /// The flags that `--ssh` passes on.
-    pub(crate) fn remote_flags(&self) -> Vec<String> {
+    pub fn remote_flags(&self) -> Vec<String> {
         let mut flags = self.machine.flags();
         flags.extend(self.no_node.then(|| "--no-node".to_owned()));
         flags.extend(self.no_encryption.then(|| "--no-encryption".to_owned()));
@@ -67,16 +68,17 @@ pub struct JoinArgs {
     /// Skip the checks of `minictl preflight`, which otherwise run before anything changes.
     #[arg(long)]
     pub skip_preflight: bool,
+    /// The options that set up another machine.
     #[command(flatten)]
-    pub(crate) ssh: SshArgs,
+    pub ssh: SshArgs,
     /// Component that joins with --ssh; machine means API server, scheduler and node together [default: node].
     #[arg(long = "for", value_enum, value_name = "DAEMON", requires = "ssh")]
-    pub(crate) daemon: Option<Daemon>,
+    pub daemon: Option<Daemon>,
 }
 
 impl JoinArgs {
     /// The flags that `--ssh` passes on.
-    pub(crate) fn remote_flags(&self) -> Vec<String> {
+    pub fn remote_flags(&self) -> Vec<String> {
         let mut flags = self.machine.flags();
         flags.extend(self.skip_preflight.then(|| "--skip-preflight".to_owned()));
         flags
@@ -142,7 +144,7 @@ pub struct MachineArgs {
 
 impl MachineArgs {
     /// The options as words of a command line.
-    pub(crate) fn flags(&self) -> Vec<String> {
+    pub fn flags(&self) -> Vec<String> {
         let MachineArgs { name, address, kubelet_port, publish, leave_cluster } = self;
         let address = address.as_ref().map(|address| match address {
             Address::Ip(ip) => format!("--address={ip}"),

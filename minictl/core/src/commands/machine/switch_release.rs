@@ -47,6 +47,4 @@ pub enum SwitchReleaseCommand {
     Undo,
     /// Roll back a switch that was interrupted.
     Recover,
-    /// Remove the files that a release before 0.1.3 would not maintain.
-    Leave,
 }

@@ -48,7 +48,7 @@ pub async fn run(connection: &Connection, options: &AcceptArgs) -> Result<(), Cl
     }
 
     if errors.len() < nodes.len() {
-        print_note!("volume data stays on the nodes: `minictl volume orphans` lists what no claim owns");
+        print_note!("volume data stays on the nodes: `minictl volume orphans` lists what no PVC owns");
         if nodes.iter().filter_map(|node| node.condition("Ready")).any(|ready| ready.reason == DATASTORE_WENT_BACK) {
             print_how_to_reopen();
         }

@@ -1,7 +1,7 @@
 //! Finds the datastore member on the machine that `node remove` removes. No I/O.
 //!
-//! The name is not enough: a machine's node and member can have different names, and versions up to 0.1.2 let a member
-//! take the name of another machine. So the addresses decide, and the user resolves ambiguous cases.
+//! The name is not enough: a machine's node and member can have different names. So the addresses decide, and the user
+//! resolves ambiguous cases.
 
 use std::net::IpAddr;
 

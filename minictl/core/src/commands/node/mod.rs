@@ -13,6 +13,7 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::targets::{SelectArgs, TargetArgs};
 
+/// The subcommands of `minictl node`.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
     /// List nodes; same as `get nodes`.

@@ -84,10 +84,10 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
     let claims = client.list::<PersistentVolumeClaim>(&Query::all()).await?.items;
     let claims: Vec<String> = claims.iter().filter(|claim| claim.node() == Some(name)).map(Resource::key).collect();
     if !claims.is_empty() {
-        print_warning!("these volume claims have their data on this machine: {}", claims.join(", "));
+        print_warning!("these PVCs have their data on this machine: {}", claims.join(", "));
         print_stderr!(
-            "A ready node sends the claims of its pods to other nodes now. Any other claim becomes Lost, and its pods \
-             wait until the machine returns. `minictl volume move` saves a claim before the removal; `minictl volume \
+            "A ready node sends the PVCs of its pods to other nodes now. Any other PVC becomes Lost, and its pods \
+             wait until the machine returns. `minictl volume move` saves a PVC before the removal; `minictl volume \
              promote` and `minictl backup restore` bring it back afterwards"
         );
     }

@@ -37,6 +37,7 @@ const WAITING: usize = 128;
 /// How long minictl waits for open connections to close after the pod is gone.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The arguments of `minictl port-forward`.
 #[derive(Debug, Args)]
 pub struct ForwardArgs {
     /// Pod name, or a workload or Service to pick a pod from, such as deploy/web.
@@ -52,7 +53,7 @@ pub struct ForwardArgs {
     pub addresses: Vec<ListenAddress>,
     /// How long to wait for the pod to be running [default: wait only for a workload that is waking up].
     #[arg(long, value_parser = duration, value_name = "DURATION")]
-    pub pod_running_timeout: Option<Duration>,
+    pub(crate) pod_running_timeout: Option<Duration>,
 }
 
 /// A local connection, and the index of its port mapping on the command line.

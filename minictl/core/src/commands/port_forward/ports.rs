@@ -14,7 +14,7 @@ pub struct Ports {
     /// Port on this machine. 0: any free port; `None`: the same number as in the pod.
     pub local: Option<u16>,
     /// Port in the pod.
-    pub remote: RemotePort,
+    pub(crate) remote: RemotePort,
 }
 
 /// A port of the pod.

@@ -23,7 +23,7 @@ use minipod_release::{KEYS_DIR, Version};
 use self::credentials::{Contexts, NAMESPACE, SavedContext};
 use self::release::{KEY_FILE, Release};
 use self::session::Session;
-pub use self::shell::Destination;
+pub(crate) use self::shell::Destination;
 use super::token::Daemon;
 use super::upgrade::keys::read_key;
 use crate::connection::{self, Connection, ConnectionArgs};

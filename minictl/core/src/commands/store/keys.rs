@@ -75,7 +75,7 @@ pub fn verify(snapshot: &Path) -> Result<(), CliError> {
 }
 
 /// Warns if a snapshot needs keys, and has none beside it.
-pub fn warn_if_missing(snapshot: &Path) -> Result<(), CliError> {
+pub(crate) fn warn_if_missing(snapshot: &Path) -> Result<(), CliError> {
     if !has_keys(snapshot) && !rotated_keys_file(snapshot).exists() && contains(snapshot, CA_STORE_KEY)? {
         let file = keys_file(snapshot);
         print_warning!("{} is missing, and a restore needs it or {FILES}", file.display());
@@ -90,7 +90,7 @@ fn read_text(file: &Path) -> Result<String, CliError> {
 
 /// Saves the keys beside a snapshot, unless `is_wanted` is false. If the API server does not return the keys, this only
 /// warns: all objects except Secrets can be read from the snapshot without them.
-pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Result<(), CliError> {
+pub(crate) async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Result<(), CliError> {
     if !contains(snapshot, CA_STORE_KEY)? {
         return Ok(());
     }

@@ -28,6 +28,7 @@ use snapshot::SnapshotArgs;
 use status::StatusArgs;
 use verify::VerifyArgs;
 
+/// The subcommands of `minictl store`.
 #[derive(Debug, Subcommand)]
 pub enum StoreCommand {
     /// Show the datastore status: the leader, each member's revision and size, and any problems.

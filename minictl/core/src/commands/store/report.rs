@@ -233,7 +233,7 @@ mod tests {
         assert_eq!(parsed["members"][1]["isLeader"], true);
         assert_eq!(parsed["members"][2]["status"], Value::Null);
 
-        // minictl also queries a 0.1.0 API server directly. Its response clears the problem.
+        // With --endpoints, each member reports its own status. Its response clears the problem.
         report.add(member(3, "c", Some(status(2, 7))));
         assert!(report.problems().is_empty() && !report.table().contains("unreachable"), "{}", report.table());
     }

@@ -13,9 +13,8 @@ use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::output_file;
 
-/// The datastore address to fall back to if no API server can provide a snapshot. Version 0.1.0 always used this
-/// address.
-const LEGACY_ENDPOINT: &str = "127.0.0.1:2379";
+/// The datastore address to fall back to if no API server can provide a snapshot.
+const LOCAL_ENDPOINT: &str = "127.0.0.1:2379";
 
 #[derive(Debug, Args)]
 pub struct SnapshotArgs {
@@ -44,13 +43,13 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
             (MemberClient::new(endpoint, at.tls.load()?.as_ref()).await?.save(file).await?, endpoint.to_owned())
         }
         None => match from_api(args, file).await {
-            Err(CliError::Client(error @ (ClientError::Unreachable { .. } | ClientError::Unsupported { .. }))) => {
+            Err(CliError::Client(error @ ClientError::Unreachable { .. })) => {
                 let tls = at.tls.load()?;
-                let Ok(remote) = MemberClient::new(LEGACY_ENDPOINT, tls.as_ref()).await else {
+                let Ok(remote) = MemberClient::new(LOCAL_ENDPOINT, tls.as_ref()).await else {
                     return Err(error.into());
                 };
-                print_warning!("{error}; this is a snapshot of the datastore at {LEGACY_ENDPOINT}");
-                (remote.save(file).await?, LEGACY_ENDPOINT.to_owned())
+                print_warning!("{error}; this is a snapshot of the datastore at {LOCAL_ENDPOINT}");
+                (remote.save(file).await?, LOCAL_ENDPOINT.to_owned())
             }
             saved => saved?,
         },

@@ -35,28 +35,12 @@ pub async fn run(connection: &ConnectionArgs, options: &StatusArgs) -> Result<()
     report.result()
 }
 
-/// Requests the status of all members from the API server. A 0.1.0 API server does not share its member's status with
-/// other API servers. The response lists such servers, and minictl queries each of them directly.
+/// Requests the status of all members from the API server.
 async fn from_api(args: &ConnectionArgs) -> Result<StoreReport, CliError> {
-    let connection = connection::open(args)?;
-    let first = connection.client.store_status().await?;
-    let others = join_all(first.servers.iter().map(async |address| {
-        let status = async { connection.client_of_server(address)?.store_status().await };
-        (address, status.await)
-    }));
+    let status = connection::open(args)?.client.store_status().await?;
 
-    let mut report = StoreReport::new(&first.kind);
-    first.members.into_iter().for_each(|member| report.add(member));
-    for (address, status) in others.await {
-        match status {
-            Ok(status) => status.members.into_iter().for_each(|member| report.add(member)),
-            Err(error) => {
-                let problem = format!("the API server at {address} does not respond: {error}");
-                report.add(StoreMember { problem, ..StoreMember::default() });
-            }
-        }
-    }
-
+    let mut report = StoreReport::new(&status.kind);
+    status.members.into_iter().for_each(|member| report.add(member));
     Ok(report)
 }
 

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use minipod_client::ClientError;
 use minipod_proto::v1::{CreateJoinTokenRequest, JoinTokenInfo, Time};
 use serde::Serialize;
 
 use crate::args::{self, JsonArgs};
-use crate::compat;
 use crate::connection::Connection;
 use crate::console::{print, print_json_items, print_stderr, print_table_or, print_warning};
 use crate::error::CliError;
-use crate::view::{age, table::Table};
+use crate::view::age;
+use crate::view::table::Table;
 
+/// The subcommands of `minictl token`.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
     /// Create and print a join token.
@@ -29,6 +29,7 @@ pub enum TokenCommand {
     },
 }
 
+/// The arguments of `minictl token create`.
 #[derive(Debug, Args)]
 pub struct CreateTokenArgs {
     /// Component that will join with the token; machine means API server, scheduler and node together.
@@ -45,9 +46,13 @@ pub struct CreateTokenArgs {
 /// The daemons that need credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Daemon {
+    /// A node agent.
     Node,
+    /// A scheduler.
     Scheduler,
+    /// An API server.
     Apiserver,
+    /// An API server, a scheduler and a node agent on one machine.
     Machine,
 }
 
@@ -114,7 +119,7 @@ async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<()
         valid_seconds: args::seconds(options.ttl),
         uses: options.uses,
     };
-    let token = connection.client.create_join_token(&request).await.map_err(with_advice)?.token;
+    let token = connection.client.create_join_token(&request).await?.token;
 
     // Only the token goes to standard output, so that scripts can use it.
     print(&format!("{token}\n"))?;
@@ -130,14 +135,6 @@ async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<()
     }
 
     Ok(())
-}
-
-fn with_advice(error: ClientError) -> CliError {
-    if !compat::lacks_machine_tokens(&error.description()) {
-        return error.into();
-    }
-    let hint = "upgrade it, or let the machine join twice, with tokens --for=apiserver and --for=node";
-    CliError::failed("--for=machine: the API server is too old for such a token", hint)
 }
 
 fn table(tokens: &[JoinTokenInfo], now: Time) -> Table {

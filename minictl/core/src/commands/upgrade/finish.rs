@@ -49,7 +49,8 @@ pub(super) async fn run(client: &Client, scope: &ScopeArgs, acknowledged: u32) -
     }
 
     let is_newly_closed = present.level < CLOSED_LEVEL && level >= CLOSED_LEVEL;
-    if should_encrypt(client.encryption_stage().await?, client.encryption_choice().await?, is_newly_closed)
+    if should_encrypt(client.encryption_choice().await?, is_newly_closed)
+        && client.encryption_stage().await? != EncryptionStage::On
         && let EncryptOutcome::Unencrypted(why) = network::turn_on(client).await?
     {
         print_warning!("the network stays unencrypted: {why}. Correct that, and run: minictl network encrypt");
@@ -67,26 +68,23 @@ pub(super) async fn run(client: &Client, scope: &ScopeArgs, acknowledged: u32) -
 }
 
 /// Without a choice on record, only the step whose list of changes has announced it encrypts. A rerun continues.
-fn should_encrypt(stage: EncryptionStage, choice: Option<EncryptionChoice>, is_newly_closed: bool) -> bool {
-    stage != EncryptionStage::On && choice.map_or(is_newly_closed, |choice| choice == EncryptionChoice::On)
+fn should_encrypt(choice: Option<EncryptionChoice>, is_newly_closed: bool) -> bool {
+    choice.map_or(is_newly_closed, |choice| choice == EncryptionChoice::On)
 }
 
 #[cfg(test)]
 mod tests {
-    use EncryptionStage::{Off, On, Sending};
-
     use super::*;
 
     #[test]
     fn finishing_encrypts_unless_an_administrator_has_declined() {
-        for (stage, choice, is_newly_closed, want) in [
-            (Off, None, true, true),
-            (Off, Some(EncryptionChoice::Off), true, false),
-            (Off, None, false, false),
-            (Sending, Some(EncryptionChoice::On), false, true),
-            (On, None, true, false),
+        for (choice, is_newly_closed, want) in [
+            (None, true, true),
+            (Some(EncryptionChoice::Off), true, false),
+            (None, false, false),
+            (Some(EncryptionChoice::On), false, true),
         ] {
-            assert_eq!(should_encrypt(stage, choice, is_newly_closed), want, "{stage:?} {choice:?} {is_newly_closed}");
+            assert_eq!(should_encrypt(choice, is_newly_closed), want, "{choice:?} {is_newly_closed}");
         }
     }
 }

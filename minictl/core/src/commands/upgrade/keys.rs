@@ -66,7 +66,7 @@ pub async fn set_first_keys(client: &Client, first: &KeySet) -> Result<(), CliEr
 }
 
 /// Reads a key that the user has named.
-pub fn read_key(file: &Path) -> Result<PublicKey, CliError> {
+pub(crate) fn read_key(file: &Path) -> Result<PublicKey, CliError> {
     let bytes = fs::read(file).map_err(CliError::file("read", file))?;
     PublicKey::from_pem(&String::from_utf8_lossy(&bytes)).map_err(|error| {
         CliError::usage(format!("{}: {error}", file.display()), "name the public key of the release's publisher")

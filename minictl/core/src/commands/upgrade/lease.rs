@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::ScopeArgs;
-use super::survey::{explain_old_server, is_outage};
+use super::survey::is_outage;
 use crate::console::print_progress;
 use crate::error::{CliError, if_found};
 use crate::volumes::operations::named;
@@ -45,8 +45,8 @@ pub(super) async fn hold(
     scope: &ScopeArgs,
     work: impl Future<Output = Result<(), CliError>>,
 ) -> Result<(), CliError> {
-    // An old API server and a lack of permission get their own errors, before anything is written.
-    client.cluster_level().await.map_err(explain_old_server)?;
+    // A lack of permission gets its own error, before anything is written.
+    client.cluster_level().await?;
     if scope.dry_run {
         return work.await;
     }

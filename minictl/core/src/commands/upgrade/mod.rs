@@ -11,13 +11,14 @@
 //! | `transfer` | sends the release to the machines |
 //! | `switching` | switches machines to a release, and follows their progress |
 //! | `lease` | keeps two commands from running at once |
-//! | `status`, `finish`, `keys` | these subcommands |
+//! | `status`, `finish`, `keys`, `set_aside` | these subcommands |
 
 mod checks;
 mod finish;
 pub mod keys;
 mod lease;
 mod plan;
+mod set_aside;
 mod source;
 mod status;
 mod survey;
@@ -46,6 +47,7 @@ const OBSERVE: Duration = Duration::from_secs(60);
 const OBSERVE_EARLIER_RELEASE: Duration = Duration::from_secs(5);
 const MAX_DURATION: Duration = Duration::from_secs(86_400);
 
+/// The arguments of `minictl upgrade`.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
 pub struct UpgradeArgs {
@@ -74,6 +76,11 @@ enum UpgradeCommand {
     },
     /// Show the upgrade or downgrade notes that concern this cluster.
     Notes(NotesArgs),
+    /// List what a migration of the datastore has set aside, print it for `apply`, or discard it.
+    ///
+    /// These are objects and fields that were stored, but never had an effect. Review each one before you apply it: it
+    /// may grant permissions or delete data.
+    SetAside(set_aside::SetAsideArgs),
     /// Add, list or remove the keys with which the machines verify a release.
     #[command(subcommand)]
     Key(keys::KeyCommand),
@@ -132,6 +139,7 @@ pub async fn run(connection: &Connection, arguments: &UpgradeArgs) -> Result<(),
         Some(UpgradeCommand::Status(output)) => status::run(client, output).await,
         Some(UpgradeCommand::Key(command)) => keys::run(client, command).await,
         Some(UpgradeCommand::Notes(options)) => upgrade_notes::run(connection, options).await,
+        Some(UpgradeCommand::SetAside(options)) => set_aside::run(connection, options).await,
         Some(UpgradeCommand::Undo(options)) => {
             lease::hold(client, &options.scope, undo(client, options)).await.map_err(with_local_undo_hint)
         }

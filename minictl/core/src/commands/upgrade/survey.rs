@@ -57,8 +57,6 @@ pub(super) enum MissingKind {
     /// The node's agent may only be restarting.
     Node,
     Server,
-    /// The daemon's release does not know `minictl upgrade`.
-    TooOld,
 }
 
 /// What the machines of a cluster report.
@@ -101,11 +99,11 @@ impl Machine {
 
 impl Survey {
     pub async fn take(client: &Client) -> Result<Survey, CliError> {
-        let servers = client.upgrade_servers().await.map_err(explain_old_server)?;
+        let servers = client.upgrade_servers().await?;
         let store = client.store_status().await?;
         let mut nodes = client.list::<Node>(&Query::all()).await?.items;
         // A Node object without an agent has no machine.
-        nodes.retain(|node| node.status().node_info.is_some());
+        nodes.retain(Node::has_agent);
 
         let mut daemons: Vec<(Daemon, MissingKind)> =
             servers.into_iter().map(|address| (Daemon::Server(address), MissingKind::Server)).collect();
@@ -217,9 +215,6 @@ async fn ask(client: &Client, daemon: Daemon, kind: MissingKind) -> Result<(Daem
 
     match client.call_machine(&daemon, Action::Status(MachineStatusRequest {})).await {
         Ok(status) => Ok((daemon, status)),
-        Err(ClientError::Unsupported { .. }) => {
-            Err(MissingDaemon { name, kind: MissingKind::TooOld, reason: "its release is older than 0.1.3".to_owned() })
-        }
         Err(ClientError::Refused { .. }) if kind == MissingKind::AbsentNode => {
             Err(MissingDaemon { name, kind, reason: "it is out of contact".to_owned() })
         }
@@ -249,15 +244,4 @@ fn host_of(address: &str) -> &str {
 /// Whether a call may succeed once an API server has restarted.
 pub(super) fn is_outage(error: &ClientError) -> bool {
     matches!(error, ClientError::Unreachable { .. } | ClientError::Unavailable { .. } | ClientError::Timeout { .. })
-}
-
-pub(super) fn explain_old_server(error: ClientError) -> CliError {
-    match error {
-        ClientError::Unsupported { .. } => CliError::failed(
-            "the API server's release is older than 0.1.3, and cannot be upgraded remotely",
-            "run the new release's install.sh on each machine, API servers first; `minictl upgrade notes` lists what \
-             changes for this cluster",
-        ),
-        other => other.into(),
-    }
 }

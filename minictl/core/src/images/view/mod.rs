@@ -1,11 +1,11 @@
 //! Describes the replicas of cluster images (uploaded with `minictl image load`), and how missing ones affect pods and
 //! nodes.
 
-pub mod list_json;
+pub(crate) mod list_json;
 
 use std::collections::BTreeSet;
 
-use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, can_hold_replicas};
+use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion};
 use minipod_proto::Resource;
 use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::images::key;
@@ -15,11 +15,11 @@ use crate::view::table::Table;
 use crate::view::text::size;
 
 /// The title of the last column of `image ls`.
-pub const USED_BY: &str = "USED-BY";
+pub(crate) const USED_BY: &str = "USED-BY";
 const MAX_USERS_IN_CELL: usize = 3;
 
 /// A cell without spaces, such as `shop/cronjob/report,+2`.
-pub fn used_by(users: Option<&ImageUsers>) -> String {
+pub(crate) fn used_by(users: Option<&ImageUsers>) -> String {
     let Some(users) = users else { return "<unknown>".to_owned() };
     let mut words = Vec::new();
     for ImageUser { kind, namespace, name } in users.listed.iter().take(MAX_USERS_IN_CELL) {
@@ -35,7 +35,7 @@ pub fn used_by(users: Option<&ImageUsers>) -> String {
 }
 
 /// The users of one version of a cluster image.
-pub fn version_users<'a>(
+pub(crate) fn version_users<'a>(
     all: &'a ImageUsersResponse,
     image: &ClusterImage,
     version: &ImageVersion,
@@ -50,7 +50,7 @@ pub fn short_digest(digest: &str) -> String {
 
 /// One row per version. With `nodes`, only the versions with a replica on one of them. Replicas on `unready_nodes` do
 /// not count.
-pub fn copies(
+pub(crate) fn copies(
     images: &[ClusterImage],
     nodes: &[String],
     unready_nodes: &[String],
@@ -83,7 +83,7 @@ pub fn copies(
 }
 
 /// Whether nodes can fetch a version. The image's status condition does not identify a version, so it applies to all.
-pub fn has_copy(image: &ClusterImage, version: &ImageVersion) -> bool {
+pub(crate) fn has_copy(image: &ClusterImage, version: &ImageVersion) -> bool {
     let is_about_another = image.status.versions.iter().any(|other| other.nodes.is_empty());
     !version.nodes.is_empty() && (image.false_condition(AVAILABLE).is_none() || is_about_another)
 }
@@ -94,7 +94,7 @@ pub fn resolves_to_replica(images: &[ClusterImage], reference: &str) -> bool {
 }
 
 /// A sentence about an image that no node can fetch, with the remedies.
-pub fn unavailable(image: &ClusterImage) -> Option<String> {
+pub(crate) fn unavailable(image: &ClusterImage) -> Option<String> {
     let name = &image.spec.image;
     let reason = &image.false_condition(AVAILABLE)?.message;
 
@@ -109,7 +109,7 @@ pub fn unavailable(image: &ClusterImage) -> Option<String> {
 }
 
 /// The images that a pod's node has failed to pull, each with its pull policy.
-pub fn failed_pulls(pod: &Pod) -> Vec<(&str, &str)> {
+pub(crate) fn failed_pulls(pod: &Pod) -> Vec<(&str, &str)> {
     let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
     let failed = statuses.filter(|status| status.waiting_reason().is_some_and(WaitingReason::awaits_image));
     let containers = failed.filter_map(|status| pod.spec().container(&status.name));
@@ -117,13 +117,10 @@ pub fn failed_pulls(pod: &Pod) -> Vec<(&str, &str)> {
 }
 
 /// One message for each cluster image that a pod is waiting for.
-pub fn waits(pod: &Pod, node: Option<&Node>, images: &[ClusterImage]) -> Vec<String> {
+pub(crate) fn waits(pod: &Pod, images: &[ClusterImage]) -> Vec<String> {
     let explain = |(reference, policy): (&str, &str)| {
         let image = images.iter().find(|image| !image.named_by(reference).is_empty())?;
         let belongs = format!("image {} belongs to the cluster", image.spec.image);
-        if let Some(old) = node.filter(|node| !can_hold_replicas(node)).map(Resource::name) {
-            return Some(format!("{belongs}, but the agent of node {old} is too old to fetch it: load it again"));
-        }
         if policy == "Always" && !reference.contains("sha256:") {
             return Some(format!("{belongs}, but imagePullPolicy Always asks a registry: set IfNotPresent"));
         }
@@ -152,7 +149,7 @@ fn near_name(reference: &str, node: Option<&Node>, images: &[ClusterImage]) -> O
 }
 
 /// A message about the images that have a replica on the `leaving` nodes, but on no other ready node.
-pub fn last_copies(images: &[ClusterImage], leaving: &[String], nodes: &[Node]) -> Option<String> {
+pub(crate) fn last_copies(images: &[ClusterImage], leaving: &[String], nodes: &[Node]) -> Option<String> {
     let ready = BTreeSet::from_iter(nodes.iter().filter(|node| node.is_ready()).map(Resource::name));
     let is_last = |version: &ImageVersion| {
         let (going, staying): (Vec<_>, Vec<_>) = version.nodes.iter().partition(|node| leaving.contains(node));
@@ -192,11 +189,11 @@ mod tests {
         image
     }
 
-    /// The node `old` runs an earlier version, and `off` is not ready.
+    /// The node `off` is not ready.
     fn node(name: &str) -> Node {
         let mut node = Node::default();
         node.meta_mut().name = name.into();
-        node.status_mut().declared_features.extend((name != "old").then(|| features::CLUSTER_IMAGES.to_owned()));
+        node.status_mut().levels = Some(Default::default());
         let ready = if name == "off" { "False" } else { "True" };
         node.status_mut().set_condition("Ready", ready, "", "", Time::from_unix(1, 0));
         node
@@ -230,21 +227,20 @@ mod tests {
 
     #[test]
     fn why_names_the_obstacle_between_a_pod_and_its_image() {
-        for (reference, policy, reason, on, lack, want) in [
-            ("web:1", "Never", "ErrImagePull", "b", "", "fetches it from a"),
-            ("web:1", "Always", "ImagePullBackOff", "b", "", "set IfNotPresent"),
-            ("web@sha256:abc", "Always", "ErrImagePull", "b", AVAILABLE, "backup restore latest --cluster"),
-            ("web:1", "Never", "ErrImageNeverPull", "old", "", "node old is too old"),
-            ("localhost/web:1", "Never", "ErrImageNeverPull", "b", "", "docker.io/library/web:1 is present"),
-            ("web:2", "Never", "ErrImagePull", "b", "", "nothing"),
-            ("web:1", "Always", "CrashLoopBackOff", "b", "", "nothing"),
+        for (reference, policy, reason, lack, want) in [
+            ("web:1", "Never", "ErrImagePull", "", "fetches it from a"),
+            ("web:1", "Always", "ImagePullBackOff", "", "set IfNotPresent"),
+            ("web@sha256:abc", "Always", "ErrImagePull", AVAILABLE, "backup restore latest --cluster"),
+            ("localhost/web:1", "Never", "ErrImageNeverPull", "", "docker.io/library/web:1 is present"),
+            ("web:2", "Never", "ErrImagePull", "", "nothing"),
+            ("web:1", "Always", "CrashLoopBackOff", "", "nothing"),
         ] {
             let text = format!(
                 "{{spec: {{containers: [{{name: app, image: '{reference}', imagePullPolicy: {policy}}}]}}, \
                  status: {{containerStatuses: [{{name: app, state: {{waiting: {{reason: {reason}}}}}}}]}}}}"
             );
             let pod = Object::from_json(Kind::Pod, manifest::parse_value(&text).expect("YAML")).expect("an object");
-            assert_says(waits(pod.as_pod().expect("a pod"), Some(&node(on)), &[image("a", lack)]).pop(), want);
+            assert_says(waits(pod.as_pod().expect("a pod"), &[image("a", lack)]).pop(), want);
         }
     }
 

@@ -23,12 +23,12 @@ pub fn lines(stage: EncryptionStage, allowed: &AllowedSources, nodes: &[Node]) -
         lines.extend(nodes.iter().filter_map(routing_fault).map(|fault| format!("broken: {fault}")));
         lines.push(format!("cluster IPs: open to {clients}"));
 
-        let old: Vec<&str> = nodes.iter().filter(|node| !has_boundary(node)).map(Resource::name).collect();
-        if !old.is_empty() {
-            let old = listed(&old);
+        let open: Vec<&str> = nodes.iter().filter(|node| !has_boundary(node)).map(Resource::name).collect();
+        if !open.is_empty() {
+            let open = listed(&open);
             lines.push(format!(
-                "warning: any neighbour of {old} can still reach cluster IPs: upgrade minipod there and on all API \
-                 servers"
+                "warning: any neighbour of {open} can still reach cluster IPs, until an agent there has received the \
+                 allowed sources"
             ));
         }
     } else if !ranges.is_empty() {
@@ -53,7 +53,7 @@ pub(super) fn routing_fault(node: &Node) -> Option<String> {
     Some(format!("node {}: {}", node.name(), condition.message))
 }
 
-/// Whether the node's agent can block outside machines from reaching cluster IPs.
+/// Whether the node's agent blocks outside machines from reaching cluster IPs.
 pub(super) fn has_boundary(node: &Node) -> bool {
     node.declares(features::NETWORK_BOUNDARY)
 }

@@ -5,8 +5,8 @@ use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node, NodeAddress, NodeNetwork, NodePath, Time};
 use minipod_proto::{Resource, features};
 
-/// Nodes are separated by `;`. Each has its name, its stage of enabling WireGuard encryption, `old` or `unreported`,
-/// and any of these words:
+/// Nodes are separated by `;`. Each has its name, its stage of enabling WireGuard encryption, `agentless` or
+/// `unreported`, and any of these words:
 ///
 /// - `nat`, `relay`, `ipv6`, `absent`, `unready`, `cut-off`, `no-wireguard`, `port=N`, `more=N`, `key=TEXT`
 /// - a path to node b: `!b` (broken), `?b` (undecided), `b@hub` (relayed through node `hub`), `b<1200` (reduced MTU)
@@ -19,7 +19,7 @@ fn node(notation: &str) -> Node {
     let mut node = Node::default();
     node.meta_mut().name = words.next().expect("a name").to_owned();
     let stage = words.next().expect("a stage");
-    node.status_mut().declared_features.extend((stage != "old").then(|| features::ENCRYPTION.to_owned()));
+    node.status_mut().levels = (stage != "agentless").then(Default::default);
 
     let stage = EncryptionStage::ALL.into_iter().find(|known| known.name() == stage);
     let mut network = NodeNetwork { port: DEFAULT_PORT.into(), ..NodeNetwork::default() };

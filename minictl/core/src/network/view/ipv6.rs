@@ -38,24 +38,10 @@ pub(super) fn warnings(setting: Option<&Setting>, nodes: &[Node]) -> Vec<String>
         warnings.push(format!("the IPv6 setting in namespace {NAMESPACE} counts as auto: {problem}"));
     }
 
-    let mut old = Vec::new();
     for node in nodes.iter().filter(|node| !is_absent(node)) {
         if let Some(problem) = problem(node) {
             warnings.push(format!("pods on node {} cannot open IPv6 connections: {problem}", node.name()));
         }
-
-        let is_wanted = match setting {
-            Some(Ok(Ipv6Egress::On)) => true,
-            Some(Ok(Ipv6Egress::Auto)) => has_ipv6_address(node),
-            _ => false,
-        };
-        if is_wanted && !node.declares(features::IPV6_EGRESS) {
-            old.push(node.name());
-        }
-    }
-
-    if !old.is_empty() {
-        warnings.push(format!("pods on {} cannot open IPv6 connections: upgrade minipod there", listed(&old)));
     }
     warnings
 }
@@ -76,22 +62,17 @@ mod tests {
     #[test]
     fn the_status_names_the_nodes_with_and_without_ipv6() {
         use Ipv6Egress::{Auto, Off, On};
-        let mut cluster = nodes("six On ipv6; four On; failed On; old On ipv6");
-        for node in &mut cluster[..3] {
-            node.status_mut().declared_features.push(features::IPV6_EGRESS.to_owned());
-        }
+        let mut cluster = nodes("six On ipv6; four On; failed On");
         cluster[0].status_mut().network.get_or_insert_default().has_ipv6_egress = true;
         cluster[2].status_mut().network.get_or_insert_default().ipv6_problem = "no nft".to_owned();
 
-        let too_old = "warning: pods on node old cannot open IPv6 connections: upgrade minipod there\n";
         for (setting, node, want) in [
             (Some(Auto), 0, "outgoing IPv6: auto (new pods have it on node six)\n"),
             (None, 0, "outgoing IPv6: new pods have it on node six\n"),
             (Some(Auto), 1, ""),
             (Some(On), 1, "outgoing IPv6: on (new pods have it on no node)\n"),
             (Some(Auto), 2, "warning: pods on node failed cannot open IPv6 connections: no nft\n"),
-            (Some(Auto), 3, too_old),
-            (Some(Off), 3, "outgoing IPv6: off (new pods have it on no node)\n"),
+            (Some(Off), 1, "outgoing IPv6: off (new pods have it on no node)\n"),
         ] {
             assert_eq!(lines(setting.map(Ok).as_ref(), &cluster[node..=node]), want);
         }

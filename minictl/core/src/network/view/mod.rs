@@ -12,18 +12,18 @@
 //! ```
 
 pub mod access_points;
-pub mod address_json;
-pub mod allowed_sources;
+pub(crate) mod address_json;
+pub(crate) mod allowed_sources;
 #[cfg(test)]
-pub mod fixture;
-pub mod ipv6;
+pub(crate) mod fixture;
+pub(crate) mod ipv6;
 mod paths;
 mod pod_traffic;
 pub mod ports;
 pub mod publication;
 mod shared_addresses;
-pub mod status;
-pub mod status_json;
+pub(crate) mod status;
+pub(crate) mod status_json;
 #[cfg(test)]
 mod tests;
 
@@ -41,7 +41,7 @@ const MAX_LINES: usize = 10;
 
 /// The severity of a [`NetworkFinding`], worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
-pub enum Severity {
+pub(crate) enum Severity {
     /// Some pods cannot reach each other.
     Fault,
     /// The user should change something.
@@ -52,7 +52,7 @@ pub enum Severity {
 
 /// A message about the network. It includes text from nodes, which may contain control characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NetworkFinding {
+pub(crate) struct NetworkFinding {
     pub severity: Severity,
     /// Stable for as long as the cause lasts, even if the message comes to list different nodes.
     pub id: String,
@@ -67,7 +67,7 @@ impl NetworkFinding {
 
 /// The reports of a cluster's nodes. The default is empty, as for a user who may not list the nodes.
 #[derive(Debug, Default)]
-pub struct NetworkReports<'a> {
+pub(crate) struct NetworkReports<'a> {
     /// The reachable nodes. Reports from other nodes, and paths to them, are ignored.
     present: BTreeMap<&'a str, &'a Node>,
     /// The total number of nodes.
@@ -160,14 +160,13 @@ impl<'a> NetworkReports<'a> {
         }
 
         let plain = in_stage(EncryptionStage::Off);
-        let old = self.names(|node| !node.can_encrypt());
         if in_stage(EncryptionStage::On).is_empty() {
-            let first = if old.is_empty() { "" } else { "upgrade all machines, and " };
-            let text = format!("packets between the nodes are not encrypted: {first}run `minictl network encrypt`");
+            let text = "packets between the nodes are not encrypted: run `minictl network encrypt`".to_owned();
             return (self.count > 1 && !plain.is_empty()).then(|| NetworkFinding::new(Severity::Note, text));
         }
 
-        (!old.is_empty()).then(|| NetworkFinding::new(Severity::Fault, old_agents(&old)))
+        let without_agent = self.names(|node| !node.has_agent());
+        (!without_agent.is_empty()).then(|| NetworkFinding::new(Severity::Fault, missing_agents(&without_agent)))
     }
 
     /// `names` are nodes for which [`needs_encryption`] holds.
@@ -187,30 +186,30 @@ fn key_of(node: &Node) -> Option<&str> {
 }
 
 /// Whether other nodes reach this node only while it keeps sending to them.
-pub fn is_behind_nat(node: &Node) -> bool {
+pub(crate) fn is_behind_nat(node: &Node) -> bool {
     node.network().is_some_and(|network| network.is_behind_nat)
 }
 
 /// Whether the node's address is IPv6, which the unencrypted network cannot route to.
-pub fn has_ipv6_address(node: &Node) -> bool {
+pub(crate) fn has_ipv6_address(node: &Node) -> bool {
     node.address("InternalIP").is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
 }
 
 /// Whether an unencrypted node's address suggests that it is unreachable, and nothing shows otherwise. Nodes behind the
 /// same NAT do reach each other.
-pub fn needs_encryption(node: &Node) -> bool {
+pub(crate) fn needs_encryption(node: &Node) -> bool {
     let reaches_all = node.condition(NETWORK_UNAVAILABLE).is_some_and(|condition| condition.status == "False");
     let is_plain = !node.encryption_stage().sends_encrypted() && node.network_problem().is_none();
     is_plain && !reaches_all && (is_behind_nat(node) || has_ipv6_address(node))
 }
 
-/// The message for nodes whose agents cannot encrypt.
-pub fn old_agents(names: &[&str]) -> String {
-    format!("the agent of {} is too old to encrypt: upgrade minipod there", listed(names))
+/// The message for nodes that cannot encrypt, because they have no agent.
+pub(crate) fn missing_agents(names: &[&str]) -> String {
+    format!("no agent has registered {}: start one there, or remove the node", listed(names))
 }
 
 /// `node a`, `nodes a and b`, or `nodes a, b, c, d and 7 more`.
-pub fn listed(names: &[&str]) -> String {
+pub(crate) fn listed(names: &[&str]) -> String {
     match names {
         [] => "no node".to_owned(),
         [name] => format!("node {name}"),
@@ -220,7 +219,7 @@ pub fn listed(names: &[&str]) -> String {
 }
 
 /// The first findings, followed by a count of the rest.
-pub fn shortened(mut findings: Vec<NetworkFinding>) -> Vec<NetworkFinding> {
+pub(crate) fn shortened(mut findings: Vec<NetworkFinding>) -> Vec<NetworkFinding> {
     if let Some(first_hidden) = findings.get(MAX_LINES) {
         let text = format!("and {} more; `minictl check -o json` shows all", findings.len() - MAX_LINES);
         let rest = NetworkFinding::new(first_hidden.severity, text);

@@ -49,7 +49,7 @@ pub fn clients(port: &OpenPort) -> String {
     }
 }
 
-pub fn table(ports: &[OpenPort]) -> Table {
+pub(crate) fn table(ports: &[OpenPort]) -> Table {
     let mut table = Table::new(&["NODE", "ADDRESS", "SCOPE", "PORT", "VIA", "OWNER", "HOST FIREWALL", "CLIENTS"]);
     for port in ports {
         let node = if port.node.is_empty() { "<none>" } else { &port.node };
@@ -82,7 +82,7 @@ fn is_public_service_port(port: &OpenPort) -> bool {
 }
 
 /// Says how many ports of Services are open at public addresses, if any are. A port on several nodes counts once.
-pub fn public_summary(list: &OpenPortList) -> Option<String> {
+pub(crate) fn public_summary(list: &OpenPortList) -> Option<String> {
     let public = list.ports.iter().filter(|port| is_public_service_port(port));
     let distinct: BTreeSet<_> = public.map(|port| (&port.owner, &port.protocol, port.port)).collect();
     let ports = match distinct.len() {
@@ -96,7 +96,7 @@ pub fn public_summary(list: &OpenPortList) -> Option<String> {
 }
 
 /// The commands that close public ports of Services. Empty if there is none that they would close.
-pub fn restriction_hint(ports: &[OpenPort]) -> String {
+pub(crate) fn restriction_hint(ports: &[OpenPort]) -> String {
     let can_restrict =
         |port: &&OpenPort| matches!(port.via.as_str(), "LoadBalancer" | "NodePort") && !port.node.is_empty();
     let Some(port) = ports.iter().filter(can_restrict).find(|port| is_public_service_port(port)) else {
@@ -115,7 +115,7 @@ pub fn restriction_hint(ports: &[OpenPort]) -> String {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Report<'a> {
+pub(crate) struct Report<'a> {
     items: Vec<PortReport<'a>>,
     omitted_count: u32,
     warnings: &'a [String],
@@ -140,7 +140,7 @@ struct PortReport<'a> {
     source_ranges: Option<&'a [String]>,
 }
 
-pub fn report(list: &OpenPortList) -> Report<'_> {
+pub(crate) fn report(list: &OpenPortList) -> Report<'_> {
     Report {
         items: list.ports.iter().map(port_report).collect(),
         omitted_count: list.omitted,

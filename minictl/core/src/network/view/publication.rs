@@ -4,7 +4,6 @@ use std::net::Ipv4Addr;
 
 use minipod_api_types::{Service, ServiceType, service_traffic};
 use minipod_proto::Resource;
-use minipod_proto::features::RESTRICTED_PUBLISHING;
 use minipod_proto::publishing::{
     self, NODES_ANNOTATION, NOT_PUBLISHED, PUBLIC_LABEL, Publication, SITE_LABEL, is_public_address,
 };
@@ -17,7 +16,9 @@ const MAX_NAMED: usize = 5;
 /// An address at which a node publishes a Service.
 #[derive(Debug, Clone)]
 pub struct PublishedAddress<'a> {
+    /// The node that has the address.
     pub node: &'a Node,
+    /// The address itself.
     pub address: Ipv4Addr,
     /// Whether the internet reaches it.
     pub is_public: bool,
@@ -39,7 +40,7 @@ impl std::fmt::Display for PublishedAddress<'_> {
 /// The known addresses at which these nodes publish a Service.
 pub fn addresses<'a>(publication: &Publication, nodes: &'a [Node]) -> Vec<PublishedAddress<'a>> {
     let mut all = Vec::new();
-    for node in nodes.iter().filter(|node| is_on(publication, node)) {
+    for node in nodes.iter().filter(|node| publication.is_on(node)) {
         let own = publishing::ipv4_addresses(node);
         // On a node that is only labelled as public, a router may forward the internet to any address.
         let is_forwarded = !own.iter().any(|address| is_public_address((*address).into()));
@@ -51,11 +52,6 @@ pub fn addresses<'a>(publication: &Publication, nodes: &'a [Node]) -> Vec<Publis
         }
     }
     all
-}
-
-/// An older agent publishes every Service that is not restricted, and no other.
-fn is_on(publication: &Publication, node: &Node) -> bool {
-    if node.declares(RESTRICTED_PUBLISHING) { publication.is_on(node) } else { *publication == Publication::default() }
 }
 
 /// The first few items, separated by commas, and the number of the others.
@@ -74,14 +70,14 @@ pub fn not_published(service: &Service) -> Option<&str> {
 }
 
 /// The addresses in the status of a LoadBalancer.
-pub fn listed_addresses(service: &Service) -> impl Iterator<Item = &str> {
+pub(crate) fn listed_addresses(service: &Service) -> impl Iterator<Item = &str> {
     let entries = service.status.load_balancer.ingress.iter();
     entries.map(|entry| if entry.ip.is_empty() { entry.hostname.as_str() } else { entry.ip.as_str() })
 }
 
 /// The lines of `minictl why` that say where a Service answers outside the cluster. `nodes` is `None` if the user may
 /// not read them.
-pub fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Vec<String> {
+pub(crate) fn service_lines(object: &Object, nodes: Option<&[Node]>, pool: &Pool) -> Vec<String> {
     let service = Service::of(object);
     let is_exposed = matches!(service.spec.r#type, ServiceType::LoadBalancer | ServiceType::NodePort);
     let Ok(publication) = Publication::of(object.meta()) else { return Vec::new() };
@@ -193,7 +189,7 @@ fn lines_without_nodes(service: &Service) -> Vec<String> {
 }
 
 /// A node's site, whether it is public, and which Services it publishes.
-pub fn node_line(node: &Node) -> String {
+pub(crate) fn node_line(node: &Node) -> String {
     let labels = &node.meta().labels;
     let origin = |key: &str| if labels.contains_key(key) { "label" } else { "detected" };
 
@@ -202,7 +198,7 @@ pub fn node_line(node: &Node) -> String {
         None => "site unknown".to_owned(),
     };
     let reach = if publishing::is_public(node) { "public" } else { "not public" };
-    let services = if is_on(&Publication::default(), node) {
+    let services = if Publication::default().is_on(node) {
         "all Services that do not choose other nodes"
     } else {
         "only the Services that ask for it"
@@ -217,12 +213,11 @@ pub mod tests {
 
     use crate::view::*;
 
-    /// An upgraded node. `addresses` begins with the InternalIP, and `labels` are `KEY=VALUE` words.
+    /// `addresses` begins with the InternalIP, and `labels` are `KEY=VALUE` words.
     pub fn node(name: &str, addresses: &str, labels: &str) -> Node {
         let addresses: Vec<String> = addresses.split(' ').map(str::to_owned).collect();
         let mut node = Node::default();
         name.clone_into(&mut node.meta_mut().name);
-        node.status_mut().declared_features.push(RESTRICTED_PUBLISHING.to_owned());
         node.status_mut().addresses = vec![NodeAddress { r#type: "InternalIP".into(), address: addresses[0].clone() }];
         node.status_mut().network = Some(Box::new(NodeNetwork { machine_addresses: addresses, ..Default::default() }));
 

@@ -6,7 +6,8 @@ use minipod_proto::v1::{EncryptionStage, Node};
 
 use super::paths::PathAnomaly;
 use super::{NetworkReports, Severity, is_behind_nat, shortened};
-use crate::view::{table::Table, text};
+use crate::view::table::Table;
+use crate::view::text;
 
 /// The cluster's stage of enabling WireGuard encryption, a row for each node, and the findings.
 pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
@@ -23,7 +24,7 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
 
     for node in nodes {
         let (implementation, port) = match node.network() {
-            None => (if node.can_encrypt() { "<unknown>" } else { "<old agent>" }, "<none>".to_owned()),
+            None => (if node.has_agent() { "<unknown>" } else { "<no agent>" }, "<none>".to_owned()),
             Some(network) if network.implementation.is_empty() => ("<none>", network.port.to_string()),
             Some(network) => (network.implementation.as_str(), network.port.to_string()),
         };
@@ -77,7 +78,7 @@ fn paths_cell(reports: &NetworkReports<'_>, node: &Node) -> String {
     }
 }
 
-/// A node's network status, in one line. `None` if its agent is too old to encrypt.
+/// A node's network status, in one line. `None` if its agent has reported none.
 pub fn summary(node: &Node) -> Option<String> {
     let network = node.network()?;
     let mut parts = vec![format!("encryption {}", node.encryption_stage().name())];

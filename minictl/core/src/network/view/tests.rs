@@ -22,7 +22,6 @@ fn each_network_failure_has_a_cause_and_a_remedy() {
         ("a Off", String::new()),
         ("a Off; b Off nat", plain.to_owned()),
         ("a Off !b cut-off; b Off", plain.to_owned()),
-        ("a Off; b old", plain.replace("run", "upgrade all machines, and run")),
         (
             "a Off; b Off nat cut-off; c Off ipv6 cut-off",
             format!(
@@ -35,7 +34,10 @@ fn each_network_failure_has_a_cause_and_a_remedy() {
             "a Prepared !b; b Prepared",
             format!("{unfinished}\nRisk: node a has no working path to node b: {closed} nodes a and b"),
         ),
-        ("a On !b; b old", "Fault: the agent of node b is too old to encrypt: upgrade minipod there".to_owned()),
+        (
+            "a On !b; b agentless",
+            "Fault: no agent has registered node b: start one there, or remove the node".to_owned(),
+        ),
         (
             "a On !b !c; b Off no-wireguard unready; c Off no-wireguard unready",
             "Fault: nodes b and c cannot encrypt: install wireguard-go".to_owned(),

@@ -1,4 +1,4 @@
-//! `minictl alarms add`: tests a receiver's URL, and then writes an alert target (`AlarmTarget`) with its Secret.
+//! `minictl alerts add`: tests a receiver's URL, and then writes an alert target (`AlarmTarget`) with its Secret.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;

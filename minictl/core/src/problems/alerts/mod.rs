@@ -1,4 +1,4 @@
-//! `minictl alarms`: manages alert targets (`AlarmTarget`), the receivers that are notified of cluster problems. A
+//! `minictl alerts`: manages alert targets (`AlarmTarget`), the receivers that are notified of cluster problems. A
 //! target's URL is a secret, so no command prints it.
 
 mod add;
@@ -25,6 +25,7 @@ const HOW_TO_ADD: &str = "minictl alerts add NAME URL";
 /// Annotation with the time of a failing target's last successful test. Changing it resets the API server's back-off.
 const TESTED_AT: &str = "minipod.dev/tested-at";
 
+/// The subcommands of `minictl alerts`.
 #[derive(Debug, Subcommand)]
 pub enum AlertsCommand {
     /// Add or replace an alert target, after verifying that its URL accepts a test alert.
@@ -36,6 +37,7 @@ pub enum AlertsCommand {
     Test {
         /// Name of the alert target.
         target: String,
+        /// The output format.
         #[command(flatten)]
         output: JsonArgs,
     },
@@ -47,7 +49,7 @@ pub enum AlertsCommand {
     },
 }
 
-/// Runs a subcommand of `alarms`.
+/// Runs a subcommand of `alerts`.
 pub async fn run(connection: &Connection, command: &AlertsCommand) -> Result<(), CliError> {
     match command {
         AlertsCommand::Add(options) => add::run(connection, options).await,
@@ -76,18 +78,8 @@ fn has_unmanaged_keys(secret: &Secret) -> bool {
     secret.data.keys().any(|key| !is_own_key(key))
 }
 
-fn explain_old_server(error: ClientError) -> CliError {
-    // An older API server rejects a list request for an unknown kind as invalid.
-    match error {
-        ClientError::Unsupported { .. } | ClientError::Invalid { .. } => {
-            CliError::failed("this API server is too old for alerts", "upgrade all API servers")
-        }
-        other => other.into(),
-    }
-}
-
 async fn targets(connection: &Connection) -> Result<Vec<AlarmTarget>, CliError> {
-    let listed = connection.client.list_objects(Kind::AlarmTarget, &Query::all()).await.map_err(explain_old_server)?;
+    let listed = connection.client.list_objects(Kind::AlarmTarget, &Query::all()).await?;
     Ok(listed.items.iter().filter_map(AlarmTarget::read).collect())
 }
 
@@ -142,10 +134,7 @@ async fn test(connection: &Connection, request: &AlertTestRequest) -> Result<Str
 }
 
 async fn send_test(connection: &Connection, request: &AlertTestRequest) -> Result<AlertTestResult, CliError> {
-    connection.client.test_alarm_target(request).await.map_err(|error| match error {
-        ClientError::Unsupported { .. } => explain_old_server(error),
-        other => other.into(),
-    })
+    Ok(connection.client.test_alarm_target(request).await?)
 }
 
 fn accepted_response(request: &AlertTestRequest, result: &AlertTestResult) -> Result<String, CliError> {
@@ -161,8 +150,8 @@ fn accepted_response(request: &AlertTestRequest, result: &AlertTestResult) -> Re
 }
 
 fn open_problems(target: &AlarmTarget) -> usize {
-    let open = target.status.alarms.iter().filter(|alarm| alarm.ended_at.is_none() && alarm.severity != "info");
-    open.map(|alarm| alarm.further.len().max(1)).sum()
+    let open = target.status.alarms.iter().filter(|alert| alert.ended_at.is_none() && alarm.severity != "info");
+    open.map(|alert| alert.further.len().max(1)).sum()
 }
 
 fn list(all: &[AlarmTarget]) -> Result<(), CliError> {
@@ -195,7 +184,7 @@ fn scope(target: &AlarmTarget) -> String {
 
 fn state(target: &AlarmTarget, now: Time) -> String {
     let status = &target.status;
-    let waiting = if status.alarms.iter().any(|alarm| alarm.is_news()) { "; a message waits" } else { "" };
+    let waiting = if status.alarms.iter().any(|alert| alert.is_news()) { "; a message waits" } else { "" };
     let state = match (status.failing_since, status.delivered_at) {
         (Some(_), _) => format!("failing for {}", age::since(status.failing_since, now)),
         (None, None) => "nothing sent yet".to_owned(),

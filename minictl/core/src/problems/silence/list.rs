@@ -8,7 +8,8 @@ use minipod_proto::silences::{HOLDER_KINDS, Silence, SilenceScope, SilenceState,
 use minipod_proto::v1::{ObjectMeta, Time};
 use serde::Serialize;
 
-use super::{holder::display_name, server_time};
+use super::holder::display_name;
+use super::server_time;
 use crate::args::JsonArgs;
 use crate::connection::Connection;
 use crate::console::{print_json_items, print_note, print_table_or, print_warning};
@@ -107,17 +108,7 @@ async fn list_metadata(
     resource: &HttpResource,
     namespace: &str,
 ) -> Result<Option<Vec<ObjectMeta>>, CliError> {
-    let response = match read_metadata_pages(connection, resource, namespace).await {
-        // The gRPC API has only whole objects, and the data of Secrets must not travel for this command.
-        Err(ClientError::Unsupported { .. }) if !matches!(kind, Kind::Secret | Kind::Custom) => {
-            let query = Query::namespace(if kind.namespaced() { namespace } else { "" });
-            let list = connection.client.list_objects(kind, &query).await;
-            list.map(|list| list.items.iter().map(|object| object.meta().clone()).collect())
-        }
-        response => response,
-    };
-
-    match response {
+    match read_metadata_pages(connection, resource, namespace).await {
         Ok(found) => Ok(Some(found)),
         Err(ClientError::Denied { .. }) => Ok(None),
         Err(error) if matches!(kind, Kind::Secret | Kind::Custom) => {

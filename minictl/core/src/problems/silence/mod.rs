@@ -19,6 +19,7 @@ use crate::error::CliError;
 
 const MAX_LENGTH: Duration = Duration::from_secs(365 * 86_400);
 
+/// The subcommands of `minictl silence`.
 #[derive(Debug, Subcommand)]
 pub enum SilenceCommand {
     /// Silence one kind of problem, or all problems during planned work. Replaces an earlier silence of that kind.
@@ -41,6 +42,7 @@ pub struct SilenceArgs {
     kind: String,
 }
 
+/// The arguments of `minictl silence add`.
 #[derive(Debug, Args)]
 pub struct AddSilenceArgs {
     #[command(flatten)]
@@ -76,13 +78,7 @@ pub async fn run(connection: &Connection, command: &SilenceCommand) -> Result<()
 
 /// The API server's clock decides when a silence ends, and this machine's may differ.
 async fn server_time(connection: &Connection) -> Result<Time, CliError> {
-    let list = match connection.client.problems("").await {
-        Ok(list) if list.supports_silences => list,
-        Ok(_) | Err(ClientError::Unsupported { .. }) => {
-            return Err(CliError::failed("this API server is too old for silences", "upgrade all API servers"));
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let list = connection.client.problems("").await?;
     Ok(Time::from_unix(list.now.unwrap_or_else(|| minipod_clock::now().into()).seconds, 0))
 }
 

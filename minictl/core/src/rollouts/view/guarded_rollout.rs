@@ -1,10 +1,11 @@
-//! Describes a guarded rollout (a "release" in the API): a Deployment update that observes each new pod and rolls back
+//! Describes a guarded rollout: a Deployment update that observes each new pod and rolls back
 //! on failure. Its *sources* are the ConfigMaps and Secrets that are versioned with the pod template.
 
 use minipod_api_types::image_pins::ImagePin;
-use minipod_api_types::revision_record::{RevisionRequest, accepts_requests, pins_of};
+use minipod_api_types::revision_record::{RevisionRequest, pins_of};
 use minipod_api_types::rollout_sources::{self, SourceName, SourceTable};
 use minipod_api_types::{Deployment, DeploymentCondition};
+use minipod_proto::annotation_record::{AnnotationRecord, RecordError};
 use minipod_proto::guarded_rollouts::{self, FailureKind, MAX_RETRIES, ReleasePhase, ReleaseVerdict, RolloutWait};
 use minipod_proto::v1::{Object, ObjectMeta, Time};
 
@@ -15,7 +16,7 @@ fn condition(deployment: &Object, kind: &str) -> Option<DeploymentCondition> {
 }
 
 /// The resourceVersions of the ConfigMaps and Secrets that the controller has seen. A missing one has an empty string.
-pub fn seen_sources(deployment: &Object) -> SourceTable {
+pub(crate) fn seen_sources(deployment: &Object) -> SourceTable {
     let settled = condition(deployment, rollout_sources::CONDITION);
     settled.map(|settled| SourceTable::parse(&settled.message)).unwrap_or_default()
 }
@@ -35,22 +36,34 @@ pub fn awaits_changes(deployment: &Object) -> bool {
     condition(deployment, rollout_sources::CONDITION).is_some_and(|settled| settled.status == "False")
 }
 
-/// Why the rollout has failed, where the pods are now, and what to do. `None` unless it has failed.
+/// Why the rollout has failed, where the pods are now, and what to do. `None` unless it has failed. An
+/// unreadable record counts as a failure, because it stops the controller.
 pub fn failure(deployment: &Object) -> Option<String> {
-    let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed())?;
+    let verdict = match read_verdict(deployment.meta()) {
+        Ok(verdict) => verdict.filter(|verdict| verdict.phase.has_failed())?,
+        Err(error) => return Some(error.to_string()),
+    };
     let retry =
         verdict.retry_at_ms.map(|due_ms| format!(" (due at {})", Time::from_unix_ms(due_ms))).unwrap_or_default();
     Some(condition(deployment, guarded_rollouts::CONDITION).map_or(verdict.cause, |released| released.message) + &retry)
 }
 
+/// The verdict, unless it or a pending request is unreadable.
+fn read_verdict(deployment: &ObjectMeta) -> Result<Option<ReleaseVerdict>, RecordError> {
+    if guarded_rollouts::is_guarded(deployment) {
+        RevisionRequest::read(deployment)?;
+    }
+    ReleaseVerdict::of(deployment)
+}
+
 /// Whether the controller has yet to take up an undo or new image versions. The status is then about the previous
 /// rollout.
 pub fn has_pending_request(deployment: &ObjectMeta) -> bool {
-    accepts_requests(deployment) && RevisionRequest::of(deployment).is_some()
+    guarded_rollouts::is_guarded(deployment) && matches!(RevisionRequest::read(deployment), Ok(Some(_)))
 }
 
 /// What a rollout is waiting for, apart from pods that are starting.
-pub fn wait(verdict: &ReleaseVerdict) -> Option<String> {
+pub(crate) fn wait(verdict: &ReleaseVerdict) -> Option<String> {
     if verdict.phase != ReleasePhase::Watching {
         return None;
     }
@@ -68,8 +81,12 @@ pub fn wait(verdict: &ReleaseVerdict) -> Option<String> {
 }
 
 /// Adds [`wait`] and the number of the retry to the state of a rollout in progress.
-pub fn with_details(state: String, deployment: &ObjectMeta) -> String {
-    let Some(verdict) = ReleaseVerdict::of(deployment) else { return state };
+pub(crate) fn with_details(state: String, deployment: &ObjectMeta) -> String {
+    let verdict = match ReleaseVerdict::of(deployment) {
+        Ok(Some(verdict)) => verdict,
+        Ok(None) => return state,
+        Err(error) => return format!("{state}; {error}"),
+    };
 
     let mut parts = vec![state];
     parts.extend(wait(&verdict));
@@ -84,11 +101,12 @@ fn next_retry(verdict: &ReleaseVerdict) -> Option<String> {
     Some(format!("{} of {MAX_RETRIES} at {time}", verdict.retries.saturating_add(1)))
 }
 
-/// The warning that a failure of the rollout in progress could not be rolled back.
-pub fn no_way_back(deployment: &ObjectMeta) -> Option<String> {
-    let verdict = ReleaseVerdict::of(deployment).filter(|verdict| !verdict.phase.has_failed())?;
-    let why = Some(verdict.no_way_back).filter(|why| !why.is_empty())?;
-    Some(format!("a rollback cannot bring back the last good revision: {why}"))
+/// The warning that a failure of the rollout in progress could not be rolled back. [`failure`] reports an unreadable
+/// record.
+pub(crate) fn no_way_back(deployment: &ObjectMeta) -> Option<String> {
+    let Ok(Some(verdict)) = ReleaseVerdict::of(deployment) else { return None };
+    let is_at_risk = !verdict.phase.has_failed() && !verdict.no_way_back.is_empty();
+    is_at_risk.then(|| format!("a rollback cannot bring back the last good revision: {}", verdict.no_way_back))
 }
 
 /// What is wrong with a rollout, as titles and texts for `describe` and the dashboard.
@@ -122,11 +140,12 @@ fn cause_words(kind: FailureKind) -> Option<&'static str> {
 /// Whether the guarded rollout of the current revision has neither succeeded nor failed yet.
 pub fn is_undecided(deployment: &ObjectMeta) -> bool {
     guarded_rollouts::is_guarded(deployment)
-        && ReleaseVerdict::of(deployment).is_none_or(|verdict| verdict.phase == ReleasePhase::Watching)
+        && ReleaseVerdict::of(deployment)
+            .is_ok_and(|verdict| verdict.is_none_or(|verdict| verdict.phase == ReleasePhase::Watching))
 }
 
 /// The sources whose contents differ between two ReplicaSets, each with the name of its per-revision copy in `old`.
-pub fn changed_sources(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(SourceName, String)> {
+pub(crate) fn changed_sources(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(SourceName, String)> {
     let later = SourceTable::copies_of(new).0;
     let mut changed = Vec::new();
     for (source, suffix) in SourceTable::copies_of(old).0 {
@@ -139,17 +158,17 @@ pub fn changed_sources(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(SourceName, S
 }
 
 /// The images whose versions differ between two ReplicaSets, each with a message.
-pub fn changed_images(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(String, String)> {
-    let later = pins_of(new);
+pub(crate) fn changed_images(old: &ObjectMeta, new: &ObjectMeta) -> Result<Vec<(String, String)>, RecordError> {
+    let later = pins_of(new)?;
     let mut changed = Vec::new();
-    for (image, earlier) in pins_of(old).0.into_iter().filter(|(_, pin)| !pin.is_empty()) {
+    for (image, earlier) in pins_of(old)?.0.into_iter().filter(|(_, pin)| !pin.is_empty()) {
         if let Some(pin) = later.get(&image).filter(|pin| !pin.is_same_content(&earlier)) {
             let noun = if pin.digest.is_empty() { "loaded image" } else { "image" };
             let message = format!("the {noun} {image} has changed from {} to {}", version(&earlier), version(pin));
             changed.push((image, message));
         }
     }
-    changed
+    Ok(changed)
 }
 
 /// A pin's shortened digest. A loaded image has one id per architecture, joined by `+`.
@@ -161,10 +180,31 @@ pub fn version(pin: &ImagePin) -> String {
 }
 
 /// Says where the earlier contents of these [`changed_sources`] are.
-pub fn earlier_contents(changed: &[(SourceName, String)]) -> String {
+pub(crate) fn earlier_contents(changed: &[(SourceName, String)]) -> String {
     let describe_source = |(source, copy): &(SourceName, String)| match copy.ends_with(rollout_sources::ABSENT) {
         true => format!("{source} did not exist"),
         false => format!("the earlier content of {source} is in {}/{copy}", source.kind.name()),
     };
     changed.iter().map(describe_source).collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::Kind;
+    use minipod_proto::guarded_rollouts::{GUARDED, RELEASE};
+    use serde_json::json;
+
+    use super::*;
+    use crate::rollouts::view::progress::{self, UpdateProgress};
+
+    #[test]
+    fn a_rollout_with_an_unreadable_record_is_stuck() {
+        for key in [ReleaseVerdict::KEY, RevisionRequest::KEY] {
+            let metadata = json!({"name": "web", "annotations": {RELEASE: GUARDED, key: "{"}});
+            let json = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata});
+            let deployment = Object::from_json(Kind::Deployment, json).expect("a Deployment");
+
+            assert!(matches!(progress::of(&deployment), UpdateProgress::Stuck(why) if why.contains(key)), "{key}");
+        }
+    }
 }

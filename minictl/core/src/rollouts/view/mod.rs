@@ -2,4 +2,4 @@
 
 pub mod guarded_rollout;
 pub mod progress;
-pub mod sidecar;
+pub(crate) mod sidecar;

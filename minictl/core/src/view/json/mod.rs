@@ -3,9 +3,9 @@
 //! Scripts depend on the fields, so add new ones, but never rename or remove one. `docs/reference/minictl.md` has the
 //! conventions.
 
-pub mod logs;
-pub mod scrub;
-pub mod usage;
+pub(crate) mod logs;
+pub(crate) mod scrub;
+pub(crate) mod usage;
 
 /// A text that is `null` in JSON if it is empty.
 pub fn non_empty(text: &str) -> Option<&str> {

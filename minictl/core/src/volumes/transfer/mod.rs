@@ -34,7 +34,12 @@ pub enum Location {
     /// A path of this machine.
     Local(PathBuf),
     /// An absolute path of a node.
-    Node { node: String, path: String },
+    Node {
+        /// The node's name.
+        node: String,
+        /// The absolute path there.
+        path: String,
+    },
 }
 
 /// What happens if the PVC already has the path of a new entry.
@@ -52,9 +57,9 @@ pub struct TransferOptions<'a> {
     /// The node for a PVC that has no data yet.
     pub node: Option<&'a str>,
     /// Whether other data at the target is set aside.
-    pub replaces: bool,
+    pub(crate) replaces: bool,
     /// Whether the source may be in use.
-    pub is_live: bool,
+    pub(crate) is_live: bool,
 }
 
 impl fmt::Display for Location {
@@ -138,12 +143,12 @@ pub async fn import(
 /// A refused import leaves no PVC behind. Errors are ignored, because the refusal matters more.
 async fn delete_if_untouched(connection: &Connection, created: &PersistentVolumeClaim) {
     let found = connection.client.get::<PersistentVolumeClaim>(created.namespace(), created.name()).await;
-    if found.is_ok_and(|claim| claim.node().is_none() && claim.data().spares.is_empty()) {
+    if found.is_ok_and(|claim| claim.node().is_none() && claim.data().is_ok_and(|data| data.spares.is_empty())) {
         let _ = operations::delete(connection, minipod_proto::Kind::PersistentVolumeClaim, created.meta()).await;
     } else {
         let name = created.name();
         print_note!(
-            "the new claim {name} stays, and its pods wait until an import is complete. To choose another --size, \
+            "the new PVC {name} stays, and its pods wait until an import is complete. To choose another --size, \
              --class or --node, first run: minictl delete pvc {name} -n {}",
             created.namespace()
         );
@@ -175,7 +180,7 @@ pub async fn upload_entry(
 }
 
 /// Exports the directory `entry` of a PVC, or all of it if that is empty. The target appears atomically.
-pub async fn export(
+pub(crate) async fn export(
     connection: &Connection,
     claim: &str,
     entry: &str,
@@ -200,7 +205,7 @@ pub async fn export(
     let result = session::run(connection, start, local).await?;
     if !result.is_complete {
         return Err(CliError::failed(
-            format!("claim {claim} has changed during the copy, so nothing is at {target} yet"),
+            format!("PVC {claim} has changed during the copy, so nothing is at {target} yet"),
             "stop its pods, and run the command again: it sends only the changes",
         ));
     }

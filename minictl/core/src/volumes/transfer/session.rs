@@ -40,16 +40,8 @@ pub async fn run(
     start: VolumeTransferStart,
     local: Option<LocalEnd>,
 ) -> Result<VolumeTransferResult, CliError> {
-    let name = format!("claim {}", text::line(&start.claim));
-    let mut transfer = match connection.client.transfer_volume(start).await {
-        Err(ClientError::Unsupported { .. }) => {
-            return Err(CliError::failed(
-                "the API server is too old to import or export volumes",
-                "upgrade the cluster",
-            ));
-        }
-        started => started?,
-    };
+    let name = format!("PVC {}", text::line(&start.claim));
+    let mut transfer = connection.client.transfer_volume(start).await?;
 
     let counts = Arc::new(ByteCounts::default());
     let mut line = ProgressLine::default();

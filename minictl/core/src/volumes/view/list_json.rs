@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use minipod_proto::Resource;
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::v1::measured_claims::Claim as Measured;
 use minipod_proto::v1::{PersistentVolumeClaim, Time};
 use minipod_proto::volume_data::{LastBackup, Role};
@@ -11,7 +12,7 @@ use serde::Serialize;
 use crate::view::columns;
 use crate::view::json::non_empty;
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Volume<'a> {
     namespace: &'a str,
@@ -28,6 +29,8 @@ pub struct Volume<'a> {
     standby: Option<Standby>,
     last_backup: Option<LastBackup>,
     spare_copies: Vec<SpareCopy>,
+    /// Why the capacity and the copies are unknown.
+    record_error: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -55,29 +58,41 @@ pub fn items<'a>(claims: &'a [PersistentVolumeClaim], measured: &[Measured]) -> 
 }
 
 fn volume<'a>(claim: &'a PersistentVolumeClaim, measured: Option<&Measured>) -> Volume<'a> {
-    let data = claim.data();
-    let spares = data.spares.iter();
-    Volume {
+    let mut volume = Volume {
         namespace: claim.namespace(),
         name: claim.name(),
         node: claim.node(),
         status: columns::claim_status(claim),
         storage_class: non_empty(claim.class()),
-        capacity_bytes: claim.capacity().is_some().then(|| claim.capacity_bytes()),
         used_bytes: measured.map(|measured| measured.bytes),
         measurement_complete: measured.is_some_and(|measured| measured.is_complete),
-        damage: non_empty(&data.volume_damage).map(str::to_owned),
-        standby_wanted: data.standby_policy().is_some(),
-        standby: data.standby.as_ref().map(|standby| Standby {
-            node: standby.node.clone(),
-            synced_at: Time::from_unix_ms(standby.time_ms()),
-            current: data.standby_idle,
-            damaged: data.is_standby_damaged(),
-            verified_at: data.standby_verified_at,
-        }),
-        last_backup: data.backup.clone(),
-        spare_copies: spares
-            .map(|spare| SpareCopy { node: spare.node.clone(), role: spare.role, kept_until: spare.until })
-            .collect(),
+        ..Volume::default()
+    };
+
+    if let Err(error) = add_record(&mut volume, claim) {
+        volume.record_error = Some(error.to_string());
     }
+    volume
+}
+
+fn add_record(volume: &mut Volume<'_>, claim: &PersistentVolumeClaim) -> Result<(), RecordError> {
+    let data = claim.data()?;
+
+    volume.capacity_bytes = claim.capacity()?.is_some().then_some(claim.capacity_bytes()?);
+    volume.damage = non_empty(&data.volume_damage).map(str::to_owned);
+    volume.standby_wanted = data.standby_policy().is_some();
+    volume.standby = data.standby.as_ref().map(|standby| Standby {
+        node: standby.node.clone(),
+        synced_at: Time::from_unix_ms(standby.time_ms()),
+        current: data.standby_idle,
+        damaged: data.is_standby_damaged(),
+        verified_at: data.standby_verified_at,
+    });
+    volume.last_backup = data.backup;
+    volume.spare_copies = data
+        .spares
+        .into_iter()
+        .map(|spare| SpareCopy { node: spare.node, role: spare.role, kept_until: spare.until })
+        .collect();
+    Ok(())
 }

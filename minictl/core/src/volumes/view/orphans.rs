@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use minipod_identity::rbac::shell_quote;
 use minipod_proto::Resource;
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::v1::volume_directory::Form;
 use minipod_proto::v1::{PersistentVolumeClaim, Time, VolumeDirectory, VolumeDirectoryList};
 use serde::Serialize;
@@ -22,14 +23,16 @@ fn modified(copy: &VolumeDirectory) -> Option<Time> {
 }
 
 /// Whether a deleted volume is an old copy, and not what the pods of its PVC used last.
-fn is_overwritten(volume: &VolumeDirectory) -> bool {
+fn is_overwritten(volume: &VolumeDirectory) -> Result<bool, RecordError> {
     let saved = volume.deleted_volume().and_then(|record| record.claim());
-    saved.is_some_and(|claim| claim.data().epoch != volume.epoch)
+    let data = saved.map(|claim| claim.data()).transpose()?;
+    Ok(data.is_some_and(|data| data.epoch != volume.epoch))
 }
 
 fn form(copy: &VolumeDirectory) -> &'static str {
+    let Ok(is_overwritten) = is_overwritten(copy) else { return "unreadable" };
     match copy.form() {
-        _ if is_overwritten(copy) => "overwritten",
+        _ if is_overwritten => "overwritten",
         _ if !copy.deleted.is_empty() => "deleted",
         Form::Directory => "directory",
         Form::Former => "replaced",
@@ -62,15 +65,18 @@ fn deleted_at(copy: &VolumeDirectory) -> Option<Time> {
 }
 
 /// The restore that has overwritten a deleted volume, if it was the last one of its PVC.
-fn overwritten_by(volume: &VolumeDirectory) -> Option<String> {
-    let data = volume.deleted_volume()?.claim()?.data();
-    (data.undo_epochs.contains(&volume.epoch) && !data.restored_by.is_empty()).then_some(data.restored_by)
+fn overwritten_by(volume: &VolumeDirectory) -> Result<Option<String>, RecordError> {
+    let Some(saved) = volume.deleted_volume().and_then(|record| record.claim()) else { return Ok(None) };
+    let data = saved.data()?;
+    Ok((data.undo_epochs.contains(&volume.epoch) && !data.restored_by.is_empty()).then_some(data.restored_by))
 }
 
-/// Whether one restore has overwritten two deleted volumes, or they were deleted at about the same time.
+/// Whether one restore has overwritten two deleted volumes, or they were deleted at about the same time. A volume with
+/// an unreadable record stands alone.
 pub fn went_together(one: &VolumeDirectory, other: &VolumeDirectory) -> bool {
-    if let Some(restore) = overwritten_by(one) {
-        return overwritten_by(other) == Some(restore) && one.name != other.name;
+    let (Ok(restore), Ok(other_restore)) = (overwritten_by(one), overwritten_by(other)) else { return false };
+    if restore.is_some() {
+        return other_restore == restore && one.name != other.name;
     }
 
     let times = deleted_at(one).zip(deleted_at(other));
@@ -79,20 +85,20 @@ pub fn went_together(one: &VolumeDirectory, other: &VolumeDirectory) -> bool {
     is_same_time
         && one.namespace == other.namespace
         && one.name != other.name
-        && !is_overwritten(one)
-        && !is_overwritten(other)
+        && is_overwritten(one) == Ok(false)
+        && is_overwritten(other) == Ok(false)
 }
 
 /// One `volume undo` for each set of deleted volumes that went together, the newest first.
 fn undo_commands(copies: &[VolumeDirectory]) -> Vec<String> {
     let mut volumes = Vec::from_iter(copies.iter().filter(|copy| !copy.deleted.is_empty()));
     volumes.sort_by_cached_key(|volume| {
-        (
-            &volume.namespace,
-            is_overwritten(volume),
-            overwritten_by(volume),
-            Reverse(deleted_at(volume).map(|time| time.seconds)),
-        )
+        // The volumes with an unreadable record come last.
+        let origin = match (is_overwritten(volume), overwritten_by(volume)) {
+            (Ok(is_overwritten), Ok(restore)) => Ok((is_overwritten, restore)),
+            _ => Err(()),
+        };
+        (&volume.namespace, origin, Reverse(deleted_at(volume).map(|time| time.seconds)))
     });
 
     let mut sets: Vec<Vec<&VolumeDirectory>> = Vec::new();
@@ -212,7 +218,7 @@ pub fn advice(copies: &[VolumeDirectory], claims: &[PersistentVolumeClaim]) -> S
     let mut advice = String::new();
     for (title, commands) in [
         ("To bring back a deleted volume", undos),
-        ("To copy the data into a claim, stop its pods and run", imports),
+        ("To copy the data into a PVC, stop its pods and run", imports),
         ("To delete it", removals),
     ] {
         if !commands.is_empty() {
@@ -220,7 +226,7 @@ pub fn advice(copies: &[VolumeDirectory], claims: &[PersistentVolumeClaim]) -> S
         }
     }
     if has_imports {
-        advice += "\nIf the claim does not exist yet, add the --size and --class of its manifest to the import.\n";
+        advice += "\nIf the PVC does not exist yet, add the --size and --class of its manifest to the import.\n";
     }
     advice
 }
@@ -300,7 +306,9 @@ mod tests {
         let volumes = volumes.map(|(name, uid, epoch, seconds)| {
             let mut claim = PersistentVolumeClaim::default();
             claim.meta_mut().name = name.into();
-            claim.change_data(|data| (data.restored_by, data.undo_epochs) = ("restore".into(), vec![7]));
+            claim
+                .change_data(|data| (data.restored_by, data.undo_epochs) = ("restore".into(), vec![7]))
+                .expect("no record yet");
             let deleted = DeletedVolume::new(&claim, "", Time::from_unix(seconds, 0)).to_json().into();
             VolumeDirectory {
                 namespace: "n".into(),

@@ -17,16 +17,21 @@ const MAX_CAUSES: usize = 5;
 /// The answer to "could I recover?". A later variant is worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Recoverable {
+    /// It would survive.
     Yes,
+    /// The cluster cannot tell.
     Unknown,
+    /// Data would be lost.
     No,
 }
 
 impl Recoverable {
+    /// The verdict on a whole app.
     pub fn of(app: &AppRecovery) -> Recoverable {
         app.parts.iter().map(Recoverable::of_part).max().unwrap_or(Recoverable::Unknown)
     }
 
+    /// The verdict on one part of an app, such as a volume.
     pub fn of_part(part: &RecoveryPart) -> Recoverable {
         part.gaps.iter().map(Recoverable::despite).max().unwrap_or(Recoverable::Yes)
     }
@@ -40,6 +45,7 @@ impl Recoverable {
         }
     }
 
+    /// The verdict, as tables show it.
     pub fn word(self) -> &'static str {
         match self {
             Recoverable::Yes => "yes",
@@ -49,7 +55,7 @@ impl Recoverable {
     }
 }
 
-pub fn namespace(app: &AppRecovery) -> &str {
+pub(crate) fn namespace(app: &AppRecovery) -> &str {
     app.app.as_ref().map_or("", |subject| &subject.namespace)
 }
 
@@ -60,6 +66,7 @@ pub fn name(app: &AppRecovery) -> String {
     format!("{}/{}", subject.kind.to_lowercase(), subject.name)
 }
 
+/// What is missing for the recovery of an app's parts.
 pub fn gaps(app: &AppRecovery) -> impl Iterator<Item = &RecoveryGap> {
     app.parts.iter().flat_map(|part| &part.gaps)
 }
@@ -174,7 +181,7 @@ fn freshness(copy: &RecoveryCopy, now: Time) -> String {
 /// Such as `claim data, on node a`.
 pub fn part_title(part: &RecoveryPart) -> String {
     let title = match part.kind() {
-        PartKind::Claim => format!("claim {}", part.name),
+        PartKind::Claim => format!("PVC {}", part.name),
         PartKind::HostPath => format!("host path {}", part.name),
         PartKind::Image => format!("image {}", part.name),
         PartKind::Objects => "objects".to_owned(),
@@ -206,7 +213,7 @@ pub fn describe_copy(copy: &RecoveryCopy, now: Time) -> String {
 }
 
 /// The distinct passwords that open the backups of these apps.
-pub fn passwords(apps: &[AppRecovery]) -> Vec<&RecoveryPassword> {
+pub(crate) fn passwords(apps: &[AppRecovery]) -> Vec<&RecoveryPassword> {
     let copies = apps.iter().flat_map(|app| &app.parts).flat_map(|part| &part.copies);
     let all = copies.filter_map(|copy| copy.password.as_ref());
     let distinct: BTreeMap<_, _> =
@@ -278,7 +285,7 @@ pub fn next_steps(apps: &[AppRecovery], has_namespaces: bool, now: Time) -> Stri
 }
 
 /// One sentence for each cause of the gaps that the user would not expect.
-pub fn unexpected_gaps(apps: &[AppRecovery]) -> Vec<String> {
+pub(crate) fn unexpected_gaps(apps: &[AppRecovery]) -> Vec<String> {
     let groups = grouped_gaps(apps, true, |gap| gap.is_unexpected);
 
     groups.iter().flat_map(GapGroup::sentences).collect()

@@ -1,9 +1,10 @@
 //! Describes a PVC's data: its location, size and copies, and how to recover it when its node is lost. A *standby copy*
 //! is a replica on a second node, and a *spare* is any other retained copy.
 
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::v1::measured_claims::Claim as Measured;
 use minipod_proto::v1::{PersistentVolumeClaim, Pod, Time};
-use minipod_proto::volume_data::{Role, Spare, Standby};
+use minipod_proto::volume_data::{DataRecord, Role, Spare, Standby};
 use minipod_proto::{Resource, claims, templates};
 
 use crate::view::table::Table;
@@ -11,12 +12,16 @@ use crate::view::text::{self, counted};
 use crate::view::{age, columns, placement};
 
 const NONE: &str = "<none>";
+/// Stands for a value in a record that is unreadable.
+pub(crate) const UNREADABLE: &str = "<unreadable>";
+/// The title of the fact that says why a PVC's record is unreadable.
+pub const UNREADABLE_RECORD: &str = "Unreadable record";
 /// A timestamp further in the future than this indicates a wrong clock.
 const CLOCK_SLACK_SECONDS: i64 = 60;
 
 /// The state of the node that has a PVC's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NodeState {
+pub(crate) enum NodeState {
     /// The node sends heartbeats, or its state is unknown.
     Reachable,
     /// The node sends no heartbeats.
@@ -28,7 +33,7 @@ pub enum NodeState {
 }
 
 /// The age of a standby copy, such as `4s`.
-pub fn standby_age(standby: &Standby, now: Time) -> String {
+pub(crate) fn standby_age(standby: &Standby, now: Time) -> String {
     let seconds = now.unix_ms().saturating_sub(standby.time_ms()) / 1_000;
     if seconds < -CLOCK_SLACK_SECONDS { "<unknown>".to_owned() } else { age::human(seconds.max(0)) }
 }
@@ -38,7 +43,7 @@ fn used(measured: &Measured) -> String {
 }
 
 /// The table of `minictl volume list`.
-pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layout, now: Time) -> Table {
+pub(crate) fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layout, now: Time) -> Table {
     let mut titles = Vec::from_iter(layout.has_namespaces.then_some("NAMESPACE"));
     titles.extend(["CLAIM", "NODE", "STATUS", "USED", "SIZE", "STANDBY", "BACKUP"]);
     if layout.is_wide {
@@ -47,15 +52,9 @@ pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layou
 
     let mut table = Table::new(&titles);
     for claim in all {
-        let data = claim.data();
         let size = measured.iter().find(|it| it.namespace == claim.namespace() && it.name == claim.name());
-        let standby = match (&data.standby, data.standby_policy()) {
-            (Some(standby), _) if data.is_standby_damaged() => format!("{} (damaged)", standby.node),
-            (Some(standby), _) if data.standby_idle => format!("{} (current)", standby.node),
-            (Some(standby), _) => format!("{} ({})", standby.node, standby_age(standby, now)),
-            (None, Some(_)) => "<missing>".to_owned(),
-            (None, None) => NONE.to_owned(),
-        };
+        let [capacity, standby, backup, spares] =
+            record_cells(claim, now).unwrap_or_else(|_| [UNREADABLE; 4].map(str::to_owned));
 
         let mut cells = Vec::from_iter(layout.has_namespaces.then(|| claim.namespace().to_owned()));
         cells.extend([
@@ -63,14 +62,12 @@ pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layou
             claim.node().unwrap_or(NONE).to_owned(),
             columns::claim_status(claim),
             size.map_or_else(|| "<unknown>".to_owned(), used),
-            claim.capacity().unwrap_or_default(),
+            capacity,
             standby,
-            data.backup.map_or_else(|| NONE.to_owned(), |backup| age::since(Some(backup.time), now)),
+            backup,
         ]);
         if layout.is_wide {
-            let spares: Vec<_> = data.spares.iter().map(|it| format!("{} ({})", it.node, role(it.role))).collect();
-            cells.push(claim.class().to_owned());
-            cells.push(if spares.is_empty() { NONE.to_owned() } else { spares.join(", ") });
+            cells.extend([claim.class().to_owned(), spares]);
         }
         table.row(cells);
     }
@@ -78,9 +75,29 @@ pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layou
     table
 }
 
+/// The cells that come from a PVC's record: its size, its standby copy, its last backup and its spare copies.
+fn record_cells(claim: &PersistentVolumeClaim, now: Time) -> Result<[String; 4], RecordError> {
+    let data = claim.data()?;
+    let standby = match (&data.standby, data.standby_policy()) {
+        (Some(standby), _) if data.is_standby_damaged() => format!("{} (damaged)", standby.node),
+        (Some(standby), _) if data.standby_idle => format!("{} (current)", standby.node),
+        (Some(standby), _) => format!("{} ({})", standby.node, standby_age(standby, now)),
+        (None, Some(_)) => "<missing>".to_owned(),
+        (None, None) => NONE.to_owned(),
+    };
+    let spares: Vec<_> = data.spares.iter().map(|spare| format!("{} ({})", spare.node, role(spare.role))).collect();
+
+    Ok([
+        claim.capacity()?.unwrap_or_default(),
+        standby,
+        data.backup.map_or_else(|| NONE.to_owned(), |backup| age::since(Some(backup.time), now)),
+        if spares.is_empty() { NONE.to_owned() } else { spares.join(", ") },
+    ])
+}
+
 /// The optional columns of [`table`].
 #[derive(Debug, Clone, Copy)]
-pub struct Layout {
+pub(crate) struct Layout {
     /// Whether the first column is the namespace.
     pub has_namespaces: bool,
     /// Whether the table has the StorageClass and the spare copies.
@@ -98,8 +115,8 @@ fn role(role: Role) -> &'static str {
 }
 
 /// The location of a spare copy and what to do about it, if it is newer than the restored datastore.
-pub fn newer_data(claim: &PersistentVolumeClaim, spare: &Spare) -> Option<String> {
-    claim.data().is_newer(spare).then(|| {
+fn newer_data(claim: &PersistentVolumeClaim, data: &DataRecord, spare: &Spare) -> Option<String> {
+    data.is_newer(spare).then(|| {
         format!(
             "newer data on node {} in {}, which no pod gets since the restore of the datastore. Copy the files that \
              you need, and then: minictl volume discard {} -n {}",
@@ -126,7 +143,7 @@ fn spare(claim: &PersistentVolumeClaim, spare: &Spare) -> String {
             claim.namespace()
         ),
         None if spare.role == Role::SetAside => format!(
-            "{line}; it may have writes that the claim lacks. To delete it: minictl volume discard {} -n {}",
+            "{line}; it may have writes that the PVC lacks. To delete it: minictl volume discard {} -n {}",
             claim.name(),
             claim.namespace()
         ),
@@ -135,8 +152,7 @@ fn spare(claim: &PersistentVolumeClaim, spare: &Spare) -> String {
 }
 
 /// What is damaged in the data that a PVC's pods use, and the way out.
-pub fn volume_damage(claim: &PersistentVolumeClaim) -> Option<String> {
-    let data = claim.data();
+pub(crate) fn volume_damage(claim: &PersistentVolumeClaim, data: &DataRecord) -> Option<String> {
     if data.volume_damage.is_empty() {
         return None;
     }
@@ -164,12 +180,27 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
         return Vec::new();
     }
 
-    let data = claim.data();
     let mut facts =
         Vec::from_iter(measured.map(|it| ("Used", format!("{} in {}", used(it), counted(it.files, "file")))));
-    let is_full = measured.is_some_and(|it| it.bytes >= claim.capacity_bytes() / 10 * 9);
+    match record_facts(claim, measured, now) {
+        Ok(of_record) => facts.extend(of_record),
+        Err(error) => facts.push((UNREADABLE_RECORD, error.to_string())),
+    }
+    facts
+}
+
+fn record_facts(
+    claim: &PersistentVolumeClaim,
+    measured: Option<&Measured>,
+    now: Time,
+) -> Result<Vec<(&'static str, String)>, RecordError> {
+    let data = claim.data()?;
+    let capacity_bytes = claim.capacity_bytes()?;
+
+    let mut facts = Vec::new();
+    let is_full = measured.is_some_and(|measured| measured.bytes >= capacity_bytes / 10 * 9);
     if is_full && data.standby_policy().is_some() {
-        let size = claim.capacity().unwrap_or_default();
+        let size = claim.capacity()?.unwrap_or_default();
         facts.push(("Nearly full", format!("writes beyond {size} fail; raise spec.resources.requests.storage")));
     }
 
@@ -186,7 +217,7 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
     facts.push(("Standby copy", standby));
     facts
         .extend(data.standby_verified_at.map(|time| ("Copy verified", format!("{} ago", age::since(Some(time), now)))));
-    facts.extend(volume_damage(claim).map(|damage| ("Damage", damage)));
+    facts.extend(volume_damage(claim, &data).map(|damage| ("Damage", damage)));
 
     let problems = [("Standby problem", &data.standby_problem), ("No failover", &data.no_failover)];
     facts.extend(problems.into_iter().filter(|(_, why)| !why.is_empty()).map(|(title, why)| (title, why.clone())));
@@ -196,13 +227,20 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
     facts.push(("Last backup", backup.unwrap_or_else(|| "none".to_owned())));
     facts.extend((!data.backup_problem.is_empty()).then(|| ("Backup problem", data.backup_problem.clone())));
     facts.extend(
-        data.spares.iter().map(|one| ("Spare copy", newer_data(claim, one).unwrap_or_else(|| spare(claim, one)))),
+        data.spares
+            .iter()
+            .map(|one| ("Spare copy", newer_data(claim, &data, one).unwrap_or_else(|| spare(claim, one)))),
     );
-    facts
+    Ok(facts)
 }
 
 /// The `minictl why` lines for a PVC.
-pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: NodeState, now: Time) -> Vec<String> {
+pub(crate) fn lines(
+    claim: &PersistentVolumeClaim,
+    measured: Option<&Measured>,
+    state: NodeState,
+    now: Time,
+) -> Vec<String> {
     let location = match (claim.node(), state) {
         (Some(node), NodeState::Deleted) => format!("its data was on node {node}, which is deleted"),
         (Some(node), _) if claim.is_lost() => format!("node {node} no longer has its directory"),
@@ -218,19 +256,22 @@ pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: 
         (None, _) if !claim.volume_name().is_empty() => format!("its data is in the volume {}", claim.volume_name()),
         (None, _) => claim.why_no_directory().unwrap_or_else(|| "it has no volume yet".to_owned()),
     };
-    let mut lines = vec![format!("claim {}: {location}", claim.name())];
+    let mut lines = vec![format!("PVC {}: {location}", claim.name())];
     let facts = facts(claim, measured, now).into_iter();
     lines.extend(facts.map(|(title, fact)| format!("  {}: {fact}", title.to_ascii_lowercase())));
-    if claim.node().is_some() && (claim.is_lost() || state != NodeState::Reachable) {
-        lines.extend(recovery_commands(claim, state, now));
+    // Without the record, the copies are unknown. The facts say so.
+    if claim.node().is_some()
+        && (claim.is_lost() || state != NodeState::Reachable)
+        && let Ok(data) = claim.data()
+    {
+        lines.extend(recovery_commands(claim, &data, state, now));
     }
 
     lines
 }
 
 /// The commands that recover a PVC's data without its node.
-fn recovery_commands(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<String> {
-    let data = claim.data();
+fn recovery_commands(claim: &PersistentVolumeClaim, data: &DataRecord, state: NodeState, now: Time) -> Vec<String> {
     let node = claim.node().unwrap_or_default();
     let words = format!("{} -n {}", claim.name(), claim.namespace());
     let is_automatic =
@@ -265,7 +306,7 @@ fn recovery_commands(claim: &PersistentVolumeClaim, state: NodeState, now: Time)
         lines.push(format!("    minictl backup restore {} --from {} --claim {words}", backup.name, backup.destination));
     }
 
-    if lines.is_empty() && data.spares.iter().any(|spare| newer_data(claim, spare).is_some()) {
+    if lines.is_empty() && data.spares.iter().any(|spare| data.is_newer(spare)) {
         lines
             .push(format!("  to go on with the newer data, copy it to {} on node {node}", placement::directory(claim)));
     } else if lines.is_empty() {
@@ -282,7 +323,7 @@ fn recovery_commands(claim: &PersistentVolumeClaim, state: NodeState, now: Time)
 
 /// The names of the pods that use a PVC. The placeholder pods that represent a scaled-to-zero workload appear under the
 /// workload's name.
-pub fn users(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String> {
+pub(crate) fn users(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String> {
     let users = pods.iter().filter(|pod| claims::all_of_pod(pod).contains(claim.name()));
     let name = |pod: &Pod| match templates::workload_of(pod) {
         Some((kind, name)) => format!("{}/{name} (sleeping)", kind.name().to_ascii_lowercase()),
@@ -310,6 +351,20 @@ mod tests {
     }
 
     #[test]
+    fn an_unreadable_record_is_not_shown_as_a_volume_without_copies() {
+        let mut claim = PersistentVolumeClaim::default();
+        claim.bind("a");
+        claim.meta_mut().annotations.insert(minipod_proto::volume_data::ANNOTATION.into(), "{".into());
+
+        let text = lines(&claim, None, NodeState::Unreachable, Time::default()).join("\n");
+        assert!(text.contains("unreadable record: ") && !text.contains("copy"), "{text}");
+
+        let layout = Layout { has_namespaces: false, is_wide: true };
+        let text = table(&[claim], &[], layout, Time::default()).render(false);
+        assert_eq!(text.matches(UNREADABLE).count(), 4, "{text}");
+    }
+
+    #[test]
     fn recovery_advice_depends_on_the_available_copies() {
         let promote = "minictl volume promote data -n shop";
         let restore = "minictl backup restore nightly-1 --from nas --claim data -n shop";
@@ -326,14 +381,17 @@ mod tests {
             claim.meta_mut().namespace = "shop".into();
             claim.meta_mut().name = "data".into();
             claim.bind("a");
-            claim.change_data(|data| {
-                let standby = is_automatic.map(|is_automatic| StandbyPolicy { is_automatic, ..Default::default() });
-                data.policy = Some(Policy { standby, ..Policy::default() });
-                let copy = Standby { node: "b".into(), snapshot: 1, time: MicroTime::from_unix_ms(93_000) };
-                data.standby = standby.map(|_| copy);
-                let backup = LastBackup { name: "nightly-1".into(), destination: "nas".into(), ..Default::default() };
-                data.backup = has_backup.then_some(backup);
-            });
+            claim
+                .change_data(|data| {
+                    let standby = is_automatic.map(|is_automatic| StandbyPolicy { is_automatic, ..Default::default() });
+                    data.policy = Some(Policy { standby, ..Policy::default() });
+                    let copy = Standby { node: "b".into(), snapshot: 1, time: MicroTime::from_unix_ms(93_000) };
+                    data.standby = standby.map(|_| copy);
+                    let backup =
+                        LastBackup { name: "nightly-1".into(), destination: "nas".into(), ..Default::default() };
+                    data.backup = has_backup.then_some(backup);
+                })
+                .expect("no record yet");
             let text = lines(&claim, None, state, Time::from_unix(100, 0)).join("\n");
             assert!(text.contains(want) && !text.contains(unwanted), "{text}");
         }

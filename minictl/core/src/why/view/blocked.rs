@@ -1,7 +1,7 @@
 //! `minictl why` for objects that need the user's intervention: a stuck deletion, throttled controller writes, and a
 //! stalled StatefulSet update.
 
-use minipod_api_types::{PodManagementPolicy, StatefulSet, StatusCondition, UpdateStrategyType, inactive};
+use minipod_api_types::{PodManagementPolicy, StatefulSet, StatusCondition, UpdateStrategyType, namespace};
 use minipod_proto::v1::{Event, Object, PersistentVolumeClaim, Pod, object};
 use minipod_proto::{Kind, Resource, claims};
 use minipod_volume_binding::removal;
@@ -43,7 +43,7 @@ pub fn deletion(kind: Kind, object: &Object, has_pods: bool) -> Vec<String> {
     }
 
     if let Some(object::Kind::Namespace(namespace)) = &object.kind
-        && inactive::waits_for_finalizers(object)
+        && namespace::waits_for_finalizers(object)
     {
         let finalizers = namespace.spec.as_ref().map(|spec| spec.finalizers.join(", ")).unwrap_or_default();
         lines.push(format!("  it waits for spec.finalizers: {finalizers}. If their programs are gone for good:"));
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_namespace_names_the_finalizers_of_its_spec() {
-        let metadata = json!({"name": "a", "deletionTimestamp": "2030-01-01T00:00:00Z", "annotations": {"minipod.dev/enforced": "true"}});
+        let metadata = json!({"name": "a", "deletionTimestamp": "2030-01-01T00:00:00Z"});
         let lines = deletion_of(&json!({"metadata": metadata, "spec": {"finalizers": ["example.com/b"]}}));
         assert!(lines[1].contains("example.com/b") && lines[2].contains("/namespaces/a/finalize"), "{lines:?}");
     }

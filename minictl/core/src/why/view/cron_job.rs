@@ -83,7 +83,7 @@ impl CronJobRuns {
     }
 
     /// The names of the Jobs whose pods are worth showing.
-    pub fn notable_jobs(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn notable_jobs(&self) -> impl Iterator<Item = &str> {
         self.last_failure.iter().chain(self.active.iter().take(MAX_ACTIVE)).filter_map(|run| run.job.as_deref())
     }
 

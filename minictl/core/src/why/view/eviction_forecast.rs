@@ -96,12 +96,11 @@ fn text(why: Stays) -> &'static str {
     match why {
         Stays::Ended => "it has ended",
         Stays::HasClaim => {
-            "the data of its volume claim is there, or attached there. A directory's claim is Lost once the node is \
+            "the data of its PVC is there, or attached there. A directory's PVC is Lost once the node is \
              deleted"
         }
         Stays::NotAsked => "it was created without the annotation minipod.dev/on-node-loss: Move",
-        Stays::OldPod => "it got the annotation minipod.dev/on-node-loss from an older API server, without effect",
-        Stays::NoDeadline => "an older agent or supervisor may run it there without a deadline",
+        Stays::NoDeadline => "no agent has registered that node, so it may run there without a deadline",
         Stays::Tolerates => "it tolerates node.kubernetes.io/unreachable without tolerationSeconds",
     }
 }

@@ -16,7 +16,12 @@ pub fn section(meta: &ObjectMeta, now: Time) -> Vec<String> {
 
 /// One line for each fact.
 pub fn lines(meta: &ObjectMeta, now: Time) -> Vec<String> {
-    let Some(record) = UpdateRecord::of(meta) else { return Vec::new() };
+    let record = match UpdateRecord::of(meta) {
+        Ok(Some(record)) => record,
+        Ok(None) => return Vec::new(),
+        Err(error) => return vec![text::line(&error.to_string()).into_owned()],
+    };
+
     let mut lines = vec![activity(&record)];
     if let Some(backoff) = record.backoff.as_ref().filter(|backoff| backoff.time.seconds > now.seconds) {
         lines.push(format!("waiting until {}: {}", backoff.time, backoff.message));
@@ -85,6 +90,8 @@ fn activity(record: &UpdateRecord) -> String {
 
 #[cfg(test)]
 mod tests {
+    use minipod_proto::annotation_record::AnnotationRecord;
+
     use minipod_api_types::image_updates::UpdateBackup;
 
     use super::*;
@@ -102,14 +109,14 @@ mod tests {
         let mut meta = ObjectMeta::default();
         assert_eq!(section(&meta, Time::default()), [""; 0]);
 
-        UpdateRecord { last_result: Some(result.clone()), ..UpdateRecord::default() }.store(&mut meta);
+        UpdateRecord { last_result: Some(result.clone()), ..UpdateRecord::default() }.write(&mut meta);
         let shown = section(&meta, Time::default()).join("\n");
         assert!(shown.contains("has failed: exit code 1") && !shown.contains('\x1b'), "{shown}");
         assert!(shown.contains("--to-revision") && shown.contains("loses all writes"), "{shown}");
         assert!(shown.ends_with("minictl backup restore b --from nas --overwrite -n shop"), "{shown}");
 
         result.is_unresolved = false;
-        UpdateRecord { last_result: Some(result), ..UpdateRecord::default() }.store(&mut meta);
+        UpdateRecord { last_result: Some(result), ..UpdateRecord::default() }.write(&mut meta);
         let shown = section(&meta, Time::default()).join("\n");
         assert!(shown.ends_with("b in destination nas, namespace shop") && !shown.contains("restore"), "{shown}");
     }

@@ -1,13 +1,13 @@
 //! Formats the parts of `minictl why`, without I/O.
 
-pub mod blocked;
-pub mod cron_job;
-pub mod eviction_forecast;
-pub mod image_updates;
-pub mod operations;
-pub mod other;
+pub(crate) mod blocked;
+pub(crate) mod cron_job;
+pub(crate) mod eviction_forecast;
+pub(crate) mod image_updates;
+pub(crate) mod operations;
+pub(crate) mod other;
 pub mod pod;
-pub mod problems;
-pub mod report;
+pub(crate) mod problems;
+pub(crate) mod report;
 pub mod sleep;
-pub mod workload;
+pub(crate) mod workload;

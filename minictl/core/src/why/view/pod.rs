@@ -26,7 +26,13 @@ pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> Str
 }
 
 /// Like [`why`], for a caller that has already diagnosed the pod.
-pub fn with_diagnosis(pod: &Pod, diagnosis: &Diagnosis, reasons: Option<&str>, events: &[Event], now: Time) -> String {
+pub(crate) fn with_diagnosis(
+    pod: &Pod,
+    diagnosis: &Diagnosis,
+    reasons: Option<&str>,
+    events: &[Event],
+    now: Time,
+) -> String {
     let mut out = String::new();
     let location = match pod.node_name() {
         Some(node) => format!("on {node}"),
@@ -84,7 +90,7 @@ fn cause(out: &mut String, title: &str, diagnosis: &Diagnosis) {
 }
 
 /// Describes the problems of a pod's node. Empty if there are none. `node` is `None` if the node does not exist.
-pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
+pub(crate) fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
     let mut out = String::new();
     let Some(node) = node else {
         line(
@@ -133,7 +139,7 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
 }
 
 /// Why a node's pods cannot reach pods on other nodes. Such pods can still be ready.
-pub fn network_problems(name: &str, node: &Node, now: Time) -> Vec<String> {
+pub(crate) fn network_problems(name: &str, node: &Node, now: Time) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some(range) = node.meta().annotations.get(minipod_proto::conditions::OUTSIDE_OF_RANGE) {
         let part = &node.spec().pod_cidr;

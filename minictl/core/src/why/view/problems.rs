@@ -115,10 +115,8 @@ impl ProblemScope {
         is_nearby && self.dependencies.contains(&(problem.object_kind.clone(), problem.name.clone()))
     }
 
-    /// Keeps the problems in this scope, each once. An older API server's early reports become pending problems.
+    /// Keeps the problems in this scope, each once.
     pub fn select(&self, mut list: ProblemList) -> ProblemList {
-        list.pending.append(&mut list.young);
-
         let mut seen = BTreeSet::new();
         for problems in [&mut list.problems, &mut list.pending] {
             problems.retain(|problem| self.includes(problem) && seen.insert(problem.id.clone()));
@@ -183,11 +181,10 @@ mod tests {
     }
 
     #[test]
-    fn early_reports_are_pending_and_no_problem_appears_twice() {
+    fn no_problem_appears_twice() {
         let list = ProblemList {
             problems: vec![problem("Pod/shop/a")],
-            pending: vec![problem("Pod/shop/b")],
-            young: ["Pod/shop/a", "Pod/shop/b", "Pod/shop/c"].map(problem).into(),
+            pending: ["Pod/shop/a", "Pod/shop/b", "Pod/shop/c"].map(problem).into(),
             ..ProblemList::default()
         };
 

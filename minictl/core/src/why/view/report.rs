@@ -22,7 +22,7 @@ pub struct WhyReport {
     pub url: Option<String>,
     pub problems: ProblemList,
     /// Only the text shows them.
-    pub log_lines: LogLines,
+    pub(crate) log_lines: LogLines,
     pub pods: Vec<Diagnosis>,
     /// The path of a request.
     pub steps: Vec<Step>,
@@ -73,7 +73,7 @@ impl PrintedStep<'_> {
 
 impl WhyReport {
     /// The object's state or the steps of a request. The problems belong above it.
-    pub fn state_text(&self) -> String {
+    pub(crate) fn state_text(&self) -> String {
         let count = self.problems.problems.len() + self.problems.pending.len();
         // An object can be ready between two failures, so its state must not read as a verdict.
         let reminder = match count {

@@ -43,7 +43,7 @@ fn state(sleeping: &Sleeping, now: Time) -> String {
 }
 
 /// Says which clients keep some pods awake. `responses` has each pod's name with its node's usage report.
-pub fn describe_active_clients(responses: &[(&str, PodUse)], namespace: &str) -> Vec<String> {
+pub(crate) fn describe_active_clients(responses: &[(&str, PodUse)], namespace: &str) -> Vec<String> {
     let mut lines = Vec::new();
     for (pod, response) in responses {
         let visits = response.visits.iter().map(|visit| format!("{visit}, which still runs"));
@@ -88,7 +88,7 @@ fn span(ms: u64) -> String {
 }
 
 /// The line for a pod that is or was idle.
-pub fn of_pod(pod: &Pod, now: Time) -> Option<String> {
+pub(crate) fn of_pod(pod: &Pod, now: Time) -> Option<String> {
     let condition = pod.condition(POD_CONDITION)?;
     let age = age::since(condition.last_transition_time, now);
     if Depth::Freeze.is_reached_by(pod) {
@@ -102,7 +102,7 @@ pub fn of_pod(pod: &Pod, now: Time) -> Option<String> {
 }
 
 /// Why the node cannot put the pod to sleep.
-pub fn failure(pod: &Pod) -> Option<String> {
+pub(crate) fn failure(pod: &Pod) -> Option<String> {
     let condition = pod.condition(POD_CONDITION).filter(|it| it.reason == FAILED)?;
     Some(format!("the node {} cannot let pods sleep: {}", pod.node_name()?, condition.message))
 }

@@ -190,7 +190,7 @@ fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &Probl
             p.note { (state(Health::Warning, &format!("The list may be incomplete: {}", truncate_message(caveat)))) }
         }
         @if elsewhere > 0 { p.note { a href="/" { "The cluster has " (counted(elsewhere, "other problem")) } } }
-        @if report.lacks_alarm_target && is_whole {
+        @if report.lacks_alert_target && is_whole {
             p.note { "The cluster sends no alerts yet. " (command("minictl alerts add NAME URL")) }
         }
     }

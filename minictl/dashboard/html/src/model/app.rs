@@ -18,9 +18,9 @@ pub struct AppView {
     /// The addresses at which the app is reachable.
     pub addresses: ViewPart<Vec<AppAddress>>,
     /// Rollout details in display order, such as the revision, the images and the outcome.
-    pub release: ViewPart<Vec<LabeledValue>>,
+    pub rollout: ViewPart<Vec<LabeledValue>>,
     /// The injected sidecars. The title is the sidecar's name, and the value has its origin and state.
-    pub helpers: ViewPart<Vec<LabeledValue>>,
+    pub sidecars: ViewPart<Vec<LabeledValue>>,
     /// Describes the app's sleep (freezing or scaling to zero when idle), state first. Empty if sleep is not enabled.
     pub sleep: ViewPart<Vec<String>>,
     /// The app's PVCs.

@@ -35,7 +35,7 @@ pub struct ProblemReport {
     /// Reasons why the list may be incomplete. If there are any, the view does not claim that all is well.
     pub caveats: Vec<String>,
     /// Whether the cluster has no alert receiver.
-    pub lacks_alarm_target: bool,
+    pub lacks_alert_target: bool,
 }
 
 /// A failure that the API server has detected.

@@ -70,7 +70,7 @@ pub enum StageProgress {
 pub struct ContainerCard {
     /// The container's name.
     pub name: String,
-    /// Such as `init` or, for an injected sidecar, `helper from sidecar/logs`. Empty for an app container.
+    /// Such as `init` or, for an injected sidecar, `sidecar from sidecar/logs`. Empty for an app container.
     pub role: String,
     /// The image.
     pub image: String,

@@ -1,6 +1,6 @@
 //! Sample dashboard views of fictional clusters, for tests and design previews.
 //!
-//! In the data, an app is a top-level workload, `release` is its rollout, `helpers` are its injected sidecars, and
+//! In the data, an app is a top-level workload, and
 //! `sleep` means pausing or scaling to zero when idle. A standby copy is a volume replica on a second node.
 
 use crate::Health::{Asleep, Changing, Done, Failing, Good, Neutral, Warning};
@@ -318,18 +318,18 @@ impl Samples {
                 address("https://shop.example.org/", "ingress/shop", self.state(Good, "Let's Encrypt, ends in 61d")),
                 address("web.shop.svc:8080", "service/web", StateText::default()),
             ]),
-            release: Shown(self.facts(&[
+            rollout: Shown(self.facts(&[
                 ("Revision", Neutral, "12, 3d old"),
                 ("Image", Neutral, "registry.example.org/shop/web:2.4.1"),
                 ("Verdict", Good, "released after a watch of 60s"),
             ])),
-            helpers: Shown(self.facts(&[("logs", Good, "sidecar/logs, revision 4")])),
+            sidecars: Shown(self.facts(&[("logs", Good, "sidecar/logs, revision 4")])),
             sleep: Shown(vec![self.text("It is awake, and sleeps after 15m without use.")]),
             claims: Shown(vec![claim]),
             recovery: Shown(vec![RecoveryItem {
-                title: self.text("claim uploads, on node node-a"),
+                title: self.text("PVC uploads, on node node-a"),
                 state: self.state(Warning, "no copy on another machine"),
-                facts: self.facts(&[("Gap", Warning, "no backup has claim uploads")]),
+                facts: self.facts(&[("Gap", Warning, "no backup has PVC uploads")]),
                 commands: vec![self.text("minictl backup create --to nas --cluster")],
             }]),
             pods: Shown(vec![
@@ -392,7 +392,7 @@ impl Samples {
             start: Shown(StartTimeline { stages, note: self.text("The node has no record of the first start.") }),
             containers: vec![
                 self.container("app", "", 256, samples),
-                self.container("logs", "helper", 24, samples),
+                self.container("logs", "sidecar", 24, samples),
                 self.container("migrate", "init", 64, 0),
             ],
             usage: Shown(()),
@@ -408,7 +408,7 @@ impl Samples {
     pub fn all(&self) -> Vec<(&'static str, String)> {
         let frame = self.frame();
         let cluster = |view: &ClusterView| cluster_view(&frame, view, &PageRoute::Cluster);
-        let problems = Shown(ProblemReport { lacks_alarm_target: true, ..ProblemReport::default() });
+        let problems = Shown(ProblemReport { lacks_alert_target: true, ..ProblemReport::default() });
         let nodes = Shown(vec![self.node("node-a", 4, 4, 4)]);
         let empty = ClusterView { problems, nodes, pods: Shown(vec![]), apps: Shown(vec![]), ..ClusterView::default() };
         let mut team = ClusterView { nodes: ViewPart::NotAllowed, ..self.healthy() };

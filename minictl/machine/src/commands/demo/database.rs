@@ -32,7 +32,7 @@ pub async fn run(runner: &DemoRunner) -> Result<(), CliError> {
             _ => Ok(Err(status.message)),
         }
     };
-    runner.until_some("the claim has moved", poll).await?;
+    runner.until_some("the PVC has moved", poll).await?;
 
     let after = runner.until_ready(POD).await?;
     let [from, to] = [&before, &after].map(|pod| pod.node_name().unwrap_or_default());

@@ -4,6 +4,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use minictl_core::commands::expose::ingress::Routes;
 use minictl_core::error::CliError;
 use minictl_core::gateway::{self, sites};
 use minictl_core::objects;
@@ -15,7 +16,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::runner::{DemoRunner, NAMESPACE};
-use crate::commands::expose::Routes;
 use crate::local::SitePorts;
 
 const HOST: &str = "shop.localhost";

@@ -47,7 +47,9 @@ pub async fn run(options: &DemoArgs) -> Result<(), CliError> {
             print_progress!("\n==> take everything down");
             cluster.stop()?;
             print_progress!("    no process, mount, cgroup, namespace or file of it is left");
-            print_progress!("\n==> to see a cluster in your browser, run the demo with --keep, and then: minictl ui");
+            print_progress!(
+                "\n==> to see a cluster in your browser, run the demo with --keep, and then: minictl dashboard"
+            );
             Ok(())
         }
         Ok(Err(error)) | Err(error) => {

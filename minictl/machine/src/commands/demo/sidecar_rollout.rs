@@ -25,7 +25,7 @@ const PROXY_IMAGE: &str = "minipod.local/nginx:latest";
 pub async fn run(runner: &DemoRunner, images: &[String]) -> Result<(), CliError> {
     let runner = &runner.in_namespace(NAMESPACE);
     let claim = "A Sidecar gives a log collector to all pods of a namespace.\n\
-                 Helpers get new versions while a visitor asks. No app restarts, and no request fails.";
+                 The sidecars get new versions while a visitor asks. No app restarts, and no request fails.";
     runner.chapter("rollout: new sidecars in running pods", claim).await;
     runner.say(&format!("minictl create namespace {NAMESPACE}"));
     runner.client.create(Namespace { metadata: Some(operations::named("", NAMESPACE)), ..Default::default() }).await?;

@@ -7,20 +7,25 @@ mod nodes;
 use std::fs;
 use std::io::IsTerminal as _;
 
-use minictl_backup::RecoverArgs;
+use minictl_backup::fetch::BackupSelector;
+use minictl_backup::repository::LATEST;
+use minictl_backup::restore::objects::FailureCounter;
+use minictl_backup::restore::{RestoreRun, workloads};
+use minictl_backup::{RecoverArgs, destination, location};
+use minictl_core::commands::store;
 use minictl_core::connection::{self, Connection, ConnectionArgs};
 use minictl_core::console::{confirm, print_escaped, print_progress, print_stderr};
 use minictl_core::error::CliError;
+use minictl_core::problems::alerts;
 use minictl_core::view::{age, text};
-use minictl_core::waiting;
+use minictl_core::{network, waiting};
 use minipod_client::Query;
 use minipod_proto::data_kinds::{BackupDestination, DestinationSpec, DirectorySpec};
 use minipod_proto::v1::{BackupName, Time};
 use minipod_proto::{Kind, Resource};
 
-use super::backup::{self, BackupSelector, FailureCounter, LATEST, RestoreRun, workloads};
 use super::membership::{self, TargetCluster};
-use super::{alerts, init, join, network, store};
+use super::{init, join};
 use crate::services::clients::own_server;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
@@ -39,7 +44,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     Service::ALL.into_iter().try_for_each(Service::require)?;
     clock::require_set()?;
     join::node_name(&options.machine)?;
-    let password = backup::read_password(&options.source.password_file)?;
+    let password = location::read_password(&options.source.password_file)?;
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
     address::listen_on_ipv6_if_new(&mut server_options);
     let store = StoreDir::of(&server_options);
@@ -162,7 +167,7 @@ async fn point_destination(
         let repository = BackupName { destination: stored.metadata.name, ..BackupName::default() };
         if connection.client.backup_password(&repository).await.is_ok_and(|own| own == password) {
             let name = repository.destination;
-            backup::define_destination(connection, &name, spec, None).await?;
+            destination::define(connection, &name, spec, None).await?;
             print_progress!("backupdestination/{name} now has this place");
             return Ok(name);
         }
@@ -196,9 +201,9 @@ async fn await_machines(
 
     if !absent.is_empty() && !options.yes {
         workloads::warn_of_absent_images(connection, &workloads::list(connection, "").await?).await;
-        if !(std::io::stdin().is_terminal() && confirm("Restore the claims on the machines that have joined? [y/N]")) {
+        if !(std::io::stdin().is_terminal() && confirm("Restore the PVCs on the machines that have joined? [y/N]")) {
             let hint = "run the same command again when the machines have joined, and answer y or add --yes";
-            return Err(CliError::usage("the cluster runs, but no further claim was restored", hint));
+            return Err(CliError::usage("the cluster runs, but no further PVC was restored", hint));
         }
     }
 

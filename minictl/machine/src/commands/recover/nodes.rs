@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use minictl_backup::restore::objects::{self, FailureCounter};
+use minictl_backup::restore::workloads;
 use minictl_core::connection::Connection;
 use minictl_core::console::print_progress;
 use minictl_core::error::CliError;
@@ -15,7 +17,6 @@ use minipod_proto::v1::{Node, Object, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource};
 
 use super::journal::{RecoveryJournal, RecoveryStage};
-use crate::commands::backup::{FailureCounter, objects, workloads};
 
 /// How long the API server may take to mark the PVCs of the deleted nodes as Lost.
 const LOST_TIMEOUT: Duration = Duration::from_secs(30);

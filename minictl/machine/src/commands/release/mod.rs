@@ -8,11 +8,9 @@
 //! | `baseline` | what works before the switch, and so must work after it |
 //! | `preparation` | the new release's preflight check, and the datastore snapshot |
 //! | `system_files` | the systemd units, and the links in `/usr/local` |
-//! | `leave` | prepares a downgrade to a release before 0.1.3 |
 
 mod baseline;
 mod install;
-mod leave;
 mod preparation;
 pub mod system_files;
 mod trial;
@@ -49,7 +47,6 @@ pub async fn run(command: &SwitchReleaseCommand) -> Result<(), CliError> {
             install::undo(&installation, TrialOptions::new(START_TIMEOUT, Duration::ZERO, true)).await
         }
         SwitchReleaseCommand::Recover => trial::recover(&installation),
-        SwitchReleaseCommand::Leave => leave::run(),
     }
 }
 

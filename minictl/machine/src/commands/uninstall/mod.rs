@@ -136,7 +136,7 @@ fn warn_of_losses(options: &UninstallArgs, member_removal: &MemberRemoval, agent
     let mut claims: Vec<String> = entries.filter_map(|entry| claim_of(entry.file_name().to_str()?)).collect();
     claims.sort();
     if options.delete_volumes && !claims.is_empty() {
-        print_warning!("the data of these volume claims is lost: {}", claims.join(", "));
+        print_warning!("the data of these PVCs is lost: {}", claims.join(", "));
     }
 }
 

@@ -49,7 +49,7 @@ impl ClusterState {
 
     /// Pod p was created with the injected sidecar h, which started at this second. The app started at second 4.
     fn sidecar_since(&mut self, second: i64) -> &mut ClusterState {
-        self.a().status_mut().declared_features.push(features::HELPERS.into());
+        self.a().status_mut().levels = Some(Default::default());
         self.start(version(1, "h"));
         let container_id = "minipod://uid-p/h/0".into();
         let status = ContainerStatus { name: "h".into(), container_id, state: running(second), ..Default::default() };
@@ -92,14 +92,6 @@ fn normal_rollout_states_are_not_findings() {
         // Earlier versions have crashed.
         (|f| f.released().init(0).restart_count = 3, &[]),
         (|f| f.leaving_since(90), &[]),
-        // An old agent runs an injected sidecar like an ordinary one.
-        (
-            |f| {
-                f.sidecar_since(0).p().status_mut().helpers.clear();
-                f.a().status_mut().declared_features.clear();
-            },
-            &[],
-        ),
     ]);
 }
 

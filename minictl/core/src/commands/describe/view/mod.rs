@@ -1,5 +1,7 @@
 //! `minictl describe`: formats an object in detail for the user.
 
+#[cfg(test)]
+mod injected_sidecar_tests;
 mod parts;
 mod roles;
 mod sidecars;
@@ -25,6 +27,7 @@ use crate::rollouts::view::guarded_rollout;
 use crate::view::pod_status::summary;
 use crate::view::table::Table;
 use crate::view::{age, columns, injected_sidecars, text};
+use crate::volumes::view::volume_data;
 use parts::{environment, environment_from, port, probe, toleration, volume};
 
 /// The width to which a field's label is padded, in characters, so that the values line up.
@@ -429,10 +432,11 @@ pub fn claim(
         page.field("Directory", &crate::view::placement::directory(claim));
     }
 
-    page.field("Size", &claim.capacity().unwrap_or_default());
-    crate::volumes::view::volume_data::facts(claim, measured, now)
-        .iter()
-        .for_each(|(title, fact)| page.field(title, fact));
+    page.field(
+        "Size",
+        &claim.capacity().map_or_else(|_| volume_data::UNREADABLE.to_owned(), Option::unwrap_or_default),
+    );
+    volume_data::facts(claim, measured, now).iter().for_each(|(title, fact)| page.field(title, fact));
 
     let subject = crate::why::view::problems::subject_of(&claim.clone().into());
     for problem in problems.problems.iter().chain(&problems.pending).filter(|problem| problem.concerns(&subject)) {
@@ -440,7 +444,7 @@ pub fn claim(
     }
 
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
-    let users = crate::volumes::view::volume_data::users(claim, pods);
+    let users = volume_data::users(claim, pods);
     page.field("Used by", &if users.is_empty() { "<none>".to_owned() } else { users.join(", ") });
     page.end(events, now)
 }
@@ -461,8 +465,10 @@ pub fn other(object: &Object, events: &[Event], now: Time) -> String {
         return page.end(events, now);
     }
 
-    if let Some(verdict) = ReleaseVerdict::of(object.meta()) {
-        page.within("Guarded rollout", |page| rollout(page, &verdict));
+    match ReleaseVerdict::of(object.meta()) {
+        Ok(Some(verdict)) => page.within("Guarded rollout", |page| rollout(page, &verdict)),
+        Ok(None) => {}
+        Err(error) => page.field("Guarded rollout", &error.to_string()),
     }
 
     let mut bare = object.clone();

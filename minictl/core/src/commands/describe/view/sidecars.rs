@@ -31,7 +31,7 @@ pub fn sidecar(sidecar: &Sidecar, events: &[Event], now: Time) -> String {
         page.field("Auto rollback", &auto_rollback.to_string());
         page.field("Paused", &spec.paused.to_string());
     });
-    page.within("Helper", |page| helper(page, &spec.template, now));
+    page.within("Injected sidecar", |page| helper(page, &spec.template, now));
     release(&mut page, &sidecar.status, now);
     page.end(events, now)
 }
@@ -83,4 +83,53 @@ fn release(page: &mut Page, status: &Status, now: Time) {
             page.line(&format!("revision {} has failed: {}", revision.number, revision.failure));
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::Time;
+
+    use crate::rollouts::view::sidecar::tests::sidecar as example;
+
+    #[test]
+    fn describe_shows_the_spec_the_rollout_and_the_history() {
+        let expected = r"Name:              logs
+Namespace:         shop
+Labels:            <none>
+Annotations:       <none>
+Selector:          app=web
+Attach:            NewPods
+Hand-over:         Restart
+Rollout:
+  Steps:           1, 100%
+  First pods:      <the oldest>
+  At a time:       25% of a workload's pods, if they can become unready
+  Pause:           at least 10 s after each step
+  Deadline:        120 s for a step
+  Auto rollback:   true
+  Paused:          false
+Injected sidecar:
+  Name:            collector
+  Image:           tail:5
+  Start:           BeforeApp, position 0
+  Required:        only in pods that are created with it
+  Pod's token:     false
+  File:            /etc/\u{1b}[2J (4 bytes)
+Status:            Progressing
+Message:           the state
+Revision:          5
+Selected pods:     9
+Progress:          3 of 9 pods updated, 8 ready
+Revisions:
+  REVISION   STATUS        IMAGE    AGE   CHANGE-CAUSE
+  1          Released      tail:1   50s   first
+  2          Failed        tail:2   50s   <none>
+  3          Unfinished    tail:3   50s   <none>
+  4          Stable        tail:4   50s   <none>
+  5          Progressing   tail:5   50s   <none>
+  revision 2 has failed: no image
+Events:            <none>
+";
+        assert_eq!(crate::commands::describe::view::sidecar(&example(|_| {}), &[], Time::from_unix(60, 0)), expected);
+    }
 }

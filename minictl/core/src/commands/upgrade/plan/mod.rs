@@ -99,7 +99,6 @@ pub(super) fn absence_blockers(survey: &Survey, ignores_absent_nodes: bool) -> V
             MissingKind::AbsentNode | MissingKind::Node if ignores_absent_nodes => continue,
             MissingKind::AbsentNode | MissingKind::Node => "start it, remove it, or add --ignore-absent-nodes",
             MissingKind::Server => "start or remove it, because the restart of another one could stop the cluster",
-            MissingKind::TooOld => "run the release's install.sh there",
         };
         blockers.push(format!("{} cannot be managed ({}): {remedy}", daemon.name, daemon.reason));
     }

@@ -98,10 +98,10 @@ fn missing(kind: MissingKind) -> MissingDaemon {
 
 #[test]
 fn only_nodes_can_be_ignored() {
-    let kinds = [MissingKind::AbsentNode, MissingKind::Node, MissingKind::Server, MissingKind::TooOld];
+    let kinds = [MissingKind::AbsentNode, MissingKind::Node, MissingKind::Server];
     let survey = Survey { machines: Vec::new(), missing: kinds.map(missing).into() };
 
-    assert_eq!([false, true].map(|ignores| absence_blockers(&survey, ignores).len()), [4, 2]);
+    assert_eq!([false, true].map(|ignores| absence_blockers(&survey, ignores).len()), [3, 1]);
 }
 
 #[test]

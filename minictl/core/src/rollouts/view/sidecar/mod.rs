@@ -1,9 +1,9 @@
-//! Describes the rollout ("release") of a Sidecar or ClusterSidecar (objects that inject a container into pods): its
+//! Describes the rollout of a Sidecar or ClusterSidecar (objects that inject a container into pods): its
 //! progress, its history, and why it is stalled.
 
 mod reasons;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub mod why;
 
 use minipod_proto::selector::LabelSelector;

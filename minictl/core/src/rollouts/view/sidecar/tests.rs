@@ -1,15 +1,15 @@
-//! Tests of the output about the rollout ("release") of a Sidecar, an object that injects a container into pods. Each
+//! Tests of the output about the rollout of a Sidecar, an object that injects a container into pods. Each
 //! case makes one change to a Sidecar in mid-rollout.
 
 use minipod_proto::sidecars::{Attach, PodProblem};
 use serde_json::json;
 
 use super::*;
-use crate::commands::describe;
 
 type Change = fn(&mut Sidecar);
 
-fn sidecar(change: Change) -> Sidecar {
+/// A Sidecar in mid-rollout, after this change.
+pub(crate) fn sidecar(change: Change) -> Sidecar {
     let template = |image: &str| json!({"container": {"name": "collector", "image": image}});
     let json = json!({
         "kind": "Sidecar",
@@ -159,46 +159,4 @@ sidecar/logs: Progressing, 8 of 9 sidecars are ready
   and 2 more waiting or skipped
 next: minictl rollout status sidecar/logs -n shop";
     assert_eq!(why::lines(&sidecar).join("\n"), expected);
-}
-
-#[test]
-fn describe_shows_the_spec_the_rollout_and_the_history() {
-    let expected = r"Name:              logs
-Namespace:         shop
-Labels:            <none>
-Annotations:       <none>
-Selector:          app=web
-Attach:            NewPods
-Hand-over:         Restart
-Rollout:
-  Steps:           1, 100%
-  First pods:      <the oldest>
-  At a time:       25% of a workload's pods, if they can become unready
-  Pause:           at least 10 s after each step
-  Deadline:        120 s for a step
-  Auto rollback:   true
-  Paused:          false
-Helper:
-  Name:            collector
-  Image:           tail:5
-  Start:           BeforeApp, position 0
-  Required:        only in pods that are created with it
-  Pod's token:     false
-  File:            /etc/\u{1b}[2J (4 bytes)
-Status:            Progressing
-Message:           the state
-Revision:          5
-Selected pods:     9
-Progress:          3 of 9 pods updated, 8 ready
-Revisions:
-  REVISION   STATUS        IMAGE    AGE   CHANGE-CAUSE
-  1          Released      tail:1   50s   first
-  2          Failed        tail:2   50s   <none>
-  3          Unfinished    tail:3   50s   <none>
-  4          Stable        tail:4   50s   <none>
-  5          Progressing   tail:5   50s   <none>
-  revision 2 has failed: no image
-Events:            <none>
-";
-    assert_eq!(describe::view::sidecar(&sidecar(|_| {}), &[], Time::from_unix(60, 0)), expected);
 }
