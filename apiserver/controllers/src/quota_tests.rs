@@ -1,6 +1,6 @@
 //! Tests how objects are charged against a ResourceQuota.
 
-use minipod_api_types::{DecodedObject, ResourceQuota};
+use minipod_api_types::DecodedObject;
 use minipod_decisions::quota::QuotaError;
 use minipod_decisions::quota::charge;
 use minipod_proto::{

@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn only_the_used_addresses_of_an_additional_range_are_taken() {
         let mut view = Objects::default();
-        put(&mut view, Kind::ServiceCIDR, &format!("name: a"), "cidrs: [192.0.2.0/24]");
+        put(&mut view, Kind::ServiceCIDR, "name: a", "cidrs: [192.0.2.0/24]");
         for (name, address) in [("a", "192.0.2.7"), ("b", "10.43.0.7"), ("c", "None")] {
             put(&mut view, Kind::Service, &format!("namespace: n, name: {name}"), &format!("clusterIP: {address}"));
         }
@@ -189,10 +189,9 @@ mod tests {
         // Columns: the deleted range, its additional finalizers, the Service's address, and the metadata of
         // 192.0.2.0/25.
         for (range, finalizers, address, other, want) in [
-            ("192.0.2.0/24", "", "192.0.2.200", "1 False service n/s has an address"),
-            ("192.0.2.0/24", "", "192.0.2.7", "removed"),
-            ("192.0.2.0/24", "", "192.0.2.7", "", "1 False service n/s"),
-            ("192.0.2.0/24", "", "192.0.2.7", &format!("{MARK}, {DELETED}"), "1 False service n/s"),
+            ("192.0.2.0/24", "", "192.0.2.200", "", "1 False service n/s has an address"),
+            ("192.0.2.0/24", "", "192.0.2.7", "", "removed"),
+            ("192.0.2.0/24", "", "192.0.2.7", DELETED, "1 False service n/s"),
             ("192.0.2.0/24", "", "None", "", "removed"),
             ("192.0.2.0/24", ", example.com/a", "10.43.0.7", "", "1 False no Service needs"),
             ("10.43.0.0/24", "", "10.43.0.7", "", "removed"),

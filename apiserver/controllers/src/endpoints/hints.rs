@@ -1,6 +1,6 @@
 //! Sets the zone of each endpoint, and its topology hints if the Service has a `trafficDistribution`.
 
-use minipod_api_types::service_traffic::{self, ZONE};
+use minipod_api_types::service_traffic::ZONE;
 use minipod_api_types::{Endpoint, EndpointHints, ForNode, ForZone, TrafficDistribution};
 use minipod_proto::Kind;
 

@@ -23,7 +23,6 @@ use minipod_proto::{
     v1::{ObjectReference, Pod},
 };
 use serde_json::json;
-pub(crate) use slices::SERVICE_NAME;
 
 use crate::{
     ControllerPlan, PlanContext,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use minipod_api_types::service_traffic::HEADLESS;
 use minipod_api_types::{AddressType, Endpoint, EndpointPort, EndpointSlice};
+use minipod_apiserver_network_rules::services::SERVICE_NAME;
 use minipod_proto::{
     Kind,
     sleep::{WAKE_TIMEOUT, wake_timeout_of},
@@ -19,8 +20,6 @@ use crate::{
     owner::{StoredDocument, document, is_same_but_for_zeros},
 };
 
-/// The label of a slice that names its Service.
-pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const ENDPOINTS_PER_SLICE: usize = 100;
 

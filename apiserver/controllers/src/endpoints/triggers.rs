@@ -1,7 +1,6 @@
 //! Determines which Services need a new status or new topology hints after another object changes.
 
-use minipod_api_types::service_traffic::{self, ZONE};
-use minipod_api_types::{Service, has_new_spec};
+use minipod_api_types::{Service, SharedObject, TrafficDistribution, has_new_spec, service_traffic::ZONE};
 use minipod_proto::{
     Kind,
     publishing::{self, ADDRESS_ANNOTATION, NODES_ANNOTATION, Publication},

@@ -53,7 +53,7 @@ pub fn rollout_status(deployment: &Object) -> Report {
 pub fn undo(cluster: &Cluster, app: &str) -> Option<Object> {
     let deployment = get_deployment(cluster, app);
     let sets = cluster.context().view.dependents(&deployment.meta().uid);
-    let plan = plan_undo(&deployment, sets.iter().map(|set| &**set), None)?;
+    let plan = plan_undo(&deployment, sets.iter().map(|set| &**set), None).expect("readable records")?;
     Some(plan.deployment)
 }
 

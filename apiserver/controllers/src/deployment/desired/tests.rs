@@ -5,9 +5,9 @@ use minipod_api_types::{
     Deployment, KindContent, ReplicaSet,
     image_pins::{ImagePin, ImagePins},
     revision_record::{
-        DESIRED, HASH_LABEL, PINS, RevisionHistory, RevisionRequest, SERVED, SUPERSEDED, is_superseded, set_superseded,
+        DESIRED, HASH_LABEL, PINS, RevisionHistory, RevisionRequest, SERVED, is_superseded, set_superseded,
     },
-    rollout_sources::{COPIES, PINNED_IMAGES, SourceTable},
+    rollout_sources::{COPIES, SourceTable},
 };
 use minipod_cluster_images::object_name;
 use minipod_kube_schema::text;

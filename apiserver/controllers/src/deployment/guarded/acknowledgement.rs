@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_decisions::node_queries::{NodeQueryErrorKind, NodeRequest};
+use minipod_decisions::node_queries::NodeRequest;
 use minipod_proto::{
     Resource,
     v1::{Pod, Time},

@@ -7,7 +7,7 @@
 //! | `record.rs` | the persisted state of a rollout |
 //! | `pull_first.rs` | resolves and pulls the images before a pod is replaced |
 //! | `pull_targets.rs` | chooses the nodes that pull |
-//! | `observe.rs` | interprets the status of one pod |
+//! | `observe.rs`, `pod_stage.rs` | interprets the status of one pod |
 //! | `evaluation.rs` | evaluates all pods of a ReplicaSet together |
 //! | `acknowledgement.rs` | asks the nodes before an observation period ends |
 //! | `queries.rs` | repeats requests to nodes |

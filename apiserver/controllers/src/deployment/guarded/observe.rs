@@ -1,8 +1,8 @@
 //! Interprets one pod's status for a guarded rollout (one that rolls back automatically if new pods fail). No message
 //! here includes container output, because users who may not read logs can read Deployments.
 
-pub(super) use minipod_decisions::pod_stage::PodStage;
-use minipod_decisions::pod_stage::stage_of;
+pub(super) use super::pod_stage::PodStage;
+use super::pod_stage::stage_of;
 use minipod_diagnosis::{
     Context, crash_of,
     status::{has_begun, own_containers},

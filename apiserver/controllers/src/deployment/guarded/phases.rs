@@ -10,7 +10,7 @@
 //!   └─────────┴─▶ Failed
 //! ```
 
-use minipod_api_types::{image_pins::ImagePins, revision_record::pins_of};
+use minipod_api_types::image_pins::ImagePins;
 use minipod_proto::{
     Kind, Resource, claims, container_exits,
     guarded_rollouts::{FailureKind, MAX_RETRIES, ReleasePhase, ReleaseSettings, RolloutWait},

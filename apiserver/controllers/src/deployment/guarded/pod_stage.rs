@@ -14,7 +14,6 @@ const ALLOWED_QUICK_EXITS: i64 = 7;
 
 /// How far a pod's startup has progressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum PodStage {
     /// The scheduler finds no node.
     Unschedulable,

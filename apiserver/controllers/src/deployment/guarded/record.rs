@@ -5,7 +5,7 @@
 use minipod_proto::{
     annotation_record::AnnotationRecord,
     guarded_rollouts::{RECORD, ReleasePhase, ReleaseVerdict},
-    v1::{ObjectMeta, Time},
+    v1::Time,
 };
 use serde::{Deserialize, Serialize};
 

@@ -36,7 +36,7 @@ const MAX_PODS: usize = 32;
 /// All pods of other revisions since the stable one was verified. None has started a container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct UnstartedPods {
+pub(crate) struct UnstartedPods {
     /// When the list was begun. Earlier pods that are stopping or have stopped do not count.
     since_ms: i64,
     uids: BTreeSet<String>,

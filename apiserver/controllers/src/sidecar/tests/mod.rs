@@ -375,7 +375,7 @@ fn a_pause_or_a_failure_without_rollback_leaves_the_pods_alone() {
 #[test]
 fn a_rollout_waits_for_capacity_and_for_nodes() {
     type Hinder = fn(&mut World);
-    let cases: [(Hinder, &str, usize); 3] = [
+    let cases: [(Hinder, &str, usize); 2] = [
         (|world| world.lacking_capacity.push("p0"), "NoRoom", 2),
         (|world| world.node.status_mut().conditions.clear(), "NodeNotReady", 0),
     ];
