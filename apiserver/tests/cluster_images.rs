@@ -276,7 +276,7 @@ async fn report_loss(server: &Server, node: &str) {
 async fn a_load_sends_new_blobs_and_nodes_read_them_from_either_replica() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
-    assert_eq!(try_load(server, "1", true, 0).await.expect_err("no node").code(), Code::FailedPrecondition);
+    assert_eq!(try_load(server, "1", true, 0).await.expect_err("no node").code(), Code::Unavailable);
     let [a, b, c] = [join(server, "a", 900).await, join(server, "b", 800).await, join(server, "c", 0).await];
     assert_eq!(try_load(server, "x", true, 0).await.expect_err("no digest").code(), Code::InvalidArgument);
     assert_eq!(try_load(server, "12", true, 1).await.expect_err("half of it").code(), Code::Aborted);

@@ -225,7 +225,7 @@ impl Binder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use minipod_proto::v1::Time;
+    use minipod_proto::{annotation_record::AnnotationRecord, v1::Time, volume_data::DataRecord};
 
     fn known(node: Option<&str>, ending: bool) -> ClaimState {
         let mut claim = PersistentVolumeClaim::default();
@@ -285,5 +285,17 @@ mod tests {
         one.user = Some(user("z"));
         let claims = Claims::new(pod_claims, [("n/one".to_owned(), one)].into());
         assert!(claims.admits(0, "a").is_err_and(|why| why.contains("\"z\"")));
+    }
+
+    #[test]
+    fn an_unreadable_data_record_keeps_only_its_own_pods_unbound() {
+        let mut damaged = known(Some("a"), false);
+        damaged.claim.meta_mut().annotations.insert(DataRecord::KEY.to_owned(), "{".to_owned());
+        let known = [("n/damaged".to_owned(), damaged), ("n/good".to_owned(), known(Some("a"), false))];
+        let pod_claims = known.iter().map(|(key, _)| (user(key), vec![key.clone()])).collect();
+        let claims = Claims::new(pod_claims, known.into());
+
+        assert!(claims.admits(0, "a").is_err_and(|why| why.contains("is unreadable")));
+        assert_eq!(claims.admits(1, "a"), Ok(()));
     }
 }

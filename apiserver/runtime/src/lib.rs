@@ -1,6 +1,7 @@
 //! What a feature of the API server runs on: controllers, their queues, and leader election.
 //!
 //! A feature's crate gets the [`Runtime`], and starts its controllers and loops with it. This crate knows no feature.
+//! The tests of a single controller use `minipod_apiserver_test_chain`.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -11,7 +12,6 @@
 //! | [`retry`] | repeats a step of a loop until it succeeds |
 //! | [`writes`] | a compare-and-swap write for decisions that are based on the cache |
 //! | [`grpc`] | what the features' gRPC services share |
-//! | `test_chain` | a fixture for the tests of single controllers, with the feature `test-chain` |
 #![forbid(unsafe_code)]
 
 mod context;
@@ -21,8 +21,6 @@ mod queue;
 mod queue_metrics;
 pub mod retry;
 pub mod runner;
-#[cfg(feature = "test-chain")]
-pub mod test_chain;
 pub mod writes;
 
 pub use context::{Runtime, spawn};

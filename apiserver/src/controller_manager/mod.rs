@@ -157,7 +157,7 @@ impl Controllers {
             Kind::CustomResourceDefinition if changed.summary.is_terminating => {
                 let needs_it =
                     |object: &_| minipod_controllers::collector::needs_definition(self.cache(), object, &changed.key);
-                let dependents = self.cache().owned_where(needs_it).unwrap_or_default();
+                let dependents = self.cache().owned_where(needs_it);
                 dependents
                     .iter()
                     .map(|entry| ControllerTask::Collect(entry.object.stored_kind(), entry.key.clone()))

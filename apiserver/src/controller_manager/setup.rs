@@ -164,7 +164,8 @@ async fn delete_outdated_api_service(chain: &WriteChain) -> Result<(), ApiError>
 mod tests {
     use std::time::Instant;
 
-    use minipod_apiserver_runtime::{QueueMetrics, test_chain::TestChain};
+    use minipod_apiserver_runtime::QueueMetrics;
+    use minipod_apiserver_test_chain::TestChain;
 
     use super::*;
 

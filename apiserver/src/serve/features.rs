@@ -24,6 +24,7 @@ const RECORDS: &[&[RecordType]] = &[
     minipod_api_types::RECORDS,
     minipod_volume_binding::RECORDS,
     minipod_controllers::RECORDS,
+    minipod_apiserver_network::RECORDS,
     minipod_apiserver_nodes::RECORDS,
     minipod_apiserver_recovery::RECORDS,
 ];

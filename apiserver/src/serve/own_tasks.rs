@@ -38,6 +38,7 @@ impl Components {
         let node_monitor = NodeMonitor {
             registry: registry(),
             sessions: sessions(),
+            members: self.members.clone(),
             recorder: recorder(),
             own_failures: Arc::clone(&self.own_failures),
             grace: runtime.node_grace,

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_api_types::{ClusterView as _, Job, PodReplacementPolicy};
+use minipod_api_types::{Job, PodReplacementPolicy};
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, injected_bugs::Bug, keys};
 use minipod_apiserver_write::registry::{Registry, UpdateDecision, delete::ORPHAN_GRACE};
@@ -142,7 +142,7 @@ impl<'a> LostPodRemover<'a> {
                 owner.typed::<Job>().is_none_or(|job| job.spec.pod_replacement_policy != PodReplacementPolicy::Failed)
             }
             // The owner is gone, so the pod needs no replacement if the garbage collector is deleting it too.
-            None => pod.is_terminating() && self.task.registry.cache.obeys_owners(pod.uid()),
+            None => pod.is_terminating(),
         }
     }
 

@@ -11,6 +11,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::outage::{self, CONNECTED_MESSAGE, CONNECTED_REASON};
 use minipod_apiserver_problems::LocalFailures;
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
@@ -43,6 +44,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct NodeMonitor {
     pub registry: Arc<Registry>,
     pub sessions: Arc<Sessions>,
+    pub members: Members,
     pub recorder: Recorder,
     pub own_failures: Arc<LocalFailures>,
     /// How long a node may miss heartbeats.
@@ -84,7 +86,7 @@ impl NodeMonitor {
     }
 
     async fn write_summary(&self, interval: Duration) -> Result<(), ApiError> {
-        let NodeMonitor { registry, sessions, .. } = self;
+        let NodeMonitor { registry, sessions, members, .. } = self;
         let ours = sessions.identity();
         let nodes = sessions.nodes();
         let replicas = registry.cache.replicas();
@@ -94,9 +96,11 @@ impl NodeMonitor {
         let is_alone = replicas.keys().all(|id| *id == ours.id);
         let had_nodes = replicas.get(&ours.id).is_some_and(|seen| !seen.nodes.is_empty());
 
-        // An unchanged summary only tells other servers that this one is alive, and every write wears an SD card.
+        // An unchanged summary only tells other servers that this one is alive, and every write wears an SD card. Check
+        // the member list too: a starting server writes no summary until it has migrated the datastore, and takes a
+        // cluster whose summaries do not change for a stopped one.
         let is_stored = replicas.get(&ours.id).is_some_and(|seen| *seen.nodes == *nodes);
-        if is_alone && is_stored {
+        if is_alone && is_stored && members.is_only_member().await {
             return Ok(());
         }
 

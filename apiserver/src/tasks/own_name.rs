@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use minipod_apiserver_nodes::control_plane;
-use minipod_apiserver_runtime::Controller;
+use minipod_apiserver_runtime::{Controller, retry::caught_up};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::sessions::SessionLocation;
 use minipod_apiserver_write::registry::UpdateDecision;
@@ -30,7 +30,7 @@ pub(crate) async fn run(endpoints: ApiEndpointController) {
         return;
     }
 
-    super::retry::caught_up(&endpoints.chain.registry).await;
+    caught_up(&endpoints.chain.registry).await;
     let mut published = BTreeSet::new();
     loop {
         // A name that does not resolve keeps its addresses.

@@ -177,7 +177,7 @@ mod tests {
     use serde_json::{Value as Json, json};
 
     use super::*;
-    use minipod_apiserver_runtime::test_chain::{TestChain, until};
+    use minipod_apiserver_test_chain::{TestChain, until};
 
     fn object(kind: Kind, mut json: Json) -> Object {
         json["apiVersion"] = kind.api_version().into();

@@ -112,7 +112,7 @@ async fn a_pod_or_its_namespace_turns_off_the_service_environment_variables() {
         let patch = format!("{{metadata: {{annotations: {{{SWITCH}: {value}}}}}}}");
         admin.expect("PATCH /api/v1/namespaces/default", &patch, 200).await;
     };
-    annotate("'false'").await;
+    annotate("'off'").await;
     let gets_links = async |namespace: &str, expected: bool| {
         eventually("the decision", || async {
             let made = secure.admin().create_object(pod(&format!("name: c, namespace: {namespace}"), ""), true).await;

@@ -186,11 +186,9 @@ async fn a_server_that_does_not_support_the_level_writes_nothing() {
     running.stop().await;
 
     let revision = store.revision().await.expect("read");
-    for (levels, reason) in [(OLD, "install the cluster's release"), (Levels { lowest: 3, highest: 4 }, "in between")] {
-        let server = Server::start(release(&etcd, levels)).await;
-        until_unhealthy(&server, reason).await;
-        server.stop().await;
-    }
+    let server = Server::start(release(&etcd, OLD)).await;
+    until_unhealthy(&server, "install the cluster's release").await;
+    server.stop().await;
     assert_eq!(store.revision().await.expect("read"), revision);
 
     store.put(vec![KeyWrite::Put(keys::LEVEL.into(), "two".into())]).await.expect("written");
@@ -200,6 +198,26 @@ async fn a_server_that_does_not_support_the_level_writes_nothing() {
     store.put(vec![level::write(2)]).await.expect("written");
     server.until_cache_is_filled().await;
     server.objects().await.get(get("Namespace", "", "default")).await.expect("it serves again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_much_newer_server_raises_the_level_only_of_a_stopped_cluster() {
+    let etcd = Etcd::start();
+    start(release(&etcd, OLD)).await.stop().await;
+    let running = start(Config { node_grace: Duration::from_millis(600), ..release(&etcd, NEW) }).await;
+    eventually("the running server's summary", || async {
+        let (summaries, _) = store_of(&etcd).all(&keys::replica(""), 0).await.expect("read");
+        if summaries.is_empty() { Err("there is none".to_owned()) } else { Ok(()) }
+    })
+    .await;
+
+    let newer = Server::start(release(&etcd, Levels { lowest: 3, highest: 4 })).await;
+    until_unhealthy(&newer, "in between").await;
+    assert_eq!(level_of(&running).await, 1);
+
+    running.stop().await;
+    newer.until_cache_is_filled().await;
+    assert_eq!(level_of(&newer).await, 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -53,10 +53,6 @@ impl ClusterView for Objects {
     fn dependents(&self, _: &str) -> Vec<SharedObject> {
         Vec::new()
     }
-
-    fn obeys_owners(&self, _: &str) -> bool {
-        true
-    }
 }
 
 #[test]

@@ -200,7 +200,7 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
         let cache = &*chain.registry.cache;
         let needs_it = |object: &_| minipod_controllers::collector::needs_definition(cache, object, &marked.key);
         outcome = TaskOutcome::again_after(COLLECTOR_POLL_INTERVAL);
-        let Some(dependents) = cache.owned_where(needs_it) else { return Ok(outcome) };
+        let dependents = cache.owned_where(needs_it);
         left = dependents;
     }
 

@@ -13,7 +13,7 @@ use minipod_proto::{
 use serde_json::json;
 
 use super::delete_contents;
-use minipod_apiserver_runtime::test_chain::TestChain;
+use minipod_apiserver_test_chain::TestChain;
 
 /// Writes directly to the datastore, as another API server would.
 async fn store(chain: &WriteChain, kind: Kind, key: &str, object: Object) -> Arc<CachedObject> {

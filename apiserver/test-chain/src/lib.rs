@@ -1,5 +1,6 @@
 //! A fixture for testing single controllers: the API server's write chain (admission, validation and storage) on an
 //! embedded datastore, without listeners or other tasks.
+#![forbid(unsafe_code)]
 
 use std::{sync::Arc, time::Duration};
 
