@@ -164,7 +164,7 @@ mod tests {
         let stored = claim(&[(ANNOTATION, DATA)]);
         let mut same = stored.clone();
         assert_eq!(admit_change(&stored, &mut same).expect("admitted"), None);
-        assert_eq!(same.host_paths(), None);
+        assert_eq!(same.host_paths(), Ok(None));
 
         assert!(admit_change(&stored, &mut claim(&[(ANNOTATION, MORE)])).is_err());
         assert!(admit_change(&claim(&[]), &mut claim(&[(ANNOTATION, DATA)])).is_err());

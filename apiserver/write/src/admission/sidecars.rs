@@ -91,13 +91,13 @@ pub(crate) fn take_changes(version: &mut PodSidecar, pod: &Pod) {
 /// When the rest of the pod depends on an injected sidecar, which may be removed at any time.
 pub(crate) fn set(pod: &mut Pod, versions: Vec<PodSidecar>) -> Result<(), ApiError> {
     // The first call removes the injected sidecars that the sender has seen, and the second one those of `versions`.
-    injected_sidecars::hide(pod);
+    injected_sidecars::hide(pod)?;
     pod.spec_mut().helpers = versions;
     if pod.spec().helpers.is_empty() {
         return Ok(());
     }
 
-    injected_sidecars::hide(pod);
+    injected_sidecars::hide(pod)?;
     let spec = pod.spec();
     let debug: Vec<Container> = spec.ephemeral_containers.iter().map(|debug| debug.as_container()).collect();
     for container in spec.all_containers().chain(&debug) {
