@@ -35,6 +35,16 @@ report_recovery() {
     minictl backup restore latest -n wiki --claim project-paths --overwrite
 }
 
+# Applies what the migration has set aside, and waits until it has an effect.
+report_set_aside() {
+    minictl upgrade set-aside -o json >set-aside.json
+    minictl upgrade set-aside -o yaml | minictl apply -f -
+
+    eventually prints . minictl get secret token -n inactive -o 'jsonpath={.data.token}'
+    eventually prints 'Released|Failed' minictl get persistentvolume imported -o 'jsonpath={.status.phase}'
+    minictl upgrade set-aside -o json >set-aside-after-apply.json
+}
+
 boot "$2"
 recorded_snapshots=(store/snapshots/auto-*.db)
 
@@ -52,9 +62,6 @@ await_controllers probe-after-agent
 report_objects >objects-after-agent.json
 
 if grep -q ' -n blog ' commands.txt; then
-    # The sample's API server counts as running for some seconds. Until then, `up` would not use any new feature.
-    eventually minictl annotate service app-published -n blog minipod.dev/publish-on=a=b --overwrite --dry-run=server
-
     report_blog >blog-before-up.txt
     start_blog stale
     await_controllers probe-after-up
@@ -62,3 +69,4 @@ if grep -q ' -n blog ' commands.txt; then
 fi
 
 if [ -d wiki ]; then report_recovery; fi
+if grep -q '"namespace": "inactive"' objects.json; then report_set_aside; fi

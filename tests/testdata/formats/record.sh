@@ -4,14 +4,15 @@ set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 source "$here/machine.sh"
 
-if [[ $# != 2 || ! $1 =~ ^[1-9][0-9]*$ || ! -x $2/minictl ]]; then
-    echo "usage: $0 FORMAT_VERSION DIRECTORY_WITH_BINARIES" >&2
+if [[ $# != 2 || ! $1 =~ ^[1-9][0-9]*(-inactive)?$ || ! -x $2/minictl ]]; then
+    echo "usage: $0 FORMAT_VERSION[-inactive] DIRECTORY_WITH_BINARIES" >&2
     exit 2
 fi
-format=$1
+sample=$1
+format=${sample%-inactive}
 
 if [ $$ != 1 ]; then
-    archive=$here/$format.tar.xz
+    archive=$here/$sample.tar.xz
     if [ -e "$archive" ]; then
         echo "$archive exists, and a sample never changes" >&2
         exit 1
@@ -169,6 +170,21 @@ add_alerts() {
     expect_same "minictl silence list -A | grep -oE 'known-problem|planned-work' | sort"
 }
 
+add_inactive_objects() {
+    minictl apply -f /run/recipe/inactive.yaml
+    curl -fsS --noproxy '*' -X PATCH -H 'Content-Type: application/merge-patch+json' -o /dev/null \
+        -d '{"status": {"conditions": [{"type": "Approved", "status": "True"}]}}' \
+        http://127.0.0.1:7650/apis/certificates.k8s.io/v1/certificatesigningrequests/approved/approval
+    minictl annotate deployment web -n shop minipod.dev/sleep-after=1s minipod.dev/release=Guarded
+
+    # The garbage collector deletes this ConfigMap if its owner is merely removed.
+    local owner='"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingAdmissionPolicy", "name": "no-jobs"'
+    local uid
+    uid=$(minictl get validatingadmissionpolicy no-jobs -o 'jsonpath={.metadata.uid}')
+    minictl create configmap owned -n inactive --from-literal=kept=yes
+    minictl patch configmap owned -n inactive -p "{\"metadata\": {\"ownerReferences\": [{$owner, \"uid\": \"$uid\"}]}}"
+}
+
 # Prints the kinds that have objects, as arguments for `minictl get`.
 list_kinds() {
     if ((format == 1)); then
@@ -196,6 +212,7 @@ if ((format == 1)); then start_agent; else start_agent --join="$(minictl token c
 eventually prints ' Ready' minictl get node sample
 
 for version in $(seq "$format"); do "add_format_$version"; done
+if [ "$sample" != "$format" ]; then add_inactive_objects; fi
 
 list_kinds >kinds.txt
 report_node node.txt

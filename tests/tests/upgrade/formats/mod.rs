@@ -11,7 +11,7 @@ use minipod_tests::cluster::bin_dir;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::daemons::run;
+use crate::commands::run;
 use crate::support::temporary;
 use objects::Objects;
 
@@ -27,6 +27,46 @@ fn format_version_1_is_fully_readable() {
 #[test]
 fn format_version_2_is_fully_readable() {
     assert_opens_whole(2);
+}
+
+/// `changes.txt` has every change of this sample, so nothing got a token, a certificate or a port, and nothing else was
+/// deleted.
+#[test]
+fn objects_without_effect_are_set_aside_and_can_be_applied_again() {
+    let directory = assert_sample_opens_whole("2-inactive", 2);
+    let listed = |report: &str| {
+        let entries = read_json(directory.path(), report)["items"].take();
+        let mut names: Vec<String> = entries.as_array().expect("entries").iter().map(kind_and_name).collect();
+        names.sort();
+        names
+    };
+
+    let set_aside = [
+        "CertificateSigningRequest approved",
+        "ClusterRole impersonator",
+        "ConfigMap owned",
+        "Deployment web",
+        "HorizontalPodAutoscaler web",
+        "Ingress front",
+        "Namespace inactive",
+        "PersistentVolume imported",
+        "ResourceQuota no-affinity",
+        "Secret imported",
+        "Secret token",
+        "Service front",
+        "ServiceCIDR lan",
+        "StorageClass nas",
+        "ValidatingAdmissionPolicy no-jobs",
+        "ValidatingAdmissionPolicyBinding no-jobs",
+    ];
+    assert_eq!(listed("set-aside.json"), set_aside);
+
+    // Only the subresource `finalize` writes a namespace's finalizers.
+    assert_eq!(listed("set-aside-after-apply.json"), ["Namespace inactive"]);
+}
+
+fn kind_and_name(entry: &Value) -> String {
+    ["kind", "name"].map(|field| entry[field].as_str().expect(field)).join(" ")
 }
 
 #[test]
@@ -65,7 +105,7 @@ fn assert_sample_opens_whole(sample: &str, version: u32) -> TempDir {
     let disk = directory.path();
     open(sample, disk);
 
-    let intended = intended_changes(version);
+    let intended = intended_changes(sample, version);
     let recorded = Objects::parse(&read(disk, "objects.json"));
     let before_agent = Objects::parse(&read(disk, "objects-before-agent.json"));
     assert_only_intended(recorded.changes_to(&before_agent), &intended, "the API server");
@@ -93,14 +133,14 @@ fn open(sample: &str, disk: &Path) {
     }
 }
 
-/// The lines of `changes.txt` that apply to this version, without their first column.
-fn intended_changes(version: u32) -> Vec<String> {
+/// The lines of `changes.txt` that apply to this sample, without their first column.
+fn intended_changes(sample: &str, version: u32) -> Vec<String> {
     let table = read(Path::new(SAMPLES), "changes.txt");
 
     let mut changes = Vec::new();
     for line in table.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let (last_version, change) = line.split_once(' ').expect("a version and a change");
-        if version <= last_version.parse::<u32>().expect("a version") {
+        let (scope, change) = line.split_once(' ').expect("a version and a change");
+        if scope == sample || scope.parse().is_ok_and(|last_version: u32| version <= last_version) {
             changes.push(change.to_owned());
         }
     }
