@@ -43,7 +43,7 @@ impl Shared {
         let ListProblemsRequest { namespace, subject } = request.into_inner();
         let mut list = self.call("problems")?.problems.clone();
 
-        for problems in [&mut list.problems, &mut list.pending] {
+        for problems in [&mut list.problems, &mut list.pending, &mut list.early_reports] {
             problems.retain(|problem| namespace.is_empty() || problem.namespace == namespace);
             problems.retain(|problem| subject.as_ref().is_none_or(|subject| problem.concerns(subject)));
         }
