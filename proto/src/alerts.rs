@@ -83,12 +83,12 @@ pub struct AlarmTargetStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub failure: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub alarms: Vec<Alarm>,
+    pub alarms: Vec<Alert>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Alarm {
+pub struct Alert {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub id: String,
     pub kind: String,
@@ -120,7 +120,7 @@ pub struct Alarm {
     pub silenced: bool,
 }
 
-impl Alarm {
+impl Alert {
     /// Whether the receiver has yet to be notified that the alert fired, is still firing, or resolved.
     pub fn is_news(&self) -> bool {
         !self.announced || self.reminder_due || self.ended_at.is_some()

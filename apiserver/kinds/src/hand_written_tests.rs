@@ -95,7 +95,7 @@ fn a_hand_written_type_has_the_fields_of_its_message() {
         (&[Kind::ClusterImage], "status.versions.layers", fields::<images::ImageLayer>()),
         (&[Kind::AlarmTarget], "spec", fields::<alerts::AlarmTargetSpec>()),
         (&[Kind::AlarmTarget], "status", fields::<alerts::AlarmTargetStatus>()),
-        (&[Kind::AlarmTarget], "status.alarms", fields::<alerts::Alarm>()),
+        (&[Kind::AlarmTarget], "status.alarms", fields::<alerts::Alert>()),
         (&[Kind::Role], "", fields::<rbac::Role>()),
         (&[Kind::ClusterRole], "", fields::<rbac::ClusterRole>()),
         (&[Kind::ClusterRole], "aggregationRule", fields::<rbac::AggregationRule>()),
