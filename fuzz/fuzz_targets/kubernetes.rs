@@ -13,7 +13,7 @@ fuzz_target!(|input: &[u8]| {
     prost::encoding::bytes::encode(2, &input.to_vec(), &mut body);
     assert!(protobuf::to_json(&body).ok().is_none_or(|pod| pod["kind"] == "Pod"));
 
-    let mut decoder = minipod_spdy::Decoder::default();
+    let mut decoder = minipod_apiserver_kubernetes::spdy::Decoder::default();
     decoder.push(input);
     while let Ok(Some(_)) = decoder.next_frame() {}
 

@@ -77,7 +77,7 @@ pub fn is_path_for(path: &str, uid: &str) -> bool {
 
 /// Error message for a pod that has to wait because its PVC is lost.
 pub fn lost(claim: &str, node: &str) -> String {
-    format!("persistentvolumeclaim {claim:?} is Lost: node {node} is gone, or no longer has the claim's directory")
+    format!("persistentvolumeclaim {claim:?} is Lost: node {node} is gone, or no longer has its directory")
 }
 
 /// The PVC name for a `persistentVolumeClaim` or `ephemeral` volume.

@@ -9,29 +9,15 @@ use crate::v1::{ContainerStatus, Pod};
 /// The id prefix in a pod's status.
 pub const SCHEME: &str = "minipod://";
 
-/// The form of an id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum IdForm {
-    /// 64 hexadecimal digits, as in other runtimes.
-    Digest,
-    /// `UID/NAME/ATTEMPT`. A run that an older agent started keeps this form.
-    Path,
+/// The id without [`SCHEME`]: 64 hexadecimal digits, as in other runtimes. For an injected sidecar, `name` is its
+/// container name on the node, which differs for each version.
+pub fn of_run(pod_uid: &str, name: &str, attempt: impl std::fmt::Display) -> String {
+    Sha256::digest(format!("{pod_uid}/{name}/{attempt}")).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-impl IdForm {
-    /// The id without [`SCHEME`]. For an injected sidecar, `name` is its container name on the node, which differs for
-    /// each version.
-    pub fn id(self, pod_uid: &str, name: &str, attempt: impl std::fmt::Display) -> String {
-        let path = format!("{pod_uid}/{name}/{attempt}");
-        match self {
-            Self::Digest => Sha256::digest(path).iter().map(|byte| format!("{byte:02x}")).collect(),
-            Self::Path => path,
-        }
-    }
-}
-
-/// The container's name on the node and its run number, if the id has the form [`IdForm::Path`].
-pub fn split_path(id: &str) -> Option<(&str, i32)> {
+/// The container's name on the node and its run number, if the id has the form `UID/NAME/ATTEMPT`. The stored status of
+/// a finished pod may have such ids for ever.
+fn split_path(id: &str) -> Option<(&str, i32)> {
     let (rest, attempt) = id.strip_prefix(SCHEME)?.rsplit_once('/')?;
     Some((rest.rsplit_once('/')?.1, attempt.parse().ok()?))
 }
@@ -43,7 +29,7 @@ pub fn run_of<'a>(pod: &'a Pod, status: &'a ContainerStatus) -> Option<(&'a str,
         let id = status.container_id.strip_prefix(SCHEME)?;
         let from_sidecars = pod.status().helpers.iter().filter_map(|it| Some((it.run_name.as_str(), it.attempt?)));
         let mut runs = [(status.name.as_str(), status.restart_count)].into_iter().chain(from_sidecars);
-        runs.find(|(name, attempt)| IdForm::Digest.id(pod.uid(), name, attempt) == id)
+        runs.find(|(name, attempt)| of_run(pod.uid(), name, attempt) == id)
     })
 }
 
@@ -61,10 +47,10 @@ mod tests {
         let mut status = ContainerStatus { name: "h".into(), restart_count: 4, ..ContainerStatus::default() };
         assert_eq!(run_of(&pod, &status), None);
 
-        for form in [IdForm::Digest, IdForm::Path] {
-            for (name, attempt) in [("h", 4), ("h-2", 1)] {
-                status.container_id = format!("{SCHEME}{}", form.id("u", name, attempt));
-                assert_eq!(run_of(&pod, &status), Some((name, attempt)), "{form:?}");
+        for (name, attempt) in [("h", 4), ("h-2", 1)] {
+            for id in [of_run("u", name, attempt), format!("u/{name}/{attempt}")] {
+                status.container_id = format!("{SCHEME}{id}");
+                assert_eq!(run_of(&pod, &status), Some((name, attempt)), "{id}");
             }
         }
     }

@@ -350,6 +350,6 @@ pub fn encode(message: &impl Serialize) -> Bytes {
 /// # Errors
 /// The peer runs a newer release.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, tonic::Status> {
-    let unknown = |_| tonic::Status::unimplemented("unknown message about a claim's data: upgrade servers and agents");
+    let unknown = |_| tonic::Status::unimplemented("unknown message about a volume's data: upgrade servers and agents");
     serde_json::from_slice(bytes).map_err(unknown)
 }

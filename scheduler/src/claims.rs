@@ -648,7 +648,7 @@ mod tests {
         let info = PodInfo::new(&claims.for_planner(&pod(&["a"])).pod).expect("a pod");
         let id = core.upsert_pod(info).expect("an id");
         let why = core.explain(id);
-        let wanted = "0/2 nodes are available: x: marked unschedulable; y: the data of its volume claim is on x";
+        let wanted = "0/2 nodes are available: x: marked unschedulable; y: the data of its volume is on x";
         assert_eq!(why.to_string(), wanted);
         assert_eq!(core.remedies(id, &why).0[1].text, "");
     }

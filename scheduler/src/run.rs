@@ -1,7 +1,7 @@
 //! The scheduling loop. It lists and watches the cluster, and passes the events to the [`Planner`], which makes all
 //! decisions. In each cycle, the loop gets the planner's next steps and sends them to the API server: bindings,
 //! evictions, and *reports* of why a pod is unschedulable. One task owns the planner, and requests run in separate
-//! tasks. A `claim` is a PVC. Metrics and messages call a cycle a `turn`.
+//! tasks. Metrics and messages call a cycle a `turn`.
 //!
 //! ```text
 //!  Deltas of pods, nodes, PVCs and other kinds ──▶ one loop ──BindBatch──▶ up to MAX_IN_FLIGHT tasks

@@ -72,7 +72,7 @@ async fn compare(scenario: &Scenario, list: &ProblemList, problems: &[&Problem],
     }
     let reports = Reports::connect(&fake.url()).expect("a connection");
 
-    // Until it gets a list, the fake behaves like an API server that is too old to have one.
+    // The fake lists no problems yet, so the causes come from the objects alone.
     for problem in problems.iter().filter(|problem| is_evident(problem)) {
         let text = explanations(&fake, &reports, problem).await.concat();
         let mut causes =

@@ -60,8 +60,9 @@ top nodes | 0 | /items/0/capacity/memoryBytes | number
 upgrade status | 0 | /level | 2
 upgrade key list | 0 | /items | []
 upgrade notes | 0 | /items | []
-upgrade notes --from 0.1.0 | 0 | /unread | []
-upgrade notes --downgrade 0.1.2 | 0 | /prevented | false
+upgrade notes --from 0.1.3 | 0 | /unread | []
+upgrade notes --downgrade 0.1.3 | 0 | /prevented | false
+upgrade set-aside | 0 | /items | []
 version | 0 | /nodes/0/name | "node-a"
 version --client | 0 | /serverVersion | null
 volume list | 0 | /items | []

@@ -234,8 +234,7 @@ fn members_are_identified_removed_and_added() {
     }
 }
 
-/// In version 0.1.0, `minictl store snapshot` always read from the datastore's default port on this machine, whichever
-/// API server was configured. Scripts may depend on that.
+/// A snapshot is needed most when the API server is down.
 #[test]
 fn a_snapshot_uses_the_default_port_if_no_api_server_responds() {
     let root = temporary();

@@ -20,7 +20,7 @@ const XTASK_VARIABLE: &str = "MINIPOD_PREVIOUS_RELEASE_XTASK";
 pub fn test() -> Result<(), String> {
     setup::install(setup::BASE)?;
     setup::install(setup::CHAOS)?;
-    let variables = previous_release_binaries()?;
+    let variables = binaries()?;
 
     run::step("upgrade one daemon at a time");
     let mut test = crate::programs::build_one("upgrade")?.command();
@@ -37,7 +37,7 @@ pub fn test() -> Result<(), String> {
 ///
 /// # Errors
 /// When a variable does not point to a directory, or a build fails.
-pub fn previous_release_binaries() -> Result<[(&'static str, PathBuf); 2], String> {
+pub fn binaries() -> Result<[(&'static str, PathBuf); 2], String> {
     let binaries = match std::env::var_os(BINARIES_VARIABLE).map(PathBuf::from) {
         Some(dir) => dir.canonicalize().map_err(|e| format!("{BINARIES_VARIABLE}={}: {e}", dir.display()))?,
         None => build("minictl", &["--workspace", "--bins"])?,

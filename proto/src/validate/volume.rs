@@ -35,11 +35,11 @@ pub(super) fn ephemeral_claims(validator: &mut Validator, pod: &Pod) {
                 validator.invalid(
                     "persistentVolumeClaim.claimName",
                     &claim,
-                    "want no claim of the pod's ephemeral volumes",
+                    "want no PVC of the pod's ephemeral volumes",
                 );
             }
         } else if let Err(wanted) = dns_subdomain(&claim) {
-            validator.invalid("name", &volume.name, format!("gives the claim the name {claim:?}: {wanted}"));
+            validator.invalid("name", &volume.name, format!("gives the PVC the name {claim:?}: {wanted}"));
         }
     });
 }
@@ -134,7 +134,7 @@ fn volume(validator: &mut Validator, volume: &Volume, spec: &PodSpec) {
     if let Some(source) = &volume.ephemeral {
         validator.within("ephemeral.volumeClaimTemplate", |validator| match &source.volume_claim_template {
             Some(template) => super::claim::template(validator, template),
-            None => validator.missing("", "want the spec of a claim"),
+            None => validator.missing("", "want the spec of a PVC"),
         });
     }
 

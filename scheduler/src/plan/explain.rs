@@ -82,7 +82,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Reason::Static(reason) => reason.fmt(f),
-            Reason::DataOn(node) => write!(f, "the data of its volume claim is on {node}"),
+            Reason::DataOn(node) => write!(f, "the data of its volume is on {node}"),
             Reason::Volumes(why) => f.write_str(why),
             Reason::Reserved => f.write_str("reserved for a pod or group that has waited longer"),
             Reason::Port(port) => write!(f, "host port {port} is taken"),

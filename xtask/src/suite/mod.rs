@@ -79,7 +79,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     }
     if jobs.iter().any(|job| job.step == Step::Long && job.work == jobs::Work::Command) {
         // Within the queue, this build would take all cores from the other jobs.
-        upgrade::previous_release_binaries()?;
+        upgrade::binaries()?;
     }
 
     let build = so_far();

@@ -177,8 +177,8 @@ const WARNING_RULES: &[WarningRule] = &[
         kind: Kind::StatefulSet,
         paths: &["spec.volumeClaimTemplates.metadata.finalizers", "spec.volumeClaimTemplates.metadata.ownerReferences"],
         warn_if: |_, _| true,
-        reason: "a claim gets only the labels and annotations of its template",
-        advice: "add the field to the claims",
+        reason: "a PVC gets only the labels and annotations of its template",
+        advice: "add the field to the PVCs",
     },
     WarningRule {
         kind: Kind::PersistentVolumeClaim,
@@ -224,7 +224,7 @@ const WARNING_RULES: &[WarningRule] = &[
         kind: Kind::PersistentVolume,
         paths: &["spec.persistentVolumeReclaimPolicy"],
         warn_if: |policy, _| policy == "Recycle",
-        reason: "minipod recycles no volume, so it becomes Failed when its claim is deleted",
+        reason: "minipod recycles no volume, so it becomes Failed when its PVC is deleted",
         advice: "use Retain, and remove the data yourself",
     },
     WarningRule {

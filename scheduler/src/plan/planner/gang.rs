@@ -269,7 +269,7 @@ impl Planner {
         let why = self.core.explain(pod).condition_message();
         match self.node_of_shared_claim(pod, members) {
             Some(node) => {
-                format!("all pods of a volume claim go to one node, here {}; {why}", self.core.node_name(node))
+                format!("all pods of a PVC go to one node, here {}; {why}", self.core.node_name(node))
             }
             None => why,
         }
