@@ -594,7 +594,11 @@ mod tests {
     #[test]
     fn a_pod_keeps_its_reservation_until_the_provisioner_releases_the_node() {
         let mut claims = Claims::default();
-        let class = serde_json::json!({"provisioner": "p", "volumeBindingMode": "WaitForFirstConsumer"});
+        let class = serde_json::json!({
+            "provisioner": "p",
+            "volumeBindingMode": "WaitForFirstConsumer",
+            "allowedTopologies": [{"matchLabelExpressions": [{"key": "zone", "values": ["a"]}]}],
+        });
         let document = minipod_proto::v1::Document::from_json(class).ok();
         let kind = minipod_proto::Kind::StorageClass;
         claims.volumes.apply(crate::storage_watch::Change { kind, key: "late".into(), document });
@@ -629,7 +633,7 @@ mod tests {
         assert!(claims.outdated().is_empty());
 
         claims.volumes.apply_node(&Delta::Added(Arc::default()));
-        assert_eq!(claims.outdated().len(), 1, "the new node has no agent");
+        assert_eq!(claims.outdated().len(), 1, "the class does not allow the new node");
     }
 
     #[test]

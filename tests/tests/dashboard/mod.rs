@@ -335,7 +335,7 @@ async fn a_team_sees_only_its_namespace(cluster: &Cluster, browser: &Browser) {
     assert_eq!(tab.run(r"/hostile|\bnotes|wiki/.test(document.body.innerHTML)").await, false);
     save_all_looks(&tab, "team").await;
     ending.process.kill().await.expect("ended");
-    tab.until_text("body", &["minictl ui does not respond", "4 of 4 ready"]).await;
+    tab.until_text("body", &["minictl dashboard does not respond", "4 of 4 ready"]).await;
     assert_eq!(tab.run(IS_ALL_WELL).await, false);
     save(&tab, "ended").await;
 

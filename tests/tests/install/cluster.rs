@@ -174,7 +174,7 @@ fn remove_a_node(page: &Page, one: &Machine, two: &Machine) {
 
     two.run("mkdir -p /var/lib/minipod/claims/shop_db_1");
     let refusal = two.try_run("minictl uninstall --delete-volumes").expect_err("nobody can answer");
-    assert!(refusal.contains("add --yes") && refusal.contains("volume claims is lost: shop/db"), "{refusal}");
+    assert!(refusal.contains("add --yes") && refusal.contains("PVCs is lost: shop/db"), "{refusal}");
 
     page.run(two, "minictl uninstall --yes");
     assert_eq!(two.run("ls -A /var/lib/minipod; ls /var/lib/minipod/claims"), "claims\nshop_db_1\n");
