@@ -51,10 +51,6 @@ impl ClusterView for World {
     fn dependents(&self, _: &str) -> Vec<SharedObject> {
         Vec::new()
     }
-
-    fn obeys_owners(&self, _: &str) -> bool {
-        true
-    }
 }
 
 impl World {

@@ -314,10 +314,6 @@ impl ClusterView for CountingView<'_> {
     fn dependents(&self, uid: &str) -> Vec<SharedObject> {
         self.0.dependents(uid)
     }
-
-    fn obeys_owners(&self, uid: &str) -> bool {
-        self.0.obeys_owners(uid)
-    }
 }
 
 #[test]

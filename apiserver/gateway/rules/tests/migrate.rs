@@ -23,7 +23,8 @@ fn ingress(name: &str, annotations: Pairs<'_>, spec: &Json) -> Object {
     let metadata = json!({"namespace": "a", "name": name, "annotations": annotations});
     let mut spec = spec.clone();
     spec["ingressClassName"] = minipod_routing::CLASS.into();
-    Object::from_json(Kind::Ingress, json!({"metadata": metadata, "spec": spec})).expect("an Ingress")
+    Object::from_json(Kind::Ingress, json!({"kind": "Ingress", "metadata": metadata, "spec": spec}))
+        .expect("an Ingress")
 }
 
 fn shop(annotations: Pairs<'_>) -> Object {
