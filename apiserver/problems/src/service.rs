@@ -60,6 +60,7 @@ impl ProblemsApi {
             doubts: found.caveats.iter().cloned().chain(viewer.caveat_about(&found.unproven)).collect(),
             now: Some(minipod_clock::now().into()),
             lacks_alarm_target: viewer.may_list(Kind::AlarmTarget, "") && cache.count(Kind::AlarmTarget) == 0,
+            early_reports: viewer.select(&found.early_reports).problems,
             ..list
         }))
     }

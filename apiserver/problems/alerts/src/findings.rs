@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use minipod_component_base::hash::fnv1a;
 use minipod_proto::{
     Kind,
-    alerts::{Alarm, AlarmTarget, AlertFormat, MinSeverity},
+    alerts::{AlarmTarget, Alert, AlertFormat, MinSeverity},
     v1::{Problem, Time},
 };
 
@@ -48,9 +48,9 @@ pub struct LogSource {
 #[derive(Debug, Default)]
 pub struct TargetProblems {
     /// The problems that the target subscribes to, each as a new alert.
-    pub(crate) wanted: Vec<Alarm>,
+    pub(crate) wanted: Vec<Alert>,
     /// The problems below the target's severity. They fire no alert, but update the description of one that is firing.
-    pub(crate) below_threshold: Vec<Alarm>,
+    pub(crate) below_threshold: Vec<Alert>,
     /// The ids of all unresolved alerts. An alert is not resolved just because its problem became less severe.
     pub(crate) lasting: HashSet<String>,
     /// The ids of the silenced problems. They are `lasting`, but not `wanted`.
@@ -123,7 +123,7 @@ impl TargetProblems {
     }
 
     /// A complete list with this one alert, or with none.
-    pub(crate) fn of(alert: Option<Alarm>, is_silenced: bool) -> TargetProblems {
+    pub(crate) fn of(alert: Option<Alert>, is_silenced: bool) -> TargetProblems {
         let lasting: HashSet<String> = alert.iter().map(|alert| alert.id.clone()).collect();
         if is_silenced {
             return TargetProblems {
@@ -156,7 +156,7 @@ impl TargetProblems {
 
         let kind = problem.object_kind.to_lowercase();
         let alerts = if is_below_threshold { &mut self.below_threshold } else { &mut self.wanted };
-        alerts.push(Alarm {
+        alerts.push(Alert {
             id,
             kind: problem.kind.clone(),
             severity: problem.severity.clone(),
@@ -166,7 +166,7 @@ impl TargetProblems {
             cause: clipped(&problem.cause, TEXT_BYTES),
             remedy: clipped(&problem.remedy, TEXT_BYTES),
             command: clipped(&problem.command, TEXT_BYTES),
-            ..Alarm::default()
+            ..Alert::default()
         });
     }
 }

@@ -10,7 +10,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use minipod_proto::alerts::{
-    Alarm, AlarmTarget, AlarmTargetSpec, AlarmTargetStatus, AlertFormat, DEFAULT_GROUP_SECONDS,
+    AlarmTarget, AlarmTargetSpec, AlarmTargetStatus, Alert, AlertFormat, DEFAULT_GROUP_SECONDS,
     DEFAULT_HEARTBEAT_SECONDS,
 };
 
@@ -171,13 +171,13 @@ impl Notifier {
 
     /// Resumes the [datastore outage alert](Notifier::outage) that an earlier process of this server left.
     #[must_use]
-    pub fn with_outage(self, alerts: Vec<Alarm>) -> Notifier {
+    pub fn with_outage(self, alerts: Vec<Alert>) -> Notifier {
         Notifier { outage: AlertTracker::new(alerts), ..self }
     }
 
     /// This server's datastore outage alert, until its resolution is delivered. Persist it outside the datastore.
     #[must_use]
-    pub fn outage(&self) -> &[Alarm] {
+    pub fn outage(&self) -> &[Alert] {
         &self.outage.alarms
     }
 
@@ -326,7 +326,7 @@ impl Notifier {
                     "minictl store status",
                 ),
             };
-            Alarm {
+            Alert {
                 id: STORE_DOWN.to_owned(),
                 kind: STORE_DOWN.to_owned(),
                 severity: CRITICAL.to_owned(),
@@ -334,7 +334,7 @@ impl Notifier {
                 since: Some(since.wall),
                 cause: inputs.disk_failure.unwrap_or(cause).to_owned(),
                 command: command.to_owned(),
-                ..Alarm::default()
+                ..Alert::default()
             }
         });
         self.outage.observe(
@@ -358,9 +358,9 @@ impl Notifier {
             self.tracker.observe(inputs.findings, now, unit, self.reminder_interval);
             // The list may still contain the datastore outage, which this server has already reported.
             let has_reported_outage = !self.outage.alarms.is_empty();
-            let is_repeated = |alert: &Alarm| has_reported_outage && alert.kind == STORE_DOWN && !alert.announced;
+            let is_repeated = |alert: &Alert| has_reported_outage && alert.kind == STORE_DOWN && !alert.announced;
             let is_covered =
-                |alert: &Alarm| namespaces.is_empty() || alert.id.is_empty() || namespaces.contains(&alert.namespace);
+                |alert: &Alert| namespaces.is_empty() || alert.id.is_empty() || namespaces.contains(&alert.namespace);
             self.tracker.retain(|alert| is_covered(alert) && !is_repeated(alert));
             self.tracker.due(unit)
         };

@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use minipod_proto::alerts::Alarm;
+use minipod_proto::alerts::Alert;
 
 use crate::Moment;
 
@@ -24,7 +24,7 @@ struct Notification {
 }
 
 impl Notification {
-    fn stored_in(alert: &Alarm, now: Moment) -> Notification {
+    fn stored_in(alert: &Alert, now: Moment) -> Notification {
         let last = alert.notified_at.or(alert.since).unwrap_or_default();
 
         // A time in the future comes from a wrong clock, and counts as the present.
@@ -34,13 +34,13 @@ impl Notification {
 }
 
 impl Reminders {
-    pub fn is_due(&mut self, alert: &Alarm, now: Moment, interval: Duration) -> bool {
+    pub fn is_due(&mut self, alert: &Alert, now: Moment, interval: Duration) -> bool {
         let last = self.0.entry(key(alert)).or_insert_with(|| Notification::stored_in(alert, now));
         last.seen_at + interval.saturating_sub(last.age) <= now.running
     }
 
     /// Starts a new interval for a firing alert, and forgets a resolved one.
-    pub fn record_delivery(&mut self, alert: &Alarm, now: Moment) {
+    pub fn record_delivery(&mut self, alert: &Alert, now: Moment) {
         if alert.ended_at.is_some() {
             self.forget(alert);
         } else {
@@ -49,11 +49,11 @@ impl Reminders {
     }
 
     /// Call this when an alert is dropped.
-    pub fn forget(&mut self, alert: &Alarm) {
+    pub fn forget(&mut self, alert: &Alert) {
         self.0.remove(&key(alert));
     }
 }
 
-fn key(alert: &Alarm) -> (String, String) {
+fn key(alert: &Alert) -> (String, String) {
     (alert.kind.clone(), alert.id.clone())
 }

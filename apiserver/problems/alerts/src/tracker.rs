@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use minipod_proto::alerts::Alarm;
+use minipod_proto::alerts::Alert;
 
 use crate::{
     Moment, TargetProblems,
@@ -51,13 +51,13 @@ struct Topic {
 
 #[derive(Debug, Default)]
 pub(crate) struct AlertTracker {
-    pub alarms: Vec<Alarm>,
+    pub alarms: Vec<Alert>,
     /// By id: since when a problem has been absent from a list that is known to be complete.
     absent: HashMap<String, Moment>,
     /// By id: when an individual alert was resolved. An entry stays for [`FLAP_UNITS`].
     ended: HashMap<String, Duration>,
     /// By id: the latest description of an individual alert. A changed cause alone is not worth a write.
-    newest: HashMap<String, Alarm>,
+    newest: HashMap<String, Alert>,
     /// The ids of the listed problems that are critical and not silenced.
     critical: HashSet<String>,
     relapses: Relapses,
@@ -71,7 +71,7 @@ pub(crate) struct AlertTracker {
 }
 
 impl AlertTracker {
-    pub fn new(alarms: Vec<Alarm>) -> AlertTracker {
+    pub fn new(alarms: Vec<Alert>) -> AlertTracker {
         AlertTracker { alarms, ..AlertTracker::default() }
     }
 
@@ -106,12 +106,12 @@ impl AlertTracker {
 
     /// The topics with unsent changes.
     fn topics(&self) -> BTreeSet<Topic> {
-        let topic = |alert: &Alarm| Some(Topic { lane: self.lane(alert)?, kind: alert.kind.clone() });
+        let topic = |alert: &Alert| Some(Topic { lane: self.lane(alert)?, kind: alert.kind.clone() });
         self.alarms.iter().filter_map(topic).collect()
     }
 
     /// `None` if the receiver knows the alert's current state.
-    fn lane(&self, alert: &Alarm) -> Option<Lane> {
+    fn lane(&self, alert: &Alert) -> Option<Lane> {
         let has_risen = has_risen(alert, &self.critical);
         if alert.reminder_due || alert.escalated_at.is_some() || (has_risen && was_delivered(alert)) {
             Some(Lane::Immediate)
@@ -126,7 +126,7 @@ impl AlertTracker {
 
     /// Withdraws the unsent changes of silenced problems, and repeats an alert when its silence ends.
     fn apply_silences(&mut self, findings: &TargetProblems) {
-        let is_silenced = |alert: &Alarm| {
+        let is_silenced = |alert: &Alert| {
             let ids = problem_ids(alert);
             !ids.is_empty() && ids.iter().all(|id| findings.silenced.contains(id))
         };
@@ -181,7 +181,7 @@ impl AlertTracker {
     /// One reminder covers all critical alerts, so that a target gets at most one per interval.
     fn remind(&mut self, now: Moment, interval: Duration) {
         let critical = &self.critical;
-        let needs_reminder = |alert: &Alarm| alert.announced && is_critical(alert, critical);
+        let needs_reminder = |alert: &Alert| alert.announced && is_critical(alert, critical);
         let mut is_due = false;
         for alert in self.alarms.iter().filter(|alert| alert.severity == CRITICAL && needs_reminder(alert)) {
             is_due |= self.reminders.is_due(alert, now, interval);
@@ -232,7 +232,7 @@ impl AlertTracker {
     }
 
     /// Silently drops the alerts that `keeps` rejects.
-    pub fn retain(&mut self, keeps: impl Fn(&Alarm) -> bool) {
+    pub fn retain(&mut self, keeps: impl Fn(&Alert) -> bool) {
         for dropped in self.alarms.extract_if(.., |alert| !keeps(alert)) {
             self.reminders.forget(&dropped);
         }
@@ -242,7 +242,7 @@ impl AlertTracker {
     }
 
     /// Whether a problem can get an individual alert. Warnings do not use up the space of critical problems.
-    fn has_space_for(&self, alert: &Alarm) -> bool {
+    fn has_space_for(&self, alert: &Alert) -> bool {
         let named = || self.alarms.iter().filter(|known| known.kind == alert.kind && !known.id.is_empty());
         if alert.severity == CRITICAL {
             named().filter(|known| known.severity == CRITICAL).count() < MAX_INDIVIDUAL_ALERTS
@@ -267,7 +267,7 @@ impl AlertTracker {
 
         let open = self.alarms.iter().filter(|alert| alert.ended_at.is_none());
         let mut known: HashSet<&String> = open.flat_map(problem_ids).collect();
-        let new: Vec<&Alarm> = findings.wanted.iter().filter(|alert| known.insert(&alert.id)).collect();
+        let new: Vec<&Alert> = findings.wanted.iter().filter(|alert| known.insert(&alert.id)).collect();
         for alert in new {
             if let Some(ended) = self.alarms.iter_mut().find(|known| known.id == alert.id) {
                 // The resolution may have been delivered without being recorded, so announce the alert again.
@@ -278,23 +278,23 @@ impl AlertTracker {
             if self.has_space_for(alert) {
                 let since = alert.since.or(Some(now.wall));
                 let flapping = self.ended.contains_key(&alert.id);
-                self.alarms.push(Alarm { since, flapping, ..alert.clone() });
+                self.alarms.push(Alert { since, flapping, ..alert.clone() });
             } else {
                 self.add_overflow(alert, now);
             }
         }
     }
 
-    fn add_overflow(&mut self, alert: &Alarm, now: Moment) {
+    fn add_overflow(&mut self, alert: &Alert, now: Moment) {
         let found = self.alarms.iter().position(|known| known.kind == alert.kind && known.id.is_empty());
         let index = found.unwrap_or_else(|| {
-            self.alarms.push(Alarm {
+            self.alarms.push(Alert {
                 kind: alert.kind.clone(),
                 severity: alert.severity.clone(),
                 object: "further objects".to_owned(),
                 since: alert.since.or(Some(now.wall)),
                 command: crate::format::LIST_COMMAND.to_owned(),
-                ..Alarm::default()
+                ..Alert::default()
             });
             self.alarms.len() - 1
         });
@@ -373,20 +373,20 @@ impl AlertTracker {
 }
 
 /// The ids of the problems that an alert stands for.
-fn problem_ids(alert: &Alarm) -> &[String] {
+fn problem_ids(alert: &Alert) -> &[String] {
     if alert.id.is_empty() { &alert.further } else { std::slice::from_ref(&alert.id) }
 }
 
 /// Whether the receiver has this alert open, even if a change is still unsent.
-fn was_delivered(alert: &Alarm) -> bool {
+fn was_delivered(alert: &Alert) -> bool {
     alert.announced || alert.notified_at.is_some() || alert.escalated_at.is_some()
 }
 
-fn is_critical(alert: &Alarm, critical: &HashSet<String>) -> bool {
+fn is_critical(alert: &Alert, critical: &HashSet<String>) -> bool {
     problem_ids(alert).iter().any(|id| critical.contains(id))
 }
 
-fn has_risen(alert: &Alarm, critical: &HashSet<String>) -> bool {
+fn has_risen(alert: &Alert, critical: &HashSet<String>) -> bool {
     alert.severity != CRITICAL && is_critical(alert, critical)
 }
 

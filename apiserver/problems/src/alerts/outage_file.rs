@@ -10,7 +10,7 @@ use std::{
 };
 
 use minipod_fs::replace::Fsync;
-use minipod_proto::alerts::Alarm;
+use minipod_proto::alerts::Alert;
 use minipod_scrub::protected::ProtectedFile;
 use tokio::{task::spawn_blocking, time::timeout};
 
@@ -26,7 +26,7 @@ pub(super) fn runtime_dir() -> PathBuf {
 pub(super) struct OutageFile {
     /// One in each directory.
     files: Vec<ProtectedFile>,
-    pub alarms: Vec<Alarm>,
+    pub alarms: Vec<Alert>,
 }
 
 impl OutageFile {
@@ -41,7 +41,7 @@ impl OutageFile {
     }
 
     /// Touches the disk only after a change.
-    pub async fn keep(&mut self, alerts: &[Alarm]) {
+    pub async fn keep(&mut self, alerts: &[Alert]) {
         if self.alarms == alerts {
             return;
         }
@@ -62,10 +62,10 @@ fn file_in(dir: &Path, target_uid: &str) -> ProtectedFile {
         .validated_by(|bytes| parse(bytes).is_some())
 }
 
-fn parse(bytes: &[u8]) -> Option<Vec<Alarm>> {
+fn parse(bytes: &[u8]) -> Option<Vec<Alert>> {
     serde_json::from_slice(bytes).ok()
 }
 
-fn save(file: &ProtectedFile, alerts: &[Alarm]) -> io::Result<()> {
+fn save(file: &ProtectedFile, alerts: &[Alert]) -> io::Result<()> {
     if alerts.is_empty() { file.remove() } else { file.write(&serde_json::to_vec(alerts)?) }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use minipod_component_base::hash::fnv1a;
-use minipod_proto::alerts::Alarm;
+use minipod_proto::alerts::Alert;
 use serde::Serialize;
 
 use super::{AlertMessage, text};
@@ -55,8 +55,8 @@ fn pairs<const N: usize>(all: [(&'static str, String); N]) -> Pairs {
     all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
-fn alert(message: &AlertMessage, alert: &Alarm) -> WebhookAlert {
-    let Alarm { kind, severity, namespace, object, cause, remedy, command, since, ended_at, .. } = alert.clone();
+fn alert(message: &AlertMessage, alert: &Alert) -> WebhookAlert {
+    let Alert { kind, severity, namespace, object, cause, remedy, command, since, ended_at, .. } = alert.clone();
     let cluster = message.cluster.clone();
     let labels = pairs([
         ("alertname", kind),
@@ -104,7 +104,7 @@ pub(super) fn body(message: &AlertMessage) -> String {
     for stored in &message.alarms {
         // The severity is part of an alert's identity, so an escalation resolves one alert and fires another.
         if stored.escalated_at.is_some() {
-            let warning = Alarm { severity: WARNING.to_owned(), ended_at: stored.escalated_at, ..stored.clone() };
+            let warning = Alert { severity: WARNING.to_owned(), ended_at: stored.escalated_at, ..stored.clone() };
             alerts.push(alert(message, &warning));
         }
         alerts.push(alert(message, stored));

@@ -9,7 +9,7 @@ mod text;
 use std::collections::BTreeMap;
 
 use minipod_proto::{
-    alerts::{Alarm, AlarmTarget, AlertFormat},
+    alerts::{AlarmTarget, Alert, AlertFormat},
     v1::Time,
 };
 
@@ -31,7 +31,7 @@ pub struct AlertMessage {
     cluster: String,
     target: String,
     /// The changed alerts, and all others that are firing.
-    pub(crate) alarms: Vec<Alarm>,
+    pub(crate) alarms: Vec<Alert>,
     /// Whether the message omits the cluster's other alerts. Its resolution must then not close them at the receiver.
     is_standalone: bool,
     /// The logs to fetch, each with the id of its alert. The most important one comes first.
@@ -51,7 +51,7 @@ pub struct AlertRequest {
 }
 
 impl AlertMessage {
-    pub(crate) fn standalone(target: &AlarmTarget, alarms: Vec<Alarm>) -> AlertMessage {
+    pub(crate) fn standalone(target: &AlarmTarget, alarms: Vec<Alert>) -> AlertMessage {
         AlertMessage {
             format: target.spec.format,
             cluster: target.spec.cluster_name.clone(),
@@ -63,7 +63,7 @@ impl AlertMessage {
         }
     }
 
-    pub(crate) fn of_problems(target: &AlarmTarget, alerts: &[Alarm], findings: &TargetProblems) -> AlertMessage {
+    pub(crate) fn of_problems(target: &AlarmTarget, alerts: &[Alert], findings: &TargetProblems) -> AlertMessage {
         let message = AlertMessage::standalone(target, alerts.to_vec());
         let new =
             text::changes_in_order(&message).into_iter().filter(|alert| !alert.announced && target.spec.with_logs);
@@ -75,7 +75,7 @@ impl AlertMessage {
     /// The message of `minictl alerts test`.
     #[must_use]
     pub fn test(target: &AlarmTarget, now: Time) -> AlertMessage {
-        let alert = Alarm {
+        let alert = Alert {
             id: "test".to_owned(),
             kind: text::TEST_KIND.to_owned(),
             severity: "info".to_owned(),
@@ -83,7 +83,7 @@ impl AlertMessage {
             since: Some(now),
             cause: "this is a test, and the cluster's alerts will arrive here".to_owned(),
             command: LIST_COMMAND.to_owned(),
-            ..Alarm::default()
+            ..Alert::default()
         };
         AlertMessage::standalone(target, vec![alert])
     }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use minipod_columns::age;
 use minipod_component_base::log_line;
-use minipod_proto::{Kind, alerts::Alarm};
+use minipod_proto::{Kind, alerts::Alert};
 
 use super::{AlertMessage, LIST_COMMAND};
 use crate::{
@@ -34,7 +34,7 @@ enum Change {
 }
 
 impl Change {
-    fn of(alert: &Alarm) -> Change {
+    fn of(alert: &Alert) -> Change {
         if is_notice(alert) {
             Change::Notice
         } else if alert.ended_at.is_some() {
@@ -50,7 +50,7 @@ impl Change {
 }
 
 /// Whether an alert reports a success.
-pub(super) fn is_notice(alert: &Alarm) -> bool {
+pub(super) fn is_notice(alert: &Alert) -> bool {
     alert.severity == INFO && alert.kind != TEST_KIND
 }
 
@@ -67,7 +67,7 @@ impl Markup {
 }
 
 /// The kind and the object, such as `PodCrashing deployment/web in shop`.
-pub(super) fn subject(alert: &Alarm) -> String {
+pub(super) fn subject(alert: &Alert) -> String {
     // When a tenant is notified of a node's problem, the alert carries the namespace of the tenant's pods.
     let object_kind = alert.object.split('/').next().unwrap_or_default();
     let is_outside = Kind::ALL.iter().any(|kind| !kind.namespaced() && kind.name().eq_ignore_ascii_case(object_kind));
@@ -81,7 +81,7 @@ pub(super) fn subject(alert: &Alarm) -> String {
 
 /// The number of problems that these alerts cover. An overflow alert, which stands for the problems beyond a per-kind
 /// limit (`further`), has no ids once it is resolved.
-fn count<'a>(alerts: impl Iterator<Item = &'a Alarm>) -> usize {
+fn count<'a>(alerts: impl Iterator<Item = &'a Alert>) -> usize {
     alerts.map(|alert| alert.further.len().max(1)).sum()
 }
 
@@ -107,8 +107,8 @@ pub(super) fn title(message: &AlertMessage) -> String {
 
 /// The changed alerts, with the first of each kind at the top, so that many alerts of one kind do not crowd out the
 /// others.
-pub(super) fn changes_in_order(message: &AlertMessage) -> Vec<&Alarm> {
-    let mut changes: Vec<&Alarm> = message.alarms.iter().filter(|alert| alert.is_news()).collect();
+pub(super) fn changes_in_order(message: &AlertMessage) -> Vec<&Alert> {
+    let mut changes: Vec<&Alert> = message.alarms.iter().filter(|alert| alert.is_news()).collect();
     changes.sort_by_key(|alert| (alert.ended_at.is_some(), alert.severity != CRITICAL, Change::of(alert)));
     let mut seen = HashMap::new();
     let mut ranked = Vec::new();
@@ -122,7 +122,7 @@ pub(super) fn changes_in_order(message: &AlertMessage) -> Vec<&Alarm> {
     ranked.into_iter().map(|(_, alert)| alert).collect()
 }
 
-fn paragraph(alert: &Alarm) -> String {
+fn paragraph(alert: &Alert) -> String {
     let subject = subject(alert);
     let cause = log_line::escape(&alert.cause);
     let since = alert.since.unwrap_or_default();
