@@ -262,7 +262,7 @@ async fn read(server: &Server, digit: char) -> Result<Bytes, Status> {
 /// The last digit of the saved image's id.
 async fn save(server: &Server, nodes: &[&str]) -> Result<char, Status> {
     let nodes = nodes.iter().map(|&node| node.to_owned()).collect();
-    let request = ImageSaveRequest { nodes, images: vec!["web:1".into()] };
+    let request = ImageSaveRequest { nodes, images: vec!["web:1".into()], ..ImageSaveRequest::default() };
     let mut chunks = ImagesClient::new(server.channel().await).save(request).await?.into_inner();
     Ok(chunks.message().await?.expect("a chunk").data[0].into())
 }

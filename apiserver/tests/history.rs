@@ -5,7 +5,13 @@ use std::process::Command;
 use minipod_apiserver_cache::ReplicaSummary;
 use minipod_apiserver_storage::{EtcdAccess, KeyWrite, Storage, keys};
 use minipod_client::{Client, Options};
-use minipod_proto::v1::{AgentHello, AgentMessage, HistoryPosition, RegisterRequest, RegisterResponse, agent_message};
+use minipod_proto::{
+    Kind,
+    v1::{
+        AcceptNodeRequest, AgentHello, AgentMessage, HistoryPosition, RegisterRequest, RegisterResponse, agent_message,
+        store_admin_client::StoreAdminClient,
+    },
+};
 use minipod_store::admin::RESTORED_KEY;
 use prost::Message as _;
 
@@ -77,6 +83,22 @@ async fn an_older_etcd_is_noticed_after_it_has_overtaken_the_node_unless_it_is_m
     put(RESTORED_KEY).await;
     assert!(!register_with(&cluster.server, Some(&seen)).await.has_lost_history);
     assert_eq!(storage.get(RESTORED_KEY).await.expect("read").0, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_not_accepted_while_its_record_of_the_loss_is_unreadable() {
+    let cluster = Cluster::start().await;
+    let mut node = register_with(&cluster.server, None).await.node.expect("a node");
+    let meta = node.metadata.get_or_insert_default();
+    meta.resource_version.clear();
+    meta.annotations.insert("minipod.dev/datastore-last-seen".into(), "yesterday".into());
+    let storage = Storage::connect(&[cluster.etcd.address()], &EtcdAccess::default(), 2).expect("an address");
+    storage.put(vec![KeyWrite::Put(keys::object(Kind::Node, "n1"), node.encode_to_vec())]).await.expect("written");
+
+    let request = AcceptNodeRequest { node: "n1".into() };
+    let refusal =
+        StoreAdminClient::new(cluster.server.channel().await).accept_node(request).await.expect_err("refused");
+    assert!(refusal.message().contains("datastore-last-seen of \"n1\" is unreadable"), "{refusal}");
 }
 
 async fn until_listed(server: &Server, address: &str, is_listed: bool) {

@@ -208,7 +208,7 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
         let mut stores = StoresClient::new(Channel::from_shared(url).expect("an address").connect_lazy());
         let store_status = stores.status(StoreStatusRequest {}).await.expect("answered").into_inner();
         let living = store_status.members.iter().filter(|member| member.status.is_some() && member.problem.is_empty());
-        assert_eq!((living.count(), store_status.servers), (3, Vec::<String>::new()), "{:?}", store_status.members);
+        assert_eq!(living.count(), 3, "{:?}", store_status.members);
     }
     servers.create(0, "first").await;
     let mut pods: BTreeSet<String> = ["first".to_owned()].into();

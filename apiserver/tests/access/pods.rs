@@ -1,7 +1,7 @@
 //! Tests of what the API server adds to a new pod, and of pods that are created with `nodeName`.
 
 use minipod_proto::{
-    Kind, Resource,
+    Resource,
     v1::{Object, Pod},
 };
 use serde_json::json;

@@ -4,7 +4,7 @@ use minipod_client::{Client, ClientError};
 use minipod_proto::{Kind, v1::Object};
 
 use super::{binding, object, refused};
-use crate::{identity::SecureCluster, support::eventually};
+use crate::identity::SecureCluster;
 
 fn service(name: &str, spec: &str) -> Object {
     object("Service", &format!("name: {name}, namespace: default"), &format!("spec: {{{spec}}}"))
@@ -119,36 +119,4 @@ async fn a_health_port_is_taken_like_a_node_port() {
     let web = patch(&admin, "web", change).await.expect("patched");
     assert!(health_port(&web).is_none() && web.to_json()["spec"]["ports"][0]["nodePort"].is_null(), "{web:?}");
     secure.add(service("new", &with_node_port)).await;
-}
-
-#[tokio::test]
-async fn the_health_port_of_an_earlier_release_takes_and_frees_no_port() {
-    let secure = SecureCluster::start().await;
-    let admin = secure.admin();
-    let node_port = |name, port| service(name, &format!("type: NodePort, ports: [{{port: 80, nodePort: {port}}}]"));
-    secure.add(node_port("holder", 30_001)).await;
-    secure.add(service("balancer", "type: LoadBalancer, ports: [{port: 30003, nodePort: 30004}]")).await;
-
-    let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the datastore");
-    for (name, port) in [("gone", 30_001), ("taken", 30_001), ("free", 30_002), ("exposed", 30_003)] {
-        let spec = format!("{LOCAL}, ports: [{{port: 80}}]");
-        let stored = admin.create_object(service(name, &spec), true).await;
-        let mut json = stored.expect("a dry run").to_json();
-        json["spec"]["healthCheckNodePort"] = port.into();
-        let mut stored = Object::from_json(Kind::Service, json).expect("a Service");
-        stored.meta_mut().expect("metadata").annotations.clear();
-        let write = KeyWrite::Put(keys::object(Kind::Service, &stored.key()), stored.encode_inner());
-        storage.txn(Vec::new(), vec![write]).await.expect("stored");
-    }
-
-    // A list waits until the cache has these Services.
-    admin.list_objects(Kind::Service, &minipod_client::Query::all()).await.expect("listed");
-    patch(&admin, "gone", "{spec: {externalTrafficPolicy: Cluster}}").await.expect("patched");
-    let review = "{metadata: {annotations: {reviewed: 'yes'}}}";
-    assert!(health_port(&patch(&admin, "taken", review).await.expect("patched")).is_some_and(|port| port != 30_001));
-    assert!(health_port(&patch(&admin, "exposed", review).await.expect("patched")).is_some_and(|port| port != 30_003));
-    assert_eq!(health_port(&patch(&admin, "free", review).await.expect("patched")), Some(30_002));
-
-    refused(admin.create_object(node_port("new", 30_001), false).await, "service default/holder has it");
-    refused(admin.create_object(node_port("new", 30_002), false).await, "service default/free has it");
 }

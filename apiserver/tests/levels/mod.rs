@@ -206,7 +206,7 @@ async fn a_much_newer_server_raises_the_level_only_of_a_stopped_cluster() {
     start(release(&etcd, OLD)).await.stop().await;
     let running = start(Config { node_grace: Duration::from_millis(600), ..release(&etcd, NEW) }).await;
     eventually("the running server's summary", || async {
-        let (summaries, _) = store_of(&etcd).all(&keys::replica(""), 0).await.expect("read");
+        let (summaries, _) = store_of(&etcd).all("/minipod/replicas/", 0).await.expect("read");
         if summaries.is_empty() { Err("there is none".to_owned()) } else { Ok(()) }
     })
     .await;
