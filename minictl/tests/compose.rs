@@ -1,9 +1,10 @@
 //! Tests of `minictl compose` against a fake API server. The tests simulate the controllers, including the status of
-//! each rollout (a "release" in the API). An object's *record* is the annotation that lists the Compose files it came
-//! from.
+//! each rollout. An object's *record* is the annotation that lists the Compose files it came from.
 
 mod docker_versions;
+mod migration;
 mod shared_pods;
+mod unreadable_records;
 mod volume_names;
 
 use std::os::unix::fs::PermissionsExt;
@@ -15,7 +16,7 @@ use minipod_api_types::revision_record::{PINS, REQUEST};
 use minipod_client::fake::Fake;
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, manifest, guarded_rollouts};
+use minipod_proto::{Kind, guarded_rollouts, manifest};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tonic::Status;
@@ -153,28 +154,12 @@ async fn up_changes_nothing_if_a_check_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_api_server_that_would_ignore_a_restriction_gets_no_such_service() {
-    let fake = fake().await;
-    for keys in ["ports: ['192.168.1.5:81:80']", "ports: ['81:80'], x-minipod: {node: nas}"] {
-        let dir = project(&format!("name: shop\nservices: {{db: {{image: db, {keys}}}}}"));
-        fails_with(&compose(&fake, &dir, "up").await, "the API server is too old");
-        assert!(!has(&fake, Kind::Deployment, "db"));
-    }
-
-    let dir = project("name: shop\nservices: {db: {image: db, ports: ['127.0.0.1:81:80']}}");
-    let (started, ()) = tokio::join!(compose(&fake, &dir, "up"), make_ready(&fake, "db", 1));
-    assert_eq!(ok(&started).lines().last(), Some("db: minictl port-forward deployment/db 81:80 -n shop"));
-    assert!(started.stderr.contains("is not published: the API server is too old"), "{}", started.stderr);
-    assert!(!has(&fake, Kind::Service, "db-published-127-0-0-1"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_rollout_shows_its_last_log_lines_and_is_retried() {
     let fake = fake().await;
     let dir = project(SHOP);
     fake.log(&format!("shop/db-1/{}", guarded_rollouts::LAST_LINES), "no space\u{1b}\n");
     let verdict = json!({"phase": "Failed", "cause": "it crashed", "failedPod": {"name": "db-1", "container": "db"}});
-    let annotations = json!({guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: verdict.to_string()});
+    let annotations = json!({guarded_rollouts::RECORD: verdict.to_string()});
     let fails = change(&fake, "db", json!({"metadata": {"annotations": annotations}}));
     let (failed, ()) = tokio::join!(compose(&fake, &dir, "up web"), fails);
     assert!(
@@ -323,7 +308,7 @@ async fn down_works_with_broken_or_missing_files_but_guesses_no_volume() {
     fails_with(&minictl(&fake, &misspelled).await, "typo.env");
     ok(&minictl(&fake, &["compose", &elsewhere, "-p", "shop", "down", "-v"]).await);
     assert!(!has(&fake, Kind::Deployment, "db") && !has(&fake, Kind::PersistentVolumeClaim, "data"));
-    assert!(has(&fake, Kind::PersistentVolumeClaim, "dir-photos") && has(&fake, Kind::BackupPlan, "compose"));
+    assert!(has(&fake, Kind::PersistentVolumeClaim, "project-files") && has(&fake, Kind::BackupPlan, "compose"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -416,7 +401,7 @@ async fn nothing_changes_while_a_new_image_cannot_be_inspected() {
     let rate_limit = Status::failed_precondition("node a: it answers 429 Too Many Requests");
 
     let revision = fake.revision();
-    for error in [rate_limit.clone(), Status::permission_denied("no pods"), Status::unimplemented("too old")] {
+    for error in [rate_limit.clone(), Status::permission_denied("no pods")] {
         fake.fail_image_inspections(Some(error.clone()));
         for words in ["up", "up -d", "up --dry-run", "run db"] {
             let refused = compose(&fake, &dir, words).await;
@@ -440,7 +425,7 @@ async fn nothing_changes_while_a_new_image_cannot_be_inspected() {
 /// Acts as the controller: takes up the request of `db`, and records that it serves this digest.
 async fn serve_digest(fake: &Fake, digest: &str) {
     let verdict = json!({"phase": "Released", "set": "db-1", "stable": "db-1"}).to_string();
-    let annotations = json!({guarded_rollouts::ENFORCED: "true", guarded_rollouts::RECORD: verdict, REQUEST: null});
+    let annotations = json!({guarded_rollouts::RECORD: verdict, REQUEST: null});
     change(fake, "db", json!({"metadata": {"annotations": annotations}})).await;
 
     let uid = deployment(fake, "db")["metadata"]["uid"].take();
@@ -494,9 +479,9 @@ async fn pull_policy_always_rolls_out_only_a_moved_tag() {
     let fake = fake().await;
     let dir = project("name: shop\nservices: {db: {image: db, pull_policy: always}}");
 
-    // The server is too old to resolve tags, and after its upgrade the running version is not known at first.
-    start_db(&fake, &dir).await;
-    fails_with(&compose(&fake, &dir, "up --pull always").await, "does not support");
+    // The running version is not known at first.
+    let (started, ()) = tokio::join!(compose(&fake, &dir, "up --pull missing"), make_ready(&fake, "db", 1));
+    ok(&started);
     fake.put_image_tag("db", "sha256:16");
     assert_eq!(request_after(&fake, &dir, "up").await, "");
 
@@ -564,14 +549,15 @@ async fn up_keeps_the_version_that_was_restored_after_down() {
 async fn no_pull_moves_a_tag_that_has_automatic_updates() {
     let fake = fake().await;
     let dir = project(&WITH_MIGRATION.replace("db: {image: db}", "db: {image: db, pull_policy: always}"));
-    let (started, ()) = tokio::join!(compose(&fake, &dir, "up db"), make_ready(&fake, "db", 1));
+    let (started, ()) = tokio::join!(compose(&fake, &dir, "up db --pull missing"), make_ready(&fake, "db", 1));
     ok(&started);
     serve_digest(&fake, "sha256:16").await;
 
     // This pull precedes the schedule.
     fake.put_image_tag("db", "sha256:17");
     ok(&compose(&fake, &dir, "pull db").await);
-    change(&fake, "db", json!({"metadata": {"annotations": {SCHEDULE: "@daily", AUTHOR: "admin"}}})).await;
+    change(&fake, "db", json!({"metadata": {"annotations": {SCHEDULE: "@daily", AUTHOR: r#"{"name": "admin"}"#}}}))
+        .await;
 
     for words in ["up db", "up db --pull always", "pull"] {
         let ran = compose(&fake, &dir, words).await;
@@ -702,7 +688,7 @@ async fn up_warns_if_a_service_returns_to_an_earlier_volume() {
 
         let ran = compose(&fake, &dir, "up").await;
         ok(&ran);
-        let warning = format!("warning: service db: /data gets the claim {volume}");
+        let warning = format!("warning: service db: /data gets the PVC {volume}");
         assert_eq!(ran.stderr.contains(&warning), is_warned, "{volume}: {}", ran.stderr);
     }
 }

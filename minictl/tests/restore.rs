@@ -10,7 +10,7 @@ use minipod_proto::sidecars::{Attach, Sidecar};
 use minipod_proto::v1::{
     BackupObject, BackupSummary, Object, OwnerReference, PersistentVolumeClaim, Time, backup_summary,
 };
-use minipod_proto::{Kind, Resource, claims, manifest, guarded_rollouts};
+use minipod_proto::{Kind, Resource, claims, guarded_rollouts, manifest, volume_data};
 use serde_json::json;
 
 use crate::support::*;
@@ -101,10 +101,12 @@ fn perform(fake: &Fake, request: &Object, claims: &[String], end: &Progress) {
         let mut claim = PersistentVolumeClaim { status: None, ..stored.as_claim().unwrap().clone() };
         // Otherwise the next restore would query the fake's node for the directory.
         claim.meta_mut().annotations.remove(claims::DIRECTORY);
-        claim.change_data(|data| {
-            data.awaits_restore = end.phase != Phase::Succeeded;
-            data.changed_by.clone_from(&request.meta().uid);
-        });
+        claim
+            .change_data(|data| {
+                data.awaits_restore = end.phase != Phase::Succeeded;
+                data.changed_by.clone_from(&request.meta().uid);
+            })
+            .unwrap();
         fake.put(claim);
     }
 
@@ -177,9 +179,9 @@ async fn each_claim_comes_from_its_newest_copy_and_with_its_group() {
         (&lost, "latest --cluster", all, 0, "has left out: /web-cache"),
         (&lost, "second --cluster", all, 0, "comes from backup first"),
         (&lost, "second", "web<second", 1, "another backup has it"),
-        (&half, "latest --claim log --overwrite", "db<first log<first", 0, "claim db belongs to this restore"),
-        (&half, "latest", "web<second", 1, "also use claim log, whose data is of another time"),
-        (&half, "latest --allow-mixed", "db<first web<second", 0, "also use claim log"),
+        (&half, "latest --claim log --overwrite", "db<first log<first", 0, "PVC db belongs to this restore"),
+        (&half, "latest", "web<second", 1, "also use PVC log, whose data is of another time"),
+        (&half, "latest --allow-mixed", "db<first web<second", 0, "also use PVC log"),
         (&[("db", "bound"), ("log", "bound")], "latest --overwrite", "web<second", 0, "default/db keeps its data"),
         (&[("web", "deleted")], "latest", "db<first log<first", 1, "web is being deleted"),
         (&[("web", "silent")], "latest --cluster", "", 1, "minictl node remove node-a"),
@@ -252,7 +254,6 @@ fn guarded_app(claim: &str, image: &str, digest: &str) -> [Object; 2] {
     let verdict = json!({"phase": "Released", "set": "app-1", "stable": "app-1"});
     meta.uid = "app-uid".into();
     meta.annotations.insert(guarded_rollouts::RELEASE.into(), guarded_rollouts::GUARDED.into());
-    meta.annotations.insert(guarded_rollouts::ENFORCED.into(), "true".into());
     meta.annotations.insert(guarded_rollouts::RECORD.into(), verdict.to_string());
 
     let mut set = object(Kind::ReplicaSet, "app-1", &spec);
@@ -284,4 +285,34 @@ async fn a_kept_deployment_with_other_images_than_its_restored_data_gets_a_warni
             ran.stderr.contains("has app:1@16. To return to those, run `minictl rollout undo deployment/app");
         assert_eq!(has_warning, warns, "{claim} {image} {digest} {words}: {}", ran.stderr);
     }
+}
+
+#[tokio::test]
+async fn an_unreadable_record_stops_only_the_restore_of_its_own_object() {
+    let [deployment, mut set] = guarded_app("db", "app:1", "sha256:16");
+    set.meta_mut().unwrap().annotations.insert(PINS.into(), "{".into());
+    let fake = cluster(&[("web", "lost")], &[deployment, set]).await;
+
+    let mut damaged = fake.stored(Kind::PersistentVolumeClaim, "default/web").unwrap();
+    damaged.meta_mut().unwrap().annotations.insert(volume_data::ANNOTATION.into(), "{".into());
+    fake.put(damaged);
+
+    let (ran, filled) = restore(&fake, "latest").await;
+    assert_eq!((filled.as_str(), ran.code), ("db<first log<first", Some(1)), "{}", ran.stderr);
+    for part in [volume_data::ANNOTATION, "deployment/app is not restored"] {
+        assert!(ran.stderr.contains(part), "{}", ran.stderr);
+    }
+    assert_eq!(fake.stored(Kind::Deployment, "default/app"), None);
+}
+
+#[tokio::test]
+async fn a_restore_says_what_the_api_server_has_set_aside() {
+    let fake = cluster(&[], &[]).await;
+    let json = object(Kind::ConfigMap, "settings", "").to_json().to_string();
+    let saved = BackupObject { json, warnings: vec!["resourcequota/old is left out".into()], ..Default::default() };
+    fake.put_backup(BackupSummary { name: "third".into(), time_ms: 3, ..Default::default() }, vec![saved]);
+
+    let (ran, _) = restore(&fake, "third").await;
+    assert!(ran.stderr.contains("warning: backup third: resourcequota/old is left out"), "{}", ran.stderr);
+    assert!(fake.stored(Kind::ConfigMap, "default/settings").is_some());
 }

@@ -123,7 +123,6 @@ async fn a_version_that_the_registry_has_lost_is_loaded_and_stays_until_a_pull()
     fake.fail_image_inspections(Some(Status::failed_precondition("no such manifest")));
     accept_loads(&fake);
 
-    fake.put_image_tag("other", "sha256:other");
     fails_with(&docker.run(&fake, "up").await, "Docker has the version old-id of db, but the nodes cannot get it");
     fake.put_image_tag("db", "sha256:latest");
     assert!(ok(&docker.run(&fake, "up --dry-run").await).contains("which the registry has lost"));

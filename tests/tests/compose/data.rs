@@ -217,7 +217,7 @@ async fn a_mounted_directory_counts_as_a_volume_for_rollouts_backups_and_drains(
     project.compose("shop", "down");
     project.compose("shop", "data upload");
     let printed = shell.output_of("minictl backup restore latest -n shop --claim project-paths --overwrite 2>&1");
-    assert_has(&printed, "warning: claim shop/project-files has mounted paths that backup");
+    assert_has(&printed, "warning: PVC shop/project-files has mounted paths that backup");
 
     cluster.local.stop().expect("taken down");
 }

@@ -11,6 +11,9 @@ const EXCEPTIONS: &[&str] = &[
     "proto/src/annotation_record.rs",
     // Kubernetes defines these, and what an invalid value means.
     "libs/kube-schema/src/managed_fields/mod.rs",
+    "minictl/compose/src/closing.rs",
+    "minictl/compose/src/publishing.rs",
+    "minictl/compose/src/up/planner.rs",
     "minictl/core/src/commands/apply/prepared.rs",
     "proto/src/autoscaler_v1.rs",
     // Users write these, and admission validates them.

@@ -185,7 +185,7 @@ fn a_link_costs_only_the_host_paths(project: &Project<'_>) {
     symlink(project.root.join("media"), &link).expect("linked");
 
     let said = both(&project.user.run("backup create"));
-    assert_has(&said, &["symbolic link", "It has 2 claims, and lacks claim paths"]);
+    assert_has(&said, &["symbolic link", "It has 2 PVCs, and lacks PVC paths"]);
     fs::remove_file(link).expect("removed");
 }
 
