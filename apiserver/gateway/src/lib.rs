@@ -1,5 +1,5 @@
-//! The control plane of the *gateway*, minipod's built-in reverse proxy. It turns Ingresses and Gateway API objects into
-//! the routing table that the nodes' proxies serve, and gets certificates for their hosts.
+//! The control plane of the *gateway*, minipod's built-in reverse proxy. It turns Ingresses and Gateway API objects
+//! into the routing table that the nodes' proxies serve, and gets certificates for their hosts.
 //!
 //! | to change | go to |
 //! |---|---|

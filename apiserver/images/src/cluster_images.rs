@@ -1,4 +1,4 @@
-//! Loads images into the cluster without a registry, and serves their blobs to nodes with the `ImageBlobs` gRPC service.
+//! Loads images into the cluster without a registry, and serves their blobs to nodes (the `ImageBlobs` service).
 
 use std::sync::Arc;
 

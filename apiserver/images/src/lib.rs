@@ -1,5 +1,5 @@
-//! The API server's part in managing images: on single nodes, and as *cluster images*, which the nodes replicate without
-//! a registry. The server stores no image data.
+//! The API server's part in managing images: on single nodes, and as *cluster images*, which the nodes replicate
+//! without a registry. The server stores no image data.
 //!
 //! | to change | go to |
 //! |---|---|

@@ -1,5 +1,5 @@
-//! The calls of the `Images` gRPC service that `minictl compose` makes: they have a node find the digest behind a tag, or
-//! read what an image declares.
+//! The calls of the `Images` gRPC service that `minictl compose` makes: they have a node find the digest behind a tag,
+//! or read what an image declares.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

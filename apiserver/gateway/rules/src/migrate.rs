@@ -118,8 +118,8 @@ type Members<'a> = HashMap<&'a str, Vec<&'a Served>>;
 /// Migrates the Ingresses among `objects`, which must also have the IngressClasses and the Services. Those of other
 /// controllers stay as they are.
 ///
-/// Store the results in their order, and mark the remaining Ingresses only afterwards. An interrupted migration can then
-/// be repeated.
+/// Store the results in their order, and mark the remaining Ingresses only afterwards. An interrupted migration can
+/// then be repeated.
 #[must_use]
 pub fn migrate_ingresses(objects: &[&Object]) -> Vec<MigratedIngress> {
     let of_kind = |kind: Kind| objects.iter().copied().filter(move |object| object.kind_of() == Some(kind));

@@ -1,6 +1,6 @@
 //! Maintains the routing table of the gateway, minipod's built-in ingress proxy, which is pushed to the node agents.
-//! `minipod_apiserver_gateway_rules` has the logic. This task feeds it objects and writes the results, in reconcile passes
-//! called *rounds*.
+//! `minipod_apiserver_gateway_rules` has the logic. This task feeds it objects and writes the results, in reconcile
+//! passes called *rounds*.
 //!
 //! | file | purpose |
 //! |---|---|

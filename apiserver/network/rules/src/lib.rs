@@ -1,5 +1,5 @@
-//! Decides what the nodes need to know about Services. It does no I/O: `minipod_apiserver_network` supplies the objects,
-//! and sends the results to the nodes.
+//! Decides what the nodes need to know about Services. It does no I/O: `minipod_apiserver_network` supplies the
+//! objects, and sends the results to the nodes.
 //!
 //! | module | purpose |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! Alerting: decides when an alert target is notified about the cluster's problems (lasting bad states), and what the
-//! message says. The API calls a target an `AlarmTarget`. A background task in the API
-//! server executes this crate's decisions. Only `receiver` does I/O.
+//! message says. The API calls a target an `AlarmTarget`. A background task in the API server executes this crate's
+//! decisions. Only `receiver` does I/O.
 //!
 //! ```text
 //! problems ─▸ TargetProblems ─▸ AlertTracker ─▸ Notifier ─▸ AlertMessage ─▸ format ─▸ Receiver

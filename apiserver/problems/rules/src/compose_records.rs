@@ -1,5 +1,5 @@
-//! The records that only `minictl compose` reads. Their types are in minictl, so the API server checks only that each is
-//! a JSON object.
+//! The records that only `minictl compose` reads. Their types are in minictl, so the API server checks only that each
+//! is a JSON object.
 
 use minipod_proto::{
     Kind,

@@ -1,6 +1,5 @@
-//! Problem rules for PVCs that have lost their data, or whose backups or standby copy (a
-//! replica on a second node) give less protection than their owner requested. A PVC's `DataRecord` holds its
-//! replication and backup state.
+//! Problem rules for PVCs that have lost their data, or whose backups or standby copy (a replica on a second node) give
+//! less protection than their owner requested. A PVC's `DataRecord` holds its replication and backup state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

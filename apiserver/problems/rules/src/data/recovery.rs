@@ -74,8 +74,8 @@ fn losses<'a>(evaluation: &Evaluation, app: &'a AppAssessment) -> Vec<(&'a Gap, 
     losses
 }
 
-/// Whether `ClaimLost`, `ClaimNotBackedUp`, `ClaimCopyOld` or `RecordUnreadable` covers a PVC. One with a standby policy
-/// has a gap only while that copy is unusable.
+/// Whether `ClaimLost`, `ClaimNotBackedUp`, `ClaimCopyOld` or `RecordUnreadable` covers a PVC. One with a standby
+/// policy has a gap only while that copy is unusable.
 fn has_own_problem(evaluation: &Evaluation, app: &AppAssessment, name: &str) -> bool {
     let stored = evaluation.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", app.app.namespace));
 
