@@ -1,6 +1,6 @@
-//! Completes the deletion of PVCs. First the PVC's pods must terminate and its finalizers must
-//! be removed. Then its node moves the data to its trash, unless the PersistentVolume's reclaim policy is `Retain`. Finally the
-//! object is removed.
+//! Completes the deletion of PVCs. First the PVC's pods must terminate and its finalizers must be removed. Then its
+//! node moves the data to its trash, unless the PersistentVolume's reclaim policy is `Retain`. Finally the object is
+//! removed.
 //!
 //! Every API server runs this controller, so each step is idempotent.
 
@@ -83,7 +83,8 @@ impl Controller for ClaimRemovalController {
             return Ok(TaskOutcome::again_after(IN_USE_CHECK_INTERVAL));
         }
 
-        // Only the record says which directory has the data, and where its other copies are. Repairing it queues the PVC.
+        // Only the record says which directory has the data, and where its other copies are. Repairing it queues the
+        // PVC.
         let claim = match RecordedClaim::read(claim) {
             Ok(claim) => claim,
             Err(error) => {

@@ -24,7 +24,7 @@
 //! | `host_paths`, `future_pods` | checks for PVCs that stand for host paths, and the pods that a PVC will get |
 //! | [`metrics`] | metrics |
 //!
-//! The rules that the write chain needs are in crates below it: `minipod_volume_binding`, and `recovery` in this folder.
+//! The rules that the write chain needs are below it, in `minipod_volume_binding` and in `../recovery`.
 #![forbid(unsafe_code)]
 
 pub mod backup;
@@ -77,7 +77,8 @@ impl Volumes {
         Volumes { cluster: Cluster::new(runtime, image_replicas, key_manager), pki: runtime.pki.clone() }
     }
 
-    /// Starts the controllers and the job runner. `begun_sessions` yields each node whose agent connects to this server.
+    /// Starts the controllers and the job runner. `begun_sessions` yields each node whose agent connects to this
+    /// server.
     pub fn start(&self, runtime: &Runtime, begun_sessions: mpsc::Receiver<String>) {
         let chain = || Arc::clone(&runtime.chain);
 

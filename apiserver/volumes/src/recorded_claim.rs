@@ -1,7 +1,8 @@
 //! A PVC together with its data record, which says where the copies of its data are.
 //!
-//! A job or a decision reads the record once, at its start, and passes the [`RecordedClaim`] on. So an unreadable record
-//! stops the work on that PVC before anything is deleted or overwritten, and no later step can take it for an empty one.
+//! A job or a decision reads the record once, at its start, and passes the [`RecordedClaim`] on. So an unreadable
+//! record stops the work on that PVC before anything is deleted or overwritten, and no later step can take it for an
+//! empty one.
 
 use std::ops::Deref;
 

@@ -88,11 +88,11 @@ mod tests {
     use super::*;
 
     const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
+    const ACCOUNT: &str = "kubernetes.io/service-account.name";
 
     /// The Secret has the type of a token, which had no effect when it was stored.
     fn saved_objects() -> Vec<SavedObject> {
-        let meta =
-            json!({"namespace": "shop", "name": "token", "annotations": {"kubernetes.io/service-account.name": "ci"}});
+        let meta = json!({"namespace": "shop", "name": "token", "annotations": {ACCOUNT: "ci"}});
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": meta, "type": TOKEN_TYPE});
         let custom = json!({"apiVersion": "example.com/v1", "kind": "Secret", "metadata": meta, "spec": {"a": 1}});
 
@@ -110,7 +110,7 @@ mod tests {
         assert!(current[0].warnings.is_empty());
 
         let migrated = for_restore(1, saved_objects(), |_| true);
-        assert!(migrated.iter().all(|message| !message.json.contains(TOKEN_TYPE)), "{migrated:?}");
+        assert!(migrated[0].json.contains(TOKEN_TYPE) && !migrated[0].json.contains(ACCOUNT), "{migrated:?}");
         assert_eq!(migrated.last().map(|message| &message.json), stored.last());
         assert_eq!(migrated[0].warnings.len(), 1, "{migrated:?}");
     }

@@ -329,7 +329,8 @@ impl ChangePlanner<'_> {
         status.change(|progress| progress.data_time = Some(since));
 
         let message = format!(
-            "the standby copy on node {} is now the PVC's data: writes on node {from} since {since} are missing{warning}",
+            "the standby copy on node {} is now the PVC's data: writes on node {from} since {since} are \
+             missing{warning}",
             copy.node
         );
 

@@ -1,5 +1,5 @@
-//! Performs a VolumeMove or VolumeRestore, together called a *change*. Both give a group of PersistentVolumeClaims
-//! (PVCs) new directories, and differ only in where the data comes from:
+//! Performs a VolumeMove or VolumeRestore, together called a *change*. Both give a group of PVCs new directories, and
+//! differ only in where the data comes from:
 //!
 //! ```text
 //!  copy while the pods run ▸ lock the PVCs ▸ stop the pods ▸ copy the rest, sync ▸ commit ▸ the pods start

@@ -1,8 +1,8 @@
-//! Keeps the VolumeRestores of one app in step. Otherwise pods on restored data would serve beside pods on the old data,
-//! and the writes of that time would be only half there.
+//! Keeps the VolumeRestores of one app in step. Otherwise pods on restored data would serve beside pods on the old
+//! data, and the writes of that time would be only half there.
 //!
-//! Each restore waits for the others of its [`RestoreSet`] at two [`Stage`]s. They all run on the leader, so a named lock
-//! shows that one has reached a stage. A new leader starts them all again, except those that have committed.
+//! Each restore waits for the others of its [`RestoreSet`] at two [`Stage`]s. They all run on the leader, so a named
+//! lock shows that one has reached a stage. A new leader starts them all again, except those that have committed.
 
 use std::time::{Duration, Instant};
 
@@ -100,7 +100,8 @@ fn state_of(cluster: &Cluster, restore: &VolumeRestore) -> MemberState {
     }
 }
 
-/// Waits until all restores of the set have reached `stage`. The caller holds the returned guard until its attempt ends.
+/// Waits until all restores of the set have reached `stage`. The caller holds the returned guard until its attempt
+/// ends.
 pub async fn reach(cluster: &Cluster, status: &ChangeStatus, stage: Stage) -> JobResult<Option<NamedLockGuard>> {
     let Some(set) = RestoreSet::of(&status.meta).filter(|_| status.kind == Kind::VolumeRestore) else {
         return Ok(None);

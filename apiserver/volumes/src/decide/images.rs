@@ -16,9 +16,12 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
     let mut all = Vec::new();
     for pod in pods {
         let mut app = pod.clone();
-        minipod_proto::injected_sidecars::hide(&mut app);
-        // A pod that was pinned while it ran still names the tag, but its replacement will name the digest.
-        ImagePins::of_pod(pod.meta()).apply_to_new_pod(&mut app, |_, _| None);
+        minipod_proto::injected_sidecars::edit(&mut app, Vec::clear);
+        // A pod that was pinned while it ran still names the tag, but its replacement will name the digest. With
+        // unreadable pins, the tag is pulled. That changes no pod, and a restore must not fail for it.
+        if let Ok(pins) = ImagePins::of_pod(pod.meta()) {
+            pins.apply_to_new_pod(&mut app, |_, _| None);
+        }
 
         let own = images::of_spec(app.spec()).map(|(image, policy)| (image.to_owned(), policy, &[][..]));
         let sidecars = pod.spec().current_helpers().filter(|sidecar| sidecar.required).filter_map(sidecar_image);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
 use minipod_apiserver_auth::{Caller, permissions::Permission};
 use minipod_apiserver_storage::keys;
 use minipod_backup::Manifest;
@@ -14,6 +14,7 @@ use minipod_proto::{
 };
 use tonic::{Request, Response, Status};
 
+use super::BackupsApi;
 use crate::{
     backup::{
         destination::{DestinationClient, in_cluster::ClusterDestination},

@@ -1,7 +1,7 @@
 //! Imports a tree into a PVC. `decide::import` chooses the way.
 //!
-//! A staged tree becomes the PVC's directory as in a restore: the `Hold` consumes an epoch, the node seals the copy, and
-//! a transaction commits it. Unlike a restore, this stops no pod, and runs on any API server.
+//! A staged tree becomes the PVC's directory as in a restore: the `Hold` consumes an epoch, the node seals the copy,
+//! and a transaction commits it. Unlike a restore, this stops no pod, and runs on any API server.
 
 use std::slice::from_ref;
 

@@ -1,5 +1,5 @@
-//! Runs a namespace's pre- and post-backup hooks: selects their pods, and determines which PersistentVolumeClaims
-//! (PVCs) a failed hook excludes from the backup.
+//! Runs a namespace's pre- and post-backup hooks: selects their pods, and determines which PVCs a failed hook excludes
+//! from the backup.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,5 +1,5 @@
-//! Creates the PersistentVolumeClaims for a pod's generic ephemeral volumes. The pod owns them, so the garbage
-//! collector deletes them with it.
+//! Creates the PVCs for a pod's generic ephemeral volumes. The pod owns them, so the garbage collector deletes them
+//! with it.
 
 use minipod_api_types::ClusterView;
 use minipod_decisions::owner::reference_to;

@@ -1,4 +1,4 @@
-//! Finds the states of PersistentVolumeClaims and PersistentVolumes that are reported to users in events.
+//! Finds the states of PVCs and PersistentVolumes that are reported to users in events.
 
 use minipod_api_types::{ClusterView, PersistentVolumePhase};
 use minipod_proto::{

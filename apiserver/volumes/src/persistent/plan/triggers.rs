@@ -1,4 +1,4 @@
-//! Determines which PersistentVolumes and PersistentVolumeClaims to reconcile after an object changes.
+//! Determines which PersistentVolumes and PVCs to reconcile after an object changes.
 
 use std::collections::BTreeSet;
 

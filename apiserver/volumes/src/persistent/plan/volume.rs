@@ -1,4 +1,4 @@
-//! Decides the next phase of a PersistentVolume from the PersistentVolumeClaim in its `claimRef`.
+//! Decides the next phase of a PersistentVolume from the PVC in its `claimRef`.
 
 use minipod_api_types::{ClusterView, PersistentVolumePhase as Phase, PersistentVolumeStatus, ReclaimPolicy};
 use minipod_proto::{Kind, Resource, claims, v1::Time};

@@ -1,4 +1,4 @@
-//! Tests binding PersistentVolumes to PVCs (`claim`) in an in-memory cluster. The built-in provisioner backs a PVC with
+//! Tests binding PersistentVolumes to PVCs in an in-memory cluster. The built-in provisioner backs a PVC with
 //! a *directory* on a node. A `notice` is a state that is reported in an event.
 
 mod attaching;
