@@ -58,7 +58,7 @@ mod tests {
             ("oldest", Some("a"), Some(1)),
             ("old", Some("a"), Some(2)),
             ("of-other-team", Some("b"), Some(0)),
-            ("of-earlier-release", None, Some(0)),
+            ("without-namespace", None, Some(0)),
         ];
         let records = records.map(|(host, namespace, unused_since)| {
             let mut record = CertificateRecord { host: host.to_owned(), ..CertificateRecord::default() };
