@@ -124,7 +124,7 @@ async fn damage_is_found_and_heals(shop: &Shop, backup: &str) {
     user.ok("backup create again");
     user.ok("backup prune");
     user.ok("backup verify --cluster");
-    user.until_says("check", &["the restore of claim web has failed"]).await;
+    user.until_says("check", &["the restore of PVC web has failed"]).await;
     user.ok("delete volumerestores --all");
     wait::until_true("the check to name no damage", || !both(&user.run("check")).contains("damaged")).await;
 }
