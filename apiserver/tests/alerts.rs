@@ -1,5 +1,5 @@
-//! Tests of alert delivery, with a real etcd and receivers on loopback. `apiserver/problems/alerts` tests the rules in virtual
-//! time.
+//! Tests of alert delivery, with a real etcd and receivers on loopback. `apiserver/problems/alerts` tests the rules in
+//! virtual time.
 //!
 //! An alert target (`AlarmTarget`) is a URL that receives either alerts about the cluster's problems (persistent
 //! failures), or periodic heartbeats.

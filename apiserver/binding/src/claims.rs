@@ -209,7 +209,7 @@ impl Binder {
         let (namespace, name) = key.split_once('/').unwrap_or(("", key));
         let filter = Filter::parse(Kind::Pod, namespace, "", "");
         let filter = filter.map_err(|error: ApiError| StoreError::Unavailable {
-            operation: "look for the pod of a volume claim",
+            operation: "look for the pod of a PVC",
             detail: error.to_string(),
         })?;
         let (pods, _) = self.registry.cache.list(Kind::Pod, &filter);

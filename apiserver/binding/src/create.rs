@@ -82,7 +82,7 @@ impl Binder {
             if let Some(claim) =
                 stored.as_ref().and_then(|entry| entry.object.as_claim()).filter(|claim| claim.is_directory())
             {
-                let refuse = |why| ApiError::Precondition(format!("spec.volumes: {why}: that claim must go first"));
+                let refuse = |why| ApiError::Precondition(format!("spec.volumes: {why}: that PVC must go first"));
                 claims::check_owner(pod, claim).map_err(refuse)?;
             }
         }

@@ -510,7 +510,7 @@ impl Binder {
                 Err(error) => decide::result(Code::NoFit, format!("{node}: {error}")),
                 Ok(part) => match self.registry.write_batched(part).await? {
                     CommitOutcome::Done { .. } if !candidate.is_new() => {
-                        let message = format!("{node}: the pod's claims get their volumes first");
+                        let message = format!("{node}: the pod's PVCs get their volumes first");
                         BindResult { node, ..decide::result(Code::NoFit, message) }
                     }
                     _ => continue,

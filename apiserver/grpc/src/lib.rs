@@ -1,6 +1,6 @@
 //! The gRPC services of api.proto that belong to no feature. The handlers validate requests and delegate to other
-//! crates. Start with `objects`, which serves `minictl apply`. The services of the gateway, the network, images, volumes
-//! and problems are in these features' crates.
+//! crates. Start with `objects`, which serves `minictl apply`. The services of the gateway, the network, images,
+//! volumes and problems are in these features' crates.
 //!
 //! | modules | purpose |
 //! |---|---|

@@ -153,7 +153,7 @@ impl SchedulingApi {
             let uid = &victim.uid;
             let entry = self.chain.registry.cache.get(Kind::Pod, &format!("{namespace}/{pod}"));
             let node = entry.as_ref().map_or("", |entry| entry.node());
-            let event = format!("Preempted by pod {taker:.320} on node {node} - {message}");
+            let event = format!("Preempted by pod {taker:.320} on node {node}");
             match self.delete_victim(user, &victim, message).await {
                 Ok(true) => self.chain.recorder.preempted(namespace, pod, uid, scheduler, &event),
                 Ok(false) => {}

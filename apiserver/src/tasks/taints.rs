@@ -156,7 +156,7 @@ async fn evict(
     match &deleted {
         Ok(UpdateDecision::Keep) | Err(ApiError::NotFound { .. }) => {}
         Ok(_) => {
-            let message = format!("Marking for deletion Pod {} - {message}", pod.key);
+            let message = format!("Marking for deletion Pod {}", pod.key);
             chain.recorder.of_pod(pod.object.meta(), ("Normal", "TaintManagerEviction", message));
         }
         Err(error) => {

@@ -43,7 +43,7 @@ pub fn describe(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<Describ
         (Some(claim), ..) => of_claim(view, pod, &claim),
         (_, Some(nfs), _) => Ok(DescribedVolume { volume: with_share(inline, nfs), ..DescribedVolume::default() }),
         (.., Some(csi)) => with_driver(view, pod, inline, &inline_source(pod, name, csi)),
-        _ => Err(format!("volume {name:?} is no claim, no NFS share and no volume of a driver")),
+        _ => Err(format!("volume {name:?} is no PVC, no NFS share and no volume of a driver")),
     }
 }
 
