@@ -20,7 +20,7 @@ use crate::kubelet_dirs::View;
 use crate::logs::retained::RetentionLimits;
 use crate::node::allocatable::LimitSettings;
 use crate::node::pressure::eviction;
-use crate::node::pressure::thresholds::{EvictionLimits, GracePeriods, Signal, thresholds};
+use crate::node::pressure::thresholds::{EvictionLimits, GracePeriods, thresholds};
 use crate::security::sysctls::SysctlPattern;
 use crate::security::users::IdPool;
 
@@ -383,10 +383,8 @@ impl Config {
     /// When a soft threshold has no grace period.
     pub fn eviction_rules(&self) -> Result<eviction::Rules, String> {
         let hard = self.eviction_hard.clone().unwrap_or_else(EvictionLimits::default_hard);
-        let mut configured = self.eviction_hard.iter().chain([&self.eviction_soft]).flat_map(|limits| &limits.0);
 
         Ok(eviction::Rules {
-            has_configured_pid_threshold: configured.any(|(signal, _)| *signal == Signal::PidAvailable),
             thresholds: thresholds(&hard, &self.eviction_soft, &self.eviction_soft_grace_period)?,
             transition_ms: self.eviction_pressure_transition_period_ms,
             max_pod_grace_ms: self.eviction_max_pod_grace_period.saturating_mul(1000),

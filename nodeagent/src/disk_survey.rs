@@ -134,7 +134,7 @@ mod tests {
         let mut found: Vec<String> = measured.iter().map(|(who, usage)| format!("{who}: {}", usage.inodes)).collect();
         found.sort();
 
-        let copy = format!("the copy of a claim in {}/.disks/u4.img: 1", claims.display());
-        assert_eq!(found, ["images: 0", "the claim shop/db: 3", "the claim shop/safe: 1", &copy]);
+        let copy = format!("the copy of a PVC in {}/.disks/u4.img: 1", claims.display());
+        assert_eq!(found, ["images: 0", "the PVC shop/db: 3", "the PVC shop/safe: 1", &copy]);
     }
 }

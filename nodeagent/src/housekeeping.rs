@@ -28,7 +28,7 @@ use crate::disk_survey::DiskSurvey;
 use crate::image::gc;
 use crate::manifest::{Uid, grace_ms};
 use crate::metrics::DISK_LIMIT_SIGNAL;
-use crate::node::capacity::{NodeCgroup, Supply, machine_memory, machine_tasks};
+use crate::node::capacity::{NodeCgroup, Supply};
 use crate::node::machine::FileSystem;
 use crate::node::overcommit;
 use crate::node::pressure::consumers::{self, Consumer};
@@ -76,7 +76,7 @@ pub struct Housekeeper {
     cgroups: Option<Cgroups>,
 }
 
-/// Forgets deleted host paths, and records those of the pods that an earlier release has started.
+/// Forgets deleted host paths, and records those of the pods that 0.1.3 has started.
 fn record_host_disks(host: &PodHost) {
     let disks = HostDisks(host.paths.host_disks());
     let _ = disks.prune();
@@ -208,11 +208,10 @@ impl Housekeeper {
         }
 
         let uses = pods.iter().map(|(uid, pod)| (uid.clone(), self.pod_use(uid, pod, is_disk_low))).collect();
-        let machine = signals(machine_memory(), machine_tasks(), &self.settings.data_dir);
         let mut has_evicted = false;
         for crossed in &crossed {
             let signal = crossed.signal();
-            let eviction = eviction::choose(&self.settings.eviction, crossed, &machine, &uses);
+            let eviction = eviction::choose(&self.settings.eviction, crossed, &uses);
             let must_wait = has_evicted || !crossed.is_due || (signal.is_disk() && may_disk_recover);
             if let Some(eviction) = &eviction
                 && !must_wait
@@ -354,7 +353,6 @@ impl Housekeeper {
             inodes: disk.without_logs.inodes,
             tasks: group.as_ref().map_or(0, CgroupHandle::tasks),
             containers: spec.all_containers().map(container_use).collect(),
-            is_inherited: self.host.limits.is_inherited(uid),
         }
     }
 

@@ -32,9 +32,10 @@
 //!  reset                    removes the pods, network and files of a stopped agent
 //!  check                    validates the options and the machine, and runs a trial container
 //!  agent                    assembles the components, and handles messages from the API server
+//!  migrate                  converts earlier formats of the data directory, and finds pods that need a restart
 //!  config                   command-line flags
 //!  housekeeping, streams    eviction and image garbage collection; user requests such as logs and exec
-//!  volume_data               moves, backs up and restores the data of PersistentVolumeClaims
+//!  volume_data              moves, backs up and restores the data of PersistentVolumeClaims
 //!  kubelet_port             the optional kubelet API on port 10250
 //!  pages                    kubelet-compatible metrics and stats summary endpoints
 //!  warnings                 detects nearly full disks and volumes, clock skew, and overdue certificate renewal
@@ -49,6 +50,7 @@
 //!  paths                    the agent's directory layout
 //!  freezer                  pauses pods with the cgroup freezer
 //!  connections              connection limits for unauthenticated ports
+//!  previous_release         what the agent sends and writes only for 0.1.3
 //!  manifest, metrics        accessors for pod specs; the agent's own metrics
 //! ```
 #![deny(unsafe_code)]
@@ -56,7 +58,6 @@
 pub mod agent;
 pub mod api;
 mod check;
-pub mod volume_data;
 pub mod config;
 mod connections;
 #[cfg(test)]
@@ -69,16 +70,19 @@ pub mod kubelet_dirs;
 pub mod kubelet_port;
 pub mod manifest;
 pub mod metrics;
+mod migrate;
 pub mod node;
 pub mod pages;
 pub mod paths;
 pub mod pod;
 pub mod pod_context;
+pub mod previous_release;
 pub mod program;
 mod reset;
 pub mod security;
 pub mod stats;
 pub mod streams;
+pub mod volume_data;
 pub mod volumes;
 pub mod warnings;
 

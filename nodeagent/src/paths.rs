@@ -239,10 +239,10 @@ impl Paths {
         self.data.join("layers")
     }
 
-    /// The file that lists the pods which an earlier release has started.
+    /// The file with the format number of the data directory, see `migrate`.
     #[must_use]
-    pub fn inherited_pods(&self) -> PathBuf {
-        self.data.join("inherited-pods")
+    pub fn format(&self) -> PathBuf {
+        self.data.join("format")
     }
 
     /// The file with the device allocations, see [`crate::devices`].
@@ -281,7 +281,7 @@ impl Paths {
             self.mount_points(true),
             self.network_policies(),
             self.mount_records(),
-            self.inherited_pods(),
+            self.format(),
             self.scrub_results(),
             self.own_var(),
             self.retained_logs(),
@@ -300,8 +300,6 @@ impl Paths {
         all.extend(["renaming", "former-names"].map(|name| self.data.join(name)));
         all.push(self.data.join(TRIAL_DIR));
         all.extend([NodeKey::FILE, VIEW_FILE].map(|name| self.data.join(name)));
-        // An earlier release has written `api-servers` through this file.
-        all.push(self.api_servers().with_extension("spare"));
         with_companions(all)
     }
 
@@ -344,12 +342,6 @@ impl PodPaths {
     #[must_use]
     pub fn volume(&self, name: &str) -> PathBuf {
         self.data.join("volumes").join(sanitize(name))
-    }
-
-    /// The shared memory of the pod's containers, if an older agent created the pod. That agent mounted a tmpfs here.
-    #[must_use]
-    pub fn shm(&self) -> PathBuf {
-        self.data.join("shm")
     }
 
     /// A file that exists when the pod's volumes are ready for uploads of their initial content.
@@ -416,7 +408,7 @@ impl PodPaths {
 }
 
 /// Puts the second copy that a file may have before the file, which the copy would otherwise bring back.
-fn with_companions(paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
+pub(crate) fn with_companions(paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
     paths.into_iter().flat_map(|path| ProtectedFile::companions(&path).into_iter().chain([path])).collect()
 }
 

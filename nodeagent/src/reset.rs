@@ -13,6 +13,7 @@ use minipod_podshim::process::Pidfd;
 use crate::agent::lock_dir;
 use crate::config::{Config, ResetExtent};
 use crate::kubelet_dirs::{KubeletDirs, PLUGIN_DIRS};
+use crate::migrate;
 use crate::node::{daemon, gateway, virtual_ips};
 use crate::paths::Paths;
 use crate::pod::shim::find::running_supervisors;
@@ -82,8 +83,7 @@ pub(crate) fn remove_run_dir(dir: &Path, paths: &Paths) -> Outcome {
 /// Removes the agent's files from the data directory, if an agent has used it. Other software has directories named
 /// `images`, `logs` or `var` too, and a wrong `--data-dir` must not delete those.
 pub(crate) fn remove_data_dir(kubelet_dirs: &KubeletDirs, paths: &Paths, deletes_volumes: bool) -> Outcome {
-    // Version 0.1.0 did not write the `starts` file.
-    let is_used = paths.starts().is_file() || (paths.pods_data().is_dir() && paths.claims().is_dir());
+    let is_used = paths.starts().is_file() || migrate::is_of_first_format(paths);
     if !is_used {
         eprintln!("minipod-nodeagent: no agent has run in {}, so its directories stay", paths.data().display());
         // Joining the cluster writes the node's credentials before the agent's first start.
@@ -91,7 +91,8 @@ pub(crate) fn remove_data_dir(kubelet_dirs: &KubeletDirs, paths: &Paths, deletes
     }
 
     remove_kubelet_dirs(kubelet_dirs, paths)?;
-    let mut entries = ending_with(paths.in_data_dir(), &[paths.claims(), paths.pods_data(), paths.starts()]);
+    let own_files = [migrate::obsolete_files(paths), paths.in_data_dir()].concat();
+    let mut entries = ending_with(own_files, &[paths.claims(), paths.pods_data(), paths.starts()]);
     if deletes_volumes || !claims::has_volumes(&paths.claims()) {
         return remove(paths.data(), &entries);
     }
@@ -146,7 +147,7 @@ fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
         Err(error) if error.source.kind() == std::io::ErrorKind::Unsupported => return Ok(()),
         found => found?.root(cgroup_root),
     };
-    for cgroup in gateway::cgroups(cgroup_root)?.into_iter().chain([all_pods]) {
+    for cgroup in [gateway::cgroup(cgroup_root)?, all_pods] {
         cgroup.kill_until_empty()?;
         cgroup.remove_when_empty()?;
     }

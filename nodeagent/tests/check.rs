@@ -4,7 +4,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use minipod_podshim::cgroup::Cgroups;
+use minipod_podshim::cleanup::saved_state;
+use minipod_podshim::protocol::{MIN_FEATURE_LEVEL, State, files};
 use minipod_preflight::{Check, DaemonReport};
+use nix::sys::signal::Signal;
+use prost::Message as _;
 
 use crate::support::*;
 
@@ -75,5 +79,29 @@ fn concurrent_checks_do_not_disturb_a_running_agent() {
         assert_eq!(node.processes("uid-beside-the-check"), processes);
         assert!(!leftover.exists() && !dir.join(".run-check").exists());
         assert!(!has_cgroup(&format!("{}-check", node.cgroup_root)));
+    });
+}
+
+#[test]
+fn the_check_fails_while_a_supervisor_below_the_lowest_level_runs() {
+    on_a_node(|| async {
+        let mut node = Node::with_agent().await;
+        let uid = "uid-of-a-low-level";
+        let pod = scripts(uid, "Always", 0, &[("a:app", "exec sleep 1000")]);
+        let name = minipod_proto::Resource::key(&pod);
+        node.api.put(pod).await;
+        node.wait_running(uid).await;
+        let processes = node.processes(uid);
+
+        // Without an agent, the supervisor has no reason to save its state again.
+        node.end(Signal::SIGTERM);
+        let pod_dir = node.run_dir().join("pods").join(uid);
+        let state = State { version: MIN_FEATURE_LEVEL - 1, ..saved_state(&pod_dir).expect("a state") };
+        std::fs::write(pod_dir.join(files::STATE), state.encode_to_vec()).expect("written");
+
+        let data_dir = node.data_dir();
+        let findings = report_of(&mut command(data_dir.parent().expect("a parent"), &node.cgroup_root)).findings;
+        assert!(matches!(&findings[..], [finding] if finding.message.ends_with(&name)), "{findings:?}");
+        assert_eq!(node.processes(uid), processes);
     });
 }

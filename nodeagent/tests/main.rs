@@ -37,6 +37,7 @@ mod security;
 mod spare;
 mod status_details;
 mod streams;
+mod unreadable_records;
 mod users;
 mod volumes;
 mod web;

@@ -84,12 +84,6 @@ impl ClientDirectory {
         }
     }
 
-    /// Whether a Compose pod is recorded for an address.
-    #[must_use]
-    pub fn has(&self, address: Ipv4Addr) -> bool {
-        self.file(address).exists()
-    }
-
     /// The Compose pod with this address.
     pub(crate) fn find(&self, address: IpAddr) -> Option<Client> {
         let IpAddr::V4(address) = address else { return None };

@@ -2,9 +2,7 @@
 //!
 //! The *session* is the agent's long-lived gRPC stream to an API server. Each pod has a *worker*, a task that runs
 //! *steps* such as starting a container, and a *supervisor* (shim), the parent process of its containers. A *lease* is
-//! a pod's time-limited permission to run, and the *outbox* queues reports for the API server. Among the feature names,
-//! `HELPERS` stands for injected sidecars, `CLAIM_*` for PersistentVolumeClaims and `STANDBY_*` for volume replicas on
-//! a second node.
+//! a pod's time-limited permission to run, and the *outbox* queues reports for the API server.
 
 mod devices;
 pub mod disks;
@@ -25,18 +23,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use minipod_podshim::program::Program;
-use minipod_proto::features::{
-    CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, CLUSTER_WIDE, CONFIRMATIONS, CONTAINER_RESTART, ENCRYPTION,
-    FILL_VOLUMES, GATEWAY, GATEWAY_SERVICE, HELPERS, IMAGE_PINS, INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS,
-    PERSISTENT_VOLUMES, POD_LEVEL_RESIZE, POD_PATH_PROBES, RESTRICTED_PUBLISHING, STANDBY_CHECKS, VOLUME_SCRUBS,
-};
+use minipod_proto::features::{INIT_CONTAINER_RESIZE, NETWORK_BOUNDARY, POD_LEVEL_RESIZE, RETAINED_LOGS};
 use minipod_scrub::Scrubber;
 use tokio::sync::watch;
 
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
 use crate::api::image_blobs::BlobClient;
-use crate::api::leases::Leases;
 use crate::api::outbox::Outbox;
 use crate::api::routes::KnownRoutes;
 use crate::api::servers::KnownServers;
@@ -45,7 +38,6 @@ use crate::api::sources::Sources;
 use crate::api::start_ids::StartIds;
 use crate::api::tokens::Tokens;
 use crate::apparmor;
-use crate::volume_data::ClaimData;
 use crate::config::Config;
 use crate::devices::DeviceManager;
 use crate::freezer::Freezer;
@@ -56,6 +48,7 @@ use crate::image::{ImageError, ImageStore, StoreOptions};
 use crate::kubelet_dirs::KubeletDirs;
 use crate::logs::retained::RetainedLogs;
 use crate::manifest::Uid;
+use crate::migrate::{self, NewerFormatError};
 use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
 use crate::node::allocatable::{PodLimits, protect_daemons};
 use crate::node::dns::DnsProcess;
@@ -83,10 +76,12 @@ use crate::pod::state::PodStates;
 use crate::pod::step_permits::StepPermits;
 use crate::pod::volume_hooks::AgentVolumeHooks;
 use crate::pod::worker::WorkerSpawner;
+use crate::previous_release;
 use crate::seccomp::Profiles;
 use crate::security::Security;
 use crate::security::users::{UserRanges, UsersError};
 use crate::streams::{StreamLimits, Streams};
+use crate::volume_data::ClaimData;
 use crate::warnings::WarningMonitor;
 use minipod_fs::{FileError, file_error};
 
@@ -99,6 +94,9 @@ pub enum AgentError {
     /// The agent cannot create a directory or its lock file.
     #[error(transparent)]
     Directory(#[from] FileError),
+    /// The data directory has a format that the agent does not know.
+    #[error(transparent)]
+    Format(#[from] NewerFormatError),
     /// The agent cannot open the list of the pods' user ids.
     #[error("open the book of pods' user ids")]
     Users(#[from] UsersError),
@@ -148,8 +146,8 @@ const MAX_RUN_DIR_BYTES: usize = 107 - "/pods/".len() - 36 - "/shim.sock".len();
 const CHECK_MACHINE_EVERY: Duration = Duration::from_secs(10);
 
 impl Agent {
-    /// Creates the agent's directories, locks the run directory, reads the machine's properties, and builds all
-    /// components. Starts no task.
+    /// Creates the agent's directories, locks the run directory, migrates the data directory, reads the machine's
+    /// properties, and builds all components. Starts no task.
     ///
     /// # Errors
     /// See [`AgentError`].
@@ -159,6 +157,8 @@ impl Agent {
         // On a failed disk the agent still starts, to report that and to let the data be read.
         minipod_fs::ignore_disk_failure(create_dirs(&paths))?;
         let lock = lock_dir(&config.run_dir)?;
+        migrate::run(&paths)?;
+
         let scrubber = Scrubber::load(Some(paths.scrub_results()));
         let kubelet_dirs = open_kubelet_dirs(config, &paths);
 
@@ -170,13 +170,12 @@ impl Agent {
         let name = config.node_name(&machine.hostname);
         let store = ImageStore::open_on_node(&config.data_dir, StoreOptions::default(), &name, scrubber.clone())?;
         let puller = Puller::new(store.clone(), config.registries().map_err(AgentError::Settings)?);
-        let leases = Arc::new(Leases::except(crate::pod::recover::without_deadline(&paths)));
-        let settings = node_settings(config, leases.features());
+        let settings = node_settings(config);
         let known = KnownServers::load(paths.api_servers());
 
         let network = Arc::new(NodeNetwork::new(net_config(config, &settings, &known), paths.pod_cidr()));
         let mut rules = ServiceRules::new(&config.bridge, &name);
-        // An older API server sends no labels, and a label may keep this node from publishing Services.
+        // Until an API server has sent the node's labels, those from the flags may keep it from publishing Services.
         rules.set_labels(&config.node_labels().into_iter().collect());
         let dns = DnsProcess::new(paths.clone(), config.resolv_conf.clone());
         let freezer = recover_claims(&paths, config);
@@ -213,7 +212,7 @@ impl Agent {
             freezer,
             sleep,
             settings: pod_settings(config),
-            limits: PodLimits::load(&paths, config.limit_settings()),
+            limits: PodLimits::new(config.limit_settings()),
             devices: DeviceManager::load(devices::settings(config), &paths, kubelet_dirs.clone()),
             retained_logs: RetainedLogs::new(paths.retained_logs(), config.log_retention_limits()),
             kubelet_dirs,
@@ -231,7 +230,7 @@ impl Agent {
             security: Arc::new(security(config, users)),
             supervisors,
             steps: StepPermits::default(),
-            leases,
+            leases: Arc::default(),
             states,
             start_inputs,
             fills: Default::default(),
@@ -573,28 +572,13 @@ fn pod_settings(config: &Config) -> PodSettings {
     }
 }
 
-fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
-    let always = [CLAIM_DIRECTORIES, PERSISTENT_VOLUMES, CLAIM_WORK, GATEWAY, GATEWAY_SERVICE, HELPERS, INSPECTION];
-    features.extend(
-        always
-            .into_iter()
-            .chain(CLUSTER_WIDE)
-            .chain([CONFIRMATIONS, CONTAINER_RESTART, POD_PATH_PROBES, RESTRICTED_PUBLISHING])
-            .chain([
-                POD_LEVEL_RESIZE,
-                INIT_CONTAINER_RESIZE,
-                ENCRYPTION,
-                CLUSTER_IMAGES,
-                IMAGE_PINS,
-                FILL_VOLUMES,
-                STANDBY_CHECKS,
-                minipod_proto::features::VOLUME_SURVEY,
-                VOLUME_SCRUBS,
-            ])
-            .map(str::to_owned),
-    );
+fn node_settings(config: &Config) -> NodeSettings {
+    let always = [POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, NETWORK_BOUNDARY];
+    let mut features: Vec<String> =
+        always.into_iter().chain(previous_release::DECLARED_FEATURES).map(str::to_owned).collect();
     features.extend(config.allowed_unsafe_sysctls.iter().map(crate::security::sysctls::SysctlPattern::feature));
-    features.extend((config.kept_logs_time_ms > 0).then(|| KEPT_LOGS.to_owned()));
+    features.extend((config.kept_logs_time_ms > 0).then(|| RETAINED_LOGS.to_owned()));
+
     NodeSettings {
         labels: config.node_labels(),
         taints: config.taints.clone(),

@@ -81,10 +81,6 @@ impl SessionHandler for Agent {
         Ok(())
     }
 
-    fn uses_encryption(&self) -> bool {
-        self.host.network.wanted_stage() != Stage::Off
-    }
-
     fn connected(&self, is_connected: bool) {
         if is_connected {
             self.host.node.report_changed_status();
@@ -239,9 +235,6 @@ impl Agent {
         self.host.sources.settle();
         self.host.policies.save().await;
         self.host.policies.apply_pod_snapshot(&pods);
-        if let Some(network) = self.host.network.now() {
-            crate::node::dns::record_running_pods(&self.host.paths, &network, &pods);
-        }
         pods.iter_mut().for_each(use_versioned_names);
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;

@@ -32,9 +32,8 @@ pub struct NotReadyReason {
 pub struct Registration {
     /// The cluster id, as saved in the datastore.
     pub cluster: String,
-    /// `metadata.uid` of the Node object. A datastore snapshot from minipod 0.1.0 has no cluster id, so a datastore
-    /// that is restored from it gets a new id. But the restored Node object still has this uid, and so the API server
-    /// recognises the node.
+    /// `metadata.uid` of the Node object. A datastore that is restored from a snapshot without a cluster id gets a new
+    /// id. But the restored Node object still has this uid, and so the API server recognises the node.
     pub node_uid: String,
 }
 
@@ -61,6 +60,16 @@ pub enum Mismatch {
     WentBack,
 }
 
+impl Mismatch {
+    fn reported_in(response: &RegisterResponse) -> Option<Self> {
+        if response.is_of_other_cluster {
+            return Some(Self::OtherCluster);
+        }
+
+        response.has_lost_history.then_some(Self::WentBack)
+    }
+}
+
 /// A datastore that the node follows only if the operator accepts it.
 #[derive(Debug)]
 struct RejectedDatastore {
@@ -80,22 +89,6 @@ struct State {
     own: Option<Registration>,
     /// The datastore of the current API server, unless the node follows it.
     rejected: Option<RejectedDatastore>,
-}
-
-impl State {
-    fn mismatch_in(&self, response: &RegisterResponse) -> Option<Mismatch> {
-        if response.is_of_other_cluster {
-            return Some(Mismatch::OtherCluster);
-        }
-
-        // An API server of an earlier release does not compare positions, so it cannot say that the loss is over.
-        let was_behind = self.rejected.as_ref().is_some_and(|rejected| {
-            rejected.mismatch == Mismatch::WentBack
-                && !rejected.is_accepted
-                && rejected.registration.cluster == response.cluster_id
-        });
-        (response.has_lost_history || (was_behind && response.history.is_none())).then_some(Mismatch::WentBack)
-    }
 }
 
 /// The node's membership in a cluster, which is saved on disk.
@@ -138,7 +131,7 @@ impl Membership {
         let registration = Registration::of(response);
         let mut state = lock(&self.state);
 
-        if let Some(mismatch) = state.mismatch_in(response) {
+        if let Some(mismatch) = Mismatch::reported_in(response) {
             let before = state.rejected.take().filter(|before| before.mismatch == mismatch);
             if before.is_none() {
                 let cluster = &registration.cluster;
@@ -162,12 +155,11 @@ impl Membership {
 
         self.level.record(response.cluster_level);
 
-        // API servers of version 0.1.0 send no cluster id, and later ones may send no position. In that case the node
-        // keeps what it has.
+        // A datastore that has no position yet must not erase the node's.
         if response.history.is_some() {
             self.history.record(response.history.clone(), Urgency::Important);
         }
-        if !registration.cluster.is_empty() && state.own.as_ref() != Some(&registration) {
+        if state.own.as_ref() != Some(&registration) {
             self.save(&mut state, registration);
         }
         None
@@ -268,8 +260,6 @@ mod tests {
         let load = || Membership::load(dir.path().join("cluster"));
         let membership = load();
         assert_eq!(membership.own(), None);
-        assert_eq!(membership.registered(&response("", "u1", false)), None);
-        assert_eq!(membership.own(), None, "an API server without an id changes nothing");
         membership.registered(&response("a", "u1", false));
         assert_eq!(load().own(), registration("a", "u1"));
         assert!(!membership.accept(), "the node belongs to a already");
@@ -292,19 +282,18 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let membership = Membership::load(dir.path().join("cluster"));
         let at = |revision| Some(HistoryPosition { cluster_id: "a".into(), revision, ..HistoryPosition::default() });
-        let of_earlier_release = response("a", "u1", false);
-        let behind = RegisterResponse { history: at(5), has_lost_history: true, ..of_earlier_release.clone() };
+        let without_position = response("a", "u1", false);
+        let behind = RegisterResponse { history: at(5), has_lost_history: true, ..without_position.clone() };
 
-        membership.registered(&RegisterResponse { history: at(9), ..of_earlier_release.clone() });
-        assert_eq!(membership.registered(&of_earlier_release), None);
+        membership.registered(&RegisterResponse { history: at(9), ..without_position.clone() });
+        assert_eq!(membership.registered(&without_position), None);
         assert_eq!(membership.registered(&behind), Some(Mismatch::WentBack));
-        assert_eq!(membership.registered(&of_earlier_release), Some(Mismatch::WentBack));
         assert_eq!(membership.history.position(), at(9));
 
         membership.registered(&behind);
         assert!(membership.accept());
         assert_eq!(membership.history.position(), at(5));
-        assert_eq!(membership.registered(&of_earlier_release), None);
+        assert_eq!(membership.registered(&without_position), None);
     }
 
     /// The seed is fixed, so that a failure can be reproduced.

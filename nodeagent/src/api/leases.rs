@@ -4,13 +4,12 @@
 //! permission to run until a deadline. With each heartbeat the agent sends a request on its *session*, the stream to an
 //! API server. The server responds with a *grant*, which lists the pods that may keep running and their new deadline.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Mutex;
 
 use minipod_component_base::lock;
 use minipod_podshim::deadline::Deadline;
-use minipod_proto::v1::{LeaseGrant, LeaseRequest, Pod};
-use minipod_proto::{Resource, node_loss};
+use minipod_proto::v1::{LeaseGrant, LeaseRequest};
 use tokio::sync::watch;
 
 /// The agent tries another API server when a request has had no grant for this long. The time is long enough for the
@@ -20,8 +19,6 @@ const GRANT_TIMEOUT_MS: u64 = 8_000;
 /// The leases of the node's pods.
 #[derive(Debug, Default)]
 pub struct Leases {
-    /// Uids of the movable pods that an older agent or pod supervisor (shim) has started without a deadline.
-    exempt: BTreeSet<String>,
     /// Whether the session should send a request.
     is_due: watch::Sender<bool>,
     state: Mutex<State>,
@@ -36,27 +33,6 @@ struct State {
 }
 
 impl Leases {
-    /// Creates the state without any lease. The pods with the uids in `exempt` run without a lease, although they are
-    /// movable.
-    #[must_use]
-    pub fn except(exempt: BTreeSet<String>) -> Self {
-        Self { exempt, ..Self::default() }
-    }
-
-    /// The entries for the node's `status.declaredFeatures`. They tell the API server that this node enforces
-    /// deadlines, and which pods are exempt and so must not be moved.
-    #[must_use]
-    pub fn features(&self) -> Vec<String> {
-        let exceptions = self.exempt.iter().map(|uid| node_loss::without_deadline(uid));
-        std::iter::once(node_loss::DEADLINES.to_owned()).chain(exceptions).collect()
-    }
-
-    /// Whether the pod may run only with a lease.
-    #[must_use]
-    pub fn is_needed_by(&self, pod: &Pod) -> bool {
-        node_loss::is_movable(pod) && !self.exempt.contains(pod.uid())
-    }
-
     /// Requests a pod's lease now, and with each heartbeat until the returned receiver is dropped. The receiver shows
     /// `initial` until the first grant arrives.
     #[must_use]

@@ -20,7 +20,7 @@ struct State {
 #[derive(Debug)]
 pub struct KnownLevel {
     supported: Levels,
-    /// Absent at the first level, because earlier releases do not know the file.
+    /// Absent at the first level.
     file: ProtectedFile,
     state: Mutex<State>,
 }
@@ -58,9 +58,8 @@ impl KnownLevel {
         self.supported.check(self.get()).err()
     }
 
-    /// Records the level that an API server has sent. Servers that predate levels send 0.
+    /// Records the level that an API server has sent.
     pub fn record(&self, level: i32) {
-        let level = level.max(FIRST_LEVEL);
         let mut state = lock(&self.state);
         let is_new = std::mem::replace(&mut state.level, level) != level;
 
@@ -93,7 +92,6 @@ mod tests {
         let has_files = || std::fs::read_dir(dir.path()).expect("listed").next().is_some();
 
         let known = load(1, 2);
-        known.record(0);
         known.record(1);
         assert!(!has_files());
         assert!(matches!(load(2, 3).conflict(), Some(LevelError::TooNew { .. })));

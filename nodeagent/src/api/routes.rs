@@ -126,8 +126,6 @@ mod tests {
             ("1", "2", "b3 c4", "a", Some("b3 c4"), "2"),
             ("2", "2", "", "", Some("b3 c4"), "2"),
             ("1", "3", "d5", "b", None, "2"),
-            // A version 0.1.0 API server.
-            ("", "", "e6", "", Some("e6"), ""),
         ] {
             let route = |word: &str| Route { node: word[..1].into(), via: word[1..].into(), ..Route::default() };
             let routes_of = |words: &str| words.split_whitespace().map(route).collect::<Vec<_>>();

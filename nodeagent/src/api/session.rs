@@ -16,8 +16,8 @@ use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::nodes_client::NodesClient;
 use minipod_proto::v1::{
-    AgentHello, AgentMessage, EncryptionStage, Heartbeat, HistoryPosition, RegisterRequest, RegisterResponse,
-    ServerMessage, server_message,
+    AgentHello, AgentMessage, Heartbeat, HistoryPosition, RegisterRequest, RegisterResponse, ServerMessage,
+    server_message,
 };
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -33,6 +33,7 @@ use super::routes::KnownRoutes;
 use super::servers::KnownServers;
 use super::sources::Sources;
 use super::tokens::Tokens;
+use crate::previous_release;
 
 /// Maximum number of messages buffered between the session and the connection. The number is small, so that the reports
 /// stay in the outbox while the connection stalls. In the outbox, a newer report replaces an older one.
@@ -70,9 +71,6 @@ pub enum SessionError {
     /// The node does not follow the API server's datastore. Another API server may have the right one.
     #[error("the API server's datastore is not the one that this node's pods come from")]
     WrongDatastore,
-    /// The API server is too old to store this node's WireGuard key, so the other nodes would drop its packets.
-    #[error("the API server is too old for the cluster's encrypted network: upgrade it")]
-    WithoutEncryption,
     /// The operator has accepted the API server's datastore, so the node must register again.
     #[error("the node follows another datastore")]
     Accepted,
@@ -111,9 +109,6 @@ pub trait SessionHandler {
     /// # Errors
     /// When the node cannot use the address ranges in the response.
     fn use_registration(&self, server: &str, response: &RegisterResponse) -> impl Future<Output = Result<(), String>>;
-
-    /// Whether the node's encryption stage (its progress in enabling WireGuard) is anything other than `Off`.
-    fn uses_encryption(&self) -> bool;
 
     /// Called when a session opens (`true`), and when it closes or fails to open (`false`).
     fn connected(&self, is_connected: bool);
@@ -229,7 +224,7 @@ impl Sessions {
     }
 
     /// Runs one session with the current server of `rotation`, from connect to close. If all other servers have failed,
-    /// the agent stays with this one even if it has the wrong datastore, or is too old to encrypt.
+    /// the agent stays with this one even if it has the wrong datastore.
     async fn session(&self, handler: &impl SessionHandler, rotation: &Rotation) -> Result<Infallible, SessionError> {
         let server = rotation.current();
         let limit = rotation.response_timeout();
@@ -276,18 +271,15 @@ impl Sessions {
         self.serve(handler, server, incoming, sender, heartbeat_ms).await
     }
 
-    /// The first message of a session, which identifies the agent and its capabilities.
+    /// The first message of a session, which identifies the agent.
     fn hello(&self, history: Option<HistoryPosition>) -> AgentHello {
         AgentHello {
             node: self.node.clone(),
             boot_id: self.boot_id.clone(),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             routes_version: Some(self.routes.version()),
-            wants_network_rules: true,
-            selects_pods: true,
-            knows_additions: true,
-            runs_gateway: true,
             history,
+            ..previous_release::hello_flags()
         }
     }
 
@@ -304,11 +296,6 @@ impl Sessions {
             .map_err(|_| SessionError::Timeout(limit.as_millis()))?
             .map_err(call("register node"))?
             .into_inner();
-
-        // Such a server has just dropped the node's key from the datastore. The next registration restores it.
-        if registered.encryption() == EncryptionStage::Unspecified && handler.uses_encryption() && !rotation.is_last() {
-            return Err(SessionError::WithoutEncryption);
-        }
 
         // An API server of another cluster assigns a different pod CIDR. The node keeps its pods, and so it also keeps
         // its pod CIDR.

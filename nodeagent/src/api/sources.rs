@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use minipod_component_base::lock;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_proto::Resource;
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, SourceGone};
 use prost::Message;
@@ -133,6 +134,17 @@ impl Sources {
         lock(&self.inner).objects.get(&(namespace.to_owned(), reference.clone())).cloned()
     }
 
+    /// The uids of the known PVCs whose record is unreadable. Any directory of such a PVC may have its data.
+    #[must_use]
+    pub fn unreadable_claims(&self) -> BTreeSet<String> {
+        let inner = lock(&self.inner);
+        let claims = inner.objects.iter().filter(|((_, reference), _)| matches!(reference, Reference::Claim(_)));
+        claims
+            .filter_map(|(_, content)| content.file(UNREADABLE_UID))
+            .map(|uid| String::from_utf8_lossy(uid).into_owned())
+            .collect()
+    }
+
     /// The known objects that a pod refers to.
     #[must_use]
     pub fn of_pod(&self, pod: &Pod) -> KnownObjects {
@@ -204,10 +216,25 @@ pub const CLAIM_LOCKED: &str = "held";
 /// PVC content key: present if it has a standby copy (a replica on another node). The value is the enforced size in
 /// bytes.
 pub const CLAIM_DISK_BYTES: &str = "disk-bytes";
+/// PVC content key: present if the PVC's record is unreadable, so that nobody knows which directory has its data. The
+/// value is the error. The only other key is then [`UNREADABLE_UID`].
+pub const CLAIM_UNREADABLE: &str = "unreadable";
+/// PVC content key: the uid of a PVC with an unreadable record. Unlike [`CLAIM_UID`], it selects no directory.
+const UNREADABLE_UID: &str = "unreadable-uid";
 
 fn claim_content(claim: &PersistentVolumeClaim) -> Content {
-    let mut data = BTreeMap::from([(CLAIM_UID.to_owned(), claim.copy_id().into_bytes())]);
-    let record = claim.data();
+    let data = claim_keys(claim).unwrap_or_else(|error| {
+        BTreeMap::from([
+            (CLAIM_UNREADABLE.to_owned(), error.to_string().into_bytes()),
+            (UNREADABLE_UID.to_owned(), claim.uid().into()),
+        ])
+    });
+    Content { data, binary: BTreeMap::new() }
+}
+
+fn claim_keys(claim: &PersistentVolumeClaim) -> Result<BTreeMap<String, Vec<u8>>, RecordError> {
+    let record = claim.data()?;
+    let mut data = BTreeMap::from([(CLAIM_UID.to_owned(), claim.copy_id()?.into_bytes())]);
     if let Some(why) = record.why_held(claim.name()) {
         data.insert(CLAIM_LOCKED.to_owned(), why.into_bytes());
     }
@@ -225,7 +252,7 @@ fn claim_content(claim: &PersistentVolumeClaim) -> Content {
         data.insert(CLAIM_HAD_DIRECTORY.to_owned(), Vec::new());
     }
 
-    Content { data, binary: BTreeMap::new() }
+    Ok(data)
 }
 
 /// Saves an object. Only root can read the file, because it may be a Secret.

@@ -73,12 +73,11 @@ pub struct TokenError {
 }
 
 impl TokenError {
-    /// Whether the pod may start without a token and get its token later. Some API servers cannot issue tokens: those
-    /// of version 0.1.0, and those without the cluster's keys. They must not block pods that only have the default
-    /// account.
+    /// Whether the pod may start without a token and get its token later. An API server without the cluster's keys
+    /// cannot issue tokens. It must not block pods that only have the default account.
     #[must_use]
     pub fn allows_start(&self) -> bool {
-        self.account == DEFAULT_ACCOUNT && matches!(self.status.code(), Code::Unimplemented | Code::FailedPrecondition)
+        self.account == DEFAULT_ACCOUNT && self.status.code() == Code::FailedPrecondition
     }
 }
 

@@ -16,8 +16,9 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
 use crate::config::Config;
+use crate::paths::Paths;
 use crate::report::chain;
-use crate::{agent, net};
+use crate::{agent, migrate, net};
 
 const PROGRAM: &str = "minipod-nodeagent";
 
@@ -57,6 +58,8 @@ async fn check(config: &Config) -> DaemonReport {
         report.findings.push(Finding::error(Check::Container, "a trial container needs root", "run it with sudo"));
         return report;
     }
+
+    report.findings.extend(migrate::check(&Paths::new(&config.run_dir, &config.data_dir), &config.cgroup_root));
 
     let network = tokio::task::spawn_blocking(check_network);
     if run_dir.is_some() {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use minipod_fs::{FileError, file_error};
 use minipod_podshim::protocol::{ContainerSpec, Device, Hook, Mount};
-use minipod_proto::container_id::IdForm;
+use minipod_proto::container_id;
 use serde_json::json;
 
 use super::api::{ContainerResponse, DeviceSpec};
@@ -111,7 +111,7 @@ impl DeviceEdits {
         let config = json!({"ociVersion": OCI_VERSION, "root": {"path": paths.root.to_string_lossy()}});
         let file = paths.dir.join("config.json");
         std::fs::write(&file, config.to_string()).map_err(file_error("write", &file))?;
-        let id = IdForm::Digest.id(&uid.0, &spec.name, spec.attempt);
+        let id = container_id::of_run(&uid.0, &spec.name, spec.attempt);
         let bundle = paths.dir.to_string_lossy();
         let state = json!({"ociVersion": OCI_VERSION, "id": id, "status": "creating", "bundle": bundle});
         spec.hooks.extend(self.hooks.iter().map(|hook| Hook { input: state.to_string(), ..hook.clone() }));

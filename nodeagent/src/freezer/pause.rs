@@ -36,10 +36,10 @@ pub enum PauseError {
     #[error("the time for which the pods may be frozen is over")]
     Exceeded,
     /// A process has started, or something has thawed the pods.
-    #[error("a process has run while the claims' pods were frozen")]
+    #[error("a process has run while the PVCs' pods were frozen")]
     Broken,
     /// Another pause did not finish within the time limit.
-    #[error("the claims' pods are frozen for another backup or standby copy")]
+    #[error("the PVCs' pods are frozen for another backup or standby copy")]
     Busy,
     /// The watchdog or its thread cannot start.
     #[error("start the guard of a freeze")]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use minipod_fs::{FileError, file_error};
-use minipod_proto::container_id::IdForm;
+use minipod_proto::container_id;
 
 use super::{KubeletDirs, POD_LOGS, entries};
 
@@ -31,7 +31,7 @@ impl LogLink {
         let pod_dir = names.next()??;
         let attempt = file.strip_suffix(".log")?;
         let uid = pod_dir.rsplit('_').next()?;
-        let id = IdForm::Digest.id(uid, container, attempt);
+        let id = container_id::of_run(uid, container, attempt);
         let stem: String = format!("{}{container}-{id}", prefix(pod_dir)?).chars().take(MAX_STEM_BYTES).collect();
         Some(Self { name: format!("{stem}.log"), target: [POD_LOGS, pod_dir, container, file].iter().collect() })
     }
@@ -77,7 +77,7 @@ impl KubeletDirs {
         }
     }
 
-    /// Creates the missing links, such as those for pods started by an earlier release.
+    /// Creates the missing links.
     pub(super) fn link_all_logs(&self) -> Result<(), FileError> {
         let dir = self.container_logs();
         fs::create_dir_all(&dir).map_err(file_error("create", &dir))?;

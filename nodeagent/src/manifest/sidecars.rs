@@ -5,7 +5,7 @@
 //! (`run_name`). So images, probes, logs, cgroups and the pod supervisor (shim) need not know about versions.
 
 use minipod_proto::injected_sidecars::{self, Role};
-use minipod_proto::v1::{Pod, PodSidecar, PodSpec, ResourceFieldSelector, Volume};
+use minipod_proto::v1::{ObjectMeta, Pod, PodSidecar, PodSpec, ResourceFieldSelector, Volume};
 
 /// Converts a pod from the API server to versioned container names. `spec.helpers` and the status keep the user-visible
 /// names.
@@ -14,9 +14,11 @@ pub fn use_versioned_names(pod: &mut Pod) {
         return;
     }
 
-    let metadata = pod.metadata.clone();
-    injected_sidecars::hide(pod);
+    // The annotation only repeats `spec.helpers`, so the agent does not depend on it.
+    let metadata = pod.metadata.replace(ObjectMeta::default());
+    injected_sidecars::hide(pod).expect("a pod without annotations has no unreadable record");
     pod.metadata = metadata;
+
     let spec = pod.spec_mut();
     let renamed: Vec<PodSidecar> = spec.helpers.iter().map(with_versioned_names).collect();
     injected_sidecars::add_to_spec(spec, &renamed);

@@ -4,22 +4,15 @@
 //! all process ids but a reserve. These limits are set on the cgroup that contains all pods. One pod gets half of those
 //! process ids. CPU gets only a weight, so that pods can use CPU time that nothing else needs.
 //!
-//! A limit never lands below the present usage, and leaves room for [inherited pods](super::inherited_pods).
-
-use std::sync::Mutex;
+//! A limit never lands below the present usage.
 
 use minipod_fs::FileError;
 use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_podshim::protocol::Limits;
 
 use super::capacity::{NodeCgroup, Supply};
-use super::inherited_pods::{InheritedNeed, InheritedPods, PodAmounts, PresentPod};
-use super::lock;
 use super::machine::Machine;
-use crate::clock::boot_ms;
-use crate::manifest::Uid;
 use crate::manifest::resources::Resources;
-use crate::paths::Paths;
 
 /// The share of the node's process ids that pods leave free, and its maximum. The daemons start their threads, the
 /// pods' supervisors and `nft` from this reserve. The default threshold of `pid.available` is a little higher.
@@ -56,38 +49,19 @@ pub struct LimitSettings {
 #[derive(Debug)]
 pub struct PodLimits {
     settings: LimitSettings,
-    paths: Paths,
-    inherited: Mutex<InheritedPods>,
 }
 
 impl PodLimits {
-    /// Finds out which pods are inherited. Call this before any pod starts.
+    /// Changes no cgroup yet, see [`Self::set_up`].
     #[must_use]
-    pub fn load(paths: &Paths, settings: LimitSettings) -> Self {
-        let entries = std::fs::read_dir(paths.pods_data()).into_iter().flatten().flatten();
-        let uids = entries.filter_map(|entry| Uid::parse(entry.file_name().to_str()?));
-        let all_pods = Cgroups::detect().ok().map(|cgroups| cgroups.root(&settings.cgroup_root));
-        let present: Vec<PresentPod> = uids.map(|uid| measure_pod(all_pods.as_ref(), uid)).collect();
-
-        let saved = InheritedPods::read(&paths.inherited_pods());
-        let inherited = InheritedPods::at_start(saved.clone(), &present);
-        if saved.as_ref() != Some(&inherited) {
-            inherited.save(&paths.inherited_pods());
-        }
-
-        Self { settings, paths: paths.clone(), inherited: Mutex::new(inherited) }
-    }
-
-    /// Whether an earlier release has started the pod.
-    #[must_use]
-    pub fn is_inherited(&self, uid: &Uid) -> bool {
-        lock(&self.inherited).contains(uid)
+    pub fn new(settings: LimitSettings) -> Self {
+        Self { settings }
     }
 
     /// The maximum number of processes and threads for a pod's new sandbox.
     #[must_use]
-    pub fn pids_limit_of(&self, uid: &Uid, machine: &Machine) -> Option<u64> {
-        if self.settings.pod_pids_limit.is_some() || self.is_inherited(uid) {
+    pub fn pod_pids_limit(&self, machine: &Machine) -> Option<u64> {
+        if self.settings.pod_pids_limit.is_some() {
             return self.settings.pod_pids_limit;
         }
 
@@ -116,20 +90,17 @@ impl PodLimits {
     /// # Errors
     /// When there are no cgroups, or a limit cannot be set.
     pub fn adjust(&self, machine: &Machine) -> Result<Option<u64>, FileError> {
-        let all_pods = Cgroups::detect()?.root(&self.settings.cgroup_root);
-        let inherited = self.inherited_need(&all_pods);
         if !self.settings.is_enforced {
             return Ok(None);
         }
 
+        let all_pods = Cgroups::detect()?.root(&self.settings.cgroup_root);
         let state = LimitInputs {
             allocatable_bytes: machine.allocatable_memory_bytes(),
-            machine_allocatable_bytes: machine.allocatable_memory_bytes_without_cgroup(),
             node_tasks: NodeCgroup::detect().tasks(),
             used: usage_of(&all_pods),
             memory_limit_bytes: all_pods.memory_limit_bytes(),
             pids_limit: all_pods.pids_limit(),
-            inherited,
         };
         let cpu_milli = machine.allocatable().get("cpu").and_then(|cpu| u64::try_from(cpu.milli_value_ceil()).ok());
         let resources = Resources {
@@ -141,30 +112,15 @@ impl PodLimits {
         all_pods.replace_limits(&Limits { pids_limit: state.next_pids_limit(), ..resources.parent_limits() })?;
         Ok(Some(state.used.memory_bytes))
     }
-
-    fn inherited_need(&self, all_pods: &CgroupHandle) -> InheritedNeed {
-        // Pods that start meanwhile must not wait for the disk, so this works on a copy.
-        let mut inherited = lock(&self.inherited).clone();
-        let remaining = inherited.uids().filter(|uid| self.paths.pod(uid).data.exists());
-        let present: Vec<PresentPod> = remaining.map(|uid| measure_pod(Some(all_pods), uid)).collect();
-
-        if inherited.observe(&present, boot_ms()) {
-            inherited.save(&self.paths.inherited_pods());
-        }
-
-        let need = inherited.need();
-        *lock(&self.inherited) = inherited;
-        need
-    }
 }
 
-fn measure_pod(all_pods: Option<&CgroupHandle>, uid: Uid) -> PresentPod {
-    let group = all_pods.map(|all_pods| all_pods.child(&uid.0));
-    PresentPod {
-        uid,
-        used: group.as_ref().map(usage_of).unwrap_or_default(),
-        has_pids_limit: group.is_some_and(|group| group.pids_limit().is_some()),
-    }
+/// Amounts of the resources that the limits on all pods cover.
+#[derive(Debug, Clone, Copy)]
+struct PodAmounts {
+    /// Memory, without the page cache.
+    memory_bytes: u64,
+    /// Processes and threads.
+    tasks: u64,
 }
 
 fn usage_of(group: &CgroupHandle) -> PodAmounts {
@@ -179,40 +135,25 @@ fn reserved_tasks(max_tasks: u64) -> u64 {
 #[derive(Debug, Clone, Copy)]
 struct LimitInputs {
     allocatable_bytes: u64,
-    /// The memory limit of earlier releases, which ignored the node's cgroup.
-    machine_allocatable_bytes: u64,
     node_tasks: Option<Supply>,
     /// The usage of all pods.
     used: PodAmounts,
     /// The limits that are in force.
     memory_limit_bytes: Option<u64>,
     pids_limit: Option<u64>,
-    inherited: InheritedNeed,
 }
 
 impl LimitInputs {
     fn next_memory_limit_bytes(&self) -> Option<u64> {
-        let for_inherited = match self.inherited {
-            InheritedNeed::Nothing => 0,
-            InheritedNeed::Unknown => self.machine_allocatable_bytes,
-            InheritedNeed::Measured(used) => with_room(used).memory_bytes.min(self.machine_allocatable_bytes),
-        };
-
-        let wanted = self.allocatable_bytes.max(for_inherited);
+        let wanted = self.allocatable_bytes;
         (wanted > 0).then(|| approach(wanted, self.memory_limit_bytes, with_room(self.used).memory_bytes))
     }
 
     fn next_pids_limit(&self) -> Option<u64> {
-        let for_inherited = match self.inherited {
-            InheritedNeed::Nothing => 0,
-            InheritedNeed::Unknown => return None,
-            InheritedNeed::Measured(used) => with_room(used).tasks,
-        };
-
         // The supervisors, the daemons and the system keep the process ids that they have, on top of the reserve.
         let node = self.node_tasks?;
         let left = (self.used.tasks + node.available).saturating_sub(reserved_tasks(node.capacity));
-        Some(approach(left.max(for_inherited), self.pids_limit, with_room(self.used).tasks))
+        Some(approach(left, self.pids_limit, with_room(self.used).tasks))
     }
 }
 
@@ -232,65 +173,48 @@ fn approach(wanted: u64, present: Option<u64>, needed: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::InheritedNeed::{Measured, Nothing, Unknown};
     use super::*;
 
     const MIB: u64 = 1 << 20;
 
     /// A container of 512 MiB and 500 process ids on a large machine. Processes outside of pods have 40 of the ids.
-    fn container(used_mib: u64, tasks: u64, inherited: InheritedNeed) -> LimitInputs {
+    fn container(used_mib: u64, tasks: u64) -> LimitInputs {
         LimitInputs {
             allocatable_bytes: 384 * MIB,
-            machine_allocatable_bytes: 8000 * MIB,
             node_tasks: Some(Supply { available: 460 - tasks, capacity: 500 }),
             used: PodAmounts { memory_bytes: used_mib * MIB, tasks },
             memory_limit_bytes: None,
             pids_limit: None,
-            inherited,
         }
     }
 
     #[test]
-    fn the_memory_limit_stays_above_the_usage_and_above_what_inherited_pods_need() {
-        let at_upgrade = Measured(PodAmounts { memory_bytes: 400 * MIB, tasks: 0 });
-
-        for (case, used, present, inherited, expected) in [
-            ("a new node", 0, None, Nothing, 384),
-            ("a hog", 384, Some(384), Nothing, 384),
-            ("a larger container", 200, Some(200), Nothing, 384),
-            ("a smaller container", 400, Some(900), Nothing, 500),
-            ("the usage grows again", 490, Some(500), Nothing, 500),
-            ("the usage falls", 320, Some(500), Nothing, 400),
-            ("the upgrade", 400, Some(8000), at_upgrade, 500),
-            ("a reboot after the upgrade", 0, None, at_upgrade, 500),
-            ("an upgrade by a reboot", 0, None, Unknown, 8000),
+    fn the_memory_limit_stays_above_the_usage() {
+        for (case, used, present, expected) in [
+            ("a new node", 0, None, 384),
+            ("a hog", 384, Some(384), 384),
+            ("a larger container", 200, Some(200), 384),
+            ("a smaller container", 400, Some(900), 500),
+            ("the usage grows again", 490, Some(500), 500),
+            ("the usage falls", 320, Some(500), 400),
         ] {
             let memory_limit_bytes = present.map(|mib| mib * MIB);
-            let inputs = LimitInputs { memory_limit_bytes, ..container(used, 0, inherited) };
+            let inputs = LimitInputs { memory_limit_bytes, ..container(used, 0) };
             assert_eq!(inputs.next_memory_limit_bytes(), Some(expected * MIB), "{case}");
         }
-
-        let own_machine = LimitInputs { machine_allocatable_bytes: 384 * MIB, ..container(0, 0, at_upgrade) };
-        assert_eq!(own_machine.next_memory_limit_bytes(), Some(384 * MIB), "inherited pods get no more than before");
     }
 
     #[test]
     fn pods_leave_a_reserve_of_process_ids() {
-        let at_upgrade = Measured(PodAmounts { memory_bytes: 0, tasks: 400 });
-
-        for (case, used, pids_limit, inherited, expected) in [
-            ("a new node", 0, None, Nothing, Some(385)),
-            ("a fork bomb", 385, Some(385), Nothing, Some(385)),
-            ("the upgrade", 400, None, at_upgrade, Some(440)),
-            ("a reboot after the upgrade", 0, None, at_upgrade, Some(440)),
-            ("an upgrade by a reboot", 0, None, Unknown, None),
-        ] {
-            let inputs = LimitInputs { pids_limit, ..container(0, used, inherited) };
+        for (case, used, pids_limit, expected) in
+            [("a new node", 0, None, Some(385)), ("a fork bomb", 385, Some(385), Some(385))]
+        {
+            let inputs = LimitInputs { pids_limit, ..container(0, used) };
             assert_eq!(inputs.next_pids_limit(), expected, "{case}");
         }
 
         let node_tasks = Some(Supply { available: 0, capacity: 500 });
-        let crowded_out = LimitInputs { node_tasks, pids_limit: Some(385), ..container(0, 100, Nothing) };
+        let crowded_out = LimitInputs { node_tasks, pids_limit: Some(385), ..container(0, 100) };
         assert_eq!(crowded_out.next_pids_limit(), Some(116), "other processes have taken the rest");
     }
 }

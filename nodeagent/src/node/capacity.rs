@@ -49,8 +49,7 @@ pub fn machine_memory() -> Supply {
 }
 
 /// The machine's processes and threads. Their maximum is the lower of the kernel's `pid_max` and `threads-max`.
-#[must_use]
-pub fn machine_tasks() -> Option<Supply> {
+fn machine_tasks() -> Option<Supply> {
     let limits = ["/proc/sys/kernel/pid_max", "/proc/sys/kernel/threads-max"].map(|path| read(path).parse().ok());
     let max_tasks = limits.into_iter().flatten().min()?;
 

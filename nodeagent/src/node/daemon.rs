@@ -253,8 +253,7 @@ pub(super) fn take_sockets<T>(
     bind()
 }
 
-/// Duplicates the file descriptors of a process (pidfd_getfd(2)). The process need not cooperate, so this also works
-/// for the DNS server of version 0.1.1.
+/// Duplicates the file descriptors of a process (pidfd_getfd(2)). The process need not cooperate.
 pub(super) fn files_of(pid: u32) -> Option<impl Iterator<Item = OwnedFd>> {
     let process = Pidfd::open(pid).ok()?;
     let entries = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();

@@ -8,13 +8,11 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use minipod_nodeagent_dns::{ClientDirectory, Nameservers, Server, Settings, Sockets, is_compose_pod};
-use minipod_proto::Resource;
-use minipod_proto::v1::Pod;
+use minipod_nodeagent_dns::{ClientDirectory, Nameservers, Server, Settings, Sockets};
 use nix::sys::socket::{SockType, getsockopt, sockopt};
 
 use super::daemon::{self, NodeDaemon};
-use crate::net::{DNS_PORT, Network, files};
+use crate::net::{DNS_PORT, files};
 use crate::paths::Paths;
 
 /// With this first argument, the agent's binary runs as the DNS server.
@@ -57,17 +55,6 @@ impl DnsProcess {
         command.args(arguments);
         let started = self.node_daemon.start(command, &settings);
         started.map_err(|error| io::Error::new(error.kind(), format!("start the DNS server: {error}")))
-    }
-}
-
-/// Tells the server about the Compose pods that an agent of version 0.1.2 has started.
-pub fn record_running_pods(paths: &Paths, network: &Network, pods: &[Pod]) {
-    let clients = ClientDirectory::new(paths.dns_clients());
-    for pod in pods.iter().filter(|pod| is_compose_pod(pod.meta()) && !pod.is_terminating()) {
-        let Some(address) = network.address(pod.uid()).filter(|address| !clients.has(*address)) else { continue };
-        if let Err(error) = clients.assign(address, pod.meta()) {
-            tracing::warn!(pod = pod.name(), %error, "a pod resolves only the names of Services");
-        }
     }
 }
 

@@ -85,9 +85,7 @@ impl DebouncedReport {
     /// Records the network's latest report.
     pub(super) fn record(&mut self, report: EncryptionReport) -> ReportUrgency {
         self.latest = report;
-        let summary = |report: &EncryptionReport| {
-            (report.wanted, report.stage, report.implementation, report.key, report.awaits_sources)
-        };
+        let summary = |report: &EncryptionReport| (report.wanted, report.stage, report.implementation, report.key);
         if summary(&self.latest) != summary(&self.shown) || self.latest.problem != self.shown.problem {
             ReportUrgency::Now
         } else if self.latest.paths == self.shown.paths {
@@ -136,8 +134,6 @@ mod tests {
         assert_eq!(reports.record(report(Stage::On, 0)), ReportUrgency::Never);
         assert!(!reports.show_latest());
 
-        let upgraded = EncryptionReport { awaits_sources: true, ..report(Stage::On, 0) };
-        assert_eq!(reports.record(upgraded), ReportUrgency::Now);
         let failed = EncryptionReport { problem: Some("no device".into()), ..report(Stage::On, 0) };
         assert_eq!(reports.record(failed), ReportUrgency::Now);
     }

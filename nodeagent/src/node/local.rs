@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 
 use minipod_client::Servers;
 use minipod_component_base::ip::default_addresses;
-use minipod_proto::features::{IPV6_EGRESS, NETWORK_BOUNDARY};
 use minipod_proto::v1::{
     DaemonEndpoint, EventReport, LevelRange, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus,
     NodeWarnings, RefusedPort, Taint,
@@ -343,10 +342,6 @@ impl LocalNode {
         status.warnings = warnings.map(Box::new);
 
         let encryption = network.encryption();
-        if !encryption.awaits_sources {
-            status.declared_features.push(NETWORK_BOUNDARY.to_owned());
-        }
-
         let mut peer = lock(&self.peer);
         peer.load_key(&self.settings.data_dir);
         let network_status = status.network.insert(Box::new(peer.status(&encryption)));
@@ -360,8 +355,6 @@ impl LocalNode {
 }
 
 fn report_ipv6(status: &mut NodeStatus, report: Ipv6Report) {
-    status.declared_features.push(IPV6_EGRESS.to_owned());
-
     let network = status.network.get_or_insert_default();
     network.has_ipv6_egress = report.has_egress;
     network.ipv6_problem = report.problem.unwrap_or_default().chars().take(MAX_PROBLEM_CHARS).collect();

@@ -149,8 +149,7 @@ impl Machine {
     }
 
     /// The memory that pods could use if the node had the whole machine.
-    #[must_use]
-    pub fn allocatable_memory_bytes_without_cgroup(&self) -> u64 {
+    fn allocatable_memory_bytes_without_cgroup(&self) -> u64 {
         match self.configured_allocatable.get("memory") {
             Some(configured) => u64::try_from(configured.value_ceil()).unwrap_or(0),
             None => self.total_memory_bytes.saturating_sub(RESERVED_MEMORY_BYTES),

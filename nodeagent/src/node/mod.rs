@@ -10,7 +10,6 @@ pub mod dns;
 pub mod encryption;
 pub mod gateway;
 mod health_ports;
-mod inherited_pods;
 pub mod kernel_tables;
 pub mod local;
 mod location;

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use super::dns::DnsProcess;
 use super::health_ports::HealthPorts;
 use super::lock;
-use super::network::NodeNetwork;
+use super::network::{CHECK_RULES_EVERY, NodeNetwork};
 use super::problems::Subsystem;
 use super::server_addresses::ServerAddresses;
 use super::sleep::NodeSleep;
@@ -90,13 +90,7 @@ impl ServiceCache {
             }
         }
 
-        // A version 0.1.1 API server sends no reserved addresses. Those from a newer server then remain valid.
-        if let Some(mut reserved) = message.reserved_addresses {
-            // The same applies to the allowed sources and the IPv6 setting, which version 0.1.2 does not send.
-            reserved.cluster_ip_sources = reserved.cluster_ip_sources.or(self.reserved.cluster_ip_sources.take());
-            if reserved.ipv6_egress.is_empty() {
-                reserved.ipv6_egress = std::mem::take(&mut self.reserved.ipv6_egress);
-            }
+        if let Some(reserved) = message.reserved_addresses {
             self.reserved = reserved;
         }
 
@@ -129,7 +123,7 @@ pub struct NodeServices {
     network: Arc<NodeNetwork>,
     sleep: Arc<NodeSleep>,
     file: PathBuf,
-    /// `None` if no API server has sent Services. Version 0.1.0 never does.
+    /// `None` if no API server has sent Services.
     known: Mutex<Option<ServiceCache>>,
     /// The URLs of the API servers that the agent may connect to.
     own_servers: Mutex<Vec<String>>,
@@ -310,7 +304,7 @@ impl NodeServices {
         // Without the rules, Services refuse, and packets for their external addresses leave the node unencrypted.
         let guarding = async {
             loop {
-                self.network.next_check_of_rules().await;
+                tokio::time::sleep(CHECK_RULES_EVERY).await;
                 let services = Arc::clone(self);
                 let has_lost_rules = move || lock(&services.data_plane).rules.has_lost_rules();
                 // An error means that the agent is shutting down.
@@ -459,16 +453,6 @@ mod tests {
         let changes: Vec<_> = known.changes.iter().map(|(key, now)| (key.as_str(), now.is_some())).collect();
         assert_eq!(changes, [("changed", true), ("gone", false), ("new", true)]);
         assert_eq!(known.services.keys().collect::<Vec<_>>(), ["changed", "new", "same"]);
-    }
-
-    #[test]
-    fn an_older_api_server_does_not_change_the_ipv6_setting() {
-        let mut known = ServiceCache::default();
-        for (sent, want) in [("", ""), ("on", "on"), ("", "on"), ("auto", "auto")] {
-            let reserved = ReservedAddresses { ipv6_egress: sent.into(), ..Default::default() };
-            known.update(NetworkRules { reserved_addresses: Some(reserved), ..Default::default() });
-            assert_eq!(known.reserved.ipv6_egress, want);
-        }
     }
 
     #[test]

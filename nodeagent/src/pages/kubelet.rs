@@ -144,17 +144,16 @@ fn claims(page: &mut Exposition, pages: &KubeletPages) {
         series.push((labels(&[("namespace", &claim.namespace), ("persistentvolumeclaim", &claim.name)]), found));
     }
 
-    page.gauge("kubelet_volume_stats_capacity_bytes", "The size of a claim's file system.")
+    page.gauge("kubelet_volume_stats_capacity_bytes", "The size of a PVC's file system.")
         .each(&series, |it| Some(it.capacity_bytes));
-    page.gauge("kubelet_volume_stats_available_bytes", "The free part of a claim's file system.")
+    page.gauge("kubelet_volume_stats_available_bytes", "The free part of a PVC's file system.")
         .each(&series, |it| Some(it.available_bytes));
-    page.gauge("kubelet_volume_stats_used_bytes", "The used part of a claim's file system.")
+    page.gauge("kubelet_volume_stats_used_bytes", "The used part of a PVC's file system.")
         .each(&series, |it| Some(it.used_bytes));
-    page.gauge("kubelet_volume_stats_inodes", "The inodes of a claim's file system.")
-        .each(&series, |it| Some(it.inodes));
-    page.gauge("kubelet_volume_stats_inodes_free", "The free inodes of a claim's file system.")
+    page.gauge("kubelet_volume_stats_inodes", "The inodes of a PVC's file system.").each(&series, |it| Some(it.inodes));
+    page.gauge("kubelet_volume_stats_inodes_free", "The free inodes of a PVC's file system.")
         .each(&series, |it| Some(it.inodes_free));
-    page.gauge("kubelet_volume_stats_inodes_used", "The used inodes of a claim's file system.")
+    page.gauge("kubelet_volume_stats_inodes_used", "The used inodes of a PVC's file system.")
         .each(&series, |it| Some(it.inodes_used));
 }
 

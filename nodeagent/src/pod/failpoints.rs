@@ -50,7 +50,7 @@ failpoints! {
     Step::PreStop { .. } => "pre-stop",
     Step::Resize { .. } => "resize",
     Step::AwaitListener { .. } => "await-listener",
-    Step::RemoveHelper { .. } => "remove-helper",
+    Step::RemoveSidecar { .. } => "remove-helper",
     Step::StopSandbox => "stop-sandbox",
     Step::DetachNetwork => "detach-network",
     Step::RemovePodData => "remove-pod-data",

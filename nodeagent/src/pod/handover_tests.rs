@@ -41,7 +41,7 @@ const CASES: &str = "
     current replaced image     | predecessor crashed image            | StartContainer v1, gone v2, shows v1, unready
     leaving runs               | current overlap image                | end v1 30, shows v2
     leaving runs               | leaving image                        | end v1 30, gone v2
-    dropped replaced           | current runs                         | RemoveHelper v1, shows v2
+    dropped replaced           | current runs                         | RemoveSidecar v1, shows v2
     current runs               | dropped runs                         | KillContainer v2, shows v1";
 
 fn observed_of(words: &[&str]) -> ObservedContainer {

@@ -138,8 +138,7 @@ impl PodHost {
             allocatable: self.node.machine.allocatable(),
             sources: self.sources.of_pod(pod),
             tokens: Uid::of(pod).map(|uid| self.tokens.of(&uid)).unwrap_or_default(),
-            // Only pods with a service account get the API's address in their environment. Pods created by version
-            // 0.1.0 have no account, so an upgrade does not change their environment.
+            // Only pods with a service account get the API's address in their environment.
             api: self.network.api().map(|api| api.service).filter(|_| !pod.spec().service_account_name.is_empty()),
             ..PodContext::default()
         }
@@ -257,7 +256,7 @@ pub(super) mod tests {
         let sleep = Arc::new(NodeSleep::new("mptest0", freezer.clone()));
         let stub = PathBuf::from("/bin/true");
         Arc::new(PodHost {
-            limits: PodLimits::load(&paths, Default::default()),
+            limits: PodLimits::new(Default::default()),
             tokens: Arc::new(Tokens::new(1_000)),
             kubelet_dirs: KubeletDirs::choose(crate::kubelet_dirs::View::Own, &paths),
             retained_logs: RetainedLogs::new(paths.retained_logs(), Default::default()),

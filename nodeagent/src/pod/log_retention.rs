@@ -6,8 +6,8 @@ use minipod_diagnosis::RunOutcome;
 use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::disruption::DISRUPTION_TARGET;
 use minipod_proto::injected_sidecars::Role;
-use minipod_proto::v1::{Container, RetainedContainer, RetainedPod, RetainedRun, Pod, Time};
-use minipod_proto::{Resource, retained_logs, node_loss};
+use minipod_proto::v1::{Container, Pod, RetainedContainer, RetainedPod, RetainedRun, Time};
+use minipod_proto::{Resource, node_loss, retained_logs};
 
 use super::host::PodHost;
 use super::plan::model::{Ended, RESTARTED};
@@ -36,7 +36,7 @@ pub fn retain_logs(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
     host.retained_logs.keep(&host.paths.logs_of(pod, uid), Some(describe(pod, record, now_ms)), now_ms.cast_signed());
 }
 
-/// Writes the checkpoints of pods that started under an older version of the agent or API server. Blocks.
+/// Writes the checkpoints that could not be written when their pods started, as with retention turned off. Blocks.
 pub fn add_missing_checkpoints(host: &PodHost, pods: &Pods) {
     for uid in pods.uids() {
         if let Some(pod) = pods.get(&uid).filter(|pod| !pod.is_terminating())
@@ -220,7 +220,7 @@ mod tests {
                 message: String::new(),
                 since_ms: 0,
                 grace_ms: None,
-                is_rejection: None,
+                is_rejection: false,
             };
             let record =
                 Record { terminal: Some(terminal), containers: [("app".into(), app)].into(), ..Record::default() };

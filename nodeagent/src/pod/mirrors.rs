@@ -13,9 +13,9 @@ use minipod_fs::{FileError, file_error};
 use minipod_nodeagent_storage::{MirrorKind, MountError};
 use minipod_podshim::mounts;
 use minipod_proto::Resource;
-use minipod_proto::volume_data::split_copy_id;
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{Pod, Volume, VolumeMount};
+use minipod_proto::volume_data::split_copy_id;
 use nix::mount::MsFlags;
 
 use super::host::PodHost;
@@ -27,8 +27,7 @@ use crate::manifest::sidecars::volumes_of;
 use crate::report::chain;
 use crate::volumes::VolumeError;
 
-/// A marker file in a reader's data directory. Pods started by older versions lack it, so an upgrade exposes no
-/// additional data to them.
+/// A marker file in a reader's data directory.
 const READER_MARKER: &str = "reads-volumes";
 
 /// Creates the mirrors that are needed once this pod has its volumes. A failed mirror does not block any pod.

@@ -13,10 +13,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
 use minipod_proto::container_exits::final_exit;
-use minipod_proto::container_id::{IdForm, run_of, split_path};
+use minipod_proto::container_id::run_of;
 use minipod_proto::container_reasons::TerminationReason;
 use minipod_proto::image_pins::ImagePin;
-use minipod_proto::v1::{ContainerStatus, PinnedImage, Pod, PodSpec};
+use minipod_proto::v1::{ContainerStatus, PinnedImage, Pod};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +26,7 @@ use crate::pod::plan::model::{
 };
 use crate::pod::sidecar_observation::Observations;
 use crate::pod::stages::Stages;
+use crate::previous_release::{AlwaysTrue, AlwaysZero};
 use minipod_fs::{FileError, file_error};
 
 /// The names of the two files.
@@ -54,9 +55,9 @@ pub struct Record {
     pub terminal: Option<Terminal>,
     /// The CPU and memory settings of the pod's cgroup.
     pub pod_applied: Option<Resources>,
-    /// Whether [`ContainerRecord::applied`] includes the limits inherited from the pod. The records of older agent
-    /// versions lack them.
-    pub has_inherited_limits: bool,
+    /// See [`AlwaysTrue`].
+    #[serde(skip_deserializing)]
+    pub has_inherited_limits: AlwaysTrue,
     /// The ids of the images that are mounted as volumes, by volume.
     pub volume_images: BTreeMap<String, String>,
     /// The runs of each container.
@@ -90,8 +91,7 @@ pub struct ContainerRecord {
     /// The repository and digest under which a registry provides this image. Empty if the image did not come from a
     /// registry.
     pub image_pulled_as: String,
-    /// User, groups and stop signal of the newest run. `None` before the first run, or if an older version of the agent
-    /// started the run.
+    /// User, groups and stop signal of the newest run. `None` before the first run.
     #[serde(rename = "begun")]
     pub process: Option<Box<ProcessSettings>>,
     /// The results of hooks and probes for the newest run.
@@ -112,26 +112,9 @@ pub struct ContainerRecord {
     /// Set for a version of an injected sidecar (a `helper` in the API).
     #[serde(rename = "helper", skip_serializing_if = "Option::is_none")]
     pub injected: Option<Box<ObservedSidecar>>,
-    /// The runs that an older agent version started, which keep the older container id format. Records written by that
-    /// version lack this field.
-    #[serde(default = "PathIds::all")]
-    pub path_ids: PathIds,
-}
-
-/// How many of a container's first runs have an id of the form [`IdForm::Path`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PathIds(u32);
-
-impl PathIds {
-    fn all() -> Self {
-        Self(u32::MAX)
-    }
-
-    /// The form of the id of this run.
-    #[must_use]
-    pub fn form(self, attempt: u32) -> IdForm {
-        if attempt < self.0 { IdForm::Path } else { IdForm::Digest }
-    }
+    /// See [`AlwaysZero`].
+    #[serde(skip_deserializing)]
+    pub path_ids: AlwaysZero,
 }
 
 impl ContainerRecord {
@@ -171,35 +154,10 @@ impl Record {
     #[must_use]
     pub fn load(dir: &Path) -> Self {
         let Ok(bytes) = std::fs::read(dir.join(RECORD)) else { return Self::default() };
-        let mut record: Self = serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+        serde_json::from_slice(&bytes).unwrap_or_else(|error| {
             tracing::warn!(dir = %dir.display(), %error, "a pod's record is unreadable and is begun anew");
             Self::default()
-        });
-        for container in record.containers.values_mut().filter(|it| it.path_ids == PathIds::all()) {
-            container.path_ids = PathIds(container.run.as_ref().map_or(0, |run| run.attempt + 1));
-        }
-        record
-    }
-
-    /// Treats containers started by an older agent version as having the limits of `spec`, the pod as that agent knew
-    /// it, so that an upgrade resizes and restarts nothing. Returns whether any limit was added.
-    pub fn assume_inherited_limits(&mut self, spec: &PodSpec) -> bool {
-        self.has_inherited_limits = true;
-        let mut has_changed = false;
-        for applied in self.containers.values_mut().filter_map(|container| container.applied.as_mut()) {
-            let completed = applied.with_inherited_pod_limits(spec);
-            has_changed |= std::mem::replace(applied, completed) != completed;
-        }
-        has_changed
-    }
-
-    /// Preserves the container ids in the pod's status for runs from before a reboot.
-    pub fn keep_ids_of(&mut self, pod: &Pod) {
-        for (name, attempt) in statuses(pod).filter_map(|status| split_path(&status.container_id)) {
-            if let Some(container) = self.containers.get_mut(name) {
-                container.path_ids = PathIds(attempt.unsigned_abs() + 1);
-            }
-        }
+        })
     }
 
     /// Writes the record.
@@ -260,7 +218,6 @@ impl Record {
         self.data_removed = observed.dir && !observed.data;
         self.terminal.clone_from(&observed.terminal);
         self.pod_applied = observed.pod_applied;
-        self.has_inherited_limits = true;
 
         for (name, container) in &observed.containers {
             let record = self.containers.entry(name.clone()).or_default();
@@ -316,7 +273,8 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             message: status.message.clone(),
             since_ms: now_ms,
             grace_ms: None,
-            is_rejection: None,
+            // The status of a rejected pod has no containers.
+            is_rejection: status.phase == "Failed" && statuses(pod).next().is_none(),
         });
     }
 
@@ -424,7 +382,7 @@ mod tests {
         assert_eq!([1, 1, 2, 2, 1].map(&mut is_written), [true, false, true, false, true]);
     }
 
-    /// An agent reads the records of older agents, so the serialized names must stay the same when a field is renamed.
+    /// Records outlive upgrades and downgrades, so the serialized names must stay the same when a field is renamed.
     #[test]
     fn record_field_names_are_stable() {
         let dir = tempfile::tempdir().expect("tempdir");
@@ -436,25 +394,23 @@ mod tests {
     }
 
     #[test]
-    fn only_containers_started_by_an_older_agent_keep_the_legacy_id_format() {
-        let forms = |record: &Record| [3, 4].map(|attempt| record.containers["x"].path_ids.form(attempt));
-        let run = |attempt| Run { attempt, sandbox: 1, started_wall_ms: 7, state: RunState::Running };
-        let dir = tempfile::tempdir().expect("tempdir");
-        let earlier = serde_json::json!({"containers": {"x": {"run": run(3)}, "waiting": {}}});
-        std::fs::write(dir.path().join(RECORD), earlier.to_string()).expect("write");
-        let mut record = Record::load(dir.path());
-        assert_eq!(record.containers["waiting"].path_ids.form(0), IdForm::Digest);
-        record.containers.get_mut("x").expect("a container").run = Some(run(4));
-        record.save(dir.path()).expect("save");
-        assert_eq!(forms(&Record::load(dir.path())), [IdForm::Path, IdForm::Digest]);
+    fn a_record_has_the_keys_that_the_previous_release_needs() {
+        let record = Record { containers: [("x".into(), Box::default())].into(), ..Record::default() };
+        let json = serde_json::to_value(record).expect("JSON");
 
-        let mut rebooted = Record { containers: [("x".into(), Box::default())].into(), ..Record::default() };
-        assert_eq!(forms(&rebooted), [IdForm::Digest; 2]);
-        let mut pod = Pod::default();
-        let status = ContainerStatus { container_id: "minipod://u/x/3".into(), ..ContainerStatus::default() };
-        pod.status_mut().container_statuses.push(status);
-        rebooted.keep_ids_of(&pod);
-        assert_eq!(forms(&rebooted), [IdForm::Path, IdForm::Digest]);
+        assert_eq!(json["hasInheritedLimits"], true);
+        assert_eq!(json["containers"]["x"]["pathIds"], 0);
+    }
+
+    #[test]
+    fn after_a_reboot_a_failed_pod_without_containers_counts_as_rejected() {
+        for (container_statuses, is_rejection) in [(Vec::new(), true), (vec![ContainerStatus::default()], false)] {
+            let status = PodStatus { phase: "Failed".into(), container_statuses, ..PodStatus::default() };
+            let mut observed = ObservedPod::default();
+            adopt_from_api(&Pod { status: Some(status), ..Pod::default() }, &mut observed, (10, 20));
+
+            assert_eq!(observed.terminal.map(|terminal| terminal.is_rejection), Some(is_rejection));
+        }
     }
 
     #[test]

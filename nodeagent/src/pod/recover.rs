@@ -2,12 +2,10 @@
 //! runs it) again, before the agent has reached an API server. When the API server has sent its first snapshot, the
 //! list of this node's pods, the agent removes everything that belongs to no pod.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use minipod_proto::node_loss;
 use minipod_proto::v1::{ObjectMeta, Pod};
 
 use super::host::PodHost;
@@ -45,23 +43,6 @@ pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
 pub fn saved_pods(paths: &Paths) -> Vec<Pod> {
     let saved = |uid: &Uid| record::load_spec(&paths.pod(uid).run).filter(|pod| Uid::of(pod).as_ref() == Some(uid));
     uids_in(&paths.pods_run()).iter().map(|uid| saved(uid).unwrap_or_else(|| placeholder_pod(uid))).collect()
-}
-
-/// The uids of the pods that opt in to failover when their node is lost, but that an older version of the agent has
-/// started without a lease deadline (the time at which the pod is killed unless the API server renews its lease).
-/// Nothing would stop them on a lost node, so the API server must not move them.
-#[must_use]
-pub fn without_deadline(paths: &Paths) -> BTreeSet<String> {
-    /// How long to wait for pod supervisors (shims) that are still starting. It is short, because the other pods'
-    /// leases keep running out meanwhile.
-    const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
-    let wait_until = Instant::now() + STARTUP_TIMEOUT;
-    let is_movable_without_deadline = |uid: &Uid| {
-        let dir = paths.pod(uid).run;
-        record::load_spec(&dir).is_some_and(|pod| node_loss::is_movable(&pod))
-            && super::shim::lacks_deadline(&dir, wait_until)
-    };
-    uids_in(&paths.pods_run()).into_iter().filter(is_movable_without_deadline).map(|uid| uid.0).collect()
 }
 
 /// Whether any pod has a worker or a data directory on this node. After a reboot the agent has no workers until the API

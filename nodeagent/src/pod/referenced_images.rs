@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use minipod_proto::v1::node_images_client::NodeImagesClient;
 use minipod_proto::v1::{self, NamedImagesRequest};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::images::Images;
 use crate::image::gc::GcCandidate;
@@ -127,12 +127,9 @@ async fn query_for_user(
     loaded: &[ImageRecord],
     present: &[ImageRecord],
 ) -> Result<v1::NamedImages, Status> {
-    match query(images, loaded, present).await {
-        Ok(response) => Ok(response),
-        // The API server is too old for this request.
-        Err(status) if status.code() == Code::Unimplemented => Ok(v1::NamedImages::default()),
-        Err(status) => Err(Status::unavailable(format!("ask which images workloads need: {}", status.message()))),
-    }
+    query(images, loaded, present)
+        .await
+        .map_err(|status| Status::unavailable(format!("ask which images workloads need: {}", status.message())))
 }
 
 /// The images that have one of these names or digests.

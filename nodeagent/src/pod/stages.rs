@@ -20,7 +20,7 @@ const MAX_DETAIL_BYTES: usize = 300;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Stage {
-    /// The [`Kind`] as a number, so that an older agent can read a record with kinds that it does not know.
+    /// The [`Kind`] as a number, so that a record with unknown kinds stays readable after a downgrade.
     kind: i32,
     /// The container; empty for a stage of the whole pod.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -356,7 +356,7 @@ mod tests {
             message: String::new(),
             since_ms: 0,
             grace_ms: None,
-            is_rejection: None,
+            is_rejection: false,
         };
         let mut pod = Start::new();
         pod.update(false, 2_000);

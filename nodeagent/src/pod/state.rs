@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use minipod_component_base::lock;
-use minipod_proto::container_id::IdForm;
 use minipod_proto::injected_sidecars::Role;
 use minipod_proto::v1::{ContainerRestartStart, Pod};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -99,8 +98,6 @@ pub struct LatestRun {
     pub previous: Option<u32>,
     /// The time at which the run has started.
     pub started_wall_ms: u64,
-    /// The format of the run's container id.
-    pub id_form: IdForm,
 }
 
 /// The states of all pods on this node.

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use minipod_proto::Resource;
 use minipod_proto::conditions::is_for_node;
-use minipod_proto::container_id::SCHEME;
+use minipod_proto::container_id::{self, SCHEME};
 use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::injected_sidecars::{HANDING_OVER, POD_INITIALIZING, Role};
 use minipod_proto::resize;
 use minipod_proto::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
-    ContainerUser, HostIp, LinuxContainerUser, PinnedImage, Pod, PodCondition, PodSidecarStatus, PodIp, PodSpec,
+    ContainerUser, HostIp, LinuxContainerUser, PinnedImage, Pod, PodCondition, PodIp, PodSidecarStatus, PodSpec,
     PodStatus, ResourceRequirements, Time, VolumeMount, VolumeMountStatus,
 };
 
@@ -188,8 +188,7 @@ fn apply_readiness_gates(pod: &Pod, stored: &PodStatus, ready: &ConditionView) -
 
 fn container_status(pod: &Pod, view: &ContainerView, inputs: &PodStatusInputs<'_>) -> ContainerStatus {
     let record = inputs.containers.get(view.name.as_str()).copied();
-    let path_ids = record.map(|record| record.path_ids).unwrap_or_default();
-    let id = |attempt| format!("{SCHEME}{}", path_ids.form(attempt).id(pod.uid(), &view.name, attempt));
+    let id = |attempt| format!("{SCHEME}{}", container_id::of_run(pod.uid(), &view.name, attempt));
     let state = match &view.state {
         StateView::Waiting { reason, message } => ContainerState {
             waiting: Some(ContainerStateWaiting { reason: reason.clone(), message: message.clone() }),

@@ -201,7 +201,7 @@ impl UserRanges {
     }
 }
 
-/// The file of a range. An earlier release deletes the copies as broken entries, so none is outdated.
+/// The file of a range.
 fn protected(path: &Path) -> ProtectedFile {
     ProtectedFile::new(path).with_fsync(Fsync::Nothing)
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use minipod_podshim::protocol::Limits;
+use minipod_proto::container_id;
 use minipod_proto::v1::Pod;
 
 use super::cgroup::{Reader, Usage};
@@ -86,7 +87,7 @@ fn measure_pod(uid: Uid, state: PodState, reader: &mut Reader) -> Option<PodStat
         Some(ContainerStats {
             name: name.to_owned(),
             run_name: run_name.to_owned(),
-            id: run.id_form.id(&uid.0, run_name, run.attempt),
+            id: container_id::of_run(&uid.0, run_name, run.attempt),
             is_outgoing: state.run_name(name, |run| run.running) != run_name,
             image: container.image.clone(),
             cgroup,

@@ -117,7 +117,7 @@ async fn forward_streams(tunnel: &mut Tunnel, start_result: Result<ExecProcess, 
             let text = crate::report::chain(&error);
             return tunnel.send(exec_frame(exec_frame::Frame::Error(text))).await;
         }
-        Err(error @ ShimError::TooOld { .. }) => {
+        Err(error @ ShimError::Unsupported) => {
             return Err(Status::failed_precondition(crate::report::chain(&error)));
         }
         Err(error) => return Err(Status::unavailable(crate::report::chain(&error))),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use minipod_cluster_images::{ImageFailure, ImageFailureKind, ImageQuery, ImageWorkResponse, QUERY_HEARTBEAT};
 use minipod_component_base::version::architecture;
-use minipod_proto::volume_work::WantedImage;
 use minipod_proto::image_declarations::InspectedImage;
 use minipod_proto::image_pins::{ImagePin, is_pinnable};
 use minipod_proto::v1::ImagePullProgress;
 use minipod_proto::v1::tunnel_frame::Frame;
+use minipod_proto::volume_work::WantedImage;
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -111,7 +111,7 @@ async fn inspect(images: &Images, wanted: WantedImage, pin: Option<ImagePin>) ->
     }
 }
 
-/// A record of an earlier release lacks part of the config. The image's source has it, if it is still available.
+/// A record may lack part of the config. The image's source has it, if it is still available.
 async fn inspect_stored(images: &Images, image: &ImageRecord, request: ImageRequest<'_>) -> InspectedImage {
     let in_registry = pulled_as(image, request.reference, request.pin.map(RequestedPin::content));
     let mut version = ImagePin::of_image_id(&in_registry, architecture()).unwrap_or_default();

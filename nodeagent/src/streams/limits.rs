@@ -84,7 +84,7 @@ impl Kind {
             Self::FollowedLog => (MAX_FOLLOWED_LOGS, "of logs that are followed"),
             Self::Exec => (MAX_EXEC_STREAMS, "of programs and attached users"),
             Self::Short => (MAX_SHORT_REQUESTS, "of logs, files and images"),
-            Self::Report => (MAX_REPORTS, "of measurements, inspections and claims"),
+            Self::Report => (MAX_REPORTS, "of measurements, inspections and PVCs"),
             Self::ImageWork => (MAX_IMAGE_OPERATIONS, "of the cluster's images"),
             Self::Page => (MAX_PAGES, "of metrics and other pages"),
             Self::Closing => (MAX_CLOSING, "that wait for their readers"),
@@ -104,19 +104,9 @@ impl Kind {
     }
 }
 
-/// The tenant of a request (`OpenStream.party`). API servers before version 0.1.2 send none, so the pod's namespace is
-/// used instead.
-pub(super) fn tenant_of(named: &str, request: Option<&Request>) -> String {
-    let namespace = match request {
-        _ if !named.is_empty() => return named.to_owned(),
-        Some(Request::Logs(logs)) => &logs.namespace,
-        Some(Request::Exec(start)) => &start.namespace,
-        Some(Request::Attach(start)) => &start.namespace,
-        Some(Request::Copy(start)) => &start.namespace,
-        Some(Request::Port(start)) => &start.namespace,
-        _ => return "the API server".to_owned(),
-    };
-    format!("pods of namespace {namespace:?}")
+/// The tenant of a request (`OpenStream.party`). The API server's own requests have an empty one.
+pub(super) fn tenant_of(party: &str) -> &str {
+    if party.is_empty() { "the API server" } else { party }
 }
 
 /// The number of open streams, by kind and tenant.
@@ -200,27 +190,20 @@ mod tests {
     }
 
     #[test]
-    fn requests_have_a_kind_and_a_tenant() {
-        let namespace = || "shop".to_owned();
-        let logs = |follow| Request::Logs(LogsRequest { namespace: namespace(), follow, ..LogsRequest::default() });
-        let of_pods = "pods of namespace \"shop\"";
-        for (request, kind, tenant) in [
-            (Request::Port(PortStart { namespace: namespace(), ..PortStart::default() }), Kind::Connection, of_pods),
-            (Request::Exec(ExecStart { namespace: namespace(), ..ExecStart::default() }), Kind::Exec, of_pods),
-            (Request::Attach(AttachStart { namespace: namespace(), ..AttachStart::default() }), Kind::Exec, of_pods),
-            (Request::Copy(CopyStart { namespace: namespace(), ..CopyStart::default() }), Kind::Short, of_pods),
-            (logs(true), Kind::FollowedLog, of_pods),
-            (logs(false), Kind::Short, of_pods),
-            (Request::ImageList(ImageListRequest::default()), Kind::Short, "the API server"),
-            (Request::Measure(MeasureRequest::default()), Kind::Report, "the API server"),
-            (Request::Inspect(InspectNodeRequest::default()), Kind::Report, "the API server"),
+    fn requests_have_a_kind() {
+        let logs = |follow| Request::Logs(LogsRequest { follow, ..LogsRequest::default() });
+        for (request, kind) in [
+            (Request::Port(PortStart::default()), Kind::Connection),
+            (Request::Exec(ExecStart::default()), Kind::Exec),
+            (Request::Attach(AttachStart::default()), Kind::Exec),
+            (Request::Copy(CopyStart::default()), Kind::Short),
+            (logs(true), Kind::FollowedLog),
+            (logs(false), Kind::Short),
+            (Request::ImageList(ImageListRequest::default()), Kind::Short),
+            (Request::Measure(MeasureRequest::default()), Kind::Report),
+            (Request::Inspect(InspectNodeRequest::default()), Kind::Report),
         ] {
-            assert_eq!(
-                (Kind::of(Some(&request)), tenant_of("", Some(&request)).as_str()),
-                (kind, tenant),
-                "{request:?}"
-            );
-            assert_eq!(tenant_of("user ann", Some(&request)), "user ann");
+            assert_eq!(Kind::of(Some(&request)), kind, "{request:?}");
         }
 
         assert_eq!(Kind::of(None), Kind::Short);

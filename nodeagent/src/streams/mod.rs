@@ -2,7 +2,6 @@
 //! on the *session*, the agent's long-lived stream. The agent then opens a *tunnel*, which is a separate connection to
 //! that API server, and serves the request there. The messages on a tunnel are called frames.
 
-mod volume_work;
 mod copy;
 mod exec;
 mod exec_user;
@@ -21,6 +20,7 @@ mod ports;
 mod tunnel;
 mod usage;
 mod volume_transfer;
+mod volume_work;
 mod worker_requests;
 
 use std::sync::Arc;
@@ -30,16 +30,17 @@ use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{ClaimRemoveRequest, OpenStream, Timeline, TunnelEnd};
+use minipod_proto::volume_data::split_copy_id;
 use tonic::{Code, Status};
 
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
-use crate::volume_data::ClaimData;
 use crate::manifest::{Uid, any_container};
 use crate::pages::KubeletPages;
 use crate::pod::host::PodHost;
 use crate::pod::shim::Shim;
 use crate::pod::state::PodState;
+use crate::volume_data::ClaimData;
 use crate::volumes::claims;
 use limits::{Kind, tenant_of};
 use tunnel::{Tunnel, blocking};
@@ -119,8 +120,8 @@ impl Streams {
     async fn serve(&self, server: &str, open: OpenStream) -> Result<(), Status> {
         let dial = tokio::time::timeout(OPEN_TIMEOUT, Tunnel::dial(&self.dialer, server, open.stream_id)).await;
         let mut tunnel = dial.map_err(|_| Status::deadline_exceeded("the API server did not take the tunnel"))??;
-        let tenant = tenant_of(&open.party, open.request.as_ref());
-        let outcome = match self.limits.take(Kind::of(open.request.as_ref()), &tenant) {
+        let tenant = tenant_of(&open.party);
+        let outcome = match self.limits.take(Kind::of(open.request.as_ref()), tenant) {
             Ok(_permit) => self.handle(&mut tunnel, &open.pod_uid, open.request).await,
             Err(busy) => Err(busy),
         };
@@ -192,8 +193,12 @@ impl Streams {
             Some(Request::ImagePull(request)) => images::pull(images, tunnel, request).await,
             Some(Request::ClaimRemove(request)) => self.remove_claim(request).await,
             Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
-            Some(Request::SurveyVolumes(request)) => orphans::survey(tunnel, &self.volume_data, request).await,
-            Some(Request::RemoveVolumeDirectory(request)) => orphans::remove(&self.volume_data, request).await,
+            Some(Request::SurveyVolumes(request)) => {
+                orphans::survey(tunnel, &self.volume_data, &self.host.sources, request).await
+            }
+            Some(Request::RemoveVolumeDirectory(request)) => {
+                orphans::remove(&self.volume_data, &self.host.sources, request).await
+            }
             Some(Request::VolumeWork(work)) => volume_work::serve(tunnel, &self.volume_data, images, &work).await,
             Some(Request::VolumeTransfer(work)) => volume_transfer::serve(tunnel, &self.volume_data, &work).await,
             Some(Request::Inspect(_)) => inspect::send(tunnel, self.host.clone(), network.now()).await,
@@ -236,6 +241,8 @@ impl Streams {
     }
 
     async fn remove_claim(&self, request: ClaimRemoveRequest) -> Result<(), Status> {
+        orphans::refuse_if_unreadable(&self.host.sources, split_copy_id(&request.uid).0)?;
+
         let volume_data = Arc::clone(&self.volume_data);
         blocking(move || volume_data.remove_deleted(&request)).await?
     }

@@ -1,4 +1,4 @@
-//! Manages the copies of a PersistentVolumeClaim's (PVC's) data on this node. Each copy belongs to an *epoch*, a
+//! Manages the copies of a PVC's data on this node. Each copy belongs to an *epoch*, a
 //! generation number that every move, promotion and restore increments.
 //!
 //! ```text
@@ -19,9 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_fs::{file_error, is_disk_failure};
+use minipod_proto::deleted_volumes::DeletedVolume;
 use minipod_proto::volume_data::{Role, split_copy_id};
 use minipod_proto::volume_work::{CopyName, InspectedClaim, Inspection};
-use minipod_proto::deleted_volumes::DeletedVolume;
 use rustix::fs::{Mode, OFlags};
 use tonic::Status;
 
@@ -59,7 +59,7 @@ impl ClaimCopies {
     /// The final path of a copy. This also validates the request's names before they become part of any path.
     pub fn directory(&self, copy: &CopyName) -> Result<PathBuf, Status> {
         let name = claims::file_name(&copy.namespace, &copy.name, &copy.id()).filter(|_| !copy.uid.contains('.'));
-        Ok(self.claims().join(name.ok_or_else(|| Status::invalid_argument(format!("{copy:?} names no claim")))?))
+        Ok(self.claims().join(name.ok_or_else(|| Status::invalid_argument(format!("{copy:?} names no PVC")))?))
     }
 
     /// Like [`ClaimCopies::directory`], for a copy that must exist.
@@ -263,7 +263,7 @@ impl ClaimCopies {
             return Ok(dir);
         }
 
-        Err(Status::not_found(format!("the replaced data of claim {} is gone", present.name)))
+        Err(Status::not_found(format!("the replaced data of PVC {} is gone", present.name)))
     }
 
     /// Moves a copy that is not the active one to the trash. Returns whether it had anything to keep.
@@ -283,7 +283,7 @@ impl ClaimCopies {
         let entry = entry.ok_or_else(|| Status::not_found(format!("the deleted volume {} is gone", path.display())))?;
 
         if BtrfsDisk::of_directory(path).is_some() != copy.disk_bytes.is_some() {
-            let message = format!("only one of claim {} and the deleted volume has a standby copy", copy.name);
+            let message = format!("only one of PVC {} and the deleted volume has a standby copy", copy.name);
             return Err(Status::failed_precondition(message));
         }
         entry.take(&former, &copy.id()).map_err(failed)?;
@@ -304,7 +304,7 @@ impl ClaimCopies {
                 return claims::delete_unlinked_disks(&claims, &copy.uid, |epoch| epoch == copy.epoch).map_err(failed);
             }
             _ if present_epoch == Some(copy.epoch) => {
-                return Err(Status::invalid_argument(format!("epoch {} is the claim's present one", copy.epoch)));
+                return Err(Status::invalid_argument(format!("epoch {} is the PVC's present one", copy.epoch)));
             }
             Role::Unused | Role::Replaced | Role::SetAside => {}
         }

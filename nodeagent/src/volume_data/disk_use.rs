@@ -111,8 +111,8 @@ impl fmt::Display for DiskUse {
         };
 
         match &self.claim {
-            Some(ClaimName { namespace, name }) => write!(formatter, "({content} of claim {namespace}/{name})"),
-            None => write!(formatter, "({content} of a claim)"),
+            Some(ClaimName { namespace, name }) => write!(formatter, "({content} of PVC {namespace}/{name})"),
+            None => write!(formatter, "({content} of a PVC)"),
         }
     }
 }
@@ -131,10 +131,10 @@ mod tests {
         symlink(".disks/u2/live", claims.join(format!("{FORMER_PREFIX}shop_web_u2"))).expect("linked");
 
         for (id, expected) in [
-            ("1.u1", "(the data of claim shop/db)"),
-            ("u1", "(an old copy of claim shop/db)"),
-            ("u2", "(an old copy of claim shop/web)"),
-            ("1.u2", "(the standby copy of a claim)"),
+            ("1.u1", "(the data of PVC shop/db)"),
+            ("u1", "(an old copy of PVC shop/db)"),
+            ("u2", "(an old copy of PVC shop/web)"),
+            ("1.u2", "(the standby copy of a PVC)"),
         ] {
             assert_eq!(DiskUse::of(claims, &BtrfsDisk::at(claims, id), None).to_string(), expected, "{id}");
         }

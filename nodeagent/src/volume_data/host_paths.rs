@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use minipod_backup::{Repository, open_without_links, path_of_handle};
 use minipod_fs::file_error;
-use minipod_proto::volume_work::{CopyName, InspectedClaim, Inspection, Report};
 use minipod_proto::host_paths::HostPaths;
+use minipod_proto::volume_work::{CopyName, InspectedClaim, Inspection, Report};
 use minipod_tree_copy::{SyncPoint, Timestamp};
 use tonic::Status;
 
@@ -62,7 +62,7 @@ impl ExistingPaths {
 
         if existing.directories.is_empty() {
             let listed = wanted.absolute().join(", ");
-            return Err(Status::failed_precondition(format!("none of the claim's host paths exists: {listed}")));
+            return Err(Status::failed_precondition(format!("none of the PVC's host paths exists: {listed}")));
         }
         Ok(existing)
     }
@@ -197,7 +197,7 @@ impl HostRestore<'_> {
 pub(super) fn undo(claim_copies: &ClaimCopies, claim: &CopyName, next_epoch: Option<u64>) -> Result<(), Status> {
     let journals = claim_copies.journals(claim)?;
     let Some(last) = journals.finish(claim.epoch).map_err(refused)? else {
-        return Err(Status::not_found(format!("no restore has replaced the host paths of claim {}", claim.name)));
+        return Err(Status::not_found(format!("no restore has replaced the host paths of PVC {}", claim.name)));
     };
 
     let reversed = last.reversed(&new_id()).map_err(refused)?;

@@ -1,6 +1,6 @@
 //! This node's end of `minictl volume import` and `export`. [`minipod_proto::volume_transfer`] describes the protocol.
 //!
-//! An import fills the PersistentVolumeClaim's (PVC's) partial copy, which is then *sealed* like that of a restore. Only
+//! An import fills the PVC's partial copy, which is then *sealed* like that of a restore. Only
 //! a repeated import writes to the PVC's own directory, and only if that holds nothing but the earlier import.
 
 use std::fs::Permissions;
@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use minipod_component_base::blocking_pipe::closed;
 use minipod_fs::file_error;
-use minipod_proto::volume_work::{self, CopyName};
 use minipod_proto::v1::{TunnelFrame, tunnel_frame::Frame};
 use minipod_proto::volume_transfer::{ClaimContent, NewEntry, SentTree, TransferReport, TransferWork};
+use minipod_proto::volume_work::{self, CopyName};
 use minipod_tree_copy::{
     Addition, Content, Destination, Ending, Filter, Incoming, Memory, OpenDirectory, Outgoing, Totals,
 };
@@ -81,6 +81,7 @@ impl ClaimData {
         }
     }
 
+    /// The key is stored, so it must not change.
     fn memory(&self, key: &str) -> Result<Memory, Status> {
         if self.claim_copies.has_failed_disk() {
             return Ok(Memory::transient(&self.claim_copies.writable_directory()));
@@ -198,7 +199,7 @@ impl ClaimData {
         match self.examine(claim, origin)? {
             ClaimContent::Imported => {}
             ClaimContent::Unfinished if was_locked => {}
-            _ => return Err(Status::failed_precondition(format!("claim {} has just changed: try again", claim.name))),
+            _ => return Err(Status::failed_precondition(format!("PVC {} has just changed: try again", claim.name))),
         }
 
         let memory = self.memory_of_claim(claim)?;

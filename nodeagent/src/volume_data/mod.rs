@@ -1,6 +1,6 @@
-//! Performs the operations ([`Work`]) that the API server requests on the data of PersistentVolumeClaims (PVCs, or
-//! claims): moves, replication, backups and restores. The API server makes all decisions. The agent only rejects
-//! operations that would harm a directory that a pod uses. All functions block, and each operation has its own thread.
+//! Performs the operations ([`Work`]) that the API server requests on the data of PVCs: moves, replication, backups and
+//! restores. The API server makes all decisions. The agent only rejects operations that would harm a directory that a
+//! pod uses. All functions block, and each operation has its own thread.
 //!
 //! A *standby copy* is a volume's asynchronous replica on a second node, and *promotion* makes it the primary. A
 //! volume's *epoch* is the generation number of its directory, which each move, promotion and restore increments.
@@ -48,10 +48,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use minipod_proto::volume_data::{Role, split_copy_id};
-use minipod_proto::volume_work::{CopyName, HostPathWork, Report, Work};
 use minipod_proto::deleted_volumes::DeletedVolume;
 use minipod_proto::v1::ClaimRemoveRequest;
+use minipod_proto::volume_data::{Role, split_copy_id};
+use minipod_proto::volume_work::{CopyName, HostPathWork, Report, Work};
 use minipod_scrub::{ScrubTarget, Scrubber};
 use tonic::Status;
 
@@ -228,7 +228,7 @@ impl ClaimData {
             Work::Revive { claim, epochs, next_epoch } => {
                 link.report(&sealed(self.with_lock(&claim, || claim_copies.revive(&claim, &epochs, next_epoch))?))
             }
-            Work::ProvideImage(_) => Err(Status::invalid_argument("an image is no copy of a claim")),
+            Work::ProvideImage(_) => Err(Status::invalid_argument("an image is no copy of a PVC")),
             Work::HostPaths(work) => self.perform_on_host_paths(work, link),
         }
     }
@@ -318,7 +318,7 @@ impl ClaimData {
     /// The caller holds the PVC's lock, so that a removal either is known here or waits for the transfer.
     fn check_not_deleted(&self, claim: &CopyName) -> Result<(), Status> {
         if self.deleted.contains(&claim.uid, Instant::now()) {
-            return Err(Status::unavailable(format!("claim {} has just been deleted", claim.name)));
+            return Err(Status::unavailable(format!("PVC {} has just been deleted", claim.name)));
         }
 
         Ok(())
@@ -340,7 +340,7 @@ impl ClaimData {
         let waited = self.freed.wait_timeout_while(busy, LOCK_TIMEOUT, |busy| busy.contains(&claim.uid));
         let (mut busy, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if !busy.insert(claim.uid.clone()) {
-            return Err(Status::unavailable(format!("an earlier work on claim {} has not ended yet", claim.name)));
+            return Err(Status::unavailable(format!("an earlier work on PVC {} has not ended yet", claim.name)));
         }
         Ok(ClaimLock { data: self, uid: claim.uid.clone() })
     }

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minipod_fs::{FileError, file_error};
-use minipod_proto::volume_work::{CopyName, FRAME_BYTES, Report};
 use minipod_proto::v1::Time;
+use minipod_proto::volume_work::{CopyName, FRAME_BYTES, Report};
 use tonic::Status;
 
 use super::channel::{OperationChannel, failed, report};
@@ -73,8 +73,7 @@ pub(super) fn delete(disk: &BtrfsDisk, number: u64) -> Result<(), FileError> {
 
 /// The disk that backs a PVC's directory.
 pub(super) fn disk_of(dir: &Path) -> Result<BtrfsDisk, Status> {
-    let plain =
-        || format!("{} is a plain directory, because an agent of an earlier release has made it", dir.display());
+    let plain = || format!("{} is a plain directory, which has no snapshots", dir.display());
     BtrfsDisk::of_directory(dir).ok_or_else(|| Status::failed_precondition(plain()))
 }
 
@@ -233,7 +232,7 @@ pub(super) fn promote(
 ) -> Result<PathBuf, Status> {
     let disk = claim_copies.standby_disk(claim)?;
     if !complete(&disk).contains(&number) {
-        return Err(Status::not_found(format!("the standby copy of claim {} is not on this node", claim.name)));
+        return Err(Status::not_found(format!("the standby copy of PVC {} is not on this node", claim.name)));
     }
 
     let dir = claim_copies.directory(&claim.at(next_epoch))?;
@@ -253,7 +252,7 @@ mod tests {
     fn the_recorded_and_the_newest_snapshot_stay() {
         assert_eq!(retained_snapshots(&[3, 5, 7, 9], 5), [5, 9]);
         assert_eq!(retained_snapshots(&[3, 5], 5), [5]);
-        assert_eq!(retained_snapshots(&[3, 5, 9], 7), [5, 9], "round 7 has skipped the claim");
+        assert_eq!(retained_snapshots(&[3, 5, 9], 7), [5, 9], "round 7 has skipped the PVC");
         assert_eq!(retained_snapshots(&[3], 0), [3], "a copy that is not recorded yet");
     }
 

@@ -243,7 +243,7 @@ fn a_finding_names_the_claim_the_file_and_the_remedy_for_the_use_of_the_disk() {
             panic!("want one finding with {words}");
         };
         assert_eq!(*path, volume.disk.file());
-        assert!(damage.contains("claim shop/db") && damage.ends_with(words), "{damage}");
+        assert!(damage.contains("PVC shop/db") && damage.ends_with(words), "{damage}");
         assert!(remedy.contains(command), "{remedy}");
     };
     assert_finding(&volume, "in the volume's file \"a/table\"", "`minictl volume promote db -n shop`");

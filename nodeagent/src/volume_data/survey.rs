@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use minipod_fs::{FileError, file_error};
+use minipod_proto::v1::{VolumeDirectory, volume_directory::Form};
 use minipod_proto::volume_data::split_copy_id;
 use minipod_proto::volume_work::CopyName;
-use minipod_proto::v1::{VolumeDirectory, volume_directory::Form};
 use tonic::Status;
 
 use super::channel::failed;
@@ -148,7 +148,7 @@ impl ClaimData {
             let copy = self.find_copy(path)?.ok_or_else(missing)?;
             self.claim_copies.check_unused(path).map_err(|used| Status::failed_precondition(used.message()))?;
 
-            tracing::warn!(path = %path.display(), "a user deletes volume data that no claim owns");
+            tracing::warn!(path = %path.display(), "a user deletes volume data that no PVC owns");
             if let Some(entry) = TrashEntry::at(path) {
                 return entry.discard().map_err(failed);
             }

@@ -1,6 +1,5 @@
 //! A pod's ServiceAccount token volume, with the files `token`, `ca.crt` and `namespace`. The agent creates it in place
 //! of the projected volume in the pod's spec. The agent also creates it for older pods, whose spec has no such volume.
-//! Pods started by a version 0.1.0 agent never get the volume, not even when their containers restart.
 
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;

@@ -1,5 +1,5 @@
 //! Manages the directories with the data of PersistentVolumeClaims: `<data-dir>/claims/<namespace>_<name>_<uid>`. The
-//! data outlives the pods that use it. In this file, a *claim* is a PersistentVolumeClaim.
+//! data outlives the pods that use it.
 //!
 //! A pod's volume is a symbolic link to the claim's directory. So removing the pod removes only the link, and the links
 //! show which pods still use the claim. That directory may itself be a link into a *disk*, a btrfs image that backs a
@@ -16,10 +16,10 @@ use std::sync::{Mutex, PoisonError};
 
 use minipod_fs::lookup::open_within;
 use minipod_proto::Resource;
-use minipod_proto::volume_data::split_copy_id;
 use minipod_proto::claims::{directory_name, is_ephemeral};
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{ClaimDirectories, ClaimRemoveRequest, Pod};
+use minipod_proto::volume_data::split_copy_id;
 use nix::dir::Dir;
 use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, open};
 use nix::sys::stat::{Mode, SFlag, fstat};
@@ -30,7 +30,9 @@ use super::disk::BtrfsDisk;
 use super::failed_disk::is_failed_volume;
 use super::removal::remove_tree;
 use super::{make_on_disk, memory_owner, open_mode, own};
-use crate::api::sources::{CLAIM_DISK_BYTES, CLAIM_HAD_DIRECTORY, CLAIM_LOCKED, CLAIM_OWNER, CLAIM_UID};
+use crate::api::sources::{
+    CLAIM_DISK_BYTES, CLAIM_HAD_DIRECTORY, CLAIM_LOCKED, CLAIM_OWNER, CLAIM_UID, CLAIM_UNREADABLE,
+};
 use crate::manifest::Uid;
 use crate::paths::Paths;
 use crate::pod_context::PodContext;
@@ -48,7 +50,7 @@ pub(crate) const LIVE: &str = "live";
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
     /// The request does not specify a valid claim.
-    #[error("{0} names no claim")]
+    #[error("{0} names no PVC")]
     Name(String),
     /// A pod still uses the claim. The pod may be terminating, or terminated but not yet removed.
     #[error("pod {0} still uses it")]
@@ -94,6 +96,12 @@ fn text_of(claim: &str, pod_context: &PodContext, key: &str) -> Option<String> {
 #[must_use]
 pub fn lock_reason(claim: &str, pod_context: &PodContext) -> Option<String> {
     text_of(claim, pod_context, CLAIM_LOCKED)
+}
+
+/// Why the claim's record cannot be read. No pod may start on any of its directories then.
+#[must_use]
+pub fn record_error(claim: &str, pod_context: &PodContext) -> Option<String> {
+    text_of(claim, pod_context, CLAIM_UNREADABLE)
 }
 
 /// The enforced size of a claim that has a [`BtrfsDisk`].
@@ -280,7 +288,7 @@ pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveE
     let ClaimRemoveRequest { namespace, name, uid, .. } = request;
     discard(&unused_directory(paths, request)?)?;
     delete_unlinked_disks(&paths.claims(), split_copy_id(uid).0, |_| true)?;
-    tracing::info!(claim = format!("{namespace}/{name}"), "the directory of a deleted claim is removed");
+    tracing::info!(claim = format!("{namespace}/{name}"), "the directory of a deleted PVC is removed");
     Ok(())
 }
 
@@ -369,7 +377,7 @@ pub(crate) fn pods_linked_to(paths: &Paths, matches_target: impl Fn(&Path) -> bo
 /// in it (mountPropagation: Bidirectional).
 pub(crate) fn delete_renamed(gone: &Path) {
     if let Err(error) = remove_tree(gone) {
-        tracing::warn!(path = %gone.display(), error = crate::report::chain(&error), "what was a claim's stays");
+        tracing::warn!(path = %gone.display(), error = crate::report::chain(&error), "what was a PVC's stays");
     }
 }
 

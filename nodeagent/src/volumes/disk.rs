@@ -56,7 +56,7 @@ pub fn unsupported_reason() -> Option<String> {
 pub fn mount_all(claims: &Path) {
     for disk in BtrfsDisk::all(claims) {
         if let Err(error) = disk.mount() {
-            tracing::error!(error = crate::report::chain(&error), "the disk of a claim cannot be mounted");
+            tracing::error!(error = crate::report::chain(&error), "the disk of a PVC cannot be mounted");
         }
     }
 }
@@ -77,7 +77,7 @@ pub fn run(command: &mut Command) -> io::Result<String> {
 /// The error for a command that cannot be started.
 #[must_use]
 pub fn not_started(program: &str, error: &io::Error) -> io::Error {
-    io::Error::other(format!("start {program}: {error}; a claim with a standby copy needs the package btrfs-progs"))
+    io::Error::other(format!("start {program}: {error}; a PVC with a standby copy needs the package btrfs-progs"))
 }
 
 /// The error for a command that failed with this output.

@@ -30,7 +30,7 @@ static MOUNTING: Mutex<()> = Mutex::new(());
 /// files.
 pub(super) fn make_dir(paths: &PodPaths, dir: &Path, users: Option<IdRange>) -> Result<(), FileError> {
     if dir.symlink_metadata().is_ok_and(|found| found.is_dir()) {
-        // Agents up to version 0.1.2 mounted a tmpfs for each volume, and containers may still use it.
+        // Only a pod that needs a restart has a mount of its own, see `migrate`. Its containers may still use it.
         if is_mount_point(dir)? {
             return Ok(());
         }
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mount_of_an_older_agent_stays_until_a_reboot() {
+    fn a_mounted_volume_stays_until_a_reboot() {
         let dir = tempfile::tempdir().expect("tempdir");
         let pod = Paths::new(dir.path(), dir.path()).pod(&Uid("u".into()));
         let volume = pod.volume("v");

@@ -125,6 +125,14 @@ pub enum VolumeError {
         /// The claim's name.
         claim: String,
     },
+    /// It is unknown which directory has the claim's data.
+    #[error("persistentvolumeclaim {claim:?}: {cause}")]
+    UnreadableClaim {
+        /// The claim's name.
+        claim: String,
+        /// What is wrong with its record.
+        cause: String,
+    },
     /// The claim's data is being moved or restored.
     #[error("volume {volume:?}: {why}")]
     LockedClaim {
@@ -202,11 +210,23 @@ pub fn prepare(pod: &Pod, paths: &PodPaths, inputs: &VolumeInputs<'_>) -> Result
 /// which would create or miss those paths. Blocks.
 ///
 /// # Errors
-/// When a path cannot be exchanged.
-pub fn finish_restores(pod: &Pod, all_claims: &Path, pod_context: &PodContext) -> Result<(), FileError> {
-    let names = minipod_proto::claims::of_pod(pod).into_iter();
-    let mut directories = names.filter_map(|claim| claims::claim_dir(all_claims, pod, claim, pod_context));
-    directories.try_for_each(|directory| host_restore::finish(&directory))
+/// When a path cannot be exchanged, or the record of one of the pod's PVCs is unreadable.
+pub fn finish_restores(pod: &Pod, all_claims: &Path, pod_context: &PodContext) -> Result<(), VolumeError> {
+    for claim in minipod_proto::claims::of_pod(pod) {
+        check_record(claim, pod_context)?;
+        if let Some(directory) = claims::claim_dir(all_claims, pod, claim, pod_context) {
+            host_restore::finish(&directory)?;
+        }
+    }
+
+    Ok(())
+}
+
+fn check_record(claim: &str, pod_context: &PodContext) -> Result<(), VolumeError> {
+    match claims::record_error(claim, pod_context) {
+        Some(cause) => Err(VolumeError::UnreadableClaim { claim: claim.to_owned(), cause }),
+        None => Ok(()),
+    }
 }
 
 /// Like [`prepare`], for some volumes of the pod.
@@ -237,6 +257,7 @@ pub fn prepare_each<'a>(
         }
 
         if let Some(claim) = minipod_proto::claims::of_volume(pod, volume) {
+            check_record(&claim, pod_context)?;
             let missing = || VolumeError::NoClaim { volume: volume.name.clone(), claim: claim.clone() };
             // The claim arrived only after the caller had mounted the external volumes.
             if external::is_external(pod, volume, |claim| pod_context.sources.get(claim).cloned()) {

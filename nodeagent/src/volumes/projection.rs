@@ -44,7 +44,7 @@ pub enum ProjectionError {
         field: String,
     },
     /// The agent does not have the token for this file.
-    #[error("file {0:?}: the API server has made no token: it has version 0.1.0, or lacks the cluster's keys")]
+    #[error("file {0:?}: the API server has made no token: it lacks the cluster's keys")]
     NoToken(String),
     /// A file's path escapes the volume.
     #[error("file path {0:?} must be relative, without `..`")]

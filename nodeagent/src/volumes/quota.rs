@@ -144,7 +144,7 @@ pub fn enforce(disk: &BtrfsDisk, subvolume: &Path, size_bytes: u64) -> Result<()
 /// Starts a quota thread for each disk below `claims`. Called at agent startup.
 pub fn watch_all(claims: &Path) {
     if let Err(error) = BtrfsDisk::all(claims).iter().try_for_each(watch) {
-        tracing::error!(%error, "the quotas of claims are not adjusted");
+        tracing::error!(%error, "the quotas of PVCs are not adjusted");
     }
 }
 
@@ -167,7 +167,7 @@ impl QuotaWatcher {
                 && let Err(error) = self.track_usage()
                 && self.subvolume.exists()
             {
-                tracing::warn!(path = %self.subvolume.display(), %error, "the quota of a claim is not adjusted");
+                tracing::warn!(path = %self.subvolume.display(), %error, "the quota of a PVC is not adjusted");
             }
             std::thread::sleep(RETRY_DELAY);
         }
@@ -322,7 +322,7 @@ mod tests {
         let mut log = File::create(dir.join("log")).expect("created");
         let refusal = (0..2 * DATA).step_by(PAGE.len()).find_map(|_| log.write_all(&PAGE).err());
         assert_eq!(refusal.map(|error| error.kind()), Some(io::ErrorKind::QuotaExceeded));
-        until("a full claim", || quota().used_bytes > 2 * DATA / 10 * 9 && headroom() < 2 * MIB);
+        until("a full PVC", || quota().used_bytes > 2 * DATA / 10 * 9 && headroom() < 2 * MIB);
 
         assert!(disk.provide(1 << 50).is_err());
         for size_bytes in [1 << 50, MIB] {

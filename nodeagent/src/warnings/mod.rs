@@ -66,8 +66,7 @@ impl WarningMonitor {
     /// Compares the node's clock with the time in a heartbeat response.
     pub fn record_server_time(&self, server: &str, server_time_ms: i64) {
         let now_ms = Time::from(minipod_clock::now()).unix_ms();
-        // An API server of an earlier release sends no time.
-        let ahead_seconds = if server_time_ms == 0 { 0 } else { now_ms.saturating_sub(server_time_ms) / 1_000 };
+        let ahead_seconds = now_ms.saturating_sub(server_time_ms) / 1_000;
         let time = Time::from_unix_ms(server_time_ms);
         self.change(|warnings| lock(&self.clock).record_sample(&mut warnings.clock, server, time, ahead_seconds));
         self.recheck_certificate();

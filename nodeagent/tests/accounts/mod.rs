@@ -257,9 +257,9 @@ fn pods_run_without_a_secure_port() {
     });
 }
 
-/// The fake API server issues no tokens, like a version 0.1.0 server.
+/// The fake API server issues no tokens.
 #[test]
-fn only_pods_with_a_custom_service_account_wait_on_an_old_api_server() {
+fn only_pods_with_a_custom_service_account_wait_on_an_api_server_without_keys() {
     on_a_node(|| async {
         let node = support::Node::with_agent().await;
         for (uid, account) in [("old", ""), ("new", "default"), ("named", "reader")] {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minipod_proto::v1::server_message::Message as ToAgent;
-use minipod_proto::v1::{NetworkRules, NodeCondition};
+use minipod_proto::v1::{NetworkRules, NodeCondition, PolicyChanges};
 use nix::mount::{MsFlags, mount, umount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
@@ -25,7 +25,8 @@ async fn wait_reason(node: &Node, reason: &str) -> NodeCondition {
 async fn node_with_names() -> Node {
     let mut node = Node::new().await;
     node.flags.push("--resolv-conf=/dev/null".to_owned());
-    let rules = NetworkRules { is_complete: true, ..NetworkRules::default() };
+    let policy_changes = Some(PolicyChanges { is_complete: true, has_sent_pods: true, ..PolicyChanges::default() });
+    let rules = NetworkRules { policy_changes, is_complete: true, ..NetworkRules::default() };
     node.api.put_source("services", ToAgent::NetworkRules(rules)).await;
     node
 }

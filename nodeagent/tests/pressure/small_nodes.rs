@@ -4,7 +4,6 @@ use std::fs;
 
 use minipod_podshim::cgroup::Cgroups;
 use minipod_proto::v1::{NodeCondition, Pod};
-use minipod_scrub::protected::ProtectedFile;
 use nix::mount::{MsFlags, mount};
 use nix::sys::signal::Signal;
 
@@ -72,45 +71,6 @@ fn a_container_sets_the_capacity_and_pods_leave_it_process_ids() {
 }
 
 #[test]
-fn pods_of_an_earlier_release_keep_what_they_use() {
-    on_a_node(|| async {
-        let _container = Container::enter();
-        let uid = "uid-small-inherited";
-
-        // Like an earlier release, this agent lets one pod have nearly everything, and leaves no record.
-        let mut node = Node::new().await;
-        let unlimited = ["--enforce-node-allocatable=none", "--pod-pids-limit=1000"];
-        node.flags.extend(unlimited.map(str::to_owned));
-        node.start(&[]);
-        node.api.put(forking_pod(uid, 175)).await;
-        node.wait_log(uid, "app", "forked").await;
-        let before = node.processes(uid);
-        node.end(Signal::SIGTERM);
-        ProtectedFile::new(node.data_dir().join("inherited-pods")).remove().expect("removed");
-
-        node.flags.retain(|flag| !unlimited.contains(&flag.as_str()));
-        use_default_thresholds(&mut node);
-        node.start(&[]);
-        let pressure = wait_condition(&node, "PIDPressure", NO_EVICTION).await;
-        assert!(pressure.message.contains("largest consumer: the pod "), "{}", pressure.message);
-        assert_eq!(node.processes(uid), before);
-
-        // A reboot ends the pod and removes the cgroups. The pod then starts all of its processes again.
-        node.end(Signal::SIGTERM);
-        let run_dir = node.run_dir().join("pods").join(uid);
-        minipod_podshim::cleanup::clean_up(&run_dir, &node.cgroup_root, uid).expect("killed");
-        fs::remove_dir_all(run_dir).expect("removed");
-        let all_pods = Cgroups::detect().expect("cgroups").root(&node.cgroup_root);
-        all_pods.remove_when_empty().expect("removed");
-
-        node.start(&[]);
-        node.api.wait_for("175 processes", || (all_pods.tasks() > 175).then_some(()), || node.agent_log()).await;
-        assert_eq!(all_pods.child(uid).pids_limit(), None);
-        assert!(all_pods.pids_limit().is_some_and(|limit| limit < 200), "{:?}", all_pods.pids_limit());
-    });
-}
-
-#[test]
 fn a_claim_that_uses_up_the_inodes_is_named_and_costs_no_pod() {
     on_a_node(|| async {
         enter_mount_namespace();
@@ -133,7 +93,7 @@ fn a_claim_that_uses_up_the_inodes_is_named_and_costs_no_pod() {
         let files = (0..).take_while(|number| fs::write(claim.join(number.to_string()), "").is_ok()).count();
         assert!(files > 3000, "{files}");
 
-        let pressure = wait_condition(&node, "DiskPressure", "largest consumer: the claim shop/mail").await;
+        let pressure = wait_condition(&node, "DiskPressure", "largest consumer: the PVC shop/mail").await;
         assert_eq!(pressure.reason, "NodeHasInsufficientInodes");
         assert!(pressure.message.contains(" of 6000 inodes free") && pressure.message.ends_with(NO_EVICTION));
 

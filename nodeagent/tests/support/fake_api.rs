@@ -5,9 +5,12 @@
 //! opens for one user request, such as `exec`.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
+use std::future::{Ready, ready};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use minipod_proto::conditions::after_report;
@@ -23,6 +26,7 @@ use minipod_proto::v1::{
     PodStatusReport, ReadBlobRequest, RegisterRequest, RegisterResponse, Routes, ServerMessage, Time, TunnelFrame,
     open_stream,
 };
+use minipod_release::levels::FIRST_LEVEL;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_stream::{Stream, StreamExt};
@@ -54,13 +58,13 @@ struct State {
     next_stream: usize,
     /// The images that the cluster's workloads refer to.
     named_images: Vec<String>,
-    /// Whether queries for them fail, as they do with an older API server.
+    /// Whether queries for them fail.
     hides_images: bool,
     /// The image blobs that other nodes hold, by digest.
     blobs: HashMap<String, Vec<u8>>,
     loss_reports: usize,
-    /// 0, as from a server that predates levels, unless a test sets it.
-    cluster_level: i32,
+    /// `None`: the first level.
+    cluster_level: Option<i32>,
 }
 
 /// The API server's end of a tunnel.
@@ -107,6 +111,7 @@ impl FakeApi {
             .add_service(NodesServer::new(api.clone()))
             .add_service(NodeImagesServer::new(api.clone()))
             .add_service(ImageBlobsServer::new(api.clone()))
+            .add_service(IdentitiesWithoutKeys)
             .serve_with_incoming(TcpListenerStream::new(listener));
         (api, tokio::spawn(async move { server.await.expect("serve") }))
     }
@@ -153,7 +158,7 @@ impl FakeApi {
 
     /// Sets the cluster's level, and sends it to a connected agent.
     pub async fn set_level(&self, cluster_level: i32) {
-        self.state.lock().expect("lock").cluster_level = cluster_level;
+        self.state.lock().expect("lock").cluster_level = Some(cluster_level);
         self.send_to_agent(ToAgent::Routes(Routes { cluster_level, ..Routes::default() })).await;
     }
 
@@ -294,9 +299,10 @@ impl FakeApi {
     fn handle_message(&self, message: FromAgent) -> Option<ToAgent> {
         let mut state = self.state.lock().expect("lock");
         let response = match message {
-            FromAgent::Heartbeat(Heartbeat { sequence, .. }) => {
-                Some(ToAgent::Heartbeat(Heartbeat { sequence, server_time_ms: 0 }))
-            }
+            FromAgent::Heartbeat(Heartbeat { sequence, .. }) => Some(ToAgent::Heartbeat(Heartbeat {
+                sequence,
+                server_time_ms: Time::from(minipod_clock::now()).unix_ms(),
+            })),
             FromAgent::PodStatus(report) => {
                 let ack = PodStatusAck { uid: report.uid.clone(), sequence: report.sequence, error: String::new() };
                 if let Some(status) = &report.status {
@@ -346,12 +352,12 @@ impl Nodes for FakeApi {
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
         let node = request.into_inner().node;
         self.state.lock().expect("lock").latest_node_status = node.as_ref().and_then(|node| node.status.clone());
-        // Like a version 0.1.0 API server, send no cluster id.
         Ok(Response::new(RegisterResponse {
             node,
             pod_cidr: self.pod_cidr.clone(),
             heartbeat_interval_ms: HEARTBEAT_INTERVAL_MS,
-            cluster_level: self.state.lock().expect("lock").cluster_level,
+            cluster_id: "test-cluster".to_owned(),
+            cluster_level: self.state.lock().expect("lock").cluster_level.unwrap_or(FIRST_LEVEL),
             ..RegisterResponse::default()
         }))
     }
@@ -409,7 +415,7 @@ impl NodeImages for FakeApi {
     async fn named(&self, request: Request<NamedImagesRequest>) -> Result<Response<NamedImages>, Status> {
         let state = self.state.lock().expect("lock");
         if state.hides_images {
-            return Err(Status::unimplemented("the server does not tell"));
+            return Err(Status::unavailable("the server does not tell"));
         }
         let mut references = request.into_inner().references;
         references.retain(|reference| state.named_images.contains(reference));
@@ -432,5 +438,27 @@ impl ImageBlobs for FakeApi {
     async fn report_loss(&self, _: Request<BlobLossReport>) -> Result<Response<BlobLossAnswer>, Status> {
         self.state.lock().expect("lock").loss_reports += 1;
         Ok(Response::new(BlobLossAnswer {}))
+    }
+}
+
+/// Refuses tokens, like an API server that lacks the cluster's keys.
+#[derive(Clone)]
+struct IdentitiesWithoutKeys;
+
+impl tonic::server::NamedService for IdentitiesWithoutKeys {
+    const NAME: &'static str = minipod_proto::v1::identities_server::SERVICE_NAME;
+}
+
+impl tower::Service<http::Request<tonic::body::Body>> for IdentitiesWithoutKeys {
+    type Response = http::Response<tonic::body::Body>;
+    type Error = Infallible;
+    type Future = Ready<Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: http::Request<tonic::body::Body>) -> Self::Future {
+        ready(Ok(Status::failed_precondition("the API server lacks the cluster's keys").into_http()))
     }
 }

@@ -180,7 +180,7 @@ impl Launcher {
         let netns = self.connect(network, address)?;
         let limits =
             Limits { memory_limit_bytes: Some(MEMORY_LIMIT_BYTES), pids_limit: Some(MAX_THREADS), ..Limits::default() };
-        let [cgroup, _] = cgroups(&self.cgroup_root)?;
+        let cgroup = cgroup(&self.cgroup_root)?;
         cgroup.create(&limits)?;
 
         let mut command = NodeDaemon::command(process::FLAG);
@@ -211,11 +211,10 @@ impl Launcher {
         }
 
         // The cgroup also contains previous gateways that are still draining connections.
-        for cgroup in cgroups(&self.cgroup_root)? {
-            cgroup.kill_until_empty()?;
-            self.node_daemon.collect_exit_codes();
-            cgroup.remove_when_empty()?;
-        }
+        let cgroup = cgroup(&self.cgroup_root)?;
+        cgroup.kill_until_empty()?;
+        self.node_daemon.collect_exit_codes();
+        cgroup.remove_when_empty()?;
 
         if let Some(network) = attached {
             self.policies.release(GATEWAY_UID);
@@ -230,12 +229,11 @@ impl Launcher {
     }
 }
 
-/// The gateway's cgroup, and the one that earlier releases used. The gateway is outside of the pods' cgroup
-/// `cgroup_root`, so that it can still start threads when the pods have reached their limit.
+/// The gateway's cgroup. It is outside of the pods' cgroup `cgroup_root`, so that the gateway can still start threads
+/// when the pods have reached their limit.
 ///
 /// # Errors
 /// When the machine has no cgroups.
-pub fn cgroups(cgroup_root: &str) -> Result<[CgroupHandle; 2], FileError> {
-    let cgroups = Cgroups::detect()?;
-    Ok([cgroups.root(&format!("{cgroup_root}-{GATEWAY_UID}")), cgroups.pod(cgroup_root, GATEWAY_UID)])
+pub fn cgroup(cgroup_root: &str) -> Result<CgroupHandle, FileError> {
+    Ok(Cgroups::detect()?.root(&format!("{cgroup_root}-{GATEWAY_UID}")))
 }

@@ -27,7 +27,7 @@ use minipod_routing::traffic::FailureStreak;
 use tokio::sync::{Notify, watch};
 
 pub(super) use self::launch::ports_of;
-pub use self::launch::{Launcher, cgroups};
+pub use self::launch::{Launcher, cgroup};
 use self::table::Table;
 use super::control_socket;
 use super::daemon;
@@ -232,8 +232,7 @@ pub fn send_query(paths: &Paths, request: &[u8]) -> io::Result<Vec<u8>> {
     control_socket::query(&paths.gateway().join(files::CONTROL), &[request, b"\n"].concat(), RESPONSE_TIMEOUT)
 }
 
-/// Waits until all threads of the gateway have responded. An older gateway closes the connection at once, which shows
-/// that its main thread works. This call blocks.
+/// Waits until all threads of the gateway have responded. This call blocks.
 pub(super) fn ping(paths: &Paths, timeout: Duration) -> io::Result<()> {
     let request = serde_json::to_string(&GatewayQuery::Ping)? + "\n";
     control_socket::query(&paths.gateway().join(files::CONTROL), request.as_bytes(), timeout).map(drop)

@@ -21,7 +21,7 @@ pub(super) const REPAIR_EVERY: Duration = Duration::from_secs(30);
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 /// How often the agent checks that its firewall rules exist. Without them, NetworkPolicies do not hold, published ports
 /// are closed, and unencrypted packets reach its pods.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+pub(in crate::node) const CHECK_RULES_EVERY: Duration = Duration::from_secs(1);
 /// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
 /// interface that comes up gets its address and its routes.
 const DEBOUNCE: Duration = Duration::from_millis(200);
@@ -157,7 +157,7 @@ impl NodeNetwork {
     async fn run_range_changes(&self) {
         loop {
             self.next_waiting.notified().await;
-            sleep(CHECK_EVERY).await;
+            sleep(CHECK_RULES_EVERY).await;
 
             let mut next = self.next.lock().await;
             let Some(ranges) = *next else { continue };
@@ -172,11 +172,6 @@ impl NodeNetwork {
         }
     }
 
-    /// Waits until the next check for deleted firewall rules is due.
-    pub async fn next_check_of_rules(&self) {
-        sleep(CHECK_EVERY).await;
-    }
-
     /// Waits until a check finds the node's main table deleted, which a firewall's reload does to all tables. Only one
     /// task may wait. Cancel safe.
     pub async fn rules_lost(&self) {
@@ -185,7 +180,7 @@ impl NodeNetwork {
 
     pub(super) async fn run_rule_checks(&self) {
         loop {
-            self.next_check_of_rules().await;
+            sleep(CHECK_RULES_EVERY).await;
             let Some(network) = self.now() else { continue };
             if check_blocking(&network, Network::has_lost_rules).await {
                 self.rules_lost.notify_one();

@@ -21,6 +21,7 @@ use minipod_fs::replace::Fsync;
 use minipod_scrub::protected::ProtectedFile;
 use tokio::sync::{Notify, watch};
 
+pub(super) use self::maintenance::CHECK_RULES_EVERY;
 use super::encryption::{DebouncedReport, translated_address};
 use super::lock;
 use super::problems::{ReadinessProblems, Subsystem};
@@ -51,7 +52,7 @@ pub struct OtherNodes {
 pub struct PodCidrs {
     /// The node's pod CIDR.
     pub node: Cidr,
-    /// The CIDR of all pods in the cluster. `None` if the API server has an older version and does not send it.
+    /// The CIDR of all pods in the cluster. `None` if it is unknown.
     pub cluster: Option<Cidr>,
 }
 

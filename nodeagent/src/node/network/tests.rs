@@ -222,7 +222,6 @@ fn cidrs_are_stored_one_per_line() {
     for text in ["10.42.1.0/24\n10.42.0.0/16\n", "10.42.1.0/24\n"] {
         assert_eq!(text.parse::<PodCidrs>().expect("ranges").to_string(), text);
     }
-    assert_eq!("10.42.1.0/24".parse::<PodCidrs>().expect("of a former version").cluster, None);
     for text in ["", "x", "10.42.1.0/24\nx"] {
         assert!(text.parse::<PodCidrs>().is_err(), "{text:?}");
     }

@@ -34,7 +34,7 @@ struct Record {
 /// Whether the agent knows the policies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SyncState {
-    /// No API server has sent policies. Version 0.1.0 never does.
+    /// No API server has sent policies.
     Never,
     /// The file is damaged, or could not be written.
     Lost,
@@ -46,16 +46,8 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> SyncState {
     let bytes = match fs::read(paths.network_policies()) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            // Version 0.1.1 has one file for Services and policies. If a later one has written it, it has no policies.
-            let services = fs::read(paths.network_rules()).unwrap_or_default();
-            if checksum::is_present(&services) {
-                return SyncState::Lost;
-            }
-
-            let old = NetworkRules::decode(&*services).ok();
-            let Some(old) = old.filter(|old| old.is_complete) else { return SyncState::Never };
-            known.apply_message(old);
-            return SyncState::Complete;
+            // An API server sends the Services and the policies together.
+            return if paths.network_rules().exists() { SyncState::Lost } else { SyncState::Never };
         }
         Err(_) => return SyncState::Lost,
     };
@@ -86,7 +78,9 @@ fn parse(mut bytes: &[u8]) -> Option<Vec<Record>> {
     let mut records = Vec::new();
     while !bytes.is_empty() {
         let (message, rest) = split_message(bytes)?;
-        records.push(Record::decode(checksum::verify(message)?).ok().filter(|record| record.rules.is_some())?);
+        let record = Record::decode(checksum::verify(message)?).ok()?;
+        record.rules.as_ref()?.policy_changes.as_ref()?;
+        records.push(record);
         bytes = rest;
     }
 
@@ -193,7 +187,7 @@ impl Writer {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{LabelSelector, ObjectMeta, Pod, PodPolicy, PolicyChanges, SelectingPolicy};
+    use minipod_proto::v1::{LabelSelector, ObjectMeta, Pod, PolicyChanges, SelectingPolicy};
 
     use super::*;
 
@@ -249,21 +243,25 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_version_0_1_1_is_used_until_a_new_one_exists() {
+    fn policies_that_the_file_does_not_have_are_lost() {
         let dir = tempfile::tempdir().expect("a directory");
         let paths = Paths::new(dir.path(), dir.path());
         let mut known = KnownPolicies::default();
         assert_eq!(read(&paths, &mut known), SyncState::Never);
-        let policy = PodPolicy { key: "n/p".into(), pods: vec!["10.0.0.2".into()], ..PodPolicy::default() };
-        let old = NetworkRules { policies: vec![policy], is_complete: true, ..NetworkRules::default() };
-        fs::write(paths.network_rules(), old.encode_to_vec()).expect("written");
-        assert_eq!(read(&paths, &mut known), SyncState::Complete);
-        assert_eq!(known.complete(), old);
 
-        // The write fails.
-        fs::create_dir(paths.network_policies().with_extension("draft")).expect("a directory");
+        fs::write(paths.network_rules(), "").expect("written");
+        assert_eq!(read(&paths, &mut known), SyncState::Lost, "only the Services are saved");
+
+        let without_policies = NetworkRules { is_complete: true, ..NetworkRules::default() };
+        fs::write(paths.network_policies(), record(without_policies, &known)).expect("written");
+        assert_eq!(read(&paths, &mut known), SyncState::Lost, "this is not an empty list of policies");
+
         let mut writer = Writer::new(&paths);
-        writer.write(&writer.prepare(Vec::new(), &known));
-        assert_eq!(read(&paths, &mut KnownPolicies::default()), SyncState::Lost);
+        writer.write(&Write::Whole(record(known.complete(), &known)));
+        assert_eq!(read(&paths, &mut known), SyncState::Complete);
+
+        fs::create_dir(paths.network_policies().with_extension("draft")).expect("a directory");
+        writer.write(&Write::Whole(record(known.complete(), &known)));
+        assert_eq!(read(&paths, &mut known), SyncState::Lost, "the write has failed");
     }
 }

@@ -109,16 +109,9 @@ impl NodePolicies {
 
     /// Extracts the policies from an API server message. [`NodePolicies::run`] applies them.
     pub fn update(&self, message: &mut NetworkRules) {
-        let own = NetworkRules {
-            policies: mem::take(&mut message.policies),
-            removed_policies: mem::take(&mut message.removed_policies),
-            policy_changes: message.policy_changes.take(),
-            is_complete: message.is_complete,
-            ..NetworkRules::default()
-        };
-        if own == NetworkRules::default() {
-            return;
-        }
+        let Some(changes) = message.policy_changes.take() else { return };
+        let own =
+            NetworkRules { policy_changes: Some(changes), is_complete: message.is_complete, ..NetworkRules::default() };
 
         let mut state = self.state();
         if own.is_complete {
@@ -151,13 +144,7 @@ impl NodePolicies {
     /// Records the API server's list of all pods of this node.
     pub fn apply_pod_snapshot(&self, pods: &[Pod]) {
         let uids: HashSet<&str> = pods.iter().map(Pod::uid).chain([GATEWAY_UID]).collect();
-        let mut state = self.state();
-        state.known.mark_deleted(|uid| !uids.contains(uid));
-        // An API server that has policies sends them before the pods.
-        if state.sync_state == SyncState::Lost {
-            state.sync_state = SyncState::Never;
-        }
-        drop(state);
+        self.state().known.mark_deleted(|uid| !uids.contains(uid));
         pods.iter().for_each(|pod| self.update_pod(pod));
     }
 

@@ -26,11 +26,11 @@ impl fmt::Display for Consumer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pod(name) => write!(f, "the pod {name}"),
-            Self::Claim(name) => write!(f, "the claim {name}"),
-            Self::CopyOfClaim(file) => write!(f, "the copy of a claim in {}", file.display()),
+            Self::Claim(name) => write!(f, "the PVC {name}"),
+            Self::CopyOfClaim(file) => write!(f, "the copy of a PVC in {}", file.display()),
             Self::HostPath(path) => write!(f, "the host path {}", path.display()),
             Self::Images => f.write_str("images"),
-            Self::OtherFiles => f.write_str("files outside of pods, claims and images"),
+            Self::OtherFiles => f.write_str("files outside of pods, PVCs and images"),
             Self::OtherProcesses => f.write_str("processes outside of pods"),
         }
     }

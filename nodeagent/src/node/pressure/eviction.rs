@@ -68,8 +68,6 @@ pub struct PodUsage {
     pub tasks: u64,
     /// The name, memory usage and disk usage of each container.
     pub containers: Vec<(String, ResourceUsage, ResourceUsage)>,
-    /// Whether an earlier release has started the pod, see [`crate::node::inherited_pods`].
-    pub is_inherited: bool,
 }
 
 impl PodUsage {
@@ -218,8 +216,6 @@ pub struct Rules {
     pub transition_ms: u64,
     /// The longest grace period of an evicted pod.
     pub max_pod_grace_ms: u64,
-    /// Whether the operator has set a threshold for process ids. Earlier releases had none by default.
-    pub has_configured_pid_threshold: bool,
 }
 
 /// A threshold below which its signal has fallen.
@@ -254,12 +250,6 @@ impl CrossedThreshold {
 
     fn is_acute(&self) -> bool {
         self.value.available < self.threshold_amount() / ACUTE_DIVISOR
-    }
-
-    /// Whether earlier releases would have seen this shortage too. They measured only the whole `machine`.
-    fn concerns_inherited_pods(&self, rules: &Rules, machine: &Signals) -> bool {
-        let was_watched = self.signal() != Signal::PidAvailable || rules.has_configured_pid_threshold;
-        was_watched && value_below(&self.threshold, machine).is_some()
     }
 }
 
@@ -315,20 +305,12 @@ pub fn observe(
     (conditions, crossed)
 }
 
-/// The next pod to evict for a crossed threshold. `None` if no evictions can end the shortage. `machine` has the
-/// signals without regard to the node's cgroup.
+/// The next pod to evict for a crossed threshold. `None` if no evictions can end the shortage.
 #[must_use]
-pub fn choose(
-    rules: &Rules,
-    crossed: &CrossedThreshold,
-    machine: &Signals,
-    pods: &BTreeMap<Uid, PodUsage>,
-) -> Option<Eviction> {
+pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, PodUsage>) -> Option<Eviction> {
     let signal = crossed.signal();
-    let spares_inherited = !crossed.concerns_inherited_pods(rules, machine);
-    let is_spared = |pod: &PodUsage| pod.priority >= CRITICAL_PRIORITY || (pod.is_inherited && spares_inherited);
 
-    let mut ranked: Vec<(&Uid, &PodUsage)> = pods.iter().filter(|(_, pod)| !is_spared(pod)).collect();
+    let mut ranked: Vec<(&Uid, &PodUsage)> = pods.iter().filter(|(_, pod)| pod.priority < CRITICAL_PRIORITY).collect();
     ranked.sort_by_key(|(_, pod)| {
         let ResourceUsage { used, requested } = pod.of(signal);
         // `false` sorts first, so pods above their request are evicted first. Pods cannot request inodes or process
@@ -413,7 +395,7 @@ pub(super) mod tests {
         let (hard, soft): (EvictionLimits, EvictionLimits) = (hard.parse().expect("hard"), soft.parse().expect("soft"));
         let graces: GracePeriods = graces.parse().expect("graces");
         let thresholds = thresholds(&hard, &soft, &graces).expect("complete");
-        Rules { thresholds, transition_ms: 300_000, max_pod_grace_ms: 20_000, has_configured_pid_threshold: false }
+        Rules { thresholds, transition_ms: 300_000, max_pod_grace_ms: 20_000 }
     }
 
     fn values(memory: u64, disk: u64) -> Signals {
@@ -506,7 +488,6 @@ pub(super) mod tests {
             inodes: used,
             tasks: used,
             containers: vec![("app".to_owned(), usage, usage)],
-            is_inherited: false,
         };
         (Uid(name.into()), pod)
     }
@@ -516,7 +497,7 @@ pub(super) mod tests {
         let mut left: BTreeMap<Uid, PodUsage> = pods.iter().cloned().collect();
         let mut order = Vec::new();
         while crossed.threshold.is_crossed(crossed.value)
-            && let Some(eviction) = choose(&rules("", "", ""), &crossed, &Signals::new(), &left)
+            && let Some(eviction) = choose(&rules("", "", ""), &crossed, &left)
         {
             crossed.value.available += left.remove(&eviction.uid).expect("a pod").gain(crossed.signal());
             order.push(eviction.uid.0);
@@ -550,9 +531,9 @@ pub(super) mod tests {
             ("other processes hold the memory", Signal::MemoryAvailable, 0, 100, ""),
             ("other processes hold the process ids", Signal::PidAvailable, 63, 100, ""),
             ("pods have filled the disk", Signal::NodefsAvailable, 65, 100, "small large"),
-            ("a claim has filled the disk", Signal::NodefsAvailable, 0, 1000, ""),
-            ("a claim has used up the inodes", Signal::NodefsInodesFree, 0, 1000, ""),
-            ("a claim is just crossing the threshold", Signal::NodefsAvailable, 999, 1000, ""),
+            ("a PVC has filled the disk", Signal::NodefsAvailable, 0, 1000, ""),
+            ("a PVC has used up the inodes", Signal::NodefsInodesFree, 0, 1000, ""),
+            ("a PVC is just crossing the threshold", Signal::NodefsAvailable, 999, 1000, ""),
             ("a pod writes to a disk that was low", Signal::NodefsAvailable, 20, 100, ""),
             ("that pod is about to fill it", Signal::NodefsAvailable, 19, 100, "large"),
         ] {
@@ -561,25 +542,6 @@ pub(super) mod tests {
 
         let idle = [pod("a", 0, 20, 0), pod("b", 0, 20, 0)];
         assert_eq!(evicted(crossed(Signal::NodefsInodesFree, 99, 100), &idle), "", "their files are negligible");
-    }
-
-    #[test]
-    fn inherited_pods_are_evicted_only_for_shortages_that_the_earlier_release_saw() {
-        let (uid, usage) = pod("old", 0, 500, 0);
-        let pods = [(uid, PodUsage { is_inherited: true, ..usage })].into();
-
-        for (signal, available_on_machine, has_configured_pid_threshold, is_evicted) in [
-            (Signal::MemoryAvailable, 5000, false, false),
-            (Signal::MemoryAvailable, 50, false, true),
-            (Signal::PidAvailable, 50, false, false),
-            (Signal::PidAvailable, 50, true, true),
-        ] {
-            let rules = Rules { has_configured_pid_threshold, ..rules("", "", "") };
-            let machine = [(signal, Supply { available: available_on_machine, capacity: 9000 })].into();
-
-            let eviction = choose(&rules, &crossed(signal, 50, 100), &machine, &pods);
-            assert_eq!(eviction.is_some(), is_evicted, "{signal} {available_on_machine}");
-        }
     }
 
     #[test]
@@ -597,7 +559,7 @@ pub(super) mod tests {
             observe(&rules, &mut history, &values(before, 500), 0);
             let (_, crossed) = observe(&rules, &mut history, &values(now, 500), 10_000);
 
-            let eviction = choose(&rules, &crossed[0], &Signals::new(), &pods).expect(case);
+            let eviction = choose(&rules, &crossed[0], &pods).expect(case);
             assert_eq!(eviction.grace_ms, grace_ms, "{case}");
         }
     }

@@ -147,7 +147,7 @@ mod tests {
         let first = message_after(&mut reports, 7, "shop/db", 0);
         assert_eq!(
             first,
-            "7 of 1000 inodes free, and the threshold of nodefs.inodesFree is 50; largest consumer: the claim shop/db, \
+            "7 of 1000 inodes free, and the threshold of nodefs.inodesFree is 50; largest consumer: the PVC shop/db, \
              with 900; no pod is evicted, because that would not end the shortage"
         );
 

@@ -22,7 +22,7 @@ pub(super) fn run(pid: u32, ping: impl FnOnce(Duration) -> io::Result<()>) -> Ch
 }
 
 fn classify(pid: u32, activity: ProcessActivity, error: io::ErrorKind, elapsed_ms: u64) -> Check {
-    // Other errors prove nothing: an older daemon has no socket, and a successor that fails to start takes it away.
+    // Other errors prove nothing: a successor that fails to start takes the socket away.
     let has_timed_out = error == io::ErrorKind::WouldBlock && elapsed_ms < TIMEOUT_MS + STALL_MS;
     if has_timed_out || activity.state == RunState::Stopped {
         Check::Missed { pid, activity }

@@ -75,7 +75,6 @@ pub(super) fn all(
     let shm = match input.memory {
         SharedMemory::Sandbox => kernel(MountKind::SharedMemory, SHM, false, true),
         SharedMemory::Node => bind_shared_memory(Path::new(SHM)),
-        SharedMemory::Mounted => bind_shared_memory(&paths.shm()),
     };
 
     let termination = match container.termination_message_path.as_str() {

@@ -101,19 +101,13 @@ pub enum SharedMemory {
     Sandbox,
     /// The pod uses the node's IPC namespace, and therefore the node's /dev/shm.
     Node,
-    /// An older agent has mounted a tmpfs in the pod's data directory.
-    Mounted,
 }
 
 impl SharedMemory {
-    /// The source for a pod. `is_mounted` says whether an older agent has mounted a tmpfs in the pod's data directory.
+    /// The source for a pod.
     #[must_use]
-    pub fn of(spec: &PodSpec, is_mounted: bool) -> Self {
-        match (spec.host_ipc, is_mounted) {
-            (true, _) => Self::Node,
-            (false, true) => Self::Mounted,
-            (false, false) => Self::Sandbox,
-        }
+    pub fn of(spec: &PodSpec) -> Self {
+        if spec.host_ipc { Self::Node } else { Self::Sandbox }
     }
 }
 
@@ -130,7 +124,7 @@ pub fn sandbox(
     let spec = pod.spec();
     let shared_memory = match memory {
         SharedMemory::Sandbox => with_root_owner(SHARED_MEMORY, users),
-        SharedMemory::Node | SharedMemory::Mounted => String::new(),
+        SharedMemory::Node => String::new(),
     };
 
     let own = spec.security_context.iter().flat_map(|context| &context.sysctls);
@@ -349,7 +343,7 @@ pub(super) mod tests {
             seccomp_filter: Vec::new(),
             apparmor_profile: String::new(),
             users: own_users.then_some(IdRange { first: 1 << 20, count: 65_536 }),
-            memory: SharedMemory::of(pod.spec(), false),
+            memory: SharedMemory::of(pod.spec()),
             node_memory_bytes: 1 << 30,
             open_files: None,
         })
@@ -463,7 +457,7 @@ pub(super) mod tests {
         let flags = |change: fn(&mut PodSpec)| {
             let mut pod = pod();
             change(pod.spec_mut());
-            let spec = sandbox(&pod, "name", 2, (SharedMemory::of(pod.spec(), false), None), Some(7));
+            let spec = sandbox(&pod, "name", 2, (SharedMemory::of(pod.spec()), None), Some(7));
             (spec.host_network, spec.host_ipc, spec.host_pid, spec.share_pid)
         };
         assert_eq!(flags(|_| {}), (false, false, false, false));

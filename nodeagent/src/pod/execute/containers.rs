@@ -13,7 +13,7 @@ use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::Container;
 use minipod_proto::{Resource, container_exits};
 
-use super::sandbox::{add_memory_limit_hint, hostnames, shared_memory};
+use super::sandbox::{add_memory_limit_hint, hostnames};
 use super::{StepContext, StepError, StepOutput, container, set_mode, shim, threads};
 use crate::devices::DeviceEdits;
 use crate::image::{ImageError, ImageRecord};
@@ -99,9 +99,8 @@ pub(super) fn prepare_run(
     let capabilities = process::capabilities(container.security_context.as_deref())?;
     let filter = context.host.security.seccomp.filter(&choice, capabilities).map_err(ConfigError::from)?;
 
-    let can_set = shim(context)?.knows_apparmor();
-    let profile = apparmor::profile(&context.pod, &container, &context.host.security.apparmor, can_set)
-        .map_err(ConfigError::from)?;
+    let profile =
+        apparmor::profile(&context.pod, &container, &context.host.security.apparmor).map_err(ConfigError::from)?;
     if !profile.is_empty() {
         apparmor::check_loaded(&profile).map_err(ConfigError::from)?;
     }
@@ -123,7 +122,7 @@ pub(super) fn prepare_run(
         seccomp_filter: filter.to_vec(),
         apparmor_profile: profile,
         users: context.host.security.reserve_users(&context.pod, &context.uid)?,
-        memory: shared_memory(context),
+        memory: spec::SharedMemory::of(context.pod.spec()),
         node_memory_bytes: context.host.node.machine.memory_bytes(),
         open_files: context.host.settings.open_files,
     };

@@ -13,6 +13,7 @@ use crate::pod::shim::ShimError;
 use crate::security::users::UsersError;
 use crate::volumes::VolumeError;
 use minipod_fs::FileError;
+use minipod_proto::annotation_record::RecordError;
 use minipod_proto::container_reasons::WaitingReason;
 use minipod_proto::runtime::HANDLERS;
 
@@ -45,6 +46,9 @@ pub enum StepError {
     /// The container cannot be created as the manifest describes it.
     #[error("{0}")]
     Config(String),
+    /// The pod's image pins are unreadable, so it is unknown which content it must run.
+    #[error(transparent)]
+    Pins(#[from] RecordError),
     /// The image is not on this node, and the pull policy is `Never`.
     #[error("image {image:?} is not on this node, and imagePullPolicy is Never: load it with `minictl image load`")]
     ImageAbsent {
@@ -159,7 +163,7 @@ impl StepError {
     #[must_use]
     pub fn waiting_reason(&self) -> Option<WaitingReason> {
         match self {
-            Self::Config(_) | Self::ImageDamaged(_) => Some(WaitingReason::CreateContainerConfigError),
+            Self::Config(_) | Self::Pins(_) | Self::ImageDamaged(_) => Some(WaitingReason::CreateContainerConfigError),
             Self::ImageAbsent { .. } | Self::ImageNeedsCredentials { .. } => Some(WaitingReason::ErrImageNeverPull),
             Self::Pull { source, .. }
             | Self::Unconfirmed { source, .. }

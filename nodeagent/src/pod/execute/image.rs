@@ -76,7 +76,7 @@ pub(super) async fn obtain_image(
 ) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
     let images = &context.host.images;
     let keys = pull_credentials(context, name);
-    let pin = pin_of(context, image, name);
+    let pin = pin_of(context, image, name)?;
     let request = ImageRequest { reference: image, policy, keys: &keys, pin: pin.as_ref() };
 
     let (record, origin) = match images.locate(request).await? {
@@ -93,23 +93,23 @@ pub(super) async fn obtain_image(
 
 /// The pin of an image of the container `name`. An injected sidecar gets the content that its revision runs in other
 /// pods, or previously ran here. The pod's annotation applies to all other images.
-pub(super) fn pin_of(context: &StepContext, image: &str, name: &str) -> Option<RequestedPin> {
+pub(super) fn pin_of(context: &StepContext, image: &str, name: &str) -> Result<Option<RequestedPin>, StepError> {
     let record = context.record.containers.get(name);
     if let Some(injected) = context.pod.spec().helper_run_as(name) {
-        if container(context, name).ok()?.image != image {
-            return None;
+        if !container(context, name).is_ok_and(|container| container.image == image) {
+            return Ok(None);
         }
 
         // A webhook may have given this pod a different image than the others.
         let of_revision = injected.pinned_image.clone().filter(|pin| pin.name == image);
-        let pinned = of_revision.or_else(|| record?.sidecar_image())?;
-        return Some(RequestedPin::Trusted(ImagePin::from(&pinned)));
+        let pinned = of_revision.or_else(|| record?.sidecar_image());
+        return Ok(pinned.map(|pinned| RequestedPin::Trusted(ImagePin::from(&pinned))));
     }
 
-    let claimed = ImagePins::of_pod(context.pod.meta()).get(image)?.clone();
+    let Some(claimed) = ImagePins::of_pod(context.pod.meta())?.get(image).cloned() else { return Ok(None) };
     match record.and_then(|record| record.pin_of_last_run(image)) {
-        Some(previous) if previous.is_same_content(&claimed) => Some(RequestedPin::Trusted(previous)),
-        _ => Some(RequestedPin::Claimed(claimed)),
+        Some(previous) if previous.is_same_content(&claimed) => Ok(Some(RequestedPin::Trusted(previous))),
+        _ => Ok(Some(RequestedPin::Claimed(claimed))),
     }
 }
 

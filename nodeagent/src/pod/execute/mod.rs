@@ -235,7 +235,7 @@ async fn perform_now(
         }
         Step::Resize { runs } => resize(&context, runs).await,
         Step::AwaitListener { name, attempt } => Box::pin(listener::wait(&context, name, *attempt)).await,
-        Step::RemoveHelper { name } => Box::pin(sidecars::remove(context, name.clone())).await,
+        Step::RemoveSidecar { name } => Box::pin(sidecars::remove(context, name.clone())).await,
         Step::StopSandbox => stop_sandbox(&context).await,
         Step::DetachNetwork => detach_network(context).await,
         Step::RemovePodData | Step::RemovePodDir => {

@@ -22,7 +22,6 @@ use crate::pod::container::memory::tiny_memory_limit;
 use crate::pod::container::spec;
 use crate::pod::failpoints::failpoint;
 use crate::pod::shim::ShimError;
-use crate::volumes::is_mount_point;
 use minipod_fs::file_error;
 
 /// Creates the sandbox. If the supervisor already has a network namespace for it, the agent attaches the pod's network
@@ -39,10 +38,10 @@ pub(super) async fn create_sandbox(context: &StepContext, attempt: u32) -> Resul
         &context.pod,
         &names.uts,
         attempt,
-        (shared_memory(context), users),
-        context.host.limits.pids_limit_of(&context.uid, &context.host.node.machine),
+        (spec::SharedMemory::of(context.pod.spec()), users),
+        context.host.limits.pod_pids_limit(&context.host.node.machine),
     );
-    spec.has_deadline = context.host.leases.is_needed_by(&context.pod);
+    spec.has_deadline = minipod_proto::node_loss::is_movable(&context.pod);
 
     let shim = shim(context)?;
     let prepared_netns = match shim.take_network() {
@@ -83,11 +82,6 @@ pub(super) fn add_memory_limit_hint(context: &StepContext, error: ShimError) -> 
         }
         (error, _) => error,
     }
-}
-
-pub(super) fn shared_memory(context: &StepContext) -> spec::SharedMemory {
-    let mounted = is_mount_point(&context.paths().shm());
-    spec::SharedMemory::of(context.pod.spec(), mounted.unwrap_or(false))
 }
 
 pub(super) async fn attach_network(context: &StepContext) -> Result<StepOutput, StepError> {

@@ -20,7 +20,6 @@ use super::{
 use crate::image::ImageRecord;
 use crate::node::gateway::check_host_port;
 use crate::pod::plan::model::Run;
-use crate::pod::shim::ShimError;
 use crate::report::chain;
 use crate::volumes::removal::remove_tree;
 
@@ -86,7 +85,7 @@ async fn obtain_pinned_image(
     }
 
     let (image, origin) = obtained?;
-    let pin = pin_of(context, tag, &injected.run_name);
+    let pin = pin_of(context, tag, &injected.run_name)?;
     let pulled_as = image_lookup::pulled_as(&image, tag, pin.as_ref().map(RequestedPin::content));
     Ok((image, origin, pulled_as))
 }
@@ -171,10 +170,7 @@ fn forward_ports(context: &StepContext) -> Result<Option<String>, StepError> {
 
 /// Removes the files, volumes, logs and host ports of a version, unless another version needs them.
 pub(super) async fn remove(context: StepContext, name: String) -> Result<StepOutput, StepError> {
-    match shim(&context)?.forget(&name).await {
-        Ok(()) | Err(ShimError::TooOld { .. }) => {}
-        Err(error) => return Err(StepError::Shim(error)),
-    }
+    shim(&context)?.forget(&name).await?;
 
     blocking(move || {
         let spec = context.pod.spec();

@@ -258,7 +258,7 @@ impl Planner<'_> {
                     self.emit(step, "the pod does not have this version");
                 }
             } else if observed.in_flight.iter().all(|step| step.container() != Some(name)) && !is_shrinking {
-                self.emit(Step::RemoveHelper { name: name.clone() }, "the pod no longer has this version");
+                self.emit(Step::RemoveSidecar { name: name.clone() }, "the pod no longer has this version");
             }
         }
     }

@@ -15,7 +15,6 @@
 use minipod_proto::container_reasons::TerminationReason;
 
 pub mod backoff;
-mod compat;
 pub mod drain;
 pub mod exits;
 pub mod handover;
@@ -195,7 +194,7 @@ impl Planner<'_> {
         let never_ran = self.observed.containers.values().all(|container| container.run.is_none());
         if never_ran && let Some(refusal) = &self.spec.refusal {
             let failed = self.terminal(false, refusal.reason, &format!("{REJECTED}{}", refusal.message));
-            return Some(Terminal { is_rejection: Some(true), ..failed });
+            return Some(Terminal { is_rejection: true, ..failed });
         }
 
         if let Some(deadline_ms) = self.spec.deadline_ms {
@@ -222,7 +221,7 @@ impl Planner<'_> {
             message: message.to_owned(),
             since_ms: self.now_ms,
             grace_ms: None,
-            is_rejection: Some(false),
+            is_rejection: false,
         }
     }
 

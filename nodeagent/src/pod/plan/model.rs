@@ -341,8 +341,7 @@ pub struct Ended {
     /// Whether the agent has killed the run because a probe or the postStart hook has failed.
     #[serde(default)]
     pub is_unhealthy: bool,
-    /// What the pod's status says beyond the exit code. `None` if an older agent has killed the run or recorded its
-    /// end.
+    /// What the pod's status says beyond the exit code. `None` if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<ExitDetails>,
     /// Whether the container's [`ExitPolicy`] leaves it exited until a user starts it.
@@ -461,11 +460,9 @@ pub struct ObservedContainer {
     pub pre_stopped: bool,
     /// Set when the newest run has to be killed. The container then starts again if its policy allows it.
     pub pending_kill: Option<PendingKill>,
-    /// CPU and memory of the newest run, or of the start that is in progress. `None` before the first start, or if an
-    /// older version of the agent started the run.
+    /// CPU and memory of the newest run, or of the start that is in progress. `None` before the first start.
     pub applied: Option<Resources>,
-    /// The reference of the image from which the newest run was started. Empty before the first start, or if an older
-    /// version of the agent started the run.
+    /// The reference of the image from which the newest run was started. Empty before the first start.
     pub started_from: String,
     /// Set if the container is, or was, a version of an injected sidecar.
     pub injected: Option<Box<ObservedSidecar>>,
@@ -531,9 +528,9 @@ pub struct Terminal {
     /// If set, this replaces the pod's own grace period. An eviction sets it.
     #[serde(default)]
     pub grace_ms: Option<u64>,
-    /// Whether the node rejected the pod before it started. `None` in the records of earlier releases.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub is_rejection: Option<bool>,
+    /// Whether the node rejected the pod before it started.
+    #[serde(default)]
+    pub is_rejection: bool,
 }
 
 /// The observed state of the pod on this node.
@@ -573,8 +570,7 @@ pub struct ObservedPod {
     pub blocked: BTreeMap<Step, u64>,
     /// Set when the pod has reached a terminal phase.
     pub terminal: Option<Terminal>,
-    /// CPU and memory of the pod's cgroup. `None` before the cgroup exists, or if an older version of the agent created
-    /// it.
+    /// CPU and memory of the pod's cgroup. `None` before the cgroup exists.
     pub pod_applied: Option<Resources>,
     /// Why the latest resize failed. Empty if it did not.
     pub resize_error: String,
@@ -659,7 +655,7 @@ pub enum Step {
         attempt: u32,
     },
     /// Remove the files of an injected sidecar version that the pod no longer has.
-    RemoveHelper {
+    RemoveSidecar {
         /// The container.
         name: String,
     },
@@ -684,7 +680,7 @@ impl Step {
             | Self::PreStop { name, .. }
             | Self::KillContainer { name, .. }
             | Self::AwaitListener { name, .. }
-            | Self::RemoveHelper { name } => Some(name),
+            | Self::RemoveSidecar { name } => Some(name),
             _ => None,
         }
     }
@@ -717,7 +713,7 @@ impl Step {
             | Self::AttachNetwork { .. }
             | Self::WriteEtcFiles { .. }
             | Self::PrepareImage { .. }
-            | Self::RemoveHelper { .. }
+            | Self::RemoveSidecar { .. }
             | Self::StartContainer { .. } => true,
             Self::CleanUpShim
             | Self::PostStart { .. }

@@ -287,7 +287,7 @@ impl World {
                     self.observed.containers.entry(name.clone()).or_default().applied = wanted;
                 }
             }
-            Step::AwaitListener { .. } | Step::RemoveHelper { .. } => panic!("these pods have no helpers"),
+            Step::AwaitListener { .. } | Step::RemoveSidecar { .. } => panic!("these pods have no injected sidecars"),
             Step::StopSandbox => {
                 assert!(self.processes.is_empty());
                 (self.pause, self.shim) = (false, false);

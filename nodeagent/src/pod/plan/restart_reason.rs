@@ -73,7 +73,7 @@ mod tests {
             (Kind::App, "a:1", "a:1", None),
             (Kind::App, "a:2", "a:1", Some(RestartReason::Image)),
             (Kind::Sidecar, "a:2", "a:1", Some(RestartReason::Image)),
-            // An older version of the agent started the container and did not save its image.
+            // The pod's record was lost.
             (Kind::App, "a:2", "", None),
             (Kind::Init, "a:2", "a:1", None),
             (Kind::Debug, "a:2", "a:1", None),

@@ -226,7 +226,7 @@ fn parse_seen(observed: &mut ObservedPod, spec: &PodSpecView, words: &[&str]) {
 
 fn terminal(succeeded: bool, at: &str) -> Terminal {
     let (reason, message) = Default::default();
-    Terminal { succeeded, reason, message, since_ms: millis(at), grace_ms: None, is_rejection: None }
+    Terminal { succeeded, reason, message, since_ms: millis(at), grace_ms: None, is_rejection: false }
 }
 
 /// Parses a `run` line: `run NAME running|exit:CODE|shutdown:CODE|starterror [attempt=N] [sandbox=N] [retry=S]

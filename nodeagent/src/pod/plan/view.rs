@@ -167,9 +167,7 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     }
 
     let mut conditions = conditions(spec, observed, phase, &containers);
-    if terminal
-        .is_some_and(|terminal| terminal.is_rejection.unwrap_or_else(|| super::compat::is_rejection(&terminal.message)))
-    {
+    if terminal.is_some_and(|terminal| terminal.is_rejection) {
         // The node has rejected this pod, so it gets no DisruptionTarget condition and no container states that suggest
         // containers are being created. As with the kubelet, users see the rejection reason instead.
         containers.retain(|container| !matches!(container.state, StateView::Waiting { .. }));

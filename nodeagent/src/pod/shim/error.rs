@@ -29,17 +29,17 @@ pub enum ShimError {
     #[error("talk to the pod's supervisor")]
     Frame(#[from] FrameError),
     /// The response does not match the kind of request.
-    #[error("the pod's supervisor answered {operation} with something else: is it older than this agent?")]
+    #[error("the pod's supervisor answered {operation} with something else")]
     Unexpected {
         /// A description of the request.
         operation: &'static str,
     },
-    /// The supervisor is older than the agent, and would ignore a part of the request.
-    #[error("the pod's supervisor is of a version that does not know {field}: delete the pod and create it again")]
-    TooOld {
-        /// The part that the supervisor does not support.
-        field: &'static str,
-    },
+    /// The supervisor is below the lowest feature level, and could ignore a part of the request.
+    #[error(
+        "the pod was started before minipod 0.1.3, so none of its containers can start or change: delete the pod and \
+         create it again"
+    )]
+    Unsupported,
     /// The supervisor could not carry out the request.
     #[error("{}", refusal(.0))]
     Refused(Refused),

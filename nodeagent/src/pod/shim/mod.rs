@@ -5,8 +5,8 @@
 //! connection. A command that exec starts has a separate connection (`exec.rs`). So a user who reads its output slowly
 //! delays nothing else.
 //!
-//! A supervisor survives an upgrade of the agent, so it can be older than the agent. It reports a feature level, and
-//! the agent sends no request that needs a higher level.
+//! A supervisor survives an upgrade of the agent, and reports a feature level. Below
+//! [`protocol::MIN_FEATURE_LEVEL`], its containers keep running and can be probed and stopped, but nothing starts.
 //!
 //! The "sandbox" is the set of namespaces that the pod's containers share. An idle process, the "infra container",
 //! keeps them alive. The "spare" is a supervisor that the agent has started in advance, for the next pod.
@@ -85,31 +85,6 @@ impl PartialEq for Shim {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
-
-/// The first value of [`protocol::FEATURE_LEVEL`] that supports `Mount::sub_path`.
-const SUB_PATH_SINCE: u32 = 2;
-/// The first level that supports `Exec::terminal`.
-const TERMINALS_SINCE: u32 = 3;
-/// The first level that supports terminals of containers, `stdinOnce`, `ContainerSpec::pid_of` and
-/// `RequestKind::Attach`.
-const ATTACH_SINCE: u32 = 4;
-/// The first level that supports `RequestKind::Resize`.
-const RESIZE_SINCE: u32 = 5;
-/// The first level that supports `SandboxSpec::users`.
-const USERS_SINCE: u32 = 6;
-/// The first level that supports `SandboxSpec::shared_memory`.
-const SHARED_MEMORY_SINCE: u32 = 7;
-
-/// The first level that supports `ContainerSpec::apparmor_profile`.
-const APPARMOR_SINCE: u32 = 7;
-/// The first level that supports `SandboxSpec::has_deadline`.
-const DEADLINE_SINCE: u32 = 8;
-/// The first level that supports `RequestKind::Forget`.
-const FORGET_SINCE: u32 = 9;
-/// The first level at which a supervisor passes devices to containers and runs hooks.
-const DEVICES_SINCE: u32 = 10;
-/// The first level with a command's own user, working directory and environment.
-const EXEC_OPTIONS_SINCE: u32 = 11;
 
 /// The result of the search for a pod's supervisor.
 #[derive(Debug)]
@@ -248,9 +223,7 @@ impl Shim {
     /// # Errors
     /// See [`ShimError`].
     pub async fn create_sandbox(&self, spec: SandboxSpec) -> Result<protocol::SandboxStarted, ShimError> {
-        self.require_level_if(spec.users.is_some(), USERS_SINCE, "hostUsers: false")?;
-        self.require_level_if(spec.has_deadline, DEADLINE_SINCE, minipod_proto::node_loss::ANNOTATION)?;
-        self.require_level_if(!spec.shared_memory.is_empty(), SHARED_MEMORY_SINCE, "the pod's /dev/shm")?;
+        self.check_level()?;
         match self.request("create the sandbox", RequestKind::CreateSandbox(spec), RESPONSE_TIMEOUT).await? {
             ResponseKind::SandboxStarted(started) => Ok(started),
             _ => Err(ShimError::Unexpected { operation: "create sandbox" }),
@@ -263,13 +236,7 @@ impl Shim {
     /// # Errors
     /// See [`ShimError::is_containers_fault`].
     pub async fn start(&self, spec: ContainerSpec) -> Result<protocol::Started, ShimError> {
-        let has_sub_path = spec.mounts.iter().any(|mount| !mount.sub_path.is_empty());
-        self.require_level_if(has_sub_path, SUB_PATH_SINCE, "volumeMounts.subPath")?;
-        self.require_level_if(spec.terminal.is_some(), ATTACH_SINCE, "tty")?;
-        self.require_level_if(spec.stdin_once, ATTACH_SINCE, "stdinOnce")?;
-        self.require_level_if(!spec.pid_of.is_empty(), ATTACH_SINCE, "targetContainerName")?;
-        self.require_level_if(!spec.devices.is_empty() || !spec.hooks.is_empty(), DEVICES_SINCE, "devices")?;
-        self.require_level_if(!spec.apparmor_profile.is_empty(), APPARMOR_SINCE, "AppArmor profiles")?;
+        self.check_level()?;
         match self.request("start the container", RequestKind::Start(Box::new(spec)), RESPONSE_TIMEOUT).await? {
             ResponseKind::Started(started) => Ok(started),
             _ => Err(ShimError::Unexpected { operation: "start" }),
@@ -291,17 +258,16 @@ impl Shim {
     /// # Errors
     /// [`ShimError::Refused`] when more memory is in use than a new limit allows. Then no limit has changed.
     pub async fn resize(&self, resize: protocol::Resize) -> Result<(), ShimError> {
-        self.require_level(RESIZE_SINCE, "resizes")?;
+        self.check_level()?;
         self.request_without_result("resize the pod", RequestKind::Resize(resize), RESPONSE_TIMEOUT).await
     }
 
     /// Drops an exited container from the supervisor's state.
     ///
     /// # Errors
-    /// [`ShimError::Refused`] when the container is running. [`ShimError::TooOld`] when the supervisor does not support
-    /// this.
+    /// [`ShimError::Refused`] when the container is running.
     pub async fn forget(&self, name: &str) -> Result<(), ShimError> {
-        self.require_level(FORGET_SINCE, "forgetting containers")?;
+        self.check_level()?;
         self.request_without_result("forget the container", RequestKind::Forget(name.to_owned()), RESPONSE_TIMEOUT)
             .await
     }
@@ -324,26 +290,22 @@ impl Shim {
         dir.is_some_and(|dir| cleanup::liveness(dir).is_ok_and(|presence| presence == SupervisorLiveness::Never))
     }
 
-    fn require_level(&self, since: u32, field: &'static str) -> Result<(), ShimError> {
-        let level = self.0.feature_level.load(Ordering::Relaxed);
-        if level < since { Err(ShimError::TooOld { field }) } else { Ok(()) }
-    }
+    /// Checks that the supervisor would obey every part of a request.
+    ///
+    /// # Errors
+    /// [`ShimError::Unsupported`] when its feature level is too low.
+    pub fn check_level(&self) -> Result<(), ShimError> {
+        if self.0.feature_level.load(Ordering::Relaxed) < protocol::MIN_FEATURE_LEVEL {
+            return Err(ShimError::Unsupported);
+        }
 
-    fn require_level_if(&self, is_used: bool, since: u32, field: &'static str) -> Result<(), ShimError> {
-        if is_used { self.require_level(since, field) } else { Ok(()) }
-    }
-
-    /// Whether the supervisor supports AppArmor profiles.
-    #[must_use]
-    pub fn knows_apparmor(&self) -> bool {
-        self.require_level(APPARMOR_SINCE, "AppArmor profiles").is_ok()
+        Ok(())
     }
 
     /// Runs a command in a container.
     ///
     /// # Errors
-    /// [`ShimError::Refused`] when the container is not running or the command cannot be run. [`ShimError::TooOld`]
-    /// when the command needs a terminal and the supervisor does not support this.
+    /// [`ShimError::Refused`] when the container is not running or the command cannot be run.
     pub async fn exec(
         &self,
         name: &str,
@@ -352,7 +314,6 @@ impl Shim {
         streams: ExecStreams,
     ) -> Result<ExecProcess, ShimError> {
         let ExecStreams { stdin, terminal } = streams;
-        self.require_level_if(terminal.is_some(), TERMINALS_SINCE, "terminals")?;
         let name = name.to_owned();
         let argv = argv.to_vec();
         let exec = protocol::Exec { name, attempt, argv, stdin, terminal, ..protocol::Exec::default() };
@@ -362,14 +323,13 @@ impl Shim {
     /// Runs a command that has its own user, working directory or environment, or is detached.
     ///
     /// # Errors
-    /// As for [`Self::exec`], and [`ShimError::TooOld`] when the supervisor would ignore these options.
+    /// As for [`Self::exec`].
     pub async fn exec_with_options(&self, exec: protocol::Exec) -> Result<ExecProcess, ShimError> {
-        self.require_level(EXEC_OPTIONS_SINCE, "the options of exec")?;
+        self.check_level()?;
         self.begin_process("run the program", RequestKind::Exec(exec)).await
     }
 
     /// Runs a command for a probe. When the command exits, the supervisor kills the processes that it has left behind.
-    /// An older supervisor does not do this.
     ///
     /// # Errors
     /// As for [`Self::exec`].
@@ -392,8 +352,7 @@ impl Shim {
     /// the first client that attaches.
     ///
     /// # Errors
-    /// [`ShimError::Refused`] when the container is not running. [`ShimError::TooOld`] when the supervisor does not
-    /// support this.
+    /// [`ShimError::Refused`] when the container is not running.
     pub async fn attach(
         &self,
         name: &str,
@@ -401,7 +360,7 @@ impl Shim {
         streams: ExecStreams,
         from_start: bool,
     ) -> Result<ExecProcess, ShimError> {
-        self.require_level(ATTACH_SINCE, "attaching to containers")?;
+        self.check_level()?;
         let ExecStreams { stdin, terminal } = streams;
         let attach = protocol::Attach { name: name.to_owned(), attempt, stdin, window: terminal, from_start };
         self.begin_process("attach to the container", RequestKind::Attach(attach)).await
@@ -415,29 +374,6 @@ impl Shim {
             *known = sequence.max(*known);
             newer
         });
-    }
-}
-
-/// Whether the supervisor in a pod's run directory may keep its containers running when the node loses contact with the
-/// API servers. A deadline prevents that: it is the time at which the supervisor kills the pod unless the pod's lease
-/// is renewed. Returns `true` if the supervisor is too old for deadlines, if its sandbox was created without a
-/// deadline, or if it is alive and has no readable state by `wait_until`. Blocks while a supervisor starts.
-#[must_use]
-pub fn lacks_deadline(dir: &Path, wait_until: Instant) -> bool {
-    loop {
-        // A file that is not written yet reads as version 0.
-        if let Some(state) = cleanup::saved_state(dir).filter(|state| state.version > 0) {
-            return state.version < DEADLINE_SINCE || (state.sandbox > 0 && !state.has_deadline);
-        }
-
-        // A supervisor saves its state before it serves a request. So one that has died without it has started nothing.
-        if matches!(cleanup::liveness(dir), Ok(SupervisorLiveness::Never | SupervisorLiveness::Dead)) {
-            return false;
-        }
-        if Instant::now() >= wait_until {
-            return true;
-        }
-        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

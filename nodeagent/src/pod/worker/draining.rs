@@ -105,7 +105,7 @@ async fn await_other_nodes(host: Arc<PodHost>) -> bool {
 
     let request = AwaitRoutingRequest { node: host.node.name.clone() };
     match RoutingClient::new(channel).await_loaded(request).await {
-        Ok(response) => !response.into_inner().is_partial,
+        Ok(_) => true,
         Err(status) => {
             tracing::debug!(%status, "the other nodes have not confirmed the removal of an endpoint");
             false

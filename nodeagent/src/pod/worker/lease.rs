@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use minipod_podshim::deadline::Deadline;
+use minipod_proto::node_loss;
 use tokio::sync::watch;
 
 use super::Worker;
@@ -31,7 +32,7 @@ impl Worker {
             return;
         }
 
-        if self.lease.0.is_none() && !self.host.leases.is_needed_by(&self.pod) {
+        if self.lease.0.is_none() && !node_loss::is_movable(&self.pod) {
             return;
         }
 

@@ -41,7 +41,6 @@ mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -261,9 +260,7 @@ impl Worker {
         };
 
         let started_wall_ms = run.started_wall_ms;
-        let id_form =
-            self.record.containers.get(name).map(|record| record.path_ids).unwrap_or_default().form(run.attempt);
-        Some(LatestRun { attempt: run.attempt, running: run.is_running(), previous, started_wall_ms, id_form })
+        Some(LatestRun { attempt: run.attempt, running: run.is_running(), previous, started_wall_ms })
     }
 
     /// The ids of the images that the pod uses. A finished pod may stay for months with only its logs. Such a pod uses
@@ -292,7 +289,7 @@ impl Worker {
 
         if self.observed.dir {
             self.reports.arrived_at = None;
-            self.load_record(&paths.run);
+            self.record = Record::load(&paths.run);
             self.record.restore(&mut self.observed, boot_ms());
             self.observed.data &= !self.record.data_removed;
             self.observed.network_held &= !self.record.data_removed;
@@ -305,7 +302,6 @@ impl Worker {
             // Copies the restart counts from the API server into the record, which the first step saves. Otherwise, if
             // the agent died right after that step, the next agent would count the restarts from 0.
             self.record.update_from(&self.observed);
-            self.record.keep_ids_of(&self.pod);
 
             // A pod with a start time has been on this node before, for example before a reboot. So this is not its
             // first start.
@@ -331,22 +327,6 @@ impl Worker {
 
         self.apply_desired();
         self.update_sleep_settings(self.reports.arrived_at.is_some());
-    }
-
-    /// Reads the record of the previous agent. A record from an older version is migrated and saved at once, before a
-    /// newer spec replaces the one that it belongs to.
-    fn load_record(&mut self, dir: &Path) {
-        self.record = Record::load(dir);
-        if self.record.has_inherited_limits {
-            return;
-        }
-
-        let saved = record::load_spec(dir);
-        if self.record.assume_inherited_limits(saved.as_ref().unwrap_or(&self.pod).spec())
-            && let Err(error) = self.record.save(dir)
-        {
-            self.warn("keep the pod's record", &error);
-        }
     }
 
     /// The worker's loop. Returns `true` when nothing of the pod is left, and `false` when the agent exits.

@@ -1,8 +1,7 @@
 //! Applies the outcomes of steps, and the starts and exits of containers, to the pod's state.
 //!
 //! A step is one action for the pod, such as creating its sandbox (the namespaces that its containers share). The
-//! supervisor (shim) is the process that runs the pod's containers. A run is one execution of a container. A `Helper`
-//! is an injected sidecar.
+//! supervisor (shim) is the process that runs the pod's containers. A run is one execution of a container.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +50,7 @@ pub(super) struct Failures {
     pub is_start_counted: bool,
 }
 
-/// What the pod's status says about the end of the run `attempt`. `None` if an older agent has decided to kill it.
+/// What the pod's status says about the end of the run `attempt`. `None` if it is unknown why the agent killed it.
 fn exit_details(observed: &ObservedContainer, attempt: u32, ended: &Ended) -> Option<ExitDetails> {
     let killed_for = if ended.is_unhealthy { Some(observed.health.killed_for?) } else { None };
     let settled_runs = if killed_for.is_none() && ended.outcome() == RunOutcome::Planned {
@@ -141,7 +140,7 @@ impl Worker {
                 }
             }
             (Step::AwaitListener { name, attempt }, StepOutput::Listens) => self.record_listener(name, *attempt),
-            (Step::RemoveHelper { name }, _) => self.forget_sidecar(name),
+            (Step::RemoveSidecar { name }, _) => self.forget_sidecar(name),
             (Step::StartContainer { name, attempt }, StepOutput::Started { sandbox, wall_ms, process, .. }) => {
                 self.record.containers.entry(name.clone()).or_default().process = Some(process);
                 self.record_run_start(name, *attempt, sandbox, wall_ms);
@@ -199,11 +198,15 @@ impl Worker {
         self.failures.images.remove(name);
         let reference = self.image_of(name);
         let message = origin.message(&reference, &image);
-        let pins = self.pod.metadata.as_ref().map(ImagePins::of_pod).unwrap_or_default();
+        let pin = match self.pod.metadata.as_ref().map(ImagePins::of_pod) {
+            Some(Ok(pins)) => pins.get(&reference).cloned(),
+            // The image was obtained while the pins were readable. Here, a pin only selects among its digests.
+            Some(Err(_)) | None => None,
+        };
 
         let record = self.record.containers.entry(name.to_owned()).or_default();
         record.image_id = image.id.as_str().to_owned();
-        record.image_pulled_as = pulled_as(&image, &reference, pins.get(&reference));
+        record.image_pulled_as = pulled_as(&image, &reference, pin.as_ref());
 
         self.images.insert(name.to_owned(), image);
         self.observed.containers.entry(name.to_owned()).or_default().image = Image::Ready;

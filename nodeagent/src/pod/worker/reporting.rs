@@ -218,7 +218,7 @@ fn is_stored(pod: &Pod, status: &PodStatus) -> bool {
     stored.conditions.retain(|condition| is_for_node(&condition.r#type));
     stored.allocated_resources.clone_from(&status.allocated_resources);
     stored.resources.clone_from(&status.resources);
-    // An older API server drops these fields.
+    // After a reboot, the agent cannot rebuild all of these from the stored status.
     stored.copy_diagnostics(status);
     stored == *status
 }

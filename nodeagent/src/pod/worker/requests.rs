@@ -1,7 +1,7 @@
 //! Handles requests to the worker, the task that runs one pod: to confirm its status, and to restart a container. The
 //! response follows once the resulting status is in the outbox.
 
-use minipod_proto::container_id::SCHEME;
+use minipod_proto::container_id::{self, SCHEME};
 use minipod_proto::v1::ContainerRestartStart;
 use tonic::Status;
 
@@ -58,8 +58,7 @@ impl Worker {
     fn restart_container(&mut self, start: &ContainerRestartStart) -> Result<(), Status> {
         let (name, attempt) = self.restartable_run(&start.container)?;
 
-        let path_ids = self.record.containers.get(&name).map(|record| record.path_ids).unwrap_or_default();
-        let id = format!("{SCHEME}{}", path_ids.form(attempt).id(&self.uid.0, &name, attempt));
+        let id = format!("{SCHEME}{}", container_id::of_run(&self.uid.0, &name, attempt));
         let is_for_earlier_run = !start.container_id.is_empty() && start.container_id != id;
         if is_for_earlier_run || self.observed.is_starting(&name) || self.observed.container(&name).is_restarting() {
             return Ok(());

@@ -110,7 +110,14 @@ impl SleepTracker {
 impl Worker {
     /// Rereads the sleep annotation after the pod changes. `is_new` means that the pod has just arrived on this node.
     pub(super) fn update_sleep_settings(&mut self, is_new: bool) {
-        let settings = if self.spec.host_network { None } else { PodSleep::of(&self.pod) };
+        let settings = match PodSleep::of(&self.pod) {
+            Ok(_) if self.spec.host_network => None,
+            Ok(settings) => settings,
+            Err(error) => {
+                self.warn("read the pod's sleep settings, so it stays awake", &error);
+                None
+            }
+        };
         let Some(settings) = settings else {
             if self.sleep.0.take().is_some() {
                 self.host.sleep.keep_awake(&self.uid.0);

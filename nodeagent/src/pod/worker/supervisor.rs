@@ -157,7 +157,7 @@ impl Worker {
                 self.observed.sandbox_attempt = self.observed.sandbox_attempt.max(state.sandbox);
 
                 for (run, ended) in state.runs.into_iter().filter_map(|run| Some((run.started?, run.ended))) {
-                    // An older supervisor still lists the versions of injected sidecars that were removed.
+                    // A run of a container that the pod no longer has must not come back.
                     if !self.knows(&run.name) && ended.is_some() {
                         continue;
                     }
@@ -165,6 +165,10 @@ impl Worker {
                     if let Some(ended) = ended {
                         self.record_reported_end(&ended);
                     }
+                }
+
+                if let Err(error) = shim.check_level() {
+                    self.pod_event(Severity::Warning, "RestartRequired", error.to_string());
                 }
                 self.supervisor = Supervisor { shim: Some(shim), events: Some(events) };
             }

@@ -3,6 +3,7 @@
 //! is one execution of a container, and a `helper` is an injected sidecar.
 
 use minipod_podshim::protocol::{EventKind, SandboxEnded};
+use minipod_proto::annotation_record::AnnotationRecord as _;
 use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::{
     Container, ContainerState, ContainerStateTerminated, ContainerStatus, ObjectMeta, PodSidecar, PodSpec, PodStatus,
@@ -384,25 +385,6 @@ async fn a_pod_level_resize_is_not_mistaken_for_a_sidecar_change() {
 }
 
 #[tokio::test]
-async fn a_container_of_an_older_agent_is_resized_only_if_the_pod_limit_changes() {
-    for (memory, changes) in [("64Mi", false), ("32Mi", true)] {
-        let mut fixture = running_with_pod_limit();
-        let dir = fixture.host.paths.pod(&fixture.worker.uid).run;
-        record::save_spec(&dir, &fixture.worker.pod).expect("saved");
-        std::fs::write(dir.join("record"), r#"{"containers": {"app": {"applied": {}}}}"#).expect("written");
-        set_pod_limit(Arc::make_mut(&mut fixture.worker.pod), memory);
-
-        let wanted = Some(pod_spec_view(&fixture.worker.pod).containers[0].resources);
-        // The second agent finds the newer spec.
-        for _ in 0..2 {
-            fixture.worker.load_record(&dir);
-            assert_eq!(fixture.worker.record.containers["app"].applied != wanted, changes, "{memory}");
-            record::save_spec(&dir, &fixture.worker.pod).expect("saved");
-        }
-    }
-}
-
-#[tokio::test]
 async fn each_container_exit_and_each_user_namespace_start_is_counted_once() {
     for (host_users, starts) in [(None, 0), (Some(false), 1)] {
         let mut fixture = Fixture::new(|pod| pod.spec_mut().host_users = host_users);
@@ -432,7 +414,7 @@ async fn a_pod_uses_its_images_until_only_its_logs_are_left() {
 
     let (reason, message) = Default::default();
     worker.observed.terminal =
-        Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None, is_rejection: None });
+        Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None, is_rejection: false });
     assert_eq!(worker.images_in_use(), BTreeSet::from([image]));
 
     worker.handle_outcome(Step::RemovePodData, Ok(StepOutput::Nothing)).await;
@@ -479,7 +461,7 @@ async fn the_stored_status_of_a_finished_pod_is_not_reported_again() {
     let mut fixture = Fixture::new(|_| {});
     let (reason, message) = Default::default();
     fixture.worker.observed.terminal =
-        Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None, is_rejection: None });
+        Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None, is_rejection: false });
     fixture.update_pod(|_| {});
     let done = fixture.report().expect("a report");
 
