@@ -39,7 +39,7 @@ async fn a_full_node_names_the_volume_and_can_be_cleaned_up() {
     });
     SmallDisk::fill(&directory.await.join("large"));
 
-    user.until_says("problems -A", &["NodeDiskLow", "CRITICAL", "the claim default/hog"]).await;
+    user.until_says("problems -A", &["NodeDiskLow", "CRITICAL", "the PVC default/hog"]).await;
     let pod = app.running(&cluster).await;
     user.ok(&format!("delete deployment/hog pod/{} pvc/hog", pod.name()));
     VolumePod::deployment(&cluster, &user, "next").await;
