@@ -156,7 +156,7 @@ fn check_container(template: &Template, problems: &mut Vec<Problem>) {
 
     for (index, volume) in template.volumes.iter().enumerate() {
         if volume.persistent_volume_claim.is_some() {
-            let advice = "want none, because a claim ties a pod to one node; mount the pod's own volume by its name";
+            let advice = "want none, because a PVC ties a pod to one node; mount the pod's own volume by its name";
             problems.push(Problem::new(format!("spec.volumes[{index}].persistentVolumeClaim"), advice));
         }
 

@@ -58,7 +58,7 @@ fn why_unfillable(pod: &Pod, name: &str, source: FillSource) -> Option<&'static 
     if volume.empty_dir.is_none() && claims::of_volume(pod, volume).is_none() {
         Some("want a volume of the type persistentVolumeClaim, ephemeral or emptyDir")
     } else if volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only) {
-        Some("want a claim without readOnly; set readOnly in volumeMounts instead")
+        Some("want a PVC without readOnly; set readOnly in volumeMounts instead")
     } else if source == FillSource::Image {
         let is_mounted = mounts.any(|mount| mount.sub_path.is_empty() && mount.sub_path_expr.is_empty());
         (!is_mounted).then_some("want a volume that a container mounts without subPath")

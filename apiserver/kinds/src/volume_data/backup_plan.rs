@@ -70,7 +70,7 @@ fn problems(plan: &ObjectDraft, spec: &PlanSpec, stored: &PlanSpec) -> Vec<Probl
         let path = format!("spec.claims[{index}]");
         found.extend(name(&path, claim, dns_subdomain));
         if spec.excludes(&plan.meta().namespace, claim) {
-            found.push(Problem::invalid(path, claim, "want a claim that spec.exclude does not leave out"));
+            found.push(Problem::invalid(path, claim, "want a PVC that spec.exclude does not leave out"));
         }
     }
 
@@ -123,7 +123,7 @@ fn of_hooks(path: &str, hooks: &[Hook], stored: &[Hook], is_of_cluster: bool) ->
 
 fn of_exclusion(path: &str, exclusion: &Exclusion, is_of_cluster: bool) -> Vec<Problem> {
     if *exclusion == Exclusion::default() {
-        return vec![Problem::required(path, "want a namespace, a claim or a path")];
+        return vec![Problem::required(path, "want a namespace, a PVC or a path")];
     }
 
     let mut found = Vec::from_iter(optional_name(format!("{path}.claim"), &exclusion.claim));

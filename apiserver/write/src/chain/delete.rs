@@ -66,7 +66,7 @@ impl WriteChain {
         let Some(holder) = consumers::stopped_holder(&*self.registry.cache, claim) else { return };
 
         let warning = format!(
-            "{holder} cannot wake with the deleted claim {}. The claim and its data stay until you \
+            "{holder} cannot wake with the deleted PVC {}. The PVC and its data stay until you \
              delete that workload, scale it to 0, or turn its sleep off",
             claim.name()
         );
@@ -155,7 +155,7 @@ impl WriteChain {
     /// # Errors
     /// Same as [`WriteChain::evict`].
     pub fn evict_for_data(&self, eviction: EvictRequest) -> BoxFuture<'_, Result<DeleteResponse, ApiError>> {
-        let why = (minipod_proto::volume_data::EVICTION_REASON, "the data of its claims is being moved or restored");
+        let why = (minipod_proto::volume_data::EVICTION_REASON, "the data of its PVCs is being moved or restored");
         Box::pin(self.evict_as(WriteRequest::by_controller(Operation::Create, Kind::Pod), eviction, why))
     }
 
