@@ -22,6 +22,7 @@ use super::contents::{self, DestinationContents};
 use super::location::{self, DEFAULT_REGION, S3Credentials};
 use super::passwords::{self, PasswordChange, PasswordPlan};
 
+/// The arguments of `minictl backup destination`.
 #[derive(Debug, Default, Args)]
 pub struct DestinationArgs {
     /// Name of the destination. The one named default is used when a command specifies none.

@@ -21,6 +21,7 @@ use super::repository::LATEST;
 
 const CREATE: &str = "minictl backup create --cluster";
 
+/// The arguments of `minictl backup fetch`.
 #[derive(Debug, Args)]
 pub struct FetchArgs {
     /// Output file for the datastore snapshot. The keys are written to FILE.keys.
@@ -87,7 +88,7 @@ fn is_complete(backup: &Manifest) -> bool {
     !backup.is_partial && backup.missing.is_empty() && backup.damage.is_none()
 }
 
-pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
+pub(crate) async fn run(options: &FetchArgs) -> Result<(), CliError> {
     output_file::refuse_special(&options.file)?;
 
     options.source.refuse_namespace_backups().await?;
@@ -105,6 +106,7 @@ pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
 }
 
 impl BackupSourceArgs {
+    /// The bucket of `--s3`, with its region and request style.
     pub fn bucket(&self) -> Option<S3Spec> {
         self.s3.clone().map(|bucket| S3Spec { region: self.region.clone(), host_style: self.host_style, ..bucket })
     }

@@ -12,7 +12,7 @@ use minipod_proto::data_kinds::{DirectorySpec, S3_KEYS, S3_TOKEN_KEY, S3Spec};
 const MIN_PASSWORD_CHARS: usize = 32;
 /// The environment variable from which the AWS tools read the path of a CA bundle.
 const CA_ENV_VAR: &str = "AWS_CA_BUNDLE";
-pub const DEFAULT_REGION: &str = "us-east-1";
+pub(crate) const DEFAULT_REGION: &str = "us-east-1";
 
 /// Parses `NODE:/PATH`.
 pub fn node_directory(text: &str) -> Result<DirectorySpec, String> {
@@ -41,7 +41,7 @@ pub fn bucket(url: &str) -> Result<S3Spec, String> {
 }
 
 /// Credentials for an S3 server.
-pub struct S3Credentials {
+pub(crate) struct S3Credentials {
     pub access_key: String,
     pub secret_key: String,
     /// Empty unless the keys are temporary.

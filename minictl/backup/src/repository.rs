@@ -13,10 +13,11 @@ use crate::view::scope_option;
 
 /// The destination to use if none is specified and there is not exactly one.
 const DEFAULT: &str = "default";
-pub const DEFINE: &str = "minictl backup destination default --directory NODE:/PATH";
+pub(crate) const DEFINE: &str = "minictl backup destination default --directory NODE:/PATH";
 /// Keyword for the newest backup. Backup names end in a timestamp, so it cannot clash.
 pub const LATEST: &str = "latest";
 
+/// The flags that select a repository.
 #[derive(Debug, Args)]
 pub struct RepositoryArgs {
     /// Backup destination [default: the only one, or the one named default].

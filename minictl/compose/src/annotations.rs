@@ -13,8 +13,9 @@ use crate::handover::ShortNames;
 use crate::image_facts::ImageMemory;
 use crate::origin::ObjectOrigin;
 
-/// Compose's records, and the kinds that carry them.
-pub const RECORDS: &[RecordType] = &[
+/// Compose's records, and the kinds that carry them. The API server cannot depend on this crate, so
+/// `apiserver/problems/rules/src/compose_records.rs` lists them too.
+const RECORDS: &[RecordType] = &[
     RecordType::on::<ObjectOrigin>(Kind::BackupPlan),
     RecordType::on::<ObjectOrigin>(Kind::ConfigMap),
     RecordType::on::<ObjectOrigin>(Kind::Deployment),

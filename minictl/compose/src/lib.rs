@@ -62,7 +62,6 @@ use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, Subcommand};
 use minictl_core::connection::{self, ConnectionArgs};
 use minictl_core::error::CliError;
 
-pub use self::annotations::RECORDS;
 use self::daily::{build, exec, lifecycle, logs, ls, ps};
 pub use self::docker_versions::check_export;
 

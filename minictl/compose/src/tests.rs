@@ -44,6 +44,12 @@ impl LocalFiles for NoFiles {
     }
 }
 
+/// Parses the arguments of one command.
+pub(super) fn parse<T: clap::Args>(words: &str) -> Result<T, clap::Error> {
+    let command = T::augment_args(clap::Command::new("minictl").no_binary_name(true));
+    T::from_arg_matches(&command.try_get_matches_from(words.split_whitespace())?)
+}
+
 pub(super) fn project(services: &[&str]) -> ComposeProject {
     let rest = "volumes: {data: {}}\nsecrets: {key: {environment: KEY}}";
     let text = format!("services:\n  {}\n{rest}\n", services.join("\n  "));

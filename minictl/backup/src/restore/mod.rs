@@ -47,6 +47,7 @@ use minipod_proto::v1::{BackupName, BackupSummary};
 use super::repository::{LATEST, RepositoryArgs};
 use objects::FailureCounter;
 
+/// The arguments of `minictl backup restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     /// Name of the backup, or latest to restore each PVC from its newest intact copy.

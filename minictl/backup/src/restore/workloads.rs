@@ -27,6 +27,7 @@ pub const POD_SPECS: [(Kind, &str); 8] = [
 
 /// A workload, or a pod without a controller.
 pub struct Application {
+    /// The workload or the pod.
     pub object: Object,
     selector: Option<LabelSelector>,
     /// Whether it should have a pod now.
@@ -35,7 +36,7 @@ pub struct Application {
 }
 
 impl Application {
-    pub fn read(object: Object) -> Application {
+    pub(crate) fn read(object: Object) -> Application {
         let pod = object.as_pod().cloned().or_else(|| templates::pod_of(&object)).unwrap_or_default();
         let images = images::of_spec(pod.spec()).map(|(image, _)| image.to_owned()).collect();
         let decoded = DecodedObject::from(object);
@@ -46,6 +47,7 @@ impl Application {
         Application { object: decoded.into_object(), selector, needs_pod, images }
     }
 
+    /// Whether the pod is one of its own.
     pub fn has(&self, pod: &Pod) -> bool {
         let meta = self.object.meta();
         let is_selected = self.selector.as_ref().is_some_and(|selector| selector.matches(&pod.meta().labels));

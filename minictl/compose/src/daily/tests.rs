@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use minictl_core::args::parse;
 use minictl_core::objects;
 use minipod_compose::{ClusterFacts, ComposePlan, FINGERPRINT_ANNOTATION, PROJECT_LABEL, PinnedImages, SERVICE_LABEL};
 use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
@@ -18,6 +17,7 @@ use super::{UpScaleArgs, apply_scale, build, exec, logs, ls, ps};
 use crate::exits::RequestedStart;
 use crate::project;
 use crate::record::StartCondition;
+use crate::tests::parse;
 
 const START: &str = "2026-01-01T00:00:00Z";
 

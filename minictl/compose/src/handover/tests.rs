@@ -189,7 +189,7 @@ fn released_on(networks: &str) -> Vec<Object> {
     let mut stored = released(&services, false);
     let origin = ObjectOrigin::of_project(&project(&services));
 
-    stored.iter_mut().for_each(|object| origin.write(object));
+    stored.iter_mut().for_each(|object| origin.write(object.meta_mut().expect("metadata")));
     stored
 }
 
@@ -244,7 +244,7 @@ fn a_bridge_has_the_names_and_lasts_until_both_services_have_changed() {
     let first = bridges(&released_on("- a a"), "- b b", &["db".to_owned()]);
     assert!(first.outlast_success);
 
-    let planned = short_names(&named(&first.interim, "service/db")).expect("names");
+    let planned = short_names(&named(&first.interim, "service/db")).expect("readable").expect("names").0;
     assert!(planned[&format!("{SERVICE_LABEL}=web")].contains("db"), "{planned:?}");
     assert!(first.name_patches["web"].to_string().contains(&format!("{SERVICE_LABEL}=db")));
 

@@ -1,6 +1,5 @@
 //! Tests of the objects that `compose run` derives from a service.
 
-use minictl_core::args::parse;
 use minictl_core::error::CliError;
 use minictl_core::objects;
 use minipod_compose::SERVICE_LABEL;
@@ -12,6 +11,7 @@ use super::ComposeRunArgs;
 use super::manifests::RunManifests;
 use super::session::{StartStep, next_step};
 use crate::daily::tests::{plan_of, project_of};
+use crate::tests::parse;
 
 const FILE: &str = "
 services:

@@ -464,6 +464,14 @@ fn the_first_validation_accepts_what_only_a_node_can_mount() {
 }
 
 #[test]
+fn the_first_validation_refuses_a_missing_path_that_must_not_be_created() {
+    let text = app_with("{type: bind, source: ./missing, target: /d, bind: {create_host_path: false}}");
+
+    let problems = plan_with(&text, &ClusterFacts::default()).expect_err("a refusal");
+    assert!(problems.to_string().contains("missing does not exist on this machine"), "{problems}");
+}
+
+#[test]
 fn a_switch_removes_only_the_empty_claims_of_its_own_host_paths() {
     for (volumes, expected) in [
         ("./data:/a, ../shared:/b, rows:/c, /etc/localtime:/d", "node-paths project-paths"),
