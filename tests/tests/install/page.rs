@@ -30,7 +30,7 @@ const PROGRAMS: [&str; 8] = [
 ];
 
 fn texts() -> impl Iterator<Item = &'static str> {
-    let (steps, _) = UPGRADE.split_once("\n## From version").expect("a section on an earlier release");
+    let (steps, _) = UPGRADE.split_once("\n## Without ").expect("a section on the installation script");
     PAGES.into_iter().chain([steps])
 }
 
