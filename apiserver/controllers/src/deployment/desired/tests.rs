@@ -277,14 +277,14 @@ fn pods_that_disagree_give_no_pin() {
 }
 
 #[test]
-fn an_upgrade_corrects_a_stored_pin_and_rolls_out_nothing() {
+fn a_pin_without_an_architecture_is_corrected_without_a_rollout() {
     let mut app = App::running(GUARD, LOADED);
     app.publish(LOADED, "bad").set_label("a").settle();
     let verdict = app.verdict();
     let pods = app.cluster.created(Kind::Pod);
 
-    let wrong = format!("{LOADED}={}", image_id("bad", "amd64"));
-    let as_stored = json!({"metadata": {"annotations": {PINS: null, SERVED: null, PINNED_IMAGES: wrong}}});
+    let wrong = json!({LOADED: {"ids": {"": image_id("bad", "amd64")}}}).to_string();
+    let as_stored = json!({"metadata": {"annotations": {PINS: wrong, SERVED: null}}});
     app.cluster.patch(&format!("ReplicaSet {}", verdict.stable), &as_stored.to_string());
     app.cluster.change("Deployment a", |object| {
         let meta = object.meta_mut().expect("metadata");
